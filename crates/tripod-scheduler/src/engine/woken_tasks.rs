@@ -3,33 +3,53 @@
 use std::collections::VecDeque;
 
 use crate::engine::cell::{TaskPtr, Token};
+use crate::engine::current;
 use crate::queue::priority::Priority;
 use crate::sync::{AtomicU32, Mutex, Ordering, lock};
 
 /// One in this many takes comes from tasks with long polls, if there are others.
 const LONG_EVERY: u32 = 4;
 
+/// How many successors in a row may overtake other woken tasks.
+const SUCCESSORS_MAX: u32 = 3;
+
 /// The woken tasks of one priority.
 #[derive(Debug, Default)]
 struct WokenQueue {
+    /// Tasks that another task has woken. They go first: most were handed a lock, a permit or memory, which is unused
+    /// until they are polled.
+    successors: VecDeque<Token>,
     short: VecDeque<Token>,
     /// Tasks whose last poll was long. They queue behind the others, but do not starve.
     long: VecDeque<Token>,
     takes: u32,
+    /// How many successors have overtaken the first of `short`.
+    overtaken: u32,
 }
 
 impl WokenQueue {
     fn take(&mut self) -> Option<Token> {
         self.takes = self.takes.wrapping_add(1);
-        let (first, second) = match self.takes % LONG_EVERY {
-            0 => (&mut self.long, &mut self.short),
-            _ => (&mut self.short, &mut self.long),
-        };
-        first.pop_front().or_else(|| second.pop_front())
+        match self.takes % LONG_EVERY {
+            0 => self.long.pop_front().or_else(|| self.take_short()),
+            _ => self.take_short().or_else(|| self.long.pop_front()),
+        }
+    }
+
+    fn take_short(&mut self) -> Option<Token> {
+        if self.short.is_empty() {
+            return self.successors.pop_front();
+        }
+        if self.overtaken < SUCCESSORS_MAX && !self.successors.is_empty() {
+            self.overtaken += 1;
+            return self.successors.pop_front();
+        }
+        self.overtaken = 0;
+        self.short.pop_front()
     }
 
     fn len(&self) -> usize {
-        self.short.len() + self.long.len()
+        self.successors.len() + self.short.len() + self.long.len()
     }
 }
 
@@ -51,6 +71,8 @@ impl WokenTasks {
         let mut queue = lock(&self.queues[priority.index()].0);
         if is_long {
             queue.long.push_back(token)
+        } else if current::is_any() {
+            queue.successors.push_back(token)
         } else {
             queue.short.push_back(token)
         }
@@ -78,8 +100,8 @@ impl WokenTasks {
     /// Takes the token of one task, if it is here.
     pub(crate) fn take_task(&self, level: usize, task: TaskPtr) -> Option<Token> {
         let mut queue = lock(&self.queues[level].0);
-        let WokenQueue { short, long, .. } = &mut *queue;
-        let token = [short, long].into_iter().find_map(|part| {
+        let WokenQueue { successors, short, long, .. } = &mut *queue;
+        let token = [successors, short, long].into_iter().find_map(|part| {
             let place = part.iter().position(|token| token.task().ptr() == task)?;
             part.remove(place)
         });

@@ -287,3 +287,54 @@ async fn a_task_uses_timers_and_tasks_of_the_user_s_runtime() {
     assert_eq!(soon(scheduler.submit(task).unwrap()).await, Ok(7));
     settle().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_is_handed_a_permit_does_not_wait_for_a_thousand_others() {
+    let (scheduler, gate) = (scheduler(1002), Gate::new());
+    let polls = Arc::new(AtomicUsize::new(0));
+    let (own_gate, count) = (gate.clone(), Arc::clone(&polls));
+    let successor = Task::new(async move {
+        own_gate.pass().await;
+        count.load(Ordering::SeqCst)
+    });
+    let successor = scheduler.submit(successor).unwrap();
+    let _others: Vec<_> = (0..1000).map(|_| scheduler.submit(busy(50, &polls)).unwrap()).collect();
+    let holder = Task::new(async move {
+        poll_again().await;
+        gate.open(1);
+        polls.load(Ordering::SeqCst)
+    });
+    let released = soon(scheduler.submit(holder).unwrap()).await.unwrap();
+    let between = soon(successor).await.unwrap() - released;
+    assert!(between <= 64, "{between} polls went first, more than a driver takes at once");
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_that_wake_each_other_do_not_starve_the_rest() {
+    const PAIRS: usize = 200;
+    const ROUNDS: usize = 100;
+    let scheduler = scheduler(2 * PAIRS + 1);
+    let passes = Arc::new(AtomicUsize::new(0));
+    for _ in 0..PAIRS {
+        let (left, right) = (Gate::new(), Gate::new());
+        left.open(1);
+        for (own, other) in [(left.clone(), right.clone()), (right, left)] {
+            let passes = Arc::clone(&passes);
+            let player = Task::new(async move {
+                for _ in 0..ROUNDS {
+                    own.pass().await;
+                    passes.fetch_add(1, Ordering::SeqCst);
+                    other.open(1);
+                }
+            });
+            drop(scheduler.submit(player).unwrap());
+        }
+    }
+    let bystander = Task::new(async move {
+        let before = passes.load(Ordering::SeqCst);
+        poll_again().await;
+        passes.load(Ordering::SeqCst) - before
+    });
+    let between = soon(scheduler.submit(bystander).unwrap()).await.unwrap();
+    assert!((1..PAIRS).contains(&between), "{between} polls went first");
+}
