@@ -366,7 +366,28 @@ mod kernel {
             let flags = libc::MAP_SHARED | libc::MAP_FIXED;
             // SAFETY: it replaces pages of this area, to which nothing refers.
             let secret = unsafe { libc::mmap(base, self.len, access, flags, file.as_raw_fd(), 0) };
-            mapped("mmap(memfd_secret)", secret).map(|_| ())
+            mapped("mmap(memfd_secret)", secret)?;
+            self.touch_pages()
+        }
+
+        /// Makes the kernel provide each page now.
+        ///
+        /// Some kernels, such as Linux 7.3, check the limit of locked memory at the first access and not in `mmap`. Beyond
+        /// it, an access of ours would end the process by SIGBUS, while one by a system call only fails. `mlock` and
+        /// `MADV_POPULATE_WRITE` refuse secret memory.
+        fn touch_pages(&self) -> Result<(), Denied> {
+            for offset in (0..self.len).step_by(page_bytes()) {
+                let byte = self.base().as_ptr().wrapping_add(offset);
+                // SAFETY: it writes one byte of this area, to which nothing refers. The function of libc might do so
+                // without the kernel.
+                let written = unsafe {
+                    libc::syscall(libc::SYS_getrandom, byte, 1_usize, libc::GRND_INSECURE)
+                };
+                check("locking a page of memfd_secret", if written == 1 { 0 } else { -1 })?;
+                // SAFETY: as above, and the page is there now.
+                unsafe { byte.write(0) };
+            }
+            Ok(())
         }
 
         /// Only for the end of the area, when nothing refers to the pages.
