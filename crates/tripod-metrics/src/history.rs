@@ -26,7 +26,6 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-use std::collections::HashMap;
 use std::error::Error;
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -40,9 +39,9 @@ pub use tripod_history::{
 
 use crate::collector::MetricsCollector;
 use crate::definition::Definition;
+use crate::frames::Number;
 use crate::samples::{Part, Sample};
-use crate::scan::{FamilyScan, Scan};
-use crate::series::SeriesId;
+use crate::scan::{Columns, Reader, Scan};
 use crate::snapshot::Kind;
 
 /// The series that says that the process was there.
@@ -129,8 +128,7 @@ impl MetricsCollector {
 pub(crate) struct Recorder {
     store: Arc<Store>,
     constant_labels: Vec<(String, String)>,
-    /// The series of each family, by its ID and in order of their positions.
-    families: HashMap<u64, Vec<Known>>,
+    columns: Columns<ColumnId>,
     /// The series `up`, if the program has none of its own.
     up: Option<ColumnId>,
     logged: Option<SystemTime>,
@@ -138,11 +136,11 @@ pub(crate) struct Recorder {
     row: Vec<(ColumnId, f64)>,
 }
 
-/// A series that is in the store.
-#[derive(Debug)]
-struct Known {
-    id: SeriesId,
-    columns: Box<[(Part, ColumnId)]>,
+/// The row of a tick, while it is collected.
+struct NextRow<'a> {
+    store: &'a Store,
+    values: &'a mut Vec<(ColumnId, f64)>,
+    now_ms: i64,
 }
 
 impl Recorder {
@@ -152,17 +150,16 @@ impl Recorder {
             tracing::warn!(%error, "cannot register the metrics of the history");
         }
         let constant_labels = collector.constant_labels().to_vec();
-        let (families, row) = (HashMap::new(), Vec::new());
-        Self { store, constant_labels, families, up: None, logged: None, row }
+        let (columns, row) = (Columns::new(&constant_labels), Vec::new());
+        Self { store, constant_labels, columns, up: None, logged: None, row }
     }
 
     /// Appends the numbers of a tick and runs due maintenance.
     pub(crate) fn tick(&mut self, scan: &Scan) {
         let now_ms = unix_ms(scan.time);
         self.row.clear();
-        for family in &scan.families {
-            self.add(family, now_ms);
-        }
+        self.columns
+            .follow(scan, &mut NextRow { store: &self.store, values: &mut self.row, now_ms });
         // As a Prometheus has it for each target, unless the program has a family of this name.
         let has_own = scan.families.iter().any(|family| family.set.definition.name == UP);
         if has_own {
@@ -179,9 +176,7 @@ impl Recorder {
 
     /// Ends all series, and writes everything that is not in a file yet.
     pub(crate) fn end(&mut self, now: SystemTime) {
-        for known in self.families.drain().flat_map(|(_, known)| known) {
-            known.retire(&self.store, unix_ms(now));
-        }
+        self.columns.drain().for_each(|column| self.store.retire(column, unix_ms(now)));
         self.retire_up(unix_ms(now));
         self.maintain(now, Store::flush);
     }
@@ -195,31 +190,6 @@ impl Recorder {
     fn retire_up(&mut self, now_ms: i64) {
         if let Some(up) = self.up.take() {
             self.store.retire(up, now_ms);
-        }
-    }
-
-    fn add(&mut self, family: &FamilyScan, now_ms: i64) {
-        let Self { store, constant_labels, families, row, .. } = self;
-        let known = families.entry(family.set.id()).or_default();
-        // First, since another series may have the same labels now.
-        retire_ended(store, known, family, now_ms);
-        if known.len() < family.len() {
-            let mut old = std::mem::take(known).into_iter().peekable();
-            let mut known_as = |id| old.next_if(|own| own.id == id);
-            let series = family.iter().map(|(id, _)| id);
-            *known = series
-                .map(|id| known_as(id).unwrap_or_else(|| Known { id, columns: Box::default() }))
-                .collect();
-        }
-        for (known, (id, samples)) in known.iter_mut().zip(family.iter()) {
-            let parts = known.columns.iter().map(|(part, _)| *part);
-            if !parts.eq(samples.iter().map(|sample| sample.part)) {
-                let Some(own) = family.set.labels(id) else { continue };
-                let labels = [&constant_labels[..], &own].concat();
-                known.register(store, &family.set.definition, &labels, samples, now_ms);
-            }
-            let values = samples.iter().map(|sample| sample.number.as_f64());
-            row.extend(known.columns.iter().map(|(_, column)| *column).zip(values));
         }
     }
 
@@ -247,46 +217,26 @@ impl Recorder {
     }
 }
 
-/// Ends those of the `known` series that are not in the scan of their family.
-fn retire_ended(store: &Store, known: &mut Vec<Known>, family: &FamilyScan, now_ms: i64) {
-    let mut series = family.iter().map(|(id, _)| id).peekable();
-    known.retain(|own| {
-        while series.next_if(|id| id.position < own.id.position).is_some() {}
-        let is_there = series.peek() == Some(&own.id);
-        if !is_there {
-            own.retire(store, now_ms);
-        }
-        is_there
-    });
-}
+impl Reader for NextRow<'_> {
+    type Column = ColumnId;
 
-impl Known {
-    fn retire(&self, store: &Store, now_ms: i64) {
-        self.columns.iter().for_each(|(_, column)| store.retire(*column, now_ms));
+    fn open(
+        &mut self,
+        family: &Definition,
+        labels: &[(String, String)],
+        Sample { part, .. }: Sample,
+    ) -> Option<ColumnId> {
+        Some(
+            self.store.column(&labels_of(&family.name, labels, part), kind_of(family.kind(), part)),
+        )
     }
 
-    /// Gives each sample a column. An exponential histogram gets further buckets as it grows.
-    fn register(
-        &mut self,
-        store: &Store,
-        definition: &Definition,
-        labels: &[(String, String)],
-        samples: &[Sample],
-        now_ms: i64,
-    ) {
-        let mut before = std::mem::take(&mut self.columns).into_vec();
-        let column_of = |Sample { part, .. }: &Sample| {
-            let column = match before.iter().position(|(own, _)| own == part) {
-                Some(place) => before.swap_remove(place).1,
-                None => {
-                    let labels = labels_of(&definition.name, labels, *part);
-                    store.column(&labels, kind_of(definition.kind(), *part))
-                }
-            };
-            (*part, column)
-        };
-        self.columns = samples.iter().map(column_of).collect();
-        before.iter().for_each(|(_, column)| store.retire(*column, now_ms));
+    fn retire(&mut self, column: ColumnId) {
+        self.store.retire(column, self.now_ms);
+    }
+
+    fn write(&mut self, column: ColumnId, number: Number) {
+        self.values.push((column, number.as_f64()));
     }
 }
 

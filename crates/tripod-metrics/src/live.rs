@@ -8,8 +8,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use crate::snapshot::Snapshot;
-use crate::stream::{Feed, Frame, Subscription, Take};
+use crate::definition::Definition;
+use crate::samples::Sample;
+use crate::scan::{Columns, Reader, Scan};
+use crate::stream::{Encoder, FamilyInfo, Frame, Number, Subscription, Take};
+use crate::wire::unix_ms;
 
 /// How long the first subscriber may wait for its sampler.
 const READY_TIMEOUT: Duration = Duration::from_millis(100);
@@ -23,9 +26,17 @@ pub(crate) struct Live {
 
 #[derive(Debug)]
 struct Source {
-    feed: Feed,
+    columns: Columns<u32>,
+    next: NextFrame,
     /// The key frame of the last tick, once a subscriber has needed it. After a restart, many come at once.
     key_frame: Option<Arc<[u8]>>,
+}
+
+/// The encoder, and the values that were collected for its next frame.
+#[derive(Debug)]
+struct NextFrame {
+    encoder: Encoder,
+    values: Vec<(u32, Number)>,
 }
 
 #[derive(Debug, Default)]
@@ -64,14 +75,15 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Live {
-    pub(crate) fn new(epoch: u64) -> Self {
-        let source = Source { feed: Feed::new(epoch), key_frame: None };
+    pub(crate) fn new(epoch: u64, constant_labels: &[(String, String)]) -> Self {
+        let next = NextFrame { encoder: Encoder::new(epoch), values: Vec::new() };
+        let source = Source { columns: Columns::new(constant_labels), next, key_frame: None };
         Self { source: Mutex::new(source), subscribers: Mutex::default() }
     }
 
     /// Sends the changes to every subscriber.
-    pub(crate) fn tick(&self, snapshot: &Snapshot) {
-        let frame = locked(&self.source).tick(snapshot);
+    pub(crate) fn tick(&self, scan: &Scan) {
+        let frame = locked(&self.source).tick(scan);
         let bytes: Arc<[u8]> = frame.bytes.into();
         self.for_each(|state| {
             state.subscription.offer(frame.kind, Arc::clone(&bytes));
@@ -126,14 +138,42 @@ impl Live {
 }
 
 impl Source {
-    fn tick(&mut self, snapshot: &Snapshot) -> Frame {
+    fn tick(&mut self, scan: &Scan) -> Frame {
         self.key_frame = None;
-        self.feed.tick(snapshot)
+        self.next.values.clear();
+        self.columns.follow(scan, &mut self.next);
+        self.next.encoder.tick(unix_ms(scan.time), &self.next.values)
     }
 
     fn key_frame(&mut self) -> Arc<[u8]> {
-        let key_frame = self.key_frame.get_or_insert_with(|| self.feed.key_frame().bytes.into());
+        let key_frame =
+            self.key_frame.get_or_insert_with(|| self.next.encoder.key_frame().bytes.into());
         Arc::clone(key_frame)
+    }
+}
+
+impl Reader for NextFrame {
+    type Column = u32;
+
+    fn open(
+        &mut self,
+        family: &Definition,
+        labels: &[(String, String)],
+        Sample { part, number }: Sample,
+    ) -> Option<u32> {
+        let (name, mut text) = (format!("{}{}", family.name, part.suffix()), String::new());
+        let (help, unit) = (&family.help, family.unit.as_deref());
+        let info = FamilyInfo { name: &name, help, unit, kind: family.kind() };
+        let labels = labels.iter().map(|(name, value)| (&**name, &**value));
+        self.encoder.add(info, labels.chain(part.label_text(&mut text)), number).ok()
+    }
+
+    fn retire(&mut self, column: u32) {
+        self.encoder.retire(column);
+    }
+
+    fn write(&mut self, column: u32, number: Number) {
+        self.values.push((column, number));
     }
 }
 

@@ -190,8 +190,8 @@ impl Followers {
         let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         let epoch = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
         Self {
+            live: Arc::new(Live::new(epoch, collector.constant_labels())),
             collector,
-            live: Arc::new(Live::new(epoch)),
             rates: Mutex::default(),
             #[cfg(feature = "history")]
             recorder,
@@ -200,19 +200,20 @@ impl Followers {
 
     fn tick(&self) {
         self.collector.maintain();
-        let scan = self.collector.scan(self.extent());
+        let is_followed = self.live.subscriber_count() > 0;
+        let scan = self.collector.scan(if is_followed { Extent::All } else { self.extent() });
         #[cfg(feature = "history")]
         if let Some(recorder) = &self.recorder {
             recorder.lock().unwrap_or_else(PoisonError::into_inner).tick(&scan);
         }
-        self.rates.lock().unwrap_or_else(PoisonError::into_inner).tick(scan);
-        if self.live.subscriber_count() > 0 {
-            self.send_frame();
+        if is_followed {
+            self.live.tick(&scan);
         }
+        self.rates.lock().unwrap_or_else(PoisonError::into_inner).tick(scan);
     }
 
     fn send_frame(&self) {
-        self.live.tick(&self.collector.snapshot());
+        self.live.tick(&self.collector.scan(Extent::All));
     }
 
     fn extent(&self) -> Extent {

@@ -3,6 +3,8 @@
 //! A [`Sampler`](crate::Sampler) reads them at every tick, so this has to be cheap. Names are looked up for new series
 //! only, or when somebody asks.
 
+mod columns;
+
 use std::time::SystemTime;
 
 use crate::cells::Sums;
@@ -10,6 +12,7 @@ use crate::samples::{self, Part, Sample};
 use crate::series::{Cell, SeriesId, SeriesSet, SeriesView, ValueView};
 use crate::snapshot::{self, Kind};
 use crate::sync::Arc;
+pub(crate) use columns::{Columns, Reader};
 
 /// The numbers of all series.
 #[derive(Debug)]
@@ -33,7 +36,6 @@ pub(crate) struct FamilyScan {
 pub(crate) enum Extent {
     /// Those of counters, and the sums and counts of histograms and summaries.
     Cumulative,
-    #[cfg_attr(not(feature = "history"), allow(dead_code, reason = "only the history needs them"))]
     All,
 }
 
@@ -57,8 +59,7 @@ impl FamilyScan {
         Self { set, series, samples }
     }
 
-    #[cfg(feature = "history")]
-    pub(crate) fn len(&self) -> usize {
+    fn len(&self) -> usize {
         self.series.len()
     }
 
