@@ -62,6 +62,9 @@ fn build(root: &Path) -> Result<Vec<u8>, TaskError> {
         "--crate-type=cdylib",
         "--profile=web",
         "--target=wasm32-unknown-unknown",
+        "--",
+        // Otherwise each call and each address takes five bytes.
+        "-Clink-arg=--compress-relocations",
     ];
     let command = format!("cargo {}", arguments.join(" "));
     let built = Command::new(cargo_program())

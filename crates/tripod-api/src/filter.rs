@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::limits;
 use crate::{TaskState, Time};
 
+const PARAMETERS: &str =
+    "queue, state, kind, label, added_from, added_before, limit, cursor, search";
+
 /// Selects tasks, the newest first. A task must match every field that is set.
 ///
 /// # Examples
@@ -120,8 +123,17 @@ impl Filter {
     /// # Errors
     /// [`QueryError`] for the first parameter that is unknown or has an invalid value.
     pub fn from_query(query: &str) -> Result<Self, QueryError> {
+        Self::parse(query, None)
+    }
+
+    /// Parses a query string, which may have a `search` if there is a place for it.
+    fn parse(query: &str, mut search: Option<&mut String>) -> Result<Self, QueryError> {
         let mut filter = Self::default();
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+            if let Some(search) = search.as_deref_mut().filter(|_| name == "search") {
+                *search = value.into_owned();
+                continue;
+            }
             let wrong = |problem: &dyn Display| QueryError::invalid(&name, &value, problem);
             match &*name {
                 "queue" => filter.queue = Some(value.into_owned()),
@@ -150,13 +162,62 @@ impl Filter {
                         Some(cursor.map_err(|_| wrong(&"write the `next` of a response"))?);
                 }
                 _ => {
-                    let known =
-                        "queue, state, kind, label, added_from, added_before, limit, cursor";
+                    let known = if search.is_some() {
+                        PARAMETERS
+                    } else {
+                        PARAMETERS.trim_end_matches(", search")
+                    };
                     return Err(QueryError::Unknown { name: name.into_owned(), known });
                 }
             }
         }
         Ok(filter)
+    }
+}
+
+/// A filter and a text: the query of `GET /v1/tasks` and `GET /v1/tasks/summary`.
+///
+/// # Examples
+/// ```
+/// use tripod_api::Search;
+///
+/// let search = Search::from_query("queue=mail&search=no+route")?;
+/// assert_eq!(search.text, "no route");
+/// assert_eq!(search.to_query(), "queue=mail&search=no+route");
+/// # Ok::<(), tripod_api::QueryError>(())
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Search {
+    /// The filter.
+    pub filter: Filter,
+    /// Only tasks with this text in their kind, keys, labels, payload or last error. ASCII letters match in either case.
+    pub text: String,
+}
+
+impl From<Filter> for Search {
+    fn from(filter: Filter) -> Self {
+        Self { filter, text: String::new() }
+    }
+}
+
+impl Search {
+    /// Returns the query string, without a question mark.
+    #[must_use]
+    pub fn to_query(&self) -> String {
+        let mut query = form_urlencoded::Serializer::for_suffix(self.filter.to_query(), 0);
+        if !self.text.is_empty() {
+            query.append_pair("search", &self.text);
+        }
+        query.finish()
+    }
+
+    /// Parses a query string.
+    ///
+    /// # Errors
+    /// As [`Filter::from_query`].
+    pub fn from_query(query: &str) -> Result<Self, QueryError> {
+        let mut text = String::new();
+        Ok(Self { filter: Filter::parse(query, Some(&mut text))?, text })
     }
 }
 

@@ -31,6 +31,7 @@
 //! ```
 
 mod access;
+mod attempt;
 mod command;
 mod event;
 mod filter;
@@ -39,33 +40,41 @@ pub mod limits;
 mod named_enum;
 mod problem;
 mod queue;
+mod rate;
 mod submission;
 mod summary;
 mod task;
 mod time;
 mod why;
+mod worker;
+mod workload;
 
 pub use access::{Access, Session, SignIn, SignInCode};
+pub use attempt::{FailedAttempt, FailedAttempts};
 pub use command::{COMMAND_QUEUE, Command, OutputRange, Stream, WAITS_IN_LINE, Word};
 pub use event::{EventFilter, Missed, TaskEvent};
-pub use filter::{BulkAction, Filter, QueryError, Rescheduling, Selection};
+pub use filter::{BulkAction, Filter, QueryError, Rescheduling, Search, Selection};
 pub use lease::{
     Claim, Completion, Completions, Failure, Failures, Heartbeat, Heartbeats, Lease, LeaseRequest,
     Leases, Releases, Retry,
 };
 pub use problem::{Problem, ProblemKind};
 pub use queue::{
-    NewSchedule, Queue, QueueSettings, Queues, Rate, Retention, Schedule, Schedules, StateCounts,
+    NewSchedule, Queue, QueueSettings, Queues, Rate, Retention, Schedule, ScheduleState,
+    ScheduleStates, Schedules, StateCounts,
 };
+pub use rate::ParseRateError;
 pub use serde_json::value::{RawValue, to_raw_value as to_raw};
 pub use submission::{Added, AddedTasks, NewTasks, Submission};
-pub use summary::{ErrorCount, Summary};
+pub use summary::{ErrorCount, ReasonCount, Summary};
 pub use task::{
     Backoff, Dependents, Durability, End, Holder, NewTask, Priority, Task, TaskAnswer, TaskAnswers,
     TaskPage, TaskState, Unique,
 };
 pub use time::{ParseTimeError, Time};
 pub use why::{Reason, ReasonKind, Why};
+pub use worker::{Demand, Workers};
+pub use workload::{Estimate, FailedCommand, Run, RunningCommand, Workload};
 
 /// The default port of a server: `TRIP` on a phone keypad.
 pub const DEFAULT_PORT: u16 = 8747;

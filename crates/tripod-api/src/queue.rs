@@ -70,6 +70,23 @@ impl Default for QueueSettings {
     }
 }
 
+impl QueueSettings {
+    /// Returns the limits on starts as phrases, such as "4 at once" and "100/min for each key".
+    #[must_use]
+    pub fn limits(&self) -> Vec<String> {
+        let mut limits = Vec::new();
+        let all = [
+            (self.concurrency, self.rate, ""),
+            (self.key_concurrency, self.key_rate, " for each key"),
+        ];
+        for (concurrency, rate, whose) in all {
+            limits.extend(concurrency.map(|tasks| format!("{tasks} at once{whose}")));
+            limits.extend(rate.map(|rate| format!("{rate}{whose}")));
+        }
+        limits
+    }
+}
+
 /// The number of tasks in each state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -85,6 +102,20 @@ pub struct StateCounts {
 }
 
 impl StateCounts {
+    /// Returns the number of tasks in `state`.
+    #[must_use]
+    pub const fn of(&self, state: TaskState) -> u32 {
+        match state {
+            TaskState::Blocked => self.blocked,
+            TaskState::Queued => self.queued,
+            TaskState::Running => self.running,
+            TaskState::Stopping => self.stopping,
+            TaskState::Succeeded => self.succeeded,
+            TaskState::Dead => self.dead,
+            TaskState::Cancelled => self.cancelled,
+        }
+    }
+
     /// Calls `count` for each state.
     pub fn new(count: impl Fn(TaskState) -> u32) -> Self {
         let mut counts = Self::default();
@@ -151,7 +182,7 @@ fn utc() -> String {
     "UTC".to_owned()
 }
 
-/// A schedule and its next run.
+/// The part of a [`ScheduleState`] that servers of every version send.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Schedule {
@@ -167,10 +198,42 @@ pub struct Schedule {
     pub next: Time,
 }
 
-/// All schedules, by name: `GET /v1/schedules`.
+/// The part of [`ScheduleStates`] that servers of every version send.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Schedules {
     /// The schedules.
     pub schedules: Vec<Schedule>,
+}
+
+/// A schedule, with its state and its next times.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "Schedule"))]
+pub struct ScheduleState {
+    /// The name of the schedule.
+    pub name: String,
+    /// When the task is added, as a cron expression.
+    pub cron: String,
+    /// The time zone of the cron expression.
+    pub zone: String,
+    /// The queue to which the task is added.
+    pub queue: String,
+    /// When the task is added next, unless the schedule is paused.
+    pub next: Time,
+    /// The four times after that.
+    #[serde(default)]
+    pub later: Vec<Time>,
+    /// Whether it skips its times.
+    #[serde(default)]
+    pub is_paused: bool,
+}
+
+/// All schedules, by name: `GET /v1/schedules`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "Schedules"))]
+pub struct ScheduleStates {
+    /// The schedules.
+    pub schedules: Vec<ScheduleState>,
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{StateCounts, Time};
+use crate::{ReasonKind, StateCounts, Time};
 
 /// How many tasks match a filter: `GET /v1/tasks/summary`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,6 +12,18 @@ pub struct Summary {
     pub counts: StateCounts,
     /// The errors of their last attempts, the most frequent first; at most 20.
     pub errors: Vec<ErrorCount>,
+    /// What the waiting ones wait for. Each counts once, for its first reason.
+    pub reasons: Vec<ReasonCount>,
+}
+
+/// How many tasks wait for the same reason.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ReasonCount {
+    /// The reason.
+    pub reason: ReasonKind,
+    /// The number of tasks.
+    pub tasks: u32,
 }
 
 /// How many tasks have failed with the same error.

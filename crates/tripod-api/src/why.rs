@@ -60,3 +60,19 @@ pub enum ReasonKind {
     #[serde(other)]
     Other,
 }
+
+impl ReasonKind {
+    /// Returns what tasks wait for, as a phrase that follows "waiting for".
+    #[must_use]
+    pub const fn awaited(self) -> &'static str {
+        match self {
+            Self::After => "other tasks",
+            Self::NotDue => "a start time or the next attempt",
+            Self::Paused => "the queue to be resumed",
+            Self::Full => "a limit of running tasks",
+            Self::Rate => "a rate limit",
+            Self::InLine => "a worker",
+            Self::Other => "something else",
+        }
+    }
+}

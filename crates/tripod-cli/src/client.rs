@@ -23,6 +23,7 @@ mod dashboard;
 mod events;
 mod list;
 mod log;
+mod queues;
 mod schedules;
 mod server;
 mod show;
@@ -34,7 +35,7 @@ pub(crate) mod why;
 /// The verbs that need a server.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    Add(add::AddArgs),
+    Add(Box<add::AddArgs>),
     Ls(list::LsArgs),
     Show(show::ShowArgs),
     Log(log::LogArgs),
@@ -45,7 +46,7 @@ pub(crate) enum Verb {
     Reschedule(change::RescheduleArgs),
     Pause(change::PauseArgs),
     Resume(change::ResumeArgs),
-    Queues(list::QueuesArgs),
+    Queues(queues::QueuesArgs),
     Schedules(schedules::SchedulesArgs),
     Top(top::TopArgs),
     Dashboard(dashboard::DashboardArgs),
@@ -136,7 +137,7 @@ pub(crate) fn main(verb: &Verb) -> ExitCode {
             Verb::Reschedule(args) => change::reschedule(args).await,
             Verb::Pause(args) => change::pause(args).await,
             Verb::Resume(args) => change::resume(args).await,
-            Verb::Queues(args) => list::queues(args).await,
+            Verb::Queues(args) => queues::run(args).await,
             Verb::Schedules(args) => schedules::run(args).await,
             Verb::Top(args) => top::run(args).await,
             Verb::Dashboard(args) => dashboard::run(args).await,

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use axum::Router;
 use axum::extract::Request;
 use axum::http::header::HOST;
 use axum::http::uri::Authority;
@@ -22,7 +23,7 @@ pub(crate) enum Hosts {
 }
 
 /// Serves the dashboard at `/` and `/metrics`, in the format that the scraper accepts, until the runtime ends.
-/// Returns the address.
+/// The routes in `own` go first. Returns the address.
 ///
 /// # Errors
 /// If the runtime cannot use the listener, or there can be no thread for the live metrics.
@@ -30,11 +31,12 @@ pub(crate) fn start(
     listener: std::net::TcpListener,
     collector: &MetricsCollector,
     hosts: Hosts,
+    own: Router,
 ) -> io::Result<SocketAddr> {
     let address = listener.local_addr()?;
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
-    let router = dashboard::router(collector)?;
+    let router = own.fallback_service(dashboard::router(collector)?);
     let router = match hosts {
         Hosts::Local => router.layer(middleware::from_fn(refuse_others)),
         Hosts::Any => router,

@@ -30,6 +30,7 @@ use telemetry::Telemetry;
 use throttle::{PressureThrottle, Reading, Shortage};
 
 pub(crate) mod command;
+pub(crate) mod eta;
 pub(crate) mod gate;
 pub(crate) mod learning;
 pub(crate) mod monitor;
@@ -38,6 +39,7 @@ mod slots;
 mod submitted;
 mod telemetry;
 pub(crate) mod throttle;
+mod workload;
 
 /// The default budget, as a share of the available memory. The rest is for the page cache and for
 /// other programs.

@@ -50,6 +50,7 @@ mod body;
 mod command_queue;
 pub(crate) mod commands;
 mod dashboard;
+mod demand;
 mod directory;
 mod events;
 mod head;
@@ -310,6 +311,7 @@ fn create_server(
         memory: Memory::new(machine::own_memory_bytes().unwrap_or(0) / 8),
         is_stopping: watch::Sender::new(false),
         commands_held: Mutex::new(None),
+        demands: demand::Demands::new(),
         is_disk_full: AtomicBool::new(false),
     })
 }
@@ -410,12 +412,13 @@ fn routes() -> Vec<Arc<Route>> {
         tasks::routes(),
         leases::routes(),
         queues::routes(),
+        queues::schedule_routes(),
         events::routes(),
         health::routes(),
         dashboard::routes(),
         why::routes(),
     ];
-    all.into_iter().flatten().chain([output::route()]).map(Arc::new).collect()
+    all.into_iter().flatten().chain([output::route(), demand::route()]).map(Arc::new).collect()
 }
 
 /// Who can connect to the address of the server.

@@ -10,8 +10,9 @@
 //! # Examples
 //! ```
 //! use axum::Router;
+//! use tripod_dashboard::Host;
 //!
-//! let page: Router = tripod_dashboard::router();
+//! let page: Router = tripod_dashboard::router(Host::default());
 //! // Below a path, the page needs the slash at its end: https://example.com/status/
 //! let service: Router = Router::new().nest("/status/", page);
 //! # drop(service);
@@ -70,16 +71,39 @@ const FILES: [File; 5] = [
 const POLICY: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
+/// What a process offers besides live metrics. The page asks for nothing else.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Host {
+    /// The API of a task server, below `/v1`.
+    pub has_tasks: bool,
+    /// A run of commands, at `/v1/run`.
+    pub has_run: bool,
+    /// The query API of Prometheus, below `/api/v1`.
+    pub has_queries: bool,
+}
+
+impl Host {
+    /// Describes it to the page, which sees by `page` that it is outdated after an upgrade.
+    fn to_json(self) -> String {
+        let Self { has_tasks, has_run, has_queries } = self;
+        let page = FILES.iter().fold(0, |all, file| all ^ file.checksum());
+        format!(
+            r#"{{"page":"{page:x}","has_tasks":{has_tasks},"has_run":{has_run},"has_queries":{has_queries}}}"#
+        )
+    }
+}
+
 /// Creates a router with the page at `/`, and its other files below `/dashboard`.
-pub fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
-    FILES.iter().fold(Router::new(), |router, file| {
+pub fn router<S: Clone + Send + Sync + 'static>(host: Host) -> Router<S> {
+    let about = get(async move || ([(CONTENT_TYPE, "application/json")], host.to_json()));
+    FILES.iter().fold(Router::new().route("/dashboard/host.json", about), |router, file| {
         router.route(file.path, get(async move |headers: HeaderMap| file.answer(&headers)))
     })
 }
 
 impl File {
     fn answer(&'static self, request: &HeaderMap) -> Response {
-        let tag = self.tag();
+        let tag = format!("W/\"{:016x}\"", self.checksum());
         let is_known = request.get_all(IF_NONE_MATCH).iter().any(|known| holds(known, &tag));
         let is_packed = request.get_all(ACCEPT_ENCODING).iter().any(|value| holds(value, "gzip"));
         let mut response = Response::new(match (is_known, is_packed) {
@@ -108,9 +132,9 @@ impl File {
     }
 
     /// Identifies the content: a gzip file ends with its checksum and length.
-    fn tag(&self) -> String {
+    fn checksum(&self) -> u64 {
         let end = self.gzip.last_chunk::<8>().expect("a gzip file has a trailer");
-        format!("W/\"{:016x}\"", u64::from_le_bytes(*end))
+        u64::from_le_bytes(*end)
     }
 
     fn unpacked(&self) -> Vec<u8> {
@@ -140,7 +164,7 @@ mod tests {
             request = request.header(name, *value);
         }
         let request = request.body(Body::empty()).unwrap();
-        let (head, body) = router::<()>().call(request).await.unwrap().into_parts();
+        let (head, body) = router::<()>(Host::default()).call(request).await.unwrap().into_parts();
         (head.status, head.headers, to_bytes(body, usize::MAX).await.unwrap().to_vec())
     }
 

@@ -129,6 +129,10 @@ pub(crate) enum Action {
     Shed {
         tasks: Vec<TaskId>,
     },
+    PauseSchedule {
+        name: Arc<str>,
+        paused: bool,
+    },
 }
 
 variants!(Action {
@@ -156,6 +160,7 @@ variants!(Action {
     21 => Resumed { after_ms },
     22 => RemoveQueue { queue },
     23 => Shed { tasks },
+    24 => PauseSchedule { name, paused },
 });
 
 /// What happens to a task after a failed attempt.

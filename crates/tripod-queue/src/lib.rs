@@ -34,7 +34,10 @@ pub use effect::{Effect, Refusal};
 pub use engine::{Change, Durability, Lease};
 pub use error::{OpenError, QueueError};
 pub use queue::{Answers, DurableQueue, DurableQueueBuilder, Enqueued, LeaseRequest};
-pub use table::{ErrorCount, Filter, Page, QueueInfo, Reason, ScheduleInfo, Summary, Table};
+pub use table::{
+    ErrorCount, FailedAttempt, Filter, Obstacle, Page, QueueInfo, Reason, ScheduleInfo, Search,
+    Summary, Table,
+};
 pub use task::{EndInfo, LeaseInfo, NewTask, TaskId, TaskInfo, TaskState};
 pub use task_queue::{Attempt, Failure, Registration, Shutdown, TaskQueue};
 pub use telemetry::TelemetryError;

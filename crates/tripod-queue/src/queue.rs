@@ -24,7 +24,9 @@ use crate::open::restore;
 use crate::snapshot::SnapshotError;
 use crate::snapshots;
 use crate::syncer;
-use crate::table::{Filter, Page, QueueInfo, ScheduleInfo, Summarizer, Summary, Table, next_time};
+use crate::table::{
+    Filter, Page, QueueInfo, ScheduleInfo, Search, Summarizer, Summary, Table, next_time,
+};
 use crate::task::{NewTask, TaskId, TaskInfo, TaskState, whole_ms};
 use crate::telemetry::Telemetry;
 use crate::time::Timestamp;
@@ -629,6 +631,18 @@ impl DurableQueue {
         self.enqueue(task).await
     }
 
+    /// Pauses or resumes a schedule. A paused one skips its times, and stays paused if it is replaced.
+    ///
+    /// # Errors
+    /// [`QueueError::Refused`] if the schedule does not exist, and the errors of every call.
+    pub async fn pause_schedule(
+        &self,
+        name: impl Into<Arc<str>>,
+        paused: bool,
+    ) -> Result<(), QueueError> {
+        self.act(Action::PauseSchedule { name: name.into(), paused }).await.map(drop)
+    }
+
     /// Removes a schedule; tasks that it has added stay.
     ///
     /// # Errors
@@ -657,10 +671,23 @@ impl DurableQueue {
         below: Option<TaskId>,
         tasks_max: usize,
     ) -> Result<Page, QueueError> {
+        self.search(&filter.clone().into(), below, tasks_max)
+    }
+
+    /// As [`tasks`](Self::tasks), for a filter with a text.
+    ///
+    /// # Errors
+    /// [`QueueError::Refused`] if the filter names a queue that does not exist.
+    pub fn search(
+        &self,
+        search: &Search,
+        below: Option<TaskId>,
+        tasks_max: usize,
+    ) -> Result<Page, QueueError> {
         let mut page = Page { tasks: Vec::new(), next: below };
         loop {
             let rest = tasks_max - page.tasks.len();
-            let more = self.look(|table| table.tasks(filter, page.next, rest, LOOKS_MAX))?;
+            let more = self.look(|table| table.search(search, page.next, rest, LOOKS_MAX))?;
             page.tasks.extend(more.tasks);
             page.next = more.next;
             if page.next.is_none() || page.tasks.len() == tasks_max {
@@ -669,17 +696,20 @@ impl DurableQueue {
         }
     }
 
-    /// Returns how many tasks match `filter`, by state, and the `errors_max` most frequent errors of their last attempts.
+    /// Returns how many tasks match, by state and by what they wait for, and the `errors_max` most frequent errors of
+    /// their last attempts.
     ///
     /// Checks all tasks, which takes about 30 ms per million. Other calls can use the table in between, so tasks that
     /// change meanwhile may be counted in either state.
     ///
     /// # Errors
     /// [`QueueError::Refused`] if the filter names a queue that does not exist.
-    pub fn summary(&self, filter: &Filter, errors_max: usize) -> Result<Summary, QueueError> {
+    pub fn summary(&self, search: &Search, errors_max: usize) -> Result<Summary, QueueError> {
+        let now = Timestamp::from(std::time::SystemTime::now());
         let (mut summary, mut below) = (Summarizer::default(), None);
         loop {
-            below = self.look(|table| table.summarize(filter, below, LOOKS_MAX, &mut summary))?;
+            below =
+                self.look(|table| table.summarize(now, search, below, LOOKS_MAX, &mut summary))?;
             if below.is_none() {
                 return Ok(summary.finish(errors_max));
             }

@@ -6,6 +6,7 @@
 //! are sent.
 
 mod enqueue;
+mod failures;
 mod finish;
 mod image;
 mod lease;
@@ -15,6 +16,7 @@ mod queue;
 mod rate_limiter;
 mod ready_queue;
 mod record;
+mod search;
 mod set_back;
 mod summary;
 mod tasks;
@@ -26,12 +28,14 @@ mod why;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+pub use failures::FailedAttempt;
 pub(crate) use query::next_time;
 pub use query::{Filter, Page, QueueInfo, ScheduleInfo};
+pub use search::Search;
 pub(crate) use summary::Summarizer;
 pub use summary::{ErrorCount, Summary};
 pub(crate) use weight::TASK_BYTES;
-pub use why::Reason;
+pub use why::{Obstacle, Reason};
 
 use crate::command::{Action, Command, QueueSettings, Schedule};
 use crate::effect::{Effect, Refusal};
@@ -67,6 +71,7 @@ pub struct Table {
     /// When the retention of the oldest ended task may end.
     prune_at: Timestamp,
     schedules: BTreeMap<Arc<str>, Schedule>,
+    paused_schedules: BTreeSet<Arc<str>>,
     /// Blocked tasks to cancel, each with the dependency that will never succeed. Empty between
     /// commands.
     doomed: VecDeque<(TaskId, TaskId)>,
@@ -98,6 +103,7 @@ impl Table {
             stubs: BTreeSet::new(),
             prune_at: Timestamp::MAX,
             schedules: BTreeMap::new(),
+            paused_schedules: BTreeSet::new(),
             doomed: VecDeque::new(),
             kinds: BTreeSet::new(),
             kinds_max: 1024,
@@ -161,6 +167,7 @@ impl Table {
             Action::ClockSetBack { by_ms } => self.set_back(by_ms),
             Action::Schedule { name, schedule } => answer(self.schedule(name, *schedule)),
             Action::Unschedule { name } => answer(self.unschedule(name)),
+            Action::PauseSchedule { name, paused } => answer(self.pause_schedule(name, paused)),
             Action::Abandon { worker } => self.abandon(&worker),
             Action::Fire { name, at, next } => self.fire(&name, at, next),
             Action::Shed { tasks } => self.shed(&tasks),

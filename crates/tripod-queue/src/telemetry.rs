@@ -43,6 +43,7 @@ pub(crate) struct Telemetry {
     sync_seconds: Histogram,
     tasks: Family<Gauge>,
     oldest_ready_seconds: Family<Gauge>,
+    paused: Family<Gauge>,
     engine: Weak<Engine>,
     /// The queues with exported metrics.
     shown: BTreeSet<Arc<str>>,
@@ -77,6 +78,10 @@ impl Telemetry {
                     "tripod_queue_oldest_ready_seconds",
                     "How long the next task has been ready for a worker.",
                 )
+                .labels(["queue"])
+                .register()?,
+            paused: metrics
+                .gauge("tripod_queue_paused", "1 if the queue is paused, else 0.")
                 .labels(["queue"])
                 .register()?,
             engine: Arc::downgrade(engine),
@@ -118,6 +123,7 @@ impl Telemetry {
             let read = self.reading(name, move |queue, _| queue.count(state).into());
             self.tasks.observe(&[name, state.as_str()], read)?;
         }
+        self.paused.observe(&[name], self.reading(name, |queue, _| queue.paused.into()))?;
         let read = self.reading(name, |queue, table| {
             // The table's own time does not advance without commands.
             let now = Timestamp::from(SystemTime::now()).max(table.now());

@@ -1,15 +1,18 @@
-//! What the user can do. Elements carry these as text, and the browser sends them back.
+//! What the user can do.
 
-use serde::{Deserialize, Serialize};
 use tripod_api::{BulkAction, TaskState};
 
 /// What a click, a key or an input means.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     /// Types a token, and keeps it for longer than this tab.
     TypeToken,
     RememberToken,
     SendToken,
+    /// Forgets the token.
+    SignOut,
+    /// Loads the page of a newer server.
+    Reload,
     /// Connects at once.
     Reconnect,
     /// Shows UTC, or local time.
@@ -19,8 +22,10 @@ pub(crate) enum Action {
     /// Changes the filter of the list of tasks.
     FilterQueue,
     FilterKind,
-    /// Goes to the task with the number that is typed.
-    GoToTask,
+    /// Searches for the text that is typed.
+    SearchTasks,
+    /// Lists the tasks that match now.
+    ShowNew,
     ShowMore,
     Select(u64),
     SelectAll,
@@ -28,13 +33,16 @@ pub(crate) enum Action {
     Change(Change, Target),
     /// Answers the question.
     Confirm,
-    TypeNumber,
+    /// Types into a field of the dialog.
+    Type(usize),
     CloseDialog,
     /// Stops a change of many tasks after its current part.
     StopBulk,
     CloseBulk,
-    PauseQueue(String),
-    ResumeQueue(String),
+    /// Changes a queue or a schedule, by the last part of the route, such as `pause`.
+    SwitchQueue(String, &'static str),
+    SwitchSchedule(String, &'static str),
+    EditRules(String),
     RunSchedule(String),
     RemoveSchedule(String),
     /// Types and sends a query, or takes this one.
@@ -48,7 +56,7 @@ pub(crate) enum Action {
 }
 
 /// A change of tasks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Cancel,
     Retry,
@@ -58,7 +66,7 @@ pub(crate) enum Change {
 }
 
 /// The tasks to change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     One(u64),
     Selected,

@@ -3,21 +3,20 @@
 //! Nothing here knows the browser: events come in by methods, and [`App::turn`] gives requests and changes of the page.
 
 mod act;
-mod ask;
+pub(crate) mod ask;
 #[cfg(test)]
-mod tests;
-
-use std::collections::BTreeSet;
+pub(crate) mod tests;
 
 use serde::Serialize;
 use tripod_api::{Access, Session, SignIn};
 
 use crate::bulk::Bulk;
 use crate::dialog::Dialog;
-use crate::fetch::Answer;
+use crate::fetch::{Answer, Fetched};
 use crate::format::Zone;
 use crate::json::to_json;
 use crate::link::{Link, Order};
+use crate::list::List;
 use crate::live::Live;
 use crate::output::OutputText;
 use crate::place::Place;
@@ -31,6 +30,8 @@ const OUTPUT: u32 = 1;
 
 /// The beginning of an address that signs in.
 const CODE: &str = "#code=";
+/// The same for the token of a run.
+const TOKEN: &str = "#token=";
 
 /// How long a notice stays.
 const NOTICE_MS: f64 = 8_000.0;
@@ -56,6 +57,11 @@ enum Effect {
         body: Option<String>,
         token: Option<String>,
     },
+    /// Gives up a request, so that the server stops working on it.
+    Abort {
+        request: u32,
+    },
+    Reload,
     Open {
         stream: u32,
         path: String,
@@ -105,13 +111,15 @@ pub(crate) struct CommandOutput {
 pub struct App {
     pub(crate) now_ms: f64,
     pub(crate) place: Place,
+    /// The last place that was not a single task.
+    listed: Place,
     pub(crate) zone: Zone,
     pub(crate) is_paused: bool,
     pub(crate) link: Link,
     pub(crate) live: Live,
     pub(crate) data: Data,
     pub(crate) token: TokenForm,
-    pub(crate) selected: BTreeSet<u64>,
+    pub(crate) selected: Vec<u64>,
     pub(crate) dialog: Option<Dialog>,
     pub(crate) bulk: Option<Bulk>,
     /// A short message, and when it was made.
@@ -123,6 +131,10 @@ pub struct App {
     signing_in: Option<u32>,
     /// The request behind the last click, and what to say if it succeeds.
     asked: Option<(u32, String)>,
+    /// Identifies the files that this page was loaded from.
+    own_page: Option<String>,
+    /// How far the clock of the server is ahead.
+    ahead_ms: f64,
     outbox: Outbox,
     tree: Tree,
 }
@@ -134,13 +146,14 @@ impl App {
         Self {
             now_ms: 0.0,
             place: Place::default(),
+            listed: Place::default(),
             zone: Zone { offset, is_utc: false },
             is_paused: false,
             link: Link::default(),
             live: Live::default(),
             data: Data::default(),
             token: TokenForm::default(),
-            selected: BTreeSet::new(),
+            selected: Vec::new(),
             dialog: None,
             bulk: None,
             notice: None,
@@ -148,6 +161,8 @@ impl App {
             draft: String::new(),
             signing_in: None,
             asked: None,
+            own_page: None,
+            ahead_ms: 0.0,
             outbox: Outbox::default(),
             tree: Tree::default(),
         }
@@ -167,18 +182,22 @@ impl App {
 
     /// Shows another address.
     pub fn go_to(&mut self, address: &str) {
-        match address.strip_prefix(CODE) {
-            Some(code) => self.sign_in(code),
-            None => self.go(Place::parse(address)),
+        if let Some(code) = address.strip_prefix(CODE) {
+            self.sign_in(code);
+            self.hide_address();
+        } else if let Some(token) = address.strip_prefix(TOKEN) {
+            self.use_token(token.to_owned(), false);
+            self.hide_address();
+        } else {
+            self.go(Place::parse(address));
         }
         self.refresh();
     }
 
-    /// Does what the user wants: the action of an element, and its value.
-    pub fn act_on(&mut self, action: &str, value: &str) {
-        match serde_json::from_str(action) {
-            Ok(action) => self.act(action, value.to_owned()),
-            Err(_) => debug_assert!(false, "the page made no such action: {action}"),
+    /// Does what the user wants: the action of a node, with its value.
+    pub fn act_on(&mut self, node: u32, value: String) {
+        if let Some(action) = self.tree.action(node) {
+            self.act(action.clone(), value);
         }
         self.refresh();
     }
@@ -196,10 +215,10 @@ impl App {
     }
 
     /// Notes whether anybody can see the page.
-    pub fn set_visible(&mut self, is_visible: bool) {
-        self.link.set_visible(is_visible, self.now_ms);
+    pub fn set_visible(&mut self, now_ms: f64, is_visible: bool) {
+        self.link.set_visible(is_visible);
         if self.now_ms > 0.0 {
-            self.refresh();
+            self.tick(now_ms);
         }
     }
 
@@ -209,14 +228,29 @@ impl App {
             self.output.iter_mut().for_each(|output| output.text.push(chunk));
             return;
         }
+        let is_back = self.live.is_new() && self.live.time_ms() != 0;
         match self.live.take(chunk) {
-            Ok(has_frame) => self.link.hear(self.now_ms, has_frame),
+            Ok(false) => self.link.hear(self.now_ms, false),
+            Ok(true) => self.take_frame(is_back),
             Err(_) => {
                 self.outbox.effects.push(Effect::Close { stream });
                 self.link.lose(self.now_ms);
                 self.live.restart();
             }
         }
+    }
+
+    fn take_frame(&mut self, is_back: bool) {
+        self.link.hear(self.now_ms, true);
+        self.ahead_ms = self.live.time_ms() as f64 - self.now_ms;
+        if is_back {
+            // It may be another process, even of another version.
+            self.data.host.expire();
+            self.data.access.expire();
+            self.data.earlier.expire();
+            self.data.expire();
+        }
+        self.refresh();
     }
 
     /// Returns what the browser has to do, as JSON: changes of the page, and other effects.
@@ -233,39 +267,69 @@ impl App {
     pub(crate) fn server_ms(&self) -> u64 {
         match self.link.is_live(self.now_ms) {
             true => self.live.time_ms().unsigned_abs(),
-            false => self.now_ms as u64,
+            false => (self.now_ms + self.ahead_ms) as u64,
         }
     }
 
-    /// What the user may do; nothing while that is unknown.
+    /// What the user may do; nothing while that is unknown, or the server does not answer.
     pub(crate) fn access(&self) -> Access {
-        self.data.access.value().cloned().unwrap_or_default()
+        self.data
+            .access
+            .value()
+            .filter(|_| !self.link.is_lost(self.now_ms))
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Whether there are tasks here, and not only metrics.
     pub(crate) fn has_tasks(&self) -> bool {
-        self.data.access.value().is_some()
+        self.data.host.value().is_some_and(|host| host.has_tasks)
     }
 
-    /// Whether it is known what there is here.
-    pub(crate) fn is_known(&self) -> bool {
-        let is_refusal = |status| (400..500).contains(&status);
-        self.has_tasks()
-            || self.data.access.problem().is_some_and(|problem| is_refusal(problem.status))
+    pub(crate) fn has_queries(&self) -> bool {
+        self.data.host.value().is_some_and(|host| host.has_queries)
+    }
+
+    pub(crate) fn has_token(&self) -> bool {
+        self.outbox.token.is_some()
+    }
+
+    /// Whether the server has another page by now.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.data.host.value().is_some_and(|host| self.own_page.as_ref() != Some(&host.page))
+    }
+
+    /// Whether this is the page of a run that has ended.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.data.run.value().is_some_and(|run| run.exit_code.is_some())
     }
 
     fn go(&mut self, place: Place) {
-        if !place.has_same_tasks(&self.place) {
-            self.selected.clear();
+        // A visit to a task leaves the list as it is, for the way back.
+        if !matches!(place, Place::Task(_)) {
+            if !place.has_same_tasks(&self.listed) {
+                self.selected.clear();
+                self.data.list = List::default();
+                self.data.renew_list();
+            }
+            self.listed = place.clone();
         }
         if let Place::Metrics(question) = &place
             && !matches!(&self.place, Place::Metrics(last) if last.query == question.query)
         {
             question.query.clone_into(&mut self.draft);
+            self.stop_query();
         }
         self.place = place;
         let title = format!("{} · Tripod", self.place.title());
         self.outbox.effects.push(Effect::Title { title });
+    }
+
+    fn stop_query(&mut self) {
+        self.outbox
+            .effects
+            .extend(self.data.query.request().map(|request| Effect::Abort { request }));
+        self.data.query = Fetched::default();
     }
 
     /// Changes the address, which leads to [`go`](Self::go).
@@ -277,7 +341,10 @@ impl App {
     fn sign_in(&mut self, code: &str) {
         let body = to_json(&SignIn { code: code.to_owned() });
         self.signing_in = Some(self.outbox.send("POST", "v1/access/tokens", Some(body)));
-        // The code is of no use any more, and nobody should keep the address.
+    }
+
+    /// Replaces an address with a secret, which nobody should keep or send on.
+    fn hide_address(&mut self) {
         let place = Place::Overview.address();
         self.outbox.effects.push(Effect::Go { place, is_new: false });
     }
@@ -314,7 +381,7 @@ impl App {
     /// Opens the output of the shown task if it is a command, and closes that of another.
     fn follow_output(&mut self) {
         let task = match self.place {
-            Place::Task(id) if !self.link.is_hidden(self.now_ms) => self.data.task(id),
+            Place::Task(id) if !self.link.is_hidden() => self.data.task(id),
             _ => None,
         };
         let task = task.filter(|task| task.command.is_some() && task.attempts > 0);
@@ -364,6 +431,12 @@ impl App {
             };
         }
         self.data.take(answer);
+        if let Some(host) = self.data.host.value() {
+            self.own_page.get_or_insert_with(|| host.page.clone());
+        }
+        if let (Place::Tasks(search), Some(page)) = (&self.listed, self.data.tasks.take_value()) {
+            self.data.list.take(page, ask::rows_max(search) as usize);
+        }
         if self.data.earlier.take(answer) {
             let earlier = self.data.earlier.value().map(query::moments).unwrap_or_default();
             self.live.add_earlier(earlier);
@@ -372,8 +445,10 @@ impl App {
             if let Some(bulk) = self.bulk.take_if(|bulk| bulk.is_plain()) {
                 self.notify(bulk.report());
                 self.data.expire();
+                self.data.renew_list();
             } else if self.bulk.as_ref().is_some_and(Bulk::is_over) {
                 self.data.expire();
+                self.data.renew_list();
             }
         }
         if let Some((_, done)) = self.asked.take_if(|(request, _)| *request == answer.request) {
@@ -396,6 +471,10 @@ impl App {
         if self.notice.as_ref().is_some_and(|(_, since)| self.now_ms - since > NOTICE_MS) {
             self.notice = None;
         }
+        if self.has_ended() {
+            self.link.close();
+            return self.outbox.effects.push(Effect::Close { stream: METRICS });
+        }
         if !self.is_paused {
             match self.link.tick(self.now_ms) {
                 Some(Order::Open) => {
@@ -410,7 +489,7 @@ impl App {
         self.follow_output();
         let next = self.outbox.last_request + 1;
         if let Some((path, body)) = self.bulk.as_mut().and_then(|bulk| bulk.next_request(next)) {
-            self.outbox.send("POST", &path, Some(body));
+            self.outbox.send(if body.is_some() { "POST" } else { "GET" }, &path, body);
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Questions before something that cannot be undone, or that concerns many tasks.
 
-use tripod_api::Filter;
+use tripod_api::{Filter, Queue, QueueSettings, Search};
 
 use crate::action::{Change, Target};
 use crate::format::{count, many};
+use crate::rules;
 
 /// From this number of tasks on, the number has to be typed before they are deleted.
 const TYPED_FROM: u64 = 1_000;
@@ -15,15 +16,24 @@ pub(crate) struct Dialog {
     pub(crate) lines: Vec<String>,
     /// The text of the button.
     pub(crate) button: String,
-    /// The number that has to be typed, and what was typed so far.
-    pub(crate) number: Option<(u64, String)>,
-    order: Order,
+    pub(crate) fields: Vec<Field>,
+    pub(crate) order: Order,
+}
+
+/// Something to type.
+#[derive(Debug)]
+pub(crate) struct Field {
+    pub(crate) label: String,
+    pub(crate) typed: String,
 }
 
 /// What a dialog asks for.
 #[derive(Debug)]
 pub(crate) enum Order {
-    Change(Change, Target),
+    /// With the number of tasks.
+    Change(Change, Target, u64),
+    /// With the rules so far.
+    EditRules(String, Box<QueueSettings>),
     RemoveSchedule(String),
 }
 
@@ -34,7 +44,7 @@ impl Dialog {
             Target::One(id) => (1, format!("Task {id}")),
             Target::Selected => (selected, "The tasks that you have selected".to_owned()),
             Target::Matching(query, total) => {
-                let filter = Filter::from_query(query).map(|filter| in_words(&filter));
+                let filter = Search::from_query(query).map(|filter| in_words(&filter));
                 (*total, format!("All tasks that match: {}", filter.unwrap_or_default()))
             }
         };
@@ -49,13 +59,14 @@ impl Dialog {
             }
         };
         let tasks = many(total, "task");
+        let label = format!("Type {} to go on", count(total));
         let is_typed = change == Change::Delete && total >= TYPED_FROM;
         Self {
             title: change.label(&tasks) + "?",
             lines: vec![which, effect.to_owned()],
             button: change.label(&tasks),
-            number: is_typed.then(|| (total, String::new())),
-            order: Order::Change(change, target),
+            fields: if is_typed { vec![Field { label, typed: String::new() }] } else { Vec::new() },
+            order: Order::Change(change, target, total),
         }
     }
 
@@ -64,38 +75,46 @@ impl Dialog {
             title: format!("Remove the schedule {name}?"),
             lines: vec!["Tasks that it has added stay.".to_owned()],
             button: "Remove".to_owned(),
-            number: None,
+            fields: Vec::new(),
             order: Order::RemoveSchedule(name),
         }
     }
 
-    pub(crate) fn type_number(&mut self, text: String) {
-        if let Some((_, typed)) = &mut self.number {
-            *typed = text;
+    pub(crate) fn edit_rules(queue: &Queue) -> Self {
+        Self {
+            title: format!("Limits of {}", queue.name),
+            lines: vec!["A rate is written like 10/s. An empty field means no limit.".to_owned()],
+            button: "Save".to_owned(),
+            fields: rules::fields(&queue.settings),
+            order: Order::EditRules(queue.name.clone(), Box::new(queue.settings)),
+        }
+    }
+
+    pub(crate) fn type_into(&mut self, field: usize, text: String) {
+        if let Some(field) = self.fields.get_mut(field) {
+            field.typed = text;
         }
     }
 
     /// Whether the user may agree.
     pub(crate) fn is_ready(&self) -> bool {
-        let is_typed = |(number, typed): &(u64, String)| {
-            let digits: String = typed.chars().filter(char::is_ascii_digit).collect();
-            digits == number.to_string()
-        };
-        self.number.as_ref().is_none_or(is_typed)
+        match (&self.order, self.fields.first()) {
+            (Order::Change(.., total), Some(field)) => {
+                field.typed.bytes().filter(u8::is_ascii_digit).eq(total.to_string().bytes())
+            }
+            _ => self.mistake().is_none(),
+        }
     }
 
-    /// What the field for the number asks for.
-    pub(crate) fn label(&self) -> Option<String> {
-        self.number.as_ref().map(|(number, _)| format!("Type {} to go on", count(*number)))
-    }
-
-    pub(crate) fn into_order(self) -> Order {
-        self.order
+    /// How to correct what was typed.
+    pub(crate) fn mistake(&self) -> Option<&'static str> {
+        let Order::EditRules(_, old) = &self.order else { return None };
+        rules::read(old, &self.fields).err()
     }
 }
 
 /// A filter as a phrase.
-pub(crate) fn in_words(filter: &Filter) -> String {
+fn in_words(Search { filter, text }: &Search) -> String {
     let Filter { queue, states, kind, labels, added_from, added_before, limit: _, cursor: _ } =
         filter;
     let mut words: Vec<String> = states.iter().map(|state| state.as_str().to_owned()).collect();
@@ -104,6 +123,9 @@ pub(crate) fn in_words(filter: &Filter) -> String {
     words.extend(labels.iter().map(|(name, value)| format!("with the label {name}:{value}")));
     words.extend(added_from.iter().map(|time| format!("added since {time}")));
     words.extend(added_before.iter().map(|time| format!("added before {time}")));
+    if !text.is_empty() {
+        words.push(format!("with the text “{text}”"));
+    }
     if words.is_empty() { "every task".to_owned() } else { words.join(", ") }
 }
 
@@ -131,7 +153,7 @@ mod tests {
         let target = Target::Matching(String::new(), 1_204);
         let mut dialog = Dialog::change(Change::Delete, target, 0);
         for (typed, is_ready) in [("", false), ("120", false), ("1204", true), ("1,204", true)] {
-            dialog.type_number(typed.to_owned());
+            dialog.type_into(0, typed.to_owned());
             assert_eq!(dialog.is_ready(), is_ready, "{typed}");
         }
     }

@@ -84,8 +84,8 @@ impl<T: DeserializeOwned> Fetched<T> {
 
     /// Whether there is an answer that will not change, or will be one.
     pub(crate) fn is_settled(&self) -> bool {
-        let is_refused = self.problem().is_some_and(|problem| (400..500).contains(&problem.status));
-        self.value.is_some() || self.state.request.is_some() || is_refused
+        !self.state.question.is_empty()
+            && self.problem().is_none_or(|problem| (400..500).contains(&problem.status))
     }
 
     /// Takes the answer if it is for the last request; returns whether it was.
@@ -123,9 +123,20 @@ impl<T: DeserializeOwned> Fetched<T> {
         self.state.problem.as_ref()
     }
 
-    /// Makes it due now. The value stays until the next one is there.
+    /// The request that is under way.
+    pub(crate) fn request(&self) -> Option<u32> {
+        self.state.request
+    }
+
+    /// Hands the value over to a caller that keeps it.
+    pub(crate) fn take_value(&mut self) -> Option<T> {
+        self.value.take()
+    }
+
+    /// Makes it due now, and ignores an answer that is under way. The value stays until the next one is there.
     pub(crate) fn expire(&mut self) {
-        (self.state.asked_ms, self.state.stamp) = (f64::NEG_INFINITY, u64::MAX);
+        self.state.question.clear();
+        self.state.request = None;
     }
 }
 

@@ -82,6 +82,16 @@ pub(crate) fn duration(ms: u64) -> String {
     }
 }
 
+/// An estimate, with one unit: 40 s, 5 min, 3 h.
+pub(crate) fn roughly(ms: u64) -> String {
+    let (unit_ms, unit) = match ms {
+        0..120_000 => (1_000, "s"),
+        120_000..10_800_000 => (60_000, "min"),
+        _ => (3_600_000, "h"),
+    };
+    format!("{} {unit}", count(ms.saturating_add(unit_ms / 2) / unit_ms))
+}
+
 fn seconds(seconds: u64) -> String {
     let pair = |large: u64, small: u64, units: [&str; 2]| match seconds % large / small {
         0 => format!("{} {}", seconds / large, units[0]),

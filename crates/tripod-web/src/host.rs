@@ -72,10 +72,10 @@ exports! {
         page.app.go_to(&address);
     }
 
-    /// Does what the user wants; the buffer has the action and its value.
-    fn act_on(page, action_length: usize) {
-        let (action, value) = page.texts(action_length);
-        page.app.act_on(&action, &value);
+    /// Does what the user wants of a node; the buffer has its value.
+    fn act_on(page, node: u32) {
+        let (value, _) = page.texts(page.buffer.len());
+        page.app.act_on(node, value);
     }
 
     /// Takes an answer, with its body in the buffer.
@@ -95,8 +95,8 @@ exports! {
     }
 
     /// Notes whether anybody can see the page.
-    fn set_visible(page, is_visible: u32) {
-        page.app.set_visible(is_visible != 0);
+    fn set_visible(page, now_ms: f64, is_visible: u32) {
+        page.app.set_visible(now_ms, is_visible != 0);
     }
 
     /// Puts what the browser has to do into the buffer, as JSON, and returns its length.

@@ -6,7 +6,7 @@ use serde::Serialize;
 const BYTES_MAX: usize = 64 << 10;
 
 pub(crate) fn to_json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("actions, requests and changes are plain data")
+    serde_json::to_string(value).expect("requests and changes are plain data")
 }
 
 /// Gives each value a line of its own. The text has to be JSON; its numbers and strings stay as they were written.

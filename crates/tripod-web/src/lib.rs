@@ -14,12 +14,14 @@ mod format;
 mod host;
 mod json;
 mod link;
+mod list;
 mod live;
 mod output;
 mod pages;
 mod place;
 mod plot;
 mod query;
+mod rules;
 mod tree;
 mod view;
 

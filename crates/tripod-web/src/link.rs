@@ -4,10 +4,9 @@
 const SILENCE_MAX_MS: f64 = 5_000.0;
 /// Values without a frame for so long are outdated.
 const FRESH_MS: f64 = 3_000.0;
-/// A hidden page lets go of its connection after this time, since a browser has few.
-const HIDDEN_MAX_MS: f64 = 10_000.0;
 const RETRY_MS: f64 = 1_000.0;
-const RETRY_MAX_MS: f64 = 30_000.0;
+/// A refused connection costs next to nothing, and whoever starts a server wants to see it soon.
+const RETRY_MAX_MS: f64 = 3_000.0;
 
 #[derive(Debug, Default)]
 pub(crate) struct Link {
@@ -15,7 +14,8 @@ pub(crate) struct Link {
     /// How many attempts in a row have failed.
     failures: u32,
     last_frame_ms: Option<f64>,
-    hidden_since_ms: Option<f64>,
+    /// A hidden page has no connection, since a browser has only six for all pages of a server.
+    is_hidden: bool,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -23,6 +23,7 @@ enum State {
     #[default]
     New,
     Open {
+        since_ms: f64,
         last_byte_ms: f64,
     },
     Lost {
@@ -42,13 +43,13 @@ pub(crate) enum Order {
 impl Link {
     /// Decides at least once a second.
     pub(crate) fn tick(&mut self, now_ms: f64) -> Option<Order> {
-        let is_hidden = self.is_hidden(now_ms);
+        let is_hidden = self.is_hidden;
         match self.state {
             State::Open { .. } if is_hidden => {
                 self.state = State::New;
                 Some(Order::Close)
             }
-            State::Open { last_byte_ms } if now_ms - last_byte_ms > SILENCE_MAX_MS => {
+            State::Open { last_byte_ms, .. } if now_ms - last_byte_ms > SILENCE_MAX_MS => {
                 self.lose(now_ms);
                 Some(Order::Close)
             }
@@ -59,13 +60,13 @@ impl Link {
     }
 
     fn open(&mut self, now_ms: f64) -> Order {
-        self.state = State::Open { last_byte_ms: now_ms };
+        self.state = State::Open { since_ms: now_ms, last_byte_ms: now_ms };
         Order::Open
     }
 
     /// Notes bytes, and whether they have completed a frame.
     pub(crate) fn hear(&mut self, now_ms: f64, has_frame: bool) {
-        if let State::Open { last_byte_ms } = &mut self.state {
+        if let State::Open { last_byte_ms, .. } = &mut self.state {
             *last_byte_ms = now_ms;
         }
         if has_frame {
@@ -84,31 +85,32 @@ impl Link {
 
     /// Gives up: there is no stream here, or a token is needed first.
     pub(crate) fn close(&mut self) {
-        self.state = State::Closed;
+        (self.state, self.failures) = (State::Closed, 0);
     }
 
     /// Tries again now.
     pub(crate) fn reset(&mut self) {
-        (self.state, self.failures) = (State::New, 0);
+        self.state = State::New;
     }
 
-    /// Whether nobody has seen the page for a while.
-    pub(crate) fn is_hidden(&self, now_ms: f64) -> bool {
-        self.hidden_since_ms.is_some_and(|since| now_ms - since >= HIDDEN_MAX_MS)
+    pub(crate) fn is_hidden(&self) -> bool {
+        self.is_hidden
     }
 
-    pub(crate) fn set_visible(&mut self, is_visible: bool, now_ms: f64) {
-        self.hidden_since_ms = (!is_visible).then_some(now_ms);
+    pub(crate) fn set_visible(&mut self, is_visible: bool) {
+        self.is_hidden = !is_visible;
     }
 
     /// Whether what is shown is what is.
     pub(crate) fn is_live(&self, now_ms: f64) -> bool {
-        self.last_frame_ms.is_some_and(|last| now_ms - last < FRESH_MS)
+        self.failures == 0 && self.last_frame_ms.is_some_and(|last| now_ms - last < FRESH_MS)
     }
 
-    /// Whether there were frames once, but are no more.
+    /// Whether frames should come, but do not.
     pub(crate) fn is_lost(&self, now_ms: f64) -> bool {
-        !self.is_live(now_ms) && (self.last_frame_ms.is_some() || self.failures > 0)
+        let is_due =
+            matches!(self.state, State::Open { since_ms, .. } if now_ms - since_ms >= FRESH_MS);
+        self.failures > 0 || (is_due && self.last_frame_ms.is_some() && !self.is_live(now_ms))
     }
 
     /// How long it is until the next attempt.
@@ -135,7 +137,7 @@ mod tests {
             }
         }
         let gaps: Vec<i32> = opened.windows(2).map(|pair| pair[1] - pair[0]).collect();
-        assert!(gaps.is_sorted() && gaps.len() >= 4, "{gaps:?}");
+        assert!(gaps[0] < gaps[3] && gaps.iter().all(|gap| *gap <= 10), "{gaps:?}");
         assert!(link.is_lost(120_000.0));
     }
 
@@ -152,12 +154,12 @@ mod tests {
     fn a_hidden_page_has_no_connection_and_gets_it_back_at_once() {
         let mut link = Link::default();
         link.tick(0.0);
-        link.set_visible(false, 1_000.0);
-        link.hear(10_000.0, true);
-        assert_eq!(link.tick(10_900.0), None);
-        assert_eq!(link.tick(11_000.0), Some(Order::Close));
+        link.hear(500.0, true);
+        link.set_visible(false);
+        assert_eq!(link.tick(1_000.0), Some(Order::Close));
         assert_eq!(link.tick(99_000.0), None);
-        link.set_visible(true, 99_500.0);
+        link.set_visible(true);
         assert_eq!(link.tick(99_500.0), Some(Order::Open));
+        assert!(!link.is_lost(99_500.0));
     }
 }

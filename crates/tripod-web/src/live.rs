@@ -1,6 +1,6 @@
 //! The metrics of the server, as its live stream tells them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use crate::frames::{Decoder, SeriesView};
 
@@ -23,7 +23,9 @@ pub(crate) struct Live {
     bytes: Vec<u8>,
     decoder: Decoder,
     past: VecDeque<Moment>,
-    followed: BTreeMap<u32, VecDeque<f64>>,
+    followed: Vec<(u32, VecDeque<f64>)>,
+    /// The series that the totals are made of, so that sums need not look at all others.
+    own: Vec<u32>,
     /// Whether the next frame is the first of a connection.
     is_new: bool,
     /// Changes whenever numbers of tasks do.
@@ -76,9 +78,19 @@ impl Live {
     /// Notes the values of a new frame.
     fn note(&mut self) {
         let changed = self.decoder.changed().iter().filter_map(|id| self.decoder.get(*id));
-        if changed.into_iter().any(|series| series.family.name.starts_with("tripod_queue_tasks")) {
+        let is_news = |name: &str| {
+            ["tripod_queue_tasks", "tripod_queue_attempts", "tripod_queue_paused"]
+                .iter()
+                .any(|start| name.starts_with(start))
+        };
+        if changed.into_iter().any(|series| is_news(series.family.name)) {
             self.stamp += 1;
         }
+        let own = self.decoder.series().filter(|series| series.family.name.starts_with("tripod_"));
+        self.own = own
+            .filter(|series| series.family.name != "tripod_queue_tasks")
+            .map(|series| series.id)
+            .collect();
         for (id, past) in &mut self.followed {
             let value = self.decoder.get(*id).map_or(f64::NAN, |series| series.value.as_f64());
             push(past, value);
@@ -90,6 +102,11 @@ impl Live {
             memory_bytes: self.memory().used_bytes,
         };
         push(&mut self.past, moment);
+    }
+
+    /// Whether the current connection has had no frame yet.
+    pub(crate) fn is_new(&self) -> bool {
+        self.is_new
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -108,13 +125,14 @@ impl Live {
         &self.past
     }
 
-    /// Puts moments from before the first frame in front.
+    /// Replaces the moments that the history covers, which has no gaps where the page was not connected.
     pub(crate) fn add_earlier(&mut self, earlier: Vec<Moment>) {
-        let first = self.past.front().map_or(i64::MAX, |moment| moment.ms);
-        for moment in earlier.into_iter().rev().filter(|moment| moment.ms < first) {
-            if self.past.len() < POINTS_MAX {
-                self.past.push_front(moment);
-            }
+        let Some(last) = earlier.last() else { return };
+        while self.past.front().is_some_and(|moment| moment.ms <= last.ms) {
+            self.past.pop_front();
+        }
+        for moment in earlier.into_iter().rev().take(POINTS_MAX - self.past.len()) {
+            self.past.push_front(moment);
         }
     }
 
@@ -124,45 +142,51 @@ impl Live {
 
     /// Keeps a past of these series, and of no others.
     pub(crate) fn follow(&mut self, ids: &[u32]) {
-        self.followed.retain(|id, _| ids.contains(id));
+        self.followed.retain(|(id, _)| ids.contains(id));
         for id in ids.iter().take(FOLLOWED_MAX) {
-            self.followed.entry(*id).or_default();
+            if self.values(*id).is_none() {
+                self.followed.push((*id, VecDeque::new()));
+            }
         }
     }
 
     /// The values of a followed series, one for each frame since it was first shown.
     pub(crate) fn values(&self, id: u32) -> Option<&VecDeque<f64>> {
-        self.followed.get(&id)
+        self.followed.iter().find(|(own, _)| *own == id).map(|(_, values)| values)
     }
 
     /// The sum of all series of a name whose labels fit; `None` if there is none.
-    pub(crate) fn sum(&self, name: &str, fits: impl Fn(&str, &str) -> bool) -> Option<f64> {
-        let series = self.decoder.series().filter(|series| series.family.name == name);
+    fn sum(&self, name: &str, fits: &dyn Fn(&str, &str) -> bool) -> Option<f64> {
+        let series = self
+            .own
+            .iter()
+            .filter_map(|id| self.decoder.get(*id))
+            .filter(|series| series.family.name == name);
         let fitting =
             series.filter(|series| series.labels().all(|(name, value)| fits(name, value)));
         fitting.map(|series| series.value.as_f64()).reduce(|sum, value| sum + value)
     }
 
     fn all(&self, name: &str) -> f64 {
-        self.sum(name, |_, _| true).unwrap_or_default()
+        self.sum(name, &|_, _| true).unwrap_or_default()
     }
 
     /// Tasks of the queues that have ended, or those of the scheduler where there are no queues.
     fn finished(&self) -> f64 {
-        self.sum("tripod_queue_tasks_finished_total", |_, _| true)
+        self.sum("tripod_queue_tasks_finished_total", &|_, _| true)
             .unwrap_or_else(|| self.all("tripod_scheduler_tasks_finished_total"))
     }
 
     fn failed(&self) -> f64 {
-        self.sum("tripod_queue_attempts_failed_total", |_, _| true).unwrap_or_else(|| {
+        self.sum("tripod_queue_attempts_failed_total", &|_, _| true).unwrap_or_else(|| {
             let is_failure = |name: &str, value: &str| name != "outcome" || value == "failed";
-            self.sum("tripod_scheduler_tasks_finished_total", is_failure).unwrap_or_default()
+            self.sum("tripod_scheduler_tasks_finished_total", &is_failure).unwrap_or_default()
         })
     }
 
     pub(crate) fn memory(&self) -> Memory {
         let of = |name, state: &'static str| {
-            self.sum(name, |_, value| value == state).unwrap_or_default()
+            self.sum(name, &|_, value| value == state).unwrap_or_default()
         };
         // Commands use memory within their reservations.
         let commands = ["tripod_serve_memory_used_bytes", "tripod_map_memory_used_bytes"];
@@ -181,12 +205,6 @@ impl Live {
 
     pub(crate) fn waiting(&self) -> f64 {
         self.all("tripod_scheduler_queued")
-    }
-
-    /// For how long the oldest task of a queue has been ready to start.
-    pub(crate) fn oldest_ready_seconds(&self, queue: &str) -> f64 {
-        let is_queue = |_: &str, value: &str| value == queue;
-        self.sum("tripod_queue_oldest_ready_seconds", is_queue).unwrap_or_default()
     }
 }
 
@@ -251,7 +269,7 @@ mod tests {
             let mut live = Live::default();
             let frames = bytes.chunks(size).filter(|chunk| live.take(chunk).unwrap()).count();
             assert_eq!(frames, if size < 30 { 2 } else { 1 });
-            assert_eq!(live.sum(name, |_, value| value == "a"), Some(5.0));
+            assert_eq!(live.sum(name, &|_, value| value == "a"), Some(5.0));
             assert_eq!(rates(live.past(), |moment| moment.finished), [(3_000, 2.0)]);
         }
     }

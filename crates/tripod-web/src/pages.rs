@@ -3,10 +3,13 @@
 mod metrics;
 mod overview;
 mod parts;
+mod queue;
 mod queues;
+mod run;
 mod schedules;
 mod task;
 mod tasks;
+mod workload;
 
 use crate::action::Action;
 use crate::app::App;
@@ -15,28 +18,35 @@ use crate::format::duration;
 use crate::place::{Place, Question};
 use crate::view::{Element, Node, block, element, text};
 use parts::{button, meter};
-use tripod_api::Filter;
+use tripod_api::Search;
 
 /// The whole page.
 pub(crate) fn page(app: &App) -> Vec<Node> {
     let mut page = vec![header(app).into()];
     page.extend(warning(app).map(Into::into));
+    if app.is_outdated() {
+        let banner = block("section", "lost")
+            .key("outdated")
+            .set("role", "alert")
+            .text("The server has another version of this page.");
+        page.push(banner.with(button("Reload", Action::Reload)).into());
+    }
     let main =
         element("main").key(app.place.title()).flag("data-old", app.link.is_lost(app.now_ms));
     page.push(
         match app.token.is_needed {
             true => main.with(token_form(app)),
-            false if !app.is_known() => {
-                main.with(text("h1", app.place.title())).with(parts::loading())
-            }
-            false => main.all(place(app)),
+            false if app.data.host.value().is_none() => main
+                .with(text("h1", app.place.title()))
+                .with(app.data.host.problem().map_or_else(parts::loading, parts::problem)),
+            false => main.all(place(app)).all(role(app)),
         }
         .into(),
     );
     page.extend(app.bulk.as_ref().map(|bulk| {
         let done = match bulk.is_over() {
-            true => button("Close", &Action::CloseBulk),
-            false => button("Stop", &Action::StopBulk),
+            true => button("Close", Action::CloseBulk),
+            false => button("Stop", Action::StopBulk),
         };
         block("section", "toast")
             .key("bulk")
@@ -51,7 +61,7 @@ pub(crate) fn page(app: &App) -> Vec<Node> {
             .key("notice")
             .set("role", "status")
             .with(text("p", notice))
-            .with(button("Close", &Action::CloseNotice))
+            .with(button("Close", Action::CloseNotice))
             .into()
     }));
     page.extend(app.dialog.as_ref().map(|question| dialog(question).into()));
@@ -77,6 +87,7 @@ fn place(app: &App) -> Vec<Node> {
         Place::Tasks(filter) => tasks::page(app, filter),
         Place::Task(id) => task::page(app, *id),
         Place::Queues => queues::page(app),
+        Place::Queue(name) => queue::page(app, name),
         Place::Schedules => schedules::page(app),
     }
 }
@@ -84,7 +95,7 @@ fn place(app: &App) -> Vec<Node> {
 fn header(app: &App) -> Element {
     let all = [
         Place::Overview,
-        Place::Tasks(Filter::default()),
+        Place::Tasks(Search::default()),
         Place::Queues,
         Place::Schedules,
         Place::Metrics(Question::default()),
@@ -93,7 +104,10 @@ fn header(app: &App) -> Element {
         all.into_iter().filter(|place| app.has_tasks() || !needs_tasks(place)).map(|place| {
             let link = text("a", place.title()).set("href", place.address());
             let is_here = place.is_like(&app.place)
-                || matches!((&place, &app.place), (Place::Tasks(_), Place::Task(_)));
+                || matches!(
+                    (&place, &app.place),
+                    (Place::Tasks(_), Place::Task(_)) | (Place::Queues, Place::Queue(_))
+                );
             if is_here { link.set("aria-current", "page") } else { link }
         });
     let zone = if app.zone.is_utc { "UTC" } else { "Local time" };
@@ -102,8 +116,20 @@ fn header(app: &App) -> Element {
         .with(block("a", "brand").set("href", Place::Overview.address()).text("tripod"))
         .with(element("nav").set("aria-label", "Pages").all(links))
         .with(state(app))
-        .with(button(zone, &Action::SwitchZone).set("title", "Switch between local time and UTC"))
-        .with(button(pause, &Action::SwitchPause).set("title", "Stop or continue updates"))
+        .with(button(zone, Action::SwitchZone).set("title", "Switch between local time and UTC"))
+        .with(button(pause, Action::SwitchPause).set("title", "Stop or continue updates"))
+        .all((app.has_token() && app.has_tasks()).then(|| button("Sign out", Action::SignOut)))
+}
+
+/// Says why buttons are missing.
+fn role(app: &App) -> Option<Element> {
+    let access = app.data.access.value()?;
+    let says = match (access.submits, access.manages) {
+        (_, true) => return None,
+        (true, false) => "This token may change tasks. Queues and schedules need the role admin.",
+        (false, false) => "This token may only look. Changes need the role submit or admin.",
+    };
+    Some(block("p", "role quiet").key("role").text(says))
 }
 
 fn needs_tasks(place: &Place) -> bool {
@@ -113,6 +139,7 @@ fn needs_tasks(place: &Place) -> bool {
 /// Whether what is shown is what is.
 fn state(app: &App) -> Element {
     let (class, state) = match (app.is_paused, app.link.is_live(app.now_ms)) {
+        _ if app.has_ended() => ("state off", "ended"),
         (true, _) => ("state off", "paused"),
         (_, true) => ("state on", "live"),
         _ => ("state off", "not live"),
@@ -135,16 +162,19 @@ fn warning(app: &App) -> Option<Element> {
         .retry_in_ms(app.now_ms)
         .map(|ms| format!(" Next attempt in {}.", duration((ms / 1000.0).ceil() as u64 * 1000)));
     let warning = block("section", "lost").key("lost").set("role", "alert");
-    let says = format!("The server does not answer.{last}");
+    let says = match app.data.run.value() {
+        Some(_) => format!("The run has ended, or does not answer.{last}"),
+        None => format!("The server does not answer.{last}"),
+    };
     // The countdown is no news for a screen reader.
     let next = text("span", next.unwrap_or_default()).set("aria-hidden", "true");
-    Some(warning.with(text("span", says)).with(next).with(button("Try now", &Action::Reconnect)))
+    Some(warning.with(text("span", says)).with(next).with(button("Try now", Action::Reconnect)))
 }
 
 fn token_form(app: &App) -> Element {
     element("form")
         .set("class", "token")
-        .on("data-submit", &Action::SendToken)
+        .on("data-submit", Action::SendToken)
         .with(text("h1", "This server needs a token"))
         .with(
             element("label").text("Token").with(
@@ -152,7 +182,7 @@ fn token_form(app: &App) -> Element {
                     .set("type", "password")
                     .set("autocomplete", "off")
                     .set("value", &app.token.draft)
-                    .on("data-input", &Action::TypeToken),
+                    .on("data-input", Action::TypeToken),
             ),
         )
         .with(
@@ -161,7 +191,7 @@ fn token_form(app: &App) -> Element {
                     element("input")
                         .set("type", "checkbox")
                         .flag("checked", app.token.is_lasting)
-                        .on("data-change", &Action::RememberToken),
+                        .on("data-change", Action::RememberToken),
                 )
                 .text("Remember it on this machine"),
         )
@@ -174,26 +204,24 @@ fn token_form(app: &App) -> Element {
 }
 
 fn dialog(dialog: &Dialog) -> Element {
-    let number = dialog.label().zip(dialog.number.as_ref()).map(|(label, (_, typed))| {
-        element("label").text(label).with(
-            element("input")
-                .set("inputmode", "numeric")
-                .set("value", typed)
-                .on("data-input", &Action::TypeNumber),
-        )
+    let fields = dialog.fields.iter().enumerate().map(|(place, field)| {
+        element("label")
+            .text(&field.label)
+            .with(element("input").set("value", &field.typed).on("data-input", Action::Type(place)))
     });
-    let agree = button(&dialog.button, &Action::Confirm).set("class", "strong");
+    let mistake =
+        block("p", "problem").set("role", "status").text(dialog.mistake().unwrap_or_default());
+    let agree = text("button", &dialog.button).set("class", "strong");
     // The harmless answer has the focus.
     let decline =
-        button("Back", &Action::CloseDialog).set("value", "decline").flag("autofocus", true);
+        button("Back", Action::CloseDialog).set("value", "decline").flag("autofocus", true);
     element("dialog")
         .key("dialog")
         .set("aria-labelledby", "question")
-        .on("data-cancel", &Action::CloseDialog)
+        .on("data-cancel", Action::CloseDialog)
         .with(text("h1", &dialog.title).set("id", "question"))
         .all(dialog.lines.iter().map(|line| text("p", line)))
-        .all(number)
-        .with(
+        .with(element("form").on("data-submit", Action::Confirm).all(fields).with(mistake).with(
             block("div", "answers").with(decline).with(agree.flag("disabled", !dialog.is_ready())),
-        )
+        ))
 }

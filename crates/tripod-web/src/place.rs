@@ -2,16 +2,17 @@
 //!
 //! Filters, queries and ranges are in it, so that an address can be sent to somebody else.
 
-use tripod_api::Filter;
+use tripod_api::{Filter, Search, TaskState};
 
 /// A page with what it shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Place {
     #[default]
     Overview,
-    Tasks(Filter),
+    Tasks(Search),
     Task(u64),
     Queues,
+    Queue(String),
     Schedules,
     Metrics(Question),
 }
@@ -42,9 +43,10 @@ impl Place {
         let address = address.trim_start_matches('#').trim_start_matches('/');
         let (path, query) = address.split_once('?').unwrap_or((address, ""));
         match path.split_once('/').unwrap_or((path, "")) {
-            ("tasks", "") => Self::Tasks(Filter::from_query(query).unwrap_or_default()),
-            ("tasks", id) => id.parse().map_or(Self::Tasks(Filter::default()), Self::Task),
-            ("queues", _) => Self::Queues,
+            ("tasks", "") => Self::Tasks(Search::from_query(query).unwrap_or_default()),
+            ("tasks", id) => id.parse().map_or(Self::Tasks(Search::default()), Self::Task),
+            ("queues", "") => Self::Queues,
+            ("queues", name) => Self::Queue(name.to_owned()),
             ("schedules", _) => Self::Schedules,
             ("metrics", _) => Self::Metrics(Question::parse(query)),
             _ => Self::Overview,
@@ -61,6 +63,7 @@ impl Place {
             Self::Tasks(filter) => with("#/tasks", filter.to_query()),
             Self::Task(id) => format!("#/tasks/{id}"),
             Self::Queues => "#/queues".to_owned(),
+            Self::Queue(name) => format!("#/queues/{name}"),
             Self::Schedules => "#/schedules".to_owned(),
             Self::Metrics(question) => with("#/metrics", question.to_query()),
         }
@@ -73,6 +76,7 @@ impl Place {
             Self::Tasks(_) => "Tasks".to_owned(),
             Self::Task(id) => format!("Task {id}"),
             Self::Queues => "Queues".to_owned(),
+            Self::Queue(name) => format!("Queue {name}"),
             Self::Schedules => "Schedules".to_owned(),
             Self::Metrics(_) => "Metrics".to_owned(),
         }
@@ -93,8 +97,15 @@ impl Place {
 }
 
 /// A filter for all tasks that match, and not only a page of them.
-pub(crate) fn all_of(filter: &Filter) -> Filter {
-    Filter { limit: None, cursor: None, ..filter.clone() }
+pub(crate) fn all_of(search: &Search) -> Search {
+    let mut all = search.clone();
+    (all.filter.limit, all.filter.cursor) = (None, None);
+    all
+}
+
+/// The tasks of a queue in these states, or in any.
+pub(crate) fn in_queue(queue: &str, states: &[TaskState]) -> Search {
+    Filter { queue: Some(queue.to_owned()), states: states.to_vec(), ..Filter::default() }.into()
 }
 
 impl Question {
@@ -128,8 +139,6 @@ impl Question {
 
 #[cfg(test)]
 mod tests {
-    use tripod_api::TaskState;
-
     use super::*;
 
     #[test]
@@ -142,8 +151,9 @@ mod tests {
         let query = "sum(rate(x_total[1m])) by (queue)".to_owned();
         for place in [
             Place::Overview,
-            Place::Tasks(Filter::default()),
-            Place::Tasks(filter),
+            Place::Tasks(Search::default()),
+            Place::Tasks(Search { filter, text: "100 %".to_owned() }),
+            Place::Queue("mail".to_owned()),
             Place::Task(17),
             Place::Queues,
             Place::Schedules,
@@ -158,8 +168,8 @@ mod tests {
         for (address, place) in [
             ("", Place::Overview),
             ("#/gone", Place::Overview),
-            ("#/tasks/x", Place::Tasks(Filter::default())),
-            ("#/tasks?state=lost", Place::Tasks(Filter::default())),
+            ("#/tasks/x", Place::Tasks(Search::default())),
+            ("#/tasks?state=lost", Place::Tasks(Search::default())),
             (
                 "#/metrics?minutes=0&x=1",
                 Place::Metrics(Question { minutes: 1, ..Question::default() }),

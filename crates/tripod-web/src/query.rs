@@ -41,7 +41,7 @@ impl QueryResult {
 }
 
 impl Curve {
-    fn label(&self, name: &str) -> &str {
+    pub(crate) fn label(&self, name: &str) -> &str {
         self.metric.get(name).map_or("", String::as_str)
     }
 
@@ -70,7 +70,8 @@ fn parse(value: &str) -> f64 {
     match value {
         "+Inf" => f64::INFINITY,
         "-Inf" => f64::NEG_INFINITY,
-        value => value.parse().unwrap_or(f64::NAN),
+        // The parser of the standard library would add 13 KB to the page.
+        value => serde_json::from_str(value).unwrap_or(f64::NAN),
     }
 }
 
@@ -98,11 +99,16 @@ pub(crate) fn earlier(now_ms: f64) -> String {
 pub(crate) fn moments(result: &QueryResult) -> Vec<Moment> {
     let has_queues =
         result.curves().iter().any(|curve| curve.label("__name__").starts_with("tripod_queue"));
-    let mut moments = BTreeMap::<i64, Moment>::new();
+    let mut moments = Vec::<Moment>::new();
     for curve in result.curves() {
         let name = curve.label("__name__");
         for (ms, value) in curve.points() {
-            let moment = moments.entry(ms).or_insert(Moment { ms, ..Moment::default() });
+            let place =
+                moments.binary_search_by_key(&ms, |moment| moment.ms).unwrap_or_else(|place| {
+                    moments.insert(place, Moment { ms, ..Moment::default() });
+                    place
+                });
+            let moment = &mut moments[place];
             match name {
                 "tripod_queue_tasks_finished_total" => moment.finished += value,
                 "tripod_queue_attempts_failed_total" => moment.failed += value,
@@ -118,7 +124,7 @@ pub(crate) fn moments(result: &QueryResult) -> Vec<Moment> {
             }
         }
     }
-    moments.into_values().collect()
+    moments
 }
 
 #[cfg(test)]

@@ -6,7 +6,8 @@ use std::collections::{HashMap, VecDeque};
 
 use serde::{Serialize, Serializer};
 
-use crate::view::{Element, Node};
+use crate::action::Action;
+use crate::view::{Element, Node, Parts};
 
 /// The ID of the element that contains the page.
 const ROOT: u32 = 0;
@@ -72,7 +73,8 @@ pub(crate) struct Tree {
 struct Changes {
     list: Vec<Change>,
     free_ids: Vec<u32>,
-    last_id: u32,
+    /// What each node does, by its ID less one.
+    actions: Vec<Option<Box<Action>>>,
 }
 
 /// A node in the browser.
@@ -94,6 +96,11 @@ enum Content {
 }
 
 impl Tree {
+    /// What the node with this ID does.
+    pub(crate) fn action(&self, id: u32) -> Option<&Action> {
+        self.changes.actions.get(id.checked_sub(1)? as usize)?.as_deref()
+    }
+
     /// Returns the changes that make the browser show `nodes`.
     pub(crate) fn show(&mut self, nodes: Vec<Node>) -> Vec<Change> {
         let old = std::mem::take(&mut self.nodes);
@@ -116,9 +123,9 @@ impl Changes {
         let (mut latest, mut after) = (None, 0);
         let mut shown = Vec::with_capacity(new.len());
         for node in new {
-            let found = match &node {
-                Node::Element(Element { key: Some(key), .. }) => keyed.remove(key),
-                _ => others.pop_front(),
+            let found = match node.key() {
+                Some(key) => keyed.remove(key),
+                None => others.pop_front(),
             };
             let child = match found {
                 Some((place, child)) if child.is_like(&node) => {
@@ -153,7 +160,8 @@ impl Changes {
                 }
                 Content::Text(text)
             }
-            (Content::Element { attributes, children, .. }, Node::Element(new)) => {
+            (Content::Element { attributes, children, .. }, Node::Element(Element(new))) => {
+                self.actions[id as usize - 1] = new.action;
                 self.update_attributes(id, &attributes, &new.attributes);
                 let children = self.update_children(id, children, new.children);
                 Content::Element {
@@ -185,15 +193,17 @@ impl Changes {
 
     fn create(&mut self, node: Node) -> Shown {
         let id = self.free_ids.pop().unwrap_or_else(|| {
-            self.last_id += 1;
-            self.last_id
+            self.actions.push(None);
+            self.actions.len() as u32
         });
         let content = match node {
             Node::Text(text) => {
                 self.list.push(Change::CreateText { id, text: text.clone() });
                 Content::Text(text)
             }
-            Node::Element(Element { tag, key, attributes, children }) => {
+            Node::Element(Element(parts)) => {
+                let Parts { tag, key, attributes, action, children } = *parts;
+                self.actions[id as usize - 1] = action;
                 self.list.push(Change::CreateElement { id, tag });
                 self.update_attributes(id, &[], &attributes);
                 let children = self.update_children(id, Vec::new(), children);
@@ -210,6 +220,7 @@ impl Changes {
 
     fn free(&mut self, shown: Shown) {
         self.free_ids.push(shown.id);
+        self.actions[shown.id as usize - 1] = None;
         if let Content::Element { children, .. } = shown.content {
             children.into_iter().for_each(|child| self.free(child));
         }
@@ -228,7 +239,7 @@ impl Shown {
     fn is_like(&self, node: &Node) -> bool {
         match (&self.content, node) {
             (Content::Text(_), Node::Text(_)) => true,
-            (Content::Element { tag, key, .. }, Node::Element(node)) => {
+            (Content::Element { tag, key, .. }, Node::Element(Element(node))) => {
                 *tag == node.tag && *key == node.key
             }
             _ => false,
@@ -315,7 +326,8 @@ mod tests {
     fn expected(nodes: &[Node]) -> Vec<String> {
         let read = |node: &Node| match node {
             Node::Text(text) => format!("{text}[][]"),
-            Node::Element(Element { tag, attributes, children, .. }) => {
+            Node::Element(Element(parts)) => {
+                let Parts { tag, attributes, children, .. } = &**parts;
                 let mut attributes = attributes.clone();
                 attributes.sort();
                 format!("{tag}{attributes:?}{:?}", expected(children))
@@ -335,8 +347,8 @@ mod tests {
             (tag.clone(), key, attributes.clone(), children).prop_map(
                 |(tag, key, attributes, children)| {
                     let mut element = element(tag).all(with_unique_keys(children));
-                    element.key = key.map(|key| key.to_string());
-                    element.attributes = attributes.into_iter().collect();
+                    element.0.key = key.map(|key| key.to_string());
+                    element.0.attributes = attributes.into_iter().collect();
                     element.into()
                 },
             )
@@ -345,8 +357,8 @@ mod tests {
 
     fn with_unique_keys(nodes: Vec<Node>) -> Vec<Node> {
         let mut seen = Vec::new();
-        let is_new = |node: &Node| match node {
-            Node::Element(Element { key: Some(key), .. }) => {
+        let is_new = |node: &Node| match node.key() {
+            Some(key) => {
                 let is_new = !seen.contains(key);
                 seen.push(key.clone());
                 is_new

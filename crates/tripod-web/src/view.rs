@@ -2,9 +2,7 @@
 //!
 //! Text from tasks only ever becomes text or the value of an attribute, so it cannot add elements.
 
-use serde::Serialize;
-
-use crate::json::to_json;
+use crate::action::Action;
 
 /// A part of the page.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,18 +11,23 @@ pub(crate) enum Node {
     Text(String),
 }
 
-/// An element. Names that begin with `svg:` are those of SVG.
+/// An element. It is boxed because the code that moves a large value at each call would be a tenth of the program.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Element {
+pub(crate) struct Element(pub(crate) Box<Parts>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Parts {
+    /// Names that begin with `svg:` are those of SVG.
     pub(crate) tag: &'static str,
     /// Identifies it among its siblings, so that it keeps its focus and its place when others come and go.
     pub(crate) key: Option<String>,
     pub(crate) attributes: Vec<(&'static str, String)>,
+    pub(crate) action: Option<Box<Action>>,
     pub(crate) children: Vec<Node>,
 }
 
 pub(crate) fn element(tag: &'static str) -> Element {
-    Element { tag, key: None, attributes: Vec::new(), children: Vec::new() }
+    Element(Box::new(Parts { tag, ..Parts::default() }))
 }
 
 /// An element of a class.
@@ -37,14 +40,23 @@ pub(crate) fn text(tag: &'static str, text: impl Into<String>) -> Element {
     element(tag).text(text)
 }
 
+impl Node {
+    pub(crate) fn key(&self) -> Option<&String> {
+        match self {
+            Self::Element(element) => element.0.key.as_ref(),
+            Self::Text(_) => None,
+        }
+    }
+}
+
 impl Element {
     pub(crate) fn key(mut self, key: impl ToString) -> Self {
-        self.key = Some(key.to_string());
+        self.0.key = Some(key.to_string());
         self
     }
 
     pub(crate) fn set(mut self, name: &'static str, value: impl Into<String>) -> Self {
-        self.attributes.push((name, value.into()));
+        self.0.attributes.push((name, value.into()));
         self
     }
 
@@ -53,27 +65,26 @@ impl Element {
         if is_set { self.set(name, "") } else { self }
     }
 
-    /// Sends `action` when an event happens; `event` is `data-` and its name.
-    pub(crate) fn on(self, event: &'static str, action: &impl Serialize) -> Self {
-        self.set(event, to_json(action))
-    }
-
-    pub(crate) fn click(self, action: &impl Serialize) -> Self {
-        self.on("data-click", action)
+    /// Does `action` when an event happens; `event` is `data-` and its name.
+    pub(crate) fn on(mut self, event: &'static str, action: Action) -> Self {
+        self.0.action = Some(Box::new(action));
+        self.set(event, "")
     }
 
     pub(crate) fn text(mut self, text: impl Into<String>) -> Self {
-        self.children.push(Node::Text(text.into()));
+        self.0.children.push(Node::Text(text.into()));
         self
     }
 
     pub(crate) fn with(mut self, child: impl Into<Node>) -> Self {
-        self.children.push(child.into());
+        self.0.children.push(child.into());
         self
     }
 
     pub(crate) fn all<N: Into<Node>>(mut self, children: impl IntoIterator<Item = N>) -> Self {
-        self.children.extend(children.into_iter().map(Into::into));
+        for child in children {
+            self = self.with(child);
+        }
         self
     }
 }

@@ -3,7 +3,9 @@
 
 const page = document.getElementById('page');
 const nodes = [page];
+const ids = new WeakMap();
 const streams = new Map();
+const requests = new Map();
 const TOKEN = 'tripod-token';
 /** How long a question may take, in milliseconds. A change may take longer. */
 const PATIENCE = 30_000;
@@ -25,6 +27,8 @@ function tell(event, text, ...numbers) {
 }
 
 let isDue = false;
+/** Where to scroll to once the next page is shown. */
+let scrollDue;
 
 /** Updates the page once, however much has happened. */
 function soon() {
@@ -45,6 +49,8 @@ function turn() {
   for (const [kind, id, ...rest] of changes) change[kind](id, ...rest);
   // Output stays at its end until somebody scrolls up.
   follows().filter((node) => !left.has(node)).forEach((node) => node.scrollTop = node.scrollHeight);
+  if (scrollDue !== undefined) scrollTo(0, scrollDue);
+  scrollDue = undefined;
   for (const effect of effects) perform[effect.type](effect);
 }
 
@@ -58,6 +64,7 @@ const change = {
   e(id, tag) {
     const [name, prefix] = tag.split(':').reverse();
     nodes[id] = prefix ? document.createElementNS('http://www.w3.org/2000/svg', name) : document.createElement(name);
+    ids.set(nodes[id], id);
   },
   /** Creates a text. */
   t: (id, text) => nodes[id] = document.createTextNode(text),
@@ -95,16 +102,24 @@ const perform = {
   async request({ request, method, path, body, token }) {
     const begin = performance.now();
     const headers = { ...(body && { 'content-type': 'application/json' }), ...(token && { 'x-tripod-token': token }) };
-    const answer = { status: 0, text: '' };
+    const answer = { status: 0, text: '', took: undefined };
+    const own = new AbortController();
+    const timer = method === 'GET' && setTimeout(() => own.abort(), PATIENCE);
+    requests.set(request, own);
     try {
-      const signal = method === 'GET' ? AbortSignal.timeout(PATIENCE) : undefined;
-      const response = await fetch(address(path), { method, headers, body, signal, cache: 'no-store' });
+      const response = await fetch(address(path), { method, headers, body, signal: own.signal, cache: 'no-store' });
       Object.assign(answer, { status: response.status, text: await response.text() });
+      // What it has cost the server, without the time on the line.
+      answer.took = response.headers.get('server-timing')?.match(/tripod;dur=([\d.]+)/)?.[1];
     } catch {
       answer.status = 0;
     }
-    tell('answer', answer.text, request, answer.status, performance.now() - begin);
+    clearTimeout(timer);
+    requests.delete(request);
+    tell('answer', answer.text, request, answer.status, Number(answer.took ?? performance.now() - begin));
   },
+  abort: ({ request }) => requests.get(request)?.abort(),
+  reload: () => location.reload(),
   async open({ stream, path, token }) {
     perform.close({ stream });
     const own = new AbortController();
@@ -176,23 +191,37 @@ for (const event of ['click', 'input', 'change', 'submit', 'cancel']) {
     const node = happened.target.closest(`[data-${event}]`);
     if (!node) return;
     if (event !== 'input' && event !== 'change') happened.preventDefault();
-    const action = node.dataset[event];
-    tell('act_on', action + valueOf(node), encode(action).length);
+    tell('act_on', valueOf(node), ids.get(node));
   }, true);
 }
 
 const imports = { browser: { offset_minutes: (ms) => -new Date(ms).getTimezoneOffset() } };
-const { instance } = await WebAssembly.instantiateStreaming(fetch(new URL('tripod.wasm', import.meta.url)), imports);
+const load = async () => WebAssembly.instantiateStreaming(fetch(new URL('tripod.wasm', import.meta.url)), imports);
+const { instance } = await load().catch((error) => {
+  const reason = globalThis.WebAssembly ? `cannot be loaded (${error.message})` : 'needs WebAssembly';
+  page.textContent = `This page ${reason}. "tripod top" shows the same in a terminal.`;
+  throw error;
+});
 program = instance.exports;
 page.replaceChildren();
 const kept = (name) => withStore(name, (store) => store.getItem(TOKEN));
 const token = kept('sessionStorage') ?? kept('localStorage') ?? '';
-const tellVisible = () => tell('set_visible', '', Number(!document.hidden));
+const tellVisible = () => tell('set_visible', '', Date.now(), Number(!document.hidden));
 // A page that was opened in the background needs no connection yet.
 if (document.hidden) tellVisible();
 tell('start', location.hash + token, Date.now(), encode(location.hash).length);
 setInterval(() => tell('tick', '', Date.now()), 1000);
-addEventListener('hashchange', () => tell('go_to', location.hash));
+// The browser would scroll before the page is there. Entries of the history that were shown before have a state.
+history.scrollRestoration = 'manual';
+history.replaceState(true, '');
+const scrolls = new Map();
+addEventListener('hashchange', ({ oldURL, newURL }) => {
+  scrolls.set(oldURL, scrollY);
+  if (history.state) scrollDue = scrolls.get(newURL);
+  else if (oldURL.split('?')[0] !== newURL.split('?')[0]) scrollDue = 0;
+  history.replaceState(true, '');
+  tell('go_to', location.hash);
+});
 // The browser may keep a page that was left, with its connections, of which there are few.
 addEventListener('pagehide', () => streams.forEach((own) => own.abort()));
 document.addEventListener('visibilitychange', () => {

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 
 use axum::Router;
+use tripod_dashboard::Host;
 
 use crate::metrics::{MetricsCollector, http};
 
@@ -41,7 +42,8 @@ pub fn router(metrics: &MetricsCollector) -> io::Result<Router> {
         let store = Store::in_memory(StoreConfig::default()).map_err(io::Error::other)?;
         sampler.history(Arc::new(store))
     };
-    let router = tripod_dashboard::router()
+    let host = Host { has_queries: cfg!(feature = "promql"), ..Host::default() };
+    let router = tripod_dashboard::router(host)
         .merge(http::router(metrics.clone()))
         .merge(http::live_router(Arc::new(sampler.start()?)));
     #[cfg(feature = "promql")]

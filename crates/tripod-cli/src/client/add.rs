@@ -14,12 +14,13 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use tripod_api::limits::BODY_BYTES_MAX;
 use tripod_api::{
-    Added, AddedTasks, COMMAND_QUEUE, Command, NewTask, Priority, RawValue, Time, Unique, Word,
+    Added, AddedTasks, COMMAND_QUEUE, Command, NewSchedule, NewTask, Priority, RawValue,
+    ScheduleState, Time, Unique, Word,
 };
 
 use super::address::{Address, ServerArgs};
 use super::list::pair;
-use super::server::Server;
+use super::server::{Server, segment};
 use super::{ClientError, Done, print, print_json, wait};
 use crate::text_file;
 use crate::units::time::parse_time;
@@ -35,9 +36,11 @@ Examples:
   tripod add -- ffmpeg -i in.mov out.mp4
   tripod add --wait --timeout 1h -- 'zcat big.gz | sort | uniq -c > counts.txt'
   tripod add --after 17 --priority high -- ./publish.sh
+  tripod add --schedule backup --cron '30 2 * * *' -- make backup
   tripod add --queue mail --json-payload '{\"to\": \"a@example.org\"}'";
 
 const COMMANDS: &str = "Options for a command";
+const SCHEDULES: &str = "Options for a schedule";
 const WORKERS: &str = "Options for a worker's task";
 
 /// Add a task for the server or a worker to run, and print its ID.
@@ -133,6 +136,19 @@ pub(crate) struct AddArgs {
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
 
+    /// Add the task at each time of this cron expression instead, such as '30 2 * * *'
+    #[arg(long, value_name = "CRON", requires = "schedule", help_heading = SCHEDULES)]
+    #[arg(conflicts_with_all = ["wait", "at", "after"])]
+    cron: Option<String>,
+
+    /// Name of the schedule; it replaces one of the same name
+    #[arg(long, value_name = "NAME", requires = "cron", help_heading = SCHEDULES)]
+    schedule: Option<String>,
+
+    /// Time zone of the cron expression, such as Europe/Berlin
+    #[arg(long, value_name = "ZONE", default_value = "UTC", requires = "cron", help_heading = SCHEDULES)]
+    zone: String,
+
     /// Wait until the task has ended; exit with 1 if it failed
     #[arg(long)]
     wait: bool,
@@ -154,6 +170,16 @@ fn priorities() -> impl TypedValueParser<Value = Priority> {
 pub(super) async fn run(args: &AddArgs) -> Done {
     let server = Server::find(&args.server)?;
     let task = new_task(args, server.address()).map_err(ClientError::Usage)?;
+    if let (Some(name), Some(cron)) = (&args.schedule, &args.cron) {
+        let new = NewSchedule { cron: cron.clone(), zone: args.zone.clone(), task };
+        let schedule: ScheduleState =
+            server.put(&format!("/v1/schedules/{}", segment(name)), &new).await?;
+        match args.json {
+            true => print_json(&schedule)?,
+            false => print(|out| writeln!(out, "the first task is added at {}", schedule.next))?,
+        }
+        return Ok(true);
+    }
     let AddedTasks { tasks } = server.post("/v1/tasks", &task).await?;
     for added in &tasks {
         match args.json {

@@ -76,7 +76,7 @@ pub(crate) struct ResumeArgs {
 #[derive(Debug, Args)]
 struct TaskArgs {
     /// IDs of the tasks
-    #[arg(value_name = "ID", conflicts_with_all = ["queue", "states", "kind", "labels", "since"])]
+    #[arg(value_name = "ID", conflicts_with_all = ["queue", "states", "kind", "labels", "since", "search"])]
     ids: Vec<u64>,
 
     #[command(flatten)]
@@ -186,11 +186,11 @@ async fn find(
     filter: &TaskFilterArgs,
     action: BulkAction,
 ) -> Result<Vec<u64>, ClientError> {
-    let mut filter = filter.to_filter();
-    if filter.states.is_empty() {
-        filter.states = action.states();
+    let mut search = filter.to_search();
+    if search.filter.states.is_empty() {
+        search.filter.states = action.states();
     }
-    let (mut pages, mut ids) = (Pages::new(server, filter, None), Vec::new());
+    let (mut pages, mut ids) = (Pages::new(server, search, None), Vec::new());
     while let Some(tasks) = pages.next().await? {
         ids.extend(tasks.iter().map(|task| task.id));
     }
@@ -235,7 +235,7 @@ async fn switch_by(args: &QueueArgs, verb: &str) -> Done {
     Ok(true)
 }
 
-/// Pauses or resumes a queue.
+/// Pauses, resumes, closes or opens a queue.
 pub(super) async fn switch(server: &Server, queue: &str, verb: &str) -> Result<Queue, ClientError> {
     server.post(&format!("/v1/queues/{}/{verb}", server::segment(queue)), &()).await
 }

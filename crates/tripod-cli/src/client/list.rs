@@ -1,15 +1,16 @@
-//! `tripod ls` and `tripod queues`, and the filter options that several verbs share.
+//! `tripod ls`, and the filter options that several verbs share.
 
 use std::io::{self, Write};
 
 use clap::Args;
-use clap::builder::{PossibleValuesParser, TypedValueParser};
-use tripod_api::{Filter, Queue, Queues, StateCounts, Task, TaskState, Time};
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
+use tripod_api::{Filter, Search, Summary, Task, TaskState, Time};
 
 use super::address::ServerArgs;
-use super::server::{Server, segment};
+use super::server::Server;
 use super::table::{self, Cell, Table, between};
 use super::{Done, EXIT_CODES, print, write_json};
+use crate::printable::one_line;
 use crate::serve::worker::WAITS;
 use crate::units::time::parse_time_or_age;
 
@@ -27,27 +28,11 @@ pub(crate) struct LsArgs {
     #[arg(short = 'n', long = "limit", value_name = "N")]
     limit: Option<usize>,
 
+    /// Count the tasks instead: by state, by what they wait for, and by error
+    #[arg(long, conflicts_with = "limit")]
+    count: bool,
+
     /// Print a JSON object for each task instead
-    #[arg(long)]
-    json: bool,
-
-    #[command(flatten)]
-    server: ServerArgs,
-}
-
-/// List queues with the number of tasks in each state.
-#[derive(Debug, Args)]
-#[command(after_help = EXIT_CODES)]
-pub(crate) struct QueuesArgs {
-    /// Create this queue first, if it does not exist
-    #[arg(long, value_name = "NAME")]
-    add: Option<String>,
-
-    /// Remove this queue first; it must be empty
-    #[arg(long, value_name = "NAME", conflicts_with = "add")]
-    remove: Option<String>,
-
-    /// Print a JSON object for each queue instead
     #[arg(long)]
     json: bool,
 
@@ -77,23 +62,28 @@ pub(super) struct TaskFilterArgs {
     /// Only tasks added since this time, such as 2026-12-17T09:30:00Z, or 2h for two hours ago
     #[arg(long, value_name = "TIME", value_parser = parse_time_or_age)]
     since: Option<Time>,
+
+    /// Only tasks with this text in their kind, keys, labels, payload or last error
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    search: Option<String>,
 }
 
 impl TaskFilterArgs {
     /// Whether no filter is given, so that all tasks match.
     pub(super) fn is_all(&self) -> bool {
-        self.to_filter() == Filter::default()
+        self.to_search() == Search::default()
     }
 
-    pub(super) fn to_filter(&self) -> Filter {
-        Filter {
+    pub(super) fn to_search(&self) -> Search {
+        let filter = Filter {
             queue: self.queue.clone(),
             states: self.states.clone(),
             kind: self.kind.clone(),
             labels: self.labels.iter().cloned().collect(),
             added_from: self.since,
             ..Filter::default()
-        }
+        };
+        Search { filter, text: self.search.clone().unwrap_or_default() }
     }
 }
 
@@ -112,7 +102,15 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
 /// Runs `tripod ls`.
 pub(super) async fn tasks(args: &LsArgs) -> Done {
     let server = Server::find(&args.server)?;
-    let mut pages = Pages::new(&server, args.filter.to_filter(), args.limit);
+    let search = args.filter.to_search();
+    if args.count {
+        let summary = server.get(&format!("/v1/tasks/summary?{}", search.to_query())).await?;
+        print(
+            |out| if args.json { write_json(out, &summary) } else { write_summary(out, &summary) },
+        )?;
+        return Ok(true);
+    }
+    let mut pages = Pages::new(&server, search, args.limit);
     let mut table = None;
     while let Some(tasks) = pages.next().await? {
         print(|out| {
@@ -139,26 +137,27 @@ pub(super) async fn tasks(args: &LsArgs) -> Done {
 #[derive(Debug)]
 pub(super) struct Pages<'a> {
     server: &'a Server,
-    filter: Filter,
+    search: Search,
     /// How many more tasks to return.
     left: usize,
     is_over: bool,
 }
 
 impl<'a> Pages<'a> {
-    pub(super) fn new(server: &'a Server, filter: Filter, limit: Option<usize>) -> Self {
-        Self { server, filter, left: limit.unwrap_or(usize::MAX), is_over: false }
+    pub(super) fn new(server: &'a Server, search: Search, limit: Option<usize>) -> Self {
+        Self { server, search, left: limit.unwrap_or(usize::MAX), is_over: false }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Vec<Task>>, super::ClientError> {
         if self.is_over || self.left == 0 {
             return Ok(None);
         }
-        self.filter.limit = Some(u32::try_from(self.left).map_or(PAGE, |left| left.min(PAGE)));
-        let page = self.server.tasks(&self.filter).await?;
+        self.search.filter.limit =
+            Some(u32::try_from(self.left).map_or(PAGE, |left| left.min(PAGE)));
+        let page = self.server.tasks(&self.search).await?;
         self.left = self.left.saturating_sub(page.tasks.len());
         self.is_over = page.next.is_none();
-        self.filter.cursor = page.next;
+        self.search.filter.cursor = page.next;
         Ok(Some(page.tasks))
     }
 }
@@ -197,61 +196,15 @@ pub(super) fn note(now: Time, task: &Task) -> String {
     }
 }
 
-/// Runs `tripod queues`.
-pub(super) async fn queues(args: &QueuesArgs) -> Done {
-    let server = Server::find(&args.server)?;
-    if let Some(name) = &args.remove {
-        server.delete(&format!("/v1/queues/{}", segment(name))).await?;
+fn write_summary(out: &mut dyn Write, summary: &Summary) -> io::Result<()> {
+    for state in TaskState::ALL {
+        writeln!(out, "{:>9} {}", summary.counts.of(state), state.as_str())?;
     }
-    let Queues { mut queues } = server.get("/v1/queues").await?;
-    if let Some(name) = &args.add
-        && !queues.iter().any(|queue| queue.name == *name)
-    {
-        queues.push(server.add_queue(name).await?);
+    for count in &summary.reasons {
+        writeln!(out, "{:>9} waiting for {}", count.tasks, count.reason.awaited())?;
     }
-    print(|out| match args.json {
-        true => queues.iter().try_for_each(|queue| write_json(out, queue)),
-        false => write_queues(out, &queues),
-    })?;
-    Ok(true)
-}
-
-fn write_queues(out: &mut dyn Write, queues: &[Queue]) -> io::Result<()> {
-    let now = table::now();
-    let rows: Vec<_> = queues.iter().map(|queue| queue_row(now, queue)).collect();
-    if rows.is_empty() {
-        return Ok(());
+    for count in &summary.errors {
+        writeln!(out, "{:>9} failed with: {}", count.tasks, one_line(&count.error))?;
     }
-    let head = ["QUEUE", "BLOCKED", "QUEUED", "RUNNING", "SUCCEEDED", "DEAD", "CANCELLED", "NOTE"];
-    let table = Table::begin(out, head, &rows)?;
-    rows.iter().try_for_each(|row| table.write_row(out, row))
-}
-
-fn queue_row(now: Time, queue: &Queue) -> [Cell; 8] {
-    let StateCounts { blocked, queued, running, stopping, succeeded, dead, cancelled } =
-        queue.counts;
-    let counts = [blocked, queued, running + stopping, succeeded, dead, cancelled];
-    let [blocked, queued, running, succeeded, dead, cancelled] =
-        counts.map(|count| Cell::from(count.to_string()));
-    [
-        (&queue.name).into(),
-        blocked,
-        queued,
-        running,
-        succeeded,
-        dead,
-        cancelled,
-        queue_note(now, queue).into(),
-    ]
-}
-
-/// Notes about the state of a queue.
-pub(super) fn queue_note(now: Time, queue: &Queue) -> String {
-    let waits =
-        queue.ready_at.filter(|ready_at| *ready_at < now).map(|ready_at| between(ready_at, now));
-    let mut notes = Vec::new();
-    notes.extend(queue.is_paused.then(|| "paused".to_owned()));
-    notes.extend(queue.is_closed.then(|| "closed".to_owned()));
-    notes.extend(waits.map(|waits| format!("next waits {waits}")));
-    notes.join(", ")
+    Ok(())
 }

@@ -1,9 +1,9 @@
-//! `tripod schedules`: lists schedules, runs one now, or removes one.
+//! `tripod schedules`: lists schedules, and runs, pauses or removes one. `tripod add --cron` creates them.
 
 use std::io::{self, Write};
 
 use clap::Args;
-use tripod_api::{Added, Schedule, Schedules, Time};
+use tripod_api::{Added, ScheduleState, ScheduleStates, Time};
 
 use super::address::ServerArgs;
 use super::server::{Server, segment};
@@ -11,7 +11,7 @@ use super::table::{self, Cell, Table, between};
 use super::{Done, EXIT_CODES, print, write_json};
 use crate::console::say;
 
-/// List schedules, which add a task again and again.
+/// List the schedules that `tripod add --cron` has created.
 #[derive(Debug, Args)]
 #[command(after_help = EXIT_CODES)]
 pub(crate) struct SchedulesArgs {
@@ -22,6 +22,14 @@ pub(crate) struct SchedulesArgs {
     /// Remove this schedule first; tasks that it has added stay
     #[arg(long, value_name = "NAME", conflicts_with = "run")]
     remove: Option<String>,
+
+    /// Pause this schedule first: it skips its times
+    #[arg(long, value_name = "NAME")]
+    pause: Option<String>,
+
+    /// Resume this schedule first
+    #[arg(long, value_name = "NAME")]
+    resume: Option<String>,
 
     /// Print a JSON object for each schedule instead
     #[arg(long)]
@@ -39,10 +47,15 @@ pub(super) async fn run(args: &SchedulesArgs) -> Done {
         let Added { id, .. } = server.post(&path, &()).await?;
         say(format_args!("{name} has added task {id}"));
     }
+    for (name, verb) in [(&args.pause, "pause"), (&args.resume, "resume")] {
+        if let Some(name) = name {
+            server.trigger(&format!("/v1/schedules/{}/{verb}", segment(name))).await?;
+        }
+    }
     if let Some(name) = &args.remove {
         server.delete(&format!("/v1/schedules/{}", segment(name))).await?;
     }
-    let Schedules { schedules } = server.get("/v1/schedules").await?;
+    let ScheduleStates { schedules } = server.get("/v1/schedules").await?;
     print(|out| match args.json {
         true => schedules.iter().try_for_each(|schedule| write_json(out, schedule)),
         false => write_schedules(out, &schedules),
@@ -50,7 +63,7 @@ pub(super) async fn run(args: &SchedulesArgs) -> Done {
     Ok(true)
 }
 
-fn write_schedules(out: &mut dyn Write, schedules: &[Schedule]) -> io::Result<()> {
+fn write_schedules(out: &mut dyn Write, schedules: &[ScheduleState]) -> io::Result<()> {
     let now = table::now();
     let rows: Vec<_> = schedules.iter().map(|schedule| row(now, schedule)).collect();
     if rows.is_empty() {
@@ -60,12 +73,15 @@ fn write_schedules(out: &mut dyn Write, schedules: &[Schedule]) -> io::Result<()
     rows.iter().try_for_each(|row| table.write_row(out, row))
 }
 
-fn row(now: Time, schedule: &Schedule) -> [Cell; 5] {
+fn row(now: Time, schedule: &ScheduleState) -> [Cell; 5] {
     [
         (&schedule.name).into(),
         (&schedule.cron).into(),
         (&schedule.zone).into(),
         (&schedule.queue).into(),
-        format!("in {}", between(now, schedule.next)).into(),
+        match schedule.is_paused {
+            true => "paused".to_owned().into(),
+            false => format!("in {}", between(now, schedule.next)).into(),
+        },
     ]
 }

@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tripod_api::{Problem, ProblemKind, Queue, Task, TaskPage};
+use tripod_api::{Problem, ProblemKind, Search, Task, TaskPage};
 
 use super::ClientError;
 use super::address::{Address, ServerArgs};
@@ -71,15 +71,32 @@ impl Server {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
-        let body =
-            serde_json::to_vec(body).map_err(|error| ClientError::Usage(error.to_string()))?;
-        self.read(self.ask(Method::POST, path, body.into()).await?).await
+        self.read(self.ask(Method::POST, path, json(body)?).await?).await
     }
 
-    /// Creates a queue with default settings.
-    pub(super) async fn add_queue(&self, name: &str) -> Result<Queue, ClientError> {
-        let path = format!("/v1/queues/{}", segment(name));
-        self.read(self.ask(Method::PUT, &path, Body::from("{}")).await?).await
+    /// As [`get`](Self::get); `None` if the server is too old to have the route.
+    pub(super) async fn get_if_known<T: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<Option<T>, ClientError> {
+        match self.get(path).await {
+            Err(ClientError::Refused(problem)) if problem.kind == ProblemKind::NoRoute => Ok(None),
+            answer => answer.map(Some),
+        }
+    }
+
+    /// Sends a PUT request, and returns the response.
+    pub(super) async fn put<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        self.read(self.ask(Method::PUT, path, json(body)?).await?).await
+    }
+
+    /// Sends a POST request that has no body, and whose response has none.
+    pub(super) async fn trigger(&self, path: &str) -> Result<(), ClientError> {
+        self.ask(Method::POST, path, Body::empty()).await.map(drop)
     }
 
     /// Sends a DELETE request.
@@ -106,9 +123,9 @@ impl Server {
         self.get(&format!("/v1/tasks/{id}")).await
     }
 
-    /// Returns a page of the tasks that match `filter`.
-    pub(super) async fn tasks(&self, filter: &tripod_api::Filter) -> Result<TaskPage, ClientError> {
-        self.get(&format!("/v1/tasks?{}", filter.to_query())).await
+    /// Returns a page of the tasks that match.
+    pub(super) async fn tasks(&self, search: &Search) -> Result<TaskPage, ClientError> {
+        self.get(&format!("/v1/tasks?{}", search.to_query())).await
     }
 
     /// Sends a request; a problem in the response is an error.
@@ -214,6 +231,10 @@ impl Server {
     fn unexpected(&self, problem: String) -> ClientError {
         ClientError::Strange { address: self.address.clone(), problem }
     }
+}
+
+fn json(body: &impl Serialize) -> Result<Body, ClientError> {
+    serde_json::to_vec(body).map(Body::from).map_err(|error| ClientError::Usage(error.to_string()))
 }
 
 /// Escapes a name as a path segment (RFC 3986, 2.1).

@@ -3,8 +3,9 @@
 use std::io::{self, Write};
 
 use clap::Args;
+use serde::Serialize;
 use serde_json::Value;
-use tripod_api::{Command, RawValue, Task, Time, Word};
+use tripod_api::{Command, Dependents, FailedAttempt, FailedAttempts, RawValue, Task, Time, Word};
 
 use super::address::ServerArgs;
 use super::server::Server;
@@ -30,12 +31,47 @@ pub(crate) struct ShowArgs {
 
 /// Runs `tripod show`.
 pub(super) async fn run(args: &ShowArgs) -> Done {
-    let task = Server::find(&args.server)?.task(args.id).await?;
+    let server = Server::find(&args.server)?;
+    let task = server.task(args.id).await?;
+    let path = |part| format!("/v1/tasks/{}/{part}", args.id);
+    let FailedAttempts { failures } =
+        server.get_if_known(&path("failures")).await?.unwrap_or_default();
+    let Dependents { tasks } = server.get_if_known(&path("dependents")).await?.unwrap_or_default();
+    let details = Details { task, failures, needed_by: tasks };
     match args.json {
-        true => print_json(&task)?,
-        false => print(|out| write(out, now(), &task))?,
+        true => print_json(&details)?,
+        false => print(|out| details.write(out, now()))?,
     }
     Ok(true)
+}
+
+/// A task, with what the server tells of it by other routes.
+#[derive(Debug, Serialize)]
+struct Details {
+    #[serde(flatten)]
+    task: Task,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    failures: Vec<FailedAttempt>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    needed_by: Vec<u64>,
+}
+
+impl Details {
+    fn write(&self, out: &mut dyn Write, now: Time) -> io::Result<()> {
+        write(out, now, &self.task)?;
+        if !self.needed_by.is_empty() {
+            let ids: Vec<_> = self.needed_by.iter().map(u64::to_string).collect();
+            writeln!(out, "needed by {}", ids.join(", "))?;
+        }
+        self.failures.iter().try_for_each(|FailedAttempt { attempt, at, error, .. }| {
+            writeln!(
+                out,
+                "failed    attempt {attempt}, {} ago: {}",
+                between(*at, now),
+                one_line(error)
+            )
+        })
+    }
 }
 
 fn write(out: &mut dyn Write, now: Time, task: &Task) -> io::Result<()> {

@@ -233,6 +233,24 @@ impl Stored {
         })
     }
 
+    /// The last `bytes` of the output.
+    ///
+    /// # Errors
+    /// If its file cannot be read.
+    pub(crate) fn tail(&self, bytes: u64) -> io::Result<Vec<u8>> {
+        let (start, mut tail) = (self.len().saturating_sub(bytes), Vec::new());
+        if let Some(section) = &self.past {
+            let file = private::open_own(&section.path, File::options().read(true))?;
+            section.clone().tail(bytes).read_from(file)?.read_to_end(&mut tail)?;
+        } else if let Some(mut file) = self.file.as_ref() {
+            file.seek(io::SeekFrom::Start(start))?;
+            file.read_to_end(&mut tail)?;
+        } else {
+            tail.extend(self.chunks().flatten().skip(start as usize));
+        }
+        Ok(tail)
+    }
+
     /// Passes all output to `take`, in pieces.
     ///
     /// # Errors

@@ -13,7 +13,7 @@ use rustix::termios::tcgetpgrp;
 
 use super::args::ProgressMode;
 use super::console_writer::ConsoleWriter;
-use super::eta::Eta;
+use crate::runner::eta::Eta;
 use crate::runner::throttle::Shortage;
 use crate::units::{Elapsed, Size};
 use bar_screen::{BarScreen, MARGIN};

@@ -22,6 +22,7 @@ use super::args::{Options, ProgressMode};
 use super::backlog::Backlog;
 use super::capture::Finished;
 use super::console_writer::ConsoleWriter;
+use super::dashboard::{self, Dashboard};
 use super::dependencies::Dependencies;
 use super::input::{Argument, Batches, Source};
 use super::job::Job;
@@ -118,6 +119,7 @@ struct Run {
     /// The way to print output while commands run, if wanted.
     live: Option<LiveWriter>,
     progress: Progress,
+    dashboard: Option<Dashboard>,
     stderr: ConsoleWriter,
     /// The highest peak of a single command, which is a lower bound for the peak of all.
     largest_peak_bytes: Option<u64>,
@@ -149,11 +151,10 @@ fn open_terminal() -> io::Result<Arc<Terminal>> {
     })
 }
 
-/// Starts what runs the commands, and serves its metrics if `listener` is there for them.
+/// Starts what runs the commands.
 fn start_runner(
     options: &Options,
     limits: Limits,
-    listener: Option<TcpListener>,
     has_terminal: bool,
     stderr: &ConsoleWriter,
 ) -> io::Result<Runner> {
@@ -171,12 +172,22 @@ fn start_runner(
     if has_terminal {
         runner.environment().reaper.stop_with_children();
     }
-    if let Some(listener) = listener {
-        let hosts = if options.allow_insecure { Hosts::Any } else { Hosts::Local };
-        let address = metrics_server::start(listener, runner.tripod().metrics(), hosts)?;
-        stderr.line(format!("tripod: metrics at http://{address}/metrics"));
-    }
     Ok(runner)
+}
+
+/// Serves the metrics and the dashboard, and says where.
+fn start_dashboard(
+    listener: TcpListener,
+    options: &Options,
+    runner: &Runner,
+    stderr: &ConsoleWriter,
+) -> io::Result<Dashboard> {
+    let hosts = if options.allow_insecure { Hosts::Any } else { Hosts::Local };
+    let (dashboard, routes, token) = Dashboard::new()?;
+    let address = metrics_server::start(listener, runner.tripod().metrics(), hosts, routes)?;
+    stderr.line(format!("tripod: metrics at http://{address}/metrics"));
+    stderr.line(format!("tripod: dashboard at http://{address}/#token={token}"));
+    Ok(dashboard)
 }
 
 fn start_joblog(path: &Path, resume: Resume, stderr: &ConsoleWriter) -> io::Result<JoblogWriter> {
@@ -198,7 +209,8 @@ impl Run {
         let progress = if has_others { ProgressMode::None } else { options.progress };
         let progress = Progress::new(progress);
         let stderr = ConsoleWriter::start(progress.bar())?;
-        let runner = start_runner(&options, limits, metrics_listener, terminal.is_some(), &stderr)?;
+        let runner = start_runner(&options, limits, terminal.is_some(), &stderr)?;
+        let dashboard = metrics_listener.map(|at| start_dashboard(at, &options, &runner, &stderr));
         let (journal, previous_run) =
             Journal::start(log, &work, limits, runner.environment(), &stderr)?;
         let output = &options.output;
@@ -235,6 +247,7 @@ impl Run {
             joblog,
             live,
             progress,
+            dashboard: dashboard.transpose()?,
             stderr,
             largest_peak_bytes: None,
             summary: Summary::default(),
@@ -289,6 +302,7 @@ impl Run {
                     self.on_batch(batch);
                 }
                 () = sleep_until(self.pending.next_due()), if self.stop.is_none() => {}
+                Some(request) = asked(&mut self.dashboard) => drop(request.send(self.state())),
                 () = tick(&mut ticks) => {
                     let view = self.view();
                     self.progress.update(&view, &self.stderr);
@@ -501,6 +515,9 @@ impl Run {
     /// Counts a command with a final result, and prints its output in turn.
     fn show(&mut self, report: CommandReport) {
         self.summary.count(report.is_success());
+        if let Some(dashboard) = self.dashboard.as_mut().filter(|_| !report.is_success()) {
+            dashboard.note_failure(&report);
+        }
         let consequences = self.dependencies.ended(report.number, report.is_success());
         consequences.ready.into_iter().for_each(|job| self.pending.add(job));
         self.summary.not_run += consequences.given_up.len() as u64;
@@ -524,6 +541,10 @@ async fn receive(batches: &mut Option<Batches>) -> Option<io::Result<Vec<Argumen
         Some(batches) => batches.recv().await,
         None => None,
     }
+}
+
+async fn asked(dashboard: &mut Option<Dashboard>) -> Option<dashboard::Request> {
+    dashboard.as_mut()?.request().await
 }
 
 async fn sleep_until(time: Option<Instant>) {

@@ -78,6 +78,7 @@ pub(crate) struct Running {
     pub(crate) number: u64,
     pub(crate) started: Instant,
     pub(crate) used_bytes: u64,
+    pub(crate) reserved_bytes: u64,
 }
 
 /// The data that the monitor needs for a command.
@@ -185,6 +186,7 @@ impl MemoryMonitor {
             number: command.number,
             started: command.started,
             used_bytes: command.usage.used_bytes,
+            reserved_bytes: command.reserved_bytes(),
         };
         self.lock().commands.iter().map(running).collect()
     }

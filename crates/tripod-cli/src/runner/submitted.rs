@@ -1,6 +1,6 @@
 //! The commands that were submitted to the scheduler, running or waiting.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use tripod::TaskId;
@@ -69,6 +69,17 @@ impl Submitted {
 
     pub(crate) fn label(&self, number: u64) -> &str {
         self.0.get(&number).map_or("", |entry| &entry.label)
+    }
+
+    pub(crate) fn expected(&self, number: u64) -> Option<Forecast> {
+        self.0.get(&number)?.expected
+    }
+
+    /// The reservation of the command that has waited longest.
+    pub(crate) fn next_reservation_bytes(&self, running: &[Running]) -> Option<u64> {
+        let running: HashSet<u64> = running.iter().map(|command| command.number).collect();
+        let waiting = self.0.iter().filter(|(number, _)| !running.contains(number));
+        waiting.min_by_key(|(_, entry)| entry.since).map(|(_, entry)| entry.reservation_bytes)
     }
 
     /// The forecast of each command, and how long it has run.

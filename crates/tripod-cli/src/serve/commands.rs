@@ -18,6 +18,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tripod::{MetricsCollector, Priority};
+use tripod_api::Workload;
 
 use crate::private;
 use crate::runner::Limits;
@@ -230,6 +231,13 @@ impl Commands {
         let (reply, running) = oneshot::channel();
         let _ = self.requests.send(Request::Running(reply));
         running.await.unwrap_or_default()
+    }
+
+    /// What runs, and when it will have ended together with further commands of these kinds.
+    pub(crate) async fn workload(&self, waiting: Vec<Arc<str>>) -> Workload {
+        let (reply, workload) = oneshot::channel();
+        let _ = self.requests.send(Request::Workload(waiting, reply));
+        workload.await.unwrap_or_default()
     }
 
     /// Starts no more commands, waits up to `patience` for the running ones, and then stops the

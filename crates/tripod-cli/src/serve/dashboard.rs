@@ -3,7 +3,9 @@
 //! Its files need no token, so that a link opens, and then asks for one.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
+use axum::Router;
 use axum::body::Body;
 use axum::http::Method;
 use axum::response::Response;
@@ -11,15 +13,16 @@ use futures_util::StreamExt;
 use tripod::metrics::http::{self, SUBSCRIBERS_MAX};
 use tripod::queue::{self, Summary as Found};
 use tripod_api::{
-    Access, ErrorCount, Filter, Problem, ProblemKind, Session, SignIn, SignInCode, StateCounts,
-    Summary,
+    Access, COMMAND_QUEUE, ErrorCount, Problem, ProblemKind, ReasonCount, Search, Session, SignIn,
+    SignInCode, StateCounts, Summary, Workload,
 };
+use tripod_dashboard::Host;
 
 use super::route::{AuthorizedRequest, Route};
 use super::server::Server;
 use super::tokens::sessions::SESSION_AGE;
 use super::tokens::{Role, TokenError};
-use super::{tasks, wire};
+use super::{tasks, why, wire};
 use crate::units::whole_ms;
 
 const FRAMES: &str = "application/octet-stream";
@@ -27,9 +30,16 @@ const FRAMES: &str = "application/octet-stream";
 /// How many errors to list.
 const ERRORS_MAX: usize = 20;
 
+/// With more waiting commands, their end is not estimated.
+const ESTIMATED_MAX: usize = 20_000;
+
+pub(super) fn files() -> Router {
+    tripod_dashboard::router(Host { has_tasks: true, has_queries: true, has_run: false })
+}
+
 pub(super) fn routes() -> Vec<Route> {
     let summary = Route::json(Method::GET, "/v1/tasks/summary", Role::Read, summary)
-        .about("Count the tasks that match, by state and by error.")
+        .about("Count the tasks that match, by state, by error and by what they wait for.")
         .errors(&[ProblemKind::UnknownQueue]);
     vec![
         Route::json(Method::GET, "/v1/access", Role::Read, access)
@@ -40,6 +50,8 @@ pub(super) fn routes() -> Vec<Route> {
             .about("Exchange a code for a token.")
             .errors(&[ProblemKind::Unauthorized]),
         tasks::matching(summary),
+        Route::json(Method::GET, "/v1/commands", Role::Read, commands)
+            .about("List the running commands, and estimate when all will be done."),
         Route::raw("/metrics/live", Some(Role::Read), FRAMES, live)
             .about(
                 "Stream the changes of all metrics, for dashboards; `docs/formats` has the format.",
@@ -83,12 +95,37 @@ fn unavailable(error: &TokenError) -> Problem {
     Problem::new(ProblemKind::Unavailable, error)
 }
 
-async fn summary(call: AuthorizedRequest) -> Result<Summary, Problem> {
-    let filter = Filter::from_query(call.query()).map_err(|error| tasks::malformed(&error))?;
-    let (queue, filter) = (call.server.queue.clone(), wire::filter(&filter));
-    let found = tokio::task::spawn_blocking(move || queue.summary(&filter, ERRORS_MAX)).await;
+/// Runs a search, which would block the other requests of this thread.
+async fn aside<T: Send + 'static>(
+    call: &AuthorizedRequest,
+    search: impl FnOnce(&queue::DurableQueue) -> Result<T, queue::QueueError> + Send + 'static,
+) -> Result<T, Problem> {
+    let queue = call.server.queue.clone();
+    let found = tokio::task::spawn_blocking(move || search(&queue)).await;
     let found = found.map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
-    Ok(to_api(&found.map_err(|error| wire::problem(&error))?))
+    found.map_err(|error| wire::problem(&error))
+}
+
+async fn commands(call: AuthorizedRequest) -> Result<Workload, Problem> {
+    let states = vec![queue::TaskState::Queued, queue::TaskState::Blocked];
+    let filter =
+        queue::Filter { queue: Some(COMMAND_QUEUE.into()), states, ..queue::Filter::default() };
+    let waiting = aside(&call, move |queue| queue.tasks(&filter, None, ESTIMATED_MAX)).await?;
+    let is_paused = call
+        .server
+        .queue
+        .look(|table| table.queue(COMMAND_QUEUE).is_some_and(|queue| queue.paused));
+    let now = SystemTime::now().into();
+    let due = waiting.tasks.into_iter().filter(|task| !is_paused && task.run_at <= now);
+    let mut workload = call.server.commands.workload(due.map(|task| task.kind).collect()).await;
+    workload.left.take_if(|_| waiting.next.is_some());
+    Ok(workload)
+}
+
+async fn summary(call: AuthorizedRequest) -> Result<Summary, Problem> {
+    let search = Search::from_query(call.query()).map_err(|error| tasks::malformed(&error))?;
+    let search = tasks::permitted(&call, &search);
+    Ok(to_api(&aside(&call, move |queue| queue.summary(&search, ERRORS_MAX)).await?))
 }
 
 fn to_api(found: &Found) -> Summary {
@@ -98,9 +135,11 @@ fn to_api(found: &Found) -> Summary {
         latest: count.latest.get(),
         latest_at: wire::time(count.latest_at),
     };
+    let reason = |&(obstacle, tasks)| ReasonCount { reason: why::kind(obstacle), tasks };
     Summary {
         counts: StateCounts::new(|state| found.count(wire::state_in(state))),
         errors: found.errors.iter().map(error).collect(),
+        reasons: found.obstacles.iter().map(reason).collect(),
     }
 }
 

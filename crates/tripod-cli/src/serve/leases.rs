@@ -76,6 +76,7 @@ async fn lease(call: AuthorizedRequest, request: LeaseRequest) -> Result<Leases,
         None => wanted,
     };
     let queue = &call.server.queue;
+    let _asking = call.server.demands.begin(queue, &request);
     let leases = if wait.is_zero() {
         queue.try_lease(&wanted).await
     } else {

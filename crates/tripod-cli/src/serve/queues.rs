@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
 use serde_json::json;
-use tripod::queue::{DurableQueue, QueueError};
+use tripod::queue::DurableQueue;
 use tripod_api::limits::QUEUE_CHARS_MAX;
 use tripod_api::{
-    Added, NewSchedule, Problem, ProblemKind, Queue, QueueSettings, Queues, Schedule, Schedules,
+    Added, NewSchedule, Problem, ProblemKind, Queue, QueueSettings, Queues, ScheduleState,
+    ScheduleStates,
 };
 
 use super::command_queue;
@@ -51,13 +52,38 @@ pub(super) fn routes() -> Vec<Route> {
             |call| switch(call, Switch::Close(false)),
             "Reopen a closed queue.",
         ),
+    ]
+}
+
+pub(super) fn schedule_routes() -> Vec<Route> {
+    let action = |path, answer: fn(AuthorizedRequest) -> _, about| {
+        named(Route::json(Method::POST, path, Role::Admin, answer))
+            .about(about)
+            .status(StatusCode::NO_CONTENT)
+            .errors(&[ProblemKind::UnknownSchedule])
+    };
+    vec![
+        action(
+            "/v1/schedules/{name}/pause",
+            |call| pause_schedule(call, true),
+            "Pause a schedule: it skips its times, even if it is replaced.",
+        ),
+        action(
+            "/v1/schedules/{name}/resume",
+            |call| pause_schedule(call, false),
+            "Resume a paused schedule.",
+        ),
         Route::json(Method::GET, "/v1/schedules", Role::Read, schedules)
             .about("List all schedules, by name."),
         named(Route::with_body(Method::PUT, "/v1/schedules/{name}", Role::Admin, schedule))
             .about(
                 "Add a task at each time of a cron expression; replaces a schedule of this name.",
             )
-            .errors(&[ProblemKind::UnknownQueue, ProblemKind::MemoryFull]),
+            .errors(&[
+                ProblemKind::UnknownQueue,
+                ProblemKind::UnknownSchedule,
+                ProblemKind::MemoryFull,
+            ]),
         named(Route::json(Method::POST, "/v1/schedules/{name}/run", Role::Submit, run_schedule))
             .about("Add the task of a schedule now; its next time stays the same.")
             .status(StatusCode::CREATED)
@@ -105,7 +131,9 @@ async fn configure(call: AuthorizedRequest, settings: QueueSettings) -> Result<Q
 async fn remove(call: AuthorizedRequest) -> Result<(), Problem> {
     command_queue::allow_change(&call.caller, call.name())?;
     let removed = call.server.queue.remove_queue(call.name()).await;
-    removed.map_err(|error| wire::problem(&error))
+    removed.map_err(|error| wire::problem(&error))?;
+    call.server.demands.forget(call.name());
+    Ok(())
 }
 
 /// A change of a queue's state.
@@ -126,21 +154,23 @@ async fn switch(call: AuthorizedRequest, switch: Switch) -> Result<Queue, Proble
     find(queue, call.name())
 }
 
-async fn schedules(call: AuthorizedRequest) -> Result<Schedules, Problem> {
+async fn schedules(call: AuthorizedRequest) -> Result<ScheduleStates, Problem> {
     let schedules = call.server.queue.schedules();
-    Ok(Schedules { schedules: schedules.iter().map(wire::schedule).collect() })
+    Ok(ScheduleStates { schedules: schedules.iter().map(wire::schedule).collect() })
 }
 
-async fn schedule(call: AuthorizedRequest, new: NewSchedule) -> Result<Schedule, Problem> {
+async fn schedule(call: AuthorizedRequest, new: NewSchedule) -> Result<ScheduleState, Problem> {
     let name = call.name();
     allow_schedule_change(&call, name)?;
     let task = command_queue::accept(&call.caller, new.task)?;
-    let queue = task.queue.clone();
     let task = wire::new_task(&task);
     let next = call.server.queue.schedule(name, &new.cron, &new.zone, task).await;
-    let next = next.map_err(|error: QueueError| wire::problem(&error))?;
-    let (name, next) = (name.to_owned(), wire::time(next));
-    Ok(Schedule { name, cron: new.cron, zone: new.zone, queue, next })
+    next.map_err(|error| wire::problem(&error))?;
+    let stored =
+        call.server.queue.look(|table| table.schedules().find(|known| *known.name == *name));
+    let removed =
+        || Problem::new(ProblemKind::UnknownSchedule, "another request has removed the schedule");
+    stored.as_ref().map(wire::schedule).ok_or_else(removed)
 }
 
 /// Refuses to remove or replace a schedule of commands, unless the caller may add commands.
@@ -156,6 +186,12 @@ async fn run_schedule(call: AuthorizedRequest) -> Result<Added, Problem> {
     let added = call.server.queue.run_schedule(call.name()).await;
     let added = added.map_err(|error| wire::problem(&error))?;
     Ok(Added { id: added.id.get(), is_new: added.is_new })
+}
+
+async fn pause_schedule(call: AuthorizedRequest, paused: bool) -> Result<(), Problem> {
+    allow_schedule_change(&call, call.name())?;
+    let changed = call.server.queue.pause_schedule(call.name(), paused).await;
+    changed.map_err(|error| wire::problem(&error))
 }
 
 async fn unschedule(call: AuthorizedRequest) -> Result<(), Problem> {

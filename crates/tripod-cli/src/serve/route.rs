@@ -7,13 +7,15 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::RequestExt;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{RawPathParams, Request};
-use axum::http::header::{ALLOW, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::header::{
+    ALLOW, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE,
+};
 use axum::http::{Method, StatusCode, request};
 use axum::response::Response;
 use axum::routing::{MethodFilter, on};
@@ -265,8 +267,10 @@ impl Route {
     where
         F: Future<Output = Result<Response, Problem>>,
     {
+        let begin = (self.method == Method::GET).then(Instant::now);
         match self.try_serve(server, listener_kind, request, answer).await {
             Ok(mut response) => {
+                response.headers_mut().extend(begin.map(timing));
                 if self.response.status != StatusCode::OK {
                     *response.status_mut() = self.response.status;
                 }
@@ -350,6 +354,12 @@ where
     };
     call.memory = memory;
     json(&answer(call, body).await?, &server.memory.answers, true)
+}
+
+/// Tells how long an answer took, so that a client can ask less often for an expensive one (W3C Server Timing).
+fn timing(begin: Instant) -> (HeaderName, HeaderValue) {
+    let value = format!("tripod;dur={:.1}", begin.elapsed().as_secs_f64() * 1e3);
+    (HeaderName::from_static("server-timing"), value.try_into().expect("it is ASCII"))
 }
 
 /// Completes soon after the server begins to stop, to end the wait for a body.
@@ -442,7 +452,7 @@ fn router(server: &Arc<Server>, routes: &[Arc<Route>], listener_kind: ListenerKi
         router.route(path, on(filter, answer))
     });
     let router =
-        router.merge(history::router(server, listener_kind)).merge(tripod_dashboard::router());
+        router.merge(history::router(server, listener_kind)).merge(super::dashboard::files());
     router.fallback(no_route).method_not_allowed_fallback(wrong_method)
 }
 

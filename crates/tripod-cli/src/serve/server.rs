@@ -11,6 +11,7 @@ use tripod::metrics::Sampler;
 use tripod::queue::DurableQueue;
 
 use super::commands::Commands;
+use super::demand::Demands;
 use super::memory::Memory;
 use super::tokens::Tokens;
 
@@ -25,6 +26,7 @@ pub(super) struct Server {
     /// Runs the command tasks.
     pub(super) commands: Commands,
     pub(super) output: PathBuf,
+    pub(super) demands: Demands,
     /// The address for a browser on this machine.
     pub(super) url: String,
     pub(super) openapi: String,

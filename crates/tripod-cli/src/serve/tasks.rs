@@ -5,11 +5,10 @@ use std::time::{Duration, SystemTime};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use futures_util::future::select;
 use serde_json::json;
-use tripod::queue::{Answers, DurableQueue, QueueError, Table, TaskId, TaskInfo, Timestamp};
+use tripod::queue::{self, Answers, DurableQueue, QueueError, Table, TaskId, TaskInfo, Timestamp};
 use tripod_api::{
-    Added, AddedTasks, BulkAction, COMMAND_QUEUE, Filter, NewTask, Problem, ProblemKind,
-    QueryError, Rescheduling, Selection, Submission, Task, TaskAnswer, TaskAnswers, TaskPage,
-    limits,
+    Added, AddedTasks, BulkAction, COMMAND_QUEUE, NewTask, Problem, ProblemKind, QueryError,
+    Rescheduling, Search, Selection, Submission, Task, TaskAnswer, TaskAnswers, TaskPage, limits,
 };
 
 use super::answer::split_off_rest;
@@ -117,7 +116,7 @@ pub(super) fn numbered(route: Route) -> Route {
     route.parameter("path", "id", "The ID of the task.", schema)
 }
 
-/// The parameters of [`Filter::from_query`] for a page of tasks.
+/// The parameters of [`Search::from_query`] for a page of tasks.
 fn filtered(route: Route) -> Route {
     let limit = json!({ "type": "integer", "minimum": 1, "maximum": LIMIT_MAX });
     let cursor = json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX });
@@ -126,7 +125,7 @@ fn filtered(route: Route) -> Route {
         .parameter("query", "cursor", "The `next` of the previous page.", cursor)
 }
 
-/// The parameters of [`Filter::from_query`] that select tasks.
+/// The parameters of [`Search::from_query`] that select tasks.
 pub(super) fn matching(route: Route) -> Route {
     let text = |chars_max| json!({ "type": "string", "maxLength": chars_max });
     let time =
@@ -146,6 +145,13 @@ pub(super) fn matching(route: Route) -> Route {
             "label",
             "Only tasks with this label, as name:value; repeatable.",
             labels,
+        )
+        .parameter(
+            "query",
+            "search",
+            "Only tasks with this text in their kind, keys, labels, payload or last error. ASCII \
+             letters match in either case.",
+            text(limits::NAME_CHARS_MAX),
         )
         .parameter("query", "added_from", "Only tasks added at this time or later.", time())
         .parameter("query", "added_before", "Added before.", time())
@@ -227,8 +233,8 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
 }
 
 async fn list(call: AuthorizedRequest) -> Result<TaskPage, Problem> {
-    let filter = Filter::from_query(call.query()).map_err(|error| malformed(&error))?;
-    let (mut tasks, mut next) = find(&call.server.queue, &filter).await?;
+    let search = Search::from_query(call.query()).map_err(|error| malformed(&error))?;
+    let (mut tasks, mut next) = find(&call, &search).await?;
     if !split_off_rest(&mut tasks, wire::outline_bytes).is_empty() {
         next = tasks.last().map(|task| task.id.get());
     }
@@ -239,23 +245,29 @@ async fn list(call: AuthorizedRequest) -> Result<TaskPage, Problem> {
 
 /// A page of the tasks that match a filter, and the cursor of the next page.
 async fn find(
-    queue: &DurableQueue,
-    filter: &Filter,
+    call: &AuthorizedRequest,
+    search: &Search,
 ) -> Result<(Vec<TaskInfo>, Option<u64>), Problem> {
-    let limit = filter.limit.unwrap_or(LIMIT);
+    let limit = search.filter.limit.unwrap_or(LIMIT);
     if !(1..=LIMIT_MAX).contains(&limit) {
         let error = QueryError::invalid("limit", &limit.to_string(), "it must be from 1 to 1000");
         return Err(malformed(&error));
     }
-    let (queue, below) = (queue.clone(), filter.cursor.map(TaskId::new));
-    let filter = wire::filter(filter);
+    let (queue, below) = (call.server.queue.clone(), search.filter.cursor.map(TaskId::new));
+    let search = permitted(call, search);
     // A search through a million tasks takes about 30 ms, and would block other requests on this
     // thread.
-    let search = move || queue.tasks(&filter, below, limit as usize);
+    let search = move || queue.search(&search, below, limit as usize);
     let found = tokio::task::spawn_blocking(search).await;
     let found = found.map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
     let page = found.map_err(|error| wire::problem(&error))?;
     Ok((page.tasks, page.next.map(TaskId::get)))
+}
+
+/// The search as far as the caller may make it: the payload of a command has the values of its variables.
+pub(super) fn permitted(call: &AuthorizedRequest, search: &Search) -> queue::Search {
+    let search = queue::Search::from(wire::filter(&search.filter)).containing(&search.text);
+    if call.caller.may_run_commands() { search } else { search.except_payloads_of(COMMAND_QUEUE) }
 }
 
 pub(super) fn malformed(error: &QueryError) -> Problem {
@@ -358,7 +370,7 @@ async fn change(
             if filter.states.is_empty() {
                 filter.states = action.states();
             }
-            let (tasks, next) = find(queue, &filter).await?;
+            let (tasks, next) = find(&call, &filter.into()).await?;
             (tasks.iter().map(|task| task.id).collect::<Vec<_>>(), next)
         }
         _ => {

@@ -1,11 +1,14 @@
-//! The routes that explain why a task is not running, and what waits for it.
+//! The routes that explain why a task is not running, how it has failed, and what waits for it.
 
 use std::sync::PoisonError;
 use std::time::SystemTime;
 
 use axum::http::Method;
-use tripod::queue::{self, TaskId, Timestamp};
-use tripod_api::{COMMAND_QUEUE, Dependents, Problem, ProblemKind, Reason, ReasonKind, Why};
+use tripod::queue::{self, Obstacle, TaskId, Timestamp};
+use tripod_api::{
+    COMMAND_QUEUE, Dependents, FailedAttempt, FailedAttempts, Problem, ProblemKind, Reason,
+    ReasonKind, Why,
+};
 
 use super::route::{AuthorizedRequest, Route};
 use super::tasks;
@@ -20,7 +23,9 @@ pub(super) fn routes() -> Vec<Route> {
         .about("Explain why a task is not running.");
     let dependents = Route::json(Method::GET, "/v1/tasks/{id}/dependents", Role::Read, dependents)
         .about("List the tasks that wait for this one.");
-    let all = [why, dependents].into_iter();
+    let failures = Route::json(Method::GET, "/v1/tasks/{id}/failures", Role::Read, failures)
+        .about("List the failed attempts of a task, with their errors.");
+    let all = [why, dependents, failures].into_iter();
     all.map(|route| tasks::numbered(route).errors(&[ProblemKind::UnknownTask])).collect()
 }
 
@@ -32,6 +37,20 @@ async fn dependents(call: AuthorizedRequest) -> Result<Dependents, Problem> {
         .look(|table| table.state_of(id).map(|_| table.needed_by(id, DEPENDENTS_MAX)));
     let tasks = found.ok_or_else(|| tasks::unknown(id))?;
     Ok(Dependents { tasks: tasks.into_iter().map(TaskId::get).collect() })
+}
+
+async fn failures(call: AuthorizedRequest) -> Result<FailedAttempts, Problem> {
+    let id = tasks::number(&call)?;
+    let found = call.server.queue.look(|table| table.failures(id).map(<[_]>::to_vec));
+    let failures =
+        found.ok_or_else(|| tasks::unknown(id))?.into_iter().map(|failure| FailedAttempt {
+            attempt: failure.attempt,
+            worker: failure.worker.to_string(),
+            at: wire::time(failure.at),
+            duration_ms: failure.duration_ms,
+            error: failure.error.to_string(),
+        });
+    Ok(FailedAttempts { failures: failures.collect() })
 }
 
 async fn why(call: AuthorizedRequest) -> Result<Why, Problem> {
@@ -52,15 +71,23 @@ async fn why(call: AuthorizedRequest) -> Result<Why, Problem> {
 }
 
 fn reason(reason: &queue::Reason) -> Reason {
-    use queue::Reason::{After, Full, InLine, NotDue, Paused, Rate};
-    let (kind, until) = match reason {
-        After { .. } => (ReasonKind::After, None),
-        NotDue { at, .. } => (ReasonKind::NotDue, Some(*at)),
-        Paused { .. } => (ReasonKind::Paused, None),
-        Full { .. } => (ReasonKind::Full, None),
-        Rate { open_at, .. } => (ReasonKind::Rate, Some(*open_at)),
-        InLine { .. } => (ReasonKind::InLine, None),
-        _ => (ReasonKind::Other, None),
+    let until = match reason {
+        queue::Reason::NotDue { at, .. } | queue::Reason::Rate { open_at: at, .. } => {
+            Some(wire::time(*at))
+        }
+        _ => None,
     };
-    Reason { kind, detail: reason.to_string(), until: until.map(wire::time) }
+    Reason { kind: kind(reason.obstacle()), detail: reason.to_string(), until }
+}
+
+pub(super) fn kind(obstacle: Obstacle) -> ReasonKind {
+    match obstacle {
+        Obstacle::After => ReasonKind::After,
+        Obstacle::NotDue => ReasonKind::NotDue,
+        Obstacle::Paused => ReasonKind::Paused,
+        Obstacle::Full => ReasonKind::Full,
+        Obstacle::Rate => ReasonKind::Rate,
+        Obstacle::InLine => ReasonKind::InLine,
+        _ => ReasonKind::Other,
+    }
 }

@@ -14,7 +14,7 @@ use tripod::queue::{
 };
 use tripod_api::{
     Backoff, Durability, End, Filter, Holder, Lease, NewTask, Priority, Problem, ProblemKind,
-    Queue, QueueSettings, Rate, RawValue, Retention, Retry, Schedule, StateCounts, Task,
+    Queue, QueueSettings, Rate, RawValue, Retention, Retry, ScheduleState, StateCounts, Task,
     TaskAnswer, TaskState, Time, Unique,
 };
 
@@ -262,13 +262,15 @@ pub(super) fn settings_in(settings: &QueueSettings) -> queue::QueueSettings {
     }
 }
 
-pub(super) fn schedule(info: &ScheduleInfo) -> Schedule {
-    Schedule {
+pub(super) fn schedule(info: &ScheduleInfo) -> ScheduleState {
+    ScheduleState {
         name: info.name.to_string(),
         cron: info.cron.to_string(),
         zone: info.zone.to_string(),
         queue: info.queue.to_string(),
         next: time(info.next),
+        later: info.times().skip(1).take(4).map(time).collect(),
+        is_paused: info.paused,
     }
 }
 

@@ -12,7 +12,11 @@ const PATIENCE_MS: u32 = 60_000;
 /// The browser gets its commands by descriptor 3 and answers by 4.
 const WITH_PIPES: &str = r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null"#;
 
-/// A browser with one page.
+/// A page, as the protocol names it.
+#[derive(Clone, Debug)]
+pub(crate) struct Tab(String);
+
+/// A browser, and the page that it drives.
 pub(crate) struct Browser {
     child: Child,
     commands: ChildStdin,
@@ -67,14 +71,51 @@ impl Browser {
             origin: String::new(),
             _profile: profile,
         };
-        let target = browser.send("Target.createTarget", json!({ "url": "about:blank" }));
-        let attached = json!({ "targetId": target["targetId"], "flatten": true });
-        let session = browser.send("Target.attachToTarget", attached);
-        browser.session = session["sessionId"].as_str().map(str::to_owned);
-        for domain in ["Page", "Runtime", "Log", "Network"] {
-            browser.send(&format!("{domain}.enable"), json!({}));
-        }
+        browser.new_tab();
         Some(browser)
+    }
+
+    /// Opens a tab in front of the others, and drives it.
+    pub(crate) fn new_tab(&mut self) -> Tab {
+        self.create(json!({ "url": "about:blank" }))
+    }
+
+    /// Opens a window with a profile of its own, as somebody else has it, and drives it.
+    pub(crate) fn new_profile(&mut self) -> Tab {
+        let context = self.send_to_browser("Target.createBrowserContext", json!({}));
+        self.create(
+            json!({ "url": "about:blank", "browserContextId": context["browserContextId"] }),
+        )
+    }
+
+    fn create(&mut self, target: Value) -> Tab {
+        let target = self.send_to_browser("Target.createTarget", target);
+        let attached = json!({ "targetId": target["targetId"], "flatten": true });
+        let session = self.send_to_browser("Target.attachToTarget", attached);
+        let tab = Tab(session["sessionId"].as_str().unwrap().to_owned());
+        self.drive(&tab);
+        for domain in ["Page", "Runtime", "Log", "Network"] {
+            self.send(&format!("{domain}.enable"), json!({}));
+        }
+        tab
+    }
+
+    pub(crate) fn drive(&mut self, tab: &Tab) {
+        self.session = Some(tab.0.clone());
+    }
+
+    /// Runs a script before those of each page that is opened from now on.
+    pub(crate) fn prepare(&mut self, script: &str) {
+        self.send("Page.addScriptToEvaluateOnNewDocument", json!({ "source": script }));
+    }
+
+    /// Slows the network down; 0 bytes a second is no limit.
+    pub(crate) fn throttle(&mut self, bytes_per_second: u32, latency_ms: u32) {
+        let line = json!({
+            "offline": false, "latency": latency_ms,
+            "downloadThroughput": bytes_per_second, "uploadThroughput": bytes_per_second,
+        });
+        self.send("Network.emulateNetworkConditions", line);
     }
 
     /// Opens a page of `origin`, such as `http://127.0.0.1:8747`.
@@ -84,6 +125,7 @@ impl Browser {
     }
 
     /// Waits until an expression is true in the page, and returns its value.
+    #[track_caller]
     pub(crate) fn until(&mut self, expression: &str) -> Value {
         let script = format!(
             "new Promise((done) => {{
@@ -109,11 +151,13 @@ impl Browser {
     }
 
     /// Waits until the page contains a text.
+    #[track_caller]
     pub(crate) fn until_text(&mut self, text: &str) {
         self.until(&format!("document.body.innerText.includes({})", json!(text)));
     }
 
     /// Clicks the first element of a selector whose text begins so, once it is there.
+    #[track_caller]
     pub(crate) fn click(&mut self, selector: &str, text: &str) {
         let (selector, text) = (json!(selector), json!(text));
         let found = format!(
@@ -132,12 +176,16 @@ impl Browser {
         ));
     }
 
-    /// Presses a key, as a person does.
+    /// Presses Escape, Tab or Enter, as a person does.
     pub(crate) fn press(&mut self, key: &str) {
-        let code = if key == "Escape" { 27 } else { 13 };
-        for kind in ["rawKeyDown", "keyUp"] {
+        let (code, text) = match key {
+            "Escape" => (27, ""),
+            "Tab" => (9, ""),
+            _ => (13, "\r"),
+        };
+        for kind in ["keyDown", "keyUp"] {
             let event =
-                json!({ "type": kind, "key": key, "code": key, "windowsVirtualKeyCode": code });
+                json!({ "type": kind, "key": key, "text": text, "windowsVirtualKeyCode": code });
             self.send("Input.dispatchKeyEvent", event);
         }
     }
@@ -161,8 +209,15 @@ impl Browser {
         self.faults.clear();
     }
 
-    /// Sends a command, and returns its result.
-    fn send(&mut self, method: &str, params: Value) -> Value {
+    pub(crate) fn send_to_browser(&mut self, method: &str, params: Value) -> Value {
+        let session = self.session.take();
+        let result = self.send(method, params);
+        self.session = session;
+        result
+    }
+
+    /// Sends a command to the page, and returns its result.
+    pub(crate) fn send(&mut self, method: &str, params: Value) -> Value {
         self.last_id += 1;
         let mut command = json!({ "id": self.last_id, "method": method, "params": params });
         if let Some(session) = &self.session {
@@ -175,6 +230,13 @@ impl Browser {
             assert_eq!(answer.pop(), Some(0), "the browser has ended");
             let answer: Value = serde_json::from_slice(&answer).unwrap();
             if answer["id"] == json!(self.last_id) {
+                // The page was left while a script waited, so that runs again in the next one.
+                let is_left = ["navigated", "context"]
+                    .iter()
+                    .any(|word| answer["error"].to_string().contains(word));
+                if is_left && method == "Runtime.evaluate" {
+                    return self.send(method, params);
+                }
                 assert!(answer["error"].is_null(), "{method}: {answer}");
                 return answer["result"].clone();
             }
@@ -190,7 +252,9 @@ impl Browser {
             Some("Log.entryAdded") => params["entry"]["level"] == json!("error"),
             Some("Network.requestWillBeSent") => {
                 let url = params["request"]["url"].as_str().unwrap_or_default();
-                !url.starts_with(&self.origin)
+                // Without the name and password that an address may have.
+                let host = |url: &str| Some(url.split('/').nth(2)?.rsplit('@').next()?.to_owned());
+                !url.starts_with("data:") && host(url) != host(&self.origin)
             }
             _ => false,
         };

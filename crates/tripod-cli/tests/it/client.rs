@@ -408,3 +408,55 @@ fn a_remote_server_is_used_with_a_token_and_tls() {
     check_failure(&run(&["add", "--", "ls"], "cert.pem", &token), 1, "for the role admin");
     check_failure(&run(&["ls"], "key.pem", &token), 3, "SSL_CERT_FILE");
 }
+
+#[test]
+fn failed_attempts_and_paused_schedules_survive_a_crash() {
+    let mut server = Server::start();
+    server.ok(&[
+        "add",
+        "--wait",
+        "--attempts",
+        "2",
+        "--",
+        "test -e seen || { touch seen; exit 7; }",
+    ]);
+    server.ok(&["add", "--schedule", "nightly", "--cron", "@daily", "--", "true"]);
+    server.ok(&["schedules", "--pause", "nightly"]);
+    server.crash();
+    let task = &server.json(&["show", "1"])[0];
+    assert_eq!([&task["state"], &task["failures"][0]["error"]], ["succeeded", "exit code 7"]);
+    assert!(server.ok(&["show", "1"]).contains("failed    attempt 1"));
+    assert!(server.ok(&["schedules"]).contains("paused"));
+    assert!(!server.ok(&["schedules", "--resume", "nightly"]).contains("paused"));
+}
+
+#[test]
+fn rules_are_changed_one_by_one() {
+    let server = Server::start();
+    server.ok(&["queues", "--add", "mail", "--concurrency", "4", "--rate", "10/s"]);
+    let listed = server.ok(&[
+        "queues",
+        "--set",
+        "mail",
+        "--rate",
+        "none",
+        "--key-rate",
+        "5/2h",
+        "--close",
+        "mail",
+    ]);
+    assert!(listed.contains("closed, 4 at once, 5/2h for each key"), "{listed}");
+    assert_eq!(server.run(&["queues", "--set", "male", "--rate", "1/s"]).status.code(), Some(1));
+    assert_eq!(server.run(&["queues", "--rate", "1/s"]).status.code(), Some(2));
+}
+
+#[test]
+fn tasks_are_searched_and_counted() {
+    let server = Server::start();
+    for payload in [r#""Ann""#, r#""Bob""#, r#""Joanna""#] {
+        server.ok(&["add", "--json-payload", payload]);
+    }
+    assert!(server.ok(&["ls", "--count", "--search", "ann"]).contains(" 2 waiting for a worker"));
+    assert!(server.ok(&["queues"]).contains("no worker has asked for"));
+    assert_eq!(server.ok(&["cancel", "--search", "bob", "--yes"]), "1 task: 1 cancelled\n");
+}

@@ -1,9 +1,15 @@
 //! Tests the dashboard in a browser, with real servers.
 
+mod connection;
+mod looks;
+mod metrics;
+mod run;
+mod tasks;
+
 use serde_json::{Value, json};
 
 use crate::browser::Browser;
-use crate::harness::{Bench, wait};
+use crate::harness::{Bench, stdout};
 use crate::serve::Server;
 
 /// What somebody may call a task.
@@ -30,68 +36,54 @@ fn origin(server: &Server) -> String {
     format!("http://{}", server.address)
 }
 
-#[test]
-fn a_new_server_says_how_to_begin_and_shows_the_first_task_at_once() {
-    let Some(mut browser) = Browser::start() else { return };
-    let bench = Bench::new();
-    let server = Server::start(&bench, &[]);
-    browser.open(&origin(&server), "/");
-    browser.until_text("No tasks yet");
-    browser.until_text("live");
-    assert_eq!(server.post("/v1/tasks", &json!({ "payload": 7 })).status, 201);
-    browser.until("!document.body.innerText.includes('No tasks yet')");
-    browser.click("td.number a", "1");
-    browser.until("location.hash.startsWith('#/tasks?queue=default')");
-    browser.click("td a", "1");
-    browser.until_text("Task 1");
-    browser.until_text("Why it is not running");
-    browser.assert_faultless();
-    // An open page does not hold up the end.
-    let (code, log) = server.stop();
-    assert_eq!(code, Some(0));
-    assert!(!log.contains("not answered in time"), "{log}");
+/// A server, and a browser to look at it.
+struct Scene {
+    browser: Browser,
+    server: Server,
+    bench: Bench,
 }
 
-#[test]
-fn dead_tasks_are_found_and_retried_together() {
-    let Some(mut browser) = Browser::start() else { return };
-    let bench = Bench::new();
-    let server = Server::start(&bench, &[]);
-    add_dead_tasks(
-        &server,
-        "mail",
-        &[["refused\nby 10.0.0.1"; 41].as_slice(), &[HOSTILE; 6]].concat(),
-    );
-    add_dead_tasks(&server, "reports", &["x"]);
+impl Scene {
+    fn new() -> Option<Self> {
+        let bench = Bench::new();
+        Some(Self { browser: Browser::start()?, server: Server::start(&bench, &[]), bench })
+    }
 
-    browser.open(&origin(&server), "/");
-    browser.until_text("mail has 47 dead tasks");
-    browser.until_text("41 × refused");
-    browser.until_text(&format!("6 × {HOSTILE}"));
-    browser.click("li a.button", "Look");
-    browser.until("location.hash === '#/tasks?queue=mail&state=dead'");
-    browser.until("document.querySelectorAll('tbody tr').length >= 47");
-    assert_eq!(
-        browser.evaluate("document.querySelectorAll('main script, main b b').length"),
-        json!(0)
-    );
+    fn open(&mut self, address: &str) {
+        self.browser.open(&origin(&self.server), address);
+    }
 
-    browser.click("button", "Retry 47…");
-    browser.until("document.querySelector('dialog[open] h1').innerText === 'Retry 47 tasks?'");
-    browser.press("Escape");
-    browser.until("!document.querySelector('dialog')");
-    let dead = |server: &Server, queue| {
-        server.get(&format!("/v1/queues/{queue}")).body["counts"]["dead"].clone()
-    };
-    assert_eq!(dead(&server, "mail"), json!(47));
+    /// Runs a line in a shell, as the owner of the server, and returns its output.
+    #[track_caller]
+    fn sh(&self, line: &str) -> String {
+        let output = crate::seal::shell(
+            &self.bench,
+            &format!("set -e; export TRIPOD_URL=unix:socket; {line}"),
+        );
+        assert!(output.status.success(), "{line}: {output:?}");
+        stdout(&output).trim().to_owned()
+    }
 
-    browser.click("button", "Retry 47…");
-    browser.click("dialog button", "Retry 47 tasks");
-    browser.until_text("47 tasks retried");
-    assert_eq!([dead(&server, "mail"), dead(&server, "reports")], [json!(0), json!(1)]);
-    browser.until_text("No task matches");
-    browser.assert_faultless();
+    /// Opens the page by the link of `tripod dashboard`.
+    fn sign_in(&mut self) {
+        let link = self.sh("tripod dashboard --print");
+        self.open(&link[link.find("/#").unwrap()..]);
+        self.browser.until_text("Sign out");
+    }
+
+    fn add(&self, task: &Value, count: usize) {
+        let body = format!(r#"{{"tasks":[{}]}}"#, vec![task.to_string(); count].join(","));
+        assert_eq!(self.server.ask("POST", "/v1/tasks", crate::serve::JSON, &body).status, 201);
+    }
+
+    fn count(&self, queue: &str, state: &str) -> u64 {
+        self.server.ask_at_socket("GET", &format!("/v1/queues/{queue}")).body["counts"][state]
+            .as_u64()
+            .unwrap()
+    }
 }
+
+const IS_LIVE: &str = "document.querySelector('.state.on') !== null";
 
 #[test]
 fn the_page_shows_what_a_token_allows() {
@@ -103,18 +95,20 @@ fn the_page_shows_what_a_token_allows() {
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     };
     let (reader, admin) = (token("reader", "read"), token("admin", "admin"));
+    let submitter = token("submitter", "submit");
     let server = Server::start(&bench, &[]);
     let headers = format!("X-Tripod-Token: {admin}\r\n{}", crate::serve::JSON);
     assert_eq!(server.ask("POST", "/v1/tasks", &headers, "{}").status, 201);
 
-    browser.open(&origin(&server), "/#/tasks");
+    browser.open(&origin(&server), "/#/tasks?state=queued");
     browser.until_text("This server needs a token");
     // The browser reports each refusal.
     browser.forgive();
     browser.type_into("input[type=password]", &reader);
     browser.click("button", "Open");
     browser.until("document.querySelectorAll('tbody tr').length === 1");
-    assert_eq!(browser.evaluate("location.hash"), json!("#/tasks"));
+    assert_eq!(browser.evaluate("location.hash"), json!("#/tasks?state=queued"));
+    browser.until_text("This token may only look");
     assert_eq!(browser.evaluate("document.querySelectorAll('.actions button').length"), json!(0));
     browser.click("nav a", "Queues");
     browser.until_text("default");
@@ -124,58 +118,21 @@ fn the_page_shows_what_a_token_allows() {
     let removed = bench.tripod("token").args(["rm", "tasks", "reader"]).status().unwrap();
     assert!(removed.success());
     browser.until_text("This server needs a token");
+    browser.type_into("input[type=password]", &submitter);
+    browser.click("button", "Open");
+    browser.until_text("Queues and schedules need the role admin");
+    browser.until_text("default");
+    assert_eq!(browser.evaluate("document.querySelectorAll('td button').length"), json!(0));
+    browser.click("nav a", "Tasks");
+    browser.until_text("Cancel 1…");
+    browser.click("nav a", "Queues");
+    browser.click("button", "Sign out");
     browser.type_into("input[type=password]", &admin);
     browser.click("button", "Open");
     browser.click("td button", "Pause");
     browser.until_text("paused");
     let queue = server.ask("GET", "/v1/queues/default", &headers, "");
     assert_eq!(queue.body["is_paused"], json!(true));
-}
-
-#[test]
-fn a_server_that_was_killed_is_live_again_without_a_reload() {
-    let Some(mut browser) = Browser::start() else { return };
-    let bench = Bench::new();
-    let server = Server::start(&bench, &[]);
-    let (origin, address) = (origin(&server), server.address.clone());
-    browser.open(&origin, "/#/queues");
-    browser.until_text("live");
-    browser.evaluate("window.isSame = true");
-    server.kill();
-    browser.until_text("The server does not answer");
-    let mut again = bench.tripod("serve");
-    again.args(["tasks", "--listen", &address, "--socket", "socket"]);
-    let server = Server::of(&mut again, &bench);
-    assert_eq!(server.ask("PUT", "/v1/queues/fresh", crate::serve::JSON, "{}").status, 200);
-    browser.until("document.querySelector('.state.on')");
-    browser.until_text("fresh");
-    assert_eq!(browser.evaluate("window.isSame"), json!(true));
-}
-
-#[test]
-fn a_run_has_a_dashboard_with_the_values_of_its_metrics() {
-    let Some(mut browser) = Browser::start() else { return };
-    let bench = Bench::new();
-    let fifo = bench.fifo();
-    let mut run = bench.map(&["--metrics-addr", "127.0.0.1:0", "cat {}", ":::"]);
-    let mut run = run.arg(&fifo).stderr(std::process::Stdio::piped()).spawn().unwrap();
-    let mut errors = std::io::BufReader::new(run.stderr.take().unwrap());
-    let mut line = String::new();
-    std::io::BufRead::read_line(&mut errors, &mut line).unwrap();
-    let origin =
-        line.trim().strip_prefix("tripod: metrics at ").unwrap().strip_suffix("/metrics").unwrap();
-    std::thread::spawn(move || std::io::copy(&mut errors, &mut std::io::sink()));
-    let release = std::fs::File::options().write(true).open(fifo).unwrap();
-
-    browser.open(origin, "/");
-    browser.until("document.querySelector('.figures dd').innerText === '1'");
-    browser.until("document.querySelectorAll('nav a').length === 2");
-    browser.click("nav a", "Metrics");
-    browser.type_into("input[type=search]", "tripod_scheduler_running");
-    browser.until("document.querySelector('tbody tr td.number').innerText === '1'");
-    drop(release);
-    assert_eq!(wait(run).status.code(), Some(0));
-    browser.until_text("The server does not answer");
 }
 
 #[test]
@@ -189,7 +146,10 @@ fn a_link_signs_in_the_owner_who_may_cancel_a_command() {
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     };
-    let id = client("add", &["--", "sh", "-c", "printf '\\033[31mred\\033[0m <b>'; sleep 100"]);
+    let id = client(
+        "add",
+        &["--", "sh", "-c", "yes | head -c 10000000; printf '\\033[31mred\\033[0m <b>'; sleep 100"],
+    );
     let link = client("dashboard", &["--print"]);
     let (origin, path) = link.split_once("/#").unwrap();
     assert_eq!(origin, self::origin(&server));
@@ -205,7 +165,8 @@ fn a_link_signs_in_the_owner_who_may_cancel_a_command() {
     browser.click("td a", &id);
     browser.click(".actions button", "Cancel");
     browser.click("dialog button", "Cancel 1 task");
-    browser.until_text("cancelled");
+    browser.until("document.querySelector('h1 .cancelled') && !document.body.innerText.includes('Output, live')");
+    browser.until_text("Only the end is shown");
     browser.assert_faultless();
     // The link is of no use to anybody else.
     let code = json!({ "code": path.strip_prefix("code=").unwrap() });
@@ -213,7 +174,7 @@ fn a_link_signs_in_the_owner_who_may_cancel_a_command() {
 }
 
 #[test]
-fn schedules_are_run_and_removed() {
+fn schedules_are_run_paused_and_removed() {
     let Some(mut browser) = Browser::start() else { return };
     let bench = Bench::new();
     let server = Server::start(&bench, &[]);
@@ -227,7 +188,35 @@ fn schedules_are_run_and_removed() {
     browser.until("document.querySelectorAll('tbody tr').length === 1");
     browser.click("nav a", "Schedules");
     assert_eq!(server.get("/v1/tasks/1").body["payload"], json!(7));
+    browser.click("td button", "Pause");
+    browser.until_text("paused");
+    assert_eq!(server.get("/v1/schedules").body["schedules"][0]["is_paused"], json!(true));
+    browser.click("td button", "Resume");
+    browser.until("document.querySelectorAll('details div').length === 5");
     browser.click("button", "Remove");
     browser.click("dialog button", "Remove");
     browser.until_text("There are none");
+    browser.assert_faultless();
+}
+
+#[test]
+fn the_limits_of_a_queue_are_edited_and_its_other_rules_stay() {
+    let Some(mut scene) = Scene::new() else { return };
+    scene.sh("tripod queues --add mail --concurrency 4 --keep 1h");
+    scene.open("/#/queues/mail");
+    let browser = &mut scene.browser;
+    browser.click("button", "Edit limits");
+    browser.until_text("Tasks at once (now: 4)");
+    browser.type_into("dialog label:nth-of-type(1) input", "");
+    browser.type_into("dialog label:nth-of-type(2) input", "100");
+    browser.until_text("Write a rate as");
+    browser.type_into("dialog label:nth-of-type(2) input", "100/m");
+    browser.click("dialog button:enabled", "Save");
+    browser.until_text("100/min");
+    browser.assert_faultless();
+    let rules = &scene.server.get("/v1/queues/mail").body["settings"];
+    assert_eq!(
+        (&rules["concurrency"], &rules["history"]["age_ms"]),
+        (&Value::Null, &json!(3_600_000))
+    );
 }

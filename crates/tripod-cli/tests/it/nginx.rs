@@ -17,7 +17,7 @@ use crate::serve::{JSON, Reply, Server, read};
 const AT_ONCE: Duration = Duration::from_secs(10);
 
 /// A running nginx, which listens on a socket in the test directory.
-struct Nginx {
+pub(crate) struct Nginx {
     child: Child,
     socket: PathBuf,
     _log: BufReader<ChildStderr>,
@@ -43,13 +43,17 @@ impl Nginx {
         let block = block.replace("listen 443 ssl;", &listen);
         let block = block.replace("127.0.0.1:8747", &server.address);
         let block = block.lines().filter(|line| !line.contains("ssl_")).collect::<Vec<_>>();
+        Self::with_server(bench, &block.join("\n"))
+    }
+
+    /// The same with any `server` block.
+    pub(crate) fn with_server(bench: &Bench, block: &str) -> Option<Self> {
         let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
             .map(|name| format!("{name}_temp_path {name};\n"))
             .concat();
         let settings = format!(
             "daemon off; master_process off; pid nginx.pid; error_log stderr notice; events {{}}\n\
-             http {{ access_log off;\n{temporary}{}\n}}\n",
-            block.join("\n")
+             http {{ access_log off;\n{temporary}{block}\n}}\n"
         );
         fs::write(bench.path().join("nginx.conf"), settings).unwrap();
 
@@ -69,7 +73,7 @@ impl Nginx {
         while !text.contains("event method") {
             assert!(log.read_line(&mut text).unwrap() > 0, "nginx has not started: {text}");
         }
-        Some(Self { child, socket, _log: log })
+        Some(Self { child, socket: bench.path().join("nginx"), _log: log })
     }
 
     fn send(&self, method: &str, path: &str, headers: &str, body: &str) -> UnixStream {

@@ -7,7 +7,7 @@ use crate::disk::DiskFile;
 const MAGIC: &[u8; 8] = b"TRPDSNAP";
 
 /// The format version that is written, and the newest that is supported.
-pub(super) const VERSION: u16 = 1;
+pub(super) const VERSION: u16 = 2;
 
 /// The length of the file header.
 const FILE_HEADER_BYTES: usize = 24;

@@ -155,8 +155,7 @@ impl Table {
             labels: new.labels.clone(),
             waits_for: self.wait_for(id, &after),
             after,
-            needed_by: BTreeSet::new(),
-            is_stub: false,
+            ..ColdFields::default()
         }))
     }
 
@@ -197,19 +196,34 @@ impl Table {
     }
 
     pub(super) fn unschedule(&mut self, name: Arc<str>) -> Result<(), Refusal> {
+        self.paused_schedules.remove(&name);
         match self.schedules.remove(&name) {
             Some(_) => Ok(()),
             None => Err(Refusal::UnknownSchedule { name }),
         }
     }
 
-    /// Adds the task of a schedule that is due at `at`, once.
+    pub(super) fn pause_schedule(&mut self, name: Arc<str>, paused: bool) -> Result<(), Refusal> {
+        if !self.schedules.contains_key(&name) {
+            return Err(Refusal::UnknownSchedule { name });
+        }
+        match paused {
+            true => self.paused_schedules.insert(name),
+            false => self.paused_schedules.remove(&name),
+        };
+        Ok(())
+    }
+
+    /// Adds the task of a schedule that is due at `at`, once. A paused one skips that time.
     pub(super) fn fire(&mut self, name: &Arc<str>, at: Timestamp, next: Timestamp) -> Vec<Effect> {
         let schedule = self.schedules.get_mut(name).filter(|schedule| schedule.next == at);
         let Some(schedule) = schedule else {
             return vec![Effect::Refused(Refusal::UnknownSchedule { name: Arc::clone(name) })];
         };
         schedule.next = next;
+        if self.paused_schedules.contains(name) {
+            return vec![Effect::Set];
+        }
         let task = schedule.task.clone();
         self.enqueue(vec![task])
     }

@@ -118,6 +118,7 @@ impl Table {
         }
         if let Some(cold) = &mut task.cold {
             cold.is_stub = true;
+            cold.failures = Vec::new();
             let waiting = std::mem::take(&mut cold.needed_by);
             self.doomed.extend(waiting.into_iter().map(|waiting| (waiting, id)));
         }

@@ -72,6 +72,7 @@ impl Table {
         };
         let mut out = Vec::new();
         frame.encode(&mut out);
+        self.paused_schedules.encode(&mut out);
         out
     }
 
@@ -89,8 +90,8 @@ impl Table {
     }
 
     /// Creates a table from the first block of a snapshot; [`load`](Self::load) adds the tasks.
-    pub(crate) fn restore(block: &[u8]) -> Result<Self, DecodeError> {
-        let frame = Frame::decode_all(block)?;
+    pub(crate) fn restore(mut block: &[u8]) -> Result<Self, DecodeError> {
+        let frame = Frame::decode(&mut block)?;
         if frame.last_id > LAST_ID_MAX {
             return Err(DecodeError::Invalid("task ID"));
         }
@@ -98,6 +99,10 @@ impl Table {
         table.now = frame.now;
         table.last_id = frame.last_id;
         table.schedules = frame.schedules.into_iter().collect();
+        // The first block of version 1 ends here.
+        if !block.is_empty() {
+            table.paused_schedules = Decode::decode_all(block)?;
+        }
         for image in frame.queues {
             let mut queue = Queue::new(image.name, image.settings);
             (queue.paused, queue.closed) = (image.paused, image.closed);

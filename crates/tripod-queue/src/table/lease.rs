@@ -172,6 +172,10 @@ impl Table {
         retry: AfterFailure,
         consequences: &mut Vec<Effect>,
     ) -> TaskState {
+        // An attempt that was asked to stop has not failed.
+        if let Some(task) = self.tasks.get_mut(id).filter(|task| task.state == TaskState::Running) {
+            task.note_failure(self.now, &error);
+        }
         let (token, state) = self.stop(id);
         let (now, result) = (self.now, Arc::clone(&self.no_bytes));
         let end = EndInfo { at: now, token, result, error };

@@ -1,5 +1,6 @@
 //! Queries on the table.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use tripod_scheduler::{Recurrence, RecurrenceError};
 use super::Table;
 use super::queue::Queue;
 use super::record::Task;
+use super::search::Search;
 use crate::command::{Action, Claim, QueueSettings, Schedule};
 use crate::effect::Refusal;
 use crate::task::{LeaseInfo, NewTask, TaskId, TaskInfo, TaskState};
@@ -80,6 +82,19 @@ pub struct ScheduleInfo {
     pub queue: Arc<str>,
     /// When it adds the next task.
     pub next: Timestamp,
+    /// Whether it is paused, so it skips its times.
+    pub paused: bool,
+}
+
+impl ScheduleInfo {
+    /// Returns its times from [`next`](Self::next) on.
+    pub fn times(&self) -> impl Iterator<Item = Timestamp> + use<> {
+        let recurrence = Recurrence::stored_cron(&self.cron, &self.zone).ok();
+        let first = Some(self.next).filter(|next| *next < Timestamp::MAX);
+        std::iter::successors(first, move |last| {
+            recurrence.as_ref()?.next_after((*last).into()).map(Timestamp::from)
+        })
+    }
 }
 
 /// The first time of a cron expression after `now`.
@@ -176,19 +191,24 @@ impl Table {
         tasks_max: usize,
         looks_max: usize,
     ) -> Result<Page, Refusal> {
-        let queue = filter.queue.as_ref().map(|name| self.queue_id(name)).transpose()?;
-        let top = below.map_or(self.last_id, |below| below.get().saturating_sub(1));
-        let mut page = Page::default();
-        for (looks, (id, task)) in self.tasks.down_from(top).enumerate() {
-            if looks == looks_max || page.tasks.len() == tasks_max {
-                page.next = Some(TaskId::new(id.get() + 1));
-                return Ok(page);
-            }
-            if filter.fits(task, queue) {
-                page.tasks.push(self.info(id, task));
-            }
-        }
-        Ok(page)
+        self.search(&filter.clone().into(), below, tasks_max, looks_max)
+    }
+
+    /// As [`tasks`](Self::tasks), for a search.
+    pub(crate) fn search(
+        &self,
+        search: &Search,
+        below: Option<TaskId>,
+        tasks_max: usize,
+        looks_max: usize,
+    ) -> Result<Page, Refusal> {
+        let mut tasks = Vec::new();
+        let looks_max = if tasks_max == 0 { 0 } else { looks_max };
+        let next = self.visit(search, below, looks_max, |id, task| {
+            tasks.push(self.info(id, task));
+            if tasks.len() < tasks_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        Ok(Page { tasks, next })
     }
 
     /// Returns all queues, the oldest first.
@@ -210,6 +230,7 @@ impl Table {
             zone: Arc::clone(&schedule.zone),
             queue: Arc::clone(&schedule.task.queue),
             next: schedule.next,
+            paused: self.paused_schedules.contains(name),
         })
     }
 

@@ -203,14 +203,14 @@ impl Queue {
                         most: Option<u32>,
                         rate: Option<Rate>,
                         key: Option<&Arc<str>>| {
-            let (queue, key) = (Arc::clone(&self.name), key.cloned());
+            let queue = || Arc::clone(&self.name);
             if let Some(running_max) = most.filter(|most| running >= *most) {
-                reasons.push(Reason::Full { queue, key, running_max });
+                reasons.push(Reason::Full { queue: queue(), key: key.cloned(), running_max });
             } else if let Some(open_at) =
                 rate.map(|rate| rate_limiter.open_at(rate)).filter(|at| *at > now)
             {
                 let in_ms = open_at.since(now).as_millis() as u64;
-                reasons.push(Reason::Rate { queue, key, open_at, in_ms });
+                reasons.push(Reason::Rate { queue: queue(), key: key.cloned(), open_at, in_ms });
             }
         };
         look(self.running(), self.rate_limiter, concurrency, rate, None);

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use tripod_scheduler::Priority;
 
-use crate::codec::record;
+use super::failures::FailedAttempt;
+use crate::codec::{Decode, DecodeError, Encode, record};
 use crate::task::{Attempts, EndInfo, LeaseInfo, TaskId, TaskState, Unique};
 use crate::time::Timestamp;
 
@@ -59,9 +60,44 @@ pub(super) struct ColdFields {
     pub(super) needed_by: BTreeSet<TaskId>,
     /// The task has ended, and only its unique key is kept.
     pub(super) is_stub: bool,
+    pub(super) failures: Vec<FailedAttempt>,
 }
 
-record!(ColdFields { key, unique, labels, after, waits_for, needed_by, is_stub });
+/// What follows the other cold fields. Snapshots of version 1 have a flag there, so only the first two.
+const NOTHING: u8 = 0;
+const STUB: u8 = 1;
+const FAILURES: u8 = 2;
+
+impl Encode for ColdFields {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let Self { key, unique, labels, after, waits_for, needed_by, is_stub, failures } = self;
+        let fields: [&dyn Encode; 6] = [key, unique, labels, after, waits_for, needed_by];
+        fields.iter().for_each(|field| field.encode(out));
+        match (is_stub, failures.is_empty()) {
+            (true, _) => out.push(STUB),
+            (false, true) => out.push(NOTHING),
+            (false, false) => {
+                out.push(FAILURES);
+                failures.encode(out);
+            }
+        }
+    }
+}
+
+impl Decode for ColdFields {
+    fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
+        let (key, unique) = Decode::decode(input)?;
+        let (labels, after) = Decode::decode(input)?;
+        let (waits_for, needed_by) = Decode::decode(input)?;
+        let (is_stub, failures) = match u8::decode(input)? {
+            NOTHING => (false, Vec::new()),
+            STUB => (true, Vec::new()),
+            FAILURES => (false, Vec::decode(input)?),
+            _ => return Err(DecodeError::Invalid("task")),
+        };
+        Ok(Self { key, unique, labels, after, waits_for, needed_by, is_stub, failures })
+    }
+}
 
 impl Task {
     /// Whether its fields are consistent with its state.

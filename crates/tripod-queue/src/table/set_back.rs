@@ -73,7 +73,7 @@ impl Table {
             (before != after).then_some((id, after))
         });
         for (id, stamps) in changed.collect::<Vec<_>>() {
-            self.restamp(id, stamps);
+            self.restamp(id, stamps, by_ms);
         }
         for queue in &mut self.queues {
             queue.set_back(self.now, by_ms);
@@ -84,7 +84,7 @@ impl Table {
     }
 
     /// Changes the times of a task, and its positions in the indexes by time.
-    fn restamp(&mut self, id: TaskId, stamps: Stamps) {
+    fn restamp(&mut self, id: TaskId, stamps: Stamps, by_ms: u64) {
         let now = self.now;
         let Some(task) = self.tasks.get_mut(id) else { return };
         let queue = &mut self.queues[task.queue as usize];
@@ -100,6 +100,10 @@ impl Table {
         (task.added_at, task.due) = (stamps.added_at, stamps.due);
         if let (Some(end), Some(at)) = (&mut task.end, stamps.ended_at) {
             end.at = at;
+        }
+        let failures = task.cold.iter_mut().flat_map(|cold| &mut cold.failures);
+        for failure in failures.filter(|failure| failure.at > now) {
+            failure.at = failure.at.minus_ms(by_ms);
         }
         if let Some(unique) = task.cold.as_mut().and_then(|cold| cold.unique.as_mut()) {
             unique.window_ms = stamps.window_ms;

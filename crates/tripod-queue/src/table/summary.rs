@@ -1,10 +1,12 @@
 //! Numbers of the tasks that match a filter, and the errors that they have in common.
 
 use std::collections::HashMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::Table;
-use super::query::Filter;
+use super::search::Search;
+use super::why::Obstacle;
 use crate::effect::Refusal;
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
@@ -24,6 +26,8 @@ pub struct Summary {
     /// The errors of their last attempts, the most frequent first. Of an error with several lines, only the first
     /// counts.
     pub errors: Vec<ErrorCount>,
+    /// How many of them wait for what. Each waiting task counts once.
+    pub obstacles: Vec<(Obstacle, u32)>,
 }
 
 /// How many tasks have failed with the same error.
@@ -45,6 +49,7 @@ pub struct ErrorCount {
 pub(crate) struct Summarizer {
     counts: [u32; TaskState::ALL.len()],
     errors: HashMap<Arc<str>, ErrorCount>,
+    obstacles: [u32; Obstacle::ALL.len()],
 }
 
 impl Summarizer {
@@ -74,7 +79,10 @@ impl Summarizer {
             (b.tasks, b.latest_at, b.latest).cmp(&(a.tasks, a.latest_at, a.latest))
         });
         errors.truncate(errors_max);
-        Summary { counts: TaskState::ALL.map(|state| (state, self.counts[state as usize])), errors }
+        let obstacles =
+            Obstacle::ALL.into_iter().zip(self.obstacles).filter(|(_, tasks)| *tasks > 0);
+        let counts = TaskState::ALL.map(|state| (state, self.counts[state as usize]));
+        Summary { counts, errors, obstacles: obstacles.collect() }
     }
 }
 
@@ -100,26 +108,23 @@ impl Table {
     /// [`Refusal::UnknownQueue`] if the filter names a queue that does not exist.
     pub(crate) fn summarize(
         &self,
-        filter: &Filter,
+        now: Timestamp,
+        search: &Search,
         below: Option<TaskId>,
         looks_max: usize,
         summary: &mut Summarizer,
     ) -> Result<Option<TaskId>, Refusal> {
-        let queue = filter.queue.as_ref().map(|name| self.queue_id(name)).transpose()?;
-        let top = below.map_or(self.last_id, |below| below.get().saturating_sub(1));
-        for (looks, (id, task)) in self.tasks.down_from(top).enumerate() {
-            if looks == looks_max {
-                return Ok(Some(TaskId::new(id.get() + 1)));
-            }
-            if !filter.fits(task, queue) {
-                continue;
+        let (now, mut reasons) = (now.max(self.now), Vec::new());
+        self.visit(search, below, looks_max, |id, task| {
+            if let Some(obstacle) = self.obstacle(now, task, &mut reasons) {
+                summary.obstacles[obstacle as usize] += 1;
             }
             summary.add(task.state);
             if let Some(end) = task.end.as_ref().filter(|end| !end.error.is_empty()) {
                 summary.add_error(&end.error, id, end.at);
             }
-        }
-        Ok(None)
+            ControlFlow::Continue(())
+        })
     }
 }
 

@@ -1,3 +1,4 @@
+mod inspection;
 mod interleavings;
 mod model;
 mod random;
@@ -667,4 +668,20 @@ fn a_task_that_cannot_be_is_not_loaded() {
     for task in [never_started, blocked, ended] {
         assert_eq!(load(&task), Err(DecodeError::Invalid("task")), "{task:?}");
     }
+}
+
+#[test]
+fn a_paused_schedule_skips_its_times_even_after_a_snapshot() {
+    let mut fixture = Fixture::new();
+    let (name, at) = (|| Arc::from("s"), Timestamp::from_ms);
+    let schedule =
+        Schedule { cron: "@daily".into(), zone: "UTC".into(), task: task(), next: at(1) };
+    fixture.apply(Action::Schedule { name: name(), schedule: Box::new(schedule) });
+    fixture.apply(Action::PauseSchedule { name: name(), paused: true });
+    fixture.table = restored(&image(&mut fixture.table));
+    fixture.apply(Action::Fire { name: name(), at: at(1), next: at(2) });
+    fixture.apply(Action::PauseSchedule { name: name(), paused: false });
+    assert_eq!((fixture.table.len(), fixture.table.next_fire()), (0, Some(at(2))));
+    fixture.apply(Action::Fire { name: name(), at: at(2), next: at(3) });
+    assert_eq!(fixture.table.len(), 1);
 }

@@ -10,6 +10,9 @@ use crate::task::{TaskId, TaskState};
 /// The memory of a task without its texts: the record, and its entries in the indexes of the table.
 pub(crate) const TASK_BYTES: u64 = 400;
 
+/// The memory of a failed attempt without its texts, with a share of the cold fields.
+const FAILURE_BYTES: usize = 160;
+
 /// The overhead of a text.
 const TEXT_BYTES: usize = 24;
 
@@ -32,7 +35,11 @@ impl Weight {
             let others = cold.after.len() + cold.waits_for.len() + cold.needed_by.len();
             texts + others * size_of::<TaskId>() * 2
         });
-        let rest = lease.chain(end).chain(cold).sum::<usize>();
+        let failures = task
+            .failures()
+            .iter()
+            .map(|failure| FAILURE_BYTES + failure.worker.len() + failure.error.len());
+        let rest = lease.chain(end).chain(cold).chain(failures).sum::<usize>();
         let bytes = task.payload.len() + task.kind.len() + rest;
         let bytes = u32::try_from(bytes as u64 + TASK_BYTES).unwrap_or(u32::MAX);
         let is_history = matches!(task.state, TaskState::Succeeded | TaskState::Cancelled);

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::Table;
+use super::record::Task;
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
@@ -64,6 +65,44 @@ pub enum Reason {
     },
 }
 
+/// The first [`Reason`] of a waiting task, without its details.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// See [`Reason::After`].
+    After,
+    /// See [`Reason::NotDue`].
+    NotDue,
+    /// See [`Reason::Paused`].
+    Paused,
+    /// See [`Reason::Full`].
+    Full,
+    /// See [`Reason::Rate`].
+    Rate,
+    /// See [`Reason::InLine`].
+    InLine,
+}
+
+impl Obstacle {
+    pub(super) const ALL: [Self; 6] =
+        [Self::After, Self::NotDue, Self::Paused, Self::Full, Self::Rate, Self::InLine];
+}
+
+impl Reason {
+    /// Returns the reason without its details.
+    #[must_use]
+    pub const fn obstacle(&self) -> Obstacle {
+        match self {
+            Self::After { .. } => Obstacle::After,
+            Self::NotDue { .. } => Obstacle::NotDue,
+            Self::Paused { .. } => Obstacle::Paused,
+            Self::Full { .. } => Obstacle::Full,
+            Self::Rate { .. } => Obstacle::Rate,
+            Self::InLine { .. } => Obstacle::InLine,
+        }
+    }
+}
+
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let of = |key: &Option<Arc<str>>| match key {
@@ -112,6 +151,25 @@ impl fmt::Display for Seconds {
 }
 
 impl Table {
+    /// What a task waits for; `None` if it runs or has ended. `reasons` is reused for its capacity.
+    pub(super) fn obstacle(
+        &self,
+        now: Timestamp,
+        task: &Task,
+        reasons: &mut Vec<Reason>,
+    ) -> Option<Obstacle> {
+        match task.state {
+            TaskState::Blocked => Some(Obstacle::After),
+            TaskState::Queued if task.due > now => Some(Obstacle::NotDue),
+            TaskState::Queued => {
+                reasons.clear();
+                self.queues[task.queue as usize].why_held(now, task.key(), reasons);
+                Some(reasons.first().map_or(Obstacle::InLine, Reason::obstacle))
+            }
+            _ => None,
+        }
+    }
+
     /// Returns all reasons why a task does not run at `now`; empty if it runs or has ended, and
     /// `None` if it does not exist.
     #[must_use]

@@ -179,14 +179,14 @@ async fn a_summary_counts_what_matches() {
     let waiting = vec![task("b").kind("bulk"); 5_000];
     queue.enqueue_all(waiting).await.unwrap();
 
-    let all = queue.summary(&Filter::default(), 1).unwrap();
+    let all = queue.summary(&Filter::default().into(), 1).unwrap();
     assert_eq!((all.count(TaskState::Dead), all.count(TaskState::Queued)), (3, 5_000));
     let errors: Vec<_> = all.errors.iter().map(|count| (&*count.error, count.tasks)).collect();
     assert_eq!(errors, [("refused", 2)]);
     assert_eq!(all.errors[0].latest.get(), 3);
     let bulk = Filter { kind: Some("bulk".into()), ..Filter::default() };
-    let bulk = queue.summary(&bulk, 1).unwrap();
+    let bulk = queue.summary(&bulk.into(), 1).unwrap();
     assert_eq!((bulk.count(TaskState::Dead), bulk.errors.len()), (0, 0));
     let nowhere = Filter { queue: Some("x".into()), ..Filter::default() };
-    assert!(queue.summary(&nowhere, 1).is_err());
+    assert!(queue.summary(&nowhere.into(), 1).is_err());
 }

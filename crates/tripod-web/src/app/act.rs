@@ -1,15 +1,15 @@
 //! What the user does.
 
-use std::collections::BTreeSet;
+use tripod_api::{Search, TaskState};
 
-use tripod_api::{Filter, TaskState};
-
-use super::ask::{ROWS, ROWS_MAX};
+use super::ask::{ROWS_MAX, rows_max};
 use super::{App, Effect, METRICS};
 use crate::action::{Action, Change, Target};
 use crate::bulk::Bulk;
 use crate::dialog::{Dialog, Order};
+use crate::json::to_json;
 use crate::place::{Place, Question};
+use crate::rules;
 
 impl App {
     pub(super) fn act(&mut self, action: Action, value: String) {
@@ -17,31 +17,21 @@ impl App {
             Action::TypeToken => self.token.draft = value,
             Action::RememberToken => self.token.is_lasting = value == "true",
             Action::SendToken => self.send_token(),
+            Action::SignOut => self.need_token(),
+            Action::Reload => self.outbox.effects.push(Effect::Reload),
             Action::Reconnect => self.link.reset(),
             Action::SwitchZone => self.zone.is_utc ^= true,
             Action::SwitchPause => self.switch_pause(),
-            Action::FilterQueue => {
-                self.filter(|filter| filter.queue = (!value.is_empty()).then_some(value));
+            Action::FilterQueue => self.search(|search| search.filter.queue = unless_empty(value)),
+            Action::FilterKind => self.search(|search| search.filter.kind = unless_empty(value)),
+            Action::SearchTasks => self.search(|search| search.text = value.trim().to_owned()),
+            Action::ShowMore => self
+                .search(|search| search.filter.limit = Some((rows_max(search) * 2).min(ROWS_MAX))),
+            Action::ShowNew => self.data.renew_list(),
+            Action::Select(id) if self.selected.contains(&id) => {
+                self.selected.retain(|own| *own != id)
             }
-            Action::FilterKind => {
-                self.filter(|filter| filter.kind = (!value.is_empty()).then_some(value));
-            }
-            Action::GoToTask => {
-                if let Ok(id) = value.trim().trim_start_matches('#').parse() {
-                    self.lead(&Place::Task(id));
-                }
-            }
-            Action::ShowMore => {
-                self.data.tasks.expire();
-                self.filter(|filter| {
-                    filter.limit = Some((filter.limit.unwrap_or(ROWS) * 2).min(ROWS_MAX));
-                });
-            }
-            Action::Select(id) => {
-                if !self.selected.remove(&id) {
-                    self.selected.insert(id);
-                }
-            }
+            Action::Select(id) => self.selected.push(id),
             Action::SelectAll => self.select_all(),
             Action::Change(change, target) => self.ask_to_change(change, target),
             Action::Confirm => {
@@ -49,21 +39,18 @@ impl App {
                     self.begin(dialog);
                 }
             }
-            Action::TypeNumber => {
-                self.dialog.iter_mut().for_each(|dialog| dialog.type_number(value.clone()));
+            Action::Type(field) => {
+                self.dialog.iter_mut().for_each(|dialog| dialog.type_into(field, value.clone()));
             }
             Action::CloseDialog => self.dialog = None,
             Action::StopBulk => self.bulk.iter_mut().for_each(Bulk::stop),
             Action::CloseBulk => self.bulk = None,
-            Action::PauseQueue(name) => {
-                self.send("POST", &format!("v1/queues/{}/pause", segment(&name)), String::new());
-            }
-            Action::ResumeQueue(name) => {
-                self.send("POST", &format!("v1/queues/{}/resume", segment(&name)), String::new());
-            }
+            Action::SwitchQueue(name, verb) => self.switch("queues", &name, verb),
+            Action::SwitchSchedule(name, verb) => self.switch("schedules", &name, verb),
+            Action::EditRules(name) => self.dialog = self.data.queue(&name).map(Dialog::edit_rules),
             Action::RunSchedule(name) => {
                 let path = format!("v1/schedules/{}/run", segment(&name));
-                self.send("POST", &path, format!("{name} has added its task"));
+                self.send("POST", &path, None, format!("{name} has added its task"));
             }
             Action::RemoveSchedule(name) => self.dialog = Some(Dialog::remove_schedule(name)),
             Action::TypeQuery => self.draft = value,
@@ -94,13 +81,16 @@ impl App {
         self.link.reset();
     }
 
-    fn filter(&mut self, change: impl FnOnce(&mut Filter)) {
-        let mut filter = match &self.place {
-            Place::Tasks(filter) => filter.clone(),
-            _ => Filter::default(),
-        };
-        change(&mut filter);
-        self.lead(&Place::Tasks(filter));
+    fn switch(&mut self, what: &str, name: &str, verb: &str) {
+        self.send("POST", &format!("v1/{what}/{}/{verb}", segment(name)), None, String::new());
+    }
+
+    fn search(&mut self, change: impl FnOnce(&mut Search)) {
+        if let Place::Tasks(search) = &self.place {
+            let mut search = search.clone();
+            change(&mut search);
+            self.lead(&Place::Tasks(search));
+        }
     }
 
     fn question(&mut self, change: impl FnOnce(&mut Question)) {
@@ -112,26 +102,30 @@ impl App {
     }
 
     fn set_query(&mut self, query: String) {
-        self.data.query.expire();
+        if matches!(&self.place, Place::Metrics(last) if last.query == query.trim()) {
+            self.stop_query();
+        }
         query.clone_into(&mut self.draft);
         self.question(|question| question.query = query.trim().to_owned());
     }
 
     fn select_all(&mut self) {
-        let Place::Tasks(filter) = &self.place else { return };
-        let shown = self.data.tasks(filter).map(|page| page.tasks.iter().map(|task| task.id));
-        let shown: BTreeSet<u64> = shown.into_iter().flatten().collect();
-        self.selected = if shown.is_subset(&self.selected) { BTreeSet::new() } else { shown };
+        let shown: Vec<u64> =
+            self.data.list.rows().unwrap_or_default().iter().map(|row| row.task.id).collect();
+        self.selected =
+            if shown.iter().all(|id| self.selected.contains(id)) { Vec::new() } else { shown };
     }
 
     /// The selected tasks that a change applies to, as far as they are shown.
     pub(crate) fn selected_for(&self, change: Change) -> Vec<u64> {
-        let shown = self.data.tasks.value().map(|page| &page.tasks[..]).unwrap_or_default();
-        let applies = |id: &u64| {
-            let task = shown.iter().find(|task| task.id == *id);
-            task.is_none_or(|task| change.applies_to(task.state))
-        };
-        self.selected.iter().copied().filter(applies).collect()
+        let shown = self
+            .data
+            .list
+            .rows()
+            .unwrap_or_default()
+            .iter()
+            .filter(|row| !row.is_gone && change.applies_to(row.task.state));
+        shown.map(|row| row.task.id).filter(|id| self.selected.contains(id)).collect()
     }
 
     /// Changes tasks at once, or asks first.
@@ -160,11 +154,26 @@ impl App {
 
     /// Does what a dialog has asked for.
     fn begin(&mut self, dialog: Dialog) {
-        let (change, target) = match dialog.into_order() {
-            Order::Change(change, target) => (change, target),
+        let (change, target) = match dialog.order {
+            Order::Change(change, target, _) => (change, target),
+            Order::EditRules(name, old) => {
+                let Ok(new) = rules::read(&old, &dialog.fields) else { return };
+                let done = format!("The limits of {name} are saved");
+                return self.send(
+                    "PUT",
+                    &format!("v1/queues/{}", segment(&name)),
+                    Some(to_json(&new)),
+                    done,
+                );
+            }
             Order::RemoveSchedule(name) => {
                 let done = format!("{name} is removed");
-                return self.send("DELETE", &format!("v1/schedules/{}", segment(&name)), done);
+                return self.send(
+                    "DELETE",
+                    &format!("v1/schedules/{}", segment(&name)),
+                    None,
+                    done,
+                );
             }
         };
         if self.bulk.as_ref().is_some_and(|bulk| !bulk.is_over()) {
@@ -179,7 +188,7 @@ impl App {
             }
             Target::Matching(query, total) => {
                 // Without its filter, it would be a change of every task.
-                let Ok(filter) = Filter::from_query(&query) else { return };
+                let Ok(filter) = Search::from_query(&query) else { return };
                 Bulk::of_matching(change, filter, total)
             }
         };
@@ -187,9 +196,13 @@ impl App {
     }
 
     /// Sends a request for the user, who hears that it was refused, or what it has `done`.
-    fn send(&mut self, method: &'static str, path: &str, done: String) {
-        self.asked = Some((self.outbox.send(method, path, None), done));
+    fn send(&mut self, method: &'static str, path: &str, body: Option<String>, done: String) {
+        self.asked = Some((self.outbox.send(method, path, body), done));
     }
+}
+
+fn unless_empty(text: String) -> Option<String> {
+    (!text.is_empty()).then_some(text)
 }
 
 /// A text as a part of a path.

@@ -1,32 +1,56 @@
 //! What the page asks the server, and when.
 
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tripod_api::{Access, Dependents, Filter, Queues, Schedules, Summary, Task, TaskPage, Why};
+use tripod_api::{
+    Access, Dependents, FailedAttempts, Queue, Queues, Run, ScheduleStates, Search, Summary, Task,
+    TaskPage, Why, Workers, Workload,
+};
 
 use super::{App, Effect};
 use crate::fetch::{Answer, Fetched};
-use crate::place::{Place, all_of};
+use crate::list::List;
+use crate::place::{Place, all_of, in_queue};
 use crate::query::{self, QueryResult};
 
 /// How many tasks to list at first, and at most.
-pub(super) const ROWS: u32 = 100;
-pub(super) const ROWS_MAX: u32 = 1_000;
+pub(crate) const ROWS: u32 = 100;
+pub(crate) const ROWS_MAX: u32 = 1_000;
+
+/// What the process offers besides live metrics.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Host {
+    /// Identifies the files of its page.
+    pub(crate) page: String,
+    pub(crate) has_tasks: bool,
+    pub(crate) has_run: bool,
+    pub(crate) has_queries: bool,
+}
 
 /// Answers of the server.
 #[derive(Debug, Default)]
 pub(crate) struct Data {
+    pub(crate) host: Fetched<Host>,
+    pub(crate) run: Fetched<Run>,
+    pub(crate) workload: Fetched<Workload>,
+    pub(crate) workers: Fetched<Workers>,
     pub(crate) access: Fetched<Access>,
     pub(crate) queues: Fetched<Queues>,
     /// The dead tasks of all queues.
     pub(crate) dead: Fetched<Summary>,
+    /// The tasks of the list, on their way to it.
     pub(crate) tasks: Fetched<TaskPage>,
-    /// All tasks that match the filter of the list.
+    pub(crate) list: List,
+    /// The tasks that a new list would begin with.
+    pub(crate) newest: Fetched<TaskPage>,
+    /// All tasks that match the filter of the list, or those of the shown queue.
     pub(crate) summary: Fetched<Summary>,
     pub(crate) task: Fetched<Task>,
+    pub(crate) failures: Fetched<FailedAttempts>,
     pub(crate) why: Fetched<Why>,
     /// The tasks that wait for the shown one.
     pub(crate) dependents: Fetched<Dependents>,
-    pub(crate) schedules: Fetched<Schedules>,
+    pub(crate) schedules: Fetched<ScheduleStates>,
     /// The totals of the last minutes before the page was opened.
     pub(crate) earlier: Fetched<QueryResult>,
     pub(crate) query: Fetched<QueryResult>,
@@ -36,6 +60,12 @@ impl Data {
     /// Takes an answer if it is to one of these questions.
     pub(super) fn take(&mut self, answer: &Answer) {
         let _is_taken = self.access.take(answer)
+            || self.host.take(answer)
+            || self.run.take(answer)
+            || self.workload.take(answer)
+            || self.workers.take(answer)
+            || self.newest.take(answer)
+            || self.failures.take(answer)
             || self.queues.take(answer)
             || self.dead.take(answer)
             || self.tasks.take(answer)
@@ -52,6 +82,10 @@ impl Data {
         self.queues.expire();
         self.dead.expire();
         self.tasks.expire();
+        self.newest.expire();
+        self.workload.expire();
+        self.workers.expire();
+        self.failures.expire();
         self.summary.expire();
         self.task.expire();
         self.why.expire();
@@ -64,13 +98,27 @@ impl Data {
         self.task.answer_to(&task_path(id))
     }
 
-    /// The first tasks that match this very filter.
-    pub(crate) fn tasks(&self, filter: &Filter) -> Option<&TaskPage> {
-        self.tasks.answer_to(&all_of(filter).to_query())
+    /// Lets the list begin with the tasks that match now.
+    pub(super) fn renew_list(&mut self) {
+        self.list.unpin();
+        self.tasks.expire();
+        self.newest = Fetched::default();
+    }
+
+    pub(crate) fn all_queues(&self) -> &[Queue] {
+        self.queues.value().map_or(&[], |all| &all.queues)
+    }
+
+    pub(crate) fn queue(&self, name: &str) -> Option<&Queue> {
+        self.all_queues().iter().find(|queue| queue.name == name)
+    }
+
+    pub(crate) fn failures(&self, id: u64) -> Option<&FailedAttempts> {
+        self.failures.answer_to(&format!("{}/failures", task_path(id)))
     }
 
     /// The numbers of the tasks that match this very filter.
-    pub(crate) fn summary(&self, filter: &Filter) -> Option<&Summary> {
+    pub(crate) fn summary(&self, filter: &Search) -> Option<&Summary> {
         self.summary.answer_to(&summary_path(filter))
     }
 
@@ -87,7 +135,7 @@ fn task_path(id: u64) -> String {
     format!("v1/tasks/{id}")
 }
 
-fn summary_path(filter: &Filter) -> String {
+fn summary_path(filter: &Search) -> String {
     format!("v1/tasks/summary?{}", all_of(filter).to_query())
 }
 
@@ -117,7 +165,7 @@ struct Asker<'a> {
     outbox: &'a mut Outbox,
     now_ms: f64,
     stamp: u64,
-    /// While the page is paused, only what it has not shown yet is asked for.
+    /// While the page is paused, hidden or disconnected, only what it has not shown yet is asked for.
     only_new: bool,
 }
 
@@ -142,6 +190,53 @@ impl Asker<'_> {
         }
     }
 
+    /// Asks for something that changes although no numbers of tasks do, once in `period_ms`.
+    fn every<T: DeserializeOwned>(&mut self, period_ms: f64, fetched: &mut Fetched<T>, path: &str) {
+        self.ask_at(fetched, path, path, (self.now_ms / period_ms) as u64 ^ self.stamp << 40);
+    }
+
+    /// Asks for what a page of a task server shows.
+    fn ask_server(&mut self, data: &mut Data, place: &Place, has_commands: bool) {
+        self.once(&mut data.access, "v1/access");
+        match place {
+            Place::Overview => self.ask(&mut data.dead, "v1/tasks/summary?state=dead"),
+            Place::Queues => {}
+            Place::Queue(name) => self.ask(&mut data.summary, &summary_path(&in_queue(name, &[]))),
+            Place::Tasks(search) => return self.ask_list(data, search),
+            Place::Task(id) => {
+                let path = task_path(*id);
+                // A worker may report progress.
+                self.every(2_000.0, &mut data.task, &path);
+                self.every(2_000.0, &mut data.why, &format!("{path}/why"));
+                self.ask(&mut data.dependents, &format!("{path}/dependents"));
+                self.ask(&mut data.failures, &format!("{path}/failures"));
+            }
+            Place::Schedules => return self.every(5_000.0, &mut data.schedules, "v1/schedules"),
+            Place::Metrics(_) => return,
+        }
+        self.ask(&mut data.queues, "v1/queues");
+        self.every(5_000.0, &mut data.workers, "v1/workers");
+        match has_commands {
+            true => self.every(2_000.0, &mut data.workload, "v1/commands"),
+            false => data.workload = Fetched::default(),
+        }
+    }
+
+    fn ask_list(&mut self, data: &mut Data, search: &Search) {
+        let path = |limit, cursor| {
+            let mut page = search.clone();
+            (page.filter.limit, page.filter.cursor) = (Some(limit), cursor);
+            format!("v1/tasks?{}", page.to_query())
+        };
+        let (limit, cursor) = (rows_max(search), data.list.cursor());
+        self.ask_at(&mut data.tasks, &path(limit, None), &path(limit, cursor), self.stamp);
+        if cursor.is_some() {
+            self.ask(&mut data.newest, &path(ROWS, None));
+        }
+        self.ask(&mut data.summary, &summary_path(search));
+        self.ask(&mut data.queues, "v1/queues");
+    }
+
     /// Asks until there is an answer.
     fn once<T: DeserializeOwned>(&mut self, fetched: &mut Fetched<T>, path: &str) {
         if !fetched.is_settled() {
@@ -150,49 +245,38 @@ impl Asker<'_> {
     }
 }
 
+pub(super) fn rows_max(search: &Search) -> u32 {
+    search.filter.limit.unwrap_or(ROWS).clamp(1, ROWS_MAX)
+}
+
 impl App {
     /// Asks for what the page shows, if it may have changed.
     pub(super) fn ask(&mut self) {
-        let (now_ms, has_tasks) = (self.now_ms, self.has_tasks());
-        let Self { data, outbox, place, live, is_paused, .. } = self;
-        let mut asker = Asker { outbox, now_ms, stamp: live.stamp(), only_new: *is_paused };
-        asker.once(&mut data.access, "v1/access");
-        asker.once(&mut data.earlier, &query::earlier(now_ms));
-        if let Place::Metrics(question) = place
-            && !question.query.is_empty()
-        {
-            // The answer changes with each step of the time that it shows.
-            let (path, step) = query::range(&question.query, question.minutes, now_ms);
-            let key = format!("{} {}", question.minutes, question.query);
-            asker.ask_at(&mut data.query, &key, &path, step);
+        let (now_ms, server_ms) = (self.now_ms, self.server_ms() as f64);
+        let only_new = self.is_paused || self.link.is_hidden() || self.link.is_lost(now_ms);
+        let Self { data, outbox, place, live, .. } = self;
+        let mut asker = Asker { outbox, now_ms, stamp: live.stamp(), only_new };
+        asker.once(&mut data.host, "dashboard/host.json");
+        let Some(&Host { has_tasks, has_run, has_queries, .. }) = data.host.value() else { return };
+        // The first frame tells the time of the server.
+        if has_queries && live.time_ms() != 0 {
+            match place {
+                Place::Overview => asker.once(&mut data.earlier, &query::earlier(server_ms)),
+                Place::Metrics(question) if !question.query.is_empty() => {
+                    // The answer changes with each step of the time that it shows.
+                    let (path, step) = query::range(&question.query, question.minutes, server_ms);
+                    let key = format!("{} {}", question.minutes, question.query);
+                    asker.ask_at(&mut data.query, &key, &path, step);
+                }
+                _ => {}
+            }
         }
-        if !has_tasks {
-            return;
+        // At every tick, since a run waits only for a moment to tell its end.
+        if has_run && !only_new && data.run.request().is_none() {
+            asker.ask_at(&mut data.run, &(now_ms as u64).to_string(), "v1/run", 0);
         }
-        match place {
-            Place::Overview | Place::Queues => {
-                asker.ask(&mut data.queues, "v1/queues");
-                asker.ask(&mut data.dead, "v1/tasks/summary?state=dead");
-            }
-            Place::Tasks(filter) => {
-                let limit = filter.limit.unwrap_or(ROWS).min(ROWS_MAX);
-                let page = Filter { limit: Some(limit), ..filter.clone() };
-                let path = format!("v1/tasks?{}", page.to_query());
-                // More rows are an answer to the same question.
-                let question = all_of(filter).to_query();
-                let stamp = asker.stamp.wrapping_add(u64::from(limit) << 32);
-                asker.ask_at(&mut data.tasks, &question, &path, stamp);
-                asker.ask(&mut data.summary, &summary_path(filter));
-                asker.ask(&mut data.queues, "v1/queues");
-            }
-            Place::Task(id) => {
-                let path = task_path(*id);
-                asker.ask(&mut data.task, &path);
-                asker.ask(&mut data.why, &format!("{path}/why"));
-                asker.ask(&mut data.dependents, &format!("{path}/dependents"));
-            }
-            Place::Schedules => asker.ask(&mut data.schedules, "v1/schedules"),
-            Place::Metrics(_) => {}
+        if has_tasks {
+            asker.ask_server(data, place, live.running() + live.waiting() > 0.0);
         }
     }
 }

@@ -16,6 +16,7 @@ impl Page {
         let mut page = Self { app: App::new(|_| 0), sent: Vec::new() };
         page.app.start(1e9, address, None);
         page.turn();
+        page.answer("dashboard/host.json", &host("a"));
         page.answer("v1/access", &json!({
             "version": "1", "submits": true, "works": true, "manages": true, "runs_commands": true
         }));
@@ -47,7 +48,8 @@ impl Page {
     }
 
     fn act(&mut self, action: &Action) {
-        self.app.act_on(&to_json(action), "");
+        self.app.act(action.clone(), String::new());
+        self.app.refresh();
         self.turn();
         // The browser reports a new address, and then the program may ask.
         self.turn();
@@ -55,11 +57,18 @@ impl Page {
 
     fn buttons(&self) -> String {
         let page = format!("{:?}", pages::page(&self.app));
-        page.split("data-click").skip(1).map(|rest| rest.split(']').next().unwrap()).collect()
+        page.split("action: Some")
+            .skip(1)
+            .map(|rest| rest.split("children").next().unwrap())
+            .collect()
     }
 }
 
-fn task(id: u64, state: &str) -> Value {
+fn host(page: &str) -> Value {
+    json!({ "page": page, "has_tasks": true, "has_run": false, "has_queries": false })
+}
+
+pub(crate) fn task(id: u64, state: &str) -> Value {
     json!({
         "id": id, "queue": "mail", "kind": "letter", "state": state, "priority": "normal", "attempts": 1,
         "attempts_max": 1, "added_at": "2026-01-01T00:00:00Z", "run_at": "2026-01-01T00:00:00Z"
@@ -70,7 +79,7 @@ fn summary(dead: u32) -> Value {
     let counts = json!({
         "blocked": 0, "queued": 0, "running": 0, "stopping": 0, "succeeded": 0, "dead": dead, "cancelled": 0
     });
-    json!({ "counts": counts, "errors": [] })
+    json!({ "counts": counts, "errors": [], "reasons": [] })
 }
 
 #[test]
@@ -98,9 +107,9 @@ fn a_paused_page_asks_for_what_it_has_not_shown_and_for_nothing_else() {
     assert!(page.sent.is_empty(), "{:?}", page.sent);
     page.app.go_to("#/tasks/5");
     page.turn();
-    assert_eq!(page.buttons().matches("\"One\\\":3").count(), 0, "{}", page.buttons());
+    assert_eq!(page.buttons().matches("One(3)").count(), 0, "{}", page.buttons());
     page.answer("v1/tasks/5", &task(5, "dead"));
-    assert!(page.buttons().contains("5"), "{}", page.buttons());
+    assert!(page.buttons().contains("One(5)"), "{}", page.buttons());
 }
 
 #[test]
@@ -136,7 +145,8 @@ fn one_change_of_many_tasks_at_a_time() {
     page.act(&retry(2));
     page.act(&Action::Confirm);
     assert!(page.app.notice.as_ref().is_some_and(|(text, _)| text.starts_with("Another change")));
-    let parts = page.sent.iter().filter(|request| request["path"] == "v1/tasks/retry");
+    let parts =
+        page.sent.iter().filter(|request| request["path"].to_string().contains("state=dead"));
     assert_eq!(parts.count(), 1);
 }
 
@@ -159,5 +169,34 @@ fn a_link_signs_in_once_and_leaves_no_trace() {
     assert!(output.contains(r##"{"type":"go","place":"#/","is_new":false}"##), "{output}");
     page.app.answer(1, 200, r#"{"token": "t", "age_max_ms": 1}"#, 1.0);
     let output = String::from_utf8(page.app.turn()).unwrap();
-    assert!(output.contains(r#""path":"v1/access","body":null,"token":"t""#), "{output}");
+    assert!(output.contains(r#""path":"dashboard/host.json","body":null,"token":"t""#), "{output}");
+}
+
+#[test]
+fn rows_stay_when_their_tasks_stop_matching_and_others_begin_to() {
+    let tasks = |ids: &[u64]| json!({ "tasks": ids.iter().map(|id| task(*id, "dead")).collect::<Vec<_>>() });
+    let rows = |page: &Page| -> Vec<_> {
+        page.app.data.list.rows().unwrap().iter().map(|row| (row.task.id, row.is_gone)).collect()
+    };
+    let mut page = Page::open("#/tasks?state=dead");
+    page.answer("v1/tasks?", &tasks(&[7, 5, 3]));
+    page.app.data.tasks.expire();
+    page.answer("v1/tasks?", &tasks(&[9, 7, 4, 3, 1]));
+    page.answer("v1/tasks?state=dead&limit=100&cursor=8", &tasks(&[7, 4, 3, 1]));
+    assert_eq!(rows(&page), [(7, false), (5, true), (3, false), (1, false)]);
+    assert!(format!("{:?}", pages::page(&page.app)).contains("Show 2 new"));
+    page.act(&Action::ShowNew);
+    page.answer("v1/tasks?", &tasks(&[9, 7]));
+    assert_eq!(rows(&page), [(9, false), (7, false)]);
+}
+
+#[test]
+fn a_server_that_is_back_with_another_page_offers_a_reload() {
+    let mut page = Page::open("#/");
+    for (files, is_offered) in [("a", false), ("b", true)] {
+        page.app.take_frame(true);
+        page.turn();
+        page.answer("dashboard/host.json", &host(files));
+        assert_eq!(page.buttons().contains("Reload"), is_offered);
+    }
 }

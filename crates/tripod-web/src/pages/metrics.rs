@@ -23,17 +23,36 @@ const EXAMPLES: [&str; 3] = [
     "rate(process_cpu_seconds_total[1m])",
 ];
 
+const EXAMPLES_WITHOUT_QUEUES: [&str; 3] = [
+    "sum by (outcome) (rate(tripod_scheduler_tasks_finished_total[1m]))",
+    "tripod_scheduler_queued",
+    "tripod_memory_bytes",
+];
+
+/// The functions and operators that most queries have.
+const FUNCTIONS: [&str; 8] = [
+    "rate(",
+    "increase(",
+    "sum by (",
+    "max by (",
+    "topk(",
+    "avg_over_time(",
+    "max_over_time(",
+    "histogram_quantile(",
+];
+const COMPLETIONS_MAX: usize = 50;
+
 pub(super) fn page(app: &App, question: &Question) -> Vec<Node> {
     let mut page = vec![text("h1", "Metrics").into()];
     // A process without a history has no queries either.
-    if app.data.earlier.value().is_some() {
+    if app.has_queries() {
         page.push(query(app, question).into());
     }
     page.push(text("h2", "Now").into());
     let search = element("input")
         .set("type", "search")
         .set("value", &question.search)
-        .on("data-input", &Action::SearchMetrics);
+        .on("data-input", Action::SearchMetrics);
     page.push(
         block("div", "fields").with(element("label").text("Name or label").with(search)).into(),
     );
@@ -51,7 +70,7 @@ pub(super) fn page(app: &App, question: &Question) -> Vec<Node> {
         _ => format!("{} series", count(matching as u64)),
     };
     page.push(block("p", "quiet").text(shown).into());
-    let series = table(&["Metric", "Labels", "Type", "#Value", "Since you look"]);
+    let series = table(&["Metric", "Labels", "Type", "#Value", "Trend"]);
     page.push(wide(series.with(element("tbody").all(rows)), "Metrics").into());
     page
 }
@@ -66,13 +85,15 @@ fn matching_rows<'a>(app: &'a App, question: &'a Question) -> impl Iterator<Item
 }
 
 fn matching<'a>(app: &'a App, question: &'a Question) -> impl Iterator<Item = SeriesView<'a>> {
-    let search = question.search.trim().to_ascii_lowercase();
+    let search = question.search.trim().as_bytes();
     app.live.series().filter(move |series| {
         // Buckets say little by themselves, so one has to ask for them.
         if search.is_empty() {
             return !series.family.name.ends_with("_bucket");
         }
-        let has = |text: &str| text.to_ascii_lowercase().contains(&search);
+        let has = |text: &str| {
+            text.as_bytes().windows(search.len()).any(|part| part.eq_ignore_ascii_case(search))
+        };
         has(series.family.name) || series.labels().any(|(name, value)| has(name) || has(value))
     })
 }
@@ -91,8 +112,8 @@ fn row(app: &App, series: &SeriesView<'_>) -> Element {
         .with(
             element("th")
                 .set("scope", "row")
-                .set("title", series.family.help)
-                .with(name(app, series)),
+                .with(name(app, series))
+                .with(text("small", series.family.help)),
         )
         .with(element("td").with(text("code", labels.join(", "))))
         .with(text("td", series.family.kind.as_str()))
@@ -103,14 +124,14 @@ fn row(app: &App, series: &SeriesView<'_>) -> Element {
 /// The name of a series, which draws it where there is a history.
 fn name(app: &App, series: &SeriesView<'_>) -> Node {
     let name = series.family.name;
-    if app.data.earlier.value().is_none() {
+    if !app.has_queries() {
         return name.into();
     }
     let query = match series.family.kind {
         Kind::Counter => format!("rate({name}[1m])"),
         _ => name.to_owned(),
     };
-    button(name, &Action::TakeQuery(query)).set("class", "link").into()
+    button(name, Action::TakeQuery(query)).set("class", "link").into()
 }
 
 fn query(app: &App, question: &Question) -> Element {
@@ -119,29 +140,51 @@ fn query(app: &App, question: &Question) -> Element {
         .set("spellcheck", "false")
         .set("autocomplete", "off")
         .set("list", "names")
-        .on("data-input", &Action::TypeQuery);
-    let names = app.live.series().map(|series| series.family.name);
-    let mut names: Vec<&str> = names.collect();
-    names.dedup();
-    let names = names.into_iter().take(500).map(|name| element("option").set("value", name));
+        .on("data-input", Action::TypeQuery);
+    let names = completions(&app.draft, app.live.series().map(|series| series.family.name));
+    let names = names.into_iter().map(|query| element("option").set("value", query));
     let ranges = RANGES.map(|(minutes, name)| {
-        button(name, &Action::SetMinutes(minutes))
+        button(name, Action::SetMinutes(minutes))
             .set("aria-pressed", if minutes == question.minutes { "true" } else { "false" })
     });
     let form = element("form")
         .set("class", "fields query")
-        .on("data-submit", &Action::SendQuery)
+        .on("data-submit", Action::SendQuery)
         .with(element("label").text("Query (PromQL)").with(field))
         .with(element("datalist").set("id", "names").all(names))
         .with(text("button", "Show"))
         .with(block("span", "ranges").all(ranges));
     let section = element("section").with(form);
     if question.query.is_empty() {
-        let examples = EXAMPLES
-            .map(|query| element("li").with(button(query, &Action::TakeQuery(query.to_owned()))));
+        let examples = if app.has_tasks() { EXAMPLES } else { EXAMPLES_WITHOUT_QUEUES };
+        let examples = examples
+            .map(|query| element("li").with(button(query, Action::TakeQuery(query.to_owned()))));
         return section.with(block("ul", "examples").all(examples));
     }
     section.all(answer(app, question))
+}
+
+/// The query with its last word completed, in each way.
+fn completions<'a>(draft: &str, names: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let before = draft
+        .trim_end_matches(|letter: char| letter.is_ascii_alphanumeric() || "_:".contains(letter));
+    let (word, mut last) = (&draft[before.len()..], "");
+    let mut queries = Vec::new();
+    for name in FUNCTIONS
+        .into_iter()
+        .chain(names)
+        .filter(|name| std::mem::replace(&mut last, name) != *name)
+    {
+        let query = format!("{before}{name}");
+        if !word.is_empty()
+            && name.starts_with(word)
+            && queries.len() < COMPLETIONS_MAX
+            && !queries.contains(&query)
+        {
+            queries.push(query);
+        }
+    }
+    queries
 }
 
 fn answer(app: &App, question: &Question) -> Vec<Element> {
@@ -149,7 +192,9 @@ fn answer(app: &App, question: &Question) -> Vec<Element> {
     if let Some(error) = fetched.problem() {
         return vec![problem(error)];
     }
-    let Some(result) = fetched.value() else { return vec![loading()] };
+    let Some(result) = fetched.value() else {
+        return vec![button("Stop", Action::TakeQuery(String::new())), loading()];
+    };
     let curves = result.curves();
     if curves.is_empty() {
         return vec![block("p", "quiet").text("The query has no result in this range.")];
@@ -161,11 +206,12 @@ fn answer(app: &App, question: &Question) -> Vec<Element> {
         .collect();
     let now = app.server_ms() as i64;
     let range = (now - i64::from(question.minutes) * 60_000, now);
+    let is_size = curves.iter().all(|curve| curve.label("__name__").ends_with("_bytes"));
+    let shown = if is_size { format::bytes } else { format::number };
     let rows = curves.iter().take(ROWS_MAX).map(|curve| {
-        let last =
-            curve.points().last().map_or(NONE.to_owned(), |(_, value)| format::number(*value));
+        let last = curve.points().last().map_or(NONE.to_owned(), |(_, value)| shown(*value));
         element("tr").with(element("td").with(text("code", curve.name()))).with(number(last))
     });
     let values = table(&["Series", "#Last value"]).with(element("tbody").all(rows));
-    vec![plot(&lines, range, app.zone, format::number), wide(values, "Result")]
+    vec![plot(&lines, range, app.zone, shown), wide(values, "Result")]
 }

@@ -1,19 +1,19 @@
 //! What needs attention, and what goes on.
 
-use tripod_api::{COMMAND_QUEUE, Filter, Queue, TaskState};
+use tripod_api::{COMMAND_QUEUE, Queue, Search, TaskState};
 
-use super::parts::{button, figure, loading, problem};
-use super::queues;
+use super::parts::{button, command, figure, link, loading, problem};
+use super::{queues, run, tasks, workload};
 use crate::action::{Action, Change, Target};
 use crate::app::App;
-use crate::format::{bytes, count, distance, duration, many, number};
+use crate::format::{bytes, count, distance, duration, many, number, roughly};
 use crate::live::{Memory, rates};
-use crate::place::Place;
+use crate::place::{Place, in_queue};
 use crate::plot::{Line, plot};
 use crate::view::{Element, Node, block, element, text};
 
 /// How long tasks may wait for a worker before somebody should look.
-const PATIENCE_S: f64 = 60.0;
+const PATIENCE_MS: u64 = 60_000;
 
 /// How many queues to list.
 const QUEUES_MAX: usize = 20;
@@ -22,6 +22,9 @@ const QUEUES_MAX: usize = 20;
 const PLOT_MS: i64 = 15 * 60 * 1000;
 
 pub(super) fn page(app: &App) -> Vec<Node> {
+    if let Some(state) = app.data.run.value() {
+        return run::page(app, state);
+    }
     let mut page = vec![text("h1", "Overview").into()];
     if app.has_tasks() {
         page.extend(attention(app).map(Into::into));
@@ -33,15 +36,11 @@ pub(super) fn page(app: &App) -> Vec<Node> {
     page.push(figures(app).into());
     page.push(memory(app.live.memory()).into());
     page.push(curves(app).into());
-    if let Some(queues) = app.data.queues.value() {
-        let mut queues: Vec<_> = queues.queues.iter().collect();
-        queues.sort_unstable_by_key(|queue| {
-            std::cmp::Reverse((queue.counts.dead, queue.counts.queued))
-        });
-        queues.truncate(QUEUES_MAX);
+    if app.data.queues.value().is_some() {
         page.push(text("h2", "Queues").into());
-        page.push(queues::table(app, &queues).into());
+        page.push(queues::table(app, QUEUES_MAX).into());
     }
+    page.extend(app.data.workload.value().map(|now| workload::section(app, now).into()));
     page
 }
 
@@ -53,15 +52,17 @@ fn attention(app: &App) -> Option<Element> {
         return Some(first_steps());
     }
     let troubles: Vec<Element> =
-        queues.queues.iter().flat_map(|queue| troubles(app, queue)).collect();
+        queues.queues.iter().flat_map(|queue| troubles(app, queue)).take(QUEUES_MAX).collect();
     if troubles.is_empty() {
         return Some(block("p", "well").text("✓ Nothing needs attention."));
     }
     let errors = app.data.dead.value().map(|dead| &dead.errors[..]).unwrap_or_default();
+    let mut dead = Search::default();
+    dead.filter.states.push(TaskState::Dead);
     let errors = errors.iter().take(3).map(|error| {
         element("li")
             .with(text("b", format!("{} × ", count(error.tasks.into()))))
-            .with(text("code", &error.error))
+            .with(tasks::error_link(&dead, &error.error))
             .text(format!(", last {} ", distance(error.latest_at.as_ms(), app.server_ms())))
             .with(
                 text("a", format!("task {}", error.latest))
@@ -80,36 +81,20 @@ fn attention(app: &App) -> Option<Element> {
 }
 
 fn total(queue: &Queue) -> u64 {
-    let counts = queue.counts;
-    let all = [
-        counts.blocked,
-        counts.queued,
-        counts.running,
-        counts.stopping,
-        counts.succeeded,
-        counts.dead,
-        counts.cancelled,
-    ];
-    all.into_iter().map(u64::from).sum()
+    TaskState::ALL.into_iter().map(|state| u64::from(queue.counts.of(state))).sum()
 }
 
 /// What is wrong with a queue.
 fn troubles(app: &App, queue: &Queue) -> Vec<Element> {
-    let name = || text("b", &queue.name);
+    let name = || element("b").with(queues::queue_link(&queue.name));
     let mut troubles = Vec::new();
     let dead = u64::from(queue.counts.dead);
     if dead > 0 {
-        let filter = Filter {
-            queue: Some(queue.name.clone()),
-            states: vec![TaskState::Dead],
-            ..Filter::default()
-        };
-        let look = text("a", "Look")
-            .set("class", "button")
-            .set("href", Place::Tasks(filter.clone()).address());
+        let filter = in_queue(&queue.name, &[TaskState::Dead]);
+        let look = link("Look", &Place::Tasks(filter.clone())).set("class", "button");
         let retry = button(
             &format!("Retry {}…", count(dead)),
-            &Action::Change(Change::Retry, Target::Matching(filter.to_query(), dead)),
+            Action::Change(Change::Retry, Target::Matching(filter.to_query(), dead)),
         );
         let trouble = element("li").key(format!("dead {}", queue.name));
         let trouble =
@@ -117,23 +102,31 @@ fn troubles(app: &App, queue: &Queue) -> Vec<Element> {
         troubles.push(if may_change(app, queue) { trouble.with(retry) } else { trouble });
     }
     let waiting = u64::from(queue.counts.queued);
-    let oldest = app.live.oldest_ready_seconds(&queue.name);
     if queue.is_paused && waiting > 0 {
         let trouble = element("li").key(format!("paused {}", queue.name));
         let text = format!(" is paused, with {} ", many(waiting, "waiting task"));
         let trouble = trouble.with(name()).text(text);
-        let resume = button("Resume", &Action::ResumeQueue(queue.name.clone()));
-        troubles.push(if app.access().manages { trouble.with(resume) } else { trouble });
-    } else if queue.counts.running == 0 && oldest >= PATIENCE_S {
-        let trouble = element("li").key(format!("idle {}", queue.name));
-        let text = format!(
-            " has {}, the oldest ready to start for {}",
-            many(waiting, "waiting task"),
-            duration(oldest as u64 * 1000)
+        troubles.push(
+            trouble.all(queues::may_manage(app, &queue.name).then(|| queues::pause_button(queue))),
         );
-        troubles.push(trouble.with(name()).text(text));
+    } else if let Some(neglect) = neglect(app, queue) {
+        let trouble = element("li").key(format!("idle {}", queue.name)).with(name());
+        troubles.push(trouble.text(format!(" has {}, {neglect}", many(waiting, "waiting task"))));
     }
     troubles
+}
+
+/// Says that tasks could start, but nothing works on them.
+fn neglect(app: &App, queue: &Queue) -> Option<String> {
+    let oldest_ms = queues::oldest_ready_ms(app, queue).filter(|_| queue.counts.running == 0)?;
+    let is_unheard = app.data.workers.value()?.of(&queue.name).is_none();
+    match queues::silence(app, &queue.name) {
+        Some(ms) if is_unheard || ms >= PATIENCE_MS => {
+            Some(format!("and no worker has asked for {}", duration(ms)))
+        }
+        _ => (oldest_ms >= PATIENCE_MS)
+            .then(|| format!("the oldest ready to start for {}", duration(oldest_ms))),
+    }
 }
 
 /// Whether the user may change the tasks of a queue.
@@ -145,23 +138,17 @@ pub(super) fn may_change(app: &App, queue: &Queue) -> bool {
 /// What to do with an empty server.
 fn first_steps() -> Element {
     let steps = [
-        ("Run a command:", "tripod add -- sh -c 'echo hello; sleep 5'"),
-        ("Add a task for a worker:", "tripod add --json-payload '{\"image\": 7}'"),
-        ("See what there is:", "tripod ls"),
+        ("Run a command: ", "tripod add -- sh -c 'echo hello; sleep 5'"),
+        ("Add a task for a worker: ", "tripod add --json-payload '{\"image\": 7}'"),
+        ("See what there is: ", "tripod ls"),
     ];
-    let steps = steps.map(|(about, line)| {
-        element("li")
-            .text(format!("{about} "))
-            .with(text("code", line))
-            .with(button("Copy", &Action::Copy(line.to_owned())))
-    });
     block("section", "attention calm")
         .with(text("h2", "No tasks yet"))
         .with(text(
             "p",
             "Type one of these in a terminal on this machine. The task appears here at once.",
         ))
-        .with(element("ul").all(steps))
+        .all(steps.into_iter().map(|(about, line)| command(about, line)))
 }
 
 fn figures(app: &App) -> Element {
@@ -172,18 +159,26 @@ fn figures(app: &App) -> Element {
     };
     let taken = sum(|queue| queue.counts.running + queue.counts.stopping);
     // Commands that the server has taken wait until there is memory and a processor for them.
-    let running = taken.map(|taken| taken - app.live.waiting());
+    let running = taken.map(|taken| (taken - app.live.waiting()).max(0.0));
     let waiting = sum(|queue| queue.counts.queued + queue.counts.blocked);
     let waiting = waiting.map(|waiting| waiting + app.live.waiting());
+    let left = app.data.workload.value().and_then(|workload| workload.left.as_ref());
+    let left = left.map(|left| {
+        figure(
+            "Commands done in",
+            format!("{} to {}", roughly(left.earliest_ms), roughly(left.latest_ms)),
+        )
+    });
     block("dl", "figures")
         .with(figure("Running", number(running.unwrap_or_else(|| app.live.running()))))
         .with(figure("Waiting", number(waiting.unwrap_or_else(|| app.live.waiting()))))
         .with(figure("Finished a second", number(last(|moment| moment.finished))))
         .with(figure("Failed attempts a second", number(last(|moment| moment.failed))))
+        .all(left)
 }
 
 /// The budget as a bar: what is used, what is reserved besides, and the rest.
-fn memory(memory: Memory) -> Element {
+pub(super) fn memory(memory: Memory) -> Element {
     let Memory { used_bytes, reserved_bytes, budget_bytes } = memory;
     let taken = used_bytes + reserved_bytes;
     let part = |class, from: f64, to: f64| {
@@ -218,17 +213,21 @@ fn memory(memory: Memory) -> Element {
     )
 }
 
-fn curves(app: &App) -> Element {
+pub(super) fn curves(app: &App) -> Element {
     let line = |name: &str, points| Line { name: name.to_owned(), points };
     let now = app.live.time_ms();
-    let range = (now - PLOT_MS, now);
     let past = app.live.past();
+    // A young process would be a sliver at the right edge.
+    let age_ms = past.front().map_or(0, |first| now - first.ms);
+    let range = (now - age_ms.clamp(60_000, PLOT_MS), now);
     let tasks = [
         line("Finished a second", rates(past, |moment| moment.finished)),
         line("Failed attempts a second", rates(past, |moment| moment.failed)),
     ];
+    // To the scheduler, a command that fails is a task that has done its work.
+    let tasks = if app.data.run.value().is_some() { &tasks[..1] } else { &tasks };
     let memory = past.iter().map(|moment| (moment.ms, moment.memory_bytes)).collect();
-    block("div", "plots").with(plot(&tasks, range, app.zone, number)).with(plot(
+    block("div", "plots").with(plot(tasks, range, app.zone, number)).with(plot(
         &[line("Memory used", memory)],
         range,
         app.zone,

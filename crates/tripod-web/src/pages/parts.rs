@@ -1,20 +1,23 @@
 //! Parts that several pages have.
 
-use serde::Serialize;
 use tripod_api::{Problem, TaskState, Time};
 
+use crate::action::Action;
 use crate::app::App;
 use crate::format::distance;
 use crate::place::Place;
 use crate::view::{Element, block, element, text};
 
-pub(super) fn button(label: &str, action: &impl Serialize) -> Element {
-    text("button", label).set("type", "button").click(action)
+pub(super) fn button(label: &str, action: Action) -> Element {
+    text("button", label).set("type", "button").on("data-click", action)
 }
 
 /// A bar that is filled to a share of 0 to 1.
 pub(super) fn meter(share: f64) -> Element {
-    element("progress").set("max", "1").set("value", format!("{share:.3}"))
+    element("progress")
+        .set("aria-label", "Progress")
+        .set("max", "1")
+        .set("value", format!("{share:.3}"))
 }
 
 /// Grey bars, while the first answer is on its way.
@@ -36,8 +39,25 @@ pub(super) fn time(app: &App, time: Time) -> Element {
         .set("datetime", time.to_string())
 }
 
+pub(super) fn link(label: &str, place: &Place) -> Element {
+    text("a", label).set("href", place.address())
+}
+
+/// A line to type in a terminal, with a button to copy it.
+pub(super) fn command(about: &str, line: &str) -> Element {
+    block("p", "command")
+        .text(about)
+        .with(text("code", line))
+        .with(button("Copy", Action::Copy(line.to_owned())))
+}
+
+/// Text that may be long, and scrolls.
+pub(super) fn verbatim(content: &str) -> Element {
+    text("pre", content).set("tabindex", "0")
+}
+
 pub(super) fn task_link(id: u64) -> Element {
-    text("a", id.to_string()).set("href", Place::Task(id).address())
+    link(&id.to_string(), &Place::Task(id))
 }
 
 /// The state with a mark, so that its color is not all that tells it.

@@ -1,68 +1,85 @@
 //! All queues with their rules.
 
-use tripod_api::{COMMAND_QUEUE, Filter, Queue, QueueSettings, Rate, TaskState};
+use tripod_api::{COMMAND_QUEUE, Queue, QueueSettings, TaskState};
 
-use super::parts::{self, button, loading, number, problem, wide};
+use super::parts::{self, button, link, loading, number, problem, wide};
 use crate::action::Action;
 use crate::app::App;
 use crate::format::{NONE, count, duration};
-use crate::place::Place;
-use crate::view::{Element, Node, element, text};
+use crate::place::{Place, in_queue};
+use crate::view::{Element, Node, block, element, text};
+
+const ROWS_MAX: usize = 500;
 
 pub(super) fn page(app: &App) -> Vec<Node> {
-    let mut page = vec![text("h1", "Queues").into()];
-    match (app.data.queues.value(), app.data.queues.problem()) {
-        (Some(queues), _) => {
-            page.push(table(app, &queues.queues.iter().collect::<Vec<_>>()).into())
-        }
-        (None, Some(error)) => page.push(problem(error).into()),
-        (None, None) => page.push(loading().into()),
-    }
-    page
+    let content = match app.data.queues.value() {
+        Some(_) => table(app, ROWS_MAX),
+        None => app.data.queues.problem().map_or_else(loading, problem),
+    };
+    vec![text("h1", "Queues").into(), content.into()]
 }
 
-pub(super) fn table(app: &App, queues: &[&Queue]) -> Element {
+/// Lists the queues in their order, so that rows stay in place. If there are too many, the troubled ones go first.
+pub(super) fn table(app: &App, rows_max: usize) -> Element {
+    let all = app.data.all_queues();
+    let rank = |queue: &Queue| match (queue.counts.dead, queue.counts.queued) {
+        _ if all.len() <= rows_max => 0,
+        (1.., _) => 0,
+        (0, 1..) => 1,
+        (0, 0) => 2,
+    };
+    let ranked = (0..3).flat_map(|wanted| all.iter().filter(move |queue| rank(queue) == wanted));
+    let rows = element("tbody").all(ranked.take(rows_max).map(|queue| row(app, queue)));
     let columns = ["Queue", "#Waiting", "#Running", "#Dead", "#Oldest ready", "Rules", ""];
-    let rows = queues.iter().map(|queue| row(app, queue));
-    wide(parts::table(&columns).with(element("tbody").all(rows)), "Queues")
+    let rest =
+        (all.len() > rows_max).then(|| format!("{rows_max} of {} queues", count(all.len() as u64)));
+    wide(parts::table(&columns).with(rows), "Queues")
+        .key("queues")
+        .with(block("p", "quiet").all(rest))
 }
 
 fn row(app: &App, queue: &Queue) -> Element {
     let tasks = |tasks: u32, states: &[TaskState]| {
-        let filter = Filter {
-            queue: Some(queue.name.clone()),
-            states: states.to_vec(),
-            ..Filter::default()
-        };
-        let link = text("a", count(tasks.into())).set("href", Place::Tasks(filter).address());
-        element("td").set("class", "number").with(link)
+        block("td", "number")
+            .with(link(&count(tasks.into()), &Place::Tasks(in_queue(&queue.name, states))))
     };
     let counts = queue.counts;
-    let oldest = app.live.oldest_ready_seconds(&queue.name);
-    let oldest = if oldest > 0.0 { duration((oldest * 1000.0) as u64) } else { NONE.to_owned() };
-    let name = element("th").set("scope", "row").with(text("span", &queue.name));
-    let note = match (queue.is_paused, queue.is_closed) {
-        (true, _) => " paused",
-        (_, true) => " closed",
-        _ => "",
-    };
-    let action = match queue.is_paused {
-        true => button("Resume", &Action::ResumeQueue(queue.name.clone())),
-        false => button("Pause", &Action::PauseQueue(queue.name.clone())),
-    };
-    let action = action.set(
-        "aria-label",
-        format!("{} {}", if queue.is_paused { "Resume" } else { "Pause" }, queue.name),
-    );
     element("tr")
         .key(&queue.name)
-        .with(name.with(text("em", note)))
+        .with(element("th").set("scope", "row").with(queue_link(&queue.name)).with(note(queue)))
         .with(tasks(counts.queued + counts.blocked, &[TaskState::Queued, TaskState::Blocked]))
         .with(tasks(counts.running + counts.stopping, &[TaskState::Running, TaskState::Stopping]))
         .with(tasks(counts.dead, &[TaskState::Dead]))
-        .with(number(oldest))
-        .with(text("td", rules(&queue.settings)))
-        .with(element("td").all(may_manage(app, &queue.name).then_some(action)))
+        .with(number(oldest_ready_ms(app, queue).map_or(NONE.to_owned(), duration)))
+        .with(text("td", limits(&queue.settings)))
+        .with(element("td").all(may_manage(app, &queue.name).then(|| pause_button(queue))))
+}
+
+pub(super) fn queue_link(name: &str) -> Element {
+    link(name, &Place::Queue(name.to_owned()))
+}
+
+pub(super) fn note(queue: &Queue) -> Element {
+    element("em")
+        .all(queue.is_paused.then_some(" paused"))
+        .all(queue.is_closed.then_some(" closed"))
+}
+
+pub(super) fn pause_button(queue: &Queue) -> Element {
+    let (label, verb) = if queue.is_paused { ("Resume", "resume") } else { ("Pause", "pause") };
+    button(label, Action::SwitchQueue(queue.name.clone(), verb))
+        .set("aria-label", format!("{label} {}", queue.name))
+}
+
+/// For how long the oldest task has been ready to start.
+pub(super) fn oldest_ready_ms(app: &App, queue: &Queue) -> Option<u64> {
+    app.server_ms().checked_sub(queue.ready_at?.as_ms())
+}
+
+/// For how many milliseconds no worker has asked for the tasks of a queue. The server runs commands itself.
+pub(super) fn silence(app: &App, queue: &str) -> Option<u64> {
+    let since = app.data.workers.value()?.silent_since(queue).filter(|_| queue != COMMAND_QUEUE)?;
+    Some(app.server_ms().saturating_sub(since.as_ms()))
 }
 
 /// Whether the user may change a queue and its schedules.
@@ -72,37 +89,7 @@ pub(super) fn may_manage(app: &App, queue: &str) -> bool {
 }
 
 /// The limits of a queue in words.
-fn rules(settings: &QueueSettings) -> String {
-    let rate = |rate: Rate| match rate.period_ms {
-        1_000 => format!("{} a second", count(rate.tasks.into())),
-        60_000 => format!("{} a minute", count(rate.tasks.into())),
-        period_ms => format!("{} in {}", count(rate.tasks.into()), duration(period_ms)),
-    };
-    let rules = [
-        settings.concurrency.map(|tasks| format!("{} at once", count(tasks.into()))),
-        settings.rate.map(rate),
-        settings
-            .key_concurrency
-            .map(|tasks| format!("{} at once for each key", count(tasks.into()))),
-        settings.key_rate.map(|limit| format!("{} for each key", rate(limit))),
-    ];
-    let rules: Vec<String> = rules.into_iter().flatten().collect();
-    if rules.is_empty() { "no limits".to_owned() } else { rules.join(", ") }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rules_are_told_in_words() {
-        let settings = QueueSettings {
-            concurrency: Some(4),
-            rate: Some(Rate { tasks: 100, period_ms: 60_000 }),
-            key_rate: Some(Rate { tasks: 1, period_ms: 5_000 }),
-            ..QueueSettings::default()
-        };
-        assert_eq!(rules(&settings), "4 at once, 100 a minute, 1 in 5.0 s for each key");
-        assert_eq!(rules(&QueueSettings::default()), "no limits");
-    }
+pub(super) fn limits(settings: &QueueSettings) -> String {
+    let limits = settings.limits();
+    if limits.is_empty() { "no limits".to_owned() } else { limits.join(", ") }
 }

@@ -1,9 +1,9 @@
 //! Schedules, which add tasks again and again.
 
-use tripod_api::{COMMAND_QUEUE, Schedule};
+use tripod_api::{COMMAND_QUEUE, ScheduleState};
 
-use super::parts::{button, loading, problem, table, time, wide};
-use super::queues::may_manage;
+use super::parts::{button, command, loading, problem, table, time, wide};
+use super::queues::{may_manage, queue_link};
 use crate::action::Action;
 use crate::app::App;
 use crate::view::{Element, Node, block, element, text};
@@ -12,11 +12,10 @@ pub(super) fn page(app: &App) -> Vec<Node> {
     let mut page = vec![text("h1", "Schedules").into()];
     match (app.data.schedules.value(), app.data.schedules.problem()) {
         (Some(all), _) if all.schedules.is_empty() => {
-            let line = "curl -X PUT 127.0.0.1:8747/v1/schedules/nightly -H 'Content-Type: application/json' \\\n  \
-                        -d '{\"cron\": \"30 2 * * *\", \"zone\": \"Europe/Berlin\", \"task\": {\"payload\": 7}}'";
+            let line = "tripod add --schedule backup --cron '30 2 * * *' -- make backup";
             let says = "There are none. A schedule adds a task at each time of a cron expression:";
             page.push(block("p", "quiet").text(says).into());
-            page.push(text("pre", line).set("tabindex", "0").into());
+            page.push(command("", line).into());
         }
         (Some(all), _) => {
             let rows = all.schedules.iter().map(|schedule| row(app, schedule));
@@ -29,11 +28,14 @@ pub(super) fn page(app: &App) -> Vec<Node> {
     page
 }
 
-fn row(app: &App, schedule: &Schedule) -> Element {
-    let remove = button("Remove…", &Action::RemoveSchedule(schedule.name.clone()))
+fn row(app: &App, schedule: &ScheduleState) -> Element {
+    let remove = button("Remove…", Action::RemoveSchedule(schedule.name.clone()))
         .set("aria-label", format!("Remove {}", schedule.name));
-    let run = button("Run now", &Action::RunSchedule(schedule.name.clone()))
+    let run = button("Run now", Action::RunSchedule(schedule.name.clone()))
         .set("aria-label", format!("Run now: {}", schedule.name));
+    let (label, verb) = if schedule.is_paused { ("Resume", "resume") } else { ("Pause", "pause") };
+    let pause = button(label, Action::SwitchSchedule(schedule.name.clone(), verb))
+        .set("aria-label", format!("{label} {}", schedule.name));
     let may_manage = may_manage(app, &schedule.queue);
     let may_run = app.access().submits && (may_manage || schedule.queue != COMMAND_QUEUE);
     element("tr")
@@ -41,7 +43,23 @@ fn row(app: &App, schedule: &Schedule) -> Element {
         .with(text("th", &schedule.name).set("scope", "row"))
         .with(element("td").with(text("code", &schedule.cron)))
         .with(text("td", &schedule.zone))
-        .with(text("td", &schedule.queue))
-        .with(element("td").with(time(app, schedule.next)))
-        .with(block("td", "actions").all(may_run.then_some(run)).all(may_manage.then_some(remove)))
+        .with(element("td").with(queue_link(&schedule.queue)))
+        .with(element("td").with(times(app, schedule)))
+        .with(
+            block("td", "actions")
+                .all(may_run.then_some(run))
+                .all(may_manage.then_some(pause))
+                .all(may_manage.then_some(remove)),
+        )
+}
+
+/// The next time, which unfolds to the next five.
+fn times(app: &App, schedule: &ScheduleState) -> Element {
+    if schedule.is_paused {
+        return text("em", "paused");
+    }
+    let times = std::iter::once(&schedule.next).chain(&schedule.later);
+    element("details")
+        .with(element("summary").with(time(app, schedule.next)))
+        .all(times.map(|time| text("div", app.zone.exact(time.as_ms()))))
 }

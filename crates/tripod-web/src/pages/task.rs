@@ -1,12 +1,15 @@
 //! A task: why it waits, what it is, what came of it.
 
-use tripod_api::{Command, End, Task, Word};
+use tripod_api::{Command, End, ReasonKind, Task, Word};
 
-use super::parts::{button, loading, problem, state, task_link, time};
+use super::parts::{
+    button, command, loading, number, problem, state, table, task_link, time, verbatim, wide,
+};
+use super::queues::{queue_link, silence};
 use super::tasks::{may_change, shown_state};
 use crate::action::{Action, Change, Target};
 use crate::app::App;
-use crate::format::duration;
+use crate::format::{bytes, duration};
 use crate::json::indented;
 use crate::output::OutputText;
 use crate::view::{Element, Node, block, element, text};
@@ -24,7 +27,7 @@ pub(super) fn page(app: &App, id: u64) -> Vec<Node> {
         // A task that waits for anything else would not start either.
         let changes = changes.filter(|change| *change != Change::StartNow || is_later);
         let buttons = changes.map(|change| {
-            button(&change.label(""), &Action::Change(change, Target::One(id))).key(change.done())
+            button(&change.label(""), Action::Change(change, Target::One(id))).key(change.done())
         });
         page.push(block("p", "actions").all(buttons).into());
     } else if task.command.is_some() && app.access().submits {
@@ -38,26 +41,25 @@ pub(super) fn page(app: &App, id: u64) -> Vec<Node> {
     page.push(facts(app, task).into());
     page.extend(task.command.as_ref().map(|command| section("Command", line(command)).into()));
     page.extend(app.output.as_ref().map(|output| shown_output(&output.text).into()));
-    let lease = task.lease.as_ref().and_then(|lease| lease.progress.as_ref());
+    page.extend(failures(app, id).map(Into::into));
+    // The progress of a command is among its facts.
+    let lease = task
+        .lease
+        .as_ref()
+        .filter(|_| task.command.is_none())
+        .and_then(|lease| lease.progress.as_ref());
     let result = task.end.as_ref().and_then(|end| end.result.as_ref());
     for (name, json) in
         [("Progress", lease), ("Result", result), ("Payload", task.payload.as_ref())]
     {
         page.extend(json.map(|json| section(name, indented(json.get())).into()));
     }
-    let line = format!("tripod show {id}");
-    let copy = button("Copy", &Action::Copy(line.clone()));
-    page.push(
-        block("p", "quiet").text("In a terminal: ").with(text("code", line)).with(copy).into(),
-    );
+    page.push(command("In a terminal: ", &format!("tripod show {id}")).key("terminal").into());
     page
 }
 
-fn section(name: &str, content: impl Into<String>) -> Element {
-    element("section")
-        .key(name)
-        .with(text("h2", name))
-        .with(text("pre", content).set("tabindex", "0"))
+fn section(name: &str, content: String) -> Element {
+    element("section").key(name).with(text("h2", name)).with(verbatim(&content))
 }
 
 /// Why the task does not run.
@@ -65,7 +67,14 @@ fn reasons(app: &App, task: &Task) -> Option<Element> {
     let known = app.data.why(task.id).map(|why| &why.reasons[..]).unwrap_or_default();
     let mut reasons: Vec<Element> = known.iter().map(|reason| text("li", &reason.detail)).collect();
     if shown_state(task) != task.state {
-        reasons.push(text("li", "It waits in line for memory or a processor of the server."));
+        let limit = app.data.workload.value().and_then(|workload| workload.limit.as_ref());
+        let limit = limit.map(|limit| format!("; for the next command, {limit}"));
+        reasons.push(text("li", "waits for memory or a processor of the server").all(limit));
+    }
+    if known.iter().any(|reason| reason.kind == ReasonKind::InLine)
+        && let Some(ms) = silence(app, &task.queue)
+    {
+        reasons.push(text("li", format!("no worker has asked for {}", duration(ms))));
     }
     if reasons.is_empty() {
         return None;
@@ -83,7 +92,27 @@ fn error(end: &End) -> Option<Element> {
         element("section")
             .key("error")
             .with(text("h2", "Error"))
-            .with(text("pre", error).set("class", "error").set("tabindex", "0")),
+            .with(verbatim(error).set("class", "error")),
+    )
+}
+
+fn failures(app: &App, id: u64) -> Option<Element> {
+    let failures = &app.data.failures(id).filter(|found| !found.failures.is_empty())?.failures;
+    let rows = failures.iter().map(|failure| {
+        element("tr")
+            .with(number(failure.attempt.to_string()))
+            .with(element("td").with(time(app, failure.at)))
+            .with(number(duration(failure.duration_ms)))
+            .with(text("td", &failure.worker))
+            .with(block("td", "error").with(text("code", &failure.error)))
+    });
+    let table = table(&["#Attempt", "Failed", "#After", "Worker", "Error"])
+        .with(element("tbody").all(rows));
+    Some(
+        element("section")
+            .key("failures")
+            .with(text("h2", "Failed attempts"))
+            .with(wide(table, "Failed attempts")),
     )
 }
 
@@ -94,7 +123,7 @@ fn facts(app: &App, task: &Task) -> Element {
         facts = facts_so_far.with(text("dt", name)).with(element("dd").with(value));
     };
     let plain = |value: String| text("span", value);
-    add("Queue", plain(task.queue.clone()));
+    add("Queue", queue_link(&task.queue));
     add("Kind", plain(task.kind.clone()));
     add("Priority", plain(task.priority.as_str().to_owned()));
     add("Attempts", plain(format!("{} of {}", task.attempts, task.attempts_max)));
@@ -105,6 +134,19 @@ fn facts(app: &App, task: &Task) -> Element {
     if let Some(lease) = &task.lease {
         add("Worker", plain(lease.worker.clone()));
         add("Started", time(app, lease.started_at));
+    }
+    let running = app
+        .data
+        .workload
+        .value()
+        .and_then(|now| now.running.iter().find(|own| own.number == task.id));
+    if let Some(running) = running {
+        let [used, reserved] =
+            [running.used_bytes, running.reserved_bytes].map(|own| bytes(own as f64));
+        add("Memory", plain(format!("{used} of {reserved} reserved")));
+        if let Some(expected_ms) = running.expected_ms {
+            add("Usually takes", plain(duration(expected_ms)));
+        }
     }
     if let Some(end) = &task.end {
         add("Ended", time(app, end.at));
@@ -164,7 +206,7 @@ fn shown_output(output: &OutputText) -> Element {
         .key("output")
         .with(text("h2", name))
         .all(cut)
-        .with(text("pre", content).set("tabindex", "0").set("data-follow", ""))
+        .with(verbatim(content).set("data-follow", ""))
 }
 
 #[cfg(test)]

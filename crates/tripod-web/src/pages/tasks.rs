@@ -1,146 +1,123 @@
 //! The tasks that match a filter, and what can be done with them.
 
-use tripod_api::{COMMAND_QUEUE, Filter, StateCounts, Summary, Task, TaskState, WAITS_IN_LINE};
+use tripod_api::{COMMAND_QUEUE, Search, StateCounts, Summary, Task, TaskState, WAITS_IN_LINE};
 
-use super::parts::{button, loading, number, problem, state, table, task_link, time, wide};
+use super::parts::{button, link, loading, number, problem, state, table, task_link, time, wide};
 use crate::action::{Action, Change, Target};
 use crate::app::App;
+use crate::app::ask::{ROWS, ROWS_MAX};
 use crate::format::{count, many};
+use crate::list::Row;
 use crate::place::{Place, all_of};
 use crate::view::{Element, Node, block, element, text};
 
-/// The most tasks that one page lists.
-const ROWS_MAX: usize = 1_000;
-
-pub(super) fn page(app: &App, filter: &Filter) -> Vec<Node> {
-    let summary = app.data.summary(filter);
-    let mut page = vec![
-        text("h1", "Tasks").into(),
-        fields(app, filter).into(),
-        states(filter, summary).into(),
-    ];
-    if let Some(error) = app.data.tasks.problem() {
-        page.push(problem(error).into());
-    }
-    let Some(shown) = app.data.tasks(filter) else {
-        if app.data.tasks.problem().is_none() {
-            page.push(loading().into());
+pub(super) fn page(app: &App, search: &Search) -> Vec<Node> {
+    let summary = app.data.summary(search);
+    let number = search.text.trim_start_matches('#').parse().ok();
+    let mut page = element("div")
+        .with(fields(app, search))
+        .with(states(search, summary.map(|summary| &summary.counts)))
+        .all(number.map(|id| text("p", "Go to task ").key("number").with(task_link(id))))
+        .all(app.data.tasks.problem().map(|error| problem(error).key("problem")));
+    page = match app.data.list.rows() {
+        None => page.all(app.data.tasks.problem().is_none().then(loading)),
+        Some([]) => page.with(block("p", "quiet").text("No task matches.")),
+        Some(rows) => {
+            let allowed = summary.filter(|_| app.access().submits);
+            let actions = allowed
+                .map_or_else(|| block("p", "actions"), |summary| actions(app, search, summary));
+            page.with(actions).with(list(app, rows))
         }
-        return page;
     };
-    if let Some(summary) = summary.filter(|_| app.access().submits) {
-        page.push(actions(app, filter, summary).into());
-    }
-    if shown.tasks.is_empty() {
-        page.push(block("p", "quiet").text("No task matches.").into());
-        return page;
-    }
-    let all_selected = shown.tasks.iter().all(|task| app.selected.contains(&task.id));
+    vec![
+        text("h1", "Tasks").into(),
+        page.all(summary.and_then(|summary| errors(app, search, summary))).into(),
+    ]
+}
+
+fn list(app: &App, rows: &[Row]) -> Element {
     let select_all = element("input")
         .set("type", "checkbox")
-        .set("aria-label", "Select all shown")
-        .flag("checked", all_selected)
-        .on("data-change", &Action::SelectAll);
-    let rows = shown.tasks.iter().map(|task| row(app, task));
+        .flag("checked", rows.iter().all(|row| app.selected.contains(&row.task.id)))
+        .on("data-change", Action::SelectAll);
+    let news = match app.data.newest.value().map_or(0, |page| app.data.list.count_new(&page.tasks))
+    {
+        0 => rows.iter().any(|row| row.is_gone).then(|| "Update the list".to_owned()),
+        new => Some(format!("Show {new}{} new", if new < ROWS as usize { "" } else { "+" })),
+    };
+    let head =
+        block("p", "select").with(element("label").with(select_all).text(" Select all shown"));
     let tasks = table(&["", "#Task", "State", "Queue", "Kind", "#Attempts", "Added", "Note"]);
-    let rows = element("tbody").all(rows);
-    page.push(
-        block("p", "select")
-            .with(element("label").with(select_all).text(" Select all shown"))
-            .into(),
-    );
-    page.push(wide(tasks.with(rows), "Tasks").into());
-    if shown.next.is_some() {
-        let more = match shown.tasks.len() < ROWS_MAX {
-            true => button("Show more", &Action::ShowMore),
-            false => text("span", "There are more; a filter finds them."),
-        };
-        page.push(element("p").with(more).into());
-    }
-    page.extend(summary.and_then(|summary| errors(app, summary)).map(Into::into));
-    page
+    let more = app.data.list.has_more().then(|| match rows.len() < ROWS_MAX as usize {
+        true => button("Show more", Action::ShowMore),
+        false => text("span", "There are more; a filter finds them."),
+    });
+    element("div")
+        .key("list")
+        .with(head.all(news.map(|news| button(&news, Action::ShowNew))))
+        .with(wide(tasks.with(element("tbody").all(rows.iter().map(|own| row(app, own)))), "Tasks"))
+        .with(element("p").all(more))
 }
 
 /// What to type and choose.
-fn fields(app: &App, filter: &Filter) -> Element {
-    let field = |label: &str, input: Element| element("label").text(label).with(input);
-    let queues = app.data.queues.value().map(|queues| &queues.queues[..]).unwrap_or_default();
+fn fields(app: &App, Search { filter, text: wanted }: &Search) -> Element {
+    let field = |label: &str, input: Element, action| {
+        element("label").text(label).with(input.on("data-change", action))
+    };
     let chosen = filter.queue.as_deref().unwrap_or_default();
-    let options =
-        queues.iter().map(|queue| &*queue.name).chain([chosen]).filter(|name| !name.is_empty());
-    let mut options: Vec<&str> = options.collect();
-    options.sort_unstable();
-    options.dedup();
-    let options = options.into_iter().map(|name| (name, name));
-    let options = std::iter::once(("", "every queue")).chain(options).map(|(value, name)| {
+    let option = |value: &str, name: &str| {
         text("option", name).key(value).set("value", value).flag("selected", value == chosen)
-    });
-    let kind = filter.kind.as_deref().unwrap_or_default();
-    let shown = app.data.tasks.value().map(|page| &page.tasks[..]).unwrap_or_default();
+    };
+    let is_unknown = !chosen.is_empty() && app.data.queue(chosen).is_none();
+    let queues = element("select")
+        .with(option("", "every queue"))
+        .all(app.data.all_queues().iter().map(|queue| option(&queue.name, &queue.name)))
+        .all(is_unknown.then(|| option(chosen, chosen)));
     let mut kinds: Vec<&str> = Vec::new();
-    for task in shown {
-        if !kinds.contains(&&*task.kind) {
-            kinds.push(&task.kind);
+    for row in app.data.list.rows().unwrap_or_default() {
+        if !kinds.contains(&&*row.task.kind) {
+            kinds.push(&row.task.kind);
         }
     }
     let kinds = kinds.into_iter().map(|kind| element("option").key(kind).set("value", kind));
+    let kind = element("input")
+        .set("value", filter.kind.as_deref().unwrap_or_default())
+        .set("list", "kinds");
+    let search = element("input")
+        .set("type", "search")
+        .set("value", wanted)
+        .set("placeholder", "number, error, payload");
     block("div", "fields")
-        .with(field(
-            "Queue",
-            element("select").on("data-change", &Action::FilterQueue).all(options),
-        ))
-        .with(field(
-            "Kind",
-            element("input")
-                .set("value", kind)
-                .set("list", "kinds")
-                .on("data-change", &Action::FilterKind),
-        ))
-        .with(field(
-            "Go to task",
-            element("input")
-                .set("inputmode", "numeric")
-                .set("placeholder", "number")
-                .on("data-change", &Action::GoToTask),
-        ))
+        .with(field("Search", search, Action::SearchTasks))
+        .with(field("Queue", queues, Action::FilterQueue))
+        .with(field("Kind", kind, Action::FilterKind))
         .with(element("datalist").set("id", "kinds").all(kinds))
 }
 
 /// The number of tasks in each state, which also choose it.
-fn states(filter: &Filter, summary: Option<&Summary>) -> Element {
-    let chosen = filter.states.first().copied();
-    let link = |name: &str, state: Option<TaskState>, tasks: Option<u32>| {
-        let target = Filter { states: state.into_iter().collect(), ..filter.clone() };
-        let tasks = tasks.map(|tasks| text("b", format!(" {}", count(tasks.into()))));
-        let link = text("a", name).set("href", Place::Tasks(target).address()).all(tasks);
-        if state == chosen && filter.states.len() < 2 {
-            link.set("aria-current", "true")
-        } else {
-            link
-        }
+pub(super) fn states(search: &Search, counts: Option<&StateCounts>) -> Element {
+    let chosen = &search.filter.states;
+    let chip = |name: &str, states: &[TaskState], is_chosen: bool| {
+        let mut target = search.clone();
+        target.filter.states = states.to_vec();
+        let chip = link(name, &Place::Tasks(target));
+        if is_chosen { chip.set("aria-current", "true") } else { chip }
     };
-    // With a state chosen, the others were not counted.
-    let is_counted = |state: &TaskState| filter.states.is_empty() || filter.states.contains(state);
-    let number =
-        |state| summary.filter(|_| is_counted(&state)).map(|summary| of(&summary.counts, state));
-    let all = TaskState::ALL.map(|state| link(state.as_str(), Some(state), number(state)));
-    block("nav", "states").set("aria-label", "States").with(link("all", None, None)).all(all)
-}
-
-fn of(counts: &StateCounts, state: TaskState) -> u32 {
-    match state {
-        TaskState::Blocked => counts.blocked,
-        TaskState::Queued => counts.queued,
-        TaskState::Running => counts.running,
-        TaskState::Stopping => counts.stopping,
-        TaskState::Succeeded => counts.succeeded,
-        TaskState::Dead => counts.dead,
-        TaskState::Cancelled => counts.cancelled,
-    }
+    let all = TaskState::ALL.into_iter().map(|state| {
+        // With a state chosen, the others were not counted.
+        let counts = counts.filter(|_| chosen.is_empty() || chosen.contains(&state));
+        let tasks = counts.map(|counts| text("b", format!(" {}", count(counts.of(state).into()))));
+        chip(state.as_str(), &[state], chosen.contains(&state)).all(tasks)
+    });
+    block("nav", "states")
+        .set("aria-label", "States")
+        .with(chip("all", &[], chosen.is_empty()))
+        .all(all)
 }
 
 /// Buttons for the selected tasks, or for all that match.
-fn actions(app: &App, filter: &Filter, summary: &Summary) -> Element {
+fn actions(app: &App, search: &Search, summary: &Summary) -> Element {
+    let filter = &search.filter;
     let selected = app.selected.len() as u64;
     let buttons = Change::ALL.into_iter().filter_map(|change| {
         let (total, target) = match selected {
@@ -153,14 +130,15 @@ fn actions(app: &App, filter: &Filter, summary: &Summary) -> Element {
                 let is_chosen =
                     |state: &TaskState| filter.states.is_empty() || filter.states.contains(state);
                 let states: Vec<_> = states.into_iter().filter(is_chosen).collect();
-                let total = states.iter().map(|state| u64::from(of(&summary.counts, *state))).sum();
-                let filter = Filter { states, ..all_of(filter) };
-                (total, Target::Matching(filter.to_query(), total))
+                let total = states.iter().map(|state| u64::from(summary.counts.of(*state))).sum();
+                let mut matching = all_of(search);
+                matching.filter.states = states;
+                (total, Target::Matching(matching.to_query(), total))
             }
             _ => (app.selected_for(change).len() as u64, Target::Selected),
         };
         let label = change.label(&count(total)) + "…";
-        (total > 0).then(|| button(&label, &Action::Change(change, target)).key(change.done()))
+        (total > 0).then(|| button(&label, Action::Change(change, target)).key(change.done()))
     });
     let about = match selected {
         0 => "All that match:".to_owned(),
@@ -169,19 +147,23 @@ fn actions(app: &App, filter: &Filter, summary: &Summary) -> Element {
     block("p", "actions").text(about).all(buttons)
 }
 
-fn row(app: &App, task: &Task) -> Element {
+fn row(app: &App, Row { task, is_gone }: &Row) -> Element {
     let select = element("input")
         .set("type", "checkbox")
         .set("aria-label", format!("Select task {}", task.id))
         .flag("checked", app.selected.contains(&task.id))
-        .on("data-change", &Action::Select(task.id));
+        .on("data-change", Action::Select(task.id));
     let is_later = task.state == TaskState::Queued && task.run_at.as_ms() > app.server_ms();
     let start = is_later.then(|| element("span").text(" ").with(time(app, task.run_at)));
+    let state = match is_gone {
+        true => block("td", "quiet").text("has changed"),
+        false => element("td").with(state(shown_state(task))).all(start),
+    };
     element("tr")
         .key(task.id)
         .with(element("td").with(select))
         .with(element("td").set("class", "number").with(task_link(task.id)))
-        .with(element("td").with(state(shown_state(task))).all(start))
+        .with(state)
         .with(text("td", &task.queue))
         .with(text("td", &task.kind))
         .with(number(format!("{} of {}", task.attempts, task.attempts_max)))
@@ -209,7 +191,7 @@ pub(super) fn shown_state(task: &Task) -> TaskState {
 }
 
 /// What the tasks have failed with, the most frequent first.
-fn errors(app: &App, summary: &Summary) -> Option<Element> {
+pub(super) fn errors(app: &App, search: &Search, summary: &Summary) -> Option<Element> {
     if summary.errors.is_empty() {
         return None;
     }
@@ -217,12 +199,18 @@ fn errors(app: &App, summary: &Summary) -> Option<Element> {
         element("tr")
             .key(&error.error)
             .with(number(count(error.tasks.into())))
-            .with(element("td").set("class", "error").with(text("code", &error.error)))
+            .with(element("td").set("class", "error").with(error_link(search, &error.error)))
             .with(element("td").with(time(app, error.latest_at)))
             .with(element("td").with(task_link(error.latest)))
     });
     let table = table(&["#Tasks", "Error", "Last", "Last task"]).with(element("tbody").all(rows));
-    Some(element("section").with(text("h2", "By error")).with(wide(table, "Errors")))
+    Some(element("section").key("errors").with(text("h2", "By error")).with(wide(table, "Errors")))
+}
+
+/// Leads to the tasks of a search that have this error.
+pub(super) fn error_link(search: &Search, error: &str) -> Element {
+    let place = Place::Tasks(Search { text: error.to_owned(), ..all_of(search) });
+    link("", &place).with(text("code", if error.is_empty() { "(blank)" } else { error }))
 }
 
 /// Whether the user may change a task.

@@ -8,7 +8,7 @@ use ratatui::widgets::{Row, Sparkline, Table, TableState};
 use tripod_api::{Queue, Task, TaskState, Time};
 
 use super::state::{List, Top};
-use crate::client::list::queue_note;
+use crate::client::queues::queue_note;
 use crate::client::show::{command_line, progress_text};
 use crate::client::table::between;
 use crate::printable::one_line;
@@ -65,7 +65,7 @@ fn draw_queues(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
             number(counts.running + counts.stopping, Style::new().fg(Color::Cyan)),
             number(counts.dead, Style::new().fg(Color::Red)),
             Span::raw(format!("{speed:>8.1}")),
-            Span::raw(queue_note(now, queue)),
+            Span::raw(queue_note(now, queue, None)),
         ])
     };
     let widths = [

@@ -47,11 +47,11 @@ pub(super) async fn snapshot(server: &Server) -> Result<Snapshot, ClientError> {
     };
     let Queues { queues } = server.get("/v1/queues").await?;
     let running = of(&[TaskState::Running, TaskState::Stopping], RUNNING_MAX);
-    let running = server.tasks(&running).await?.tasks;
+    let running = server.tasks(&running.into()).await?.tasks;
     // Lists do not include the progress of tasks.
     let details = join_all(running.iter().map(|task| server.task(task.id))).await;
     let running = running.into_iter().zip(details).map(|(task, all)| all.unwrap_or(task)).collect();
-    let dead = server.tasks(&of(&[TaskState::Dead], DEAD_MAX)).await?.tasks;
+    let dead = server.tasks(&of(&[TaskState::Dead], DEAD_MAX).into()).await?.tasks;
     Ok(Snapshot { queues, running, dead, ended: BTreeMap::new() })
 }
 

@@ -35,7 +35,7 @@ impl Run {
     /// Writes the summary.
     pub(super) async fn conclude(mut self) -> io::Result<u8> {
         self.progress.finish();
-        let summary = self.summary();
+        let (summary, state) = (self.summary(), self.state());
         let mut exit_code = summary.exit_code;
         let mut conclusion = self.results.conclusion(&summary);
         let advice = match (summary.failed, self.read) {
@@ -72,6 +72,10 @@ impl Run {
             }
             self.journal.finish(&summary).await;
             self.stderr.flush().await;
+            // After a signal, the user waits for the prompt.
+            if let Some(dashboard) = self.dashboard.take().filter(|_| self.exit_signal.is_none()) {
+                dashboard.linger(tripod_api::Run { exit_code: Some(exit_code), ..state }).await;
+            }
         };
         tokio::select! {
             () = written => {}

@@ -1,10 +1,12 @@
-//! Collects the values that the progress display shows.
+//! Collects the values that the progress display and the dashboard show.
 
 use std::time::{Duration, Instant};
 
-use super::super::eta::{Eta, Rest};
+use super::super::dashboard::Dashboard;
 use super::super::progress::{RunningLine, View};
 use super::Run;
+use crate::runner::eta::{Eta, Rest};
+use crate::units::whole_ms;
 
 impl Run {
     pub(super) fn view(&self) -> View {
@@ -26,6 +28,20 @@ impl Run {
             memory_budget_bytes: self.limits.budget_bytes,
             shortage: self.runner.throttle().shortage(),
             running: running.collect(),
+        }
+    }
+
+    pub(super) fn state(&self) -> tripod_api::Run {
+        tripod_api::Run {
+            total: self.read,
+            is_total_final: self.batches.is_none(),
+            done: self.summary.commands,
+            failed: self.summary.failed,
+            elapsed_ms: whole_ms(self.clock.elapsed()),
+            workload: self.runner.workload(self.eta()),
+            failures: self.dashboard.iter().flat_map(Dashboard::failures).cloned().collect(),
+            has_texts: true,
+            exit_code: None,
         }
     }
 

@@ -150,7 +150,7 @@ impl MonitoredCommand {
         self.usage.peak_bytes = self.usage.peak_bytes.max(used_bytes);
     }
 
-    fn reserved_bytes(&self) -> u64 {
+    pub(super) fn reserved_bytes(&self) -> u64 {
         self.context.memory().map_or(u64::MAX, |reservation| reservation.bytes())
     }
 

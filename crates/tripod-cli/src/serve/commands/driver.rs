@@ -11,12 +11,14 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot, watch};
 use tripod::Drain;
+use tripod_api::Workload;
 
 use super::output_log::{self, OutputLog};
 use super::{Attempt, CommandEnd, CommandTask, Ending, Load, Running, Settings};
 use crate::process::reaper::ExitStatus;
 use crate::process::tree;
 use crate::runner::command::{Finished, Outcome, Spec};
+use crate::runner::eta::Rest;
 use crate::runner::learning::UnsavedEstimates;
 use crate::runner::{Need, NoResult, RESERVATION_BYTES_MIN, Runner, Setup};
 
@@ -46,6 +48,8 @@ pub(super) enum Request {
     Run(Box<CommandTask>, oneshot::Sender<CommandEnd>),
     Cancel(Attempt),
     Running(oneshot::Sender<Vec<Running>>),
+    /// With the kinds of the commands that are still in the queue.
+    Workload(Vec<Arc<str>>, oneshot::Sender<Workload>),
     /// After this time, the running commands are stopped.
     Stop(Duration, oneshot::Sender<Vec<Attempt>>),
 }
@@ -210,6 +214,7 @@ impl Driver {
             Some(Request::Run(command, reply)) => self.take(*command, reply),
             Some(Request::Cancel(attempt)) => self.cancel(attempt),
             Some(Request::Running(reply)) => drop(reply.send(self.running())),
+            Some(Request::Workload(kinds, reply)) => drop(reply.send(self.workload(kinds))),
             Some(Request::Stop(patience, reply)) => self.stop(patience, Some(reply)),
             None => {
                 self.is_connected = false;
@@ -254,6 +259,34 @@ impl Driver {
             Some(Running { attempt, started: command.started, used_bytes: command.used_bytes })
         });
         known.collect()
+    }
+
+    fn workload(&self, queued: Vec<Arc<str>>) -> Workload {
+        let running = self.runner.monitor().running();
+        let taken = self.pending.iter().map(|(number, pending)| {
+            let own = running.iter().find(|command| command.number == *number);
+            (
+                Arc::clone(&pending.command.kind),
+                own.map_or(Duration::ZERO, |own| own.started.elapsed()),
+            )
+        });
+        let (mut rest, mut forecasts) = (Rest::default(), HashMap::new());
+        for (kind, elapsed) in taken.chain(queued.into_iter().map(|kind| (kind, Duration::ZERO))) {
+            let forecast = forecasts.entry(kind).or_insert_with_key(|kind| {
+                let mut need = Need::new(Arc::clone(kind), None, None, 0, self.settings.limits);
+                self.runner.expect(&mut need);
+                need.expected
+            });
+            rest.add(forecast.as_ref(), elapsed);
+        }
+        let eta = rest.eta(running.len() as f64).filter(|_| !self.pending.is_empty());
+        let mut workload = self.runner.workload(eta);
+        for shown in &mut workload.running {
+            if let Some(PendingCommand { command, .. }) = self.pending.get(&shown.number) {
+                (shown.number, shown.label) = (command.attempt.id, command.kind.to_string());
+            }
+        }
+        workload
     }
 
     /// Starts no more commands, and sets when to stop the running ones.

@@ -84,6 +84,9 @@ fn try_row(row: &str, client: &Client<'_>, holder: &Client<'_>) -> bool {
                 get("/v1/tasks/1/dependents"),
                 get("/v1/tasks/summary"),
                 get("/v1/access"),
+                get("/v1/tasks/1/failures"),
+                get("/v1/workers"),
+                get("/v1/commands"),
                 get("/v1/tasks/1/wait"),
                 get("/v1/tasks/1/output"),
                 get("/v1/queues"),
@@ -96,7 +99,11 @@ fn try_row(row: &str, client: &Client<'_>, holder: &Client<'_>) -> bool {
             ]),
         "see the values of `--env`" => {
             let task = client.send("GET", "/v1/tasks/1", &nothing()).body;
-            task["command"]["environment"]["PASSWORD"] == "hunter2"
+            let may = task["command"]["environment"]["PASSWORD"] == "hunter2";
+            let found = client.send("GET", "/v1/tasks?search=hunter", &nothing()).body;
+            let counted = client.send("GET", "/v1/tasks/summary?search=hunter", &nothing()).body;
+            assert_eq!([found["tasks"][0]["id"] == 1, counted["counts"]["dead"] == 1], [may; 2]);
+            may
         }
         "add tasks for workers; cancel, retry, reschedule and prune them" => {
             let id = add(client.server(), &json!({}));
@@ -109,6 +116,7 @@ fn try_row(row: &str, client: &Client<'_>, holder: &Client<'_>) -> bool {
             ("PUT", "/v1/queues/mail", json!({})),
             ("POST", "/v1/queues/mail/pause", nothing()),
             ("PUT", "/v1/schedules/letters", json!({ "cron": "0 3 * * *", "task": {} })),
+            ("POST", "/v1/schedules/letters/pause", nothing()),
             ("DELETE", "/v1/schedules/letters", nothing()),
         ]),
         "add commands; change them, their queue and their schedules; get a link to the dashboard" =>
@@ -120,6 +128,7 @@ fn try_row(row: &str, client: &Client<'_>, holder: &Client<'_>) -> bool {
                 ("POST", "/v1/tasks", command),
                 ("POST", "/v1/queues/commands/resume", nothing()),
                 ("POST", "/v1/schedules/nightly/run", nothing()),
+                ("POST", "/v1/schedules/nightly/pause", nothing()),
                 ("DELETE", "/v1/schedules/nightly", nothing()),
                 ("POST", "/v1/access/codes", nothing()),
             ];

@@ -41,6 +41,7 @@ pub(super) struct Model {
     pub(super) tasks: Vec<Entry>,
     pub(super) queues: Vec<QueueEntry>,
     schedules: Vec<(Arc<str>, Schedule)>,
+    paused_schedules: Vec<Arc<str>>,
 }
 
 fn refused(refusal: Refusal) -> Vec<Effect> {
@@ -63,6 +64,7 @@ impl Model {
             tasks: Vec::new(),
             queues: Vec::new(),
             schedules: Vec::new(),
+            paused_schedules: Vec::new(),
         };
         model.configure(DEFAULT_QUEUE.into(), QueueSettings::default());
         model
@@ -165,7 +167,16 @@ impl Model {
                 self.schedules.push((name, *schedule));
                 vec![Effect::Set]
             }
+            Action::PauseSchedule { name, paused } => {
+                if self.schedules.iter().all(|(other, _)| *other != name) {
+                    return refused(Refusal::UnknownSchedule { name });
+                }
+                self.paused_schedules.retain(|other| *other != name);
+                self.paused_schedules.extend(paused.then_some(name));
+                vec![Effect::Set]
+            }
             Action::Unschedule { name } => {
+                self.paused_schedules.retain(|other| *other != name);
                 let before = self.schedules.len();
                 self.schedules.retain(|(other, _)| *other != name);
                 match self.schedules.len() < before {
@@ -191,6 +202,9 @@ impl Model {
                     None => refused(Refusal::UnknownSchedule { name }),
                     Some((_, schedule)) => {
                         schedule.next = next;
+                        if self.paused_schedules.contains(&name) {
+                            return vec![Effect::Set];
+                        }
                         let task = schedule.task.clone();
                         self.enqueue(&[task])
                     }

@@ -209,6 +209,7 @@ fn action() -> impl Strategy<Value = Action> {
             Action::Schedule { name: "s".into(), schedule: Box::new(schedule) }
         }),
         Just(Action::Unschedule { name: "s".into() }),
+        any::<bool>().prop_map(|paused| Action::PauseSchedule { name: "s".into(), paused }),
         (time(), time()).prop_map(|(at, next)| Action::Fire { name: "s".into(), at, next }),
     ];
     prop_oneof![10 => often, 3 => of_workers, 3 => of_people, 2 => of_queues, 1 => of_schedules]

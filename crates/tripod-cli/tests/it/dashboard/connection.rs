@@ -1,0 +1,122 @@
+//! Servers that go away, proxies, and many tabs.
+
+use std::net::TcpListener;
+
+use serde_json::json;
+
+use super::{IS_LIVE, Scene, origin};
+use crate::harness::{runner_of, send};
+use crate::nginx::Nginx;
+use crate::serve::Server;
+
+const IS_GREY: &str =
+    "document.querySelector('main[data-old]') && !document.querySelector('main button')";
+
+#[test]
+fn a_server_that_was_killed_or_stopped_is_live_again_without_a_reload() {
+    let Some(mut scene) = Scene::new() else { return };
+    scene.open("/#/queues");
+    scene.browser.until(IS_LIVE);
+    scene.browser.until("window.isSame = !!document.querySelector('main button')");
+    let mut again = scene.bench.tripod("serve");
+    again.args(["tasks", "--listen", &scene.server.address, "--socket", "socket"]);
+    scene.server.kill();
+    scene.browser.until_text("The server does not answer");
+    scene.browser.until(IS_GREY);
+    scene.server = Server::of(&mut again, &scene.bench);
+    scene.sh("tripod queues --add fresh");
+    scene.browser.until(IS_LIVE);
+    scene.browser.until_text("fresh");
+
+    // The supervisor would continue its runner.
+    let both = [scene.server.id(), runner_of(scene.server.id()).unwrap()];
+    both.iter().for_each(|process| send("-STOP", *process));
+    scene.browser.until(IS_GREY);
+    scene.browser.until_text("Next attempt");
+    both.iter().for_each(|process| send("-CONT", *process));
+    scene.browser.until(IS_LIVE);
+    scene.browser.until("window.isSame && !!document.querySelector('main button')");
+}
+
+#[test]
+fn the_page_works_below_a_path_of_nginx_with_tls_a_password_and_a_token() {
+    let Some(mut scene) = Scene::new() else { return };
+    scene.sh(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem \
+         -out cert.pem -subj /CN=localhost; echo 'ann:{PLAIN}secret' > passwords",
+    );
+    let token = scene.sh("tripod token add tasks all --role admin");
+    scene.sh("tripod add -- 'echo begun; sleep 1000'");
+    // No other test uses this address, so the port stays free.
+    let address = TcpListener::bind("127.0.0.25:0").unwrap().local_addr().unwrap();
+    let block = format!(
+        "server {{ listen {address} ssl; ssl_certificate cert.pem; ssl_certificate_key key.pem;
+         auth_basic tasks; auth_basic_user_file passwords;
+         location /a/b/ {{ proxy_pass {}/; proxy_http_version 1.1; proxy_set_header Host $host; }} }}", origin(&scene.server));
+    let Some(_nginx) = Nginx::with_server(&scene.bench, &block) else { return };
+    scene.browser.send("Security.setIgnoreCertificateErrors", json!({ "ignore": true }));
+    scene.browser.open(&format!("https://ann:secret@{address}"), "/a/b/#/tasks/1");
+    scene.browser.type_into("input[type=password]", &token);
+    scene.browser.click("button", "Open");
+    scene.browser.until("document.querySelector('[data-follow]').innerText.includes('begun')");
+    scene.browser.forgive();
+    scene.browser.until("(window.ticks ??= new Set()).add(document.querySelector('.state.on time').innerText).size > 4");
+    scene.browser.click(".actions button", "Cancel");
+    scene.browser.click("dialog button", "Cancel 1 task");
+    scene.browser.until("!!document.querySelector('h1 .cancelled')");
+    scene.browser.assert_faultless();
+}
+
+#[test]
+fn hidden_tabs_leave_the_connections_to_the_one_in_front() {
+    let Some(mut scene) = Scene::new() else { return };
+    // A browser has six connections to a server.
+    let tabs = [(); 7].map(|()| {
+        let tab = scene.browser.new_tab();
+        scene.open("/#/queues");
+        scene.browser.until(IS_LIVE);
+        tab
+    });
+    scene.browser.drive(&tabs[0]);
+    scene.browser.until(&format!("document.hidden && !({IS_LIVE})"));
+    scene.browser.send("Page.bringToFront", json!({}));
+    scene.browser.until(IS_LIVE);
+
+    scene.browser.new_profile();
+    scene.open("/#/queues");
+    scene.browser.click("td button", "Pause");
+    scene.browser.drive(&tabs[0]);
+    scene.browser.until_text("default paused");
+    scene.browser.assert_faultless();
+}
+
+#[test]
+fn a_link_on_another_site_opens_its_list() {
+    let Some(mut scene) = Scene::new() else { return };
+    scene.add(&json!({ "kind": "letter" }), 2);
+    scene.add(&json!({}), 1);
+    let site = format!(
+        "data:text/html,<a href='{}/%23/tasks?kind=letter'>link</a>",
+        origin(&scene.server)
+    );
+    scene.open("/");
+    scene.browser.send("Page.navigate", json!({ "url": site }));
+    scene.browser.click("a", "link");
+    scene.browser.until_text("Cancel 2…");
+    scene.browser.assert_faultless();
+}
+
+#[test]
+fn a_browser_without_webassembly_or_scripts_is_told_of_the_terminal() {
+    let Some(mut scene) = Scene::new() else { return };
+    scene.browser.prepare("delete window.WebAssembly");
+    scene.open("/");
+    scene.browser.until_text("needs WebAssembly. \"tripod top\"");
+    scene.browser.new_tab();
+    scene.browser.send("Emulation.setScriptExecutionDisabled", json!({ "value": true }));
+    scene.open("/");
+    // Timers do not run either.
+    let is_told =
+        |_| scene.browser.evaluate("document.body?.innerText.includes('tripod top')") == true;
+    assert!((0..10_000).any(is_told));
+}

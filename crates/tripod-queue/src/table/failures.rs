@@ -1,0 +1,70 @@
+//! The failed attempts of a task, which outlast its later ones.
+
+use std::sync::Arc;
+
+use super::Table;
+use super::record::Task;
+use crate::codec::record;
+use crate::task::{TaskId, whole_ms};
+use crate::time::Timestamp;
+
+/// How many failed attempts a task keeps: the first, which often has the cause, and the latest ones.
+const FAILURES_MAX: usize = 10;
+
+/// How much of each error is kept.
+const ERROR_BYTES_MAX: usize = 1 << 10;
+
+/// An attempt that has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FailedAttempt {
+    /// Its number, from 1. A task that is retried by hand counts from 1 again.
+    pub attempt: u32,
+    /// The name of its worker.
+    pub worker: Arc<str>,
+    /// When it failed.
+    pub at: Timestamp,
+    /// The time from the lease to the failure, in milliseconds.
+    pub duration_ms: u64,
+    /// The first KiB of its error.
+    pub error: Arc<str>,
+}
+
+record!(FailedAttempt { attempt, worker, at, duration_ms, error });
+
+impl Task {
+    pub(super) fn failures(&self) -> &[FailedAttempt] {
+        self.cold.as_ref().map_or(&[], |cold| &cold.failures)
+    }
+
+    /// Records the failure of the attempt that has the lease.
+    pub(super) fn note_failure(&mut self, now: Timestamp, error: &Arc<str>) {
+        let Some(lease) = &self.lease else { return };
+        let error = match error.len() <= ERROR_BYTES_MAX {
+            true => Arc::clone(error),
+            false => error[..error.floor_char_boundary(ERROR_BYTES_MAX)].into(),
+        };
+        let failures = &mut self.cold.get_or_insert_default().failures;
+        if failures.len() >= FAILURES_MAX {
+            failures.remove(1);
+        }
+        // Most tasks fail once or not at all.
+        failures.reserve_exact(1);
+        failures.push(FailedAttempt {
+            attempt: self.attempts,
+            worker: Arc::clone(&lease.worker),
+            at: now,
+            duration_ms: whole_ms(now.since(lease.started_at)),
+            error,
+        });
+    }
+}
+
+impl Table {
+    /// Returns the failed attempts of a task in their order: the first and the last nine. `None` if there is no such
+    /// task.
+    #[must_use]
+    pub fn failures(&self, id: TaskId) -> Option<&[FailedAttempt]> {
+        self.tasks.get(id).map(Task::failures)
+    }
+}

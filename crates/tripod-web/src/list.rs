@@ -1,0 +1,70 @@
+//! The rows of the list of tasks. They change in place and never move, so a click hits what the user saw.
+
+use tripod_api::{Task, TaskPage};
+
+#[derive(Debug, Default)]
+pub(crate) struct List {
+    /// The newest first; `None` until the first answer.
+    rows: Option<Vec<Row>>,
+    /// Whether the next answer is merged into the rows, and does not replace them.
+    is_pinned: bool,
+    has_more: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Row {
+    pub(crate) task: Task,
+    /// Whether it has stopped matching the filter, so its state is unknown.
+    pub(crate) is_gone: bool,
+}
+
+impl List {
+    pub(crate) fn rows(&self) -> Option<&[Row]> {
+        self.rows.as_deref()
+    }
+
+    pub(crate) fn has_more(&self) -> bool {
+        self.has_more
+    }
+
+    /// The cursor to ask for these rows with.
+    pub(crate) fn cursor(&self) -> Option<u64> {
+        self.rows()?.first().filter(|_| self.is_pinned).map(|row| row.task.id + 1)
+    }
+
+    /// Lets the next answer replace the rows.
+    pub(crate) fn unpin(&mut self) {
+        self.is_pinned = false;
+    }
+
+    /// Takes the tasks from the cursor on, and shows up to `rows_max`.
+    pub(crate) fn take(&mut self, page: TaskPage, rows_max: usize) {
+        let mut rows = self.rows.take().filter(|_| self.is_pinned).unwrap_or_default();
+        // The answer says nothing of rows beyond its end.
+        let end = page.next.unwrap_or(0);
+        rows.iter_mut().for_each(|row| row.is_gone |= row.task.id >= end);
+        self.has_more = page.next.is_some();
+        for task in page.tasks {
+            match place(&rows, task.id) {
+                Ok(place) => rows[place] = Row { task, is_gone: false },
+                Err(place) if place < rows.len() => {}
+                Err(place) if place < rows_max => rows.push(Row { task, is_gone: false }),
+                Err(_) => self.has_more = true,
+            }
+        }
+        (self.is_pinned, self.rows) = (!rows.is_empty(), Some(rows));
+    }
+
+    /// How many of the `newest` tasks would push rows down.
+    pub(crate) fn count_new(&self, newest: &[Task]) -> usize {
+        let rows = self.rows().unwrap_or_default();
+        newest
+            .iter()
+            .filter(|task| place(rows, task.id).is_err_and(|place| place < rows.len()))
+            .count()
+    }
+}
+
+fn place(rows: &[Row], id: u64) -> Result<usize, usize> {
+    rows.binary_search_by(|row| id.cmp(&row.task.id))
+}

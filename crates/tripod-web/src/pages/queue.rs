@@ -1,0 +1,104 @@
+//! A queue: what its tasks wait for, who works on them, and its rules.
+
+use tripod_api::{COMMAND_QUEUE, Queue, Retention, Summary};
+
+use super::parts::{button, link, loading, problem};
+use super::queues::{limits, may_manage, note, pause_button, silence};
+use super::{tasks, workload};
+use crate::action::Action;
+use crate::app::App;
+use crate::format::{count, distance, duration, many};
+use crate::place::{Place, Question, in_queue};
+use crate::view::{Element, Node, block, element, text};
+
+pub(super) fn page(app: &App, name: &str) -> Vec<Node> {
+    let title = text("h1", app.place.title());
+    let Some(queue) = app.data.queue(name) else {
+        return vec![title.into(), app.data.summary.problem().map_or_else(loading, problem).into()];
+    };
+    let all = in_queue(name, &[]);
+    let summary = app.data.summary(&all);
+    let workers = match name {
+        COMMAND_QUEUE => app.data.workload.value().map(|now| workload::section(app, now)),
+        _ => Some(workers(app, name)),
+    };
+    let page = element("div")
+        .with(actions(app, queue))
+        .with(tasks::states(&all, Some(&queue.counts)))
+        .all(summary.and_then(reasons))
+        .all(workers)
+        .with(rules(queue))
+        .all(summary.and_then(|summary| tasks::errors(app, &all, summary)));
+    vec![title.with(note(queue)).into(), page.into()]
+}
+
+fn actions(app: &App, queue: &Queue) -> Element {
+    let mut actions = block("p", "actions");
+    if may_manage(app, &queue.name) {
+        let (label, verb) = if queue.is_closed {
+            ("Accept new tasks", "open")
+        } else {
+            ("Refuse new tasks", "close")
+        };
+        actions = actions
+            .with(pause_button(queue))
+            .with(button(label, Action::SwitchQueue(queue.name.clone(), verb)))
+            .with(button("Edit limits…", Action::EditRules(queue.name.clone())));
+    }
+    let query = format!("sum by (state) (tripod_queue_tasks{{queue=\"{}\"}})", queue.name);
+    actions.with(
+        link("Chart", &Place::Metrics(Question { query, ..Question::default() }))
+            .set("class", "button"),
+    )
+}
+
+fn reasons(summary: &Summary) -> Option<Element> {
+    let reasons = summary.reasons.iter().map(|count| {
+        element("li")
+            .with(text("b", many(count.tasks.into(), "task")))
+            .text(format!(" waiting for {}", count.reason.awaited()))
+    });
+    let section =
+        block("section", "attention calm").key("reasons").with(text("h2", "Why its tasks wait"));
+    (!summary.reasons.is_empty()).then(|| section.with(element("ul").all(reasons)))
+}
+
+fn workers(app: &App, queue: &str) -> Element {
+    let section = element("section").key("workers").with(text("h2", "Workers"));
+    let Some(demand) = app.data.workers.value().and_then(|workers| workers.of(queue)) else {
+        let says = silence(app, queue).map(|ms| {
+            format!(
+                "No worker has asked for its tasks since the server started {} ago.",
+                duration(ms)
+            )
+        });
+        return section.with(element("p").all(says)).with(
+            text("p", "A worker asks with ")
+                .with(text("code", format!("POST /v1/leases {{\"queues\": [\"{queue}\"]}}"))),
+        );
+    };
+    let says = match demand.waiting {
+        0 => format!("Last request: {}.", distance(demand.asked_at.as_ms(), app.server_ms())),
+        waiting => format!("{} waiting for a task now.", many(waiting.into(), "request")),
+    };
+    section.with(text("p", says)).with(
+        element("ul").all(demand.workers.iter().map(|name| element("li").with(text("code", name)))),
+    )
+}
+
+fn rules(queue: &Queue) -> Element {
+    let rules = &queue.settings;
+    let kept = |kept: Retention| {
+        format!("up to {}, for {}", count(kept.tasks_max.into()), duration(kept.age_ms))
+    };
+    let mut facts = block("dl", "facts");
+    for (name, value) in [
+        ("Starts", limits(rules)),
+        ("Unfinished tasks", format!("up to {}", count(rules.tasks_max.into()))),
+        ("Finished tasks", kept(rules.history)),
+        ("Dead tasks", kept(rules.dead)),
+    ] {
+        facts = facts.with(text("dt", name)).with(text("dd", value));
+    }
+    element("section").key("rules").with(text("h2", "Rules")).with(facts)
+}
