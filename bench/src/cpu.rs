@@ -26,6 +26,17 @@ fn clock(clock: libc::clockid_t) -> Duration {
     Duration::new(seconds, nanos)
 }
 
+/// The same for all threads of another process; `None` if it has ended.
+pub(crate) fn time_of(process: u32) -> Option<Duration> {
+    let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+    // SAFETY: `clock` is valid for writing during the call.
+    let has_clock =
+        unsafe { libc::clock_getcpuclockid(process.cast_signed(), &raw mut clock) } == 0;
+    // SAFETY: so is `time`.
+    let is_read = has_clock && unsafe { libc::clock_gettime(clock, &raw mut time) } == 0;
+    is_read.then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
+}
+
 /// Pins the calling thread to processor `index`; returns whether the system allows it.
 pub(crate) fn pin(index: usize) -> bool {
     if index >= libc::CPU_SETSIZE as usize {

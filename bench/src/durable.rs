@@ -29,13 +29,13 @@ pub(crate) use queued::Task;
 use row::{Contender, Row};
 
 mod file;
-mod http;
+pub(crate) mod http;
 mod load;
 mod postgres;
 mod queued;
 mod redis;
 mod row;
-mod server;
+pub(crate) mod server;
 mod tripod;
 
 /// The content of a job.

@@ -21,6 +21,7 @@ mod alone;
 mod burst;
 mod contender;
 mod cpu;
+mod dashboard;
 mod durable;
 mod error;
 mod machine;
@@ -61,6 +62,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Subject {
     Adaptive(adaptive::AdaptiveArgs),
+    Dashboard(dashboard::DashboardArgs),
     Durable(durable::DurableArgs),
     Map(map::MapArgs),
     Memory(memory::MemoryArgs),
@@ -101,6 +103,7 @@ fn main() -> ExitCode {
 fn run(subject: &Subject, out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
     let targets = match subject {
         Subject::Adaptive(args) => adaptive::run(args, out)?,
+        Subject::Dashboard(args) => dashboard::run(args, out)?,
         Subject::Durable(args) => durable::run(args, out)?,
         Subject::Map(args) => map::run(args, out)?,
         Subject::Memory(args) => memory::run(args, out)?,

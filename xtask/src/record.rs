@@ -341,8 +341,17 @@ targets
     fn the_page_has_a_section_for_each_subject() {
         let page = include_str!("../../docs/performance.md");
         let subjects: Vec<&str> = page.lines().filter_map(subject_of).collect();
-        let expected =
-            ["map", "scheduler", "service", "adaptive", "memory", "sealed", "metrics", "durable"];
+        let expected = [
+            "map",
+            "scheduler",
+            "service",
+            "adaptive",
+            "memory",
+            "sealed",
+            "metrics",
+            "durable",
+            "dashboard",
+        ];
         assert_eq!(subjects, expected);
         for subject in subjects {
             rewrite(page, subject, "").unwrap();

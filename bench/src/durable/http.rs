@@ -1,9 +1,10 @@
 //! Tripod's queue over HTTP: `tripod serve`, with one connection per caller.
 
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::rc::Rc;
+use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -11,7 +12,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::Mutex;
 
 use super::load::{Load, Queue};
-use super::row::{Contender, Row, Whose};
+use super::row::{Contender, Row, Sample, Whose};
 use super::{PAYLOAD, server};
 use crate::error::BenchError;
 use server::Server;
@@ -21,14 +22,22 @@ pub(super) fn contender(runtime: &Rc<Runtime>, tripod: PathBuf) -> Contender {
     let runtime = Rc::clone(runtime);
     let name = "tripod over HTTP, 64 connections";
     Contender::new(name, Row::Enqueue, Whose::TripodHttp, move |time| {
-        let server = start(&tripod)?;
-        let socket = server.folder().join("socket");
-        let callers = runtime.block_on(Callers::connect(&socket, 64))?;
-        Load::ENQUEUE.measure(&runtime, Some(&server), callers, time)
+        enqueue(&runtime, &start(&tripod)?.0, time)
     })
 }
 
-fn start(tripod: &Path) -> Result<Server, BenchError> {
+/// Adds jobs to an empty server.
+pub(crate) fn enqueue(
+    runtime: &Runtime,
+    server: &Server,
+    time: Duration,
+) -> Result<Sample, BenchError> {
+    let callers = runtime.block_on(Callers::connect(&server.folder().join("socket"), 64))?;
+    Load::ENQUEUE.measure(runtime, Some(server), callers, time)
+}
+
+/// Starts `tripod serve`, and returns it with its address.
+pub(crate) fn start(tripod: &Path) -> Result<(Server, SocketAddr), BenchError> {
     let folder = server::folder()?;
     let socket = folder.path().join("socket");
     // The callers use the socket, but the server also needs a port.
@@ -38,7 +47,7 @@ fn start(tripod: &Path) -> Result<Server, BenchError> {
     command.arg("serve").arg(folder.path().join("tasks")).arg("--socket").arg(&socket);
     command.arg("--listen").arg(port.to_string());
     let is_ready = move || std::os::unix::net::UnixStream::connect(&socket).is_ok();
-    Server::start(command, folder, libc::SIGTERM, is_ready)
+    Ok((Server::start(command, folder, libc::SIGTERM, is_ready)?, port))
 }
 
 type Connection = BufReader<UnixStream>;

@@ -11,6 +11,7 @@ use std::{fs, io, thread};
 
 use tempfile::TempDir;
 
+use crate::cpu;
 use crate::error::BenchError;
 
 /// The maximum time to start or stop a server.
@@ -105,13 +106,9 @@ impl Server {
             let own = entry.file_name().to_str()?.parse::<u32>().ok()?;
             let read = |file| fs::read_to_string(entry.path().join(file)).ok();
             let is_of_server = own == id || parent(&read("stat")?)? == id;
-            // `schedstat` has nanoseconds, while `stat` only has hundredths of a second.
-            if !is_of_server {
-                return None;
-            }
-            read("schedstat")?.split(' ').next()?.parse::<u64>().ok()
+            is_of_server.then(|| cpu::time_of(own))?
         });
-        Duration::from_nanos(times.sum())
+        times.sum()
     }
 }
 
