@@ -1,5 +1,6 @@
 //! Durable tasks: a deterministic state machine over a log.
 
+mod applier;
 mod clock;
 mod codec;
 mod command;
@@ -25,6 +26,7 @@ mod task;
 mod task_queue;
 mod telemetry;
 mod time;
+mod timekeeper;
 mod typed;
 mod writer;
 

@@ -12,18 +12,17 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use crate::clock::{Clock, ClockReading, JUMP_MIN, Jump, Reading, Watch};
+use crate::applier::Applier;
+use crate::clock::Watch;
 use crate::codec::Encode;
-use crate::command::{Action, Claim, Command};
-use crate::effect::Effect;
-use crate::engine::{
-    Answer, Ask, Change, Durability, Engine, Grant, Lease, PANICKED, Reply, Request, State,
-};
+use crate::command::Action;
+use crate::engine::{Answer, Ask, Durability, Engine, PANICKED, Reply, Request};
 use crate::error::QueueError;
 use crate::log::{Batch, Log, LogError};
 use crate::syncer::{Group, SyncInbox, give};
 use crate::telemetry::Telemetry;
 use crate::time::Timestamp;
+use crate::timekeeper::{Advance, Timekeeper};
 
 /// The maximum time between a write and its sync.
 const SYNC_AFTER: Duration = Duration::from_millis(50);
@@ -35,19 +34,6 @@ const PATIENCE_MAX: Duration = Duration::from_secs(3_600);
 const PATIENCE_MIN: Duration = Duration::from_millis(1);
 const CLOCK_PATIENCE: Duration = Duration::from_secs(10);
 
-/// After the clock was set forward, nothing is removed for its age for the same amount of time, up
-/// to this maximum. A wrong clock, such as before the first time synchronisation after boot, is
-/// often corrected soon.
-const DISTRUST_MAX: Duration = Duration::from_secs(3_600);
-
-/// How long a clock must be behind before it is believed, if commands were executed after the time
-/// that it shows.
-const BELIEVE_AFTER: Duration = Duration::from_secs(3_600);
-
-/// If the clock is set back by more than this, it was wrong before, so schedules are recomputed; as
-/// in cron(8).
-const REPEATED_MAX: Duration = Duration::from_secs(3 * 3_600);
-
 /// The names of some queues.
 type Queues = Vec<Arc<str>>;
 
@@ -58,13 +44,7 @@ pub(crate) struct Writer {
     engine: Arc<Engine>,
     log: Box<dyn Log>,
     watch: Box<dyn Watch>,
-    clock: Clock,
-    /// Whether the clock was read before.
-    has_looked: bool,
-    /// Since when the wall clock is behind without being believed.
-    behind_since: Option<Duration>,
-    /// When removal by age resumes, in monotonic time.
-    distrusted_until: Duration,
+    timekeeper: Timekeeper,
     batch: Batch,
     waiting: BTreeMap<Queues, Workers>,
     /// Responses to send immediately, and those to send when everything is durable.
@@ -77,7 +57,7 @@ pub(crate) struct Writer {
     /// The minimum log size between snapshots; twice the last snapshot if that is more.
     snapshot_after_bytes: u64,
     snapshots: SyncSender<()>,
-    telemetry: Option<Telemetry>,
+    applier: Applier,
 }
 
 /// On drop, also after a panic, makes the callers stop waiting for the writer.
@@ -102,24 +82,13 @@ impl Writer {
         syncer: Arc<SyncInbox>,
         snapshots: SyncSender<()>,
     ) -> Self {
-        let steady = watch.read().steady;
-        let (clock, overdue) = {
-            let table = &engine.state().table;
-            (Clock::new(table.now(), steady), table.overdue())
-        };
-        // The previous writer distrusted its clock and ended before that period was over.
-        let distrusted_until = match overdue >= JUMP_MIN {
-            true => steady + DISTRUST_MAX,
-            false => Duration::ZERO,
-        };
+        let timekeeper = Timekeeper::new(&engine.state().table, watch.read().steady);
         Self {
+            applier: Applier { engine: Arc::clone(&engine), telemetry: None },
             engine,
             log,
             watch,
-            clock,
-            has_looked: false,
-            behind_since: None,
-            distrusted_until,
+            timekeeper,
             batch: Batch::default(),
             waiting: BTreeMap::new(),
             early: Vec::new(),
@@ -129,12 +98,12 @@ impl Writer {
             logged_bytes: 0,
             snapshot_after_bytes,
             snapshots,
-            telemetry: None,
         }
     }
 
-    pub(crate) fn reporting_to(self, telemetry: Option<Telemetry>) -> Self {
-        Self { telemetry, ..self }
+    pub(crate) fn reporting_to(mut self, telemetry: Option<Telemetry>) -> Self {
+        self.applier.telemetry = telemetry;
+        self
     }
 
     /// Runs until the queue is closed or the disk fails.
@@ -175,14 +144,12 @@ impl Writer {
 
     fn round(&mut self, requests: Vec<Request>) -> Result<Timestamp, LogError> {
         let reading = self.watch.read();
-        let before = self.clock.clone();
-        let tell = self.tell(reading);
-        if !self.follow(tell, reading.steady)? {
-            // The adjustment could not be logged for lack of space, so it is detected again later.
-            self.clock = before;
+        let Advance { now, adjusted_at, adjustments } =
+            self.timekeeper.advance(reading, &self.engine.state().table);
+        if self.apply(adjusted_at, adjustments)?.is_err() {
+            self.timekeeper.take_back();
         }
-        self.has_looked = true;
-        self.keep_up(tell.now, reading.steady)?;
+        self.keep_up(now, reading.steady)?;
         let mut asks = Vec::with_capacity(requests.len());
         for request in requests {
             match request {
@@ -196,84 +163,18 @@ impl Writer {
                 }
             }
         }
-        self.carry_out(tell.now, asks)?;
-        self.serve(tell.now)?;
+        self.carry_out(now, asks)?;
+        self.serve(now)?;
         self.settle()?;
-        Ok(tell.now)
-    }
-
-    /// Makes the table follow an adjusted clock; returns false if that cannot be logged.
-    fn follow(&mut self, tell: ClockReading, steady: Duration) -> Result<bool, LogError> {
-        let ms = |by: Duration| u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
-        match tell.jump {
-            Jump::None => Ok(true),
-            Jump::Forward(by) => {
-                self.distrusted_until = self.distrusted_until.max(steady + by.min(DISTRUST_MAX));
-                let forward = match self.has_looked {
-                    true => {
-                        tracing::warn!(?by, "the clock was set forward");
-                        Action::ClockSet { forward_ms: ms(by) }
-                    }
-                    false => Action::Resumed { after_ms: ms(by) },
-                };
-                if !self.engine.state().table.has_leases() {
-                    return Ok(true);
-                }
-                Ok(self.apply(tell.now, vec![forward])?.is_ok())
-            }
-            Jump::Back(by) => {
-                tracing::warn!(?by, "the clock was set back; adjusting the times of tasks");
-                let back = Action::ClockSetBack { by_ms: ms(by) };
-                // A schedule time that occurs twice within a few hours counts once.
-                let mut actions = match by > REPEATED_MAX {
-                    true => self.engine.state().table.schedules_anew(tell.now),
-                    false => Vec::new(),
-                };
-                actions.push(back);
-                // Logged with the time before the adjustment.
-                Ok(self.apply(tell.now + by, actions)?.is_ok())
-            }
-        }
-    }
-
-    /// The current time: that of the wall clock, unless it is only briefly behind.
-    fn tell(&mut self, reading: Reading) -> ClockReading {
-        let before = self.clock.clone();
-        let tell = self.clock.tell(reading);
-        let Jump::Back(by) = tell.jump else {
-            self.behind_since = None;
-            return tell;
-        };
-        let by_ms = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
-        let is_believed = match self.behind_since {
-            None => self.engine.state().table.was_ahead(tell.now, by_ms),
-            Some(since) => reading.steady.saturating_sub(since) >= BELIEVE_AFTER,
-        };
-        if is_believed {
-            self.behind_since = None;
-            return tell;
-        }
-        self.behind_since.get_or_insert(reading.steady);
-        self.clock = before;
-        self.clock.pass(reading)
+        Ok(now)
     }
 
     /// Executes everything that is due.
     fn keep_up(&mut self, now: Timestamp, steady: Duration) -> Result<(), LogError> {
-        let mut actions = Vec::new();
-        {
-            let state = self.engine.state();
-            let is_due = |at: Option<Timestamp>| at.is_some_and(|at| at <= now);
-            if steady < self.distrusted_until {
-                if is_due(state.table.next_lease_end()) {
-                    actions.push(Action::EndLeases {});
-                }
-            } else if is_due(state.table.next_tick()) {
-                actions.push(Action::Tick {});
-            }
-            actions.extend(state.table.fires(now));
-            actions.extend(self.engine.memory.relief(&state.table));
-        }
+        let state = self.engine.state();
+        let mut actions = self.timekeeper.duties(now, steady, &state.table);
+        actions.extend(self.engine.memory.relief(&state.table));
+        drop(state);
         if let Err(error) = self.apply(now, actions)? {
             tracing::warn!(%error, "cannot end expired leases");
         }
@@ -314,10 +215,10 @@ impl Writer {
         if actions.is_empty() {
             return Ok(Ok(Vec::new()));
         }
-        let first = self.log.next();
+        debug_assert_eq!(self.log.next(), self.engine.state().applied + 1);
         self.encode(now, &actions);
         match self.log.append(&mut self.batch) {
-            Ok(()) => Ok(Ok(self.perform(first, now, actions))),
+            Ok(()) => Ok(Ok(self.applier.apply(now, actions, true, &mut self.late))),
             Err(LogError::Full(error)) => {
                 self.batch.clear();
                 Ok(Err(QueueError::DiskFull(error.to_string())))
@@ -340,60 +241,6 @@ impl Writer {
             });
         }
         self.unsynced_since.get_or_insert_with(Instant::now);
-    }
-
-    /// Applies the log entries from `first` on to the table.
-    fn perform(&mut self, first: u64, now: Timestamp, actions: Vec<Action>) -> Vec<Answer> {
-        if let Some(telemetry) = &mut self.telemetry {
-            telemetry.show_new(&actions);
-        }
-        let engine = Arc::clone(&self.engine);
-        let mut state = engine.state();
-        let mut answers = Vec::with_capacity(actions.len());
-        for (index, action) in (first..).zip(actions) {
-            let effects = state.table.apply(index, Command { now, action });
-            state.applied = index;
-            self.notice(&mut state, index, &effects);
-            if let Some(telemetry) = &self.telemetry {
-                telemetry.count(&state.table, &effects);
-            }
-            answers.push(Answer { grant: self.grant(&state, index, &effects), effects });
-        }
-        engine.memory.weigh(&state.table);
-        answers
-    }
-
-    /// The tasks leased by entry `index`.
-    fn grant(&self, state: &State, index: u64, effects: &[Effect]) -> Option<Grant> {
-        if !matches!(effects.first(), Some(Effect::Leased(_))) {
-            return None;
-        }
-        let leases = effects.iter().filter_map(|effect| {
-            let Effect::Leased(id) = effect else { return None };
-            Some(Lease { claim: Claim { task: *id, token: index }, task: state.table.task(*id)? })
-        });
-        Some(Grant { leases: leases.collect(), engine: Arc::clone(&self.engine) })
-    }
-
-    /// Records the changes for subscribers.
-    fn notice(&mut self, state: &mut State, index: u64, effects: &[Effect]) {
-        let is_heard = self.engine.changes.receiver_count() > 0;
-        if !is_heard && state.ends.is_empty() {
-            return;
-        }
-        for id in effects.iter().filter_map(Effect::task) {
-            let Some((queue, task_state)) = state.table.state_of(id) else {
-                self.late.ended.extend(state.ends.remove(&id).into_iter().flatten());
-                continue;
-            };
-            if task_state.is_final() {
-                self.late.ended.extend(state.ends.remove(&id).into_iter().flatten());
-            }
-            if is_heard {
-                let (queue, at) = (Arc::clone(queue), state.table.now());
-                self.late.changes.push(Change { index, at, task: id, queue, state: task_state });
-            }
-        }
     }
 
     /// Adds a worker to those waiting for tasks.
@@ -503,15 +350,11 @@ impl Writer {
             return PATIENCE_MIN;
         }
         let ready = self.waiting.keys().filter_map(|queues| state.table.ready_at(queues).ok()?);
-        let is_distrusted = self.watch.read().steady < self.distrusted_until;
-        let tick = match is_distrusted {
-            true => state.table.next_lease_end(),
-            false => state.table.next_tick(),
-        };
-        let next = [tick, state.table.next_fire()].into_iter().flatten().chain(ready).min();
+        let steady = self.watch.read().steady;
+        let next = ready.chain(self.timekeeper.next_duty(steady, &state.table)).min();
         let until_next = match next {
             Some(at) => at.since(now).min(CLOCK_PATIENCE),
-            None if is_distrusted => CLOCK_PATIENCE,
+            None if self.timekeeper.is_distrusted(steady) => CLOCK_PATIENCE,
             None => PATIENCE_MAX,
         };
         let until_sync = self
@@ -522,7 +365,7 @@ impl Writer {
 }
 
 /// The number of tasks that a worker requests.
-fn tasks_max(action: &Action) -> usize {
+pub(crate) fn tasks_max(action: &Action) -> usize {
     match action {
         Action::Lease { tasks_max, .. } => *tasks_max as usize,
         _ => 0,

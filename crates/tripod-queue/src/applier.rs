@@ -1,0 +1,78 @@
+//! Applies logged commands to the table, and collects what callers and subscribers have to be told.
+
+use std::sync::Arc;
+
+use crate::command::{Action, Claim, Command};
+use crate::effect::Effect;
+use crate::engine::{Answer, Change, Engine, Grant, Lease, State};
+use crate::syncer::Group;
+use crate::telemetry::Telemetry;
+use crate::time::Timestamp;
+
+#[derive(Debug)]
+pub(crate) struct Applier {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) telemetry: Option<Telemetry>,
+}
+
+impl Applier {
+    /// Applies the next commands. Leases are delivered, or else released, only if their workers `are_here`.
+    pub(crate) fn apply(
+        &mut self,
+        now: Timestamp,
+        actions: Vec<Action>,
+        are_here: bool,
+        news: &mut Group,
+    ) -> Vec<Answer> {
+        if let Some(telemetry) = &mut self.telemetry {
+            telemetry.show_new(&actions);
+        }
+        let mut state = self.engine.state();
+        let mut answers = Vec::with_capacity(actions.len());
+        for (index, action) in (state.applied + 1..).zip(actions) {
+            let effects = state.table.apply(index, Command { now, action });
+            state.applied = index;
+            self.notice(&mut state, index, &effects, news);
+            if let Some(telemetry) = &self.telemetry {
+                telemetry.count(&state.table, &effects);
+            }
+            let grant = if are_here { self.grant(&state, index, &effects) } else { None };
+            answers.push(Answer { grant, effects });
+        }
+        self.engine.memory.weigh(&state.table);
+        answers
+    }
+
+    /// The tasks leased by entry `index`.
+    fn grant(&self, state: &State, index: u64, effects: &[Effect]) -> Option<Grant> {
+        if !matches!(effects.first(), Some(Effect::Leased(_))) {
+            return None;
+        }
+        let leases = effects.iter().filter_map(|effect| {
+            let Effect::Leased(id) = effect else { return None };
+            Some(Lease { claim: Claim { task: *id, token: index }, task: state.table.task(*id)? })
+        });
+        Some(Grant { leases: leases.collect(), engine: Arc::clone(&self.engine) })
+    }
+
+    /// Records the changes for subscribers.
+    fn notice(&self, state: &mut State, index: u64, effects: &[Effect], news: &mut Group) {
+        let is_heard = self.engine.changes.receiver_count() > 0;
+        if !is_heard && state.ends.is_empty() {
+            return;
+        }
+        for id in effects.iter().filter_map(Effect::task) {
+            let Some((queue, task_state)) = state.table.state_of(id) else {
+                news.ended.extend(state.ends.remove(&id).into_iter().flatten());
+                continue;
+            };
+            if task_state.is_final() {
+                news.ended.extend(state.ends.remove(&id).into_iter().flatten());
+            }
+            if is_heard {
+                let (queue, at) = (Arc::clone(queue), state.table.now());
+                news.changes.push(Change { index, at, task: id, queue, state: task_state });
+            }
+        }
+    }
+}

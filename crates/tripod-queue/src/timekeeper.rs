@@ -1,0 +1,141 @@
+//! Decides what time asks of a table: adjustments after the clock was set, ends of leases, and schedules.
+//!
+//! It changes nothing itself. The writer of a single queue, or the leader of a cluster, logs its actions.
+
+use std::time::Duration;
+
+use crate::clock::{Clock, ClockReading, JUMP_MIN, Jump, Reading};
+use crate::command::Action;
+use crate::table::Table;
+use crate::task::whole_ms;
+use crate::time::Timestamp;
+
+/// After the clock was set forward, nothing is removed for its age for the same amount of time, up
+/// to this maximum. A wrong clock, such as before the first time synchronisation after boot, is
+/// often corrected soon.
+const DISTRUST_MAX: Duration = Duration::from_secs(3_600);
+
+/// How long a clock must be behind before it is believed, if commands were executed after the time
+/// that it shows.
+const BELIEVE_AFTER: Duration = Duration::from_secs(3_600);
+
+/// If the clock is set back by more than this, it was wrong before, so schedules are recomputed; as
+/// in cron(8).
+const REPEATED_MAX: Duration = Duration::from_secs(3 * 3_600);
+
+#[derive(Debug)]
+pub(crate) struct Timekeeper {
+    clock: Clock,
+    /// The clock before the last reading.
+    before: Clock,
+    /// Whether the clock was read before.
+    has_looked: bool,
+    /// Since when the wall clock is behind without being believed.
+    behind_since: Option<Duration>,
+    /// When removal by age resumes, in monotonic time.
+    distrusted_until: Duration,
+}
+
+/// The time, and what makes the table follow if the clock was set.
+#[derive(Debug)]
+pub(crate) struct Advance {
+    pub(crate) now: Timestamp,
+    /// The time to log the adjustments with.
+    pub(crate) adjusted_at: Timestamp,
+    pub(crate) adjustments: Vec<Action>,
+}
+
+impl Timekeeper {
+    pub(crate) fn new(table: &Table, steady: Duration) -> Self {
+        // The previous writer distrusted its clock and ended before that period was over.
+        let distrusted_until =
+            if table.overdue() >= JUMP_MIN { steady + DISTRUST_MAX } else { Duration::ZERO };
+        let clock = Clock::new(table.now(), steady);
+        Self {
+            before: clock.clone(),
+            clock,
+            has_looked: false,
+            behind_since: None,
+            distrusted_until,
+        }
+    }
+
+    pub(crate) fn advance(&mut self, reading: Reading, table: &Table) -> Advance {
+        self.before = self.clock.clone();
+        let ClockReading { now, jump } = self.tell(reading, table);
+        let has_looked = std::mem::replace(&mut self.has_looked, true);
+        let (mut adjusted_at, mut adjustments) = (now, Vec::new());
+        match jump {
+            Jump::None => {}
+            Jump::Forward(by) => {
+                self.distrusted_until =
+                    self.distrusted_until.max(reading.steady + by.min(DISTRUST_MAX));
+                let forward = match has_looked {
+                    true => {
+                        tracing::warn!(?by, "the clock was set forward");
+                        Action::ClockSet { forward_ms: whole_ms(by) }
+                    }
+                    false => Action::Resumed { after_ms: whole_ms(by) },
+                };
+                adjustments.extend(table.has_leases().then_some(forward));
+            }
+            Jump::Back(by) => {
+                tracing::warn!(?by, "the clock was set back; adjusting the times of tasks");
+                // A schedule time that occurs twice within a few hours counts once.
+                if by > REPEATED_MAX {
+                    adjustments = table.schedules_anew(now);
+                }
+                adjustments.push(Action::ClockSetBack { by_ms: whole_ms(by) });
+                adjusted_at = now + by;
+            }
+        }
+        Advance { now, adjusted_at, adjustments }
+    }
+
+    /// Forgets the last reading, whose adjustments could not be logged, so that the jump is detected again.
+    pub(crate) fn take_back(&mut self) {
+        self.clock = self.before.clone();
+    }
+
+    /// The current time: that of the wall clock, unless it is only briefly behind.
+    fn tell(&mut self, reading: Reading, table: &Table) -> ClockReading {
+        let tell = self.clock.tell(reading);
+        let Jump::Back(by) = tell.jump else {
+            self.behind_since = None;
+            return tell;
+        };
+        let by_ms = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
+        let is_believed = match self.behind_since {
+            None => table.was_ahead(tell.now, by_ms),
+            Some(since) => reading.steady.saturating_sub(since) >= BELIEVE_AFTER,
+        };
+        if is_believed {
+            self.behind_since = None;
+            return tell;
+        }
+        self.behind_since.get_or_insert(reading.steady);
+        self.take_back();
+        self.clock.pass(reading)
+    }
+
+    /// The actions that are due.
+    pub(crate) fn duties(&self, now: Timestamp, steady: Duration, table: &Table) -> Vec<Action> {
+        let tick = if self.is_distrusted(steady) { Action::EndLeases {} } else { Action::Tick {} };
+        let is_due = self.next_tick(steady, table).is_some_and(|at| at <= now);
+        is_due.then_some(tick).into_iter().chain(table.fires(now)).collect()
+    }
+
+    /// When the next action is due.
+    pub(crate) fn next_duty(&self, steady: Duration, table: &Table) -> Option<Timestamp> {
+        self.next_tick(steady, table).into_iter().chain(table.next_fire()).min()
+    }
+
+    fn next_tick(&self, steady: Duration, table: &Table) -> Option<Timestamp> {
+        if self.is_distrusted(steady) { table.next_lease_end() } else { table.next_tick() }
+    }
+
+    /// Whether nothing is removed for its age at present.
+    pub(crate) fn is_distrusted(&self, steady: Duration) -> bool {
+        steady < self.distrusted_until
+    }
+}
