@@ -99,7 +99,6 @@ impl SeriesSet {
     }
 
     /// Differs from that of any other family of the process.
-    #[cfg(feature = "history")]
     pub(crate) fn id(&self) -> u64 {
         self.id
     }
