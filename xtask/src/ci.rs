@@ -27,7 +27,7 @@ enum Work {
     Web,
 }
 
-const STEPS: [Step; 7] = [
+const STEPS: [Step; 9] = [
     cargo("format", &["fmt", "--all", "--", "--check"]),
     Step { name: "tidy", work: Work::Tidy },
     Step { name: "web", work: Work::Web },
@@ -61,7 +61,21 @@ const STEPS: [Step; 7] = [
             "warnings",
         ],
     ),
+    // The program turns on features of the libraries, even without its own.
+    cargo("library", &["clippy", "--package=tripod", "--locked", "--", "-D", "warnings"]),
     cargo("test", &["test", "--workspace", "--all-features", "--locked"]),
+    cargo(
+        "simulation",
+        &[
+            "test",
+            "--profile=simulation",
+            "--package=tripod-queue",
+            "--features=cluster",
+            "--lib",
+            "--locked",
+            "cluster::tests::simulation",
+        ],
+    ),
     Step {
         name: "doc",
         work: Work::Cargo {

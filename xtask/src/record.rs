@@ -350,6 +350,7 @@ targets
             "sealed",
             "metrics",
             "durable",
+            "cluster",
             "dashboard",
         ];
         assert_eq!(subjects, expected);

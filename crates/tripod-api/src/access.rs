@@ -16,6 +16,9 @@ pub struct Access {
     pub manages: bool,
     /// Whether it may run commands on the server's machine, and change tasks that are commands.
     pub runs_commands: bool,
+    /// The name of the server, if it is a member of a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member: Option<String>,
 }
 
 /// A code to sign in to the dashboard with: `POST /v1/access/codes`.

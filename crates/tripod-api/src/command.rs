@@ -10,6 +10,21 @@ use crate::limits;
 /// The queue of tasks with a [`Command`]. Workers cannot lease from it.
 pub const COMMAND_QUEUE: &str = "commands";
 
+/// In place of the name of a member: whichever has room first.
+pub const ANY_MEMBER: &str = "any";
+
+/// Returns the queue of the commands that a member of a cluster runs. On that member, [`COMMAND_QUEUE`] stands for it.
+#[must_use]
+pub fn command_queue_of(member: &str) -> String {
+    format!("{COMMAND_QUEUE}@{member}")
+}
+
+/// Returns whether a queue is [`COMMAND_QUEUE`], or [that of a member](command_queue_of).
+#[must_use]
+pub fn is_command_queue(queue: &str) -> bool {
+    queue.strip_prefix(COMMAND_QUEUE).is_some_and(|rest| rest.is_empty() || rest.starts_with('@'))
+}
+
 /// The progress of a command that the server has taken, but not started: it waits for memory or a processor.
 pub const WAITS_IN_LINE: &str = "waits in line";
 

@@ -32,6 +32,7 @@
 
 mod access;
 mod attempt;
+mod cluster;
 mod command;
 mod event;
 mod filter;
@@ -51,7 +52,11 @@ mod workload;
 
 pub use access::{Access, Session, SignIn, SignInCode};
 pub use attempt::{FailedAttempt, FailedAttempts};
-pub use command::{COMMAND_QUEUE, Command, OutputRange, Stream, WAITS_IN_LINE, Word};
+pub use cluster::{Cluster, Invitation, Member};
+pub use command::{
+    ANY_MEMBER, COMMAND_QUEUE, Command, OutputRange, Stream, WAITS_IN_LINE, Word, command_queue_of,
+    is_command_queue,
+};
 pub use event::{EventFilter, Missed, TaskEvent};
 pub use filter::{BulkAction, Filter, QueryError, Rescheduling, Search, Selection};
 pub use lease::{

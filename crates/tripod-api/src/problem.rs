@@ -150,6 +150,12 @@ kinds! {
     Unavailable = "urn:tripod:problem:unavailable", 503, "The server cannot do this now";
     /// The server's disk is full.
     DiskFull = "urn:tripod:problem:disk-full", 507, "The disk of the server is full";
+    /// The server reaches no majority of its cluster; nothing has changed.
+    NoMajority = "urn:tripod:problem:no-majority", 503, "The cluster has no majority";
+    /// The change may or may not have been saved; send it again with the same key or token.
+    Unconfirmed = "urn:tripod:problem:unconfirmed", 504, "The cluster has not confirmed this";
+    /// The server is not a member of a cluster, or the members cannot be changed like this.
+    Membership = "urn:tripod:problem:membership", 409, "The members do not allow this";
 }
 
 #[cfg(test)]

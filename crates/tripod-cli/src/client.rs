@@ -11,7 +11,7 @@ use clap::Subcommand;
 use serde::Serialize;
 use tripod_api::{Problem, ProblemKind};
 
-use crate::console::{EXIT_USAGE, say};
+use crate::console::{EXIT_USAGE, say, say_lines};
 use crate::printable::one_line;
 pub(crate) use address::ServerArgs;
 use address::{Address, AddressError};
@@ -23,6 +23,7 @@ mod dashboard;
 mod events;
 mod list;
 mod log;
+pub(crate) mod members;
 mod queues;
 mod schedules;
 mod server;
@@ -89,7 +90,25 @@ pub(crate) enum ClientError {
 impl ClientError {
     /// Whether the server may become reachable in a moment.
     const fn is_outage(&self) -> bool {
-        matches!(self, Self::NoServer(_) | Self::Unreachable { .. })
+        matches!(
+            self,
+            Self::NoServer(_)
+                | Self::Unreachable { .. }
+                | Self::Refused(Problem {
+                    kind: ProblemKind::NoMajority | ProblemKind::Unconfirmed,
+                    ..
+                })
+        )
+    }
+
+    /// Tells the user, and returns the exit code.
+    pub(crate) fn report(&self) -> ExitCode {
+        match self {
+            _ if self.exit_code() == ExitCode::SUCCESS => {}
+            Self::Refused(problem) if problem.kind == ProblemKind::NoMajority => say_lines(problem),
+            _ => say(self),
+        }
+        self.exit_code()
     }
 
     fn exit_code(&self) -> ExitCode {
@@ -98,7 +117,7 @@ impl ClientError {
             Self::Write(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
             Self::Address(_) | Self::Usage(_) => ExitCode::from(EXIT_USAGE),
             Self::Refused(problem) if is_usage(problem.kind) => ExitCode::from(EXIT_USAGE),
-            Self::NoServer(_) | Self::Unreachable { .. } | Self::Strange { .. } => {
+            _ if self.is_outage() || matches!(self, Self::Strange { .. }) => {
                 ExitCode::from(EXIT_NO_SERVER)
             }
             _ => ExitCode::FAILURE,
@@ -147,27 +166,20 @@ pub(crate) fn main(verb: &Verb) -> ExitCode {
 
 /// Runs `work`, reports an error, and returns the exit code.
 fn run(work: impl Future<Output = Done>) -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let done = match runtime {
-        Ok(runtime) => {
-            let done = runtime.block_on(work);
-            // The threads that read keys or resolve host names may block there.
-            runtime.shutdown_background();
-            done
-        }
-        Err(error) => Err(ClientError::Failed(format!("cannot start: {error}"))),
-    };
-    match done {
+    match block_on(work) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            let code = error.exit_code();
-            if code != ExitCode::SUCCESS {
-                say(error);
-            }
-            code
-        }
+        Err(error) => error.report(),
     }
+}
+
+fn block_on<T>(work: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| ClientError::Failed(format!("cannot start: {error}")))?;
+    let done = runtime.block_on(work);
+    // The threads that read keys or resolve host names may block there.
+    runtime.shutdown_background();
+    done
 }
 
 /// Writes to standard output, and flushes it.
@@ -192,7 +204,7 @@ fn write_json(out: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
 }
 
 /// `1 task`, `2 tasks`.
-struct Tasks(usize);
+pub(crate) struct Tasks(pub(crate) usize);
 
 impl fmt::Display for Tasks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

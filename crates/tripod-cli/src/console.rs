@@ -28,8 +28,13 @@ pub(crate) enum LogFormat {
 /// Starts the log on standard error, at the level in `TRIPOD_LOG` or else at `level`.
 pub(crate) fn start_log(format: LogFormat, level: LevelFilter) {
     let filter = EnvFilter::builder().with_default_directive(level.into());
+    let mut filter = filter.with_env_var("TRIPOD_LOG").from_env_lossy();
+    // It calls each lost message an error.
+    if !filter.to_string().contains("openraft") {
+        filter = filter.add_directive("openraft=off".parse().expect("it is a directive"));
+    }
     let log = tracing_subscriber::fmt()
-        .with_env_filter(filter.with_env_var("TRIPOD_LOG").from_env_lossy())
+        .with_env_filter(filter)
         .with_writer(io::stderr)
         // Reporting them would panic when standard error is closed.
         .log_internal_errors(false)

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use tripod::queue::cluster::{FOLDER, is_member};
 use tripod::queue::log::{self, Damage, LogError, Report};
 
 use crate::console::{EXIT_USAGE, say};
@@ -57,7 +58,8 @@ pub(crate) fn main(args: &DataArgs) -> ExitCode {
 }
 
 fn check(directory: &Path, json: bool) -> Result<ExitCode, LogError> {
-    let report = log::check(existing(directory)?)?;
+    let folder = if is_member(directory) { &directory.join(FOLDER) } else { existing(directory)? };
+    let report = log::check(folder)?;
     let is_used = is_in_use(directory);
     let mut out = io::stdout().lock();
     if json {
@@ -74,12 +76,18 @@ fn check(directory: &Path, json: bool) -> Result<ExitCode, LogError> {
     Ok(ExitCode::from(if report.damage.is_some() { EXIT_DAMAGED } else { 0 }))
 }
 
-fn is_in_use(directory: &Path) -> bool {
+pub(crate) fn is_in_use(directory: &Path) -> bool {
     let lock = File::open(directory.join("log.lock"));
     lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 fn repair(directory: &Path) -> Result<ExitCode, LogError> {
+    if is_member(directory) {
+        say(
+            "a member must not give up entries that it has confirmed; remove it with `tripod cluster remove`, and add a new one",
+        );
+        return Ok(ExitCode::from(EXIT_USAGE));
+    }
     let Some(repaired) = log::repair_truncate(existing(directory)?)? else {
         println_out(format_args!("the log is intact; nothing was changed"))?;
         return Ok(ExitCode::SUCCESS);

@@ -10,7 +10,7 @@ use clap::builder::StyledStr;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Run commands", &["map", "run"]),
     ("Look at runs", &["why", "report", "replay"]),
-    ("Run a task server", &["serve", "token", "data"]),
+    ("Run a task server", &["serve", "token", "cluster", "data"]),
     (
         "Use a task server",
         &[

@@ -21,6 +21,8 @@ use crate::settings::SettingsError;
 
 #[cfg(feature = "serve")]
 mod client;
+#[cfg(feature = "serve")]
+mod cluster;
 mod config;
 mod console;
 #[cfg(feature = "serve")]
@@ -143,6 +145,8 @@ enum Verb {
     #[cfg(feature = "serve")]
     Token(token::TokenArgs),
     #[cfg(feature = "serve")]
+    Cluster(cluster::ClusterArgs),
+    #[cfg(feature = "serve")]
     #[command(alias = "queue")]
     Data(data::DataArgs),
     #[cfg(feature = "seal")]
@@ -182,6 +186,8 @@ fn main() -> ExitCode {
         Verb::Serve(args) => serve::main(&args),
         #[cfg(feature = "serve")]
         Verb::Token(args) => token::main(&args),
+        #[cfg(feature = "serve")]
+        Verb::Cluster(args) => cluster::main(&args),
         #[cfg(feature = "serve")]
         Verb::Data(args) => data::main(&args),
         #[cfg(feature = "seal")]

@@ -197,6 +197,21 @@ pub(crate) fn give_to_owner_of(folder: &Path, file: &File) -> io::Result<()> {
     }
 }
 
+/// Replaces a private file in `directory` as a whole, and durably.
+pub(crate) fn write_json(
+    directory: &Path,
+    path: &Path,
+    value: &impl serde::Serialize,
+) -> io::Result<()> {
+    // `tempfile` creates private files.
+    let mut file = tempfile::NamedTempFile::new_in(directory)?;
+    serde_json::to_writer_pretty(&mut file, value)?;
+    give_to_owner_of(directory, file.as_file())?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    File::open(directory)?.sync_all()
+}
+
 /// Opens a directory, but does not follow a link.
 pub(crate) fn open_folder(path: &Path) -> io::Result<File> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW;

@@ -13,7 +13,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
@@ -28,6 +28,7 @@ use tripod::metrics::runtime::RuntimeMetrics;
 use tripod::queue::log::LogError;
 use tripod::queue::{DurableQueue, OpenError, QueueError};
 
+use crate::cluster::MemberError;
 use crate::console::{EXIT_USAGE, LogFormat, say};
 use crate::printable::one_line;
 use crate::process::supervisor::{self, Role, Signals};
@@ -39,6 +40,8 @@ use access::ListenerKind;
 use commands::Commands;
 use directory::Closed;
 use listen::ConnectionContext;
+pub(crate) use listen::wait_on_shortage;
+use member::{MemberArgs, Membership};
 use memory::Memory;
 use route::{RequestHandler, Route};
 use server::Server;
@@ -53,6 +56,7 @@ mod dashboard;
 mod demand;
 mod directory;
 mod events;
+mod freshness;
 mod head;
 mod health;
 mod history;
@@ -61,10 +65,13 @@ mod leftovers;
 mod limits;
 mod linger;
 mod listen;
+mod member;
+mod members;
 mod memory;
 mod notify;
 mod openapi;
 mod origin;
+mod orphans;
 mod output;
 mod parse;
 mod queues;
@@ -90,6 +97,9 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// SIGKILL. Stopped commands run again after the next start.
 const COMMAND_PATIENCE: Duration = Duration::from_secs(3);
 const COMMAND_GRACE: Duration = Duration::from_secs(5);
+
+/// How long a member may take to prepare its queues of commands before it serves.
+const TAKE_OVER_PATIENCE: Duration = Duration::from_secs(2);
 
 const AFTER_HELP: &str = "\
 Only your user can connect to the socket, so it needs no token. The loopback address needs none \
@@ -151,6 +161,9 @@ pub(crate) struct ServeArgs {
     /// Format of the log on standard error; TRIPOD_LOG sets its level, such as `debug`
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
     pub(crate) log_format: LogFormat,
+
+    #[command(flatten)]
+    member: MemberArgs,
 }
 
 /// Why a server did not start, or stopped by itself.
@@ -162,6 +175,10 @@ enum ServeError {
     Tokens(#[from] TokenError),
     #[error(transparent)]
     Socket(#[from] SocketError),
+    #[error(transparent)]
+    Member(#[from] MemberError),
+    #[error("this member was removed from its cluster; to join again, use an empty directory")]
+    Removed,
     #[error(
         "{}, or a directory above it, was created by another user in a shared directory, so its \
          tasks may not be yours; choose another directory",
@@ -209,7 +226,8 @@ fn run(args: &ServeArgs, signals: OwnedFd) -> Result<(), ServeError> {
     let last = leftovers::last_server(&args.directory);
     // Before the address is bound, so that a second server on the same directory reports that
     // conflict first.
-    let (metrics, queue) = open_queue(args)?;
+    args.member.join(&args.directory)?;
+    let opened = open_queue(args)?;
     monitor::kill_leftovers_of(last);
     // Leave one processor to the writer thread, which clients that add tasks wait for.
     let workers = available_parallelism().map_or(1, NonZeroUsize::get).saturating_sub(1).max(1);
@@ -217,44 +235,62 @@ fn run(args: &ServeArgs, signals: OwnedFd) -> Result<(), ServeError> {
     let runtime = runtime.worker_threads(workers).enable_all().build()?;
     runtime.block_on(async {
         let signals = Signals::listen(signals)?;
-        serve(args, queue, metrics, signals, note).await
+        serve(args, opened, signals, note).await
     })
+}
+
+struct Opened {
+    queue: DurableQueue,
+    membership: Option<Membership>,
+    metrics: MetricsCollector,
 }
 
 /// Opens the queue in a directory. A server that was just killed may still hold the lock for a
 /// moment.
-fn open_queue(args: &ServeArgs) -> Result<(MetricsCollector, DurableQueue), OpenError> {
+fn open_queue(args: &ServeArgs) -> Result<Opened, ServeError> {
     let (directory, start) = (&args.directory, Instant::now());
     let memory_bytes_max = args.queue_mem.or_else(|| Some(machine::own_memory_bytes()? / 2));
     let memory_bytes_max = memory_bytes_max.unwrap_or(u64::MAX);
     loop {
         let metrics = MetricsCollector::new();
         let queue = DurableQueue::builder(directory).metrics(&metrics);
-        match queue.memory_bytes_max(memory_bytes_max).open() {
-            Err(OpenError::Log(LogError::InUse { .. }))
+        match Membership::open(directory, queue.memory_bytes_max(memory_bytes_max)) {
+            Err(ServeError::Open(OpenError::Log(LogError::InUse { .. })))
                 if leftovers::is_ending(directory) && start.elapsed() < LOCK_PATIENCE =>
             {
                 std::thread::sleep(LOCK_PAUSE);
             }
-            opened => return Ok((metrics, opened?)),
+            opened => {
+                return opened.map(|(queue, membership)| Opened { queue, membership, metrics });
+            }
         }
     }
 }
 
 async fn serve(
     args: &ServeArgs,
-    queue: DurableQueue,
-    metrics: MetricsCollector,
+    opened: Opened,
     mut signals: Signals,
     note: DirectoryNote<'_>,
 ) -> Result<(), ServeError> {
     let routes = routes();
-    let _runtime_metrics = report_on_process(&metrics);
-    let tokens = Arc::new(Tokens::open(&args.directory)?);
-    let listeners = Listeners::open(args, &tokens).await?;
+    let _runtime_metrics = report_on_process(&opened.metrics);
+    let server = Arc::new(create_server(args, opened, &routes)?);
+    if let Some(membership) = &server.membership {
+        members::report(&server.metrics, &membership.cluster);
+        tokio::select! {
+            started = membership.start(&server, &args.member) => started?,
+            _ = wait_for_end(&mut signals) => return Ok(()),
+        }
+    }
+    let listeners = Listeners::open(args, &server.tokens).await?;
     let (url, socket) = (listeners.url()?, listeners.socket.name.clone());
-    let server = create_server(args, queue, metrics, tokens, &routes)?;
-    let server = Arc::new(Server { url: listeners.local_url()?, ..server });
+    let _is_first = server.url.set(listeners.local_url()?);
+    if server.membership.is_some()
+        && let Err(error) = tokens::link_socket(&args.directory, &socket.path)
+    {
+        tracing::warn!(%error, "`tripod token` will not find this member");
+    }
     let all_closed = start(&server, &routes, listeners).await;
     announce(args, &url, &socket.path);
     drop(note);
@@ -266,7 +302,7 @@ async fn serve(
     // A queue whose disk has failed must be opened again, by another server.
     let failure = tokio::select! {
         _ = wait_for_end(&mut signals) => None,
-        failure = health::failure(&server.queue) => Some(failure),
+        failure = health::failure(&server) => Some(failure),
     };
     notify::notify("STOPPING=1");
     tracing::info!("stopping after the open requests are answered");
@@ -278,18 +314,20 @@ async fn serve(
         Some(signal) = wait_for_end(&mut signals) => std::process::exit(128 + signal),
     }
     socket.remove();
-    failure.map_or(Ok(()), |failure| Err(ServeError::Failed(failure)))
+    failure.map_or(Ok(()), Err)
 }
 
 /// Creates the state of the server. Must be called before there are connections, because the thread
 /// for commands would keep them open.
 fn create_server(
     args: &ServeArgs,
-    queue: DurableQueue,
-    metrics: MetricsCollector,
-    tokens: Arc<Tokens>,
+    Opened { queue, membership, metrics }: Opened,
     routes: &[Arc<Route>],
 ) -> Result<Server, ServeError> {
+    let tokens = Arc::new(match &membership {
+        Some(membership) => Tokens::of(membership.cluster.clone()),
+        None => Tokens::open(&args.directory)?,
+    });
     let output = args.directory.join(OUTPUT);
     let commands = Commands::start(commands::Settings {
         limits: limits(args)?,
@@ -301,12 +339,13 @@ fn create_server(
     })?;
     Ok(Server {
         queue,
+        membership,
         sampler: history::record(&metrics),
         tokens,
         metrics,
         commands,
         output,
-        url: String::new(),
+        url: OnceLock::new(),
         openapi: openapi::document(routes.iter().map(AsRef::as_ref)).to_string(),
         memory: Memory::new(machine::own_memory_bytes().unwrap_or(0) / 8),
         is_stopping: watch::Sender::new(false),
@@ -370,11 +409,15 @@ async fn start(
         _is_open: is_open.clone(),
     };
     // Before there are connections, because the first request may add a command.
-    let has_taken_over = worker::take_over(server).await;
+    // A member has to answer even without a majority, so it does not wait long.
+    let patience = if server.membership.is_some() { TAKE_OVER_PATIENCE } else { Duration::MAX };
+    let has_taken_over =
+        tokio::time::timeout(patience, worker::take_over(server)).await == Ok(true);
     tokio::spawn(context(listener_kind, tls).accept_at_address(listener));
     tokio::spawn(context(ListenerKind::Socket, None).accept_at_socket(socket.listener));
     tokio::spawn(worker::work(Arc::clone(server), has_taken_over, is_open));
     tokio::spawn(output::sweep(Arc::clone(server)));
+    tokio::spawn(orphans::watch(Arc::clone(server)));
     tokio::spawn(follow_tokens(Arc::clone(server)));
     all_closed
 }
@@ -417,8 +460,14 @@ fn routes() -> Vec<Arc<Route>> {
         health::routes(),
         dashboard::routes(),
         why::routes(),
+        members::routes(),
     ];
-    all.into_iter().flatten().chain([output::route(), demand::route()]).map(Arc::new).collect()
+    all.into_iter()
+        .flatten()
+        .chain([output::route(), demand::route()])
+        .map(Route::allowing_stale)
+        .map(Arc::new)
+        .collect()
 }
 
 /// Who can connect to the address of the server.

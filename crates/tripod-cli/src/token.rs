@@ -10,7 +10,8 @@ use crate::console::say;
 use crate::serve::tokens::{self, Role, TokenError};
 
 const AFTER_HELP: &str = "\
-Works whether or not the server is running. A running server applies changes within 0.1 s, and ends open requests \
+Works whether or not the server is running; a member of a cluster must be, and shares its tokens with the others. \
+A running server applies changes within 0.1 s, and ends open requests \
 of a removed token within 1 s. From the first token on, every request to an address needs one, even after the last \
 one was removed.
 
@@ -75,6 +76,7 @@ pub(crate) fn main(args: &TokenArgs) -> ExitCode {
             say(format_args!("cannot write to standard output: {error}"));
             ExitCode::FAILURE
         }
+        Err(TokenError::Member(error)) => error.report(),
         Err(error) => {
             say(error);
             ExitCode::FAILURE

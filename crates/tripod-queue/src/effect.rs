@@ -129,4 +129,10 @@ pub enum Refusal {
         /// What uses it.
         reason: Arc<str>,
     },
+    /// A change of the members or settings of a cluster is not possible.
+    #[error("{reason}")]
+    Cluster {
+        /// Why not, as a phrase.
+        reason: Arc<str>,
+    },
 }

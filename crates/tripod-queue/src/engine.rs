@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{broadcast, oneshot};
+use tokio::sync::{Notify, broadcast, oneshot};
 
 use crate::command::{Action, Claim};
 use crate::effect::Effect;
@@ -102,6 +102,7 @@ impl Drop for Grant {
             let action = Action::Release { held };
             let ask = Ask { action, durability: Durability::None, reply };
             self.engine.inbox.put_back(Request::Act(ask));
+            self.engine.wake_front();
         }
     }
 }
@@ -131,6 +132,8 @@ pub(crate) struct Engine {
     /// The size of the newest snapshot.
     pub(crate) snapshot_bytes: AtomicU64,
     pub(crate) memory: Memory,
+    /// In a member of a cluster, a task takes the requests in place of the writer. This wakes it.
+    pub(crate) front: OnceLock<Notify>,
 }
 
 /// The table and related state.
@@ -152,6 +155,7 @@ impl Engine {
             inbox: Inbox::new(),
             state: Mutex::new(State { table, applied, ends: BTreeMap::new(), is_over: false }),
             failure: OnceLock::new(),
+            front: OnceLock::new(),
             changes: broadcast::Sender::new(CHANGES_KEPT),
             snapshot_bytes: AtomicU64::new(0),
         }
@@ -164,6 +168,13 @@ impl Engine {
     /// Queues a request. If the queue is closed, the reply channel is dropped.
     pub(crate) fn post(&self, request: Request) {
         self.inbox.post(request);
+        self.wake_front();
+    }
+
+    pub(crate) fn wake_front(&self) {
+        if let Some(front) = self.front.get() {
+            front.notify_one();
+        }
     }
 
     /// Takes all queued requests. Waits for one up to `patience`, or until the queue is closed.
@@ -179,6 +190,7 @@ impl Engine {
     /// Refuses new requests; queued ones are still processed.
     pub(crate) fn close(&self) {
         self.inbox.close();
+        self.wake_front();
     }
 
     /// Whether new requests are refused.
@@ -190,6 +202,7 @@ impl Engine {
     pub(crate) fn fail(&self, why: String) {
         let _ = self.failure.set(why);
         self.inbox.leave();
+        self.wake_front();
     }
 
     /// Wakes the callers waiting for the end of a task, because the writer has ended.

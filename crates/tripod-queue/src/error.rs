@@ -68,6 +68,12 @@ pub enum QueueError {
     /// The queue is closed.
     #[error("the queue is closed")]
     Closed,
+    /// This member reaches no majority of its cluster; nothing has changed. The text names the missing members.
+    #[error("{0}")]
+    NoMajority(String),
+    /// The cluster has not confirmed the change in time.
+    #[error("the cluster has not confirmed this change, so it may or may not have been saved")]
+    Unconfirmed,
 }
 
 /// Why a queue could not be opened. The data on disk has not changed.
@@ -99,4 +105,7 @@ pub enum OpenError {
     /// A thread could not be created.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
+    /// The directory cannot be used for a member of a cluster.
+    #[error("{0}")]
+    Member(std::io::Error),
 }

@@ -2,6 +2,8 @@
 
 mod applier;
 mod clock;
+#[cfg(feature = "cluster")]
+pub mod cluster;
 mod codec;
 mod command;
 mod disk;

@@ -32,6 +32,11 @@ pub use repair::{Repaired, Report, check, repair_truncate};
 pub use scan::TornTail;
 pub use segmented::{LogOptions, SegmentLog};
 pub use syncing::Syncing;
+#[cfg(feature = "cluster")]
+pub(crate) use {
+    segment::member_mark,
+    segmented::{is_full, lock},
+};
 
 /// The maximum index and epoch, so that sums of them cannot overflow.
 const INDEX_MAX: u64 = u64::MAX / 4;

@@ -48,15 +48,15 @@ const ERROR_BYTES_MAX_IF_FULL: usize = 1 << 10;
 const LOOKS_MAX: usize = 4096;
 
 /// Builds a [`DurableQueue`]; created by [`DurableQueue::builder`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[must_use = "a builder does nothing before open()"]
 pub struct DurableQueueBuilder {
-    directory: PathBuf,
-    log: LogOptions,
-    snapshot_after_bytes: u64,
+    pub(crate) directory: PathBuf,
+    pub(crate) log: LogOptions,
+    pub(crate) snapshot_after_bytes: u64,
     payload_bytes_max: usize,
-    memory_bytes_max: u64,
-    metrics: Option<MetricsCollector>,
+    pub(crate) memory_bytes_max: u64,
+    pub(crate) metrics: Option<MetricsCollector>,
 }
 
 impl DurableQueueBuilder {
@@ -141,7 +141,7 @@ impl DurableQueueBuilder {
     ) -> Result<DurableQueue, OpenError> {
         let restored = restore(&self.directory, &mut *log)?;
         let engine = Arc::new(Engine::new(restored.table, restored.applied, self.memory_bytes_max));
-        let telemetry = self.metrics.map(|metrics| Telemetry::register(&metrics, &engine));
+        let telemetry = self.metrics.as_ref().map(|metrics| Telemetry::register(metrics, &engine));
         let telemetry = telemetry.transpose()?;
         let seconds = telemetry.as_ref().map(Telemetry::sync_seconds);
         let syncs = Arc::new(syncer::SyncInbox::new());
@@ -157,19 +157,21 @@ impl DurableQueueBuilder {
         let (seen, directory) = (Arc::clone(&engine), self.directory.clone());
         let snapshots = spawn("queue-snapshots", move || snapshots::run(&seen, &directory, &asked));
         let snapshots = snapshots.inspect_err(|_| engine.close())?;
-        Ok(DurableQueue {
-            inner: Arc::new(Inner {
-                engine,
-                directory: self.directory,
-                payload_bytes_max: self.payload_bytes_max,
-                threads: Mutex::new(vec![writer, syncer, snapshots]),
-            }),
-            durability: Durability::default(),
-        })
+        Ok(self.over(engine, vec![writer, syncer, snapshots]))
+    }
+
+    /// The handle to an engine that these threads drive.
+    pub(crate) fn over(self, engine: Arc<Engine>, threads: Vec<JoinHandle<()>>) -> DurableQueue {
+        let Self { directory, payload_bytes_max, .. } = self;
+        let inner = Inner { engine, directory, payload_bytes_max, threads: Mutex::new(threads) };
+        DurableQueue { inner: Arc::new(inner), durability: Durability::default() }
     }
 }
 
-fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, OpenError> {
+pub(crate) fn spawn(
+    name: &str,
+    work: impl FnOnce() + Send + 'static,
+) -> Result<JoinHandle<()>, OpenError> {
     thread::Builder::new().name(name.to_owned()).spawn(work).map_err(OpenError::Thread)
 }
 
@@ -239,9 +241,10 @@ impl Inner {
         is_first.then(last)
     }
 
-    /// Stops, and writes a snapshot, unless the table may contain more than is on disk.
+    /// Stops, and writes a snapshot, unless the table may contain more than is on disk. A member of a cluster has
+    /// snapshots of its own kind.
     fn close(&self) -> Result<(), SnapshotError> {
-        let snapshot = || match self.engine.has_failed() {
+        let snapshot = || match self.engine.has_failed() || self.engine.front.get().is_some() {
             true => Ok(()),
             false => snapshots::take(&self.engine, &self.directory, false),
         };
@@ -561,7 +564,9 @@ impl DurableQueue {
     ) -> Result<(), QueueError> {
         let queue = queue.into();
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-        if queue.is_empty() || queue.len() > 100 || !queue.bytes().all(is_allowed) {
+        let is_valid = (1..=100).contains(&queue.len()) && queue.bytes().all(is_allowed);
+        // A cluster has queues whose names no caller can take.
+        if !is_valid && self.look(|table| table.queue(&queue).is_none()) {
             return Err(QueueError::BadName { name: queue });
         }
         self.act(Action::Configure { queue, settings: Box::new(settings) }).await.map(drop)

@@ -119,7 +119,11 @@ impl SnapshotWriter {
         Self::create_on(Arc::new(RealDisk), directory.as_ref(), index)
     }
 
-    fn create_on(disk: Arc<dyn Disk>, directory: &Path, index: u64) -> Result<Self, SnapshotError> {
+    pub(crate) fn create_on(
+        disk: Arc<dyn Disk>,
+        directory: &Path,
+        index: u64,
+    ) -> Result<Self, SnapshotError> {
         let unfinished = path(directory, index).with_extension(UNFINISHED);
         let file = begin(&*disk, directory, &unfinished).map_err(at(directory))?;
         let directory = directory.to_path_buf();
@@ -211,7 +215,7 @@ pub fn newest(
     newest_on(&RealDisk, directory.as_ref(), log_first)
 }
 
-fn newest_on(
+pub(crate) fn newest_on(
     disk: &dyn Disk,
     directory: &Path,
     log_first: u64,
@@ -257,6 +261,17 @@ pub struct SnapshotReader {
 }
 
 impl SnapshotReader {
+    /// Opens the snapshot after entry `index`.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn at(disk: &dyn Disk, directory: &Path, index: u64) -> Result<Self, SnapshotError> {
+        let file = path(directory, index);
+        Self::open(disk, &file, index)?.map_err(|offset| SnapshotError::Damaged {
+            file,
+            offset,
+            log_first: index + 1,
+        })
+    }
+
     /// Opens a file and verifies it; returns the position of the damage, if any.
     fn open(disk: &dyn Disk, path: &Path, index: u64) -> Result<Result<Self, u64>, SnapshotError> {
         let file = disk.open_to_read(path).map_err(at(path))?;

@@ -10,7 +10,7 @@ use crate::engine::{Engine, Request};
 use crate::snapshot::{SnapshotError, SnapshotWriter};
 
 /// The amount to copy from the table at a time. The writer waits for that, about 100 µs.
-const BLOCK_BYTES: usize = 256 << 10;
+pub(crate) const BLOCK_BYTES: usize = 256 << 10;
 
 /// Writes a snapshot for each request, until all senders are gone.
 pub(crate) fn run(engine: &Engine, directory: &Path, asked: &Receiver<()>) {

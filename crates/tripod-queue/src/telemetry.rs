@@ -96,6 +96,13 @@ impl Telemetry {
         Ok(telemetry)
     }
 
+    /// Exports the metrics of all queues, after the table was replaced.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn show_all(&mut self, names: &[Arc<str>]) {
+        self.shown.retain(|name| names.contains(name));
+        names.iter().for_each(|name| note(self.show(name)));
+    }
+
     /// The histogram of sync durations.
     pub(crate) fn sync_seconds(&self) -> Histogram {
         self.sync_seconds.clone()

@@ -1,5 +1,6 @@
 //! What the user sees: a frame with the place that is shown.
 
+mod members;
 mod metrics;
 mod overview;
 mod parts;

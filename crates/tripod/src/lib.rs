@@ -15,6 +15,7 @@
 //! All are off by default. Each enables the feature of the same name in one component, unless said otherwise:
 //! - `allocator-api2`: adds [`Budget`]`::allocator` to [`memory`], for collections in pooled
 //!   memory, such as those of `hashbrown`.
+//! - `cluster`: adds `cluster` to [`queue`], for one durable queue on several machines.
 //! - `dashboard`: adds `dashboard`, a page that shows what goes on in this process, live in a browser.
 //! - `protected`: adds `protected` to [`memory`], for blocks that detect and repair changed bits.
 //! - `sealed`: adds `sealed` to [`memory`], for buffers that are encrypted while not in use, such

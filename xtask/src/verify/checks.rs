@@ -161,7 +161,7 @@ fn claims(ledger: &Ledger) -> Vec<Check> {
 }
 
 /// Tests that are short unless a variable says how long they go on.
-fn campaigns() -> [Check; 3] {
+fn campaigns() -> [Check; 4] {
     let campaign = |name: &str, load, package: &str, test, variable| {
         let package = format!("--package={package}");
         let build = ["test", &package, "--all-features", "--test=it", "--release", "--locked"];
@@ -175,6 +175,13 @@ fn campaigns() -> [Check; 3] {
             "tripod-cli",
             "serve_kill::what_a_killed_server_has_answered_holds",
             ("TRIPOD_SERVE_KILLS", "500"),
+        ),
+        campaign(
+            "killed-leaders",
+            Load::Processor,
+            "tripod-cli",
+            "cluster::faults::answers_hold_when_leaders_are_killed_and_the_power_fails",
+            ("TRIPOD_LEADER_KILLS", "120"),
         ),
         campaign(
             "ten-minutes-of-use",

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::env;
 use std::ffi::{OsStr, OsString};
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{self, Path, PathBuf};
@@ -14,14 +15,15 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use tripod_api::limits::BODY_BYTES_MAX;
 use tripod_api::{
-    Added, AddedTasks, COMMAND_QUEUE, Command, NewSchedule, NewTask, Priority, RawValue,
-    ScheduleState, Time, Unique, Word,
+    ANY_MEMBER, Access, Added, AddedTasks, COMMAND_QUEUE, Cluster, Command, NewSchedule, NewTask,
+    Priority, ProblemKind, RawValue, ScheduleState, Time, Unique, Word, command_queue_of,
 };
 
 use super::address::{Address, ServerArgs};
 use super::list::pair;
 use super::server::{Server, segment};
 use super::{ClientError, Done, print, print_json, wait};
+use crate::console::say;
 use crate::text_file;
 use crate::units::time::parse_time;
 use crate::units::{parse_duration, parse_size, whole_ms};
@@ -38,6 +40,9 @@ Examples:
   tripod add --after 17 --priority high -- ./publish.sh
   tripod add --schedule backup --cron '30 2 * * *' -- make backup
   tripod add --queue mail --json-payload '{\"to\": \"a@example.org\"}'";
+
+/// For how long a cluster recognizes a task that is sent again.
+const RESEND_WINDOW_MS: u64 = 3_600_000;
 
 const COMMANDS: &str = "Options for a command";
 const SCHEDULES: &str = "Options for a schedule";
@@ -81,6 +86,10 @@ pub(crate) struct AddArgs {
     /// Store standard error separately from standard output
     #[arg(long, conflicts_with = "json_payload", help_heading = COMMANDS)]
     split_output: bool,
+
+    /// In a cluster: the member to run it on, or `any` [default: the one that is asked]
+    #[arg(long, value_name = "MEMBER", conflicts_with = "json_payload", help_heading = COMMANDS)]
+    on: Option<String>,
 
     /// Add a task for a worker, with this JSON payload; @FILE reads a file, - standard input
     #[arg(long, value_name = "JSON", conflicts_with = "command", help_heading = WORKERS)]
@@ -170,6 +179,14 @@ fn priorities() -> impl TypedValueParser<Value = Priority> {
 pub(super) async fn run(args: &AddArgs) -> Done {
     let server = Server::find(&args.server)?;
     let task = new_task(args, server.address()).map_err(ClientError::Usage)?;
+    if let Some(name) = &args.on {
+        let Cluster { members, .. } = server.get("/v1/cluster").await?;
+        if name != ANY_MEMBER && members.iter().all(|member| member.name != *name) {
+            return Err(ClientError::Usage(format!(
+                "there is no member {name:?}; `tripod cluster` lists them"
+            )));
+        }
+    }
     if let (Some(name), Some(cron)) = (&args.schedule, &args.cron) {
         let new = NewSchedule { cron: cron.clone(), zone: args.zone.clone(), task };
         let schedule: ScheduleState =
@@ -180,7 +197,7 @@ pub(super) async fn run(args: &AddArgs) -> Done {
         }
         return Ok(true);
     }
-    let AddedTasks { tasks } = server.post("/v1/tasks", &task).await?;
+    let AddedTasks { tasks } = submit(&server, task).await?;
     for added in &tasks {
         match args.json {
             true => print_json(added)?,
@@ -191,12 +208,39 @@ pub(super) async fn run(args: &AddArgs) -> Done {
     if args.wait { wait::wait(&server, &ids, args.json).await } else { Ok(true) }
 }
 
+/// Adds a task. A cluster may leave that unconfirmed, so there the task gets a unique name and is sent again.
+async fn submit(server: &Server, mut task: NewTask) -> Result<AddedTasks, ClientError> {
+    let is_member = async || {
+        server.get::<Access>("/v1/access").await.is_ok_and(|access| access.member.is_some())
+    };
+    if task.unique.is_some() || !is_member().await {
+        return server.post("/v1/tasks", &task).await;
+    }
+    let key = format!("add-{:016x}", RandomState::new().hash_one(()));
+    task.unique = Some(Unique { key: key.clone(), window_ms: RESEND_WINDOW_MS });
+    match server.post("/v1/tasks", &task).await {
+        Err(ClientError::Unreachable { .. }) => {}
+        Err(ClientError::Refused(problem)) if problem.kind == ProblemKind::Unconfirmed => {}
+        answer => return answer,
+    }
+    let doubt = |_: &_| {
+        say(format_args!(
+            "the task may have been added; within an hour, `--unique {key}` adds it only if not"
+        ))
+    };
+    server.post("/v1/tasks", &task).await.inspect_err(doubt)
+}
+
 /// Builds the request from the options.
 fn new_task(args: &AddArgs, address: &Address) -> Result<NewTask, String> {
     let payload = args.json_payload.as_deref().map(payload).transpose()?;
     let command = if payload.is_none() { Some(command(args, address)?) } else { None };
     Ok(NewTask {
-        queue: if command.is_some() { COMMAND_QUEUE.to_owned() } else { args.queue.clone() },
+        queue: if command.is_some() {
+            args.on.as_deref().map_or_else(|| COMMAND_QUEUE.to_owned(), command_queue_of)
+        } else {
+            args.queue.clone()
+        },
         kind: args.kind.clone(),
         payload: payload.unwrap_or_else(|| RawValue::NULL.to_owned()),
         command,
@@ -218,7 +262,7 @@ fn command(args: &AddArgs, address: &Address) -> Result<Command, String> {
     let script = if argv.len() == 1 { argv.pop() } else { None };
     let directory = match &args.directory {
         // Another machine has its own files.
-        given if !address.is_local() => given.clone(),
+        given if !address.is_local() || args.on.is_some() => given.clone(),
         given => {
             let directory = path::absolute(given.as_deref().unwrap_or(".".as_ref()));
             Some(directory.map_err(|error| format!("cannot find the working directory: {error}"))?)

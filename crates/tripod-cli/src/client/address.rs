@@ -27,6 +27,10 @@ pub(crate) struct ServerArgs {
     /// File with the access token [default: the token in $TRIPOD_TOKEN]
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     token_file: Option<PathBuf>,
+
+    /// In a cluster: read the copy of this member, which may be old, even without a majority
+    #[arg(long, help_heading = HEADING)]
+    pub(super) stale: bool,
 }
 
 /// Why the address or the token cannot be used.

@@ -4,7 +4,9 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use tripod_api::{COMMAND_QUEUE, Queue, QueueSettings, Queues, Rate, StateCounts, Time, Workers};
+use tripod_api::{
+    Queue, QueueSettings, Queues, Rate, StateCounts, Time, Workers, is_command_queue,
+};
 
 use super::address::ServerArgs;
 use super::server::{Server, segment};
@@ -185,7 +187,7 @@ pub(super) fn queue_note(now: Time, queue: &Queue, workers: Option<&Workers>) ->
     notes.extend(queue.is_paused.then(|| "paused".to_owned()));
     notes.extend(queue.is_closed.then(|| "closed".to_owned()));
     notes.extend(waits.map(|waits| format!("next waits {waits}")));
-    if waits.is_some() && queue.counts.running == 0 && queue.name != COMMAND_QUEUE {
+    if waits.is_some() && queue.counts.running == 0 && !is_command_queue(&queue.name) {
         let silence = workers.and_then(|workers| workers.silent_since(&queue.name));
         notes.extend(
             silence.map(|since| format!("no worker has asked for {}", between(since, now))),

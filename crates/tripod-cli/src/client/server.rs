@@ -43,6 +43,7 @@ pub(crate) struct Server {
     token: Option<String>,
     /// For an address with `https`.
     tls: Option<Arc<ClientConfig>>,
+    reads_stale: bool,
 }
 
 impl Server {
@@ -53,7 +54,11 @@ impl Server {
             Address::Network { is_tls: true, .. } => Some(Arc::new(tls_config(&address)?)),
             _ => None,
         };
-        Ok(Self { address, token, tls })
+        Ok(Self { address, token, tls, reads_stale: args.stale })
+    }
+
+    pub(super) const fn at(socket: PathBuf) -> Self {
+        Self { address: Address::Socket(socket), token: None, tls: None, reads_stale: false }
     }
 
     pub(super) const fn address(&self) -> &Address {
@@ -135,9 +140,14 @@ impl Server {
         path: &str,
         body: Body,
     ) -> Result<Response<Body>, ClientError> {
+        let stale = match (self.reads_stale && method == Method::GET, path.contains('?')) {
+            (false, _) => "",
+            (true, false) => "?stale=true",
+            (true, true) => "&stale=true",
+        };
         let request = Request::builder()
             .method(method)
-            .uri(format!("{}{path}", self.address.prefix()))
+            .uri(format!("{}{path}{stale}", self.address.prefix()))
             .header(HOST, self.address.authority())
             .header(CONTENT_TYPE, "application/json");
         let request = match &self.token {

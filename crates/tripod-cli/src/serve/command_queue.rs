@@ -10,9 +10,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use tripod::queue::TaskInfo;
-use tripod_api::{COMMAND_QUEUE, Command, NewTask, Problem, ProblemKind, Task, Word};
+use tripod_api::{
+    COMMAND_QUEUE, Command, NewTask, Problem, ProblemKind, Task, Word, is_command_queue,
+};
 
 use super::access::Caller;
+use super::route::AuthorizedRequest;
 
 /// The payload of a task in the queue `commands`.
 ///
@@ -27,14 +30,14 @@ pub(super) struct StoredCommand {
 
 /// The command of a task; `None` for other tasks, and once the payload is no longer stored.
 pub(super) fn stored_command(task: &TaskInfo) -> Option<StoredCommand> {
-    let is_command = *task.queue == *COMMAND_QUEUE;
+    let is_command = is_command_queue(&task.queue);
     is_command.then(|| serde_json::from_slice(&task.payload).ok()).flatten()
 }
 
 /// Refuses to change the queue `commands`, its tasks and its schedules unless `caller` may add commands: retrying or
 /// cancelling a command also decides what the server runs.
 pub(super) fn allow_change(caller: &Caller, queue: &str) -> Result<(), Problem> {
-    if queue != COMMAND_QUEUE || caller.may_run_commands() {
+    if !is_command_queue(queue) || caller.may_run_commands() {
         return Ok(());
     }
     let detail = "commands can be changed through the socket of the server, or with a token for the role admin";
@@ -43,7 +46,7 @@ pub(super) fn allow_change(caller: &Caller, queue: &str) -> Result<(), Problem> 
 
 /// Removes the values of a command's variables, which may be passwords, and keeps their names.
 pub(super) fn hide_values(task: &mut Task) {
-    if task.queue != COMMAND_QUEUE {
+    if !is_command_queue(&task.queue) {
         return;
     }
     // Only a command that this version cannot parse still has a payload.
@@ -52,11 +55,18 @@ pub(super) fn hide_values(task: &mut Task) {
     values.for_each(|value| *value = Word::from(""));
 }
 
+/// As [`accept`]; a command that names no member is for this one.
+pub(super) fn accept_at(call: &AuthorizedRequest, task: NewTask) -> Result<NewTask, Problem> {
+    let mut task = accept(&call.caller, task)?;
+    call.server.resolve(&mut task.queue);
+    Ok(task)
+}
+
 /// Checks a new task. If it has a command that `caller` may add, stores the command in its payload.
-pub(super) fn accept(caller: &Caller, mut task: NewTask) -> Result<NewTask, Problem> {
+fn accept(caller: &Caller, mut task: NewTask) -> Result<NewTask, Problem> {
     let invalid = |detail| Err(Problem::new(ProblemKind::Invalid, detail));
     let Some(command) = task.command.take() else {
-        return match task.queue == COMMAND_QUEUE {
+        return match is_command_queue(&task.queue) {
             true => invalid(
                 "a task in the queue `commands` needs a `command`, and must not have a `payload`",
             ),
@@ -67,7 +77,10 @@ pub(super) fn accept(caller: &Caller, mut task: NewTask) -> Result<NewTask, Prob
         let detail = "commands are taken through the socket of the server, or with a token for the role admin";
         return Err(Problem::new(ProblemKind::Forbidden, detail));
     }
-    if task.payload.get() != "null" || ![COMMAND_QUEUE, "default"].contains(&&*task.queue) {
+    if task.queue == "default" {
+        COMMAND_QUEUE.clone_into(&mut task.queue);
+    }
+    if task.payload.get() != "null" || !is_command_queue(&task.queue) {
         return invalid(
             "a task with a `command` must be in the queue `commands`, without a `payload`",
         );
@@ -78,7 +91,7 @@ pub(super) fn accept(caller: &Caller, mut task: NewTask) -> Result<NewTask, Prob
     let stored = StoredCommand { command, timeout_ms: task.timeout_ms.take() };
     task.payload =
         tripod_api::to_raw(&stored).map_err(|error| Problem::new(ProblemKind::Invalid, error))?;
-    COMMAND_QUEUE.clone_into(&mut task.queue);
+
     task.kind.get_or_insert(name);
     task.attempts.get_or_insert(1);
     Ok(task)

@@ -13,8 +13,8 @@ use futures_util::StreamExt;
 use tripod::metrics::http::{self, SUBSCRIBERS_MAX};
 use tripod::queue::{self, Summary as Found};
 use tripod_api::{
-    Access, COMMAND_QUEUE, ErrorCount, Problem, ProblemKind, ReasonCount, Search, Session, SignIn,
-    SignInCode, StateCounts, Summary, Workload,
+    Access, ErrorCount, Problem, ProblemKind, ReasonCount, Search, Session, SignIn, SignInCode,
+    StateCounts, Summary, Workload,
 };
 use tripod_dashboard::Host;
 
@@ -43,9 +43,11 @@ pub(super) fn routes() -> Vec<Route> {
         .errors(&[ProblemKind::UnknownQueue]);
     vec![
         Route::json(Method::GET, "/v1/access", Role::Read, access)
-            .about("Get what the caller may do."),
+            .about("Get what the caller may do.")
+            .local(),
         Route::json(Method::POST, "/v1/access/codes", Role::Admin, code)
-            .about("Create a code to sign in to the dashboard with, as the owner of the server."),
+            .about("Create a code to sign in to the dashboard with, as the owner of the server.")
+            .local(),
         Route::with_body(Method::POST, "/v1/access/tokens", None, sign_in)
             .about("Exchange a code for a token.")
             .errors(&[ProblemKind::Unauthorized]),
@@ -67,6 +69,7 @@ async fn access(call: AuthorizedRequest) -> Result<Access, Problem> {
         works: call.caller.has(Role::Work),
         manages: call.caller.has(Role::Admin),
         runs_commands: call.caller.may_run_commands(),
+        member: call.server.name().map(str::to_owned),
     })
 }
 
@@ -78,7 +81,7 @@ async fn code(call: AuthorizedRequest) -> Result<SignInCode, Problem> {
     })?;
     let code = call.server.tokens.sessions.new_code(sponsor);
     let code = code.map_err(|error| unavailable(&error))?;
-    Ok(SignInCode { code, url: call.server.url.clone() })
+    Ok(SignInCode { code, url: call.server.url.get().cloned().unwrap_or_default() })
 }
 
 async fn sign_in(call: AuthorizedRequest, SignIn { code }: SignIn) -> Result<Session, Problem> {
@@ -107,14 +110,13 @@ async fn aside<T: Send + 'static>(
 }
 
 async fn commands(call: AuthorizedRequest) -> Result<Workload, Problem> {
+    let own = call.server.command_queue();
     let states = vec![queue::TaskState::Queued, queue::TaskState::Blocked];
     let filter =
-        queue::Filter { queue: Some(COMMAND_QUEUE.into()), states, ..queue::Filter::default() };
+        queue::Filter { queue: Some(own.as_str().into()), states, ..queue::Filter::default() };
     let waiting = aside(&call, move |queue| queue.tasks(&filter, None, ESTIMATED_MAX)).await?;
-    let is_paused = call
-        .server
-        .queue
-        .look(|table| table.queue(COMMAND_QUEUE).is_some_and(|queue| queue.paused));
+    let is_paused =
+        call.server.queue.look(|table| table.queue(&own).is_some_and(|queue| queue.paused));
     let now = SystemTime::now().into();
     let due = waiting.tasks.into_iter().filter(|task| !is_paused && task.run_at <= now);
     let mut workload = call.server.commands.workload(due.map(|task| task.kind).collect()).await;

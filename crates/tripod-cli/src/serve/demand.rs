@@ -5,11 +5,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use axum::http::Method;
+use futures_util::future::join_all;
 use tripod::queue::DurableQueue;
 use tripod_api::{Demand, LeaseRequest, Problem, Time, Workers};
 
 use super::route::{AuthorizedRequest, Route};
 use super::tokens::Role;
+use crate::cluster::link::Topic;
 use crate::units::unix_ms;
 
 /// How many names to keep for each queue.
@@ -34,11 +36,40 @@ pub(super) fn route() -> Route {
 }
 
 async fn list(call: AuthorizedRequest) -> Result<Workers, Problem> {
-    let demands = &call.server.demands;
-    Ok(Workers { since: demands.since, queues: demands.lock().values().cloned().collect() })
+    let mut all = call.server.demands.list();
+    let Some(membership) = &call.server.membership else { return Ok(all) };
+    let mut others = membership.cluster.status().members;
+    others.retain(|other| other.trouble.is_none() && other.member != *membership.cluster.own());
+    let answers =
+        join_all(others.iter().map(|other| membership.ask(&other.member, Topic::Workers, b"")))
+            .await;
+    for other in
+        answers.iter().flatten().filter_map(|answer| serde_json::from_slice::<Workers>(answer).ok())
+    {
+        all.since = all.since.max(other.since);
+        all.queues.extend(other.queues);
+    }
+    all.queues
+        .sort_by(|one, other| one.queue.cmp(&other.queue).then(other.asked_at.cmp(&one.asked_at)));
+    all.queues.dedup_by(|earlier, latest| {
+        let is_same = earlier.queue == latest.queue;
+        if is_same {
+            latest.waiting += earlier.waiting;
+            earlier.workers.retain(|worker| !latest.workers.contains(worker));
+            latest.workers.append(&mut earlier.workers);
+            latest.workers.truncate(WORKERS_MAX);
+        }
+        is_same
+    });
+    Ok(all)
 }
 
 impl Demands {
+    /// The requests to this server.
+    pub(super) fn list(&self) -> Workers {
+        Workers { since: self.since, queues: self.lock().values().cloned().collect() }
+    }
+
     pub(super) fn new() -> Self {
         Self { since: now(), queues: Mutex::default() }
     }

@@ -8,6 +8,7 @@ use std::io;
 use std::path::Path;
 
 use rustix::fs::{Mode, OFlags, openat};
+use tripod::queue::cluster::{FOLDER, is_member};
 
 use super::commands::output_log;
 use super::{OUTPUT, tokens};
@@ -41,6 +42,9 @@ pub(crate) fn close(directory: &Path) -> io::Result<Closed> {
         let name = entry?.file_name();
         match name.to_str() {
             Some(OUTPUT) => close_outputs(&folder)?,
+            Some(FOLDER) if is_member(directory) => {
+                drop(private::close_to_others(&open_within(&folder, FOLDER, OFlags::DIRECTORY)?)?)
+            }
             Some(name) if is_server_file(name) => close_file(&folder, name)?,
             _ => has_other_things = true,
         }

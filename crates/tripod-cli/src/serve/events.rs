@@ -12,7 +12,9 @@ use serde::Serialize;
 use serde_json::json;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::watch;
 use tripod::queue::Change;
+use tripod::queue::cluster::Cluster;
 use tripod_api::limits::QUEUE_CHARS_MAX;
 use tripod_api::{EventFilter, Missed, Problem, ProblemKind, TaskEvent};
 
@@ -58,11 +60,14 @@ fn covers(filter: &EventFilter, change: &Change) -> bool {
 }
 
 async fn events(call: AuthorizedRequest) -> Result<Response, Problem> {
-    let filter = EventFilter::from_query(call.query()).map_err(|error| malformed(&error))?;
-    if let Some(queue) = &filter.queue {
+    let mut filter = EventFilter::from_query(call.query()).map_err(|error| malformed(&error))?;
+    if let Some(queue) = &mut filter.queue {
+        call.server.resolve(queue);
         super::queues::find(&call.server.queue, queue)?;
     }
-    let listener = Listener { changes: call.server.queue.changes(), filter, server: call.server };
+    let gaps = call.server.cluster().map_or_else(|| watch::channel(()).1, Cluster::gaps);
+    let listener =
+        Listener { gaps, changes: call.server.queue.changes(), filter, server: call.server };
     // Tells the client that it receives all events from now on.
     let begin = match call.head.headers.contains_key("last-event-id") {
         // The client has reconnected, and earlier events are not stored.
@@ -86,6 +91,8 @@ async fn events(call: AuthorizedRequest) -> Result<Response, Problem> {
 
 struct Listener {
     changes: Receiver<Change>,
+    /// Closed on a single server.
+    gaps: watch::Receiver<()>,
     filter: EventFilter,
     server: Arc<Server>,
 }
@@ -98,6 +105,7 @@ impl Listener {
         loop {
             let change = tokio::select! {
                 change = self.changes.recv() => change,
+                Ok(()) = self.gaps.changed() => Err(RecvError::Lagged(0)),
                 () = &mut silence => {
                     let is_over = self.server.is_stopping();
                     return (!is_over).then(|| Bytes::from_static(b":\n\n"));

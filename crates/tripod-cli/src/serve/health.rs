@@ -10,7 +10,10 @@ use tripod::metrics::http;
 use tripod::queue::{Claim, DurableQueue, LeaseRequest, QueueError, TaskId};
 use tripod_api::{Problem, ProblemKind};
 
+use super::ServeError;
+use super::members::own_status;
 use super::route::{AuthorizedRequest, Route};
+use super::server::Server;
 use super::tokens::Role;
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -18,6 +21,9 @@ const JSON: &str = "application/json";
 
 /// How often to check whether the disk has failed. Requests that write notice it immediately.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// A member is ready if it was up to date this recently.
+const STALENESS_MAX: Duration = Duration::from_secs(3);
 
 /// The size of the test write: larger than most tasks in the log.
 const SMALL_TASK_BYTES: usize = 1024;
@@ -49,6 +55,17 @@ async fn alive(_: AuthorizedRequest) -> Result<Response, Problem> {
 async fn ready(call: AuthorizedRequest) -> Result<Response, Problem> {
     if call.server.is_stopping() {
         return Err(Problem::new(ProblemKind::Unavailable, "the server is stopping"));
+    }
+    if let Some(cluster) = call.server.cluster() {
+        let trouble = match cluster.staleness().is_some_and(|age| age < STALENESS_MAX) {
+            true => own_status(cluster).and_then(|own| own.trouble),
+            false => Some("it reaches no majority, or is behind".to_owned()),
+        };
+        let Some(trouble) = trouble else { return Ok(text(TEXT, "ready\n")) };
+        return Err(Problem::new(
+            ProblemKind::Unavailable,
+            format!("this member is not ready: {trouble}"),
+        ));
     }
     // A test write adds an entry to the log, so only do it after the disk was full.
     let is_disk_full = &call.server.is_disk_full;
@@ -88,11 +105,14 @@ fn unless_refused<T>(answer: Result<T, QueueError>) -> Result<(), QueueError> {
 }
 
 /// Waits until the queue has failed permanently, and returns the error.
-pub(super) async fn failure(queue: &DurableQueue) -> QueueError {
+pub(super) async fn failure(server: &Server) -> ServeError {
+    if let Some(membership) = &server.membership {
+        return membership.end().await;
+    }
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
-        if let Err(error @ QueueError::Broken(_)) = check_writer(queue).await {
-            return error;
+        if let Err(error @ QueueError::Broken(_)) = check_writer(&server.queue).await {
+            return ServeError::Failed(error);
         }
     }
 }

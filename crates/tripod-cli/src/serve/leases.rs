@@ -9,8 +9,8 @@ use axum::http::Method;
 use futures_util::future::{Either, join_all, select};
 use tripod::queue::{self, Answers, Claim, QueueError, Refusal, Table, TaskId};
 use tripod_api::{
-    COMMAND_QUEUE, Completions, Failures, Heartbeats, LeaseRequest, Leases, Problem, ProblemKind,
-    Releases, TaskAnswers,
+    Completions, Failures, Heartbeats, LeaseRequest, Leases, Problem, ProblemKind, Releases,
+    TaskAnswers, is_command_queue,
 };
 
 use super::answer::split_off_rest;
@@ -55,7 +55,7 @@ async fn lease(call: AuthorizedRequest, request: LeaseRequest) -> Result<Leases,
             "give at least one of `queues`, `tasks_max` from 1 to 1000, and `wait_ms` up to 60000";
         return Err(Problem::new(ProblemKind::Invalid, detail));
     }
-    if request.queues.iter().any(|queue| queue == COMMAND_QUEUE) {
+    if request.queues.iter().any(|queue| is_command_queue(queue)) {
         let detail = "the queue `commands` is reserved for the server itself";
         return Err(Problem::new(ProblemKind::Invalid, detail));
     }

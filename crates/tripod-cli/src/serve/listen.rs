@@ -152,7 +152,7 @@ impl ConnectionContext {
 
 /// Waits if the system lacks resources for another connection. Other errors, such as a client that
 /// has disconnected, need no wait.
-async fn wait_on_shortage(error: &io::Error) {
+pub(crate) async fn wait_on_shortage(error: &io::Error) {
     if crate::process::is_shortage(error) {
         tracing::warn!(%error, "cannot accept connections for now");
         tokio::time::sleep(SHORTAGE_PAUSE).await;

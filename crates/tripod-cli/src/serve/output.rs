@@ -11,16 +11,18 @@ use axum::body::{Body, Bytes};
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::response::Response;
 use futures_util::stream;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use tripod::queue::{DurableQueue, TaskId, TaskInfo};
-use tripod_api::{COMMAND_QUEUE, OutputRange, Problem, ProblemKind, Stream};
+use tripod_api::{ANY_MEMBER, OutputRange, Problem, ProblemKind, Stream, is_command_queue};
 
 use super::commands::{Attempt, output_log};
 use super::events::UNBUFFERED;
 use super::route::{AuthorizedRequest, Route};
 use super::server::Server;
-use super::tasks;
 use super::tokens::Role;
+use super::{tasks, worker};
+use crate::cluster::link::Topic;
 
 /// The size of the parts in which files are read.
 const PART_BYTES: usize = 64 << 10;
@@ -62,11 +64,23 @@ async fn output(call: AuthorizedRequest) -> Result<Response, Problem> {
     let id = tasks::number(&call)?;
     let range = OutputRange::from_query(call.query()).map_err(|error| tasks::malformed(&error))?;
     let task = call.server.queue.task(id).ok_or_else(|| tasks::unknown(id))?;
-    if *task.queue != *COMMAND_QUEUE {
+    if !is_command_queue(&task.queue) {
         let detail = format!("task {id} is not a command, so the server has no output of it");
         return Err(Problem::new(ProblemKind::WrongState, detail));
     }
-    let reader = Reader { server: call.server, id, attempt: task.attempts, range };
+    let place = Place {
+        task: id.get(),
+        attempt: task.attempts,
+        is_err: range.stream == Stream::Err,
+        from: range.from,
+    };
+    // Once the answer has begun, an error can only cut it off.
+    if call.server.membership.is_some() && task.attempts > 0 {
+        fetch(&call.server, &task, place)
+            .await
+            .map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
+    }
+    let reader = Reader { server: call.server, place, follows: range.follow };
     let parts = stream::try_unfold(reader, async |mut reader| {
         let part = reader.next().await?;
         Ok::<_, io::Error>(part.map(|part| (part, reader)))
@@ -78,14 +92,25 @@ async fn output(call: AuthorizedRequest) -> Result<Response, Problem> {
     Ok(response)
 }
 
-/// The position of a client in the output of a task.
+/// A client that reads the output of a task.
 #[derive(Debug)]
 struct Reader {
     server: Arc<Server>,
-    id: TaskId,
-    attempt: u32,
-    range: OutputRange,
+    place: Place,
+    follows: bool,
 }
+
+/// A position in the output of a task.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Place {
+    task: u64,
+    attempt: u32,
+    is_err: bool,
+    from: u64,
+}
+
+/// Bytes of output, and the position after them.
+type Part = (Vec<u8>, u64);
 
 impl Reader {
     /// Returns the next part; `None` at the end.
@@ -93,17 +118,16 @@ impl Reader {
         loop {
             // Read the state of the task before the file. Otherwise, output that was written
             // shortly before its end could be missed.
-            let task = self.server.queue.task(self.id);
-            let (files, mut from) = (self.files(), self.range.from);
-            let reading = move || read(&files, &mut from).map(|part| (part, from));
-            let read = tokio::task::spawn_blocking(reading).await;
-            let (part, from) = read.map_err(io::Error::other)??;
-            self.range.from = from;
+            let task = self.server.queue.task(TaskId::new(self.place.task));
+            let (part, from) = match &task {
+                Some(task) if task.attempts > 0 => fetch(&self.server, task, self.place).await?,
+                _ => self.place.read(&self.server).await?,
+            };
+            self.place.from = from;
             if !part.is_empty() {
                 return Ok(Some(part.into()));
             }
-            if !self.range.follow || !self.may_continue(task.as_ref()) || self.server.is_stopping()
-            {
+            if !self.follows || !self.may_continue(task.as_ref()) || self.server.is_stopping() {
                 return Ok(None);
             }
             self.server.sleep(CHECK_EVERY).await;
@@ -113,30 +137,98 @@ impl Reader {
     /// Whether more output may follow, perhaps of another attempt.
     fn may_continue(&mut self, task: Option<&TaskInfo>) -> bool {
         let Some(task) = task else { return false };
-        if task.attempts > self.attempt {
-            (self.attempt, self.range.from) = (task.attempts, 0);
+        if task.attempts > self.place.attempt {
+            (self.place.attempt, self.place.from) = (task.attempts, 0);
             return true;
         }
         !task.state.is_final()
     }
+}
 
-    /// The files that may contain the stream: its own file, and the one for both streams.
-    fn files(&self) -> Vec<PathBuf> {
-        let attempt = Attempt { id: self.id.get(), number: self.attempt };
-        let files = |is_joined| output_log::files(&self.server.output, attempt, is_joined);
-        match self.range.stream {
-            Stream::Out => {
-                files(true).into_iter().chain(files(false).into_iter().take(1)).collect()
-            }
-            Stream::Err => files(false).into_iter().skip(1).collect(),
+impl Place {
+    async fn read(mut self, server: &Server) -> io::Result<Part> {
+        let attempt = Attempt { id: self.task, number: self.attempt };
+        let files = |is_joined| output_log::files(&server.output, attempt, is_joined).into_iter();
+        // The stream is in its own file, or in the one for both.
+        let files: Vec<_> = match self.is_err {
+            false => files(true).chain(files(false).take(1)).collect(),
+            true => files(false).skip(1).collect(),
+        };
+        tokio::task::spawn_blocking(move || Ok((read(&files, &mut self.from)?, self.from))).await?
+    }
+}
+
+/// Reads from the member that has run a command.
+async fn fetch(server: &Server, task: &TaskInfo, place: Place) -> io::Result<Part> {
+    let Some(membership) = &server.membership else { return place.read(server).await };
+    let members = membership.cluster.status().members;
+    let ask = async |name: &str| {
+        if server.name() == Some(name) {
+            return place.read(server).await;
+        }
+        let status = members
+            .iter()
+            .find(|status| *status.member.name == *name)
+            .ok_or_else(|| io::Error::other("it was removed"))?;
+        let answer =
+            membership.ask(&status.member, Topic::Output, &serde_json::to_vec(&place)?).await?;
+        let (from, part) = answer.split_first_chunk().ok_or(io::ErrorKind::InvalidData)?;
+        Ok((part.to_vec(), u64::from_le_bytes(*from)))
+    };
+    if let Some(name) = runner(server, task) {
+        return ask(&name).await.map_err(|error| {
+            io::Error::other(format!(
+                "cannot get the output from member {name}, which has run the command: {error}"
+            ))
+        });
+    }
+    for status in &members {
+        if status.trouble.is_none()
+            && let Ok(part) = ask(&status.member.name).await
+            && !part.0.is_empty()
+        {
+            return Ok(part);
         }
     }
+    Ok((Vec::new(), place.from))
+}
+
+/// The member of the last attempt. A cancelled command does not tell.
+fn runner(server: &Server, task: &TaskInfo) -> Option<String> {
+    let pinned =
+        task.queue.split_once('@').map(|(_, member)| member).filter(|member| *member != ANY_MEMBER);
+    let failure = server.queue.look(|table| {
+        table.failures(task.id)?.last().filter(|last| last.attempt == task.attempts).cloned()
+    });
+    let result: Value = task
+        .end
+        .as_ref()
+        .and_then(|end| serde_json::from_slice(&end.result).ok())
+        .unwrap_or_default();
+    let member = pinned
+        .or_else(|| worker::member_of(&task.lease.as_ref()?.worker))
+        .or_else(|| result["member"].as_str())
+        .or_else(|| worker::member_of(&failure.as_ref()?.worker));
+    member.map(str::to_owned)
+}
+
+/// Answers [`fetch`] of another member.
+pub(super) async fn answer(server: &Server, question: &[u8]) -> io::Result<Vec<u8>> {
+    let (part, from) = serde_json::from_slice::<Place>(question)?.read(server).await?;
+    Ok([&from.to_le_bytes()[..], &part].concat())
 }
 
 /// Regularly removes the output of commands whose tasks are no longer stored.
 pub(super) async fn sweep(server: Arc<Server>) {
     while !server.is_stopping() {
         let (queue, folder) = (server.queue.clone(), server.output.clone());
+        // A member that is behind may not know of a task yet.
+        if let Some(cluster) = server.cluster()
+            && cluster.catch_up().await.is_err()
+        {
+            server.sleep(100 * CHECK_EVERY).await;
+            continue;
+        }
         let swept = tokio::task::spawn_blocking(move || remove_forgotten(&queue, &folder)).await;
         if let Ok(Err(error)) = swept {
             tracing::warn!(%error, "cannot remove old output of commands");

@@ -162,7 +162,7 @@ async fn schedules(call: AuthorizedRequest) -> Result<ScheduleStates, Problem> {
 async fn schedule(call: AuthorizedRequest, new: NewSchedule) -> Result<ScheduleState, Problem> {
     let name = call.name();
     allow_schedule_change(&call, name)?;
-    let task = command_queue::accept(&call.caller, new.task)?;
+    let task = command_queue::accept_at(&call, new.task)?;
     let task = wire::new_task(&task);
     let next = call.server.queue.schedule(name, &new.cron, &new.zone, task).await;
     next.map_err(|error| wire::problem(&error))?;

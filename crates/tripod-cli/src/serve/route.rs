@@ -26,6 +26,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tripod::Reservation;
+use tripod::queue::cluster::Cluster;
 use tripod_api::limits::BODY_BYTES_MAX;
 use tripod_api::{Problem, ProblemKind};
 
@@ -37,7 +38,7 @@ use super::memory::{COPIES, SMALL_BYTES};
 use super::openapi::{self, schema_of};
 use super::server::Server;
 use super::tokens::Role;
-use super::{body, head, history, tasks};
+use super::{body, freshness, head, history, tasks, tokens, wire};
 
 type Answer = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
 pub(super) type MakeSchema = fn(&mut SchemaGenerator) -> Schema;
@@ -100,6 +101,8 @@ pub(super) struct Route {
     /// Whether the response can be dropped at any time, because the request changes nothing or is
     /// undone.
     is_abortable: bool,
+    /// Whether a member of a cluster answers without asking the others.
+    is_local: bool,
     answer: Box<dyn Fn(AuthorizedRequest, Body) -> Answer + Send + Sync>,
 }
 
@@ -180,6 +183,7 @@ impl Route {
     ) -> Self {
         Self {
             is_abortable: method == Method::GET,
+            is_local: role.is_none() || !path.starts_with("/v1/"),
             method,
             path,
             role,
@@ -206,6 +210,20 @@ impl Route {
     /// Declares that the change is undone if the response is dropped.
     pub(super) fn abortable(self) -> Self {
         Self { is_abortable: true, ..self }
+    }
+
+    /// Declares that it works without a majority.
+    pub(super) fn local(self) -> Self {
+        Self { is_local: true, ..self }
+    }
+
+    /// Adds the parameter `stale` to a route that reads the state of a cluster.
+    pub(super) fn allowing_stale(self) -> Self {
+        if self.is_local || self.method != Method::GET {
+            return self;
+        }
+        let about = "In a cluster: answer from this member's copy, which may be old, even without a majority.";
+        self.parameter("query", "stale", about, serde_json::json!({ "type": "boolean" }))
     }
 
     pub(super) fn status(mut self, status: StatusCode) -> Self {
@@ -241,7 +259,10 @@ impl Route {
             problems.push(ProblemKind::Unavailable);
         }
         if self.method != Method::GET {
-            problems.push(ProblemKind::DiskFull);
+            problems.extend([ProblemKind::DiskFull, ProblemKind::Unconfirmed]);
+        }
+        if !self.is_local {
+            problems.extend([ProblemKind::NoMajority, ProblemKind::Unavailable]);
         }
         if self.body.is_some() {
             problems.extend([
@@ -291,6 +312,18 @@ impl Route {
         }
     }
 
+    /// Waits until a member has all acknowledged changes, if this route needs them.
+    async fn catch_up(&self, cluster: &Cluster) -> Result<(), Problem> {
+        // Adding a task reads nothing but the tokens, which may be as old as those of a single server.
+        let only_adds = self.method == Method::POST && self.path == tasks::PATH;
+        if self.is_local
+            || (only_adds && cluster.staleness().is_some_and(|age| age < tokens::AGE_MAX))
+        {
+            return Ok(());
+        }
+        cluster.catch_up().await.map_err(|error| wire::problem(&error))
+    }
+
     /// Handles a request. A waiting request ends when its token is removed.
     async fn try_serve<F>(
         &self,
@@ -302,24 +335,45 @@ impl Route {
     where
         F: Future<Output = Result<Response, Problem>>,
     {
+        let is_stale = match self.method == Method::GET && !self.is_local {
+            true => freshness::take_stale(request.uri_mut()),
+            false => Ok(false),
+        };
+        let caught_up = match server.cluster() {
+            Some(cluster) if matches!(is_stale, Ok(false)) => self.catch_up(cluster).await,
+            _ => Ok(()),
+        };
         let caller = match self.role {
             Some(role) => Caller::admit(listener_kind, &server.tokens, request.headers(), role)?,
             None => Caller::anonymous(&server.tokens),
         };
-        let named = match self.path.contains('{') {
+        // Only now, since the text names the members.
+        let is_stale = caught_up.and(is_stale)?;
+        let mut named = match self.path.contains('{') {
             true => named(&mut request).await?,
             false => None,
         };
         let (head, body) = request.into_parts();
         let checked = head::check(&self.parameters, &head, named.as_deref());
         checked.map_err(|excess| body::too_long(&excess))?;
-        let (server, memory) = (Arc::clone(server), None);
-        let call = AuthorizedRequest { server, caller: caller.clone(), head, named, memory };
-        let response = tokio::select! {
+        if let Some(queue) = named.as_mut().filter(|_| self.path.starts_with("/v1/queues/")) {
+            server.resolve(queue);
+        }
+        let call = AuthorizedRequest {
+            server: Arc::clone(server),
+            caller: caller.clone(),
+            head,
+            named,
+            memory: None,
+        };
+        let mut response = tokio::select! {
             biased;
             response = answer(call, body) => response?,
             problem = caller.expired(), if self.is_abortable => return Err(problem),
         };
+        if let Some(cluster) = server.cluster() {
+            freshness::describe(cluster, is_stale, response.headers_mut());
+        }
         Ok(response.map(|body| caller.hold(body)))
     }
 }
@@ -378,7 +432,8 @@ async fn named(request: &mut Request) -> Result<Option<String>, Problem> {
 /// Creates the response for a problem.
 pub(super) fn refuse(problem: &Problem) -> Response {
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    if status.is_server_error() {
+    // An outage would add a line for each request; the log has its beginning.
+    if status.is_server_error() && problem.kind != ProblemKind::NoMajority {
         tracing::warn!(%status, "{problem}");
     }
     let mut response = Response::new(Body::from(serde_json::to_vec(problem).unwrap_or_default()));
@@ -389,7 +444,10 @@ pub(super) fn refuse(problem: &Problem) -> Response {
         ProblemKind::Unauthorized => {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
-        ProblemKind::QueueFull | ProblemKind::MemoryFull | ProblemKind::Unavailable => {
+        ProblemKind::QueueFull
+        | ProblemKind::MemoryFull
+        | ProblemKind::Unavailable
+        | ProblemKind::NoMajority => {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
         _ => {}

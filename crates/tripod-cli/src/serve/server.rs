@@ -2,16 +2,19 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tripod::MetricsCollector;
 use tripod::metrics::Sampler;
 use tripod::queue::DurableQueue;
+use tripod::queue::cluster::Cluster;
+use tripod_api::{COMMAND_QUEUE, command_queue_of};
 
 use super::commands::Commands;
 use super::demand::Demands;
+use super::member::Membership;
 use super::memory::Memory;
 use super::tokens::Tokens;
 
@@ -19,6 +22,8 @@ use super::tokens::Tokens;
 #[derive(Debug)]
 pub(super) struct Server {
     pub(super) queue: DurableQueue,
+    /// `None` for a single server.
+    pub(super) membership: Option<Membership>,
     pub(super) tokens: Arc<Tokens>,
     pub(super) metrics: MetricsCollector,
     /// Records the metrics, and streams them to dashboards; `None` if it could not be started.
@@ -28,7 +33,7 @@ pub(super) struct Server {
     pub(super) output: PathBuf,
     pub(super) demands: Demands,
     /// The address for a browser on this machine.
-    pub(super) url: String,
+    pub(super) url: OnceLock<String>,
     pub(super) openapi: String,
     /// Budgets for large requests and responses.
     pub(super) memory: Memory,
@@ -40,6 +45,27 @@ pub(super) struct Server {
 }
 
 impl Server {
+    pub(super) fn cluster(&self) -> Option<&Cluster> {
+        self.membership.as_ref().map(|membership| &membership.cluster)
+    }
+
+    /// Its name in its cluster.
+    pub(super) fn name(&self) -> Option<&str> {
+        self.cluster().map(|cluster| &*cluster.own().name)
+    }
+
+    /// The queue of the commands that only this server runs.
+    pub(super) fn command_queue(&self) -> String {
+        self.name().map_or_else(|| COMMAND_QUEUE.to_owned(), command_queue_of)
+    }
+
+    /// Lets the name `commands` stand for that queue.
+    pub(super) fn resolve(&self, queue: &mut String) {
+        if queue == COMMAND_QUEUE {
+            *queue = self.command_queue();
+        }
+    }
+
     pub(super) fn is_stopping(&self) -> bool {
         *self.is_stopping.borrow()
     }

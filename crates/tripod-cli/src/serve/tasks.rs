@@ -8,7 +8,8 @@ use serde_json::json;
 use tripod::queue::{self, Answers, DurableQueue, QueueError, Table, TaskId, TaskInfo, Timestamp};
 use tripod_api::{
     Added, AddedTasks, BulkAction, COMMAND_QUEUE, NewTask, Problem, ProblemKind, QueryError,
-    Rescheduling, Search, Selection, Submission, Task, TaskAnswer, TaskAnswers, TaskPage, limits,
+    Rescheduling, Search, Selection, Submission, Task, TaskAnswer, TaskAnswers, TaskPage,
+    is_command_queue, limits,
 };
 
 use super::answer::split_off_rest;
@@ -163,7 +164,7 @@ pub(super) async fn add(
 ) -> Result<AddedTasks, Problem> {
     let key = idempotency_key(&call.head.headers)?;
     let queue = &call.server.queue;
-    let accept = |task| command_queue::accept(&call.caller, task);
+    let accept = |task| command_queue::accept_at(&call, task);
     let tasks = match submission {
         Submission::One(task) => vec![add_one(queue, accept(*task)?, key).await?],
         Submission::All(all) if key.is_none() => {
@@ -266,8 +267,14 @@ async fn find(
 
 /// The search as far as the caller may make it: the payload of a command has the values of its variables.
 pub(super) fn permitted(call: &AuthorizedRequest, search: &Search) -> queue::Search {
-    let search = queue::Search::from(wire::filter(&search.filter)).containing(&search.text);
-    if call.caller.may_run_commands() { search } else { search.except_payloads_of(COMMAND_QUEUE) }
+    let mut filter = search.filter.clone();
+    filter.queue.iter_mut().for_each(|queue| call.server.resolve(queue));
+    let search = queue::Search::from(wire::filter(&filter)).containing(&search.text);
+    if call.caller.may_run_commands() {
+        search
+    } else {
+        search.except_payloads_of(is_command_queue)
+    }
 }
 
 pub(super) fn malformed(error: &QueryError) -> Problem {
@@ -304,7 +311,11 @@ pub(super) fn unknown(id: TaskId) -> Problem {
 async fn show(call: AuthorizedRequest) -> Result<Task, Problem> {
     let id = number(&call)?;
     let mut task = look_up(&call, id)?;
-    if let Some(holder) = task.lease.as_mut().filter(|_| task.command.is_some()) {
+    if let Some(holder) = task
+        .lease
+        .as_mut()
+        .filter(|holder| task.command.is_some() && holder.worker == worker::name(&call.server))
+    {
         holder.progress = worker::progress(&call.server, id).await;
     }
     Ok(task)
@@ -399,7 +410,7 @@ fn refused(call: &AuthorizedRequest, ids: &[TaskId]) -> Vec<Option<Problem>> {
         return vec![None; ids.len()];
     };
     let refuse = |table: &Table, id| match table.state_of(id) {
-        Some((queue, _)) => (**queue == *COMMAND_QUEUE).then(|| problem.clone()),
+        Some((queue, _)) => is_command_queue(queue).then(|| problem.clone()),
         // The task may have become a command meanwhile, so the check does not depend on the queue.
         None => Some(unknown(id)),
     };

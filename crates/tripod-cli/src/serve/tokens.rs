@@ -2,7 +2,7 @@
 //! are stored.
 //!
 //! `tripod token` writes the file, and a running server reads it again when it has changed
-//! ([`current`]).
+//! ([`current`]). A cluster keeps the same text in its log ([`shared`]).
 
 use std::fs::{File, Metadata};
 use std::io::BufReader;
@@ -17,17 +17,20 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
+use tripod::queue::cluster::is_member;
 use tripod_api::Time;
 
 use crate::printable::one_line;
 use crate::private;
-pub(super) use current::Tokens;
+pub(super) use current::{AGE_MAX, Tokens};
+pub(crate) use shared::{ROUTE, Replacement, export, link_socket};
 
 mod current;
 pub(super) mod sessions;
+mod shared;
 
 /// The file, in the directory of a server.
-pub(super) const FILE: &str = "tokens.json";
+pub(crate) const FILE: &str = "tokens.json";
 
 /// The role of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
@@ -115,6 +118,12 @@ pub(crate) enum TokenError {
     Gone { path: PathBuf },
     #[error("the system gives no random numbers")]
     NoRandomness,
+    #[error("the tokens of a cluster are managed through a running member; start this one first")]
+    Stopped,
+    #[error("cannot read the tokens of the cluster: {0}")]
+    Unreadable(#[from] serde_json::Error),
+    #[error(transparent)]
+    Member(#[from] crate::client::ClientError),
 }
 
 /// Lists the tokens of a directory.
@@ -124,6 +133,9 @@ pub(crate) enum TokenError {
 pub(crate) fn list(directory: &Path) -> Result<Vec<Token>, TokenError> {
     if let Err(error) = directory.metadata() {
         return Err(TokenError::File { path: directory.to_owned(), error });
+    }
+    if is_member(directory) {
+        return Ok(shared::fetch(directory)?.tokens);
     }
     Ok(read(&path(directory))?.unwrap_or(Stored::NEVER).tokens)
 }
@@ -187,8 +199,11 @@ pub(crate) fn allow_without_token(directory: &Path) -> Result<(), TokenError> {
 /// Changes the file, unless `change` fails.
 fn change<T>(
     directory: &Path,
-    change: impl FnOnce(&mut Stored) -> Result<T, TokenError>,
+    change: impl Fn(&mut Stored) -> Result<T, TokenError>,
 ) -> Result<T, TokenError> {
+    if is_member(directory) {
+        return shared::change(directory, change);
+    }
     let path = path(directory);
     let failed = |error| TokenError::File { path: path.clone(), error };
     let folder = File::open(directory).map_err(failed)?;
@@ -196,19 +211,8 @@ fn change<T>(
     folder.lock().map_err(failed)?;
     let mut stored = read(&path)?.unwrap_or(Stored::NEVER);
     let changed = change(&mut stored)?;
-    write(directory, &path, &stored).map_err(failed)?;
+    private::write_json(directory, &path, &stored).map_err(failed)?;
     Ok(changed)
-}
-
-fn write(directory: &Path, path: &Path, stored: &Stored) -> io::Result<()> {
-    // `tempfile` creates private files.
-    let mut file = tempfile::NamedTempFile::new_in(directory)?;
-    serde_json::to_writer_pretty(&mut file, stored)?;
-    // Otherwise, the server of another user could not read a file that root has written.
-    private::give_to_owner_of(directory, file.as_file())?;
-    file.as_file().sync_all()?;
-    file.persist(path)?;
-    File::open(directory)?.sync_all()
 }
 
 fn path(directory: &Path) -> PathBuf {
@@ -222,7 +226,7 @@ fn read(path: &Path) -> Result<Option<Stored>, TokenError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file.map_err(failed)?,
     };
-    let owner = |metadata: io::Result<Metadata>| Ok(metadata.map_err(failed)?.uid());
+    let owner = |metadata: io::Result<Metadata>| metadata.map(|own| own.uid()).map_err(failed);
     // A user who can write this file can run commands as the server. The owner of the directory can
     // do so anyway.
     let directory = path.parent().unwrap_or(path);

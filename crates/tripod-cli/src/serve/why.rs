@@ -6,8 +6,8 @@ use std::time::SystemTime;
 use axum::http::Method;
 use tripod::queue::{self, Obstacle, TaskId, Timestamp};
 use tripod_api::{
-    COMMAND_QUEUE, Dependents, FailedAttempt, FailedAttempts, Problem, ProblemKind, Reason,
-    ReasonKind, Why,
+    Dependents, FailedAttempt, FailedAttempts, Problem, ProblemKind, Reason, ReasonKind, Why,
+    command_queue_of,
 };
 
 use super::route::{AuthorizedRequest, Route};
@@ -58,7 +58,7 @@ async fn why(call: AuthorizedRequest) -> Result<Why, Problem> {
     let now = Timestamp::from(SystemTime::now());
     let found = call.server.queue.look(|table| Some((table.task(id)?, table.why(id, now)?)));
     let (task, reasons) = found.ok_or_else(|| tasks::unknown(id))?;
-    let (state, is_command) = (task.state, *task.queue == *COMMAND_QUEUE);
+    let (state, is_command) = (task.state, *task.queue == *call.server.command_queue());
     let mut reasons: Vec<_> = reasons.iter().map(reason).collect();
     let held = call.server.commands_held.lock().unwrap_or_else(PoisonError::into_inner).clone();
     // If commands cannot run, a running task is still leased by an earlier server.
@@ -66,6 +66,15 @@ async fn why(call: AuthorizedRequest) -> Result<Why, Problem> {
     if let Some(error) = held.filter(|_| is_command && is_due) {
         let detail = format!("waiting until the server can run commands: {error}");
         reasons.insert(0, Reason { kind: ReasonKind::Other, detail, until: None });
+    }
+    for status in call.server.cluster().into_iter().flat_map(|cluster| cluster.status().members) {
+        let name = &status.member.name;
+        if let Some(trouble) =
+            status.trouble.filter(|_| is_due && *task.queue == *command_queue_of(name))
+        {
+            let detail = format!("waiting for member {name}: {trouble}");
+            reasons.insert(0, Reason { kind: ReasonKind::Other, detail, until: None });
+        }
     }
     Ok(Why { task: id.get(), state: wire::state(state), reasons })
 }

@@ -21,7 +21,11 @@ use tripod_api::{
 use super::command_queue::stored_command;
 use crate::units::whole_ms;
 
-/// Converts a task that [`accept`](super::command_queue::accept) has checked.
+const WITHOUT_MAJORITY: &str = "\
+All acknowledged tasks are safe. Work goes on by itself when a majority is back.
+Old data can be read with --stale, or ?stale=true. If the members are lost for good: tripod cluster recover --help";
+
+/// Converts a task that [`accept_at`](super::command_queue::accept_at) has checked.
 pub(super) fn new_task(task: &NewTask) -> queue::NewTask {
     let NewTask {
         queue,
@@ -340,6 +344,13 @@ pub(super) fn problem(error: &QueueError) -> Problem {
     let kind = match error {
         QueueError::Refused(refusal) => return refused(refusal),
         QueueError::DiskFull(_) => ProblemKind::DiskFull,
+        QueueError::NoMajority(outage) => {
+            return Problem::new(
+                ProblemKind::NoMajority,
+                format_args!("{outage}\n{WITHOUT_MAJORITY}"),
+            );
+        }
+        QueueError::Unconfirmed => ProblemKind::Unconfirmed,
         QueueError::TooLarge { .. } => ProblemKind::TooLarge,
         QueueError::MemoryFull { .. } => ProblemKind::MemoryFull,
         QueueError::BadName { .. } | QueueError::Recurrence(_) => ProblemKind::Invalid,
@@ -357,6 +368,7 @@ fn refused(refusal: &Refusal) -> Problem {
         Refusal::UnknownTask { .. } => ProblemKind::UnknownTask,
         Refusal::LeaseLost { .. } => ProblemKind::LeaseLost,
         Refusal::NeedsCancelled { .. } | Refusal::WrongState { .. } => ProblemKind::WrongState,
+        Refusal::Cluster { .. } => ProblemKind::Membership,
         Refusal::UnknownSchedule { .. } => ProblemKind::UnknownSchedule,
         _ => ProblemKind::Invalid,
     };

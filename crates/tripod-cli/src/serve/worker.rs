@@ -4,6 +4,7 @@
 //! A command that is running when the server ends, even by a crash, runs again after the next start and loses
 //! no attempt.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::sync::atomic::Ordering;
@@ -13,32 +14,52 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
 use tripod::queue::{
-    AfterFailure, Claim, DurableQueue, Filter, Lease, LeaseRequest, QueueError, QueueSettings,
-    TaskId, TaskState,
+    AfterFailure, Claim, DurableQueue, Filter, Lease, LeaseInfo, LeaseRequest, QueueError,
+    QueueSettings, TaskId, TaskState,
 };
-use tripod_api::{COMMAND_QUEUE, Command, RawValue, Task};
+use tripod_api::{ANY_MEMBER, Command, RawValue, Task, command_queue_of, is_command_queue};
 
 use super::access::lease_owner;
 use super::command_queue::{StoredCommand, decode, stored_command};
 use super::commands::{Attempt, CommandEnd, CommandTask, Ending, Program};
+use super::orphans::{RENEW_EVERY, STOP_AFTER};
 use super::server::Server;
 use crate::units::whole_ms;
 
 /// The progress of a command that was leased ahead, but has not started.
 pub(crate) const WAITS: &str = tripod_api::WAITS_IN_LINE;
 
-/// The name of the server in its leases.
 const NAME: &str = "tripod serve";
 
-/// The duration of a lease; the server renews it three times as often.
-const LEASE: Duration = Duration::from_secs(60);
+/// The duration of a lease; a single server renews it three times as often.
+pub(super) const LEASE: Duration = Duration::from_secs(60);
 
 /// How much later than a command the server may receive a signal that was sent to both.
 const SIGNAL_PATIENCE: Duration = Duration::from_millis(500);
 
 /// How long to wait after an error of the queue.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// The name of the server in its leases.
+pub(super) fn name(server: &Server) -> String {
+    server.name().map_or_else(|| NAME.to_owned(), |member| format!("{NAME} on {member}"))
+}
+
+/// The member that has a name from [`name`].
+pub(super) fn member_of(worker: &str) -> Option<&str> {
+    worker.strip_prefix(NAME)?.strip_prefix(" on ")
+}
+
+/// The queues whose commands the server runs.
+fn queues(server: &Server) -> Vec<String> {
+    [server.command_queue()]
+        .into_iter()
+        .chain(server.name().map(|_| command_queue_of(ANY_MEMBER)))
+        .collect()
+}
 
 /// Runs commands until the server stops. Drops the last `is_open` when all results are recorded.
 ///
@@ -57,6 +78,7 @@ pub(super) async fn work(
         has_taken_over = take_over(&server).await;
     }
     tokio::spawn(stop_cancelled(Arc::clone(&server)));
+    let mut running = HashMap::<TaskId, JoinHandle<()>>::new();
     while !server.is_stopping() {
         let leases = tokio::select! {
             leases = lease(&server) => leases,
@@ -64,10 +86,17 @@ pub(super) async fn work(
         };
         match leases {
             Ok(leases) => {
-                leases.into_iter().for_each(|lease| start(&server, lease, is_open.clone()))
+                running.retain(|_, attempt| !attempt.is_finished());
+                for lease in leases {
+                    // A member that was cut off may not have noticed yet that it has lost an earlier lease.
+                    if let Some(earlier) = running.remove(&lease.task.id) {
+                        let _ = earlier.await;
+                    }
+                    running.insert(lease.task.id, start(&server, lease, is_open.clone()));
+                }
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot run commands for now");
+                warn(&error);
                 server.sleep(PAUSE).await;
             }
         }
@@ -77,9 +106,9 @@ pub(super) async fn work(
 /// Prepares the queue, and returns whether commands can run. If not, `/readyz` and the reasons of
 /// commands report the error.
 pub(super) async fn take_over(server: &Server) -> bool {
-    let error = prepare(&server.queue).await.err();
+    let error = prepare(server).await.err();
     if let Some(error) = &error {
-        tracing::warn!(%error, "cannot run commands for now");
+        warn(error);
         // So that `/readyz` checks whether there is free space again.
         server.is_disk_full.store(true, Ordering::Relaxed);
     }
@@ -88,31 +117,57 @@ pub(super) async fn take_over(server: &Server) -> bool {
     held.is_none()
 }
 
-/// Creates the queue if necessary, and releases the leases of an earlier server.
-async fn prepare(queue: &DurableQueue) -> Result<(), QueueError> {
-    if !queue.queues().iter().any(|queue| &*queue.name == COMMAND_QUEUE) {
-        return queue.configure(COMMAND_QUEUE, QueueSettings::default()).await;
+fn warn(error: &QueueError) {
+    // The log already names the members that are missing.
+    if !matches!(error, QueueError::NoMajority(_)) {
+        tracing::warn!(%error, "cannot run commands for now");
     }
+}
+
+/// Creates the queues if necessary, and releases the leases of an earlier process.
+async fn prepare(server: &Server) -> Result<(), QueueError> {
+    let (queue, worker) = (&server.queue, name(server));
+    for name in queues(server) {
+        if let Some(cluster) = server.cluster() {
+            cluster.reserve_queue(&name).await?;
+        } else if queue.look(|table| table.queue(&name).is_none()) {
+            return queue.configure(name, QueueSettings::default()).await;
+        }
+        let is_own = name == server.command_queue();
+        queue
+            .release(&leases_in(queue, &name, |lease| is_own || *lease.worker == *worker)?)
+            .await?;
+    }
+    Ok(())
+}
+
+/// Some of the leases of a queue.
+pub(super) fn leases_in(
+    queue: &DurableQueue,
+    name: &str,
+    is_wanted: impl Fn(&LeaseInfo) -> bool,
+) -> Result<Vec<Claim>, QueueError> {
     let held = Filter {
-        queue: Some(COMMAND_QUEUE.into()),
+        queue: Some(name.into()),
         states: vec![TaskState::Running, TaskState::Stopping],
         ..Filter::default()
     };
-    let tasks = queue.tasks(&held, None, usize::MAX)?.tasks;
-    let claims = tasks.iter().filter_map(|task| {
-        task.lease.as_ref().map(|lease| Claim { task: task.id, token: lease.token })
-    });
-    queue.release(&claims.collect::<Vec<_>>()).await.map(drop)
+    let tasks = queue.tasks(&held, None, usize::MAX)?.tasks.into_iter();
+    Ok(tasks
+        .filter_map(|task| {
+            Some(Claim { task: task.id, token: task.lease.filter(&is_wanted)?.token })
+        })
+        .collect())
 }
 
 async fn lease(server: &Server) -> Result<Vec<Lease>, QueueError> {
     let room = u32::try_from(server.commands.until_capacity().await).unwrap_or(u32::MAX);
-    let request = LeaseRequest::new([COMMAND_QUEUE], NAME, LEASE).tasks_max(room);
+    let request = LeaseRequest::new(queues(server), name(server), LEASE).tasks_max(room);
     server.queue.lease(&request.owner(lease_owner("server"))).await
 }
 
 /// Submits the command before returning, so that the next capacity includes it.
-fn start(server: &Arc<Server>, lease: Lease, is_open: mpsc::Sender<Infallible>) {
+fn start(server: &Arc<Server>, lease: Lease, is_open: mpsc::Sender<Infallible>) -> JoinHandle<()> {
     let ended = stored_command(&lease.task)
         .and_then(|stored| command(stored, &lease))
         .map(|task| server.commands.run(task));
@@ -124,7 +179,16 @@ fn start(server: &Arc<Server>, lease: Lease, is_open: mpsc::Sender<Infallible>) 
                 if is_interrupted(&server, &end).await {
                     end.ending = Ending::Interrupted;
                 }
-                record_end(&server.queue, claim, &end).await
+                loop {
+                    match record_end(&server, claim, &end).await {
+                        Err(QueueError::NoMajority(_) | QueueError::Unconfirmed)
+                            if !server.is_stopping() =>
+                        {
+                            server.sleep(PAUSE).await
+                        }
+                        recorded => break recorded,
+                    }
+                }
             }
             None => {
                 let error = "the server cannot run this command";
@@ -135,7 +199,7 @@ fn start(server: &Arc<Server>, lease: Lease, is_open: mpsc::Sender<Infallible>) 
             tracing::warn!(task = %claim.task, %error, "cannot record the end of a command");
         }
         drop(is_open);
-    });
+    })
 }
 
 fn command(stored: StoredCommand, lease: &Lease) -> Option<CommandTask> {
@@ -181,7 +245,11 @@ pub(super) async fn progress(server: &Server, id: TaskId) -> Option<Box<RawValue
 
 /// Marks the commands among `tasks` that are leased but not yet started.
 pub(super) async fn mark_waiting(server: &Server, tasks: &mut [Task]) {
-    let is_leased = |task: &&mut Task| task.queue == COMMAND_QUEUE && task.lease.is_some();
+    let own = name(server);
+    let is_leased = |task: &&mut Task| {
+        is_command_queue(&task.queue)
+            && task.lease.as_ref().is_some_and(|lease| lease.worker == own)
+    };
     let mut leased = tasks.iter_mut().filter(is_leased).peekable();
     if leased.peek().is_none() {
         return;
@@ -200,14 +268,30 @@ async fn renew_until_end(
     ended: impl Future<Output = CommandEnd>,
 ) -> CommandEnd {
     let mut ended = std::pin::pin!(ended);
+    let patience =
+        if *lease.task.queue == *server.command_queue() { Duration::MAX } else { STOP_AFTER };
+    let renewing = async { while timeout(patience, renew(server, lease)).await.is_ok() {} };
+    tokio::select! {
+        end = &mut ended => return end,
+        () = renewing => server.commands.cancel(attempt(lease)),
+    }
+    tracing::warn!(task = %lease.claim.task, "stopping a command, since another member may take it over");
+    let end = ended.await;
+    if end.ending == Ending::Cancelled {
+        CommandEnd { ending: Ending::Interrupted, ..end }
+    } else {
+        end
+    }
+}
+
+/// Renews a lease once, when it is time, in as many attempts as that takes.
+async fn renew(server: &Server, lease: &Lease) {
     loop {
-        if let Ok(end) = tokio::time::timeout(LEASE / 3, &mut ended).await {
-            return end;
-        }
+        sleep(server.cluster().map_or(LEASE / 3, |_| RENEW_EVERY)).await;
         match server.queue.heartbeat(&[lease.claim], LEASE).await.as_deref() {
-            Ok([Ok(TaskState::Running)]) => {}
+            Ok([Ok(TaskState::Running)]) => return,
             // The task was cancelled. A disk error, however, is no reason to stop the command.
-            Ok(_) => server.commands.cancel(attempt(lease)),
+            Ok(_) => return server.commands.cancel(attempt(lease)),
             Err(error) => tracing::warn!(task = %lease.claim.task, %error,
                 "cannot extend the lease of a command"),
         }
@@ -228,16 +312,13 @@ async fn is_interrupted(server: &Server, end: &CommandEnd) -> bool {
     server.is_stopping()
 }
 
-async fn record_end(
-    queue: &DurableQueue,
-    claim: Claim,
-    end: &CommandEnd,
-) -> Result<(), QueueError> {
+async fn record_end(server: &Server, claim: Claim, end: &CommandEnd) -> Result<(), QueueError> {
+    let queue = &server.queue;
     let reason = end.reason.as_deref().unwrap_or_default();
     tracing::debug!(task = %claim.task, ending = end.ending.name(), reason, "a command has ended");
     match end.ending {
         Ending::Succeeded => {
-            let result = json!({
+            let mut result = json!({
                 "wall_ms": whole_ms(end.wall_time),
                 "user_ms": whole_ms(end.user_time),
                 "system_ms": whole_ms(end.system_time),
@@ -246,6 +327,9 @@ async fn record_end(
                 "output_bytes": end.output.kept_bytes,
                 "output_dropped_bytes": end.output.dropped_bytes,
             });
+            if let Some(member) = server.name() {
+                result["member"] = member.into();
+            }
             queue.complete(claim, result.to_string()).await.map(drop)
         }
         Ending::Interrupted | Ending::NotStarted => queue.release(&[claim]).await.map(drop),
@@ -261,7 +345,7 @@ async fn stop_cancelled(server: Arc<Server>) {
     loop {
         match changes.recv().await {
             Ok(change)
-                if change.state == TaskState::Stopping && &*change.queue == COMMAND_QUEUE =>
+                if change.state == TaskState::Stopping && is_command_queue(&change.queue) =>
             {
                 if let Some(task) = server.queue.task(change.task) {
                     server.commands.cancel(Attempt { id: task.id.get(), number: task.attempts });

@@ -6,6 +6,7 @@
 mod book;
 mod browser;
 mod client;
+mod cluster;
 mod commands;
 mod dashboard;
 #[path = "../../../tripod-queue/tests/it/dice.rs"]

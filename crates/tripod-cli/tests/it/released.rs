@@ -172,3 +172,27 @@ fn settings_mean_the_same() {
         assert_eq!(&found["settings"][name]["value"], was, "{name}");
     }
 }
+
+/// The script `make-member` has made it. Its log has checksums, so this also notices other results of commands.
+#[test]
+fn the_directory_of_a_member_opens() {
+    let bench = Bench::new();
+    unpack(&bench, "member.tar.xz");
+    let server = Server::start(&bench, &["--cluster-listen", "127.0.0.1:0"]);
+    let token = fs::read_to_string(bench.path().join("token")).unwrap();
+    let get = |id| {
+        server
+            .ask(
+                "GET",
+                &format!("/v1/tasks/{id}"),
+                &format!("X-Tripod-Token: {}\r\n", token.trim()),
+                "",
+            )
+            .body
+    };
+    assert_eq!(
+        [1, 2, 3, 4].map(|id| get(id)["state"].clone()),
+        ["succeeded", "dead", "cancelled", "queued"]
+    );
+    assert_eq!(server.post_at_socket("/v1/tasks", &json!({})).body["tasks"][0]["id"], 5);
+}

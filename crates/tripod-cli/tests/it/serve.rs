@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::os::fd::AsFd;
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::path::PathBuf;
 use std::process::{Child, ChildStderr, Command, Output, Stdio};
@@ -65,12 +66,23 @@ impl Server {
         let mut line = String::new();
         // There may be log lines before the one with the address.
         while !line.contains("://") {
-            line.clear();
-            assert!(log.read_line(&mut line).unwrap() > 0, "the server has not started");
+            let last = std::mem::take(&mut line);
+            assert!(log.read_line(&mut line).unwrap() > 0, "the server has not started: {last}");
         }
         let address = line.split("://").nth(1).and_then(|rest| rest.split(' ').next());
         let address = address.expect(&line).to_owned();
         Self { child: Running(Some(child)), log, address, socket: bench.path().join("socket") }
+    }
+
+    /// Passes the log on to that of the test, so that a long one does not block the server.
+    pub(crate) fn forward_log(&self, name: &'static str) {
+        let log = std::fs::File::from(self.log.get_ref().as_fd().try_clone_to_owned().unwrap());
+        std::thread::spawn(move || {
+            BufReader::new(log)
+                .lines()
+                .map_while(Result::ok)
+                .for_each(|line| eprintln!("{name}: {line}"))
+        });
     }
 
     pub(crate) fn ask(&self, method: &str, path: &str, headers: &str, body: &str) -> Reply {

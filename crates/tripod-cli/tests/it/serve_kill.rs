@@ -26,13 +26,13 @@ const WORKERS: usize = 5;
 const PRODUCERS: usize = 3;
 
 /// A client that sends its requests over the same connection.
-struct Client {
+pub(crate) struct Client {
     address: String,
     stream: BufReader<TcpStream>,
 }
 
 impl Client {
-    fn connect(address: &str) -> io::Result<Self> {
+    pub(crate) fn connect(address: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         Ok(Self { address: address.to_owned(), stream: BufReader::new(stream) })
@@ -74,7 +74,7 @@ impl Client {
         match self.ask("POST", path, &body.to_string())? {
             (200 | 201, body) => Ok(Some(body)),
             (409, _) => Ok(None),
-            (503, _) => Err(io::ErrorKind::ConnectionAborted.into()),
+            (503 | 504, _) => Err(io::ErrorKind::ConnectionAborted.into()),
             (status, problem) => panic!("{path} {body}: {status} {problem}"),
         }
     }
@@ -92,7 +92,7 @@ fn claim(task: u64, token: u64) -> Value {
 }
 
 /// Adds tasks until the server has ended.
-fn produce(mut client: Client, tell: &Sender<Event>, mut dice: Dice) -> io::Result<()> {
+pub(crate) fn produce(mut client: Client, tell: &Sender<Event>, mut dice: Dice) -> io::Result<()> {
     loop {
         let attempts = if dice.below(8) == 0 { 3 } else { 1_000_000 };
         let mut task = json!({ "attempts": attempts, "backoff": { "initial_ms": 0, "max_ms": 2 } });
@@ -129,15 +129,19 @@ fn produce(mut client: Client, tell: &Sender<Event>, mut dice: Dice) -> io::Resu
 }
 
 /// A worker that continues with the next server, and remembers tasks that it has not ended.
-struct Worker {
+pub(crate) struct Worker {
     name: String,
     dice: Dice,
     forgotten: Vec<(u64, u64)>,
 }
 
 impl Worker {
+    pub(crate) fn new(number: usize, dice: &mut Dice) -> Self {
+        Self { name: format!("w{number}"), dice: Dice(dice.below(u64::MAX)), forgotten: Vec::new() }
+    }
+
     /// Works until the server has ended.
-    fn work(&mut self, mut client: Client, tell: &Sender<Event>) -> io::Result<()> {
+    pub(crate) fn work(&mut self, mut client: Client, tell: &Sender<Event>) -> io::Result<()> {
         loop {
             let is_short = self.dice.below(8) == 0;
             let duration_ms = if is_short { 5 } else { LEASE_MS };
@@ -245,10 +249,13 @@ fn use_up(server: Server, bench: &Bench, dice: &mut Dice, workers: &mut [Worker]
 }
 
 /// Checks a server against the recorded events.
-fn check(server: &Server, book: &Book) -> Result<(), String> {
+pub(crate) fn check(server: &Server, book: &Book) -> Result<(), String> {
+    // After this, the copy of a member has all that was acknowledged.
+    assert_eq!(server.get("/v1/queues").status, 200);
     let client = RefCell::new(Client::connect(&server.address).unwrap());
     book.check(|task| {
-        let (status, task) = client.borrow_mut().get(&format!("/v1/tasks/{task}")).unwrap();
+        let (status, task) =
+            client.borrow_mut().get(&format!("/v1/tasks/{task}?stale=true")).unwrap();
         if status == 404 {
             return None;
         }
@@ -262,7 +269,7 @@ fn check(server: &Server, book: &Book) -> Result<(), String> {
 }
 
 /// Completes all remaining tasks.
-fn finish(server: &Server, book: &mut Book) -> Result<(), String> {
+pub(crate) fn finish(server: &Server, book: &mut Book) -> Result<(), String> {
     let is_busy = |counts: &Value| {
         ["blocked", "queued", "running", "stopping"].iter().any(|state| counts[state] != 0)
     };
@@ -285,12 +292,7 @@ fn finish(server: &Server, book: &mut Book) -> Result<(), String> {
 fn survive(dice: &mut Dice, rounds: u64) -> Result<usize, String> {
     let bench = Bench::new();
     let mut book = Book::default();
-    let workers = (0..WORKERS).map(|number| Worker {
-        name: format!("w{number}"),
-        dice: Dice(dice.below(u64::MAX)),
-        forgotten: Vec::new(),
-    });
-    let mut workers: Vec<_> = workers.collect();
+    let mut workers: Vec<_> = (0..WORKERS).map(|number| Worker::new(number, dice)).collect();
     let mut command = bench.tripod("serve");
     command.args(["tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]);
     add_shim(&mut command, &bench);

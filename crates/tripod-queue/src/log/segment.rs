@@ -96,6 +96,18 @@ impl SegmentHeader {
     }
 }
 
+/// The only segment in the directory of a member of a cluster: a header of version 2. Every program that would
+/// write there past the cluster refuses it.
+#[cfg(feature = "cluster")]
+pub(crate) fn member_mark(directory: &Path) -> (PathBuf, [u8; SEGMENT_HEADER_BYTES]) {
+    let mut bytes =
+        SegmentHeader { first: 1, is_start: true, key: Key { epoch: 0, salt: 0 } }.encode();
+    bytes[8..10].copy_from_slice(&2_u16.to_le_bytes());
+    let checksum = checksum(&bytes);
+    bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
+    (path(directory, 1), bytes)
+}
+
 /// The checksum of a header, computed with its own four bytes as 0.
 fn checksum(header: &[u8]) -> u32 {
     let before = crc32c::crc32c_append(crc32c::crc32c(&header[..12]), &[0; 4]);

@@ -126,11 +126,19 @@ impl SegmentLog {
     }
 
     /// Whether the active segment has space for `bytes`.
-    fn has_room(&self, bytes: usize) -> bool {
+    pub(crate) fn has_room(&self, bytes: usize) -> bool {
         let Some(last) = self.segments.last().filter(|_| self.active.is_some()) else {
             return false;
         };
         last.end + bytes as u64 <= last.file_bytes
+    }
+
+    /// Ensures that records of this size can be appended.
+    pub(crate) fn make_room(&mut self, bytes: usize) -> Result<(), LogError> {
+        match self.has_room(bytes) {
+            true => Ok(()),
+            false => self.begin(SegmentHeader::new(self.next, self.epoch), bytes),
+        }
     }
 
     /// Starts a segment with space for `bytes`. It supersedes all entries from its first index on
@@ -204,9 +212,7 @@ impl Log for SegmentLog {
         if batch.is_empty() {
             return Ok(());
         }
-        if !self.has_room(batch.records.len()) {
-            self.begin(SegmentHeader::new(self.next, self.epoch), batch.records.len())?;
-        }
+        self.make_room(batch.records.len())?;
         let (Some(file), Some(last)) = (&self.active, self.segments.last_mut()) else {
             unreachable!("a segment was begun");
         };
@@ -320,7 +326,7 @@ impl Drop for SegmentLog {
 }
 
 /// Locks a directory for this process, and creates it if necessary.
-pub(super) fn lock(disk: &dyn Disk, directory: &Path) -> Result<Lock, LogError> {
+pub(crate) fn lock(disk: &dyn Disk, directory: &Path) -> Result<Lock, LogError> {
     let denied = |error: io::Error| {
         let text = format!("cannot write to the log's directory {}: {error}", directory.display());
         LogError::Io(io::Error::new(error.kind(), text))
@@ -350,6 +356,6 @@ fn remove_stale(disk: &dyn Disk, directory: &Path, found: &Scan) -> io::Result<(
     if found.stale.is_empty() { Ok(()) } else { disk.sync_dir(directory) }
 }
 
-fn is_full(error: &io::Error) -> bool {
+pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

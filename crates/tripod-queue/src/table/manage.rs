@@ -157,6 +157,17 @@ impl Table {
         Err(Refusal::QueueInUse { queue: Arc::clone(name), reason: use_.into() })
     }
 
+    /// Gives a queue, if it exists, a name that none has.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn rename_queue(&mut self, old: &str, new: &str) {
+        let Some(place) = self.names.remove(old) else { return };
+        self.names.insert(new.into(), place);
+        self.queues[place as usize].name = new.into();
+        for schedule in self.schedules.values_mut().filter(|own| *own.task.queue == *old) {
+            schedule.task.queue = new.into();
+        }
+    }
+
     /// Updates the queue index of tasks after the queue at `removed` is gone.
     fn move_queues(&mut self, removed: u32) {
         let behind = self.tasks.down_from(self.last_id).filter(|(_, task)| task.queue > removed);

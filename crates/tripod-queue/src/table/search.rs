@@ -1,7 +1,6 @@
 //! Finds tasks by a filter and by a text in them, in portions that each hold the table for a moment.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use super::Table;
 use super::query::Filter;
@@ -26,7 +25,7 @@ pub struct Search {
     filter: Filter,
     /// In lower case.
     text: Vec<u8>,
-    secret_queue: Option<Arc<str>>,
+    secret_queues: Option<fn(&str) -> bool>,
 }
 
 impl From<Filter> for Search {
@@ -42,11 +41,11 @@ impl Search {
         Self { text: text.as_bytes().to_ascii_lowercase(), ..self }
     }
 
-    /// Does not look into the payloads of a queue. A caller who may not read them could otherwise guess them letter by
+    /// Does not look into the payloads of the queues whose names match. A caller who may not read them could otherwise guess them letter by
     /// letter.
     #[must_use]
-    pub fn except_payloads_of(self, queue: impl Into<Arc<str>>) -> Self {
-        Self { secret_queue: Some(queue.into()), ..self }
+    pub fn except_payloads_of(self, is_secret: fn(&str) -> bool) -> Self {
+        Self { secret_queues: Some(is_secret), ..self }
     }
 }
 
@@ -70,12 +69,15 @@ impl Table {
         looks_max: usize,
         mut visit: impl FnMut(TaskId, &Task) -> ControlFlow<()>,
     ) -> Result<Option<TaskId>, Refusal> {
-        let Search { filter, text, secret_queue } = search;
+        let Search { filter, text, secret_queues } = search;
         let queue = filter.queue.as_ref().map(|name| self.queue_id(name)).transpose()?;
         if below.is_none() && !self.has_any(queue, &filter.states) {
             return Ok(None);
         }
-        let secret = secret_queue.as_ref().and_then(|name| self.names.get(name).copied());
+        let is_secret = secret_queues.filter(|_| !text.is_empty()).into_iter();
+        let secret = is_secret
+            .flat_map(|is_secret| self.names.iter().filter(move |(name, _)| is_secret(name)));
+        let secret: Vec<_> = secret.map(|(_, id)| *id).collect();
         let (finder, mut lowered) = (memchr::memmem::Finder::new(text), Vec::new());
         let top = below.map_or(self.last_id, |below| below.get().saturating_sub(1));
         let mut looks_left = looks_max;
@@ -91,7 +93,7 @@ impl Table {
                 finder.find(&lowered).is_some()
             };
             let matches = filter.fits(task, queue)
-                && (text.is_empty() || texts(task, secret == Some(task.queue)).any(contains));
+                && (text.is_empty() || texts(task, secret.contains(&task.queue)).any(contains));
             if matches && visit(id, task).is_break() {
                 looks_left = 0;
             }

@@ -3,8 +3,8 @@
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tripod_api::{
-    Access, Dependents, FailedAttempts, Queue, Queues, Run, ScheduleStates, Search, Summary, Task,
-    TaskPage, Why, Workers, Workload,
+    Access, Cluster, Dependents, FailedAttempts, Queue, Queues, Run, ScheduleStates, Search,
+    Summary, Task, TaskPage, Why, Workers, Workload,
 };
 
 use super::{App, Effect};
@@ -35,6 +35,7 @@ pub(crate) struct Data {
     pub(crate) workload: Fetched<Workload>,
     pub(crate) workers: Fetched<Workers>,
     pub(crate) access: Fetched<Access>,
+    pub(crate) cluster: Fetched<Cluster>,
     pub(crate) queues: Fetched<Queues>,
     /// The dead tasks of all queues.
     pub(crate) dead: Fetched<Summary>,
@@ -61,6 +62,7 @@ impl Data {
     pub(super) fn take(&mut self, answer: &Answer) {
         let _is_taken = self.access.take(answer)
             || self.host.take(answer)
+            || self.cluster.take(answer)
             || self.run.take(answer)
             || self.workload.take(answer)
             || self.workers.take(answer)
@@ -199,7 +201,12 @@ impl Asker<'_> {
     fn ask_server(&mut self, data: &mut Data, place: &Place, has_commands: bool) {
         self.once(&mut data.access, "v1/access");
         match place {
-            Place::Overview => self.ask(&mut data.dead, "v1/tasks/summary?state=dead"),
+            Place::Overview => {
+                self.ask(&mut data.dead, "v1/tasks/summary?state=dead");
+                if data.access.value().is_some_and(|access| access.member.is_some()) {
+                    self.every(2_000.0, &mut data.cluster, "v1/cluster");
+                }
+            }
             Place::Queues => {}
             Place::Queue(name) => self.ask(&mut data.summary, &summary_path(&in_queue(name, &[]))),
             Place::Tasks(search) => return self.ask_list(data, search),

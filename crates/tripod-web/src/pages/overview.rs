@@ -1,9 +1,9 @@
 //! What needs attention, and what goes on.
 
-use tripod_api::{COMMAND_QUEUE, Queue, Search, TaskState};
+use tripod_api::{Queue, Search, TaskState, is_command_queue};
 
 use super::parts::{button, command, figure, link, loading, problem};
-use super::{queues, run, tasks, workload};
+use super::{members, queues, run, tasks, workload};
 use crate::action::{Action, Change, Target};
 use crate::app::App;
 use crate::format::{bytes, count, distance, duration, many, number, roughly};
@@ -40,6 +40,7 @@ pub(super) fn page(app: &App) -> Vec<Node> {
         page.push(text("h2", "Queues").into());
         page.push(queues::table(app, QUEUES_MAX).into());
     }
+    page.extend(app.data.cluster.value().map(|cluster| members::section(cluster).into()));
     page.extend(app.data.workload.value().map(|now| workload::section(app, now).into()));
     page
 }
@@ -48,11 +49,13 @@ fn attention(app: &App) -> Option<Element> {
     let Some(queues) = app.data.queues.value() else {
         return app.data.queues.problem().map(problem);
     };
-    if queues.queues.iter().all(|queue| total(queue) == 0) {
+    let mut troubles: Vec<Element> =
+        app.data.cluster.value().into_iter().flat_map(members::troubles).collect();
+    if troubles.is_empty() && queues.queues.iter().all(|queue| total(queue) == 0) {
         return Some(first_steps());
     }
-    let troubles: Vec<Element> =
-        queues.queues.iter().flat_map(|queue| troubles(app, queue)).take(QUEUES_MAX).collect();
+    troubles
+        .extend(queues.queues.iter().flat_map(|queue| self::troubles(app, queue)).take(QUEUES_MAX));
     if troubles.is_empty() {
         return Some(block("p", "well").text("✓ Nothing needs attention."));
     }
@@ -132,7 +135,7 @@ fn neglect(app: &App, queue: &Queue) -> Option<String> {
 /// Whether the user may change the tasks of a queue.
 pub(super) fn may_change(app: &App, queue: &Queue) -> bool {
     let access = app.access();
-    access.submits && (queue.name != COMMAND_QUEUE || access.runs_commands)
+    access.submits && (!is_command_queue(&queue.name) || access.runs_commands)
 }
 
 /// What to do with an empty server.

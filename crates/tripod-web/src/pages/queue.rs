@@ -1,6 +1,6 @@
 //! A queue: what its tasks wait for, who works on them, and its rules.
 
-use tripod_api::{COMMAND_QUEUE, Queue, Retention, Summary};
+use tripod_api::{COMMAND_QUEUE, Queue, Retention, Summary, command_queue_of, is_command_queue};
 
 use super::parts::{button, link, loading, problem};
 use super::queues::{limits, may_manage, note, pause_button, silence};
@@ -18,9 +18,13 @@ pub(super) fn page(app: &App, name: &str) -> Vec<Node> {
     };
     let all = in_queue(name, &[]);
     let summary = app.data.summary(&all);
-    let workers = match name {
-        COMMAND_QUEUE => app.data.workload.value().map(|now| workload::section(app, now)),
-        _ => Some(workers(app, name)),
+    let own =
+        app.access().member.as_deref().map_or_else(|| COMMAND_QUEUE.to_owned(), command_queue_of);
+    let workers = match is_command_queue(name) {
+        true => {
+            app.data.workload.value().filter(|_| name == own).map(|now| workload::section(app, now))
+        }
+        false => Some(workers(app, name)),
     };
     let page = element("div")
         .with(actions(app, queue))

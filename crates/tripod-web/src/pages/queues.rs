@@ -1,6 +1,6 @@
 //! All queues with their rules.
 
-use tripod_api::{COMMAND_QUEUE, Queue, QueueSettings, TaskState};
+use tripod_api::{Queue, QueueSettings, TaskState, is_command_queue};
 
 use super::parts::{self, button, link, loading, number, problem, wide};
 use crate::action::Action;
@@ -78,14 +78,15 @@ pub(super) fn oldest_ready_ms(app: &App, queue: &Queue) -> Option<u64> {
 
 /// For how many milliseconds no worker has asked for the tasks of a queue. The server runs commands itself.
 pub(super) fn silence(app: &App, queue: &str) -> Option<u64> {
-    let since = app.data.workers.value()?.silent_since(queue).filter(|_| queue != COMMAND_QUEUE)?;
+    let since =
+        app.data.workers.value()?.silent_since(queue).filter(|_| !is_command_queue(queue))?;
     Some(app.server_ms().saturating_sub(since.as_ms()))
 }
 
 /// Whether the user may change a queue and its schedules.
 pub(super) fn may_manage(app: &App, queue: &str) -> bool {
     let access = app.access();
-    access.manages && (queue != COMMAND_QUEUE || access.runs_commands)
+    access.manages && (!is_command_queue(queue) || access.runs_commands)
 }
 
 /// The limits of a queue in words.

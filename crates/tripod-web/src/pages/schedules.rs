@@ -1,6 +1,6 @@
 //! Schedules, which add tasks again and again.
 
-use tripod_api::{COMMAND_QUEUE, ScheduleState};
+use tripod_api::{ScheduleState, is_command_queue};
 
 use super::parts::{button, command, loading, problem, table, time, wide};
 use super::queues::{may_manage, queue_link};
@@ -37,7 +37,7 @@ fn row(app: &App, schedule: &ScheduleState) -> Element {
     let pause = button(label, Action::SwitchSchedule(schedule.name.clone(), verb))
         .set("aria-label", format!("{label} {}", schedule.name));
     let may_manage = may_manage(app, &schedule.queue);
-    let may_run = app.access().submits && (may_manage || schedule.queue != COMMAND_QUEUE);
+    let may_run = app.access().submits && (may_manage || !is_command_queue(&schedule.queue));
     element("tr")
         .key(&schedule.name)
         .with(text("th", &schedule.name).set("scope", "row"))

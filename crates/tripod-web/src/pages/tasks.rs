@@ -1,6 +1,6 @@
 //! The tasks that match a filter, and what can be done with them.
 
-use tripod_api::{COMMAND_QUEUE, Search, StateCounts, Summary, Task, TaskState, WAITS_IN_LINE};
+use tripod_api::{Search, StateCounts, Summary, Task, TaskState, WAITS_IN_LINE, is_command_queue};
 
 use super::parts::{button, link, loading, number, problem, state, table, task_link, time, wide};
 use crate::action::{Action, Change, Target};
@@ -216,5 +216,5 @@ pub(super) fn error_link(search: &Search, error: &str) -> Element {
 /// Whether the user may change a task.
 pub(super) fn may_change(app: &App, task: &Task) -> bool {
     let access = app.access();
-    access.submits && (task.queue != COMMAND_QUEUE || access.runs_commands)
+    access.submits && (!is_command_queue(&task.queue) || access.runs_commands)
 }

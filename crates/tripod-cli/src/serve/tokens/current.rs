@@ -11,12 +11,13 @@ use std::time::{Duration, Instant, SystemTime};
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use tokio::sync::watch;
+use tripod::queue::cluster::Cluster;
 
 use super::sessions::{Sessions, Sponsor};
 use super::{Role, Stored, Token, TokenError, hash, path, read};
 
 /// How old the server's copy of the tokens may be when it checks a request.
-const AGE_MAX: Duration = Duration::from_millis(100);
+pub(in crate::serve) const AGE_MAX: Duration = Duration::from_millis(100);
 
 /// How often to check the file for changes while requests are open.
 const FOLLOW_EVERY: Duration = Duration::from_millis(250);
@@ -24,7 +25,7 @@ const FOLLOW_EVERY: Duration = Duration::from_millis(250);
 /// The current tokens of a directory.
 #[derive(Debug)]
 pub(in crate::serve) struct Tokens {
-    path: PathBuf,
+    source: Source,
     known: RwLock<Known>,
     changes: watch::Sender<()>,
     /// Browsers that have signed in without any of these tokens.
@@ -41,17 +42,64 @@ struct Known {
     is_reported: bool,
 }
 
-/// Identifies the contents of the file, because every change creates a new file.
-type Version = (u64, SystemTime);
+#[derive(Debug)]
+enum Source {
+    File(PathBuf),
+    Cluster(Cluster),
+}
+
+/// Identifies the contents.
+#[derive(Debug, PartialEq, Eq)]
+enum Version {
+    /// Every change creates a new file.
+    File(u64, SystemTime),
+    Settings(Arc<[u8]>),
+}
+
+impl Source {
+    fn version(&self) -> Option<Version> {
+        match self {
+            Self::File(path) => fs::metadata(path)
+                .and_then(|file| Ok(Version::File(file.ino(), file.modified()?)))
+                .ok(),
+            Self::Cluster(cluster) => {
+                Some(cluster.settings()).filter(|text| !text.is_empty()).map(Version::Settings)
+            }
+        }
+    }
+
+    fn read(&self) -> Result<Stored, TokenError> {
+        match self {
+            // Losing the file, perhaps with its directory, must not open the server.
+            Self::File(path) => read(path)?.ok_or_else(|| TokenError::Gone { path: path.clone() }),
+            Self::Cluster(cluster) => Ok(serde_json::from_slice(&cluster.settings())?),
+        }
+    }
+}
 
 impl Tokens {
     pub(in crate::serve) fn open(directory: &Path) -> Result<Self, TokenError> {
-        let path = path(directory);
+        let source = Source::File(path(directory));
         // Before the contents, so that a change in between is noticed next time.
-        let version = version(&path);
-        let known = Known::new(read(&path)?.unwrap_or(Stored::NEVER), version);
-        let (known, changes) = (RwLock::new(known), watch::Sender::new(()));
-        Ok(Self { path, known, changes, sessions: Sessions::default() })
+        let version = source.version();
+        Ok(Self::new(source, Known::new(read(&path(directory))?.unwrap_or(Stored::NEVER), version)))
+    }
+
+    /// Those of a cluster. Until they have arrived, nobody is admitted.
+    pub(in crate::serve) fn of(cluster: Cluster) -> Self {
+        Self::new(
+            Source::Cluster(cluster),
+            Known::new(Stored { tokens: Vec::new(), is_open: false }, None),
+        )
+    }
+
+    fn new(source: Source, known: Known) -> Self {
+        Self {
+            source,
+            known: RwLock::new(known),
+            changes: watch::Sender::new(()),
+            sessions: Sessions::default(),
+        }
     }
 
     /// Whether there are no tokens.
@@ -113,7 +161,11 @@ impl Tokens {
 
     fn known(&self) -> RwLockReadGuard<'_, Known> {
         let known = self.read_lock();
-        if known.looked_at.elapsed() < AGE_MAX {
+        let is_current = match self.source {
+            Source::File(_) => known.looked_at.elapsed() < AGE_MAX,
+            Source::Cluster(_) => known.version == self.source.version(),
+        };
+        if is_current {
             return known;
         }
         drop(known);
@@ -127,15 +179,12 @@ impl Tokens {
 
     pub(super) fn reload(&self) {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-        let version = version(&self.path);
+        let version = self.source.version();
         known.looked_at = Instant::now();
         if version == known.version {
             return;
         }
-        // Losing the file, perhaps with its directory, must not open the server.
-        let stored = read(&self.path)
-            .and_then(|stored| stored.ok_or_else(|| TokenError::Gone { path: self.path.clone() }));
-        match stored {
+        match self.source.read() {
             Ok(stored) => {
                 *known = Known::new(stored, version);
                 drop(known);
@@ -161,9 +210,4 @@ impl Known {
             is_reported: false,
         }
     }
-}
-
-fn version(path: &Path) -> Option<Version> {
-    let metadata = fs::metadata(path).ok()?;
-    Some((metadata.ino(), metadata.modified().ok()?))
 }

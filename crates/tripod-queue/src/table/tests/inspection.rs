@@ -45,7 +45,7 @@ fn a_search_looks_into_every_text_but_secret_payloads() {
     };
     let search = Search::default().containing("nEEdle");
     assert_eq!(found(&search), [6, 5, 4, 3, 1]);
-    assert_eq!(found(&search.except_payloads_of(DEFAULT_QUEUE)), [5, 4, 3, 1]);
+    assert_eq!(found(&search.except_payloads_of(|name| name == DEFAULT_QUEUE)), [5, 4, 3, 1]);
 }
 
 #[test]

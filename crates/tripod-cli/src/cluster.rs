@@ -1,0 +1,192 @@
+//! `tripod cluster`: makes a directory the first member of a cluster, and shows and changes its members.
+//!
+//! Raft is in `tripod::queue::cluster`. The modules here bring what that asks of a program: keys and a network.
+
+use std::io::{self, IsTerminal};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use tripod::queue::OpenError;
+use tripod::queue::cluster::{Seed, is_member};
+use tripod_api::{COMMAND_QUEUE, command_queue_of};
+
+use crate::client::{ServerArgs, members};
+use crate::console::{EXIT_USAGE, say};
+use crate::private;
+use crate::serve::tokens::{self, TokenError};
+use identity::{Identity, parse_address, parse_name};
+
+pub(crate) mod identity;
+pub(crate) mod invitation;
+pub(crate) mod link;
+mod tls;
+
+const AFTER_HELP: &str = "\
+Three members go on when one fails, five when two do. Without a command, this lists the members.
+
+Exit codes: 0 done, 1 refused, 2 bad usage, 3 server unreachable or without a majority.
+
+Examples:
+  tripod cluster new ~/tasks --address a.example
+  tripod cluster invite
+  tripod serve ~/tasks --address b.example --join INVITATION";
+
+/// Keep the tasks of a server on three or five machines.
+#[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP, args_conflicts_with_subcommands = true)]
+pub(crate) struct ClusterArgs {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+
+    /// Print a JSON object instead
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Make the directory of a stopped server the first member, with all its tasks and tokens
+    New {
+        /// Data directory of the server; created if it does not exist
+        directory: PathBuf,
+        /// Where the other members reach this one; the default port is 8748
+        #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_address)]
+        address: String,
+        /// Name of the member [default: that of this machine]
+        #[arg(long, value_parser = parse_name)]
+        name: Option<String>,
+    },
+    /// Print an invitation, with which one server can join within an hour
+    Invite(ServerArgs),
+    /// Remove a member for good
+    Remove(Named),
+    /// Make a member the leader
+    Lead(Named),
+    /// Begin a new cluster from a stopped member, after a majority is lost for good
+    ///
+    /// Changes that only the lost members had are gone, so tasks may be missing or run again. If several members are
+    /// left, choose the one with the highest last change. The others join anew, with empty directories. Make sure that
+    /// the lost members stay off: together they would go on as a second cluster.
+    Recover {
+        /// Data directory of the member
+        directory: PathBuf,
+        /// Its new address [default: the old one]
+        #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_address)]
+        address: Option<String>,
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Named {
+    /// Name of the member
+    name: String,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// Why a directory cannot become a member, or run as one.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MemberError {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Tokens(#[from] TokenError),
+    #[error("cannot use {}: {error}", path.display())]
+    File { path: PathBuf, error: io::Error },
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl MemberError {
+    fn at(path: &Path) -> impl Fn(io::Error) -> Self {
+        |error| Self::File { path: path.to_owned(), error }
+    }
+
+    fn of(directory: &Path, what: &str) -> Self {
+        Self::Refused(format!("{} {what}", directory.display()))
+    }
+}
+
+/// Runs `tripod cluster` and returns its exit code.
+pub(crate) fn main(args: &ClusterArgs) -> ExitCode {
+    let done = match &args.verb {
+        None => return members::list(&args.server, args.json),
+        Some(Verb::Invite(server)) => return members::invite(server),
+        Some(Verb::Remove(Named { name, server })) => return members::remove(server, name),
+        Some(Verb::Lead(Named { name, server })) => return members::lead(server, name),
+        Some(Verb::New { directory, address, name }) => new(directory, address, name.as_deref()),
+        Some(Verb::Recover { directory, address, yes }) => {
+            recover(directory, address.as_deref(), *yes)
+        }
+    };
+    done.inspect_err(|error| say(error)).map_or(ExitCode::from(EXIT_USAGE), |()| ExitCode::SUCCESS)
+}
+
+fn new(directory: &Path, address: &str, name: Option<&str>) -> Result<(), MemberError> {
+    if is_member(directory) {
+        return Err(MemberError::of(directory, "is a member of a cluster already"));
+    }
+    let (identity, mut seed) = (Identity::new(name, address)?, read_own(directory)?);
+    seed.rename_queue(COMMAND_QUEUE, &command_queue_of(&identity.own.name));
+    seed.set_settings(&tokens::export(directory)?);
+    found(directory, seed, &identity)?;
+    // Nothing reads it any more.
+    let _ = std::fs::remove_file(directory.join(tokens::FILE));
+    Ok(())
+}
+
+fn recover(directory: &Path, address: Option<&str>, is_sure: bool) -> Result<(), MemberError> {
+    if !is_member(directory) {
+        return Err(MemberError::of(directory, "is not a member of a cluster"));
+    }
+    let (seed, old) = (read_own(directory)?, Identity::read(directory)?.own);
+    let (index, time) = (seed.index(), tripod_api::Time::from_ms(seed.table().now().as_ms()));
+    say(format_args!(
+        "the last change that {} has is number {index}, of {time}; later ones will be lost",
+        old.name
+    ));
+    if !is_sure && !agrees() {
+        return Err(MemberError::of(directory, "is unchanged; --yes recovers it without asking"));
+    }
+    // With a new key, so that the old members and this one ignore each other.
+    found(directory, seed, &Identity::new(Some(&old.name), address.unwrap_or(&old.address))?)
+}
+
+fn agrees() -> bool {
+    if !io::stdin().is_terminal() {
+        return false;
+    }
+    say("begin a new cluster from this copy? Type yes");
+    io::stdin()
+        .lines()
+        .next()
+        .is_some_and(|line| line.is_ok_and(|line| line.trim().eq_ignore_ascii_case("yes")))
+}
+
+/// Refuses the directory of another user, whose server could not read the new files.
+fn read_own(directory: &Path) -> Result<Seed, MemberError> {
+    if private::is_planted(directory)
+        || directory.metadata().is_ok_and(|metadata| !private::is_own(&metadata))
+    {
+        return Err(MemberError::of(directory, "belongs to another user; run this as that user"));
+    }
+    Ok(Seed::read(directory)?)
+}
+
+fn found(directory: &Path, seed: Seed, identity: &Identity) -> Result<(), MemberError> {
+    let (tasks, name) = (crate::client::Tasks(seed.table().len()), &identity.own.name);
+    identity.write(directory)?;
+    seed.found(&identity.own.member()).map_err(MemberError::at(directory))?;
+    say(format_args!(
+        "{name} is the first member, with {tasks}; start it with `tripod serve {}`, then add others with `tripod cluster invite`",
+        directory.display()
+    ));
+    Ok(())
+}

@@ -1,0 +1,244 @@
+//! Connections between members. Each carries one question at a time, so a large one holds up no heartbeat.
+//!
+//! A frame is a tag of one byte, a length of four (little-endian), and so many bytes.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rustls::{ClientConfig, ServerConfig};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tripod::queue::cluster::Member;
+
+use super::identity::Identity;
+use super::tls;
+
+/// The tag of a question.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Topic {
+    Raft = 0,
+    /// The only one for those who are not members.
+    Join = 1,
+    Output = 2,
+    Workers = 3,
+}
+
+const TOPICS: [Topic; 4] = [Topic::Raft, Topic::Join, Topic::Output, Topic::Workers];
+
+/// The tags of an answer, and of the text of an error.
+const DONE: u8 = 0;
+const FAILED: u8 = 1;
+
+/// What a connection gets until it has shown the key of a member.
+const STRANGERS_MAX: usize = 128;
+const STRANGER_BYTES_MAX: u32 = 4 << 10;
+const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How many unused connections to keep to a member, and for how long.
+const IDLE_MAX: usize = 8;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The side of a member that answers.
+pub(crate) trait Answerer: Clone + Send + Sync + 'static {
+    fn knows(&self, key: &[u8]) -> bool;
+
+    fn answer(
+        &self,
+        key: &[u8],
+        topic: Topic,
+        question: &[u8],
+    ) -> impl Future<Output = io::Result<Vec<u8>>> + Send;
+}
+
+type Idle = HashMap<Arc<[u8]>, Vec<TlsStream<TcpStream>>>;
+
+/// The connections of one runtime.
+#[derive(Debug)]
+pub(crate) struct Links {
+    client: Arc<ClientConfig>,
+    server: Arc<ServerConfig>,
+    idle: Mutex<Idle>,
+}
+
+impl Links {
+    pub(crate) fn new(identity: &Identity) -> io::Result<Self> {
+        let (client, server) = tls::configs(identity).map_err(io::Error::other)?;
+        Ok(Self { client: client.into(), server: server.into(), idle: Mutex::default() })
+    }
+
+    /// Asks the owner of a member's key, perhaps twice. The caller limits the time.
+    pub(crate) async fn ask(
+        &self,
+        to: &Member,
+        topic: Topic,
+        question: &[u8],
+    ) -> io::Result<Vec<u8>> {
+        let used = self.idle().get_mut(&to.key).and_then(Vec::pop);
+        if let Some(stream) = used {
+            match self.exchange(to, stream, topic, question).await {
+                Ok(answer) => return answer,
+                // It has closed the connection, and probably the older ones.
+                Err(_) => drop(self.idle().remove(&to.key)),
+            }
+        }
+        self.exchange(to, Box::pin(self.connect(to)).await?, topic, question).await?
+    }
+
+    async fn connect(&self, to: &Member) -> io::Result<TlsStream<TcpStream>> {
+        let stream = TcpStream::connect(&*to.address).await?;
+        stream.set_nodelay(true)?;
+        let stream = TlsConnector::from(Arc::clone(&self.client))
+            .connect(stream.peer_addr()?.ip().into(), stream)
+            .await?;
+        if *tls::key_of(stream.get_ref().1)? != *to.key {
+            return Err(io::Error::other("a server with another key is at its address"));
+        }
+        Ok(stream)
+    }
+
+    /// The inner result is that of the other member.
+    async fn exchange(
+        &self,
+        to: &Member,
+        mut stream: TlsStream<TcpStream>,
+        topic: Topic,
+        question: &[u8],
+    ) -> io::Result<io::Result<Vec<u8>>> {
+        write(&mut stream, topic as u8, question).await?;
+        let (tag, answer) = read(&mut stream, u32::MAX).await?;
+        let mut idle = self.idle();
+        let idle = idle.entry(Arc::clone(&to.key)).or_default();
+        idle.truncate(IDLE_MAX - 1);
+        idle.push(stream);
+        Ok(if tag == DONE {
+            Ok(answer)
+        } else {
+            Err(io::Error::other(String::from_utf8_lossy(&answer)))
+        })
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Idle> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Answers all who connect; never completes.
+    pub(crate) fn listen<A: Answerer>(
+        &self,
+        listener: TcpListener,
+        answerer: A,
+    ) -> impl Future<Output = ()> + use<A> {
+        let (tls, strangers) =
+            (TlsAcceptor::from(Arc::clone(&self.server)), Arc::new(Semaphore::new(STRANGERS_MAX)));
+        async move {
+            while let Ok(permit) = Arc::clone(&strangers).acquire_owned().await {
+                match listener.accept().await {
+                    Ok((stream, _)) => {
+                        drop(tokio::spawn(serve(tls.clone(), stream, answerer.clone(), permit)))
+                    }
+                    Err(error) => crate::serve::wait_on_shortage(&error).await,
+                }
+            }
+        }
+    }
+}
+
+async fn serve(
+    tls: TlsAcceptor,
+    stream: TcpStream,
+    answerer: impl Answerer,
+    permit: OwnedSemaphorePermit,
+) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let mut stream = timeout(STRANGER_TIMEOUT, tls.accept(stream)).await??;
+    let key = tls::key_of(stream.get_ref().1)?.to_vec();
+    let stranger = (!answerer.knows(&key)).then_some(permit);
+    let (patience, bytes_max) = if stranger.is_some() {
+        (STRANGER_TIMEOUT, STRANGER_BYTES_MAX)
+    } else {
+        (IDLE_TIMEOUT, u32::MAX)
+    };
+    loop {
+        let (tag, question) = timeout(patience, read(&mut stream, bytes_max)).await??;
+        // It may have been removed since it connected.
+        let is_member = answerer.knows(&key);
+        let answer = match TOPICS.get(usize::from(tag)) {
+            Some(&topic) if is_member || topic == Topic::Join => {
+                answerer.answer(&key, topic, &question).await
+            }
+            Some(_) => Err(io::Error::other("it does not know this server as a member")),
+            None => Err(io::Error::other("its version of tripod is too old")),
+        };
+        let (tag, answer) =
+            answer.map_or_else(|error| (FAILED, error.to_string().into()), |answer| (DONE, answer));
+        timeout(patience, write(&mut stream, tag, &answer)).await??;
+        if stranger.is_some() || !is_member {
+            return Ok(());
+        }
+    }
+}
+
+async fn write(stream: &mut (impl AsyncWrite + Unpin), tag: u8, bytes: &[u8]) -> io::Result<()> {
+    let len = u32::try_from(bytes.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&[tag][..], &len.to_le_bytes(), bytes].concat()).await?;
+    stream.flush().await
+}
+
+async fn read(stream: &mut (impl AsyncRead + Unpin), bytes_max: u32) -> io::Result<(u8, Vec<u8>)> {
+    // The text of rustls is for programmers.
+    let tag = stream.read_u8().await.map_err(|error| error.kind())?;
+    let len = stream.read_u32_le().await?;
+    if len > bytes_max {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut bytes = vec![0; len as usize];
+    stream.read_exact(&mut bytes).await?;
+    Ok((tag, bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Knows one member, and repeats the question.
+    #[derive(Clone)]
+    struct Echo(Member);
+
+    impl Answerer for Echo {
+        fn knows(&self, key: &[u8]) -> bool {
+            *self.0.key == *key
+        }
+
+        async fn answer(&self, _: &[u8], _: Topic, question: &[u8]) -> io::Result<Vec<u8>> {
+            Ok(question.to_vec())
+        }
+    }
+
+    #[tokio::test]
+    async fn both_sides_must_own_the_keys_that_are_pinned() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let [host, friend, mut stranger] =
+            ["a", "b", "c"].map(|name| Identity::new(Some(name), &address).unwrap());
+        tokio::spawn(Links::new(&host).unwrap().listen(listener, Echo(friend.own.member())));
+        let ask = async |from: &Identity, to: &Identity, topic, len| {
+            let answer =
+                Links::new(from).unwrap().ask(&to.own.member(), topic, &vec![7; len]).await;
+            answer.map(|answer| answer.len()).map_err(|error| error.to_string())
+        };
+        assert_eq!(ask(&friend, &host, Topic::Raft, 1 << 20).await, Ok(1 << 20));
+        assert!(ask(&friend, &stranger, Topic::Raft, 1).await.unwrap_err().contains("another key"));
+        for topic in [Topic::Raft, Topic::Output, Topic::Workers] {
+            assert!(ask(&stranger, &host, topic, 1).await.unwrap_err().contains("does not know"));
+        }
+        assert_eq!(ask(&stranger, &host, Topic::Join, 100).await, Ok(100));
+        assert!(ask(&stranger, &host, Topic::Join, 5_000).await.is_err());
+        stranger.own.key = friend.own.key;
+        assert!(ask(&stranger, &host, Topic::Raft, 1).await.is_err(), "it only shows the key");
+    }
+}

@@ -1,0 +1,191 @@
+//! A server as a member of a cluster: how it joins, starts and ends, and what it answers to other members.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tripod::queue::cluster::{Call, Cluster, Member, Transport, is_member};
+use tripod::queue::{DurableQueue, DurableQueueBuilder};
+
+use super::server::Server;
+use super::{ServeError, output};
+use crate::cluster::MemberError;
+use crate::cluster::identity::{Card, Identity, parse_address, parse_name};
+use crate::cluster::invitation::{self, Invitation};
+use crate::cluster::link::{Answerer, Links, Topic};
+
+const HEADING: &str = "Cluster";
+
+/// How long another member may take for what a client waits for.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Args)]
+pub(super) struct MemberArgs {
+    /// Join a cluster, with the text from `tripod cluster invite`; ignored once DIRECTORY is a member
+    #[arg(long, value_name = "INVITATION", value_parser = Invitation::parse, requires = "address", help_heading = HEADING)]
+    join: Option<Invitation>,
+
+    /// Where the other members reach the new one; the default port is 8748
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_address, requires = "join", help_heading = HEADING)]
+    address: Option<String>,
+
+    /// Name of the new member [default: that of this machine]
+    #[arg(long, value_parser = parse_name, requires = "join", help_heading = HEADING)]
+    name: Option<String>,
+
+    /// Listen for members here, as behind NAT [default: at its address; on all interfaces if that is a name]
+    #[arg(long, value_name = "ADDRESS", help_heading = HEADING)]
+    cluster_listen: Option<SocketAddr>,
+}
+
+impl MemberArgs {
+    /// Joins a cluster, if that is asked for and not done yet.
+    pub(super) fn join(&self, directory: &Path) -> Result<(), MemberError> {
+        let (Some(invitation), Some(address), false) =
+            (&self.join, &self.address, is_member(directory))
+        else {
+            return Ok(());
+        };
+        // A wrong address must not use up the invitation.
+        drop(self.bind(address)?);
+        invitation.accept(directory, self.name.as_deref(), address)
+    }
+
+    fn bind(&self, address: &str) -> Result<TcpListener, MemberError> {
+        let port = address.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(0);
+        let bound = match self.cluster_listen.or_else(|| address.parse().ok()) {
+            Some(address) => TcpListener::bind(address),
+            None if address.starts_with("localhost:") => TcpListener::bind(address),
+            // On many machines, their own name resolves to a loopback address.
+            None => TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))
+                .or_else(|_| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))),
+        };
+        let address = self.cluster_listen.map_or_else(|| address.to_owned(), |own| own.to_string());
+        bound.map_err(|error| MemberError::Refused(format!("cannot listen for members on {address}: {error}; see --address and --cluster-listen")))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Membership {
+    pub(super) cluster: Cluster,
+    network: Arc<Network>,
+    /// For the requests of clients, which have another runtime.
+    links: Links,
+}
+
+#[derive(Debug)]
+struct Network {
+    links: Links,
+    /// Not before the thread for commands has started, which would keep connections open.
+    is_up: watch::Sender<bool>,
+}
+
+impl Transport for Network {
+    fn call<'a>(&'a self, to: &'a Member, message: Vec<u8>) -> Call<'a> {
+        Box::pin(async move {
+            drop(self.is_up.subscribe().wait_for(|is_up| *is_up).await);
+            self.links.ask(to, Topic::Raft, &message).await
+        })
+    }
+}
+
+impl Membership {
+    /// Opens the queue of a member, or that of a single server.
+    pub(super) fn open(
+        directory: &Path,
+        queue: DurableQueueBuilder,
+    ) -> Result<(DurableQueue, Option<Self>), ServeError> {
+        if !is_member(directory) {
+            return Ok((queue.open()?, None));
+        }
+        let identity = Identity::read(directory)?;
+        let network =
+            Arc::new(Network { links: Links::new(&identity)?, is_up: watch::Sender::new(false) });
+        let peers = identity.peers.iter().map(Card::member).collect();
+        let (queue, cluster) =
+            queue.open_member(identity.own.member(), peers, Arc::<Network>::clone(&network))?;
+        Ok((queue, Some(Self { cluster, network, links: Links::new(&identity)? })))
+    }
+
+    /// Begins to talk to the others. A new member waits for their state, which includes the tokens.
+    pub(super) async fn start(
+        &self,
+        server: &Arc<Server>,
+        args: &MemberArgs,
+    ) -> Result<(), ServeError> {
+        let (cluster, address) = (&self.cluster, &self.cluster.own().address);
+        let listener = args.bind(address)?;
+        listener.set_nonblocking(true)?;
+        {
+            let _runtime = cluster.runtime().enter();
+            let answers = Answers { server: Arc::clone(server), cluster: cluster.clone() };
+            tokio::spawn(self.links.listen(listener.try_into()?, answers));
+        }
+        self.network.is_up.send_replace(true);
+        let joined = async {
+            for turn in (0_u64..).take_while(|_| !cluster.has_joined()) {
+                if turn % 600 == 100 {
+                    tracing::warn!(
+                        "still waiting for the tasks; the other members must be able to reach {address}"
+                    );
+                }
+                sleep(CHECK_EVERY).await;
+            }
+        };
+        tokio::select! {
+            () = joined => Ok(()),
+            error = self.end() => Err(error),
+        }
+    }
+
+    /// Waits until this member has failed, or was removed.
+    pub(super) async fn end(&self) -> ServeError {
+        loop {
+            sleep(5 * CHECK_EVERY).await;
+            if let Some(failure) = self.cluster.failure() {
+                return ServeError::Failed(failure);
+            }
+            // The others may need its vote until they stop talking to it.
+            if self.cluster.is_removed() && self.cluster.catch_up().await.is_err() {
+                return ServeError::Removed;
+            }
+        }
+    }
+
+    pub(super) async fn ask(
+        &self,
+        to: &Member,
+        topic: Topic,
+        question: &[u8],
+    ) -> io::Result<Vec<u8>> {
+        timeout(ASK_TIMEOUT, self.links.ask(to, topic, question)).await?
+    }
+}
+
+#[derive(Clone)]
+struct Answers {
+    server: Arc<Server>,
+    cluster: Cluster,
+}
+
+impl Answerer for Answers {
+    fn knows(&self, key: &[u8]) -> bool {
+        self.cluster.knows(key)
+    }
+
+    async fn answer(&self, key: &[u8], topic: Topic, question: &[u8]) -> io::Result<Vec<u8>> {
+        match topic {
+            Topic::Raft => self.cluster.answer(key, question).await,
+            Topic::Join => invitation::admit(&self.cluster, key, question).await,
+            Topic::Output => output::answer(&self.server, question).await,
+            Topic::Workers => Ok(serde_json::to_vec(&self.server.demands.list())?),
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Tests a cluster of real processes, as people use it.
+
+mod faults;
+mod lab;
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+
+use serde_json::json;
+
+use crate::browser::Browser;
+use crate::harness::Ears;
+use crate::serve::JSON;
+use lab::{Lab, THREE, until};
+
+#[test]
+fn a_server_grows_to_three_and_loses_nothing_with_its_first_machine() {
+    let Some(mut lab) = Lab::new() else { return };
+    lab.start("a");
+    lab.sh("a", "tripod add --wait -- echo old; tripod add --json-payload 7");
+    lab.refuses("a", "tripod cluster", 1, "not a member of a cluster");
+    lab.refuses("a", "tripod cluster new a/tasks --address 10.0.0.1", 2, "in use");
+    assert!(!lab.sh("a", "on a ss -ltn").contains("8748"));
+    lab.take("a").stop();
+    lab.found();
+    assert_eq!(lab.sh("c", "tripod log 1"), "old");
+    assert!(lab.sh("b", "tripod cluster").ends_with("goes on if 1 member fails."));
+
+    lab.take("a").kill();
+    assert_eq!(lab.sh("b", "tripod add --json-payload 8"), "3");
+    lab.refuses("b", "tripod log 1", 1, "from member a, which has run the command");
+    lab.refuses("b", "tripod cluster remove c", 1, "no majority would be left");
+    lab.refuses(
+        "a",
+        "tripod data check a/tasks; tripod data repair --truncate a/tasks",
+        2,
+        "add a new one",
+    );
+    lab.sh("b", "tripod cluster remove a");
+    lab.join("d", "c");
+    lab.sh("b", "tripod cluster lead d");
+    assert_eq!(lab.servers["d"].get("/v1/tasks/2").body["payload"], 7);
+
+    lab.sh("d", "tripod cluster remove d");
+    assert_eq!(lab.take("d").ended().0, Some(2));
+    assert_eq!(lab.sh("c", "tripod ls --json | wc -l"), "3");
+}
+
+#[test]
+fn any_member_answers_any_request() {
+    let Some(mut lab) = Lab::new() else { return };
+    lab.found();
+    let [a, b, c] = THREE.map(|name| &lab.servers[name]);
+    let mut events = TcpStream::connect(&a.address).unwrap();
+    events.write_all(b"GET /v1/events HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
+    let mut events = BufReader::new(events).lines().map(Result::unwrap);
+    assert!(events.any(|line| line.contains("from now on")));
+
+    let add = |server: &crate::serve::Server| {
+        server.ask("POST", "/v1/tasks", &format!("Idempotency-Key: k\r\n{JSON}"), "{}").body
+    };
+    std::thread::scope(|scope| {
+        let worker = scope.spawn(|| {
+            c.post("/v1/leases", &json!({ "wait_ms": 50_000 })).body["leases"][0]["token"].clone()
+        });
+        until(|| (a.get("/v1/workers").body["queues"][0]["waiting"] == 1).then_some(()));
+        assert_eq!([add(b), add(a)].map(|added| added["tasks"][0]["id"].clone()), [1, 1]);
+        let waiter = scope.spawn(|| c.get("/v1/tasks/1/wait"));
+        let claims = json!({ "claims": [{ "task": 1, "token": worker.join().unwrap() }] });
+        assert_eq!(b.post("/v1/leases/complete", &claims).status, 200);
+        assert_eq!(waiter.join().unwrap().body["state"], "succeeded");
+    });
+    assert!(events.any(|line| line.contains("succeeded")));
+
+    let run = |options| {
+        lab.sh("b", &format!("id=$(tripod add --wait {options} -- 'echo $MACHINE'); tripod log --server unix:a/socket $id"))
+    };
+    assert_eq!([run(""), run("--on c")], ["b", "c"]);
+    assert!(THREE.contains(&&*run("--on any")));
+    lab.refuses("b", "tripod add --on x -- true", 2, "no member");
+    lab.sh("b", "tripod pause commands");
+    assert_eq!(a.get("/v1/queues/commands@b").body["is_paused"], true);
+    assert_eq!(a.post("/v1/tasks", &json!({ "queue": "commands@any" })).status, 422);
+    assert_eq!(a.post("/v1/leases", &json!({ "queues": ["commands@b"] })).status, 422);
+    assert_eq!(a.ask("POST", "/v1/cluster/invitations", "", "").status, 403);
+    assert!(c.get("/metrics").body.as_str().unwrap().contains("\ntripod_cluster_members 3"));
+
+    // The new leader's clock is an hour ahead, so the schedule is due.
+    lab.sh("b", "tripod add --schedule s --cron '*/5 * * * *' --json-payload 5; touch c/ahead; tripod cluster lead c");
+    until(|| {
+        (a.post("/v1/leases", &json!({ "wait_ms": 5_000 })).body["leases"][0]["payload"] == 5)
+            .then_some(())
+    });
+}
+
+#[test]
+fn tokens_are_the_same_on_all_members() {
+    let Some(mut lab) = Lab::new() else { return };
+    let old = lab.sh("a", "tripod token add a/tasks old --role admin");
+    lab.found();
+    let ask = |lab: &Lab, token: &str, path| {
+        THREE.map(|name| {
+            lab.servers[name].ask("GET", path, &format!("X-Tripod-Token: {token}\r\n"), "").status
+        })
+    };
+    assert_eq!(ask(&lab, &old, "/v1/queues"), [200; 3]);
+    assert_eq!(ask(&lab, &old, "/v1/cluster/tokens"), [403; 3]);
+    assert_eq!(lab.servers["c"].get("/v1/queues?stale=true").status, 401);
+    lab.take("c").kill();
+    lab.refuses("c", "tripod token ls c/tasks", 1, "start this one first");
+    let new = lab.sh("b", "tripod token rm b/tasks old; tripod token add b/tasks new --role read");
+    lab.start("c");
+    assert_eq!(ask(&lab, &old, "/v1/queues"), [401; 3], "a removed token is still valid");
+    assert_eq!(ask(&lab, &new, "/v1/queues"), [200; 3]);
+}
+
+#[test]
+fn without_a_majority_each_verb_says_what_to_do() {
+    let Some(mut lab) = Lab::new() else { return };
+    lab.found();
+    lab.sh("c", "tripod add --json-payload 7");
+    let token = lab.servers["c"].post("/v1/leases", &json!({ "duration_ms": 600_000 })).body["leases"][0]["token"].clone();
+    ["a", "b"].into_iter().for_each(|name| lab.take(name).kill());
+    let verbs = [
+        "ls",
+        "add -- true",
+        "show 1",
+        "log 1",
+        "wait 1",
+        "cancel 1",
+        "retry 1",
+        "queues",
+        "pause default",
+        "schedules",
+        "cluster",
+        "cluster invite",
+        "token ls c/tasks",
+    ];
+    for verb in verbs {
+        lab.refuses(
+            "c",
+            &format!("tripod {verb}"),
+            3,
+            "(connection refused)\nAll acknowledged tasks are safe",
+        );
+    }
+    assert_eq!(lab.sh("c", "tripod ls --json --stale | wc -l"), "1");
+    assert!(lab.servers["c"].get("/v1/tasks/1?stale=true").head.contains("tripod-stale-ms"));
+    assert_eq!(["/healthz", "/readyz"].map(|path| lab.servers["c"].get(path).status), [200, 503]);
+
+    assert_eq!(lab.take("c").stop().0, Some(0));
+    lab.refuses("c", "tripod cluster recover c/tasks", 2, "is unchanged");
+    lab.sh("c", "tripod cluster recover c/tasks --yes");
+    lab.start("c");
+    lab.join("d", "c");
+    assert_eq!(
+        lab.servers["d"]
+            .post("/v1/leases/complete", &json!({ "claims": [{ "task": 1, "token": token }] }))
+            .status,
+        200
+    );
+    lab.start("a");
+    lab.refuses("a", "tripod ls", 3, "a server with another key is at its address");
+}
+
+#[test]
+fn a_command_waits_for_its_member_unless_any_may_run_it() {
+    let Some(mut lab) = Lab::new() else { return };
+    lab.found();
+    let fifo = lab.bench.fifo();
+    lab.sh("a", "tripod add --on any -- 'test -e ../moved || { exec 3> ../fifo; echo $MACHINE >&3; sleep 1000; }; echo $MACHINE'");
+    let (ears, lines) = Ears::open(&fifo).lines(1);
+    let [first, other] = [true, false]
+        .map(|is_it| THREE.into_iter().find(|name| (*name == lines[0]) == is_it).unwrap());
+    lab.sh(
+        first,
+        "touch moved; mkfifo begun end; tripod add -- 'echo > begun; cat end'; cat begun",
+    );
+
+    let lease = |lab: &Lab| lab.servers[other].get("/v1/tasks/1").body["lease"]["worker"].clone();
+    lab.take(other).stop();
+    lab.start(other);
+    lab.sh(other, "tripod add --wait -- true");
+    assert_eq!(
+        lease(&lab),
+        format!("tripod serve on {first}"),
+        "another member has released the command"
+    );
+
+    lab.isolate(first);
+    ears.until_all_are_gone();
+    assert_ne!(lab.sh(other, "tripod wait 1; tripod log 1"), first);
+    assert!(
+        lab.servers[other].get("/v1/tasks/2/why").body.to_string().contains("waiting for member")
+    );
+    lab.sh(first, "echo once > end");
+    lab.mend();
+    assert_eq!(lab.sh(other, "tripod wait 2; tripod log 2"), "once");
+}
+
+#[test]
+fn the_dashboard_shows_the_members() {
+    let Some(mut lab) = Lab::new() else { return };
+    let Some(mut browser) = Browser::start() else { return };
+    lab.found();
+    browser.open("http://10.0.0.2:8747", "/");
+    browser.until_text("goes on if 1 member fails");
+    lab.take("c").kill();
+    browser.until_text("Member c: no answer for");
+    lab.take("a").kill();
+    browser.until_text("b reaches no majority");
+}

@@ -1,0 +1,167 @@
+//! Faults under load. Afterwards each member is checked against all answers.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Receiver};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use serde_json::json;
+
+use super::lab::{Lab, Name, THREE, ip, until};
+use crate::book::{Book, Event};
+use crate::dice::Dice;
+use crate::harness::{runner_of, send};
+use crate::serve_kill::{Client, Worker, check, finish, produce};
+
+/// Stops a file system without writing what is cached (`EXT4_IOC_SHUTDOWN`), and mounts a copy of its image.
+const POWER_CUT: &str = r#"for name in a b c; do
+    python3 -c "import fcntl, os, struct; fcntl.ioctl(os.open('$name/tasks', 0), 0x8004587D, struct.pack('I', 2))"
+    cp $name/disk $name/copy; umount $name/tasks; mv $name/copy $name/disk; mount -o loop $name/disk $name/tasks
+done"#;
+
+/// A producer and three workers at each member.
+struct Load {
+    told: Receiver<Event>,
+    book: Book,
+    clients: Vec<thread::JoinHandle<()>>,
+}
+
+/// Each test has a process of its own.
+static IS_OVER: AtomicBool = AtomicBool::new(false);
+
+impl Load {
+    fn start(lab: &Lab) -> Self {
+        let kept = json!({ "tasks_max": u32::MAX, "age_ms": 1_u64 << 40 });
+        let rules = json!({ "history": kept, "dead": kept });
+        assert_eq!(
+            lab.servers["a"].send_at_socket("PUT", "/v1/queues/default", &rules).status,
+            200
+        );
+        let ((tell, told), mut dice) = (mpsc::channel(), Dice::new());
+        let clients = (0..12).map(|number| {
+            let (tell, mut worker, mut dice) =
+                (tell.clone(), Worker::new(number, &mut dice), Dice(dice.below(u64::MAX)));
+            let address = ip(THREE[number % 3]) + ":8747";
+            let connect = move || match IS_OVER.load(Ordering::Relaxed) {
+                true => Some(None),
+                false => Client::connect(&address).ok().map(Some),
+            };
+            thread::spawn(move || {
+                while let Some(client) = until(&connect) {
+                    let _lost = match number < 3 {
+                        true => produce(client, &tell, Dice(dice.below(u64::MAX))),
+                        false => worker.work(client, &tell),
+                    };
+                }
+            })
+        });
+        Self { told, book: Book::default(), clients: clients.collect() }
+    }
+
+    /// Waits until the cluster has acknowledged new tasks.
+    fn goes_on(&mut self) {
+        self.told.try_iter().for_each(|event| self.book.hear(event).unwrap());
+        let mut added = 0;
+        while added < 30 {
+            let event =
+                self.told.recv_timeout(Duration::from_secs(60)).expect("the cluster stands still");
+            added += usize::from(matches!(event, Event::Added { .. }));
+            self.book.hear(event).unwrap();
+        }
+    }
+
+    /// Kills all members at once, runs a line, starts them again and checks them.
+    fn end(mut self, lab: &mut Lab, line: &str) {
+        self.goes_on();
+        IS_OVER.store(true, Ordering::Relaxed);
+        THREE.into_iter().for_each(|name| signal(lab, name, "-STOP"));
+        THREE.into_iter().for_each(|name| lab.take(name).kill());
+        lab.sh("a", line);
+        self.clients.into_iter().for_each(|client| client.join().unwrap());
+        self.told.iter().for_each(|event| self.book.hear(event).unwrap());
+        self.book.turn_page();
+        THREE.into_iter().for_each(|name| lab.start(name));
+        finish(&lab.servers[lab.leader()], &mut self.book).unwrap();
+        lab.servers.values().for_each(|server| check(server, &self.book).unwrap());
+        eprintln!("{} acknowledged tasks", self.book.len());
+    }
+}
+
+fn signal(lab: &Lab, name: Name, signal: &str) {
+    send(signal, runner_of(lab.servers[name].id()).unwrap());
+}
+
+/// Kills two leaders, or the number in `TRIPOD_LEADER_KILLS`, one every 5 s.
+#[test]
+fn answers_hold_when_leaders_are_killed_and_the_power_fails() {
+    let Some(mut lab) = Lab::new() else { return };
+    let disks = "for name in a b c; do mkdir $name/tasks; mkfs.ext4 -q $name/disk 2G; mount -o loop $name/disk $name/tasks; done";
+    let has_disks = lab.try_sh("a", disks).status.success();
+    lab.found();
+    let (mut load, begin) = (Load::start(&lab), Instant::now());
+    let kills = std::env::var("TRIPOD_LEADER_KILLS").map_or(2, |kills| kills.parse().unwrap());
+    for kill in 0..kills {
+        load.goes_on();
+        while begin.elapsed().as_secs() < 5 * kill {
+            load.goes_on();
+        }
+        let leader = lab.leader();
+        lab.take(leader).kill();
+        load.goes_on();
+        lab.start(leader);
+    }
+    eprintln!("{kills} leaders killed in {:?}; the power fails: {has_disks}", begin.elapsed());
+    load.end(&mut lab, if has_disks { POWER_CUT } else { "true" });
+    if has_disks {
+        lab.sh("a", "umount --lazy ?/tasks");
+    }
+}
+
+#[test]
+fn answers_hold_over_cuts_pauses_wrong_clocks_and_a_rolling_upgrade() {
+    let Some(mut lab) = Lab::new() else { return };
+    lab.found();
+    let mut load = Load::start(&lab);
+    let faults: [fn(&Lab, Name); 5] = [
+        Lab::isolate,
+        |lab, leader| fs::write(lab.bench.path().join(leader).join("ahead"), "").unwrap(),
+        |lab, leader| THREE.into_iter().for_each(|other| lab.cut(other, leader)),
+        |lab, leader| fs::write(lab.bench.path().join(leader).join("behind"), "").unwrap(),
+        |lab, leader| signal(lab, leader, "-STOP"),
+    ];
+    for fault in faults {
+        let leader = lab.leader();
+        fault(&lab, leader);
+        load.goes_on();
+        signal(&lab, leader, "-CONT");
+        lab.mend();
+    }
+    for name in THREE {
+        lab.leader();
+        assert_eq!(lab.take(name).stop().0, Some(0));
+        load.goes_on();
+        lab.start(name);
+    }
+    load.end(&mut lab, "rm ?/ahead ?/behind");
+}
+
+#[test]
+fn a_member_with_a_full_disk_says_so_and_catches_up_later() {
+    let Some(mut lab) = Lab::new() else { return };
+    lab.sh("a", "mkdir a/tasks; mount -t tmpfs -o size=400m,mode=700 tmpfs a/tasks");
+    lab.found();
+    lab.sh("a", "cat /dev/zero > a/tasks/filler || true");
+    let (task, mut added) = (json!({ "payload": "x".repeat(1_000_000) }), 0);
+    while !lab.sh("b", "tripod cluster || true").contains("its disk is full") {
+        added += u64::from(lab.servers["b"].post("/v1/tasks", &task).status == 201);
+        assert!(added < 200);
+    }
+    until(|| (lab.servers["b"].post("/v1/tasks", &task).status == 201).then_some(()));
+    until(|| (lab.servers["a"].get("/readyz").status == 503).then_some(()));
+    lab.sh("a", "rm a/tasks/filler");
+    lab.leader();
+    assert!(
+        lab.servers["a"].get("/v1/queues/default").body["counts"]["queued"].as_u64() > Some(added)
+    );
+    lab.sh("a", "umount --lazy a/tasks");
+}

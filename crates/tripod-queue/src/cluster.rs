@@ -1,0 +1,289 @@
+//! One queue on three or five machines, which agree on its commands by Raft (the crate `openraft`).
+//!
+//! Each member has the whole table and a [`DurableQueue`]. A change returns when a majority has it on disk and this
+//! member has applied it. Methods that only look answer from this member's copy; after [`Cluster::catch_up`], that has
+//! every change that was acknowledged before.
+//!
+//! The program brings the network, as a [`Transport`], and with it the keys by which members know each other.
+//! `docs/design/cluster.md` explains the rest.
+
+mod contacts;
+mod directory;
+mod front;
+mod host;
+mod image;
+mod leader;
+mod machine;
+mod marks;
+mod message;
+mod network;
+mod node;
+mod raft;
+mod reads;
+mod replica;
+mod roster;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Debug;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::Duration;
+
+use openraft::type_config::TypeConfigExt;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::watch;
+
+use crate::codec::record;
+use crate::command::Action;
+use crate::disk::RealDisk;
+use crate::{DurableQueue, DurableQueueBuilder, OpenError, QueueError, log, queue};
+pub use contacts::{MemberStatus, Status};
+pub use directory::{FOLDER, Seed, is_member};
+use host::Host;
+use machine::Operation;
+use node::Node;
+
+/// A server of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Member {
+    /// Its name, which no other member has at the same time.
+    pub name: Arc<str>,
+    /// Where the [`Transport`] reaches it.
+    pub address: Arc<str>,
+    /// Its public key. The last 8 bytes are its number, so they must be random. A key that was removed cannot join
+    /// again.
+    pub key: Arc<[u8]>,
+}
+
+record!(Member { name, address, key });
+
+impl Member {
+    fn id(&self) -> u64 {
+        self.key.iter().fold(0, |id, byte| id << 8 | u64::from(*byte))
+    }
+}
+
+/// The answer to a message, on its way.
+pub type Call<'a> = Pin<Box<dyn Future<Output = io::Result<Vec<u8>>> + Send + 'a>>;
+
+/// Carries messages between members. It may lose, delay and repeat them.
+pub trait Transport: Debug + Send + Sync + 'static {
+    /// Passes `message` to [`Cluster::answer`] of the owner of the member's key, and returns the result. The future is
+    /// dropped if that takes too long.
+    fn call<'a>(&'a self, to: &'a Member, message: Vec<u8>) -> Call<'a>;
+}
+
+/// The cluster, as one member sees it. Cheap to clone; the member runs until its queue is closed or dropped.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    node: Arc<Node>,
+    runtime: Handle,
+}
+
+impl DurableQueueBuilder {
+    /// Opens a directory that a [`Seed`] has prepared, as the member `own`.
+    ///
+    /// A new member accepts messages from `peers`, which [`Cluster::admit`] has returned, until it has caught up.
+    ///
+    /// # Errors
+    /// [`OpenError`], for example if another process uses the directory.
+    pub fn open_member(
+        self,
+        own: Member,
+        peers: Vec<Member>,
+        transport: Arc<dyn Transport>,
+    ) -> Result<(DurableQueue, Cluster), OpenError> {
+        let lock = log::lock(&RealDisk, &self.directory)?;
+        let (settings, (started, has_started)) = (self.clone(), mpsc::channel());
+        // A runtime of its own, so that no request of a client holds up a heartbeat.
+        let thread = queue::spawn("queue-cluster", move || {
+            let _lock = lock;
+            let runtime = match Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => runtime,
+                Err(error) => return drop(started.send(Err(OpenError::Thread(error)))),
+            };
+            runtime.block_on(async {
+                let host = Host::real(&settings.directory);
+                match Node::start(host, &settings, own, peers, transport).await {
+                    Ok((node, work)) => {
+                        drop(started.send(Ok(Cluster { node, runtime: Handle::current() })));
+                        work.await;
+                    }
+                    Err(error) => drop(started.send(Err(error))),
+                }
+            });
+        })?;
+        let cluster =
+            has_started.recv().map_err(|error| OpenError::Thread(io::Error::other(error)))??;
+        Ok((self.over(Arc::clone(&cluster.node.replica.engine), vec![thread]), cluster))
+    }
+}
+
+impl Cluster {
+    /// Returns this member.
+    #[must_use]
+    pub fn own(&self) -> &Member {
+        &self.node.own
+    }
+
+    /// Returns the runtime of the member's thread, for the tasks of its transport.
+    #[must_use]
+    pub fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+
+    /// Returns whether a key belongs to a member.
+    #[must_use]
+    pub fn knows(&self, key: &[u8]) -> bool {
+        self.node.member_with(key).is_some()
+    }
+
+    /// Answers a message. The transport must have verified that its sender owns `key`.
+    ///
+    /// # Errors
+    /// If the sender is not a member, or this one cannot do what is asked. The transport should pass the text on.
+    pub async fn answer(&self, key: &[u8], message: &[u8]) -> io::Result<Vec<u8>> {
+        message::answer(&self.node, key, message).await
+    }
+
+    /// Waits until this member has every change that was acknowledged before the call, by any member.
+    ///
+    /// # Errors
+    /// [`QueueError::NoMajority`] after 5 s, or sooner if the majority has been gone for that long.
+    pub async fn catch_up(&self) -> Result<(), QueueError> {
+        self.node.reads.catch_up(&self.node).await
+    }
+
+    /// Returns for how long this member has not been sure to be up to date; it checks each second. `None` if it has not
+    /// been since its start.
+    #[must_use]
+    pub fn staleness(&self) -> Option<Duration> {
+        self.node.reads.staleness()
+    }
+
+    /// Returns the number of the last command that this member has applied.
+    #[must_use]
+    pub fn index(&self) -> u64 {
+        self.node.replica.engine.state().applied
+    }
+
+    /// Returns the members as of the last second.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        contacts::status(&self.node)
+    }
+
+    /// Asks all members how they are now, for [`status`](Self::status).
+    pub async fn probe(&self) {
+        let node = Arc::clone(&self.node);
+        let _ = self.at_home(async move { contacts::probe(&node).await }).await;
+    }
+
+    /// Returns whether this member's copy has reached its admission.
+    #[must_use]
+    pub fn has_joined(&self) -> bool {
+        locked(&self.node.replica.machine).roster.contains(self.own())
+    }
+
+    /// Returns whether this member knows that it was removed.
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        locked(&self.node.replica.machine).removed.contains(&self.own().id())
+    }
+
+    /// Returns why this member has stopped for good, if it has.
+    #[must_use]
+    pub fn failure(&self) -> Option<QueueError> {
+        let engine = &self.node.replica.engine;
+        engine.has_failed().then(|| engine.stopped())
+    }
+
+    /// Returns a channel that changes when this member was so far behind that its table was replaced.
+    /// [`DurableQueue::changes`] has no changes for that span.
+    #[must_use]
+    pub fn gaps(&self) -> watch::Receiver<()> {
+        self.node.replica.gaps.subscribe()
+    }
+
+    /// Returns the settings: bytes of the program's choice that all members share.
+    #[must_use]
+    pub fn settings(&self) -> Arc<[u8]> {
+        Arc::clone(&locked(&self.node.replica.settings))
+    }
+
+    /// Replaces the settings, if they are still `old`.
+    ///
+    /// # Errors
+    /// [`QueueError::Refused`] if they are not, and the errors of every change: [`QueueError::NoMajority`],
+    /// [`QueueError::Unconfirmed`].
+    pub async fn change_settings(&self, old: &[u8], new: &[u8]) -> Result<(), QueueError> {
+        self.node.operate(Operation::Settle { old: old.into(), new: new.into() }).await
+    }
+
+    /// Creates a queue unless it exists. Its name may have characters that [`DurableQueue::configure`] refuses.
+    ///
+    /// # Errors
+    /// Those of every change.
+    pub async fn reserve_queue(&self, name: &str) -> Result<(), QueueError> {
+        self.catch_up().await?;
+        if self.node.replica.engine.state().table.queue(name).is_some() {
+            return Ok(());
+        }
+        let action = Action::Configure { queue: name.into(), settings: Box::default() };
+        self.node.operate(Operation::Act { action }).await
+    }
+
+    /// Lets one server join with `secret` within an hour.
+    ///
+    /// # Errors
+    /// Those of every change.
+    pub async fn invite(&self, secret: &[u8]) -> Result<(), QueueError> {
+        self.node.operate(Operation::Invite { secret: secret.into() }).await
+    }
+
+    /// Adds a member, and returns all. It votes once it has caught up and all others know it. Repeating the call has no
+    /// effect.
+    ///
+    /// # Errors
+    /// [`QueueError::Refused`] if the secret is unknown or the name is taken, and those of every change.
+    pub async fn admit(&self, secret: &[u8], member: Member) -> Result<Vec<Member>, QueueError> {
+        roster::admit(&self.node, secret, member).await
+    }
+
+    /// Removes a member for good.
+    ///
+    /// # Errors
+    /// [`QueueError::Refused`] if there is none of this name, or no majority would be left; and those of every change.
+    pub async fn remove(&self, name: &str) -> Result<(), QueueError> {
+        let (node, name) = (Arc::clone(&self.node), name.to_owned());
+        self.at_home(async move { roster::remove(&node, &name).await }).await?
+    }
+
+    /// Makes a member the leader.
+    ///
+    /// # Errors
+    /// [`QueueError::Refused`] if it cannot lead now, and [`QueueError::NoMajority`].
+    pub async fn lead(&self, name: &str) -> Result<(), QueueError> {
+        let (node, name) = (Arc::clone(&self.node), name.to_owned());
+        self.at_home(async move { roster::lead(&node, &name).await }).await?
+    }
+
+    /// Runs work that uses the transport, whose connections belong to the runtime that has opened them.
+    async fn at_home<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, QueueError> {
+        let task = {
+            let _runtime = self.runtime.enter();
+            raft::Types::spawn(work)
+        };
+        task.await.map_err(|_| self.node.replica.engine.stopped())
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,202 @@
+//! Takes the requests of this member's callers, proposes them to the leader, and answers from this member's table.
+//!
+//! One proposal is under way at a time; the requests that come meanwhile are the next. Workers wait here, and their
+//! request is proposed again when this table has a task for them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
+use tripod_metrics::Histogram;
+
+use super::leader::Verdict;
+use super::machine::{Operation, Proposal, Ticket};
+use super::message::{Message, time_to_send};
+use super::node::{Node, PATIENCE};
+use super::{contacts, locked};
+use crate::codec::Encode;
+use crate::command::Action;
+use crate::engine::{Answer, Ask, Reply, Request};
+use crate::error::QueueError;
+use crate::writer::tasks_max;
+
+/// A proposal takes no further request once it has this size.
+const PROPOSAL_BYTES: usize = 1 << 20;
+
+struct Caller {
+    operation: Operation,
+    reply: Reply,
+    /// Whether it is a worker that waits if there is no task.
+    waits: bool,
+    since: Instant,
+}
+
+struct Front {
+    node: Arc<Node>,
+    next: VecDeque<Caller>,
+    /// Workers by their queues, first come, first served.
+    waiting: BTreeMap<Vec<Arc<str>>, VecDeque<Caller>>,
+    last_number: u64,
+}
+
+/// Works until the queue is closed and all requests are answered.
+pub(super) async fn run(
+    node: Arc<Node>,
+    mut operations: mpsc::UnboundedReceiver<(Operation, Reply)>,
+    seconds: Option<Histogram>,
+) {
+    let engine = Arc::clone(&node.replica.engine);
+    let mut front = Front { node, next: VecDeque::new(), waiting: BTreeMap::new(), last_number: 0 };
+    while !engine.has_failed() {
+        // The leases of a proposal that was given up return to their queues.
+        let unclaimed = locked(&front.node.replica.answers).take();
+        drop(unclaimed);
+        let is_closed = engine.is_closed();
+        let patience = if is_closed { Duration::ZERO } else { front.wake_workers() };
+        engine.take(Duration::ZERO).into_iter().for_each(|request| front.take(request));
+        while let Ok((operation, reply)) = operations.try_recv() {
+            front.next.push_back(Caller { operation, reply, waits: false, since: Instant::now() });
+        }
+        if !front.next.is_empty() {
+            let begin = Instant::now();
+            front.round().await;
+            seconds.iter().for_each(|seconds| seconds.observe(begin.elapsed().as_secs_f64()));
+        } else if is_closed {
+            return;
+        } else {
+            let _ = timeout(patience, engine.front.get_or_init(Default::default).notified()).await;
+        }
+    }
+}
+
+impl Front {
+    fn take(&mut self, request: Request) {
+        let (Ask { action, reply, .. }, waits) = match request {
+            Request::Act(ask) => (ask, false),
+            Request::Lease { ask, waits } => (ask, waits),
+            Request::Sync(_) | Request::Release(_) => {
+                unreachable!("only the snapshots of a single queue ask for that")
+            }
+        };
+        self.next.push_back(Caller {
+            operation: Operation::Act { action },
+            reply,
+            waits,
+            since: Instant::now(),
+        });
+    }
+
+    /// Lets as many workers ask as there are tasks, and returns the time until more are due.
+    fn wake_workers(&mut self) -> Duration {
+        let wanted = |caller: &Caller| match &caller.operation {
+            Operation::Act { action } => tasks_max(action),
+            _ => 0,
+        };
+        let (now, mut patience) = (self.node.replica.now(), Duration::from_secs(3_600));
+        for (queues, workers) in &mut self.waiting {
+            workers.retain(|worker| !worker.reply.is_closed());
+            let table = &self.node.replica.engine.state().table;
+            let mut ready = match table.ready_at(queues) {
+                Ok(None) => 0,
+                Ok(Some(at)) => {
+                    patience = patience.min(at.since(now));
+                    table.count_ready(queues, now, workers.iter().map(wanted).sum())
+                }
+                // A queue was removed, and all have to hear of it.
+                Err(_) => usize::MAX,
+            };
+            while ready > 0
+                && let Some(worker) = workers.pop_front()
+            {
+                ready = ready.saturating_sub(wanted(&worker));
+                self.next.push_back(worker);
+            }
+        }
+        self.waiting.retain(|_, workers| !workers.is_empty());
+        patience.max(Duration::from_millis(1))
+    }
+
+    async fn round(&mut self) {
+        let (mut operations, mut callers) = (Vec::new(), Vec::new());
+        while operations.len() < PROPOSAL_BYTES
+            && let Some(caller) = self.next.pop_front()
+        {
+            caller.operation.encode(&mut operations);
+            callers.push(caller);
+        }
+        match self.propose(operations.into()).await {
+            Ok(answers) => callers
+                .into_iter()
+                .zip(answers)
+                .for_each(|(caller, answer)| self.answer(caller, answer)),
+            Err(error) => {
+                callers.into_iter().for_each(|caller| drop(caller.reply.send(Err(error.clone()))))
+            }
+        }
+    }
+
+    fn answer(&mut self, caller: Caller, answer: Answer) {
+        match &caller.operation {
+            Operation::Act { action: Action::Lease { queues, .. } }
+                if caller.waits && answer.effects.is_empty() =>
+            {
+                let workers = self.waiting.entry(queues.clone()).or_default();
+                workers
+                    .insert(workers.partition_point(|other| other.since <= caller.since), caller);
+            }
+            _ => drop(caller.reply.send(Ok(answer))),
+        }
+    }
+
+    async fn propose(&mut self, operations: Arc<[u8]>) -> Result<Vec<Answer>, QueueError> {
+        self.last_number += 1;
+        let node = &*self.node;
+        let (member, replica) = (node.own.id(), &node.replica);
+        let ticket = Ticket { session: replica.host.session, number: self.last_number };
+        let last = || locked(&replica.machine).ticket_of(member);
+        let (mut applied, mut may_be_logged) = (replica.applied.subscribe(), false);
+        let patience = PATIENCE + 2 * time_to_send(operations.len());
+        let attempts = async {
+            // Another proposal may come first: one that was given up, or one of an earlier process.
+            while last() != ticket {
+                let after = last();
+                let proposal =
+                    Proposal { member, after, ticket, operations: Arc::clone(&operations) };
+                tokio::select! {
+                    biased;
+                    _ = applied.wait_for(|_| last() != after) => {}
+                    error = insist(node, &proposal, &mut may_be_logged) => return Err(error),
+                }
+            }
+            // A snapshot may have brought the effects, and not the answers.
+            let answers = locked(&replica.answers).take();
+            answers
+                .filter(|(own, _)| *own == ticket)
+                .map(|(_, answers)| answers)
+                .ok_or(QueueError::Unconfirmed)
+        };
+        match timeout(patience, attempts).await {
+            Ok(answers) => answers,
+            Err(_) if may_be_logged => Err(QueueError::Unconfirmed),
+            Err(_) => Err(contacts::outage(node)),
+        }
+    }
+}
+
+/// Sends a proposal to one leader after the other. Returns only if it is certain not to take effect.
+async fn insist(node: &Node, proposal: &Proposal, may_be_logged: &mut bool) -> QueueError {
+    loop {
+        let (leader, before) = (node.leader(), std::mem::replace(may_be_logged, true));
+        match node.ask_leader(Message::Propose { proposal: proposal.clone() }).await {
+            Some(Ok(Verdict::Committed {})) => return std::future::pending().await,
+            Some(Ok(Verdict::Full {})) if !before => {
+                return QueueError::DiskFull("the leader of the cluster has no room".to_owned());
+            }
+            None | Some(Ok(Verdict::Declined {} | Verdict::Full {})) => *may_be_logged = before,
+            Some(Ok(Verdict::Unknown {}) | Err(_)) => {}
+        }
+        node.pause(leader).await;
+    }
+}

@@ -1,0 +1,54 @@
+//! What a member needs of its machine: a disk, a clock and threads. The simulation has its own.
+
+use std::fmt;
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::FOLDER;
+use crate::clock::{SystemWatch, Watch};
+use crate::disk::{Disk, RealDisk};
+
+/// How long to wait before a write to a full disk is tried again.
+pub(super) const FULL_PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Clone)]
+pub(super) struct Host {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) folder: PathBuf,
+    pub(super) watch: Arc<dyn Watch + Sync>,
+    /// A random number that tells this process from earlier ones of the same member.
+    pub(super) session: u64,
+    /// Without threads: how long the next piece of slow work takes.
+    pub(super) latency: Option<Arc<dyn Fn() -> Duration + Send + Sync>>,
+}
+
+impl Host {
+    pub(super) fn real(directory: &Path) -> Self {
+        Self {
+            disk: Arc::new(RealDisk),
+            folder: directory.join(FOLDER),
+            watch: Arc::new(SystemWatch::default()),
+            session: RandomState::new().hash_one(()),
+            latency: None,
+        }
+    }
+
+    /// Does work that waits for the disk, while the member goes on.
+    pub(super) async fn slowly<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let Some(latency) = &self.latency else { return tokio::task::spawn_blocking(work).await? };
+        tokio::time::sleep(latency()).await;
+        work()
+    }
+}
+
+impl fmt::Debug for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Host").field("folder", &self.folder).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,156 @@
+//! What the leader adds to Raft: it gathers the proposals of all members into rounds, and gives them their time.
+//!
+//! One round is under way at a time. So the leader decides from a table that has every earlier entry, as the writer of a
+//! single queue does. A round is bound to the term in which that was so.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::impls::ProgressResponder;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+use super::machine::{LEVEL, Proposal, Round};
+use super::message::time_to_send;
+use super::node::Node;
+use super::raft::{ENTRY_BYTES, Encoded, LogId, bytes_of};
+use super::{locked, roster};
+use crate::clock::JUMP_MIN;
+use crate::codec::variants;
+use crate::command::{Action, Command};
+use crate::task::whole_ms;
+use crate::timekeeper::{Advance, Timekeeper};
+
+/// How often the time is logged while tasks are leased. The next leader extends leases by all the time since.
+const PULSE: Duration = Duration::from_secs(1);
+
+/// A round that takes longer means an outage, in which no worker can renew its lease.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What became of a proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Committed {},
+    /// It was not logged; another leader may take it.
+    Declined {},
+    /// It was not logged, and no other member can lead.
+    Full {},
+    Unknown {},
+}
+
+variants!(Verdict { 0 => Committed {}, 1 => Declined {}, 2 => Full {}, 3 => Unknown {} });
+
+pub(super) type Waiting = (Proposal, oneshot::Sender<Verdict>);
+
+/// A span in which this member has committed every round.
+struct Office {
+    /// The entry that began it.
+    first: LogId,
+    timekeeper: Timekeeper,
+    is_new: bool,
+    /// The time until something is due.
+    patience: Duration,
+}
+
+pub(super) async fn propose(node: &Node, proposal: Proposal) -> Verdict {
+    let (reply, verdict) = oneshot::channel();
+    let _ = node.proposals.send((proposal, reply));
+    verdict.await.unwrap_or(Verdict::Unknown {})
+}
+
+pub(super) async fn run(node: Arc<Node>, mut proposed: mpsc::UnboundedReceiver<Waiting>) {
+    let mut office: Option<Office> = None;
+    loop {
+        let mut waiting = Vec::new();
+        let patience = office.as_ref().map_or(PULSE / 4, |office| office.patience);
+        let _ = timeout(patience, proposed.recv_many(&mut waiting, 16)).await;
+        let (proposals, replies): (Vec<_>, Vec<_>) = waiting.into_iter().unzip();
+        let verdict = match lead(&node, office.take(), proposals).await {
+            Ok(kept) => {
+                office = Some(kept);
+                Verdict::Committed {}
+            }
+            Err(Verdict::Full {}) if roster::hand_over(&node).await => Verdict::Declined {},
+            Err(verdict) => verdict,
+        };
+        replies.into_iter().for_each(|reply| _ = reply.send(verdict));
+    }
+}
+
+/// Commits a round, if there is anything to do.
+async fn lead(
+    node: &Node,
+    office: Option<Office>,
+    proposals: Vec<Proposal>,
+) -> Result<Office, Verdict> {
+    if !node.raft.is_leader() {
+        return Err(Verdict::Declined {});
+    }
+    let mut office = match office {
+        Some(office) => office,
+        None => Office::begin(node).await?,
+    };
+    let round = office.plan(node, proposals);
+    if !round.duties.is_empty() || !round.proposals.is_empty() {
+        office.commit(node, &round).await?;
+    }
+    let replica = &node.replica;
+    let state = replica.engine.state();
+    let next = office.timekeeper.next_duty(replica.host.watch.read().steady, &state.table);
+    let next = replica.engine.memory.relief(&state.table).map_or(next, |_| Some(round.now));
+    office.patience =
+        next.map_or(PULSE, |at| at.since(round.now)).clamp(Duration::from_millis(1), PULSE);
+    Ok(office)
+}
+
+impl Office {
+    /// Commits an empty entry, after which no earlier round is still under way.
+    async fn begin(node: &Node) -> Result<Self, Verdict> {
+        node.store.make_room(ENTRY_BYTES).await.map_err(|_| Verdict::Full {})?;
+        let Ok(Ok(written)) = timeout(COMMIT_TIMEOUT, node.raft.write_blank()).await else {
+            return Err(Verdict::Declined {});
+        };
+        let timekeeper = Timekeeper::new(
+            &node.replica.engine.state().table,
+            node.replica.host.watch.read().steady,
+        );
+        Ok(Self { first: written.log_id, timekeeper, is_new: true, patience: Duration::ZERO })
+    }
+
+    fn plan(&mut self, node: &Node, proposals: Vec<Proposal>) -> Round {
+        let replica = &node.replica;
+        let (checksum, reading) = (locked(&replica.machine).checksum, replica.host.watch.read());
+        let table = &replica.engine.state().table;
+        let Advance { now, adjusted_at, mut adjustments } = self.timekeeper.advance(reading, table);
+        // Nobody knows how much of the gap is an outage, and how much another clock. So leases end late, never early.
+        if std::mem::take(&mut self.is_new) && now > table.now() {
+            adjustments = vec![Action::ClockSet { forward_ms: whole_ms(now.since(table.now())) }];
+        }
+        let mut actions = self.timekeeper.duties(now, reading.steady, table);
+        actions.extend(replica.engine.memory.relief(table));
+        // The others learn the time only from rounds.
+        if (table.has_leases() && now.since(table.now()) >= PULSE)
+            || now.since(replica.now()) >= JUMP_MIN
+        {
+            actions.push(Action::EndLeases {});
+        }
+        let adjustments =
+            adjustments.into_iter().map(|action| Command { now: adjusted_at, action });
+        let duties =
+            adjustments.chain(actions.into_iter().map(|action| Command { now, action })).collect();
+        Round { level: LEVEL, checksum, now, duties, proposals }
+    }
+
+    async fn commit(&self, node: &Node, round: &Round) -> Result<(), Verdict> {
+        let bytes = bytes_of(round);
+        node.store.make_room(ENTRY_BYTES + bytes.len()).await.map_err(|_| Verdict::Full {})?;
+        let patience = COMMIT_TIMEOUT + time_to_send(bytes.len());
+        let (responder, result) = ProgressResponder::complete_only();
+        let write = node.raft.write(Encoded(bytes.into())).with_leader(self.first.leader_id);
+        let write = async {
+            write.responder(responder).await.ok()?;
+            result.await.ok()?.ok()
+        };
+        timeout(patience, write).await.ok().flatten().map(drop).ok_or(Verdict::Unknown {})
+    }
+}

@@ -1,0 +1,321 @@
+//! The segmented log as the store of `openraft`, whose indices are one lower.
+//!
+//! An append returns at once, and a task syncs. Votes, truncations and purges first wait for the syncs under way. A full
+//! disk makes the store wait, since `openraft` would end at an error.
+
+use std::collections::VecDeque;
+use std::io;
+use std::ops::{Bound, Range, RangeBounds};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::type_config::TypeConfigExt;
+use openraft::{LogIdOptionExt, LogState, RaftLogReader};
+use tokio::sync::{Mutex as AsyncMutex, mpsc};
+
+use super::host::{FULL_PAUSE, Host};
+use super::locked;
+use super::marks::{Marks, MarksFile};
+use super::raft::{Entry, LogId, Types, Vote, parse, weight};
+use crate::codec::Encode;
+use crate::log::{self, Batch, Log, LogError, LogOptions, SegmentLog, Syncing};
+
+/// How much to send to another member at once.
+const SENT_BYTES: usize = 2 << 20;
+
+#[derive(Debug)]
+pub(super) struct Store {
+    host: Host,
+    log: Arc<AsyncMutex<SegmentLog>>,
+    file: MarksFile,
+    marks: Mutex<Marks>,
+    /// The newest entries, and those that were read from the disk last.
+    recent: Mutex<Window>,
+    older: Mutex<Window>,
+    /// The size of each. A read scans a segment from its start, so it is a part of that.
+    window_bytes: usize,
+    syncs: mpsc::UnboundedSender<(Syncing, IOFlushed<Types>)>,
+    is_full: AtomicBool,
+}
+
+/// Consecutive entries in memory.
+#[derive(Debug, Default)]
+struct Window {
+    entries: VecDeque<Entry>,
+    bytes: usize,
+}
+
+impl Window {
+    fn get(&self, index: u64) -> Option<Entry> {
+        let place = index.checked_sub(self.entries.front()?.log_id.index)?;
+        self.entries.get(usize::try_from(place).ok()?).cloned()
+    }
+
+    fn push(&mut self, entry: Entry) {
+        self.bytes += weight(&entry);
+        self.entries.push_back(entry);
+    }
+
+    fn shrink_to(&mut self, bytes: usize) {
+        while self.bytes > bytes && self.entries.len() > 1 {
+            self.bytes -= self.entries.pop_front().as_ref().map_or(0, weight);
+        }
+    }
+
+    /// Reads about `bytes` from entry `from` on.
+    fn read(log: &mut SegmentLog, from: u64, bytes: usize) -> Result<Self, LogError> {
+        let mut window = Self::default();
+        let read = log.read((from + 1).max(log.first()), &mut |_, entry| {
+            window.push(parse("an entry of the log", entry)?);
+            // Only an error stops the reading.
+            if window.bytes < bytes { Ok(()) } else { Err(LogError::Broken(String::new())) }
+        });
+        if window.bytes < bytes { read.map(|()| window) } else { Ok(window) }
+    }
+}
+
+impl Store {
+    pub(super) fn open(host: &Host, options: &LogOptions) -> io::Result<Arc<Self>> {
+        let (file, marks) = MarksFile::open(host)?;
+        let log = SegmentLog::open_on(
+            Arc::clone(&host.disk),
+            &host.folder,
+            options.clone(),
+            host.latency.is_none(),
+        );
+        let (syncs, asked) = mpsc::unbounded_channel();
+        Types::spawn(sync_all(host.clone(), asked));
+        Ok(Arc::new(Self {
+            host: host.clone(),
+            log: Arc::new(AsyncMutex::new(log.map_err(plain)?)),
+            file,
+            marks: Mutex::new(marks),
+            recent: Mutex::default(),
+            older: Mutex::default(),
+            window_bytes: usize::try_from(options.segment_bytes / 4).unwrap_or(usize::MAX),
+            syncs,
+            is_full: AtomicBool::new(false),
+        }))
+    }
+
+    /// The index of the first entry that was not purged.
+    pub(super) fn first(&self) -> u64 {
+        locked(&self.marks).purged.next_index()
+    }
+
+    /// Whether the last attempt to find room has failed.
+    pub(super) fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Relaxed)
+    }
+
+    /// Ensures that entries of this size can be appended without waiting.
+    pub(super) async fn make_room(&self, bytes: usize) -> io::Result<()> {
+        let has_room = self.log.lock().await.has_room(bytes);
+        let made =
+            if has_room { Ok(()) } else { self.with_log(move |log| log.make_room(bytes)).await };
+        self.is_full.store(made.as_ref().is_err_and(log::is_full), Ordering::Relaxed);
+        made
+    }
+
+    async fn with_log<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut SegmentLog) -> Result<T, LogError> + Send + 'static,
+    ) -> io::Result<T> {
+        let mut log = Arc::clone(&self.log).lock_owned().await;
+        self.host.slowly(move || work(&mut log).map_err(plain)).await
+    }
+
+    /// Removes entries at the end, or all, as soon as the disk has room for a new segment.
+    async fn cut(
+        &self,
+        cut: impl Fn(&mut SegmentLog) -> Result<(), LogError> + Copy + Send + 'static,
+    ) -> io::Result<()> {
+        self.settle().await?;
+        loop {
+            match self.with_log(cut).await {
+                Err(error) if log::is_full(&error) => self.wait_for_room().await,
+                done => {
+                    *locked(&self.recent) = Window::default();
+                    *locked(&self.older) = Window::default();
+                    return done;
+                }
+            }
+        }
+    }
+
+    async fn wait_for_room(&self) {
+        self.is_full.store(true, Ordering::Relaxed);
+        tokio::time::sleep(FULL_PAUSE).await;
+    }
+
+    /// Waits for the syncs under way.
+    async fn settle(&self) -> io::Result<()> {
+        let (tell, told) = Types::oneshot();
+        self.sync_soon(Syncing::default(), IOFlushed::signal(tell))?;
+        told.await.map_err(io::Error::other)?
+    }
+
+    fn sync_soon(&self, sync: Syncing, callback: IOFlushed<Types>) -> io::Result<()> {
+        self.syncs.send((sync, callback)).map_err(|_| io::Error::other("the log has failed"))
+    }
+
+    async fn mark(&self, change: impl FnOnce(&mut Marks)) -> io::Result<()> {
+        // `openraft` takes a saved vote to mean that all entries before it are durable.
+        self.settle().await?;
+        let (file, mut marks) = (self.file.clone(), *locked(&self.marks));
+        change(&mut marks);
+        self.host.slowly(move || file.save(marks)).await?;
+        *locked(&self.marks) = marks;
+        Ok(())
+    }
+
+    /// The entries of a range that the log has, up to about `bytes_max`.
+    async fn entries(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        let (mut found, mut index) = (Window::default(), range.start.max(self.first()));
+        // Once the disk is needed, the log is held to the end, so nothing is cut in between.
+        let mut held = None;
+        while index < range.end && found.bytes < bytes_max {
+            let known = locked(&self.recent).get(index).or_else(|| locked(&self.older).get(index));
+            if let Some(entry) = known {
+                found.push(entry);
+                index += 1;
+                continue;
+            }
+            let Some(mut log) = held.take() else {
+                held = Some(Arc::clone(&self.log).lock_owned().await);
+                (found, index) = (Window::default(), range.start.max(self.first()));
+                continue;
+            };
+            let bytes = self.window_bytes;
+            let read = move || Ok((Window::read(&mut log, index, bytes).map_err(plain)?, log));
+            let (window, log) = self.host.slowly(read).await?;
+            let Some(first) = window.entries.front() else { break };
+            (index, held) = (first.log_id.index, Some(log));
+            *locked(&self.older) = window;
+        }
+        Ok(found.entries.into())
+    }
+
+    async fn id_at(&self, index: u64) -> io::Result<Option<LogId>> {
+        Ok(self.entries(index..index + 1, 1).await?.first().map(|entry| entry.log_id))
+    }
+}
+
+/// Completes the syncs in their order, until one fails.
+async fn sync_all(host: Host, mut asked: mpsc::UnboundedReceiver<(Syncing, IOFlushed<Types>)>) {
+    while let Some((sync, callback)) = asked.recv().await {
+        let synced = host.slowly(move || sync.finish().map_err(plain)).await;
+        let has_failed = synced.is_err();
+        callback.io_completed(synced);
+        if has_failed {
+            return;
+        }
+    }
+}
+
+pub(super) fn plain(error: LogError) -> io::Error {
+    match error {
+        LogError::Full(error) | LogError::Io(error) => error,
+        // A repair would give up entries that this member has confirmed to the others.
+        LogError::Damaged(damage) => io::Error::other(format!(
+            "{} is damaged at byte {}; remove this member, and add a new one",
+            damage.file.display(),
+            damage.offset
+        )),
+        other => io::Error::other(other),
+    }
+}
+
+impl RaftLogReader<Types> for Arc<Store> {
+    async fn try_get_log_entries<R: RangeBounds<u64> + Send>(
+        &mut self,
+        range: R,
+    ) -> io::Result<Vec<Entry>> {
+        let start = match range.start_bound() {
+            Bound::Included(start) => *start,
+            Bound::Excluded(before) => before + 1,
+            Bound::Unbounded => 0,
+        };
+        let end = match range.end_bound() {
+            Bound::Included(last) => last.saturating_add(1),
+            Bound::Excluded(end) => *end,
+            Bound::Unbounded => u64::MAX,
+        };
+        self.entries(start..end, usize::MAX).await
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        self.entries(start..end, SENT_BYTES).await
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(locked(&self.marks).vote)
+    }
+}
+
+impl RaftLogStorage<Types> for Arc<Store> {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
+        let last = self.log.lock().await.next().saturating_sub(2);
+        let (last, purged) = (self.id_at(last).await?, locked(&self.marks).purged);
+        Ok(LogState { last_purged_log_id: purged, last_log_id: last.or(purged) })
+    }
+
+    async fn get_log_reader(&mut self) -> Self {
+        Self::clone(self)
+    }
+
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.mark(|marks| marks.vote = Some(*vote)).await
+    }
+
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        self.file.note_committed(committed)
+    }
+
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        let Some(committed) = self.file.committed() else { return Ok(None) };
+        // The others may have committed an entry that a power failure has taken from this member.
+        Ok(self.id_at(committed.index).await?.filter(|own| *own == committed))
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
+    where
+        I: IntoIterator<Item = Entry> + Send,
+    {
+        let (entries, mut batch) = (Vec::from_iter(entries), Batch::default());
+        entries.iter().for_each(|entry| batch.push(|out| entry.encode(out)));
+        let next = self.log.lock().await.next();
+        // A snapshot has taken the place of the entries in between.
+        if let Some(first) =
+            entries.first().map(|entry| entry.log_id.index + 1).filter(|first| *first != next)
+        {
+            self.cut(move |log| log.restart(first)).await?;
+        }
+        let sync = loop {
+            let mut log = self.log.lock().await;
+            match log.append(&mut batch) {
+                Err(LogError::Full(_)) => drop(log),
+                appended => break appended.and_then(|()| log.begin_sync()).map_err(plain)?,
+            }
+            self.wait_for_room().await;
+        };
+        self.is_full.store(false, Ordering::Relaxed);
+        let mut recent = locked(&self.recent);
+        entries.into_iter().for_each(|entry| recent.push(entry));
+        recent.shrink_to(self.window_bytes);
+        drop(recent);
+        self.sync_soon(sync, callback)
+    }
+
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        self.cut(move |log| log.truncate(last.next_index() + 1)).await
+    }
+
+    async fn purge(&mut self, last: LogId) -> io::Result<()> {
+        self.mark(|marks| marks.purged = Some(last)).await?;
+        self.with_log(move |log| log.release(last.index + 2)).await
+    }
+}

@@ -1,0 +1,192 @@
+//! Single faults, after which the cluster must go on without a repair.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use tokio::time::{Instant, sleep};
+
+use super::clients::all_tasks;
+use super::world::{World, ms, simulate, until};
+use crate::disk::simulated::Faults;
+use crate::{LeaseRequest, NewTask, QueueError, TaskId};
+
+fn with_three(test: impl AsyncFn(&World)) {
+    for seed in 0..3 {
+        simulate(seed, async {
+            let world = World::of(3, seed).await;
+            test(&world).await;
+            world.check();
+        });
+    }
+}
+
+async fn add(world: &World, at: usize) -> Result<TaskId, QueueError> {
+    Ok(world.process(at).queue.enqueue(NewTask::new("default", [0; 500])).await?.id)
+}
+
+#[test]
+fn a_request_outlasts_its_leader() {
+    let faults: [fn(&World); 4] = [
+        |world| world.kill(0),
+        |world| world.isolate(0),
+        |world| world.state().cuts.extend([(0, 1), (0, 2)]),
+        |world| world.state().cuts.extend([(1, 0), (2, 0)]),
+    ];
+    for fault in faults {
+        with_three(async |world| {
+            fault(world);
+            add(world, 1).await.unwrap();
+            assert_eq!(all_tasks(&world.process(1).queue).len(), 1);
+        });
+    }
+}
+
+#[test]
+fn a_leader_with_a_full_disk_hands_over_and_catches_up_later() {
+    with_three(async |world| {
+        world.state().servers[0].disk.set_faults(Faults { is_full: true, ..Faults::default() });
+        for _ in 0..60 {
+            add(world, 1).await.unwrap();
+        }
+        sleep(ms(2_000)).await;
+        assert_eq!(
+            world.process(1).cluster.status().members[0].trouble.as_deref(),
+            Some("its disk is full")
+        );
+        world.kill(0);
+        world.start(0).await;
+        until("it is level", async || all_tasks(&world.process(0).queue).len() == 60).await;
+    });
+}
+
+#[test]
+fn a_deposed_leader_does_not_read_from_its_own_copy() {
+    with_three(async |world| {
+        world.isolate(0);
+        add(world, 1).await.unwrap();
+        let outage = world
+            .process(0)
+            .cluster
+            .catch_up()
+            .await
+            .expect_err("a read has gone back")
+            .to_string();
+        assert!(outage.contains("reaches 1 of 3 members\n  1  no answer for"), "{outage}");
+    });
+}
+
+#[test]
+fn a_lease_outlasts_an_outage_and_a_leader_whose_clock_is_ahead() {
+    with_three(async |world| {
+        add(world, 0).await.unwrap();
+        let queue = world.process(1).queue;
+        let lease =
+            queue.lease(&LeaseRequest::new(["default"], "w", ms(3_000))).await.unwrap().remove(0);
+        [0, 2].into_iter().for_each(|at| world.kill(at));
+        world
+            .state()
+            .servers
+            .iter()
+            .for_each(|server| server.hardware.clock_ahead_ms.store(3_600_000, Relaxed));
+        sleep(ms(20_000)).await;
+        assert!(matches!(
+            add(world, 1).await,
+            Err(QueueError::NoMajority(_) | QueueError::Unconfirmed)
+        ));
+        world.start(2).await;
+        queue.complete(lease.claim, "").await.expect("a lease has ended early");
+    });
+}
+
+#[test]
+fn a_member_far_behind_gets_a_snapshot_and_wakes_who_waits() {
+    with_three(async |world| {
+        let (id, behind) = (add(world, 2).await.unwrap(), world.process(2));
+        let gaps = behind.cluster.gaps();
+        let rest = async {
+            world.isolate(2);
+            world.process(0).cluster.change_settings(b"", b"new").await.unwrap();
+            world.process(0).queue.cancel(&[id]).await.unwrap();
+            for _ in 0..100 {
+                add(world, 1).await.unwrap();
+                sleep(ms(50)).await;
+            }
+            world.state().cuts.clear();
+        };
+        let ended = tokio::join!(tokio::time::timeout(ms(30_000), behind.queue.wait(id)), rest).0;
+        assert!(ended.unwrap().unwrap().state.is_final() && gaps.has_changed().unwrap());
+        assert_eq!(*behind.cluster.settings(), *b"new");
+        add(world, 2).await.unwrap();
+    });
+}
+
+#[test]
+fn a_waiting_worker_gets_a_delayed_task_of_another_member_on_time() {
+    with_three(async |world| {
+        let begin = Instant::now();
+        world.process(1).queue.enqueue(NewTask::new("default", "").delay(ms(7_000))).await.unwrap();
+        world
+            .process(2)
+            .queue
+            .lease(&LeaseRequest::new(["default"], "w", ms(1_000)))
+            .await
+            .unwrap();
+        assert!((ms(7_000)..ms(7_100)).contains(&begin.elapsed()), "{:?}", begin.elapsed());
+    });
+}
+
+#[test]
+fn only_an_invited_key_joins_and_a_removed_one_never_again() {
+    with_three(async |world| {
+        let (cluster, new) = (world.process(1).cluster, world.member(world.buy()));
+        assert!(cluster.admit(b"guess", new.clone()).await.is_err());
+        assert!(cluster.answer(&new.key, &[1, 9]).await.is_err());
+        assert!(cluster.answer(&[0], &[1, 9]).await.is_ok());
+        cluster.remove("0").await.unwrap();
+        add(world, 1).await.unwrap();
+        assert!(cluster.answer(&[0], &[1, 9]).await.is_err());
+        cluster.invite(b"secret").await.unwrap();
+        cluster.admit(b"secret", world.member(0)).await.expect_err("a number was used again");
+        cluster.admit(b"secret", new).await.unwrap();
+        assert!(cluster.admit(b"secret", world.member(world.buy())).await.is_err());
+    });
+}
+
+#[test]
+fn a_removal_that_would_leave_no_majority_is_refused() {
+    with_three(async |world| {
+        world.kill(2);
+        let cluster = world.process(0).cluster;
+        assert!(cluster.remove("1").await.unwrap_err().to_string().contains("no majority"));
+        cluster.remove("2").await.unwrap();
+    });
+}
+
+#[test]
+fn what_was_not_committed_is_not_applied_at_a_start() {
+    with_three(async |world| {
+        add(world, 0).await.unwrap();
+        world.isolate(0);
+        assert!(matches!(add(world, 0).await, Err(QueueError::Unconfirmed)));
+        world.kill(0);
+        world.start(0).await;
+        assert!(all_tasks(&world.process(0).queue).len() < 2, "it has a task that no majority has");
+    });
+}
+
+#[test]
+fn a_leader_that_returns_does_not_go_on_with_its_old_time() {
+    with_three(async |world| {
+        world.state().servers[1].hardware.clock_ahead_ms.store(-3_600_000, Relaxed);
+        let own = world.process(2);
+        add(world, 2).await.unwrap();
+        own.cluster.lead("1").await.unwrap();
+        let lease = own
+            .queue
+            .lease(&LeaseRequest::new(["default"], "w", ms(9_000)))
+            .await
+            .unwrap()
+            .remove(0);
+        own.cluster.lead("0").await.unwrap();
+        own.queue.complete(lease.claim, "").await.expect("a lease has ended early");
+    });
+}

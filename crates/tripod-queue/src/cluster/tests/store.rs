@@ -1,0 +1,79 @@
+//! The store on its own.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{EntryPayload, RaftLogReader, StorageError};
+
+use super::world::{World, simulate};
+use crate::cluster::image::Image;
+use crate::cluster::raft::{Entry, LogId, Types, Vote};
+use crate::cluster::replica::Replica;
+use crate::cluster::store::Store;
+use crate::log::LogOptions;
+
+fn open(world: &World, at: usize) -> Arc<Store> {
+    Store::open(&world.host(at), &LogOptions { segment_bytes: 8 << 10 }).unwrap()
+}
+
+fn entries(count: u64) -> impl Iterator<Item = Entry> {
+    (0..count).map(|index| Entry {
+        log_id: LogId::new_term_index(1, index),
+        payload: EntryPayload::Blank,
+    })
+}
+
+impl StoreBuilder<Types, Arc<Store>, Arc<Replica>> for World {
+    async fn build(&self) -> Result<((), Arc<Store>, Arc<Replica>), StorageError<Types>> {
+        let at = self.buy();
+        Ok(((), open(self, at), Arc::new(Replica::new(self.host(at), Image::default(), u64::MAX))))
+    }
+}
+
+#[test]
+fn passes_the_suite_of_openraft() {
+    simulate(0, async { Suite::test_all(World::new(0)).await.unwrap() });
+}
+
+/// Cuts the power after `write`, and expects so many entries and this vote.
+fn survives(count: usize, vote: Option<Vote>, write: impl AsyncFn(&mut Arc<Store>)) {
+    for seed in 0..30 {
+        simulate(seed, async {
+            let world = World::new(seed);
+            let mut store = open(&world, world.buy());
+            world.state().servers[0].hardware.latency_ms.store(100, Relaxed);
+            write(&mut store).await;
+            world.kill(0);
+            let mut store = open(&world, 0);
+            assert_eq!(
+                store.try_get_log_entries(..).await.unwrap().len(),
+                count,
+                "other entries after a power cut"
+            );
+            assert_eq!(store.read_vote().await.unwrap(), vote, "it has forgotten its vote");
+        });
+    }
+}
+
+#[test]
+fn confirmed_entries_survive_a_power_cut() {
+    survives(5, None, async |store| store.blocking_append(entries(5)).await.unwrap());
+}
+
+#[test]
+fn a_vote_and_the_entries_before_it_survive_a_power_cut() {
+    survives(5, Some(Vote::new(2, 7)), async |store| {
+        store.append(entries(5), IOFlushed::noop()).await.unwrap();
+        store.save_vote(&Vote::new(2, 7)).await.unwrap();
+    });
+}
+
+#[test]
+fn a_truncated_tail_does_not_come_back() {
+    survives(2, None, async |store| {
+        store.append(entries(5), IOFlushed::noop()).await.unwrap();
+        store.truncate_after(Some(LogId::new_term_index(1, 1))).await.unwrap();
+    });
+}
