@@ -69,8 +69,9 @@ enum Verb {
     /// Begin a new cluster from a stopped member, after a majority is lost for good
     ///
     /// Changes that only the lost members had are gone, so tasks may be missing or run again. If several members are
-    /// left, choose the one with the highest last change. The others join anew, with empty directories. Make sure that
-    /// the lost members stay off: together they would go on as a second cluster.
+    /// left, choose the one with the highest last change; this shows it before it asks.
+    /// The others join anew, with empty directories. Make sure that
+    /// the lost members stay off: together they would go on as a second cluster. If this is interrupted, run it again.
     Recover {
         /// Data directory of the member
         directory: PathBuf,
@@ -176,6 +177,9 @@ fn read_own(directory: &Path) -> Result<Seed, MemberError> {
         || directory.metadata().is_ok_and(|metadata| !private::is_own(&metadata))
     {
         return Err(MemberError::of(directory, "belongs to another user; run this as that user"));
+    }
+    if crate::data::is_in_use(directory) {
+        return Err(MemberError::of(directory, "is in use; stop its server first"));
     }
     Ok(Seed::read(directory)?)
 }

@@ -226,7 +226,7 @@ fn run(args: &ServeArgs, signals: OwnedFd) -> Result<(), ServeError> {
     let last = leftovers::last_server(&args.directory);
     // Before the address is bound, so that a second server on the same directory reports that
     // conflict first.
-    args.member.join(&args.directory)?;
+    args.member.join(&args.directory, || rehearse(args))?;
     let opened = open_queue(args)?;
     monitor::kill_leftovers_of(last);
     // Leave one processor to the writer thread, which clients that add tasks wait for.
@@ -235,8 +235,21 @@ fn run(args: &ServeArgs, signals: OwnedFd) -> Result<(), ServeError> {
     let runtime = runtime.worker_threads(workers).enable_all().build()?;
     runtime.block_on(async {
         let signals = Signals::listen(signals)?;
-        serve(args, opened, signals, note).await
+        let queue = opened.membership.as_ref().map(|_| opened.queue.clone());
+        let served = serve(args, opened, signals, note).await;
+        // Even if it has not come to serve, since its own thread has a handle too.
+        if let Some(queue) = queue {
+            queue.close().await;
+        }
+        served
     })
+}
+
+/// Tries the options, as far as that needs no tasks and tokens.
+fn rehearse(args: &ServeArgs) -> Result<(), ServeError> {
+    limits(args)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(Listeners::open(args, true)).map(|listeners| listeners.socket.name.remove())
 }
 
 struct Opened {
@@ -282,8 +295,12 @@ async fn serve(
             started = membership.start(&server, &args.member) => started?,
             _ = wait_for_end(&mut signals) => return Ok(()),
         }
+        // The first token may be newer than its copy.
+        if listener_kind(args, !server.tokens.is_empty()).is_err() {
+            let _ = membership.cluster.catch_up().await;
+        }
     }
-    let listeners = Listeners::open(args, &server.tokens).await?;
+    let listeners = Listeners::open(args, !server.tokens.is_empty()).await?;
     let (url, socket) = (listeners.url()?, listeners.socket.name.clone());
     let _is_first = server.url.set(listeners.local_url()?);
     if server.membership.is_some()
@@ -364,8 +381,8 @@ struct Listeners {
 }
 
 impl Listeners {
-    async fn open(args: &ServeArgs, tokens: &Tokens) -> Result<Self, ServeError> {
-        let listener_kind = listener_kind(args, tokens)?;
+    async fn open(args: &ServeArgs, has_tokens: bool) -> Result<Self, ServeError> {
+        let listener_kind = listener_kind(args, has_tokens)?;
         let tls = tls(args)?;
         let listener = TcpListener::bind(args.listen).await;
         let listener =
@@ -471,14 +488,14 @@ fn routes() -> Vec<Arc<Route>> {
 }
 
 /// Who can connect to the address of the server.
-fn listener_kind(args: &ServeArgs, tokens: &Tokens) -> Result<ListenerKind, ServeError> {
+fn listener_kind(args: &ServeArgs, has_tokens: bool) -> Result<ListenerKind, ServeError> {
     if args.allow_insecure {
         return Ok(ListenerKind::Insecure);
     }
     if args.listen.ip().is_loopback() {
         return Ok(ListenerKind::Loopback);
     }
-    match tokens.is_empty() || args.tls_cert.is_none() {
+    match !has_tokens || args.tls_cert.is_none() {
         true => Err(ServeError::Insecure { address: args.listen }),
         false => Ok(ListenerKind::Network),
     }

@@ -62,8 +62,12 @@ record!(Member { name, address, key });
 
 impl Member {
     fn id(&self) -> u64 {
-        self.key.iter().fold(0, |id, byte| id << 8 | u64::from(*byte))
+        id_of(&self.key)
     }
+}
+
+fn id_of(key: &[u8]) -> u64 {
+    key.iter().fold(0, |id, byte| id << 8 | u64::from(*byte))
 }
 
 /// The answer to a message, on its way.
@@ -188,10 +192,10 @@ impl Cluster {
         locked(&self.node.replica.machine).roster.contains(self.own())
     }
 
-    /// Returns whether this member knows that it was removed.
+    /// Returns whether a key belongs to a member that was removed.
     #[must_use]
-    pub fn is_removed(&self) -> bool {
-        locked(&self.node.replica.machine).removed.contains(&self.own().id())
+    pub fn has_removed(&self, key: &[u8]) -> bool {
+        locked(&self.node.replica.machine).removed.contains(&id_of(key))
     }
 
     /// Returns why this member has stopped for good, if it has.

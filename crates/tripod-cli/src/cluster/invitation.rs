@@ -79,6 +79,17 @@ impl Invitation {
         parse().ok_or_else(|| "give the whole line that `tripod cluster invite` prints".to_owned())
     }
 
+    /// Refuses the directory of a member that has not joined by this invitation's host.
+    pub(crate) fn check_accepted(&self, directory: &Path) -> Result<(), MemberError> {
+        match Identity::read(directory)?.peers.iter().any(|peer| peer.key.0 == *self.host.key) {
+            true => Ok(()),
+            false => Err(MemberError::of(
+                directory,
+                "is a member already, perhaps of another cluster; join with an empty directory, or leave out --join",
+            )),
+        }
+    }
+
     /// Makes an empty directory a member. After an error, it can be tried again.
     pub(crate) fn accept(
         &self,
@@ -104,11 +115,16 @@ impl Invitation {
         let mut identity = earlier.unwrap_or(new);
         identity.write(directory)?;
         let refused = |error| {
-            MemberError::Refused(format!("cannot join through {}: {error}", self.host.address))
+            MemberError::Refused(format!(
+                "cannot join through {}: {error}; any running member can create a new invitation",
+                self.host.address
+            ))
         };
         identity.peers = self.ask(&identity).map_err(refused)?;
         identity.write(directory)?;
-        seed.join().map_err(MemberError::at(directory))
+        seed.join().map_err(MemberError::at(directory))?;
+        tracing::info!("joined as {}; waiting for the tasks", identity.own.name);
+        Ok(())
     }
 
     fn ask(&self, identity: &Identity) -> io::Result<Vec<Card>> {

@@ -35,6 +35,9 @@ const TOPICS: [Topic; 4] = [Topic::Raft, Topic::Join, Topic::Output, Topic::Work
 const DONE: u8 = 0;
 const FAILED: u8 = 1;
 
+/// The error for a member that was removed, by which that one learns of it.
+pub(crate) const REMOVED: &str = "it has removed this server";
+
 /// What a connection gets until it has shown the key of a member.
 const STRANGERS_MAX: usize = 128;
 const STRANGER_BYTES_MAX: u32 = 4 << 10;
@@ -47,6 +50,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The side of a member that answers.
 pub(crate) trait Answerer: Clone + Send + Sync + 'static {
     fn knows(&self, key: &[u8]) -> bool;
+
+    fn has_removed(&self, key: &[u8]) -> bool;
 
     fn answer(
         &self,
@@ -171,6 +176,7 @@ async fn serve(
             Some(&topic) if is_member || topic == Topic::Join => {
                 answerer.answer(&key, topic, &question).await
             }
+            Some(_) if answerer.has_removed(&key) => Err(io::Error::other(REMOVED)),
             Some(_) => Err(io::Error::other("it does not know this server as a member")),
             None => Err(io::Error::other("its version of tripod is too old")),
         };
@@ -212,6 +218,10 @@ mod tests {
     impl Answerer for Echo {
         fn knows(&self, key: &[u8]) -> bool {
             *self.0.key == *key
+        }
+
+        fn has_removed(&self, _: &[u8]) -> bool {
+            false
         }
 
         async fn answer(&self, _: &[u8], _: Topic, question: &[u8]) -> io::Result<Vec<u8>> {

@@ -43,7 +43,7 @@ pub(crate) fn close(directory: &Path) -> io::Result<Closed> {
         match name.to_str() {
             Some(OUTPUT) => close_outputs(&folder)?,
             Some(FOLDER) if is_member(directory) => {
-                drop(private::close_to_others(&open_within(&folder, FOLDER, OFlags::DIRECTORY)?)?)
+                private::close_to_others(&open_within(&folder, FOLDER, OFlags::DIRECTORY)?)?;
             }
             Some(name) if is_server_file(name) => close_file(&folder, name)?,
             _ => has_other_things = true,

@@ -36,7 +36,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::raw("/healthz", None, TEXT, alive).about("Check whether the server is alive."),
         Route::raw("/readyz", None, TEXT, ready)
             .about("Check whether the server accepts tasks.")
-            .errors(&[ProblemKind::Unavailable]),
+            .errors(&[ProblemKind::Unavailable, ProblemKind::NoMajority]),
     ]
 }
 
@@ -57,15 +57,16 @@ async fn ready(call: AuthorizedRequest) -> Result<Response, Problem> {
         return Err(Problem::new(ProblemKind::Unavailable, "the server is stopping"));
     }
     if let Some(cluster) = call.server.cluster() {
-        let trouble = match cluster.staleness().is_some_and(|age| age < STALENESS_MAX) {
-            true => own_status(cluster).and_then(|own| own.trouble),
-            false => Some("it reaches no majority, or is behind".to_owned()),
+        if cluster.staleness().is_none_or(|age| age >= STALENESS_MAX) {
+            return Err(Problem::new(
+                ProblemKind::NoMajority,
+                "this member reaches no majority, or is behind",
+            ));
+        }
+        return match own_status(cluster).and_then(|own| own.trouble) {
+            Some(trouble) => Err(Problem::new(ProblemKind::Unavailable, trouble)),
+            None => Ok(text(TEXT, "ready\n")),
         };
-        let Some(trouble) = trouble else { return Ok(text(TEXT, "ready\n")) };
-        return Err(Problem::new(
-            ProblemKind::Unavailable,
-            format!("this member is not ready: {trouble}"),
-        ));
     }
     // A test write adds an entry to the log, so only do it after the disk was full.
     let is_disk_full = &call.server.is_disk_full;

@@ -26,7 +26,7 @@ const TASKS_MAX: u32 = 1_000;
 
 pub(super) fn routes() -> Vec<Route> {
     const HELD: &[ProblemKind] = &[ProblemKind::UnknownTask, ProblemKind::LeaseLost];
-    vec![
+    let all = [
         Route::with_body(Method::POST, "/v1/leases", Role::Work, lease)
             .about("Lease tasks; if there are none, wait up to `wait_ms` for one.")
             .errors(&[ProblemKind::UnknownQueue])
@@ -44,7 +44,8 @@ pub(super) fn routes() -> Vec<Route> {
         Route::with_body(Method::POST, "/v1/leases/release", Role::Work, release)
             .about("Return tasks to the queue, without using up an attempt.")
             .errors(HELD),
-    ]
+    ];
+    all.map(Route::only_writing).into()
 }
 
 async fn lease(call: AuthorizedRequest, request: LeaseRequest) -> Result<Leases, Problem> {
@@ -116,7 +117,8 @@ async fn release_excess(
 async fn heartbeat(call: AuthorizedRequest, request: Heartbeats) -> Result<TaskAnswers, Problem> {
     let duration = Duration::from_millis(request.duration_ms);
     let queue = &call.server.queue;
-    let claims = Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token)));
+    let claims =
+        Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
     if request.claims.iter().all(|held| held.progress.is_none()) {
         return claims.answered(vec![queue.heartbeat(&claims.own, duration).await]);
     }
@@ -131,7 +133,8 @@ async fn heartbeat(call: AuthorizedRequest, request: Heartbeats) -> Result<TaskA
 }
 
 async fn complete(call: AuthorizedRequest, request: Completions) -> Result<TaskAnswers, Problem> {
-    let claims = Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token)));
+    let claims =
+        Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
     let results = claims.own.iter().zip(request.claims).map(|(claim, held)| {
         let result = held.result.map(|result| Box::<str>::from(result).into_string());
         (*claim, result.unwrap_or_default().into_bytes())
@@ -141,7 +144,8 @@ async fn complete(call: AuthorizedRequest, request: Completions) -> Result<TaskA
 
 async fn fail(call: AuthorizedRequest, request: Failures) -> Result<TaskAnswers, Problem> {
     let queue = &call.server.queue;
-    let claims = Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token)));
+    let claims =
+        Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
     let answers = join_all(claims.own.iter().zip(&request.claims).map(async |(claim, held)| {
         single(queue.fail(*claim, &held.error, wire::retry(held.retry)).await)
     }));
@@ -149,7 +153,8 @@ async fn fail(call: AuthorizedRequest, request: Failures) -> Result<TaskAnswers,
 }
 
 async fn release(call: AuthorizedRequest, request: Releases) -> Result<TaskAnswers, Problem> {
-    let claims = Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token)));
+    let claims =
+        Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
     claims.answered(vec![call.server.queue.release(&claims.own).await])
 }
 
@@ -163,13 +168,22 @@ struct Claims {
 }
 
 impl Claims {
-    fn new(call: &AuthorizedRequest, sent: impl Iterator<Item = (u64, u64)>) -> Self {
+    async fn new(
+        call: &AuthorizedRequest,
+        sent: impl Iterator<Item = (u64, u64)>,
+    ) -> Result<Self, Problem> {
         let sent: Vec<_> =
             sent.map(|(task, token)| Claim { task: TaskId::new(task), token }).collect();
+        // A token is the number of the command that has granted the lease, perhaps through another member.
+        if let Some(cluster) = call.server.cluster()
+            && sent.iter().map(|claim| claim.token).max() > Some(cluster.index())
+        {
+            cluster.catch_up().await.map_err(|error| wire::problem(&error))?;
+        }
         let caller = call.caller.lease_owner();
         let queue = &call.server.queue;
         let own = queue.look(|table| sent.iter().map(|claim| own(table, *claim, caller)).collect());
-        Self { sent, own }
+        Ok(Self { sent, own })
     }
 
     fn answered(&self, answers: Vec<Result<Answers, QueueError>>) -> Result<TaskAnswers, Problem> {

@@ -4,6 +4,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
@@ -17,7 +18,7 @@ use super::{ServeError, output};
 use crate::cluster::MemberError;
 use crate::cluster::identity::{Card, Identity, parse_address, parse_name};
 use crate::cluster::invitation::{self, Invitation};
-use crate::cluster::link::{Answerer, Links, Topic};
+use crate::cluster::link::{Answerer, Links, REMOVED, Topic};
 
 const HEADING: &str = "Cluster";
 
@@ -28,7 +29,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 pub(super) struct MemberArgs {
-    /// Join a cluster, with the text from `tripod cluster invite`; ignored once DIRECTORY is a member
+    /// Join a cluster, with the text from `tripod cluster invite`; can stay for later starts
     #[arg(long, value_name = "INVITATION", value_parser = Invitation::parse, requires = "address", help_heading = HEADING)]
     join: Option<Invitation>,
 
@@ -47,15 +48,19 @@ pub(super) struct MemberArgs {
 
 impl MemberArgs {
     /// Joins a cluster, if that is asked for and not done yet.
-    pub(super) fn join(&self, directory: &Path) -> Result<(), MemberError> {
-        let (Some(invitation), Some(address), false) =
-            (&self.join, &self.address, is_member(directory))
-        else {
-            return Ok(());
-        };
-        // A wrong address must not use up the invitation.
+    pub(super) fn join(
+        &self,
+        directory: &Path,
+        rehearse: impl FnOnce() -> Result<(), ServeError>,
+    ) -> Result<(), ServeError> {
+        let (Some(invitation), Some(address)) = (&self.join, &self.address) else { return Ok(()) };
+        if is_member(directory) {
+            return Ok(invitation.check_accepted(directory)?);
+        }
+        // Wrong options must not use up the invitation, and leave a member that does not run.
+        rehearse()?;
         drop(self.bind(address)?);
-        invitation.accept(directory, self.name.as_deref(), address)
+        Ok(invitation.accept(directory, self.name.as_deref(), address)?)
     }
 
     fn bind(&self, address: &str) -> Result<TcpListener, MemberError> {
@@ -85,13 +90,17 @@ struct Network {
     links: Links,
     /// Not before the thread for commands has started, which would keep connections open.
     is_up: watch::Sender<bool>,
+    /// Whether a member has said so.
+    is_removed: AtomicBool,
 }
 
 impl Transport for Network {
     fn call<'a>(&'a self, to: &'a Member, message: Vec<u8>) -> Call<'a> {
         Box::pin(async move {
             drop(self.is_up.subscribe().wait_for(|is_up| *is_up).await);
-            self.links.ask(to, Topic::Raft, &message).await
+            self.links.ask(to, Topic::Raft, &message).await.inspect_err(|error| {
+                self.is_removed.fetch_or(error.to_string() == REMOVED, Ordering::Relaxed);
+            })
         })
     }
 }
@@ -106,8 +115,11 @@ impl Membership {
             return Ok((queue.open()?, None));
         }
         let identity = Identity::read(directory)?;
-        let network =
-            Arc::new(Network { links: Links::new(&identity)?, is_up: watch::Sender::new(false) });
+        let network = Arc::new(Network {
+            links: Links::new(&identity)?,
+            is_up: watch::Sender::new(false),
+            is_removed: false.into(),
+        });
         let peers = identity.peers.iter().map(Card::member).collect();
         let (queue, cluster) =
             queue.open_member(identity.own.member(), peers, Arc::<Network>::clone(&network))?;
@@ -131,7 +143,7 @@ impl Membership {
         self.network.is_up.send_replace(true);
         let joined = async {
             for turn in (0_u64..).take_while(|_| !cluster.has_joined()) {
-                if turn % 600 == 100 {
+                if turn % 600 == 30 {
                     tracing::warn!(
                         "still waiting for the tasks; the other members must be able to reach {address}"
                     );
@@ -153,7 +165,10 @@ impl Membership {
                 return ServeError::Failed(failure);
             }
             // The others may need its vote until they stop talking to it.
-            if self.cluster.is_removed() && self.cluster.catch_up().await.is_err() {
+            if self.network.is_removed.load(Ordering::Relaxed)
+                || (self.cluster.has_removed(&self.cluster.own().key)
+                    && self.cluster.catch_up().await.is_err())
+            {
                 return ServeError::Removed;
             }
         }
@@ -178,6 +193,10 @@ struct Answers {
 impl Answerer for Answers {
     fn knows(&self, key: &[u8]) -> bool {
         self.cluster.knows(key)
+    }
+
+    fn has_removed(&self, key: &[u8]) -> bool {
+        self.cluster.has_removed(key)
     }
 
     async fn answer(&self, key: &[u8], topic: Topic, question: &[u8]) -> io::Result<Vec<u8>> {

@@ -20,7 +20,7 @@ pub(super) const RENEW_EVERY: Duration = Duration::from_secs(4);
 /// After this long without a renewal, it stops a command that others can run. That takes up to 5 s.
 pub(super) const STOP_AFTER: Duration = Duration::from_secs(20);
 
-/// After this long, the leader releases the lease.
+/// After this long, the leader renews or releases the lease.
 const RELEASE_AFTER: Duration = Duration::from_secs(30);
 
 pub(super) async fn watch(server: Arc<Server>) {
@@ -36,15 +36,19 @@ pub(super) async fn watch(server: Arc<Server>) {
 
 async fn look_after(server: &Server, cluster: &Cluster) -> Result<(), QueueError> {
     cluster.catch_up().await?;
-    let lost = cluster.status().members.into_iter().filter(|status| status.trouble.is_some());
-    let lost: Vec<_> = lost.map(|status| command_queue_of(&status.member.name)).collect();
+    let pinned: Vec<_> = cluster
+        .status()
+        .members
+        .iter()
+        .map(|status| command_queue_of(&status.member.name))
+        .collect();
     let queue = &server.queue;
     for name in queue.queues().into_iter().map(|own| own.name).filter(|name| is_command_queue(name))
     {
-        let (is_lost, now) = (lost.iter().any(|own| **own == *name), queue.look(Table::now));
+        let (is_pinned, now) = (pinned.iter().any(|own| **own == *name), queue.look(Table::now));
         let claims: Vec<Claim> =
-            leases_in(queue, &name, |lease| is_lost || lease.until + RELEASE_AFTER <= now + LEASE)?;
-        match is_lost {
+            leases_in(queue, &name, |lease| lease.until + RELEASE_AFTER <= now + LEASE)?;
+        match is_pinned {
             _ if claims.is_empty() => continue,
             true => queue.heartbeat(&claims, LEASE).await?,
             false => queue.release(&claims).await?,

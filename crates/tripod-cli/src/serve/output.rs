@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use tripod::queue::{DurableQueue, TaskId, TaskInfo};
 use tripod_api::{ANY_MEMBER, OutputRange, Problem, ProblemKind, Stream, is_command_queue};
 
+use super::command_queue::stored_command;
 use super::commands::{Attempt, output_log};
 use super::events::UNBUFFERED;
 use super::route::{AuthorizedRequest, Route};
@@ -76,11 +77,22 @@ async fn output(call: AuthorizedRequest) -> Result<Response, Problem> {
     };
     // Once the answer has begun, an error can only cut it off.
     if call.server.membership.is_some() && task.attempts > 0 {
-        fetch(&call.server, &task, place)
+        let (part, _) = fetch(&call.server, &task, place)
             .await
             .map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
+        let is_joined = stored_command(&task).is_some_and(|stored| !stored.command.splits_output);
+        if part.is_empty()
+            && is_joined
+            && !place.is_err
+            && result(&task)["output_bytes"].as_u64() > Some(place.from)
+        {
+            return Err(Problem::new(
+                ProblemKind::WrongState,
+                "the output was lost with the member that has run the command",
+            ));
+        }
     }
-    let reader = Reader { server: call.server, place, follows: range.follow };
+    let reader = Reader { server: call.server, place, follows: range.follow, lease: None };
     let parts = stream::try_unfold(reader, async |mut reader| {
         let part = reader.next().await?;
         Ok::<_, io::Error>(part.map(|part| (part, reader)))
@@ -98,6 +110,8 @@ struct Reader {
     server: Arc<Server>,
     place: Place,
     follows: bool,
+    /// The token of the last lease that it has seen.
+    lease: Option<u64>,
 }
 
 /// A position in the output of a task.
@@ -119,8 +133,24 @@ impl Reader {
             // Read the state of the task before the file. Otherwise, output that was written
             // shortly before its end could be missed.
             let task = self.server.queue.task(TaskId::new(self.place.task));
+            // A command that was released begins again, as the same attempt.
+            if let Some(task) = &task
+                && let Some(lease) = &task.lease
+                && self.lease.replace(lease.token).is_some_and(|old| old != lease.token)
+                && task.attempts == self.place.attempt
+            {
+                self.place.from = 0;
+            }
             let (part, from) = match &task {
-                Some(task) if task.attempts > 0 => fetch(&self.server, task, self.place).await?,
+                Some(task) if task.attempts > 0 && self.server.membership.is_some() => {
+                    match fetch(&self.server, task, self.place).await {
+                        // Its member may return, or another may take over.
+                        Err(_) if self.follows && !task.state.is_final() => {
+                            (Vec::new(), self.place.from)
+                        }
+                        fetched => fetched?,
+                    }
+                }
                 _ => self.place.read(&self.server).await?,
             };
             self.place.from = from;
@@ -200,16 +230,16 @@ fn runner(server: &Server, task: &TaskInfo) -> Option<String> {
     let failure = server.queue.look(|table| {
         table.failures(task.id)?.last().filter(|last| last.attempt == task.attempts).cloned()
     });
-    let result: Value = task
-        .end
-        .as_ref()
-        .and_then(|end| serde_json::from_slice(&end.result).ok())
-        .unwrap_or_default();
+    let result = result(task);
     let member = pinned
         .or_else(|| worker::member_of(&task.lease.as_ref()?.worker))
         .or_else(|| result["member"].as_str())
         .or_else(|| worker::member_of(&failure.as_ref()?.worker));
     member.map(str::to_owned)
+}
+
+fn result(task: &TaskInfo) -> Value {
+    task.end.as_ref().and_then(|end| serde_json::from_slice(&end.result).ok()).unwrap_or_default()
 }
 
 /// Answers [`fetch`] of another member.

@@ -103,6 +103,8 @@ pub(super) struct Route {
     is_abortable: bool,
     /// Whether a member of a cluster answers without asking the others.
     is_local: bool,
+    /// Whether its answer comes from its own entry in the log, which follows all acknowledged changes anyway.
+    only_writes: bool,
     answer: Box<dyn Fn(AuthorizedRequest, Body) -> Answer + Send + Sync>,
 }
 
@@ -183,6 +185,7 @@ impl Route {
     ) -> Self {
         Self {
             is_abortable: method == Method::GET,
+            only_writes: false,
             is_local: role.is_none() || !path.starts_with("/v1/"),
             method,
             path,
@@ -215,6 +218,11 @@ impl Route {
     /// Declares that it works without a majority.
     pub(super) fn local(self) -> Self {
         Self { is_local: true, ..self }
+    }
+
+    /// Declares that it reads nothing before it writes.
+    pub(super) fn only_writing(self) -> Self {
+        Self { only_writes: true, ..self }
     }
 
     /// Adds the parameter `stale` to a route that reads the state of a cluster.
@@ -314,10 +322,9 @@ impl Route {
 
     /// Waits until a member has all acknowledged changes, if this route needs them.
     async fn catch_up(&self, cluster: &Cluster) -> Result<(), Problem> {
-        // Adding a task reads nothing but the tokens, which may be as old as those of a single server.
-        let only_adds = self.method == Method::POST && self.path == tasks::PATH;
+        // Its tokens may be as old as those of a single server.
         if self.is_local
-            || (only_adds && cluster.staleness().is_some_and(|age| age < tokens::AGE_MAX))
+            || (self.only_writes && cluster.staleness().is_some_and(|age| age < tokens::AGE_MAX))
         {
             return Ok(());
         }

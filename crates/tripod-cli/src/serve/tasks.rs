@@ -43,6 +43,7 @@ pub(super) fn routes() -> Vec<Route> {
     let add = Route::with_body(Method::POST, PATH, Role::Submit, add)
         .about("Add a task, or several: all or none.")
         .status(StatusCode::CREATED)
+        .only_writing()
         .parameter(
             "header",
             IDEMPOTENCY_KEY,

@@ -78,11 +78,13 @@ pub(super) async fn work(
         has_taken_over = take_over(&server).await;
     }
     tokio::spawn(stop_cancelled(Arc::clone(&server)));
+    let mut review = tokio::time::interval(LEASE);
     let mut running = HashMap::<TaskId, JoinHandle<()>>::new();
     while !server.is_stopping() {
         let leases = tokio::select! {
             leases = lease(&server) => leases,
             () = server.stopping() => break,
+            _ = review.tick(), if server.membership.is_some() => release_unknown(&server, &running).await.map(|()| Vec::new()),
         };
         match leases {
             Ok(leases) => {
@@ -97,6 +99,10 @@ pub(super) async fn work(
             }
             Err(error) => {
                 warn(&error);
+                // Somebody has removed one of its queues, which no client can create.
+                if server.membership.is_some() && matches!(error, QueueError::Refused(_)) {
+                    create_queues(&server).await.unwrap_or_else(|error| warn(&error));
+                }
                 server.sleep(PAUSE).await;
             }
         }
@@ -126,17 +132,36 @@ fn warn(error: &QueueError) {
 
 /// Creates the queues if necessary, and releases the leases of an earlier process.
 async fn prepare(server: &Server) -> Result<(), QueueError> {
+    create_queues(server).await?;
     let (queue, worker) = (&server.queue, name(server));
+    for name in queues(server) {
+        let is_own = name == server.command_queue();
+        let claims = leases_in(queue, &name, |lease| is_own || *lease.worker == *worker)?;
+        queue.release(&claims).await?;
+    }
+    Ok(())
+}
+
+async fn create_queues(server: &Server) -> Result<(), QueueError> {
     for name in queues(server) {
         if let Some(cluster) = server.cluster() {
             cluster.reserve_queue(&name).await?;
-        } else if queue.look(|table| table.queue(&name).is_none()) {
-            return queue.configure(name, QueueSettings::default()).await;
+        } else if server.queue.look(|table| table.queue(&name).is_none()) {
+            server.queue.configure(name, QueueSettings::default()).await?;
         }
-        let is_own = name == server.command_queue();
-        queue
-            .release(&leases_in(queue, &name, |lease| is_own || *lease.worker == *worker)?)
-            .await?;
+    }
+    Ok(())
+}
+
+/// Releases the leases that a member has got without hearing of it. The leader would keep them for ever.
+async fn release_unknown(
+    server: &Server,
+    running: &HashMap<TaskId, JoinHandle<()>>,
+) -> Result<(), QueueError> {
+    let mut claims = leases_in(&server.queue, &server.command_queue(), |_| true)?;
+    claims.retain(|claim| running.get(&claim.task).is_none_or(JoinHandle::is_finished));
+    if !claims.is_empty() {
+        server.queue.release(&claims).await?;
     }
     Ok(())
 }
@@ -181,9 +206,11 @@ fn start(server: &Arc<Server>, lease: Lease, is_open: mpsc::Sender<Infallible>) 
                 }
                 loop {
                     match record_end(&server, claim, &end).await {
-                        Err(QueueError::NoMajority(_) | QueueError::Unconfirmed)
-                            if !server.is_stopping() =>
-                        {
+                        Err(
+                            QueueError::NoMajority(_)
+                            | QueueError::Unconfirmed
+                            | QueueError::DiskFull(_),
+                        ) if server.membership.is_some() && !server.is_stopping() => {
                             server.sleep(PAUSE).await
                         }
                         recorded => break recorded,

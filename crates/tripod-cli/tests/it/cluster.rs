@@ -37,6 +37,12 @@ fn a_server_grows_to_three_and_loses_nothing_with_its_first_machine() {
         "add a new one",
     );
     lab.sh("b", "tripod cluster remove a");
+    let serve = "tripod serve --socket x --listen 127.0.0.1:0";
+    lab.refuses("b", &format!("on a {serve} a/tasks"), 2, "was removed from its cluster");
+    let join =
+        format!("on d {serve} d/tasks --name x --address 10.0.0.4 --join $(tripod cluster invite)");
+    lab.refuses("b", &format!("{join} --tls-cert none --tls-key none"), 2, "private key");
+    assert!(!lab.sh("b", "tripod cluster").contains("10.0.0.4"));
     lab.join("d", "c");
     lab.sh("b", "tripod cluster lead d");
     assert_eq!(lab.servers["d"].get("/v1/tasks/2").body["payload"], 7);
@@ -72,11 +78,13 @@ fn any_member_answers_any_request() {
     });
     assert!(events.any(|line| line.contains("succeeded")));
 
+    assert!(a.ask_at_socket("DELETE", "/v1/queues/commands@any").status < 300);
     let run = |options| {
         lab.sh("b", &format!("id=$(tripod add --wait {options} -- 'echo $MACHINE'); tripod log --server unix:a/socket $id"))
     };
     assert_eq!([run(""), run("--on c")], ["b", "c"]);
     assert!(THREE.contains(&&*run("--on any")));
+    lab.refuses("a", "rm c/tasks/output/*; tripod log 3", 1, "was lost with the member");
     lab.refuses("b", "tripod add --on x -- true", 2, "no member");
     lab.sh("b", "tripod pause commands");
     assert_eq!(a.get("/v1/queues/commands@b").body["is_paused"], true);
@@ -158,6 +166,12 @@ fn without_a_majority_each_verb_says_what_to_do() {
             .post("/v1/leases/complete", &json!({ "claims": [{ "task": 1, "token": token }] }))
             .status,
         200
+    );
+    lab.refuses(
+        "c",
+        "tripod serve b/tasks --address 10.0.0.2 --join $(tripod cluster invite)",
+        2,
+        "is a member already",
     );
     lab.start("a");
     lab.refuses("a", "tripod ls", 3, "a server with another key is at its address");

@@ -247,7 +247,7 @@ impl Machine {
         {
             let Member { name, address, .. } = other;
             return Err(refusal(format!(
-                "{name} at {address} is a member; remove it first, or choose another name and address"
+                "{name} at {address} is a member; choose another name and address, or remove it if it is lost"
             )));
         }
         if self.roster.len() >= MEMBERS_MAX {

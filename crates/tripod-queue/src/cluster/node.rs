@@ -112,7 +112,9 @@ impl Node {
             tasks.iter().for_each(|task| task.abort());
             own.replica.engine.leave();
             // It does not end while it waits for room on the disk.
-            let _ = tokio::time::timeout(Duration::from_secs(1), own.raft.shutdown()).await;
+            // As a task, since its other calls panic if this one is dropped.
+            let shutdown = Types::spawn(async move { own.raft.shutdown().await });
+            let _ = tokio::time::timeout(Duration::from_secs(1), shutdown).await;
         };
         Ok((node, work))
     }

@@ -278,7 +278,12 @@ impl RaftLogStorage<Types> for Arc<Store> {
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let Some(committed) = self.file.committed() else { return Ok(None) };
         // The others may have committed an entry that a power failure has taken from this member.
-        Ok(self.id_at(committed.index).await?.filter(|own| *own == committed))
+        // Earlier ones of the same term are committed too.
+        let last = self.get_log_state().await?.last_log_id.map_or(0, |id| id.index);
+        Ok(self
+            .id_at(committed.index.min(last))
+            .await?
+            .filter(|own| own.leader_id == committed.leader_id))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>

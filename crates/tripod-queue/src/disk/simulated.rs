@@ -75,6 +75,8 @@ struct Content {
     on_medium: Vec<u8>,
     /// The changes since the last sync.
     changes: Vec<Change>,
+    /// The length up to which it can grow on a full disk.
+    reserved: usize,
 }
 
 #[derive(Debug, Clone)]
@@ -167,7 +169,7 @@ impl SimulatedDisk {
     }
 
     fn with(contents: Vec<Vec<u8>>, names: BTreeMap<PathBuf, usize>) -> Self {
-        let file = |now: Vec<u8>| Content { on_medium: now.clone(), now, changes: Vec::new() };
+        let file = |now: Vec<u8>| Content { on_medium: now.clone(), now, ..Content::default() };
         let files = contents.into_iter().map(file).collect();
         let state =
             State { files, names: names.clone(), names_on_medium: names, ..State::default() };
@@ -311,7 +313,7 @@ impl SimulatedFile {
         let file = &mut state.files[self.number];
         if let Change::Write { bytes, offset } = &change
             && is_full
-            && offset + bytes.len() > file.now.len()
+            && offset + bytes.len() > file.now.len().max(file.reserved)
         {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -337,9 +339,13 @@ impl DiskFile for SimulatedFile {
         self.change(Change::Write { bytes: bytes.to_vec(), offset: offset as usize })
     }
 
-    fn reserve(&self, _len: u64) -> io::Result<()> {
-        let is_full = self.disk.changing()?.faults.is_full;
-        if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    fn reserve(&self, len: u64) -> io::Result<()> {
+        let mut state = self.disk.changing()?;
+        if state.faults.is_full {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        state.files[self.number].reserved = len as usize;
+        Ok(())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
