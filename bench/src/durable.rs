@@ -30,7 +30,7 @@ use row::{Contender, Row};
 
 mod file;
 pub(crate) mod http;
-mod load;
+pub(crate) mod load;
 mod postgres;
 mod queued;
 mod redis;
@@ -39,7 +39,7 @@ pub(crate) mod server;
 mod tripod;
 
 /// The content of a job.
-const PAYLOAD: [u8; 200] = [b'j'; 200];
+pub(crate) const PAYLOAD: [u8; 200] = [b'j'; 200];
 /// The number of client threads; the servers have their own threads or processes.
 const WORKERS: usize = 2;
 

@@ -19,6 +19,7 @@ mod adaptive;
 mod allocator;
 mod alone;
 mod burst;
+mod cluster;
 mod contender;
 mod cpu;
 mod dashboard;
@@ -62,6 +63,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Subject {
     Adaptive(adaptive::AdaptiveArgs),
+    Cluster(cluster::ClusterArgs),
     Dashboard(dashboard::DashboardArgs),
     Durable(durable::DurableArgs),
     Map(map::MapArgs),
@@ -103,6 +105,7 @@ fn main() -> ExitCode {
 fn run(subject: &Subject, out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
     let targets = match subject {
         Subject::Adaptive(args) => adaptive::run(args, out)?,
+        Subject::Cluster(args) => cluster::run(args, out)?,
         Subject::Dashboard(args) => dashboard::run(args, out)?,
         Subject::Durable(args) => durable::run(args, out)?,
         Subject::Map(args) => map::run(args, out)?,

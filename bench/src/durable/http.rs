@@ -1,11 +1,13 @@
 //! Tripod's queue over HTTP: `tripod serve`, with one connection per caller.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
+use serde_json::{Value, json};
+use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::runtime::Runtime;
@@ -32,47 +34,52 @@ pub(crate) fn enqueue(
     server: &Server,
     time: Duration,
 ) -> Result<Sample, BenchError> {
-    let callers = runtime.block_on(Callers::connect(&server.folder().join("socket"), 64))?;
+    let callers = runtime.block_on(Callers::connect(server))?;
     Load::ENQUEUE.measure(runtime, Some(server), callers, time)
 }
 
 /// Starts `tripod serve`, and returns it with its address.
 pub(crate) fn start(tripod: &Path) -> Result<(Server, SocketAddr), BenchError> {
-    let folder = server::folder()?;
+    start_in(tripod, server::folder()?, &[])
+}
+
+/// The same, with the directory `tasks` of a folder.
+pub(crate) fn start_in(
+    tripod: &Path,
+    folder: TempDir,
+    options: &[&str],
+) -> Result<(Server, SocketAddr), BenchError> {
     let socket = folder.path().join("socket");
     // The callers use the socket, but the server also needs a port.
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
-    let port = port.map_err(BenchError::prepare("find a free port"))?;
+    let port = server::free_port()?;
     let mut command = Command::new(tripod);
     command.arg("serve").arg(folder.path().join("tasks")).arg("--socket").arg(&socket);
-    command.arg("--listen").arg(port.to_string());
+    command.arg("--listen").arg(port.to_string()).args(options);
     let is_ready = move || std::os::unix::net::UnixStream::connect(&socket).is_ok();
     Ok((Server::start(command, folder, libc::SIGTERM, is_ready)?, port))
 }
 
 type Connection = BufReader<UnixStream>;
 
-struct Callers {
+/// Each producer and each worker has a connection.
+const PRODUCERS_MAX: usize = 64;
+
+pub(crate) struct Callers {
     connections: Vec<Mutex<Connection>>,
     /// The request that adds a job.
     request: Vec<u8>,
 }
 
 impl Callers {
-    async fn connect(socket: &Path, count: usize) -> Result<Self, BenchError> {
+    pub(crate) async fn connect(server: &Server) -> Result<Self, BenchError> {
         let mut connections = Vec::new();
-        for _ in 0..count {
-            let stream = UnixStream::connect(socket).await;
+        for _ in 0..2 * PRODUCERS_MAX {
+            let stream = UnixStream::connect(server.folder().join("socket")).await;
             let stream = stream.map_err(BenchError::prepare("connect to tripod"))?;
             connections.push(Mutex::new(BufReader::new(stream)));
         }
         let body = format!("{{\"payload\":\"{}\"}}", String::from_utf8_lossy(&PAYLOAD));
-        let request = format!(
-            "POST /v1/tasks HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
-             Content-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        Ok(Self { connections, request: request.into_bytes() })
+        Ok(Self { connections, request: post("/v1/tasks", &body) })
     }
 
     /// Sends a request and returns the body of the response, which must have `status`.
@@ -88,6 +95,12 @@ impl Callers {
         }
         Err(BenchError::Differs { command: "tripod serve".to_owned(), how: head + &body })
     }
+}
+
+fn post(path: &str, body: &str) -> Vec<u8> {
+    let head = "Host: localhost\r\nContent-Type: application/json";
+    format!("POST {path} HTTP/1.1\r\n{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+        .into_bytes()
 }
 
 /// Reads a response: its headers, and the body with the length given there.
@@ -117,9 +130,13 @@ impl Queue for Callers {
         self.ask(caller, &self.request, "201").await.map(drop)
     }
 
-    /// These connections only add jobs.
-    async fn work(&self, _: usize) -> Result<u64, BenchError> {
-        Ok(0)
+    async fn work(&self, worker: usize) -> Result<u64, BenchError> {
+        let caller = PRODUCERS_MAX + worker;
+        let leases = self.ask(caller, &post("/v1/leases", "{}"), "200").await?;
+        let leases: Value = serde_json::from_str(&leases).unwrap_or_default();
+        let Some(lease) = leases["leases"].get(0) else { return Ok(0) };
+        let claims = json!({ "claims": [{ "task": lease["task"], "token": lease["token"] }] });
+        self.ask(caller, &post("/v1/leases/complete", &claims.to_string()), "200").await.map(|_| 1)
     }
 
     async fn left(&self) -> Result<u64, BenchError> {

@@ -2,6 +2,7 @@
 #![allow(unsafe_code, reason = "prctl and kill are offered by libc only")]
 
 use std::ffi::CString;
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -28,6 +29,13 @@ pub(crate) fn folder() -> Result<TempDir, BenchError> {
         return Err(BenchError::prepare("measure what reaches the disk")(io::Error::other(why)));
     }
     Ok(folder)
+}
+
+/// A port on loopback that is free at the moment.
+pub(crate) fn free_port() -> Result<SocketAddr, BenchError> {
+    TcpListener::bind("127.0.0.1:0")
+        .and_then(|free| free.local_addr())
+        .map_err(BenchError::prepare("find a free port"))
 }
 
 fn is_in_memory(path: &Path) -> bool {
@@ -96,6 +104,19 @@ impl Server {
 
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
+    }
+
+    /// Sends a signal to the server and its child processes.
+    pub(crate) fn signal(&self, signal: rustix::process::Signal) {
+        let id = self.child.id();
+        let children =
+            fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap_or_default();
+        let ids = children
+            .split_whitespace()
+            .filter_map(|child| child.parse().ok())
+            .chain([id.cast_signed()]);
+        ids.filter_map(rustix::process::Pid::from_raw)
+            .for_each(|id| _ = rustix::process::kill_process(id, signal));
     }
 
     /// The CPU time so far of the server's process and of its running child processes.
