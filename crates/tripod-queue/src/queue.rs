@@ -412,6 +412,9 @@ impl DurableQueue {
         let (ask, answer) = self.ask(request.action());
         self.inner.engine.post(Request::Lease { ask, waits });
         let answer = self.answer(answer).await?;
+        if let [Effect::Refused(refusal)] = &answer.effects[..] {
+            return Err(refusal.clone().into());
+        }
         Ok(answer.grant.map_or_else(Vec::new, |grant| grant.take()))
     }
 

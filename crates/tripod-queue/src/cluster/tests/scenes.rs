@@ -190,3 +190,12 @@ fn a_leader_that_returns_does_not_go_on_with_its_old_time() {
         own.queue.complete(lease.claim, "").await.expect("a lease has ended early");
     });
 }
+
+#[test]
+fn a_worker_hears_that_its_queue_does_not_exist() {
+    with_three(async |world| {
+        let leased =
+            world.process(1).queue.lease(&LeaseRequest::new(["none"], "w", ms(1_000))).await;
+        assert!(matches!(leased, Err(QueueError::Refused(_))), "{leased:?}");
+    });
+}
