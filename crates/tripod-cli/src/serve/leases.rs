@@ -78,8 +78,13 @@ async fn lease(call: AuthorizedRequest, request: LeaseRequest) -> Result<Leases,
     };
     let queue = &call.server.queue;
     let _asking = call.server.demands.begin(queue, &request);
-    let leases = if wait.is_zero() {
-        queue.try_lease(&wanted).await
+    // A cluster may take longer than a short wait to grant a task that is ready.
+    let at_once = match wait.is_zero() || call.server.membership.is_some() {
+        true => queue.try_lease(&wanted).await,
+        false => Ok(Vec::new()),
+    };
+    let leases = if wait.is_zero() || !at_once.as_ref().is_ok_and(Vec::is_empty) {
+        at_once
     } else {
         let leased = std::pin::pin!(queue.lease(&wanted));
         match select(leased, std::pin::pin!(call.server.sleep(wait.min(WAIT_LONGEST)))).await {

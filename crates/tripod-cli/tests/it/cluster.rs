@@ -93,6 +93,9 @@ fn any_member_answers_any_request() {
     assert_eq!(a.ask("POST", "/v1/cluster/invitations", "", "").status, 403);
     assert!(c.get("/metrics").body.as_str().unwrap().contains("\ntripod_cluster_members 3"));
 
+    a.post("/v1/tasks", &json!({ "payload": 4 }));
+    assert_eq!(c.post("/v1/leases", &json!({ "wait_ms": 1 })).body["leases"][0]["payload"], 4);
+
     // The new leader's clock is an hour ahead, so the schedule is due.
     lab.sh("b", "tripod add --schedule s --cron '*/5 * * * *' --json-payload 5; touch c/ahead; tripod cluster lead c");
     until(|| {
