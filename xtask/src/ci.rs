@@ -218,8 +218,8 @@ mod tests {
         });
         let stopped = stopped.unwrap().expect("the test step failed");
         assert_eq!(stopped.step.name, "test");
-        assert_eq!(stopped.steps_left, 1);
-        assert_eq!(ran, ["format", "tidy", "web", "clippy", "features", "test"]);
+        assert_eq!(stopped.steps_left, 2);
+        assert_eq!(ran, ["format", "tidy", "web", "clippy", "features", "library", "test"]);
     }
 
     #[test]
