@@ -194,15 +194,16 @@ fn a_command_waits_for_its_member_unless_any_may_run_it() {
         "touch moved; mkfifo begun end; tripod add -- 'echo > begun; cat end'; cat begun",
     );
 
-    let lease = |lab: &Lab| lab.servers[other].get("/v1/tasks/1").body["lease"]["worker"].clone();
+    let lease = |lab: &Lab| {
+        lab.servers[other].get("/v1/tasks/1").body["lease"]["started_at"]
+            .as_str()
+            .map(str::to_owned)
+    };
+    let started = lease(&lab).unwrap();
     lab.take(other).stop();
     lab.start(other);
     lab.sh(other, "tripod add --wait -- true");
-    assert_eq!(
-        lease(&lab),
-        format!("tripod serve on {first}"),
-        "another member has released the command"
-    );
+    assert_eq!(lease(&lab), Some(started), "another member has released the command");
 
     lab.isolate(first);
     ears.until_all_are_gone();
