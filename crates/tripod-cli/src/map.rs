@@ -27,7 +27,7 @@ pub(crate) use input::Source;
 use input::{Blocks, Input, InputError, Origin, Records};
 use journal::{Resume, Resumed, RunLogDir, RunLogDirError};
 pub(crate) use run::Plan;
-pub(crate) use template::{Syntax, quote};
+pub(crate) use template::{Syntax, interpreter_of, quote};
 use template::{Template, TemplateError};
 pub(crate) use texts::Texts;
 pub(crate) use work::{CommandOptions, NamedTask, Work};

@@ -12,19 +12,25 @@ use clap::Args;
 
 use crate::console::{EXIT_USAGE, say, say_lines};
 use crate::map::args::Options;
-use crate::map::{self, CommandOptions, NamedTask, Plan, Source, Syntax, Texts, UsageError, Work};
+use crate::map::{self, NamedTask, Plan, Source, Syntax, Texts, UsageError, Work};
 use crate::printable::one_line;
-use crate::runner::Limits;
 use crate::runner::learning::Kind;
 use crate::text_file::{self, TextFileError};
-use file::Problem;
+use file::{Entry, Problem};
 use order::Ordered;
-use task::Task;
+use preamble::Preamble;
+use task::{Context, Task};
 
+mod command;
+mod dotenv;
 mod file;
+mod matrix;
 mod object;
 mod order;
+mod preamble;
 mod task;
+mod value;
+mod vars;
 
 /// Room for a million tasks.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -43,8 +49,9 @@ A task is a table in a TOML file, or one JSON object per line in a JSON file:
   after = [\"fetch\"]
   memory = \"200M\"
 
-Fields: command, after, priority, memory, timeout, retries, directory, env. Fields that a task \
-omits default to the command-line options.
+Fields: command, after, priority, memory, timeout, retries, directory, env, matrix. Fields that a \
+task omits default to the command-line options. Keys for the whole file, above the first task: \
+vars, env, dotenv, stop_on_error.
 
 Exit codes: 0 all tasks succeeded, 1 some failed or were not run, 2 bad usage, 130 interrupted.";
 
@@ -59,8 +66,17 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "NAME", num_args = 1..)]
     only: Vec<String>,
 
+    /// Set a variable of the file's `vars` to another value
+    #[arg(long = "var", value_name = "NAME=VALUE", value_parser = parse_var)]
+    vars: Vec<(String, String)>,
+
     #[command(flatten)]
     options: Options,
+}
+
+fn parse_var(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("write for example --var profile=release")?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 /// Why nothing was run.
@@ -101,17 +117,21 @@ pub(crate) fn main(args: RunArgs) -> ExitCode {
     }
 }
 
-fn prepare(RunArgs { file, only, options }: RunArgs) -> Result<Plan, RunError> {
+fn prepare(RunArgs { file, only, vars, options }: RunArgs) -> Result<Plan, RunError> {
     let limits = map::limits(&options)?;
     let text = read(&file).map_err(|error| RunError::Read { file: file.clone(), error })?;
-    let ordered = tasks(&text, options.command_options(), limits)
-        .map_err(|problems| RunError::Tasks { file: file.clone(), problems })?;
+    let refused = |problems| RunError::Tasks { file: file.clone(), problems };
+    let contents = file::read(&text).map_err(|problem| refused(vec![problem]))?;
+    let preamble =
+        Preamble::read(&contents.preamble, &vars).map_err(|problem| refused(vec![problem]))?;
+    let context = Context { preamble: &preamble, options: options.command_options(), limits };
+    let ordered = tasks(contents.entries, context).map_err(refused)?;
     let ordered = if only.is_empty() {
         ordered
     } else {
         order::only(ordered, &only).map_err(RunError::Only)?
     };
-    let tasks: Vec<NamedTask> = ordered.into_iter().map(named).collect();
+    let tasks: Vec<NamedTask> = ordered.into_iter().map(|task| named(task, &preamble)).collect();
     let names = tasks.iter().map(|task| OsString::from(&task.name)).collect();
     let command = ["tripod".into(), "run".into(), file.into_os_string()];
     let shell = options.shell.clone().unwrap_or_default();
@@ -131,26 +151,30 @@ fn read(file: &Path) -> Result<String, TextFileError> {
     text_file::read_from(io::stdin(), FILE_BYTES_MAX)
 }
 
-/// Parses the tasks in `text`, and sorts them by their dependencies.
-fn tasks(text: &str, options: CommandOptions, limits: Limits) -> Result<Ordered, Vec<Problem>> {
-    let entries = file::read(text).map_err(|problem| vec![problem])?;
+/// Parses the tasks, and sorts them by their dependencies.
+fn tasks(entries: Vec<Entry>, context: Context<'_>) -> Result<Ordered, Vec<Problem>> {
     let (mut tasks, mut problems) = (Vec::new(), Vec::new());
     for entry in entries {
-        match Task::read(entry, options, limits) {
-            Ok(task) => tasks.push(task),
+        match Task::read(&entry, context) {
+            Ok(read) => tasks.extend(read),
             Err(found) => problems.extend(found),
         }
     }
-    problems.sort_by_key(|problem| problem.line);
-    if problems.is_empty() { order::sort(tasks) } else { Err(problems) }
+    let ordered = if problems.is_empty() { order::sort(tasks) } else { Err(problems) };
+    ordered.map_err(|mut problems| {
+        problems.sort();
+        // The tasks of a matrix have the same ones.
+        problems.dedup();
+        problems
+    })
 }
 
-fn named((task, needs): (Task, Vec<usize>)) -> NamedTask {
+fn named((task, needs): (Task, Vec<usize>), preamble: &Preamble) -> NamedTask {
     let after = needs.into_iter().map(|place| place as u64 + 1).collect();
     NamedTask {
         script: task.script(),
         script_with_values: task.script_with_values(),
-        variables: task.variables(),
+        variables: task.variables(preamble),
         options: task.options,
         kind: Kind::of(&[OsString::from(&task.name), task.script()]),
         name: task.name,

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use super::values::Values;
 use crate::runner::command::Program;
 pub(crate) use placeholder::{PLACEHOLDERS, Placeholder, argument_bytes_max};
+pub(crate) use program_text::interpreter_of;
 pub(crate) use segment::quote;
 use segment::{Context, Segment};
 pub(crate) use shell::Shell;

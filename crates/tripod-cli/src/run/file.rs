@@ -1,7 +1,7 @@
 //! Reads a task file: TOML with a table `[task.NAME]` for each task, or JSON objects.
 //!
 //! JSON can be an object per line or a list of objects. Both formats produce the same entries;
-//! [`super::task`] interprets their fields.
+//! [`super::task`] interprets their fields, and [`super::preamble`] the keys for the whole file.
 
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -9,13 +9,22 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::object::Object;
+use super::preamble::KEYS;
 use crate::text_file::{Lines, lookalike};
 
 /// An error in the file.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Problem {
     pub(super) line: usize,
     pub(super) text: String,
+}
+
+/// The contents of a file, in its order.
+#[derive(Debug, Default)]
+pub(super) struct Contents {
+    /// The keys for the whole file.
+    pub(super) preamble: Vec<Field>,
+    pub(super) entries: Vec<Entry>,
 }
 
 /// A task as written in the file.
@@ -33,11 +42,9 @@ pub(super) struct Field {
     pub(super) value: Value,
 }
 
-/// Returns the tasks in the order of the file.
-///
 /// # Errors
-/// If it is neither TOML nor JSON, or contains anything but tasks.
-pub(super) fn read(text: &str) -> Result<Vec<Entry>, Problem> {
+/// If it is neither TOML nor JSON, or contains anything but tasks and the keys of a file.
+pub(super) fn read(text: &str) -> Result<Contents, Problem> {
     let lines = Lines::of(text);
     let start = behind_comments(text);
     // No TOML file begins with a brace, or has a brace or bracket after its first bracket.
@@ -63,7 +70,7 @@ fn is_comment(text: &str) -> bool {
     text.starts_with('#') || text.starts_with("//")
 }
 
-fn read_json(text: &str, lines: &Lines, is_list: bool) -> Result<Vec<Entry>, Problem> {
+fn read_json(text: &str, lines: &Lines, is_list: bool) -> Result<Contents, Problem> {
     let bad = |error: &serde_json::Error| {
         let line = error.line().max(1);
         let text = match text.lines().nth(line - 1).is_some_and(|line| is_comment(line.trim())) {
@@ -80,38 +87,59 @@ fn read_json(text: &str, lines: &Lines, is_list: bool) -> Result<Vec<Entry>, Pro
         }
     };
     let line = |object: &RawValue| lines.at(object.get().as_ptr().addr() - text.as_ptr().addr());
-    objects.into_iter().map(|object| entry_of_json(object.get(), line(object))).collect()
+    let mut contents = Contents::default();
+    for object in objects {
+        add_json(&mut contents, object.get(), line(object))?;
+    }
+    Ok(contents)
 }
 
-fn entry_of_json(text: &str, line: usize) -> Result<Entry, Problem> {
+/// Adds a task, or an object that has only keys for the whole file.
+fn add_json(contents: &mut Contents, text: &str, line: usize) -> Result<(), Problem> {
     let problem = |text| Problem { line, text };
-    let Object(mut fields) = serde_json::from_str(text)
+    let Object(fields) = serde_json::from_str(text)
         .map_err(|error| problem(format!("this is not a task: {error}")))?;
-    let name = fields.iter().position(|(name, _)| name == "name");
-    let Some(Value::String(name)) = name.map(|place| fields.remove(place).1) else {
+    // Programs write unset fields as null.
+    let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
+    let mut fields: Vec<_> = fields.map(|(name, value)| Field { name, line, value }).collect();
+    if !fields.is_empty() && fields.iter().all(|field| KEYS.contains(&field.name.as_str())) {
+        if let Some(Field { line, .. }) = contents.preamble.first() {
+            return Err(problem(format!("line {line} already has the keys for the whole file")));
+        }
+        contents.preamble = fields;
+        return Ok(());
+    }
+    let name = fields.iter().position(|field| field.name == "name");
+    let Some(Value::String(name)) = name.map(|place| fields.remove(place).value) else {
         return Err(problem(
             "the task has no name; add for example \"name\": \"build\"".to_owned(),
         ));
     };
-    // Programs write unset fields as null.
-    fields.retain(|(_, value)| !value.is_null());
-    let fields = fields.into_iter().map(|(name, value)| Field { name, line, value }).collect();
-    Ok(Entry { name, line, fields })
+    contents.entries.push(Entry { name, line, fields });
+    Ok(())
 }
 
-fn read_toml(text: &str, lines: &Lines) -> Result<Vec<Entry>, Problem> {
+fn read_toml(text: &str, lines: &Lines) -> Result<Contents, Problem> {
     let table = DeTable::parse(text).map_err(|error| {
         let line = lines.at(error.span().map_or(0, |span| span.start));
         let text = format!("this is not valid TOML: {}{}", error.message(), lookalike(text, line));
         Problem { line, text }
     })?;
-    let mut entries = Vec::new();
+    let Contents { mut preamble, mut entries } = Contents::default();
     for (key, value) in table.get_ref() {
         let tasks = match value.get_ref() {
             DeValue::Table(tasks) if key.get_ref() == "task" => tasks,
+            _ if KEYS.contains(&key.get_ref().as_ref()) => {
+                preamble.push(field_of_toml(key, value, lines));
+                continue;
+            }
             _ => {
-                let text =
-                    format!("`{}` is not a task; a task begins with [task.NAME]", key.get_ref());
+                let text = format!(
+                    "`{}` is not a task; a task begins with [task.NAME], and the keys for the whole \
+                     file are {}",
+                    key.get_ref(),
+                    KEYS.join(", ")
+                );
                 return Err(Problem { line: lines.at(key.span().start), text });
             }
         };
@@ -121,7 +149,7 @@ fn read_toml(text: &str, lines: &Lines) -> Result<Vec<Entry>, Problem> {
     }
     // The parser has them by name.
     entries.sort_by_key(|entry| entry.line);
-    Ok(entries)
+    Ok(Contents { preamble, entries })
 }
 
 fn entry_of_toml(
@@ -135,12 +163,17 @@ fn entry_of_toml(
             format!("`{name}` is not a task; write [task.{name}], and its fields below that");
         return Err(Problem { line, text });
     };
-    let field = |(name, value): (&Spanned<_>, &Spanned<_>)| Field {
-        name: ToString::to_string(name.get_ref()),
-        line: lines.at(name.span().start),
-        value: json(value.get_ref()),
-    };
-    Ok(Entry { name, line, fields: fields.iter().map(field).collect() })
+    let fields = fields.iter().map(|(name, value)| field_of_toml(name, value, lines));
+    Ok(Entry { name, line, fields: fields.collect() })
+}
+
+fn field_of_toml(
+    name: &Spanned<impl ToString>,
+    value: &Spanned<DeValue<'_>>,
+    lines: &Lines,
+) -> Field {
+    let line = lines.at(name.span().start);
+    Field { name: name.get_ref().to_string(), line, value: json(value.get_ref()) }
 }
 
 /// Numbers are converted to their text.

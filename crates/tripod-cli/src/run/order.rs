@@ -1,7 +1,7 @@
 //! Sorts tasks so that each one comes after its dependencies.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap, HashSet};
+use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
 
 use super::file::Problem;
 use super::task::Task;
@@ -44,28 +44,49 @@ pub(super) fn sort(tasks: Vec<Task>) -> Result<Ordered, Vec<Problem>> {
     Ok(ordered.into_iter().map(place).collect())
 }
 
-/// The dependencies of each task, as positions in the file.
-fn needs(tasks: &[Task]) -> Result<Vec<HashSet<usize>>, Vec<Problem>> {
-    let (mut places, mut problems) = (HashMap::new(), Vec::new());
-    for (place, Task { name, line, .. }) in tasks.iter().enumerate() {
-        if let Some(first) = places.insert(name.as_str(), place) {
-            let text = format!("task `{name}` already exists in line {}", tasks[first].line);
-            problems.push(Problem { line: *line, text: text + "; rename one of them" });
+/// The positions of the tasks that each name stands for: a task, or all tasks of a matrix.
+fn places<'a>(tasks: impl Iterator<Item = &'a Task>) -> BTreeMap<&'a str, Vec<usize>> {
+    let mut places = BTreeMap::<_, Vec<_>>::new();
+    for (place, task) in tasks.enumerate() {
+        for name in task.family.iter().chain([&task.name]) {
+            places.entry(name.as_str()).or_default().push(place);
         }
     }
-    let mut needs = Vec::new();
-    for Task { name, after, after_line: line, .. } in tasks {
+    places
+}
+
+/// The tasks whose name is already taken.
+fn duplicates(tasks: &[Task], places: &BTreeMap<&str, Vec<usize>>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (name, places) in places {
+        let first = &tasks[places[0]];
+        let is_sibling = |task: &Task| task.line == first.line && task.name != **name;
+        for task in places[1..].iter().map(|place| &tasks[*place]).filter(|task| !is_sibling(task))
+        {
+            let text = format!("task `{name}` already exists in line {}", first.line);
+            problems.push(Problem { line: task.line, text: text + "; rename one of them" });
+        }
+    }
+    problems
+}
+
+/// The dependencies of each task, as positions in the file.
+fn needs(tasks: &[Task]) -> Result<Vec<HashSet<usize>>, Vec<Problem>> {
+    let places = places(tasks.iter());
+    let (mut needs, mut problems) = (Vec::new(), duplicates(tasks, &places));
+    for Task { name, family, after, after_line: line, .. } in tasks {
         let mut found = HashSet::new();
         for need in after {
             match places.get(need.as_str()) {
-                Some(place) => drop(found.insert(*place)),
+                Some(places) => found.extend(places),
                 None => {
                     // Each suggestion compares all names, so only the errors that are shown get
                     // one.
                     let remedy = match problems.len() < PROBLEMS_MAX {
-                        true => suggest(need, tasks.iter().map(|task| task.name.as_str())),
+                        true => suggest(need, places.keys().copied()),
                         false => String::new(),
                     };
+                    let name = family.as_ref().unwrap_or(name);
                     let text = format!("task `{name}`: after: there is no task `{need}`; {remedy}");
                     problems.push(Problem { line: *line, text });
                 }
@@ -100,12 +121,12 @@ fn cycle(tasks: &[Task], needs: &[HashSet<usize>], missing: &[usize], task: usiz
 /// The first unknown name, with a remedy.
 pub(super) fn only(ordered: Ordered, names: &[String]) -> Result<Ordered, String> {
     let mut is_wanted = vec![false; ordered.len()];
+    let named = places(ordered.iter().map(|(task, _)| task));
     for name in names {
-        let place = ordered.iter().position(|(task, _)| task.name == *name).ok_or_else(|| {
-            let remedy = suggest(name, ordered.iter().map(|(task, _)| task.name.as_str()));
-            format!("--only: there is no task `{name}`; {remedy}")
+        let places = named.get(name.as_str()).ok_or_else(|| {
+            format!("--only: there is no task `{name}`; {}", suggest(name, named.keys().copied()))
         })?;
-        is_wanted[place] = true;
+        places.iter().for_each(|place| is_wanted[*place] = true);
     }
     // Every dependency comes before the tasks that need it.
     for (place, (_, needs)) in ordered.iter().enumerate().rev() {

@@ -4,76 +4,105 @@ use std::ffi::OsString;
 
 use serde_json::Value;
 
+use super::command::{Command, export};
 use super::file::{Entry, Field, Problem};
-use super::suggest;
-use crate::map::{CommandOptions, quote};
+use super::preamble::{self, Preamble};
+use super::value::{self, Pairs, text, texts};
+use super::vars::Scope;
+use super::{matrix, suggest};
+use crate::map::CommandOptions;
 use crate::runner::{Limits, RESERVATION_BYTES_MIN};
 use crate::units::{Size, parse_duration, parse_size};
 
-const FIELDS: [&str; 8] =
-    ["command", "after", "priority", "memory", "timeout", "retries", "directory", "env"];
+const FIELDS: &[&str] =
+    &["command", "after", "priority", "memory", "timeout", "retries", "directory", "env", "matrix"];
+
+/// What all tasks of a run have in common.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) preamble: &'a Preamble,
+    /// The defaults of the command line.
+    pub(super) options: CommandOptions,
+    pub(super) limits: Limits,
+}
 
 /// A task of a file.
 #[derive(Debug)]
 pub(super) struct Task {
     pub(super) name: String,
+    /// The name that all tasks of its matrix share.
+    pub(super) family: Option<String>,
     pub(super) line: usize,
     /// The names of its dependencies, and their line.
     pub(super) after: Vec<String>,
     pub(super) after_line: usize,
     pub(super) options: CommandOptions,
-    command: String,
+    command: Command,
     directory: Option<String>,
-    env: Vec<(String, String)>,
+    env: Pairs,
 }
 
 impl Task {
-    /// Parses `entry`; `options` are the defaults.
+    /// Parses `entry`: one task, or one for each combination of its matrix.
     ///
     /// # Errors
     /// All invalid fields.
-    pub(super) fn read(
-        entry: Entry,
-        options: CommandOptions,
-        limits: Limits,
-    ) -> Result<Self, Vec<Problem>> {
+    pub(super) fn read(entry: &Entry, context: Context<'_>) -> Result<Vec<Self>, Vec<Problem>> {
+        let scope = Scope { vars: &context.preamble.vars, combination: &[] };
+        let combinations = match entry.fields.iter().find(|field| field.name == "matrix") {
+            Some(field) => matrix::combinations(&field.value, scope)
+                .map_err(|text| vec![problem(entry, field, &text)])?,
+            None => vec![Pairs::new()],
+        };
+        let read = |combination: &Pairs| Self::one(entry, Scope { combination, ..scope }, context);
+        combinations.iter().map(read).collect()
+    }
+
+    fn one(entry: &Entry, scope: Scope<'_>, context: Context<'_>) -> Result<Self, Vec<Problem>> {
         let Entry { name, line, fields } = entry;
         let mut task = Self {
-            name,
-            line,
+            name: matrix::name(name, scope.combination),
+            family: (!scope.combination.is_empty()).then(|| name.clone()),
+            line: *line,
             after: Vec::new(),
-            after_line: line,
-            options,
-            command: String::new(),
+            after_line: *line,
+            options: context.options,
+            command: Command::default(),
             directory: None,
             env: Vec::new(),
         };
         let mut problems = Vec::new();
-        let mut refuse = |line, text: String| problems.push(Problem { line, text });
-        if task.name.is_empty() || task.name.contains(char::is_control) {
-            refuse(line, format!("invalid task name {:?}; use one line of text", task.name));
+        let mut refuse = |text: String| problems.push(Problem { line: *line, text });
+        if name.is_empty() || task.name.contains(char::is_control) {
+            refuse(format!("invalid task name {:?}; use one line of text", task.name));
         }
         if !fields.iter().any(|field| field.name == "command") {
-            refuse(line, format!("task `{}` has no command; add command = \"...\"", task.name));
+            refuse(format!("task `{name}` has no command; add command = \"...\""));
         }
-        for Field { name, line, value } in fields {
-            if let Err(text) = task.set(&name, line, &value, limits) {
-                refuse(line, format!("task `{}`: {name}: {text}", task.name));
+        for field in fields {
+            if let Err(text) = task.set(field, scope, context) {
+                problems.push(problem(entry, field, &text));
             }
         }
         if problems.is_empty() { Ok(task) } else { Err(problems) }
     }
 
-    fn set(
-        &mut self,
-        name: &str,
-        line: usize,
-        value: &Value,
-        limits: Limits,
-    ) -> Result<(), String> {
+    fn set(&mut self, field: &Field, scope: Scope<'_>, context: Context<'_>) -> Result<(), String> {
+        let stops_on_error = context.preamble.stops_on_error;
+        match field.name.as_str() {
+            "matrix" => {}
+            "command" => self.command = Command::read(&field.value, scope, stops_on_error)?,
+            "after" => {
+                (self.after, self.after_line) = (texts(&scope.fill(&field.value))?, field.line)
+            }
+            name => self.set_plain(name, &scope.fill(&field.value), context.limits)?,
+        }
+        Ok(())
+    }
+
+    /// Sets a field in which the variables are already replaced.
+    fn set_plain(&mut self, name: &str, value: &Value, limits: Limits) -> Result<(), String> {
         match name {
-            "command" => self.command = command(value)?,
-            "after" => (self.after, self.after_line) = (texts(value)?, line),
             "priority" => {
                 self.options.priority = text(value)?.parse().map_err(|error| format!("{error}"))?;
             }
@@ -86,19 +115,24 @@ impl Task {
                     .map_err(|_| format!("invalid number {retries:?}; write for example 2"))?;
             }
             "directory" => self.directory = Some(text(value)?),
-            "env" => self.env = environment(value)?,
-            _ => return Err(format!("unknown field; {}", suggest(name, FIELDS))),
+            "env" => self.env = value::variables(value)?,
+            _ if preamble::KEYS.contains(&name) => {
+                return Err("it is for the whole file; move it above the first task".to_owned());
+            }
+            _ => return Err(format!("unknown field; {}", suggest(name, FIELDS.iter().copied()))),
         }
         Ok(())
     }
 
-    /// The variables that are added to the environment.
-    pub(super) fn variables(&self) -> Vec<(OsString, OsString)> {
-        self.env.iter().map(|(name, value)| (name.into(), value.into())).collect()
+    /// The variables that are added to the environment: those of the file, and its own.
+    pub(super) fn variables(&self, preamble: &Preamble) -> Vec<(OsString, OsString)> {
+        let is_own = |name: &String| self.env.iter().any(|(own, _)| own == name);
+        let shared = preamble.env.iter().filter(|(name, _)| !is_own(name));
+        let all = shared.chain(self.env.iter().map(|(name, value)| (name, value)));
+        all.map(|(name, value)| (name.into(), value.into())).collect()
     }
 
-    /// The program for `sh -c`, as a person would type it. It begins by changing the directory and
-    /// exporting the variables by name.
+    /// The program for `sh -c`. It exports the variables of `env` by name.
     ///
     /// Their values are only in the environment: every user can read the arguments of a process,
     /// and the script is shown and logged.
@@ -108,34 +142,17 @@ impl Task {
 
     /// The same with the values, which is what the run logs of version 0.1.0 have; `None` without variables.
     pub(super) fn script_with_values(&self) -> Option<OsString> {
-        let export = |name: &str, value: &str| format!("export {name}={}; ", quoted(value));
         (!self.env.is_empty()).then(|| self.script_with(export))
     }
 
     fn script_with(&self, export: impl Fn(&str, &str) -> String) -> OsString {
-        let mut script = String::new();
-        if let Some(directory) = &self.directory {
-            // A leading slash prevents `cd` from parsing it as an option or searching CDPATH.
-            let here = if directory.starts_with('/') { "" } else { "./" };
-            script += &format!("cd {} || exit; ", quoted(&format!("{here}{directory}")));
-        }
-        script.extend(self.env.iter().map(|(name, value)| export(name, value)));
-        (script + &self.command).into()
+        let exports: String = self.env.iter().map(|(name, value)| export(name, value)).collect();
+        self.command.script(self.directory.as_deref(), &exports).into()
     }
 }
 
-/// A string is a shell program; a list is a program and its arguments.
-fn command(value: &Value) -> Result<String, String> {
-    let command = match value {
-        Value::Array(_) => {
-            texts(value)?.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
-        }
-        value => text(value)?,
-    };
-    if command.trim().is_empty() {
-        return Err("it is empty; write for example \"make -j4\" or [\"make\", \"-j4\"]".to_owned());
-    }
-    Ok(command)
+fn problem(entry: &Entry, field: &Field, text: &str) -> Problem {
+    Problem { line: field.line, text: format!("task `{}`: {}: {text}", entry.name, field.name) }
 }
 
 fn memory(text: &str, limits: Limits) -> Result<u64, String> {
@@ -152,46 +169,4 @@ fn memory(text: &str, limits: Limits) -> Result<u64, String> {
         )),
         bytes => Ok(bytes),
     }
-}
-
-fn environment(value: &Value) -> Result<Vec<(String, String)>, String> {
-    let Value::Object(variables) = value else {
-        return Err("write it as { NAME = \"value\" }".to_owned());
-    };
-    let is_name = |name: &str| {
-        let starts_well = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-        starts_well && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
-    };
-    let variable = |(name, value): (&String, &Value)| match text(value)
-        .map_err(|problem| format!("{name}: {problem}"))?
-    {
-        _ if !is_name(name) => {
-            Err(format!("invalid variable name `{name}`; use letters, digits and _"))
-        }
-        value if value.contains('\0') => {
-            Err(format!("{name} contains a NUL byte, which a variable cannot hold"))
-        }
-        value => Ok((name.clone(), value)),
-    };
-    variables.iter().map(variable).collect()
-}
-
-fn text(value: &Value) -> Result<String, String> {
-    match value {
-        Value::String(text) => Ok(text.clone()),
-        Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
-        _ => Err("write one text in quotes".to_owned()),
-    }
-}
-
-/// A list of strings, or a single one.
-fn texts(value: &Value) -> Result<Vec<String>, String> {
-    match value {
-        Value::Array(values) => values.iter().map(text).collect(),
-        value => Ok(vec![text(value)?]),
-    }
-}
-
-fn quoted(word: &str) -> String {
-    String::from_utf8_lossy(&quote(word.as_bytes())).into_owned()
 }

@@ -5,12 +5,28 @@ use std::process::{Command, Output, Stdio};
 
 use crate::harness::{Bench, Ears, records, run_on, send, stderr, stdout, wait, within_deadline};
 
+mod variables;
+
 /// Runs `tripod run -` with `options` on the tasks in `text`.
 fn run(bench: &Bench, text: &str, options: &[&str]) -> Output {
     let mut command = bench.tripod("run");
     command.arg("-").args(options);
     let text = text.to_owned();
     within_deadline(move || run_on(command, text.as_bytes()))
+}
+
+/// The output of a run that succeeds.
+#[track_caller]
+fn printed(bench: &Bench, text: &str, options: &[&str]) -> String {
+    let output = run(bench, text, options);
+    assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
+    stdout(&output)
+}
+
+fn write(bench: &Bench, path: &str, contents: impl AsRef<[u8]>) {
+    let path = bench.path().join(path);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, contents).unwrap();
 }
 
 /// Four tasks, of which two need the first and the last needs those two.

@@ -227,6 +227,20 @@ impl Word {
     }
 }
 
+/// The interpreter that would run a marked one of the `words` of a command as program text.
+pub(crate) fn interpreter_of<'a>(
+    mut words: impl Iterator<Item = (&'a str, bool)>,
+) -> Option<&'static str> {
+    let mut command = CommandWords::default();
+    words.find_map(|(text, is_marked)| {
+        let slots = is_marked.then_some(Placeholder::ALL).into_iter().collect();
+        match command.push(&Word { text: text.into(), slots, started: true }) {
+            Err(TemplateError::InsideProgramText { interpreter, .. }) => Some(interpreter),
+            _ => None,
+        }
+    })
+}
+
 /// The word after a redirection operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Target {

@@ -1,0 +1,156 @@
+//! The keys for a whole file, and the matrix.
+
+use super::{check_refused, printed, run, write};
+use crate::harness::{Bench, run_on, stderr, stdout};
+
+#[test]
+fn the_nearest_value_of_an_environment_variable_counts() {
+    let bench = Bench::new();
+    write(&bench, ".env", "A=first\nB=first\nC=first\nD=first\nE=first\n");
+    write(&bench, ".env.local", "B=local\n");
+    let tasks = r#"
+        dotenv = [".env", ".env.missing", ".env.local"]
+        env = { D = "file ${A} ${D}", E = "file", F = "${F}:more" }
+        [task.a]
+        command = 'echo "$A,$B,$C,$D,$E,$F"'
+        env = { E = "task" }"#;
+    let mut command = bench.tripod("run");
+    command.arg("-").envs(["C", "D", "E", "F"].map(|name| (name, "outer")));
+    let output = run_on(command, tasks.as_bytes());
+    let expected = "first,local,outer,file first outer,task,outer:more\n";
+    assert_eq!(stdout(&output), expected, "{}", stderr(&output));
+}
+
+#[test]
+fn a_dotenv_file_is_the_same_however_an_editor_has_saved_it() {
+    let bench = Bench::new();
+    let tasks = "dotenv = '.env'\n[task.a]\ncommand = 'printf \"%s|\" \"$A\" \"$B\"'";
+    let windows = "\u{feff}A=caf\u{e9} \r\n\r\n# note\r\nexport B=\"one\r\ntwo\"\r\n\r\n";
+    let wide: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for saved in [windows.as_bytes(), &wide] {
+        write(&bench, ".env", saved);
+        assert_eq!(printed(&bench, tasks, &[]), "caf\u{e9}|one\ntwo|");
+    }
+    write(&bench, ".env", "A=1\nB: 2\n");
+    let refused = run(&bench, tasks, &[]);
+    assert_eq!(refused.status.code(), Some(2));
+    assert!(stderr(&refused).contains("-:1: dotenv: .env:2: write NAME=value"));
+}
+
+#[test]
+fn a_value_of_a_dotenv_file_is_not_shown_and_its_change_is_noticed() {
+    let bench = Bench::new();
+    let tasks = "dotenv = '.env'\n[task.a]\ncommand = 'echo ${#TOKEN}'";
+    write(&bench, ".env", "TOKEN=hunter2");
+    assert_eq!(printed(&bench, tasks, &["--dry-run"]), "a: echo ${#TOKEN}\n");
+    assert_eq!(printed(&bench, tasks, &[]), "7\n");
+    write(&bench, ".env", "TOKEN=hunter22");
+    assert_eq!(printed(&bench, tasks, &["--resume"]), "8\n");
+    let log = std::fs::read_to_string(bench.path().join(".tripod/runs/1/events.jsonl")).unwrap();
+    assert!(!log.contains("hunter2"));
+}
+
+const WITH_VARS: &str = r#"
+[vars]
+out = "build/${profile}"
+profile = "debug"
+
+[task.make]
+command = ["mkdir", "-p", "${out}"]
+
+[task.show]
+command = 'echo "${PWD##*/}" "${profile}" "$WHERE"'
+directory = "${out}"
+env = { WHERE = "in ${out}" }
+after = "make"
+"#;
+
+#[test]
+fn variables_reach_all_fields_and_the_command_line_sets_them() {
+    let bench = Bench::new();
+    assert_eq!(printed(&bench, WITH_VARS, &[]), "debug debug in build/debug\n");
+    let odd = "a  'b\"; touch ran $(touch ran) ${out} *";
+    let shown = printed(&bench, WITH_VARS, &["--var", &format!("profile={odd}")]);
+    assert_eq!(shown, format!("{odd} {odd} in build/{odd}\n"));
+    check_refused(WITH_VARS, &["--var", "profil=x"], &["no `profil`", "did you mean `profile`?"]);
+    let circle = WITH_VARS.replace("debug", "${out}");
+    check_refused(&circle, &[], &["-:2: vars: `out` leads to a variable that refers to itself"]);
+}
+
+#[test]
+fn a_file_without_variables_means_what_it_always_did() {
+    let tasks = r#"[task.a]
+        command = ["sh", "-c", 'echo "$0" "$B" "${A}"', "${A} {{A}}"]
+        env = { A = "1", B = "${A}${HOME}" }"#;
+    assert_eq!(printed(&Bench::new(), tasks, &[]), "${A} {{A}} ${A}${HOME} 1\n");
+}
+
+#[test]
+fn a_variable_in_the_program_text_of_an_interpreter_is_refused() {
+    let tasks = "vars = { v = 'x' }\n[task.a]\ncommand = ['env', 'sh', '-c', 'echo ${v}']";
+    check_refused(tasks, &[], &["-:3: task `a`: command: a variable is inside the program text"]);
+}
+
+const MATRIX: &str = r#"
+[task.build]
+command = 'echo "build $os"'
+matrix = { os = ["bsd", "a; echo b"] }
+
+[task.test]
+command = ["echo", "test", "${os}", "${python}"]
+matrix = [{ python = [3.9, 3.10], os = "bsd" }, { os = "a; echo b", python = 4 }]
+after = "build:${os}"
+
+[task.pack]
+command = "echo pack"
+after = "test"
+"#;
+
+#[test]
+fn a_matrix_makes_a_task_of_each_combination() {
+    let bench = Bench::new();
+    let builds = "build bsd\nbuild a; echo b\n";
+    let tests = "test bsd 3.9\ntest bsd 3.10\ntest a; echo b 4\n";
+    assert_eq!(
+        printed(&bench, MATRIX, &["-k", "--only", "pack"]),
+        format!("{builds}{tests}pack\n")
+    );
+    assert_eq!(printed(&bench, MATRIX, &["-k", "--only", "build"]), builds);
+    assert_eq!(
+        printed(&bench, MATRIX, &["--dry-run", "--only", "test:bsd:3.10"]),
+        "build:bsd: export os=bsd; echo \"build $os\"\n\
+         test:bsd:3.10: export os=bsd; export python=3.10; echo test bsd 3.10\n"
+    );
+}
+
+#[test]
+fn mistakes_in_a_matrix_and_in_the_keys_of_the_file_are_named() {
+    let wide: String = ('a'..='q').map(|name| format!("matrix.{name} = [1, 2]\n")).collect();
+    for (fields, part) in [
+        ("matrix = { os = [] }", "-:3: task `a`: matrix: os has no values"),
+        ("matrix = ['x']", "matrix: write it as { name = ["),
+        ("matrix = { os = ['x', 'x'] }", "task `a:x` already exists"),
+        (&wide, "more than 100000 combinations"),
+        ("dotenv = '.env'", "dotenv: it is for the whole file; move it above the first task"),
+    ] {
+        check_refused(&format!("[task.a]\ncommand = 'true'\n{fields}"), &[], &[part]);
+    }
+    check_refused("stop_on_error = 'yes'", &[], &["-:1: stop_on_error: write true or false"]);
+}
+
+#[test]
+fn a_script_goes_on_after_a_failed_line_unless_the_file_says_otherwise() {
+    let bench = Bench::new();
+    let tasks = "[task.a]\ncommand = '''\necho one\nfalse\necho two\n'''";
+    assert_eq!(printed(&bench, tasks, &[]), "one\ntwo\n");
+    let stopped = run(&bench, &format!("stop_on_error = true\n{tasks}"), &[]);
+    assert_eq!((stopped.status.code(), stdout(&stopped).as_str()), (Some(1), "one\n"));
+}
+
+#[test]
+fn in_json_an_object_without_a_name_has_the_keys_of_the_file() {
+    let keys = r#"{"env": {"A": "1"}, "vars": {"b": "2"}}"#;
+    let task = r#"{"name": "a", "command": "echo $A $b $c", "matrix": {"c": [3, 4]}}"#;
+    assert_eq!(printed(&Bench::new(), &format!("{keys}\n{task}"), &["-k"]), "1 2 3\n1 2 4\n");
+    check_refused(&format!("{keys}\n{keys}"), &[], &["-:2: line 1 already has the keys"]);
+}
