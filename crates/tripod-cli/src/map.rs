@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, IsTerminal, Write};
+use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroUsize;
 use std::os::unix::ffi::OsStrExt;
@@ -15,42 +15,51 @@ use std::process::ExitCode;
 use rustix::fs::FileType;
 
 use crate::console::{EXIT_USAGE, say, say_lines};
-use crate::printable::{self, one_line};
-use crate::process::supervisor::{self, Role};
+use crate::process::supervisor;
 use crate::runner::learning::Kind;
 use crate::runner::{self, Limits, RESERVATION_BYTES_MIN};
 use crate::units::Size;
 use crate::{machine, process};
 use args::misplaced::{Advice, typed};
 use args::{MapArgs, Options, split_lists};
+pub(crate) use freshness::{FileSet, Files, RecordStore, Tracked};
 pub(crate) use input::Source;
 use input::{Blocks, Input, InputError, Origin, Records};
 use journal::{Resume, Resumed, RunLogDir, RunLogDirError};
+pub(crate) use readiness::Readiness;
 pub(crate) use run::Plan;
-pub(crate) use template::{Syntax, interpreter_of, quote};
+pub(crate) use template::{Shell, Syntax, interpreter_of, quote};
 use template::{Template, TemplateError};
 pub(crate) use texts::Texts;
-pub(crate) use work::{CommandOptions, NamedTask, Work};
+pub(crate) use work::{CommandOptions, NamedTask, Role, Service, Work};
 
 pub(crate) mod args;
 mod backlog;
 mod capture;
+mod checks;
 mod console_writer;
 mod dashboard;
 mod dependencies;
+mod dry_run;
+mod freshness;
 mod halt;
+mod headings;
 mod input;
 mod job;
 mod joblog;
 mod journal;
 mod live;
+mod omission;
 mod printer;
 mod progress;
+mod readiness;
 mod reorder_buffer;
 mod report;
 mod results;
 mod results_dir;
 mod run;
+mod services;
+mod step;
 mod template;
 mod texts;
 mod values;
@@ -133,11 +142,11 @@ pub(crate) fn carry_out(mut plan: Plan) -> ExitCode {
         plan.advice.if_empty.take().iter().for_each(say);
     }
     if plan.options.dry_run {
-        return dry_run(&plan.work, plan.source);
+        return dry_run::main(&plan.work, plan.source);
     }
     match supervisor::split() {
-        Ok(Role::Supervisor(code)) => code,
-        Ok(Role::Runner(signals)) => {
+        Ok(supervisor::Role::Supervisor(code)) => code,
+        Ok(supervisor::Role::Runner(signals)) => {
             let code = run::main(plan, signals);
             process::tree::kill_all_descendants();
             ExitCode::from(code)
@@ -310,44 +319,4 @@ pub(crate) fn limits(options: &Options) -> Result<Limits, UsageError> {
         Some(reservation_bytes) => Ok(Limits { reservation_bytes, ..limits }),
         None => Ok(limits),
     }
-}
-
-/// Prints each command as a person would type it. On a terminal, hidden characters are escaped.
-fn dry_run(work: &Work, source: Source) -> ExitCode {
-    match print_commands(work, source) {
-        Ok(()) => ExitCode::SUCCESS,
-        // The reader has closed its end, such as `head`.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
-        Err(error) => {
-            say(error);
-            ExitCode::from(EXIT_FAILED)
-        }
-    }
-}
-
-fn print_commands(work: &Work, source: Source) -> io::Result<()> {
-    let is_terminal = io::stdout().is_terminal();
-    let mut out = io::BufWriter::new(io::stdout().lock());
-    let mut batches = source.start()?;
-    let mut number = 0;
-    while let Some(batch) = batches.blocking_recv() {
-        for argument in batch? {
-            number += 1;
-            let text = argument.values.text();
-            let command = work.display(&argument.values, number);
-            let (name, command) = match is_terminal {
-                true => {
-                    let command = printable::command(&command, &['\n', '\t']);
-                    (one_line(text).into(), command)
-                }
-                false => (text.into_owned(), command.as_bytes().into()),
-            };
-            if work.has_names() {
-                out.write_all(&[name.as_bytes(), b": "].concat())?;
-            }
-            out.write_all(&command)?;
-            out.write_all(b"\n")?;
-        }
-    }
-    out.flush()
 }

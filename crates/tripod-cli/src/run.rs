@@ -7,13 +7,17 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use clap::Args;
 
 use crate::console::{EXIT_USAGE, say, say_lines};
 use crate::map::args::Options;
-use crate::map::{self, NamedTask, Plan, Source, Syntax, Texts, UsageError, Work};
+use crate::map::{
+    self, NamedTask, Plan, RecordStore, Shell, Source, Syntax, Texts, Tracked, UsageError, Work,
+};
 use crate::printable::one_line;
+use crate::runner::Limits;
 use crate::runner::learning::Kind;
 use crate::text_file::{self, TextFileError};
 use file::{Entry, Problem};
@@ -28,6 +32,7 @@ mod matrix;
 mod object;
 mod order;
 mod preamble;
+mod ready;
 mod task;
 mod value;
 mod vars;
@@ -49,9 +54,9 @@ A task is a table in a TOML file, or one JSON object per line in a JSON file:
   after = [\"fetch\"]
   memory = \"200M\"
 
-Fields: command, after, priority, memory, timeout, retries, directory, env, matrix. Fields that a \
-task omits default to the command-line options. Keys for the whole file, above the first task: \
-vars, env, dotenv, stop_on_error.
+Fields: command, after, priority, memory, timeout, retries, directory, env, matrix, inputs, outputs, \
+service, ready, always, may_fail. Fields that a task omits default to the command-line options. \
+Keys for the whole file, above the first task: vars, env, dotenv, stop_on_error.
 
 Exit codes: 0 all tasks succeeded, 1 some failed or were not run, 2 bad usage, 130 interrupted.";
 
@@ -65,6 +70,10 @@ pub(crate) struct RunArgs {
     /// Run only these tasks and their dependencies
     #[arg(long, value_name = "NAME", num_args = 1..)]
     only: Vec<String>,
+
+    /// Run tasks even if they are up to date
+    #[arg(long)]
+    force: bool,
 
     /// Set a variable of the file's `vars` to another value
     #[arg(long = "var", value_name = "NAME=VALUE", value_parser = parse_var)]
@@ -117,28 +126,30 @@ pub(crate) fn main(args: RunArgs) -> ExitCode {
     }
 }
 
-fn prepare(RunArgs { file, only, vars, options }: RunArgs) -> Result<Plan, RunError> {
-    let limits = map::limits(&options)?;
-    let text = read(&file).map_err(|error| RunError::Read { file: file.clone(), error })?;
+fn prepare(args: RunArgs) -> Result<Plan, RunError> {
+    let RunArgs { file, only, vars, options, .. } = &args;
+    let limits = map::limits(options)?;
+    let text = read(file).map_err(|error| RunError::Read { file: file.clone(), error })?;
     let refused = |problems| RunError::Tasks { file: file.clone(), problems };
     let contents = file::read(&text).map_err(|problem| refused(vec![problem]))?;
     let preamble =
-        Preamble::read(&contents.preamble, &vars).map_err(|problem| refused(vec![problem]))?;
+        Preamble::read(&contents.preamble, vars).map_err(|problem| refused(vec![problem]))?;
     let context = Context { preamble: &preamble, options: options.command_options(), limits };
     let ordered = tasks(contents.entries, context).map_err(refused)?;
     let ordered = if only.is_empty() {
         ordered
     } else {
-        order::only(ordered, &only).map_err(RunError::Only)?
+        order::only(ordered, only).map_err(RunError::Only)?
     };
-    let tasks: Vec<NamedTask> = ordered.into_iter().map(|task| named(task, &preamble)).collect();
-    let names = tasks.iter().map(|task| OsString::from(&task.name)).collect();
-    let command = ["tripod".into(), "run".into(), file.into_os_string()];
+    let limits = if options.task_mem.is_some() { limits } else { with_services(limits, &ordered) };
     let shell = options.shell.clone().unwrap_or_default();
+    let tasks = named(ordered, &args, &preamble, &shell);
+    let names = tasks.iter().map(|task| OsString::from(&task.name)).collect();
+    let command = ["tripod".into(), "run".into(), file.into()];
     let work = Work::Tasks { tasks, shell };
     let texts =
         Texts::parse(&options.output, None, &Syntax::default()).map_err(UsageError::from)?;
-    Ok(map::plan(options, limits, work, Source::given(names), texts, &command)?)
+    Ok(map::plan(args.options, limits, work, Source::given(names), texts, &command)?)
 }
 
 fn read(file: &Path) -> Result<String, TextFileError> {
@@ -169,17 +180,47 @@ fn tasks(entries: Vec<Entry>, context: Context<'_>) -> Result<Ordered, Vec<Probl
     })
 }
 
-fn named((task, needs): (Task, Vec<usize>), preamble: &Preamble) -> NamedTask {
-    let after = needs.into_iter().map(|place| place as u64 + 1).collect();
-    NamedTask {
-        script: task.script(),
-        script_with_values: task.script_with_values(),
-        variables: task.variables(preamble),
-        options: task.options,
-        kind: Kind::of(&[OsString::from(&task.name), task.script()]),
-        name: task.name,
-        after,
+/// The memory of each command if nothing is known: services get a share as well.
+fn with_services(limits: Limits, ordered: &Ordered) -> Limits {
+    let services = ordered.iter().filter(|(task, _)| task.is_service).count();
+    let shares = Limits::in_equal_shares(limits.jobs.saturating_add(services), limits.budget_bytes);
+    Limits { reservation_bytes: shares.reservation_bytes, ..limits }
+}
+
+fn named(ordered: Ordered, args: &RunArgs, preamble: &Preamble, shell: &Shell) -> Vec<NamedTask> {
+    let records = Arc::new(RecordStore::of(&args.file, args.options.logs));
+    let mut named = Vec::<NamedTask>::new();
+    for (task, needs) in ordered {
+        let (name, script, variables) =
+            (task.name.clone(), task.script(), task.variables(preamble));
+        let mut new = NamedTask {
+            script_with_values: task.script_with_values(),
+            options: task.options,
+            kind: Kind::of(&[OsString::from(&name), script.clone()]),
+            after: needs.iter().map(|place| *place as u64 + 1).collect(),
+            role: task.role(&args.only),
+            may_fail: task.may_fail,
+            tracked: None,
+            name,
+            script,
+            variables,
+        };
+        let upstream = needs.iter().filter_map(|place| named[*place].tracked.as_ref());
+        new.tracked = task.into_files().map(|files| {
+            Arc::new(Tracked {
+                name: new.name.clone(),
+                shell: shell.name(),
+                script: new.script.clone(),
+                variables: new.variables.clone(),
+                files: Arc::new(files),
+                upstream: upstream.map(|task| Arc::clone(&task.files)).collect(),
+                records: Arc::clone(&records),
+                is_forced: args.force,
+            })
+        });
+        named.push(new);
     }
+    named
 }
 
 /// Suggests the most similar of `names`, or lists them.

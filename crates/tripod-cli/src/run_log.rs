@@ -3,6 +3,7 @@
 //! `tripod map` writes it (`map/journal.rs`) and resumes from it; other verbs read it. The format
 //! is described in `docs/formats.md`.
 
+pub(crate) mod change;
 pub(crate) mod event;
 mod lanes;
 mod log;
@@ -10,4 +11,4 @@ pub(crate) mod output;
 pub(crate) mod place;
 pub(crate) mod queue;
 
-pub(crate) use log::{Attempt, End, Log, LogError, State};
+pub(crate) use log::{Attempt, Command, End, Log, LogError, State};

@@ -14,7 +14,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tripod::scheduler::adaptive::Forecast;
-use tripod::{Drain, MetricsCollector, SubmitError, Task, TaskError, TaskScheduler, Tripod};
+use tripod::{
+    Drain, MetricsCollector, SubmitError, Task, TaskError, TaskScheduler, TaskStatus, Tripod,
+};
 
 use crate::machine;
 use crate::process::cgroup::CgroupRoot;
@@ -123,6 +125,8 @@ pub(crate) struct Setup {
     pub(crate) delay: Duration,
     /// Whether commands start one after the other, so that they print in that order.
     pub(crate) starts_in_order: bool,
+    /// How many [services](Need::is_service) can run beside the jobs.
+    pub(crate) services: usize,
 }
 
 #[derive(Debug)]
@@ -156,10 +160,20 @@ impl Runner {
     /// # Errors
     /// If the system refuses a thread.
     pub(crate) fn start(setup: Setup, tell: impl FnOnce(String)) -> io::Result<Self> {
-        let Setup { name, limits, queued_max, remembers, metrics, delay, starts_in_order } = setup;
+        let Setup {
+            name,
+            limits,
+            queued_max,
+            remembers,
+            metrics,
+            delay,
+            starts_in_order,
+            services,
+        } = setup;
+        let permits = limits.jobs.saturating_add(services);
         let tripod = Tripod::builder()
             .memory_budget_bytes(limits.budget_bytes)
-            .scheduler(TaskScheduler::builder().concurrency(limits.jobs).emergency_slots(0))
+            .scheduler(TaskScheduler::builder().concurrency(permits).emergency_slots(0))
             .metrics(metrics)
             .build()
             .map_err(io::Error::other)?;
@@ -174,6 +188,9 @@ impl Runner {
         let environment = Environment { memory, reaper, monitor, groups, slots, gate };
         let room_max = limits.jobs.get().saturating_add(queued_max);
         let available_bytes = machine::available_memory_bytes().unwrap_or(0);
+        let throttle = PressureThrottle::new(Instant::now(), limits.jobs, available_bytes);
+        // Keeps the other commands from the permits of the services.
+        throttle.apply(tripod.scheduler(), name);
         Ok(Self {
             name,
             limits,
@@ -185,7 +202,7 @@ impl Runner {
             submitted: Submitted::default(),
             submitted_max: room_max,
             room_max,
-            throttle: PressureThrottle::new(Instant::now(), limits.jobs, available_bytes),
+            throttle,
             sample_due: Instant::now(),
             is_stopping: false,
         })
@@ -193,7 +210,7 @@ impl Runner {
 
     /// Whether another command can be submitted.
     pub(crate) fn has_room(&self) -> bool {
-        self.submitted.len() < self.submitted_max
+        self.submitted.jobs() < self.submitted_max
     }
 
     /// Whether this command can be submitted. One that takes long is submitted shortly before it can
@@ -201,7 +218,7 @@ impl Runner {
     pub(crate) fn has_room_for(&self, need: &Need) -> bool {
         let takes_long = need.expected.is_none_or(|expected| expected.duration > LONG);
         let ahead_max = if takes_long { AHEAD_MAX_OF_LONG } else { usize::MAX };
-        self.has_room() && self.submitted.len() < self.limits.jobs.get().saturating_add(ahead_max)
+        self.has_room() && self.submitted.jobs() < self.limits.jobs.get().saturating_add(ahead_max)
     }
 
     /// Updates the forecast for a command.
@@ -249,7 +266,7 @@ impl Runner {
             let finished = command::run(&environment, spec, output, &context).await;
             *result_slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(finished);
         })
-        .kind(self.name)
+        .kind(if need.is_service { "service" } else { self.name })
         .priority(priority)
         .memory_bytes(need.reservation_bytes)
         .cancel_grace(grace);
@@ -291,7 +308,7 @@ impl Runner {
             Outcome::OutOfMemory => need
                 .outgrown(finished.memory_reserved_bytes, self.limits.budget_bytes)
                 .then_some(RetryReason::OutOfMemory),
-            Outcome::Starved(_) if !self.submitted.is_empty() && !self.is_stopping => {
+            Outcome::Starved(_) if self.submitted.jobs() > 0 && !self.is_stopping => {
                 // The running commands will release the missing resource; until then, run no more
                 // of them at once.
                 let running = self.monitor().running().len();
@@ -312,6 +329,25 @@ impl Runner {
     pub(crate) fn cancel(&self, number: u64) -> bool {
         let task = self.submitted.task(number);
         task.is_some_and(|task| self.tripod.scheduler().cancel(task))
+    }
+
+    /// Prevents the start of a command that still waits.
+    pub(crate) fn withdraw(&self, number: u64) {
+        let status = self.submitted.task(number).and_then(|id| self.tripod.scheduler().status(id));
+        if matches!(status, Some(TaskStatus::Queued { .. } | TaskStatus::WaitingFor(_))) {
+            self.cancel(number);
+        }
+    }
+
+    /// Starts no more commands until [`reopen`](Self::reopen).
+    pub(crate) fn close(&mut self) {
+        self.is_stopping = true;
+        self.environment.gate.close();
+    }
+
+    pub(crate) fn reopen(&mut self) {
+        self.is_stopping = false;
+        self.environment.gate.reopen();
     }
 
     /// How many commands could run now, including the running ones, if all need as much as those

@@ -106,6 +106,13 @@ impl Backlog {
         self.again.iter().chain(later).chain(self.jobs.values())
     }
 
+    /// Removes all commands.
+    pub(crate) fn drain(&mut self) -> impl Iterator<Item = Job> + use<> {
+        let all = std::mem::replace(self, Self::new(self.is_in_order));
+        let later = all.later.into_iter().map(|(_, job)| job);
+        all.again.into_iter().chain(later).chain(all.jobs.into_values())
+    }
+
     /// Sorts the queue again after `change`, which may affect the forecasts.
     pub(crate) fn reorder(&mut self, change: impl Fn(&mut Job)) {
         self.again.iter_mut().for_each(&change);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tripod::{Buffer, MemoryManager};
 
 use super::live::Live;
+use super::readiness::Lookout;
 use crate::private;
 use crate::run_log::output::Section;
 use crate::runner::command::{self, Outcome, Output, Stream};
@@ -35,6 +36,8 @@ pub(crate) struct Capture {
     live: Option<Live>,
     /// What this command may close by its end.
     closing: Option<Closing>,
+    /// Waits for the text that says that a service is ready.
+    pub(crate) lookout: Option<Box<Lookout>>,
 }
 
 /// The ends of a command after which no other may start.
@@ -48,7 +51,7 @@ pub(crate) struct Closing {
 impl Capture {
     pub(crate) fn new(memory: MemoryManager) -> Self {
         let (out, err) = (Stored::default(), Stored::default());
-        Self { memory, out, err, is_logged: false, live: None, closing: None }
+        Self { memory, out, err, is_logged: false, live: None, closing: None, lookout: None }
     }
 
     /// Output of an earlier run, in its log.
@@ -116,6 +119,9 @@ impl Output for Capture {
         };
         if let Some(live) = &mut self.live {
             live.write(stream, bytes);
+        }
+        if let Some(lookout) = &mut self.lookout {
+            lookout.read(stream, bytes);
         }
         stored.append(&self.memory, bytes)
     }

@@ -1,97 +1,130 @@
-//! Holds back jobs until their dependencies have succeeded.
+//! Holds back jobs until their dependencies have succeeded, and those that always run until the
+//! finale: the time after all others.
 //!
-//! The scheduler has dependencies as well, but there each attempt is a task: a failed attempt would
-//! cancel the dependents even if the job is retried.
+//! A service counts as done once it could start; [`super::services`] starts it for the tasks that
+//! really run. The scheduler has dependencies as well, but there each attempt is a task: a failed
+//! attempt would cancel the dependents even if the job is retried.
+
+use std::collections::BTreeMap;
 
 use super::job::Job;
-use super::work::NamedTask;
+use super::step::{Effect, Step, Steps};
+use super::work::{NamedTask, Role, place_of};
 
-/// Indexed by task number less 1; empty if no command has dependencies.
 #[derive(Debug)]
-pub(crate) struct Dependencies(Vec<Node>);
+pub(crate) struct Dependencies {
+    /// By the place of the task; empty for `tripod map`.
+    nodes: Vec<Node>,
+    held: BTreeMap<u64, Job>,
+    /// How many ordinary tasks have not ended.
+    open: usize,
+    is_in_finale: bool,
+}
 
 #[derive(Debug, Default)]
 struct Node {
-    after: Vec<u64>,
+    is_service: bool,
+    is_always: bool,
     dependents: Vec<u64>,
-    /// The number of dependencies that have not succeeded yet.
+    /// How many things it still waits for: dependencies, and the finale.
     missing: usize,
-    /// Whether it had already ended in the resumed run.
-    is_past: bool,
-    held: Option<Job>,
-}
-
-/// The effects of a finished job on others.
-#[derive(Debug, Default)]
-pub(crate) struct Consequences {
-    /// They can run now.
-    pub(crate) ready: Vec<Job>,
-    /// They never will.
-    pub(crate) given_up: Vec<u64>,
+    /// Whether a dependency has run in this run, and not in one that it resumes.
+    is_stale: bool,
 }
 
 impl Dependencies {
     pub(crate) fn of(tasks: &[NamedTask]) -> Self {
-        let node = |task: &NamedTask| {
-            let after = task.after.clone();
-            Node { missing: after.len(), after, ..Node::default() }
-        };
-        let mut dependencies = Self(tasks.iter().map(node).collect());
+        let mut nodes = Vec::<Node>::with_capacity(tasks.len());
         for (task, number) in tasks.iter().zip(1..) {
+            let (is_service, is_always) = (task.service().is_some(), task.role == Role::Always);
+            let mut missing = usize::from(is_always);
             for needed in &task.after {
-                if let Some(needed) = dependencies.node(*needed) {
+                let needed = &mut nodes[place_of(*needed)];
+                // The finale comes after all other tasks, however they have ended.
+                if needed.is_always == is_always {
                     needed.dependents.push(number);
+                    missing += 1;
+                }
+            }
+            nodes.push(Node { is_service, is_always, missing, ..Node::default() });
+        }
+        let open = tasks.iter().filter(|task| task.role == Role::Ordinary).count();
+        Self { nodes, held: BTreeMap::new(), open, is_in_finale: false }
+    }
+
+    /// Adds a job. All are added before the first one ends.
+    pub(crate) fn add(&mut self, job: Job, steps: &mut Steps) {
+        match self.nodes.get(place_of(job.number)) {
+            Some(node) if node.missing > 0 => drop(self.held.insert(job.number, job)),
+            _ => steps.push_back(Step::Release(job)),
+        }
+    }
+
+    /// Lets the dependents of a service go on that could start now.
+    pub(crate) fn offer(&mut self, service: u64, has_changed: bool, steps: &mut Steps) {
+        for dependent in self.nodes[place_of(service)].dependents.clone() {
+            self.count_down(dependent, has_changed, steps);
+        }
+    }
+
+    /// Records the end of a job.
+    pub(crate) fn ended(&mut self, number: u64, effect: Effect, steps: &mut Steps) {
+        let Some(node) = self.nodes.get_mut(place_of(number)) else { return };
+        let (is_service, is_always) = (node.is_service, node.is_always);
+        self.open -= usize::from(!is_service && !is_always);
+        for dependent in std::mem::take(&mut node.dependents) {
+            match effect {
+                _ if is_always => self.count_down(dependent, false, steps),
+                Effect::Frees { .. } if is_service => {}
+                Effect::Frees { has_run } => self.count_down(dependent, has_run, steps),
+                Effect::Blocks(cause) => {
+                    steps.extend(self.held.remove(&dependent).map(|job| Step::Omit(job, cause)));
                 }
             }
         }
-        dependencies
     }
 
-    fn node(&mut self, number: u64) -> Option<&mut Node> {
-        self.0.get_mut(usize::try_from(number).ok()? - 1)
-    }
-
-    /// Adds a job, and returns it if it can start now. Jobs are added in the order of their
-    /// numbers.
-    ///
-    /// The result of a job in an earlier run counts only if the results of all its dependencies
-    /// count.
-    pub(crate) fn hold(&mut self, mut job: Job) -> Option<Job> {
-        let Some(node) = self.node(job.number) else { return Some(job) };
-        let after = node.after.clone();
-        let is_stale = !after.iter().all(|needed| self.node(*needed).is_some_and(|n| n.is_past));
-        if is_stale {
-            job.begin_anew();
-        }
-        let node = self.node(job.number)?;
-        node.is_past = job.finished.is_some();
-        if node.missing == 0 {
-            return Some(job);
-        }
-        node.held = Some(job);
-        None
-    }
-
-    /// Records the final result of a job.
-    pub(crate) fn ended(&mut self, number: u64, is_success: bool) -> Consequences {
-        let mut consequences = Consequences::default();
-        let Some(node) = self.node(number) else { return consequences };
-        let mut dependents = node.dependents.clone();
-        while let Some(number) = dependents.pop() {
-            let Some(node) = self.node(number) else { continue };
-            node.missing -= usize::from(is_success);
-            if is_success && node.missing == 0 {
-                consequences.ready.extend(node.held.take());
-            } else if !is_success && node.held.take().is_some() {
-                consequences.given_up.push(number);
-                dependents.extend(&node.dependents);
+    fn count_down(&mut self, number: u64, is_stale: bool, steps: &mut Steps) {
+        let node = &mut self.nodes[place_of(number)];
+        node.missing -= 1;
+        node.is_stale |= is_stale;
+        if node.missing == 0
+            && let Some(mut job) = self.held.remove(&number)
+        {
+            if node.is_stale {
+                job.begin_anew();
             }
+            steps.push_back(Step::Release(job));
         }
-        consequences
+    }
+
+    /// Whether only tasks that always run are left, and they still wait.
+    pub(crate) fn is_finale_due(&self) -> bool {
+        self.open == 0 && !self.is_in_finale && !self.held.is_empty()
+    }
+
+    pub(crate) fn begin_finale(&mut self, steps: &mut Steps) {
+        self.is_in_finale = true;
+        let is_always = |number: &u64| self.nodes[place_of(*number)].is_always;
+        for number in self.held.keys().copied().filter(is_always).collect::<Vec<_>>() {
+            self.count_down(number, false, steps);
+        }
+    }
+
+    pub(crate) fn is_in_finale(&self) -> bool {
+        self.is_in_finale
+    }
+
+    /// Gives the held jobs back, except for those of the finale if it `is_spared`.
+    pub(crate) fn drain(&mut self, is_spared: bool) -> impl Iterator<Item = Job> {
+        let nodes = &self.nodes;
+        let goes =
+            move |number: &u64, _: &mut Job| !(is_spared && nodes[place_of(*number)].is_always);
+        self.held.extract_if(.., goes).map(|(_, job)| job)
     }
 
     /// The jobs that wait for dependencies.
     pub(crate) fn held(&self) -> impl Iterator<Item = &Job> {
-        self.0.iter().filter_map(|node| node.held.as_ref())
+        self.held.values()
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::capture::Finished;
+use super::freshness::Record;
 use super::input::{Argument, Block};
 use super::journal::{Attempt, Known};
 use super::values::Values;
@@ -22,6 +23,10 @@ pub(crate) struct Job {
     pub(crate) options: CommandOptions,
     /// Its result in the resumed run, if it has already ended.
     pub(crate) finished: Option<Box<Finished>>,
+    /// Whether the resumed run had it, and none of its dependencies has run since.
+    pub(crate) is_resumed: bool,
+    /// The state of its inputs before it started, to be stored once it has succeeded.
+    pub(crate) record: Option<Box<Record>>,
 }
 
 impl Job {
@@ -34,16 +39,26 @@ impl Job {
         limits: Limits,
     ) -> Self {
         let (options, kind) = (work.options(number), work.kind_of(&argument.values, number));
+        let traits = work.traits(number);
+        let known = match traits.service || traits.always {
+            // Their earlier result is of no use to this run.
+            true => Known { entry: known.entry, is_resumed: known.is_resumed, ..Known::default() },
+            false => known,
+        };
         let (size_bytes, memory_stops) = (argument.size_bytes, known.memory_stops);
+        let mut need = Need::new(kind, size_bytes, options.memory_bytes, memory_stops, limits);
+        need.is_service = traits.service;
         Self {
             number,
             entry: known.entry,
             values: argument.values,
             stdin: argument.stdin,
-            need: Need::new(kind, size_bytes, options.memory_bytes, memory_stops, limits),
+            need,
             attempts: known.attempts,
             options,
             finished: known.finished.map(Box::new),
+            is_resumed: known.is_resumed,
+            record: None,
         }
     }
 
@@ -54,6 +69,7 @@ impl Job {
 
     /// Drops the result of the resumed run.
     pub(crate) fn begin_anew(&mut self) {
+        self.is_resumed = false;
         if self.finished.take().is_some() {
             (self.attempts, self.need.memory_stops) = (0, 0);
         }

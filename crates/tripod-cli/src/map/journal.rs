@@ -22,25 +22,30 @@ use super::report::CommandReport;
 use super::values::Values;
 use super::work::Work;
 use crate::private::PrivateFolder;
-use crate::run_log::event::{Ended, Event, Lost, Queued, RunBegan, Started, Summary};
+use crate::run_log::change::Change;
+use crate::run_log::event::{
+    Ended, Event, Lost, Outdated, Queued, Ready, RunBegan, Skip, Skipped, Started, Summary,
+};
 use crate::run_log::output::Kept;
 use crate::run_log::place::{self, OUTPUT};
 use crate::runner::Limits;
 use crate::runner::command::{Environment, Stream};
 use crate::units::{Elapsed, unix_ms, whole_ms};
-pub(crate) use log_dir::{Choice, Resume, Resumed, RunLogDir, RunLogDirError};
+pub(crate) use log_dir::{Choice, Resume, Resumed, RunLogDir, RunLogDirError, open_project_dir};
 use output::Copies;
 use previous_run::Reading;
 pub(crate) use previous_run::{Known, PreviousRun};
-use variables::Variables;
 use writer::{Files, Writer};
 
 mod log_dir;
 mod old_runs;
 mod output;
 mod previous_run;
-mod variables;
+pub(super) mod variables;
 mod writer;
+
+/// How many reasons to log why a task is not up to date.
+const CHANGES_MAX: usize = 20;
 
 /// The log of a run, if it has one. Clones write to the same log.
 #[derive(Debug, Clone)]
@@ -128,25 +133,49 @@ impl Journal {
         })
     }
 
-    /// Records a new command.
+    /// Records command `number` of `work`, which is new.
     pub(crate) fn queue(
         &self,
         argument: &Argument,
         command: &OsStr,
-        variables: &Variables,
-        after: Vec<String>,
+        work: &Work,
+        number: u64,
     ) -> Known {
         let Some(log) = &self.log else { return Known::default() };
         let entry = log.last_number.fetch_add(1, Ordering::Relaxed) + 1;
         let text = argument.values.text();
         let mut queued = Queued::new(entry, &text, command);
-        (queued.size_bytes, queued.after) = (argument.size_bytes, after);
-        queued.variables_hash = variables::hash(variables);
+        (queued.size_bytes, queued.after) = (argument.size_bytes, work.needs(number));
+        queued.traits = work.traits(number);
+        queued.variables_hash = variables::hash(work.variables(number));
         log.writer.add_with(|lines| {
             lines.unfinished += 1;
             Event::Queued(queued)
         });
         Known { entry, ..Known::default() }
+    }
+
+    /// Records why a task is not up to date.
+    pub(crate) fn outdated(&self, entry: u64, mut changes: Vec<Change>) {
+        let Some(log) = &self.log else { return };
+        let change_count = changes.len();
+        changes.truncate(CHANGES_MAX);
+        log.writer.add(Event::Outdated(Outdated { number: entry, changes, change_count }));
+    }
+
+    /// Records that a task does not have to run.
+    pub(crate) fn skipped(&self, entry: u64, cause: Skip) {
+        let Some(log) = &self.log else { return };
+        log.writer.add_with(|lines| {
+            lines.unfinished = lines.unfinished.saturating_sub(1);
+            Event::Skipped(Skipped { number: entry, cause })
+        });
+    }
+
+    /// Records that a service has passed its check.
+    pub(crate) fn ready(&self, entry: u64) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::Ready(Ready { number: entry }));
     }
 
     /// Records the start of an attempt.

@@ -50,6 +50,8 @@ pub(crate) struct LiveWriter {
     unwritten: Arc<Unwritten>,
     /// Whether only complete lines are printed.
     by_line: bool,
+    /// The name above the output.
+    heading: Option<Arc<str>>,
 }
 
 /// Text that was handed to the thread and not yet written.
@@ -72,14 +74,18 @@ impl LiveWriter {
         unwritten: Arc<Unwritten>,
         by_line: bool,
     ) -> Self {
-        Self { messages, unwritten, by_line }
+        Self { messages, unwritten, by_line, heading: None }
+    }
+
+    pub(crate) fn under(self, heading: Option<Arc<str>>) -> Self {
+        Self { heading, ..self }
     }
 
     fn print(&self, stream: Stream, text: Vec<u8>) {
         if !text.is_empty() {
             self.unwritten.bytes.fetch_add(text.len(), Ordering::Relaxed);
             // The thread ends only after the run.
-            let _ = self.messages.send(Message::Text(stream, text));
+            let _ = self.messages.send(Message::Text(stream, text, self.heading.clone()));
         }
     }
 }
@@ -162,7 +168,7 @@ mod tests {
         live.finish();
         drop(live);
         let text = |message| match message {
-            Message::Text(Stream::Out, text) => String::from_utf8(text).unwrap(),
+            Message::Text(Stream::Out, text, None) => String::from_utf8(text).unwrap(),
             other => panic!("{other:?}"),
         };
         receiver.into_iter().map(text).collect()

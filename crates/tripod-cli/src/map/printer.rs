@@ -8,8 +8,9 @@ use tokio::sync::mpsc;
 
 use super::capture::Stored;
 use super::console_writer::ConsoleWriter;
+use super::headings::Headings;
 use super::live::{LiveWriter, Tag, Unwritten};
-use super::report::CommandReport;
+use super::report::{CommandReport, Record};
 use crate::printable::one_line;
 use crate::run_log::event::Summary;
 use crate::runner::command::Stream;
@@ -20,6 +21,8 @@ pub(crate) struct Style {
     pub(crate) json: bool,
     /// Whether each command is printed before its output.
     pub(crate) verbose: bool,
+    /// Whether skipped tasks are not mentioned.
+    pub(crate) quiet: bool,
     /// Whether output goes to files of its own.
     pub(crate) hides_output: bool,
     pub(crate) stderr: ConsoleWriter,
@@ -28,9 +31,9 @@ pub(crate) struct Style {
 /// What the thread writes.
 #[derive(Debug)]
 pub(crate) enum Message {
-    Report(Box<CommandReport>),
-    /// Output of a command that runs.
-    Text(Stream, Vec<u8>),
+    Report(Record),
+    /// Output of a command that runs, and its heading.
+    Text(Stream, Vec<u8>, Option<Arc<str>>),
 }
 
 /// The thread that writes.
@@ -61,16 +64,21 @@ impl Printer {
         let unwritten = Arc::new(Unwritten::default());
         let (thread_style, thread_unwritten) = (style.clone(), Arc::clone(&unwritten));
         std::thread::Builder::new().name("printer".to_owned()).spawn(move || {
-            let mut is_open = true;
+            let (mut is_open, mut headings) = (true, Headings::default());
             for message in receiver {
                 // If the reader of standard output is gone, print nothing more, not even failures.
                 let result = match &message {
                     _ if !is_open => Ok(()),
-                    Message::Report(report) => thread_style.write_report(report),
-                    Message::Text(stream, text) => thread_style.write_text(*stream, text),
+                    Message::Report(record) => thread_style.write_record(record, &mut headings),
+                    Message::Text(stream, text, heading) => {
+                        if let Some(heading) = heading {
+                            headings.announce(heading, text, &thread_style.stderr);
+                        }
+                        thread_style.write_text(*stream, text)
+                    }
                 };
                 is_open &= !matches!(&result, Err(e) if e.kind() == io::ErrorKind::BrokenPipe);
-                if let Message::Text(_, text) = &message {
+                if let Message::Text(_, text, _) = &message {
                     thread_unwritten.wrote(text.len());
                 }
                 let is_report = matches!(message, Message::Report(_));
@@ -90,13 +98,13 @@ impl Printer {
     }
 
     /// Queues a result; results are written in the order of the calls.
-    pub(crate) fn print(&mut self, report: CommandReport) {
-        if !self.style.has_to_write(&report) {
+    pub(crate) fn print(&mut self, record: Record) {
+        if !self.style.has_to_write(&record) {
             return;
         }
         self.backlog += 1;
         // The thread ends only after this sender is dropped.
-        let _ = self.messages.send(Message::Report(Box::new(report)));
+        let _ = self.messages.send(Message::Report(record));
     }
 
     /// The number of results that are not yet written.
@@ -140,7 +148,8 @@ impl Printer {
 impl Style {
     /// Whether the report has anything to print. Most commands print nothing, and waking the thread
     /// for them would cost more than the rest of their handling.
-    fn has_to_write(&self, report: &CommandReport) -> bool {
+    fn has_to_write(&self, record: &Record) -> bool {
+        let Record::Command(report) = record else { return true };
         self.json || self.verbose || !report.finished.output.is_empty() || !report.is_success()
     }
 
@@ -154,20 +163,37 @@ impl Style {
         }
     }
 
-    fn write_report(&self, report: &CommandReport) -> io::Result<()> {
-        if self.json {
-            return self.stderr.write_output(|stdout| {
+    fn write_record(&self, record: &Record, headings: &mut Headings) -> io::Result<()> {
+        match record {
+            _ if self.json => self.stderr.write_output(|stdout| {
                 let mut out = BufWriter::new(stdout);
-                report.write_json(&mut out)?;
+                match record {
+                    Record::Command(report) => report.write_json(&mut out)?,
+                    Record::Omitted(omission) => omission.write_json(&mut out)?,
+                }
                 out.flush()
-            });
+            }),
+            Record::Command(report) => self.write_report(report, headings),
+            Record::Omitted(omission) => {
+                if let Some(note) = omission.note().filter(|_| !self.quiet) {
+                    self.stderr.write_printable(&note);
+                }
+                Ok(())
+            }
         }
+    }
+
+    fn write_report(&self, report: &CommandReport, headings: &mut Headings) -> io::Result<()> {
         if self.verbose {
             self.stderr.write_printable(&one_line(&report.command));
         }
         let output = &report.finished.output;
         if !output.is_printed() && !self.hides_output {
             let [out, err] = [Stream::Out, Stream::Err].map(|stream| output.stream(stream));
+            if let Some(heading) = report.heading.as_ref().filter(|_| !output.is_empty()) {
+                let last = if err.is_empty() { out } else { err };
+                headings.announce(heading, &last.tail(1)?, &self.stderr);
+            }
             if !out.is_empty() {
                 self.stderr.write_output(|to| copy(out, report.tag.clone(), to))?;
             }

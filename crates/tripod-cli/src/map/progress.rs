@@ -251,7 +251,16 @@ impl View {
 
 impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.parts().join(", "))
+        f.write_str(&self.parts().join(", "))?;
+        let named = self.running.iter().filter(|line| line.number.is_none());
+        let names: Vec<&str> = named.map(|line| line.label.as_str()).collect();
+        match names.split_at_checked(RUNNING_LINES_MAX) {
+            _ if names.is_empty() => Ok(()),
+            Some((shown, rest @ [_, ..])) => {
+                write!(f, "; running: {} and {} more", shown.join(", "), rest.len())
+            }
+            _ => write!(f, "; running: {}", names.join(", ")),
+        }
     }
 }
 
@@ -305,6 +314,19 @@ mod tests {
         assert_eq!(view().fitting(100), view().to_string());
         assert_eq!(view().fitting(40), "50/200 done in 20.0 s, 0 running");
         assert_eq!(view().fitting(10), "50/200 done in 20.0 s");
+    }
+
+    #[test]
+    fn a_line_names_the_tasks_that_run() {
+        let line = |count, number| {
+            let (elapsed, used_bytes) = (Duration::ZERO, 0);
+            let running =
+                |label: char| RunningLine { number, label: label.into(), elapsed, used_bytes };
+            View { running: ('a'..).take(count).map(running).collect(), ..view() }.to_string()
+        };
+        assert!(line(2, None).ends_with("1 GiB; running: a, b"));
+        assert!(line(10, None).ends_with("g, h and 2 more"));
+        assert!(line(2, Some(1)).ends_with("1 GiB"), "arguments of `map` are no names");
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::ser::{Error as _, SerializeMap};
@@ -13,6 +14,7 @@ use serde::{Serialize, Serializer};
 
 use super::capture::{Finished, Stored};
 use super::live::Tag;
+use super::omission::Omission;
 use super::values::Values;
 use crate::printable::{label, one_line};
 use crate::run_log::event::Summary;
@@ -20,10 +22,17 @@ use crate::runner::command::Stream;
 use crate::units::{Elapsed, Size, unix_ms, whole_ms};
 
 /// The version of the JSON records.
-const VERSION: u32 = 1;
+pub(super) const VERSION: u32 = 1;
 
 /// The maximum length of a failed command in messages.
 const COMMAND_WIDTH_MAX: usize = 400;
+
+/// What is reported of a job.
+#[derive(Debug)]
+pub(crate) enum Record {
+    Command(Box<CommandReport>),
+    Omitted(Omission),
+}
 
 /// A command with a final result.
 #[derive(Debug)]
@@ -40,6 +49,19 @@ pub(crate) struct CommandReport {
     pub(crate) finished: Finished,
     /// The beginning of each line of its output.
     pub(crate) tag: Option<Tag>,
+    /// The name above its output.
+    pub(crate) heading: Option<Arc<str>>,
+    /// Whether it has failed, and may.
+    pub(crate) is_failure_allowed: bool,
+}
+
+impl Record {
+    pub(crate) fn number(&self) -> u64 {
+        match self {
+            Self::Command(report) => report.number,
+            Self::Omitted(omission) => omission.number,
+        }
+    }
 }
 
 impl CommandReport {
@@ -59,7 +81,8 @@ impl CommandReport {
             true => label(self.values.text(), COMMAND_WIDTH_MAX),
             false => format!("#{}", self.number),
         };
-        format!("{name} failed ({reason}{attempts}): {command}")
+        let allowed = if self.is_failure_allowed { ", allowed" } else { "" };
+        format!("{name} failed ({reason}{attempts}{allowed}): {command}")
     }
 
     /// Writes the record as one line of JSON.
@@ -90,6 +113,9 @@ impl Serialize for CommandReport {
         map.serialize_entry("signal", &finished.outcome.signal())?;
         if !self.is_success() {
             map.serialize_entry("reason", &finished.reason(self.budget_bytes))?;
+        }
+        if self.is_failure_allowed {
+            map.serialize_entry("may_fail", &true)?;
         }
         map.serialize_entry("attempts", &self.attempts)?;
         map.serialize_entry("memory_stops", &self.memory_stops)?;
@@ -242,7 +268,12 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let plural = if self.commands == 1 { "" } else { "s" };
         write!(f, "{} command{plural}: {} succeeded", self.commands, self.succeeded)?;
-        for (count, what) in [(self.failed, "failed"), (self.not_run, "not run")] {
+        for (count, what) in [
+            (self.failed - self.failed_allowed, "failed"),
+            (self.failed_allowed, "failed as allowed"),
+            (self.skipped, "skipped"),
+            (self.not_run, "not run"),
+        ] {
             if count > 0 {
                 write!(f, ", {count} {what}")?;
             }
@@ -311,6 +342,8 @@ mod tests {
             budget_bytes: 1 << 30,
             finished,
             tag: None,
+            heading: None,
+            is_failure_allowed: false,
         }
     }
 

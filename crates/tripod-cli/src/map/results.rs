@@ -4,7 +4,8 @@ use std::io;
 
 use super::printer::Printer;
 use super::reorder_buffer::ReorderBuffer;
-use super::report::CommandReport;
+use super::report::Record;
+use super::work::Work;
 use crate::run_log::event::Summary;
 use crate::runner::{Limits, Need, SPARE_FRACTION};
 
@@ -24,11 +25,12 @@ pub(crate) struct Results {
 }
 
 impl Results {
-    pub(crate) fn new(printer: Printer, is_in_order: bool, limits: Limits) -> Self {
+    pub(crate) fn new(printer: Printer, is_in_order: bool, work: &Work, limits: Limits) -> Self {
         Self {
             printer,
             is_in_order,
-            reorder_buffer: ReorderBuffer::new(),
+            // A service ends after its users, whose results must not wait for that.
+            reorder_buffer: ReorderBuffer::new(work.services().collect()),
             limits,
             large: 0,
             failures: Vec::new(),
@@ -66,34 +68,32 @@ impl Results {
         self.limits.budget_bytes / SPARE_FRACTION
     }
 
-    /// Skips the results of these commands.
-    pub(crate) fn give_up(&mut self, numbers: Vec<u64>) {
-        self.reorder_buffer.give_up(numbers);
-    }
-
     /// Prints a result when it is its turn, and buffers it until then.
     ///
     /// # Errors
     /// If its output needs a file that cannot be created. The result is still buffered.
-    pub(crate) fn show(&mut self, report: CommandReport) -> io::Result<()> {
-        if !report.is_success() && self.failures.len() < FAILURES_LISTED_MAX {
+    pub(crate) fn show(&mut self, record: Record) -> io::Result<()> {
+        if let Record::Command(report) = &record
+            && !report.is_success()
+            && self.failures.len() < FAILURES_LISTED_MAX
+        {
             self.failures.push(report.failure_line());
         }
-        if !self.is_in_order {
-            self.printer.print(report);
+        if !self.is_in_order || !self.reorder_buffer.orders(record.number()) {
+            self.printer.print(record);
             return Ok(());
         }
         let bytes_max = if self.large == 0 { self.held_bytes_max() } else { 0 };
-        let held = self.reorder_buffer.add(report, bytes_max);
-        while let Some(report) = self.reorder_buffer.take_next() {
-            self.printer.print(report);
+        let held = self.reorder_buffer.add(record, bytes_max);
+        while let Some(record) = self.reorder_buffer.take_next() {
+            self.printer.print(record);
         }
         held
     }
 
     /// Prints the remaining results, in order.
     pub(crate) fn show_rest(&mut self) {
-        self.reorder_buffer.take_rest().for_each(|report| self.printer.print(report));
+        self.reorder_buffer.take_rest().for_each(|record| self.printer.print(record));
     }
 
     /// The message at the end of the run.

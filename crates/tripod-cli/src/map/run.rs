@@ -3,6 +3,7 @@
 //! All of this happens on one thread. Other threads read the input, wait for children, monitor
 //! memory and write the results.
 
+use std::collections::HashMap;
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
@@ -21,6 +22,7 @@ use super::args::misplaced::Advice;
 use super::args::{Options, ProgressMode};
 use super::backlog::Backlog;
 use super::capture::Finished;
+use super::checks::Checks;
 use super::console_writer::ConsoleWriter;
 use super::dashboard::{self, Dashboard};
 use super::dependencies::Dependencies;
@@ -29,10 +31,13 @@ use super::job::Job;
 use super::joblog::JoblogWriter;
 use super::journal::{Journal, PreviousRun, Resume, RunLogDir};
 use super::live::LiveWriter;
+use super::omission::Cause;
 use super::printer::{Printer, Style};
 use super::progress::Progress;
-use super::report::CommandReport;
+use super::report::{CommandReport, Record};
 use super::results::Results;
+use super::services::Services;
+use super::step::{Effect, Steps};
 use super::texts::Texts;
 use super::work::Work;
 use crate::console::say;
@@ -42,8 +47,12 @@ use crate::process::terminal::Terminal;
 use crate::run_log::event::Summary;
 use crate::runner::command::Outcome;
 use crate::runner::{Limits, NoResult, RetryReason, Runner, Setup};
+use serving::Probing;
+use submit::Submission;
 
 mod conclusion;
+mod serving;
+mod steps;
 mod stopping;
 mod submit;
 mod view;
@@ -92,16 +101,21 @@ struct Ended {
 /// How a run was asked to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stop {
-    /// Nothing new is started.
+    /// Nothing new is started, except for the tasks that always run.
     Feeding,
-    /// Running commands are killed.
+    /// Running commands are killed as well.
     Running,
+    /// The same without an exception.
+    Everything,
 }
 
 struct Run {
     options: Options,
     work: Work,
     dependencies: Dependencies,
+    checks: Checks,
+    services: Services,
+    steps: Steps,
     limits: Limits,
     runner: Runner,
     journal: Journal,
@@ -111,6 +125,9 @@ struct Run {
     batches: Option<Batches>,
     pending: Backlog,
     in_flight: FuturesUnordered<BoxFuture<'static, Ended>>,
+    /// The jobs in flight, by their numbers.
+    submitted: HashMap<u64, Submission>,
+    probes: FuturesUnordered<Probing>,
     results: Results,
     terminal: Option<Arc<Terminal>>,
     texts: Texts,
@@ -155,7 +172,7 @@ fn open_terminal() -> io::Result<Arc<Terminal>> {
 fn start_runner(
     options: &Options,
     limits: Limits,
-    has_terminal: bool,
+    services: usize,
     stderr: &ConsoleWriter,
 ) -> io::Result<Runner> {
     let tell = |text| stderr.line(format!("tripod: {text}"));
@@ -167,9 +184,10 @@ fn start_runner(
         metrics: MetricsCollector::new(),
         delay: options.delay.unwrap_or_default(),
         starts_in_order: options.output.is_live(),
+        services,
     };
     let runner = Runner::start(setup, tell)?;
-    if has_terminal {
+    if options.tty {
         runner.environment().reaper.stop_with_children();
     }
     Ok(runner)
@@ -209,7 +227,7 @@ impl Run {
         let progress = if has_others { ProgressMode::None } else { options.progress };
         let progress = Progress::new(progress);
         let stderr = ConsoleWriter::start(progress.bar())?;
-        let runner = start_runner(&options, limits, terminal.is_some(), &stderr)?;
+        let runner = start_runner(&options, limits, work.services().count(), &stderr)?;
         let dashboard = metrics_listener.map(|at| start_dashboard(at, &options, &runner, &stderr));
         let (journal, previous_run) =
             Journal::start(log, &work, limits, runner.environment(), &stderr)?;
@@ -217,6 +235,7 @@ impl Run {
         let style = Style {
             json: output.json,
             verbose: output.verbose,
+            quiet: options.quiet,
             hides_output: texts.results.is_some(),
             stderr: stderr.clone(),
         };
@@ -225,10 +244,13 @@ impl Run {
         let joblog = output.joblog.as_deref();
         let joblog =
             joblog.map(|path| start_joblog(path, options.resume(), &stderr)).transpose()?;
-        let results = Results::new(printer, output.keep_order, limits);
+        let results = Results::new(printer, output.keep_order, &work, limits);
         let pending = Backlog::new(output.keep_order || options.no_learn);
         Ok(Self {
             dependencies: Dependencies::of(work.tasks()),
+            checks: Checks::new(limits.jobs, stderr.clone()),
+            services: Services::of(work.tasks()),
+            steps: Steps::new(),
             options,
             work,
             limits,
@@ -240,6 +262,8 @@ impl Run {
             batches: Some(source.start()?),
             pending,
             in_flight: FuturesUnordered::new(),
+            submitted: HashMap::new(),
+            probes: FuturesUnordered::new(),
             results,
             terminal,
             texts,
@@ -272,9 +296,15 @@ impl Run {
             let first = tokio::time::Instant::now() + every;
             tokio::time::interval_at(first, every)
         });
+        // The end of one task concerns others, so all are known before the first one starts.
+        while self.work.has_names() && self.batches.is_some() {
+            let batch = receive(&mut self.batches).await;
+            self.on_batch(batch);
+        }
         loop {
             self.pending.wake(Instant::now());
             self.feed();
+            self.withdraw_unfit();
             if self.is_over() {
                 break;
             }
@@ -291,6 +321,8 @@ impl Run {
                 signal = self.signals.next(), if self.has_supervisor => self.on_signal(signal),
                 () = self.runner.sample_is_due() => {}
                 Some(ended) = self.in_flight.next() => self.on_ended(ended),
+                Some(probed) = self.probes.next() => self.on_probed(probed),
+                Some((job, verdict)) = self.checks.next() => self.on_checked(job, verdict),
                 written = self.results.printer.written(),
                     if self.results.printer.backlog() > 0 || self.live.is_some() =>
                 {
@@ -301,7 +333,7 @@ impl Run {
                 batch = receive(&mut self.batches), if wants_input && self.batches.is_some() => {
                     self.on_batch(batch);
                 }
-                () = sleep_until(self.pending.next_due()), if self.stop.is_none() => {}
+                () = sleep_until(self.pending.next_due()) => {}
                 Some(request) = asked(&mut self.dashboard) => drop(request.send(self.state())),
                 () = tick(&mut ticks) => {
                     let view = self.view();
@@ -315,15 +347,19 @@ impl Run {
     }
 
     fn is_over(&self) -> bool {
-        let nothing_to_start =
-            self.stop.is_some() || (self.batches.is_none() && self.pending.is_empty());
-        nothing_to_start && self.in_flight.is_empty()
+        let has_read_all = self.stop.is_some() || self.batches.is_none();
+        has_read_all
+            && self.pending.is_empty()
+            && self.checks.is_empty()
+            && self.in_flight.is_empty()
     }
 
     fn on_batch(&mut self, batch: Option<io::Result<Vec<Argument>>>) {
         match batch {
             Some(Ok(mut arguments)) => {
-                self.leave_log_out(&mut arguments);
+                if !self.work.has_names() {
+                    self.leave_log_out(&mut arguments);
+                }
                 arguments.into_iter().for_each(|argument| self.queue(argument));
             }
             Some(Err(error)) => {
@@ -363,36 +399,36 @@ impl Run {
             .take(text, &command, variables)
             // Logs of version 0.1.0 contain the values of variables in the command.
             .or_else(|| self.previous_run.take(text, work.display_with_values(number)?, &[]))
-            .unwrap_or_else(|| {
-                self.journal.queue(&argument, &command, variables, work.needs(number))
-            });
+            .unwrap_or_else(|| self.journal.queue(&argument, &command, work, number));
         self.summary.memory_stops += u64::from(known.memory_stops);
         self.summary.retries += u64::from(known.retries());
         let mut job = Job::new(self.read, argument, known, &self.work, self.limits);
         self.runner.expect(&mut job.need);
-        if let Some(job) = self.dependencies.hold(job) {
-            self.pending.add(job);
-        }
+        self.dependencies.add(job, &mut self.steps);
     }
 
     /// Submits pending jobs while the scheduler has room for them.
     fn feed(&mut self) {
-        while self.stop.is_none() && self.results.printer.backlog() < BACKLOG_MAX {
+        loop {
+            self.advance();
             // Commands that are rerun, or have dependencies, may block the output of all others.
             let may_start = |job: &Job| {
                 let has_turn = job.attempts > 0 || self.results.has_room_for(job.number);
-                has_turn && self.runner.has_room_for(&job.need)
+                has_turn && (job.need.is_service || self.runner.has_room_for(&job.need))
             };
-            if !self.pending.next().is_some_and(may_start) {
+            if self.results.printer.backlog() >= BACKLOG_MAX
+                || !self.pending.next().is_some_and(may_start)
+            {
                 return;
             }
             let Some(mut job) = self.pending.take() else { return };
-            match job.finished.take() {
-                Some(finished) => {
+            match (job.finished.take(), self.services.obstacle(job.number)) {
+                (Some(finished), _) => {
                     let report = self.report(job, *finished);
-                    self.show(report);
+                    self.show(report, false);
                 }
-                None => self.submit(job),
+                (None, Some(cause)) => self.omit(job, cause),
+                (None, None) => self.submit(job),
             }
         }
     }
@@ -400,10 +436,12 @@ impl Run {
     fn on_ended(&mut self, ended: Ended) {
         let Ended { mut job, result } = ended;
         self.results.ended(&job.need);
-        let finished = match result {
+        self.submitted.remove(&job.number);
+        let mut finished = match result {
             Ok(finished) => finished,
             Err(vanished) => return self.on_vanished(job, vanished),
         };
+        finished.outcome = self.judge(job.number, finished.outcome);
         let verdict = self.runner.ended(job.number, &mut job.need, &finished);
         if verdict.is_news {
             self.runner.expect(&mut job.need);
@@ -424,10 +462,17 @@ impl Run {
         }
     }
 
-    fn on_vanished(&mut self, job: Job, vanished: NoResult) {
+    fn on_vanished(&mut self, mut job: Job, vanished: NoResult) {
         self.runner.forget(job.number);
         match vanished {
-            NoResult::NotRun => self.summary.not_run += 1,
+            NoResult::NotRun if self.runner.environment().gate.is_closed() => {
+                self.omit(job, Cause::Stopped);
+            }
+            // It was taken back because of a service.
+            NoResult::NotRun => {
+                job.attempts -= 1;
+                self.pending.add_again(job);
+            }
             NoResult::Lost(reason) => {
                 let output = self.new_output();
                 self.conclude_job(job, Finished::without_a_run(output, Outcome::Error(reason)));
@@ -442,6 +487,9 @@ impl Run {
         finished: &Finished,
         again: Option<RetryReason>,
     ) -> bool {
+        if !self.services.restart(job.number) {
+            return false;
+        }
         match again {
             Some(RetryReason::OutOfMemory) => self.summary.memory_stops += 1,
             Some(RetryReason::Starved) => job.attempts -= 1,
@@ -453,7 +501,7 @@ impl Run {
         let is_retriable = !finished.outcome.is_success()
             && !matches!(finished.outcome, Outcome::Killed | Outcome::OutOfMemory)
             && job.has_retries()
-            && self.stop.is_none();
+            && self.may_start();
         self.summary.retries += u64::from(is_retriable);
         is_retriable
     }
@@ -467,10 +515,10 @@ impl Run {
         if self.has_reached_aim && finished.outcome == Outcome::Killed {
             // Nobody needs its result any more.
             self.journal.ended(attempt, &finished);
-            self.summary.not_run += 1;
-            return;
+            return self.omit(job, Cause::Stopped);
         }
         let is_cut_short = self.is_cut_short(&job, &finished);
+        let is_service = job.need.is_service;
         let report = self.report(job, finished);
         if is_cut_short {
             self.journal.ended(attempt, &report.finished);
@@ -480,8 +528,11 @@ impl Run {
         if let Some(joblog) = &self.joblog {
             joblog.add(&report);
         }
-        self.ended.count(report.is_success());
-        self.show(report);
+        // For `--halt`, the planned end of a service is no success, and an allowed failure is none.
+        if !(report.is_failure_allowed || (is_service && report.is_success())) {
+            self.ended.count(report.is_success());
+        }
+        self.show(report, true);
         self.halt();
     }
 
@@ -494,12 +545,15 @@ impl Run {
             Outcome::OutOfMemory => false,
             _ => !finished.outcome.is_success() && job.has_retries(),
         };
-        self.stop.is_some() && would_go_on
+        !self.may_start() && would_go_on
     }
 
     fn report(&self, job: Job, finished: Finished) -> CommandReport {
         let tag = self.texts.tag(&job.values, job.number);
+        let has_failed = !finished.outcome.is_success() && finished.outcome != Outcome::Killed;
         CommandReport {
+            heading: self.heading(job.number),
+            is_failure_allowed: has_failed && self.work.traits(job.number).may_fail,
             number: job.number,
             command: self.work.display(&job.values, job.number),
             is_named: self.work.has_names(),
@@ -512,17 +566,20 @@ impl Run {
         }
     }
 
-    /// Counts a command with a final result, and prints its output in turn.
-    fn show(&mut self, report: CommandReport) {
+    /// Counts a command with a final result, and prints its output in turn. Unless it `has_run`
+    /// now, the result is that of a resumed run.
+    fn show(&mut self, report: CommandReport, has_run: bool) {
         self.summary.count(report.is_success());
+        self.summary.failed_allowed += u64::from(report.is_failure_allowed);
         if let Some(dashboard) = self.dashboard.as_mut().filter(|_| !report.is_success()) {
             dashboard.note_failure(&report);
         }
-        let consequences = self.dependencies.ended(report.number, report.is_success());
-        consequences.ready.into_iter().for_each(|job| self.pending.add(job));
-        self.summary.not_run += consequences.given_up.len() as u64;
-        self.results.give_up(consequences.given_up);
-        let held = self.results.show(report);
+        let effect = match report.is_success() || report.is_failure_allowed {
+            true => Effect::Frees { has_run },
+            false => Effect::Blocks(Cause::Failed(report.number)),
+        };
+        self.settle(report.number, effect);
+        let held = self.results.show(Record::Command(Box::new(report)));
         self.on_held(held);
     }
 

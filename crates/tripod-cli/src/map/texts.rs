@@ -40,6 +40,10 @@ impl Texts {
         })
     }
 
+    pub(crate) fn has_tag(&self) -> bool {
+        self.tag.is_some()
+    }
+
     /// The beginning of each line that a command writes.
     pub(crate) fn tag(&self, values: &Values, number: u64) -> Option<Tag> {
         let text = self.tag.as_ref()?.fill(values, number);

@@ -1,7 +1,6 @@
 //! The commands of a run: the same one for each argument, or named tasks.
 //!
-//! Only this file distinguishes between `tripod map` and `tripod run`: the arguments of tasks are
-//! their names.
+//! The arguments of tasks are their names.
 
 use std::ffi::{OsStr, OsString};
 use std::sync::Arc;
@@ -9,8 +8,11 @@ use std::time::Duration;
 
 use tripod::Priority;
 
+use super::freshness::Tracked;
+use super::readiness::Readiness;
 use super::template::{Shell, Template};
 use super::values::Values;
+use crate::run_log::event::Traits;
 use crate::runner::command::Program;
 use crate::runner::learning::Kind;
 
@@ -50,6 +52,38 @@ pub(crate) struct NamedTask {
     pub(crate) kind: Kind,
     /// The numbers of its dependencies.
     pub(crate) after: Vec<u64>,
+    pub(crate) role: Role,
+    /// Whether the run goes on after its failure as after a success.
+    pub(crate) may_fail: bool,
+    /// `None` if it has neither inputs nor outputs.
+    pub(crate) tracked: Option<Arc<Tracked>>,
+}
+
+/// When a task runs.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// After its dependencies have succeeded.
+    Ordinary,
+    /// While the tasks that depend on it do.
+    Service(Service),
+    /// After all tasks of the other roles, whatever has become of them.
+    Always,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Service {
+    pub(crate) readiness: Readiness,
+    /// Whether `--only` names it.
+    pub(crate) is_asked_for: bool,
+}
+
+impl NamedTask {
+    pub(crate) fn service(&self) -> Option<&Service> {
+        match &self.role {
+            Role::Service(service) => Some(service),
+            Role::Ordinary | Role::Always => None,
+        }
+    }
 }
 
 impl Work {
@@ -59,6 +93,25 @@ impl Work {
             Self::Map { .. } => &[],
             Self::Tasks { tasks, .. } => tasks,
         }
+    }
+
+    /// `None` for `tripod map`.
+    pub(crate) fn task(&self, number: u64) -> Option<&NamedTask> {
+        self.tasks().get(place_of(number))
+    }
+
+    /// The numbers of the services.
+    pub(crate) fn services(&self) -> impl Iterator<Item = u64> {
+        let numbered = self.tasks().iter().zip(1..);
+        numbered.filter_map(|(task, number)| task.service().map(|_| number))
+    }
+
+    pub(crate) fn traits(&self, number: u64) -> Traits {
+        self.task(number).map_or_else(Traits::default, |task| Traits {
+            service: task.service().is_some(),
+            always: task.role == Role::Always,
+            may_fail: task.may_fail,
+        })
     }
 
     pub(crate) fn has_names(&self) -> bool {
@@ -111,11 +164,15 @@ impl Work {
     pub(crate) fn program(&self, values: &Values, number: u64) -> Program {
         match self {
             Self::Map { template, .. } => template.program(values, number),
-            Self::Tasks { tasks, shell } => Program::Script {
-                shell: shell.name(),
-                text: task(tasks, number).script.clone(),
-                parameters: Vec::new(),
-            },
+            Self::Tasks { tasks, shell } => program(shell, &task(tasks, number).script),
+        }
+    }
+
+    /// The program for another script of a task; `None` for `tripod map`.
+    pub(crate) fn shell_program(&self, script: &OsStr) -> Option<Program> {
+        match self {
+            Self::Map { .. } => None,
+            Self::Tasks { shell, .. } => Some(program(shell, script)),
         }
     }
 
@@ -137,8 +194,15 @@ impl Work {
     }
 }
 
+fn program(shell: &Shell, script: &OsStr) -> Program {
+    Program::Script { shell: shell.name(), text: script.to_owned(), parameters: Vec::new() }
+}
+
 fn task(tasks: &[NamedTask], number: u64) -> &NamedTask {
-    let place =
-        usize::try_from(number - 1).expect("there are as many tasks as memory has room for");
-    &tasks[place]
+    &tasks[place_of(number)]
+}
+
+/// The place of a command among the [tasks](Work::tasks).
+pub(crate) fn place_of(number: u64) -> usize {
+    usize::try_from(number - 1).unwrap_or(usize::MAX)
 }

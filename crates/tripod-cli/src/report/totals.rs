@@ -20,6 +20,8 @@ pub(super) struct Totals {
     /// Commands that were started and have not ended for good.
     unfinished: u64,
     not_run: u64,
+    /// Tasks that did not have to run.
+    skipped: u64,
     attempts: u64,
     retries: u64,
     memory_stops: u64,
@@ -37,7 +39,8 @@ impl Totals {
         let commands = |end| log.commands.values().filter(|c| c.end == end).count() as u64;
         let attempts = |end| log.attempts.iter().filter(|a| a.end == end).count() as u64;
         let (succeeded, failed) = (commands(Some(End::Succeeded)), commands(Some(End::Failed)));
-        let not_run = commands(None);
+        let skipped = log.commands.values().filter(|command| command.skip.is_some()).count() as u64;
+        let not_run = commands(None) - skipped;
         let memory_sampled = log.memory.iter().map(|(_, sample)| sample.memory_used_bytes).max();
         let memory_summed_up = log.summary.as_ref().map(|summary| summary.memory_peak_bytes);
         Self {
@@ -45,8 +48,9 @@ impl Totals {
             commands: succeeded + failed,
             succeeded,
             failed,
-            unfinished: log.commands.len() as u64 - succeeded - failed - not_run,
+            unfinished: log.commands.len() as u64 - succeeded - failed - not_run - skipped,
             not_run,
+            skipped,
             attempts: log.attempts.len() as u64,
             retries: attempts(End::Retried),
             memory_stops: attempts(End::StoppedForMemory),

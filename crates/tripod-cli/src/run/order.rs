@@ -10,7 +10,8 @@ use super::{PROBLEMS_MAX, suggest};
 /// Tasks with the positions of their dependencies, which come first.
 pub(super) type Ordered = Vec<(Task, Vec<usize>)>;
 
-/// Sorts `tasks` by their dependencies; otherwise they keep their order.
+/// Sorts `tasks` by their dependencies; otherwise they keep their order, except that those
+/// that always run come last.
 ///
 /// # Errors
 /// All duplicate and unknown names, or else a cycle.
@@ -21,15 +22,16 @@ pub(super) fn sort(tasks: Vec<Task>) -> Result<Ordered, Vec<Problem>> {
         needs.iter().for_each(|need| dependents[*need].push(task));
     }
     let mut missing: Vec<usize> = needs.iter().map(HashSet::len).collect();
-    let ready = |(task, missing): (usize, &usize)| (*missing == 0).then_some(Reverse(task));
+    let rank = |task: usize| Reverse((tasks[task].is_always, task));
+    let ready = |(task, missing): (usize, &usize)| (*missing == 0).then(|| rank(task));
     let mut ready: BinaryHeap<_> = missing.iter().enumerate().filter_map(ready).collect();
     let mut places = HashMap::new();
-    while let Some(Reverse(task)) = ready.pop() {
+    while let Some(Reverse((_, task))) = ready.pop() {
         places.insert(task, places.len());
         for dependent in &dependents[task] {
             missing[*dependent] -= 1;
             if missing[*dependent] == 0 {
-                ready.push(Reverse(*dependent));
+                ready.push(rank(*dependent));
             }
         }
     }
@@ -74,10 +76,16 @@ fn duplicates(tasks: &[Task], places: &BTreeMap<&str, Vec<usize>>) -> Vec<Proble
 fn needs(tasks: &[Task]) -> Result<Vec<HashSet<usize>>, Vec<Problem>> {
     let places = places(tasks.iter());
     let (mut needs, mut problems) = (Vec::new(), duplicates(tasks, &places));
-    for Task { name, family, after, after_line: line, .. } in tasks {
-        let mut found = HashSet::new();
+    for Task { name, family, after, after_line: line, is_always, .. } in tasks {
+        let (mut found, name) = (HashSet::new(), family.as_ref().unwrap_or(name));
         for need in after {
             match places.get(need.as_str()) {
+                Some(places) if tasks[places[0]].is_always && !is_always => {
+                    let text = format!(
+                        "task `{name}`: after: `{need}` runs at the very end; add always = true here as well"
+                    );
+                    problems.push(Problem { line: *line, text });
+                }
                 Some(places) => found.extend(places),
                 None => {
                     // Each suggestion compares all names, so only the errors that are shown get
@@ -86,7 +94,6 @@ fn needs(tasks: &[Task]) -> Result<Vec<HashSet<usize>>, Vec<Problem>> {
                         true => suggest(need, places.keys().copied()),
                         false => String::new(),
                     };
-                    let name = family.as_ref().unwrap_or(name);
                     let text = format!("task `{name}`: after: there is no task `{need}`; {remedy}");
                     problems.push(Problem { line: *line, text });
                 }
@@ -115,7 +122,8 @@ fn cycle(tasks: &[Task], needs: &[HashSet<usize>], missing: &[usize], task: usiz
     Problem { line: tasks[path[start]].after_line, text }
 }
 
-/// Keeps the tasks with `names` and all their dependencies.
+/// Keeps the tasks with `names` and all their dependencies. A task that always runs is kept if
+/// it depends on one of those, or on nothing; its other dependencies are dropped.
 ///
 /// # Errors
 /// The first unknown name, with a remedy.
@@ -134,6 +142,10 @@ pub(super) fn only(ordered: Ordered, names: &[String]) -> Result<Ordered, String
             needs.iter().for_each(|need| is_wanted[*need] = true);
         }
     }
+    for (place, (task, needs)) in ordered.iter().enumerate() {
+        let follows = needs.is_empty() || needs.iter().any(|need| is_wanted[*need]);
+        is_wanted[place] |= task.is_always && follows;
+    }
     let places = is_wanted.iter().scan(0, |next, is_wanted| {
         let place = *next;
         *next += usize::from(*is_wanted);
@@ -141,6 +153,8 @@ pub(super) fn only(ordered: Ordered, names: &[String]) -> Result<Ordered, String
     });
     let places: Vec<usize> = places.collect();
     let kept = ordered.into_iter().enumerate().filter(|(place, _)| is_wanted[*place]);
-    let moved = |needs: Vec<usize>| needs.into_iter().map(|need| places[need]).collect();
+    let moved = |needs: Vec<usize>| {
+        needs.into_iter().filter(|need| is_wanted[*need]).map(|need| places[need]).collect()
+    };
     Ok(kept.map(|(_, (task, needs))| (task, moved(needs))).collect())
 }

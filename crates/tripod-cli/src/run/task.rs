@@ -7,15 +7,31 @@ use serde_json::Value;
 use super::command::{Command, export};
 use super::file::{Entry, Field, Problem};
 use super::preamble::{self, Preamble};
-use super::value::{self, Pairs, text, texts};
+use super::ready::Ready;
+use super::value::{self, Pairs, switch, text, texts};
 use super::vars::Scope;
 use super::{matrix, suggest};
-use crate::map::CommandOptions;
+use crate::map::{CommandOptions, FileSet, Files, Readiness, Role, Service};
 use crate::runner::{Limits, RESERVATION_BYTES_MIN};
 use crate::units::{Size, parse_duration, parse_size};
 
-const FIELDS: &[&str] =
-    &["command", "after", "priority", "memory", "timeout", "retries", "directory", "env", "matrix"];
+const FIELDS: &[&str] = &[
+    "command",
+    "after",
+    "priority",
+    "memory",
+    "timeout",
+    "retries",
+    "directory",
+    "env",
+    "matrix",
+    "inputs",
+    "outputs",
+    "service",
+    "ready",
+    "always",
+    "may_fail",
+];
 
 /// What all tasks of a run have in common.
 #[derive(Debug, Clone, Copy)]
@@ -37,6 +53,12 @@ pub(super) struct Task {
     pub(super) after: Vec<String>,
     pub(super) after_line: usize,
     pub(super) options: CommandOptions,
+    pub(super) is_service: bool,
+    pub(super) is_always: bool,
+    pub(super) may_fail: bool,
+    ready: Option<Ready>,
+    inputs: FileSet,
+    outputs: FileSet,
     command: Command,
     directory: Option<String>,
     env: Pairs,
@@ -67,6 +89,12 @@ impl Task {
             after: Vec::new(),
             after_line: *line,
             options: context.options,
+            is_service: false,
+            is_always: false,
+            may_fail: false,
+            ready: None,
+            inputs: FileSet::default(),
+            outputs: FileSet::default(),
             command: Command::default(),
             directory: None,
             env: Vec::new(),
@@ -84,7 +112,24 @@ impl Task {
                 problems.push(problem(entry, field, &text));
             }
         }
+        if let Some(text) = task.contradiction() {
+            problems.push(Problem { line: *line, text: format!("task `{name}`: {text}") });
+        }
         if problems.is_empty() { Ok(task) } else { Err(problems) }
+    }
+
+    fn contradiction(&self) -> Option<&'static str> {
+        let has_files = !self.inputs.is_empty() || !self.outputs.is_empty();
+        match (self.is_service, self.is_always) {
+            (false, _) if self.ready.is_some() => {
+                Some("`ready` is for services; add service = true")
+            }
+            (true, true) => Some("a service cannot be `always`; remove one of them"),
+            (true, _) | (_, true) if has_files => {
+                Some("`service` and `always` are never up to date; remove `inputs` and `outputs`")
+            }
+            _ => None,
+        }
     }
 
     fn set(&mut self, field: &Field, scope: Scope<'_>, context: Context<'_>) -> Result<(), String> {
@@ -92,6 +137,7 @@ impl Task {
         match field.name.as_str() {
             "matrix" => {}
             "command" => self.command = Command::read(&field.value, scope, stops_on_error)?,
+            "ready" => self.ready = Some(Ready::read(&field.value, scope, stops_on_error)?),
             "after" => {
                 (self.after, self.after_line) = (texts(&scope.fill(&field.value))?, field.line)
             }
@@ -116,12 +162,41 @@ impl Task {
             }
             "directory" => self.directory = Some(text(value)?),
             "env" => self.env = value::variables(value)?,
+            "inputs" => self.inputs = FileSet::parse(texts(value)?)?,
+            "outputs" => self.outputs = FileSet::parse(texts(value)?)?,
+            "service" => self.is_service = switch(value)?,
+            "always" => self.is_always = switch(value)?,
+            "may_fail" => self.may_fail = switch(value)?,
             _ if preamble::KEYS.contains(&name) => {
                 return Err("it is for the whole file; move it above the first task".to_owned());
             }
             _ => return Err(format!("unknown field; {}", suggest(name, FIELDS.iter().copied()))),
         }
         Ok(())
+    }
+
+    /// Whether one of `names` stands for it.
+    pub(super) fn is_among(&self, names: &[String]) -> bool {
+        self.family.iter().chain([&self.name]).any(|name| names.contains(name))
+    }
+
+    /// `only` are the names of `--only`.
+    pub(super) fn role(&self, only: &[String]) -> Role {
+        let readiness = match &self.ready {
+            _ if self.is_always => return Role::Always,
+            _ if !self.is_service => return Role::Ordinary,
+            None => Readiness::Started,
+            Some(Ready::Command(command)) => {
+                Readiness::Command(command.script(self.directory.as_deref(), "").into())
+            }
+            Some(Ready::Other(readiness)) => readiness.clone(),
+        };
+        Role::Service(Service { readiness, is_asked_for: self.is_among(only) })
+    }
+
+    /// `None` if it has neither inputs nor outputs.
+    pub(super) fn into_files(self) -> Option<Files> {
+        Files::new(self.directory.as_deref(), self.inputs, self.outputs)
     }
 
     /// The variables that are added to the environment: those of the file, and its own.

@@ -5,12 +5,14 @@
 
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
+use std::ops::Not;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
+use super::change::Change;
 use super::output::Kept;
 
 /// The version of the run log.
@@ -35,6 +37,9 @@ pub(crate) enum Event<'a> {
     Sample(Sample),
     Summary(Summary),
     Lost(Lost),
+    Outdated(Outdated),
+    Skipped(Skipped),
+    Ready(Ready),
     /// An event of a later version, which this one can ignore.
     #[serde(other)]
     Unknown,
@@ -84,6 +89,50 @@ pub(crate) struct Queued<'a> {
     /// Detects whether the variables of a task have changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) variables_hash: Option<String>,
+    #[serde(flatten)]
+    pub(crate) traits: Traits,
+}
+
+/// How a task differs from an ordinary one.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Traits {
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) service: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) always: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) may_fail: bool,
+}
+
+/// A task with `inputs` or `outputs` has to run.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Outdated {
+    pub(crate) number: u64,
+    /// The first reasons, and how many there are.
+    pub(crate) changes: Vec<Change>,
+    pub(crate) change_count: usize,
+}
+
+/// A task does not have to run.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Skipped {
+    pub(crate) number: u64,
+    pub(crate) cause: Skip,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Skip {
+    UpToDate,
+    /// It is a service, and none of its users has to run.
+    NotNeeded,
+}
+
+/// A service has passed its check.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Ready {
+    pub(crate) number: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -142,6 +191,10 @@ pub(crate) struct Summary {
     pub(crate) commands: u64,
     pub(crate) succeeded: u64,
     pub(crate) failed: u64,
+    /// Those of the failed that may fail.
+    pub(crate) failed_allowed: u64,
+    /// Tasks that did not have to run.
+    pub(crate) skipped: u64,
     /// Arguments that were read but not run, after an interrupt or with `--fail-fast`.
     pub(crate) not_run: u64,
     pub(crate) wall_ms: u64,
@@ -157,6 +210,15 @@ pub(crate) struct Summary {
     pub(crate) retries: u64,
     pub(crate) interrupted: bool,
     pub(crate) exit_code: u8,
+}
+
+impl Skip {
+    pub(crate) fn in_words(self) -> &'static str {
+        match self {
+            Self::UpToDate => "up to date",
+            Self::NotNeeded => "not needed",
+        }
+    }
 }
 
 impl Summary {
@@ -216,6 +278,7 @@ impl<'a> Queued<'a> {
             size_bytes: None,
             after: Vec::new(),
             variables_hash: None,
+            traits: Traits::default(),
         }
     }
 

@@ -13,7 +13,7 @@ use std::time::SystemTime;
 
 use serde::Serialize;
 
-use super::event::{Ended, Event, Line, Sample, Started, Summary, VERSION};
+use super::event::{Ended, Event, Line, Outdated, Sample, Skip, Started, Summary, Traits, VERSION};
 use super::lanes;
 use super::output::Outputs;
 use super::place::{self, EVENTS};
@@ -76,6 +76,13 @@ pub(crate) struct Command {
     pub(crate) end: Option<End>,
     pub(crate) end_ms: u64,
     pub(crate) outputs: Outputs,
+    pub(crate) traits: Traits,
+    /// Why it did not have to run. It then has no `end`, and `end_ms` is when that was found out.
+    pub(crate) skip: Option<Skip>,
+    /// Why it was not up to date.
+    pub(crate) outdated: Outdated,
+    /// When the service passed its check.
+    serving_ms: Option<u64>,
 }
 
 /// One run of a command.
@@ -251,19 +258,42 @@ impl Reader {
                 let [argument, text] = [queued.argument(), queued.command()]
                     .map(|text| for_people(&text.unwrap_or_default()));
                 let (queued_ms, size_bytes, after) = (now_ms, queued.size_bytes, queued.after);
-                let command =
-                    Command { argument, text, queued_ms, size_bytes, after, ..Command::default() };
+                let traits = queued.traits;
+                let command = Command {
+                    argument,
+                    text,
+                    queued_ms,
+                    size_bytes,
+                    after,
+                    traits,
+                    ..Command::default()
+                };
                 self.log.commands.insert(queued.number, command);
             }
             Event::Started(started) => self.start(now_ms, started),
             Event::Ended(ended) => self.end(now_ms, ended),
             Event::Sample(sample) => self.log.memory.push((now_ms, sample)),
             Event::Summary(summary) => self.log.summary = Some(summary),
+            Event::Outdated(outdated) => {
+                let command = self.command(outdated.number);
+                (command.outdated, command.skip) = (outdated, None);
+            }
+            Event::Skipped(skipped) => {
+                let command = self.command(skipped.number);
+                (command.skip, command.end_ms) = (Some(skipped.cause), now_ms);
+                command.outdated = Outdated::default();
+            }
+            Event::Ready(ready) => self.command(ready.number).serving_ms = Some(now_ms),
             Event::Lost(_) | Event::Unknown => {}
         }
     }
 
+    fn command(&mut self, number: u64) -> &mut Command {
+        self.log.commands.entry(number).or_default()
+    }
+
     fn start(&mut self, now_ms: u64, started: Started) {
+        self.command(started.number).skip = None;
         self.running.insert(started.number, self.log.attempts.len());
         self.log.attempts.push(Attempt {
             number: started.number,
@@ -289,8 +319,7 @@ impl Reader {
             self.start(now_ms.saturating_sub(ended.wall_ms), started);
         }
         let Some(index) = self.running.remove(&ended.number) else { return };
-        self.log.commands.entry(ended.number).or_default().outputs =
-            Outputs::of(&ended, self.version);
+        self.command(ended.number).outputs = Outputs::of(&ended, self.version);
         let attempt = &mut self.log.attempts[index];
         attempt.end = End::of(&ended);
         attempt.wall_ms = ended.wall_ms;
@@ -316,22 +345,45 @@ impl Reader {
         for (lane, attempt) in lanes::pack(spans).into_iter().zip(attempts) {
             attempt.lane = lane;
             let command = commands.entry(attempt.number).or_default();
-            command.end = Some(attempt.end);
-            command.end_ms = attempt.start_ms + attempt.wall_ms;
+            if command.skip.is_none() {
+                command.end = Some(attempt.end);
+                command.end_ms = attempt.start_ms + attempt.wall_ms;
+            }
         }
         note_ready(commands);
         self.log
     }
 }
 
+impl Command {
+    /// From when on the tasks that depend on it could run.
+    fn frees_ms(&self) -> Option<u64> {
+        let has_failed_freely = self.end == Some(End::Failed) && self.traits.may_fail;
+        let is_done = self.end == Some(End::Succeeded) || self.skip.is_some() || has_failed_freely;
+        self.serving_ms.or(is_done.then_some(self.end_ms))
+    }
+}
+
+/// From when on the tasks that always run could. Their own services end only after one of them.
+fn finale_ms(commands: &BTreeMap<u64, Command>) -> u64 {
+    let always = commands.values().filter(|c| c.traits.always && c.end.is_some());
+    let first_end_ms = always.map(|command| command.end_ms).min().unwrap_or(u64::MAX);
+    let is_before =
+        |c: &&Command| !c.traits.always && (!c.traits.service || c.end_ms < first_end_ms);
+    commands.values().filter(is_before).map(|command| command.end_ms).max().unwrap_or(0)
+}
+
 /// Computes when each command could run.
 fn note_ready(commands: &mut BTreeMap<u64, Command>) {
-    let ends = commands.values().filter(|command| command.end == Some(End::Succeeded));
-    let ends: HashMap<_, _> = ends.map(|c| (c.argument.clone(), c.end_ms)).collect();
-    for command in commands.values_mut() {
-        let needed = command.after.iter().map(|name| ends.get(name).copied());
-        command.ready_ms =
-            needed.into_iter().try_fold(command.queued_ms, |ready, end| Some(ready.max(end?)));
+    let frees = commands.values().filter_map(|c| Some((c.argument.clone(), c.frees_ms()?)));
+    let frees: HashMap<_, _> = frees.collect();
+    let finale_ms = finale_ms(commands);
+    for command in commands.values_mut().filter(|command| command.skip.is_none()) {
+        let mut needed = command.after.iter().map(|name| frees.get(name).copied());
+        command.ready_ms = match command.traits.always {
+            true => needed.flatten().chain([command.queued_ms, finale_ms]).max(),
+            false => needed.try_fold(command.queued_ms, |ready, end| Some(ready.max(end?))),
+        };
     }
 }
 

@@ -35,6 +35,17 @@ impl LogPlace {
             }
         }
     }
+
+    /// The directory for the records of tasks with `inputs` or `outputs`; `None` in the same case.
+    pub(crate) fn tasks(self) -> Option<PathBuf> {
+        match self {
+            Self::Here => Some(Path::new(PROJECT_DIR).join("tasks")),
+            Self::Home => {
+                let here = std::env::current_dir().ok()?;
+                Some(user_dirs::state()?.join("tasks").join(name_of(&here)))
+            }
+        }
+    }
 }
 
 /// A name for the runs of `directory` among those of others: its last component, and a hash of all.

@@ -26,7 +26,8 @@ pub(crate) fn over_time(
         change.waiting += waiting;
         change.reserved_bytes += reserved_bytes;
     };
-    for command in commands.values() {
+    // Services hold memory, but are not among the jobs.
+    for command in commands.values().filter(|command| !command.traits.service) {
         let Some(ready_ms) = command.ready_ms else { continue };
         change(ready_ms, 0, 1, 0);
         // The command waits again after each attempt except the last.
@@ -36,8 +37,10 @@ pub(crate) fn over_time(
     }
     for attempt in attempts {
         let reserved_bytes = attempt.memory_reserved_bytes.cast_signed();
-        change(attempt.start_ms, 1, -1, reserved_bytes);
-        change(attempt.start_ms + attempt.wall_ms, -1, 1, -reserved_bytes);
+        let is_service = commands.get(&attempt.number).is_some_and(|it| it.traits.service);
+        let jobs = i64::from(!is_service);
+        change(attempt.start_ms, jobs, -jobs, reserved_bytes);
+        change(attempt.start_ms + attempt.wall_ms, -jobs, jobs, -reserved_bytes);
     }
     let mut now = Queue::default();
     let sum = |(at_ms, change): (u64, Queue)| {

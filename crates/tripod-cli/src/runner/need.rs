@@ -9,7 +9,7 @@ use super::{Limits, RESERVATION_BYTES_MIN};
 /// How often to kill a command for memory and double its reservation, before it runs alone.
 const DOUBLINGS_MAX: u32 = 3;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Need {
     /// The kind of the command, for estimates.
     pub(super) kind: Arc<str>,
@@ -23,6 +23,8 @@ pub(crate) struct Need {
     pub(crate) memory_stops: u32,
     /// What is set aside for it.
     pub(crate) reservation_bytes: u64,
+    /// Whether it runs beside the commands that use it, and does not count as one of the jobs.
+    pub(crate) is_service: bool,
 }
 
 impl Need {
@@ -40,7 +42,15 @@ impl Need {
         };
         let first_bytes = given_bytes.unwrap_or(limits.reservation_bytes);
         let reservation_bytes = first_bytes.saturating_mul(factor).min(limits.budget_bytes);
-        Self { kind, size_bytes, given_bytes, expected: None, memory_stops, reservation_bytes }
+        Self {
+            kind,
+            size_bytes,
+            given_bytes,
+            expected: None,
+            memory_stops,
+            reservation_bytes,
+            is_service: false,
+        }
     }
 
     /// Sets the reservation from the forecast, unless the user has specified it or the command was

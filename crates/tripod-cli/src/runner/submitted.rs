@@ -12,7 +12,10 @@ use super::{Limits, Need};
 
 /// By their numbers.
 #[derive(Debug, Default)]
-pub(crate) struct Submitted(HashMap<u64, Entry>);
+pub(crate) struct Submitted {
+    entries: HashMap<u64, Entry>,
+    services: usize,
+}
 
 #[derive(Debug)]
 struct Entry {
@@ -23,6 +26,7 @@ struct Entry {
     /// The known memory need.
     needs_bytes: Option<u64>,
     since: Instant,
+    is_service: bool,
 }
 
 impl Submitted {
@@ -41,44 +45,52 @@ impl Submitted {
             reservation_bytes: need.reservation_bytes,
             needs_bytes: need.known_bytes(limits),
             since: Instant::now(),
+            is_service: need.is_service,
         };
-        self.0.insert(number, entry);
+        self.services += usize::from(entry.is_service);
+        self.entries.insert(number, entry);
     }
 
     pub(crate) fn remove(&mut self, number: u64) {
-        self.0.remove(&number);
+        let removed = self.entries.remove(&number);
+        self.services -= usize::from(removed.is_some_and(|entry| entry.is_service));
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.entries.len()
+    }
+
+    /// How many of them are not services.
+    pub(crate) fn jobs(&self) -> usize {
+        self.len() - self.services
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.entries.is_empty()
     }
 
     /// Its task in the scheduler.
     pub(crate) fn task(&self, number: u64) -> Option<TaskId> {
-        self.0.get(&number).map(|entry| entry.task)
+        self.entries.get(&number).map(|entry| entry.task)
     }
 
     /// The sum of their reservations.
     pub(crate) fn reservation_bytes(&self) -> u64 {
-        self.0.values().map(|entry| entry.reservation_bytes).sum()
+        self.entries.values().map(|entry| entry.reservation_bytes).sum()
     }
 
     pub(crate) fn label(&self, number: u64) -> &str {
-        self.0.get(&number).map_or("", |entry| &entry.label)
+        self.entries.get(&number).map_or("", |entry| &entry.label)
     }
 
     pub(crate) fn expected(&self, number: u64) -> Option<Forecast> {
-        self.0.get(&number)?.expected
+        self.entries.get(&number)?.expected
     }
 
     /// The reservation of the command that has waited longest.
     pub(crate) fn next_reservation_bytes(&self, running: &[Running]) -> Option<u64> {
         let running: HashSet<u64> = running.iter().map(|command| command.number).collect();
-        let waiting = self.0.iter().filter(|(number, _)| !running.contains(number));
+        let waiting = self.entries.iter().filter(|(number, _)| !running.contains(number));
         waiting.min_by_key(|(_, entry)| entry.since).map(|(_, entry)| entry.reservation_bytes)
     }
 
@@ -90,7 +102,7 @@ impl Submitted {
     ) -> impl Iterator<Item = (Option<&Forecast>, Duration)> {
         let elapsed: HashMap<u64, Duration> =
             running.into_iter().map(|c| (c.number, now - c.started)).collect();
-        self.0.iter().map(move |(number, entry)| {
+        self.entries.iter().map(move |(number, entry)| {
             (entry.expected.as_ref(), elapsed.get(number).copied().unwrap_or_default())
         })
     }
@@ -99,10 +111,10 @@ impl Submitted {
     /// next one.
     pub(crate) fn demand(&self, running: &[Running], limits: Limits, room_bytes: u64) -> Demand {
         let used: HashMap<u64, u64> = running.iter().map(|c| (c.number, c.used_bytes)).collect();
-        let promised = self.0.iter().filter_map(|(number, entry)| {
+        let promised = self.entries.iter().filter_map(|(number, entry)| {
             Some(entry.needs_bytes?.saturating_sub(*used.get(number)?))
         });
-        let waiting = self.0.iter().filter(|(number, _)| !used.contains_key(number));
+        let waiting = self.entries.iter().filter(|(number, _)| !used.contains_key(number));
         let next = waiting.map(|(_, entry)| entry).min_by_key(|entry| entry.since);
         let may_start = |entry: &&Entry| {
             running.len() < limits.jobs.get() && entry.reservation_bytes <= room_bytes

@@ -8,7 +8,9 @@ use serde::Serialize;
 use super::limits::Limits;
 use super::time;
 use crate::printable::one_line;
-use crate::run_log::{Attempt, End, Log, State};
+use crate::run_log::change::Change;
+use crate::run_log::event::Skip;
+use crate::run_log::{Attempt, Command, End, Log, State};
 use crate::units::Size;
 
 /// A command of a run. Times are in milliseconds from the start of the run, without pauses between
@@ -22,6 +24,11 @@ pub(super) struct CommandExplanation<'a> {
     state: CommandState,
     /// The dependency whose failure has kept it from running.
     failed_dependency: Option<&'a str>,
+    /// Why it did not have to run.
+    skipped: Option<Skip>,
+    /// The first reasons why it was not up to date, and how many there are.
+    changes: &'a [Change],
+    change_count: usize,
     queued_ms: u64,
     /// The names of its dependencies.
     after: &'a [String],
@@ -52,6 +59,7 @@ enum CommandState {
     /// The run ended during the command, or before its next attempt.
     Interrupted,
     NotRun,
+    Skipped,
 }
 
 impl<'a> CommandExplanation<'a> {
@@ -59,27 +67,30 @@ impl<'a> CommandExplanation<'a> {
     pub(super) fn of(log: &'a Log, number: u64) -> Option<Self> {
         let command = log.commands.get(&number)?;
         let attempts: Vec<&Attempt> = log.attempts_of(number).collect();
-        let state = state(log, &attempts);
+        let state = command.skip.map_or_else(|| state(log, &attempts), |_| CommandState::Skipped);
         let started_ms = attempts.first().map(|attempt| attempt.start_ms);
         let is_over = matches!(state, CommandState::Succeeded | CommandState::Failed);
         let order = first_starts(log);
         let rank = order.iter().position(|started| *started == number);
         let before = &order[..rank.unwrap_or(order.len())];
         let older_started = before.iter().filter(|started| **started < number).count() as u64;
-        let older = log.commands.range(..number).count() as u64;
+        let older = log.commands.range(..number).filter(|(_, it)| it.skip.is_none()).count() as u64;
         Some(Self {
             number,
             title: log.title(number),
             command: &command.text,
             state,
-            failed_dependency: failed_dependency(log, &command.after),
+            failed_dependency: failed_dependency(log, command),
+            skipped: command.skip,
+            changes: &command.outdated.changes,
+            change_count: command.outdated.change_count,
             queued_ms: command.queued_ms,
             after: &command.after,
             ready_ms: command.ready_ms,
             started_ms,
             ended_ms: is_over.then_some(command.end_ms),
             start_rank: rank.map(|rank| rank as u64 + 1),
-            passed_older: if rank.is_some() { older - older_started } else { 0 },
+            passed_older: if rank.is_some() { older.saturating_sub(older_started) } else { 0 },
             passed_by_younger: before.len() as u64 - older_started,
             waited: Limits::between(
                 log,
@@ -92,12 +103,12 @@ impl<'a> CommandExplanation<'a> {
     }
 }
 
-fn failed_dependency<'a>(log: &Log, after: &'a [String]) -> Option<&'a str> {
+fn failed_dependency<'a>(log: &Log, task: &'a Command) -> Option<&'a str> {
     let has_failed = |name: &&String| {
         let mut named = log.commands.values().filter(|command| command.argument == **name);
-        named.any(|command| command.end == Some(End::Failed))
+        named.any(|command| command.end == Some(End::Failed) && !command.traits.may_fail)
     };
-    after.iter().find(has_failed).map(String::as_str)
+    task.after.iter().find(has_failed).filter(|_| !task.traits.always).map(String::as_str)
 }
 
 fn state(log: &Log, attempts: &[&Attempt]) -> CommandState {
@@ -129,6 +140,10 @@ impl fmt::Display for CommandExplanation<'_> {
             }
             None => writeln!(f, "{title} {}: {command}", self.state.in_words()),
         }?;
+        if let Some(skip) = self.skipped {
+            return writeln!(f, "{}", explain(skip));
+        }
+        self.write_changes(f)?;
         self.write_times(f)?;
         self.write_waits(f)?;
         self.write_order(f)?;
@@ -136,7 +151,27 @@ impl fmt::Display for CommandExplanation<'_> {
     }
 }
 
+fn explain(skip: Skip) -> &'static str {
+    match skip {
+        Skip::UpToDate => {
+            "It is up to date: nothing has changed since it succeeded. `--force` runs it."
+        }
+        Skip::NotNeeded => "It is a service, and no task that needs it had to run.",
+    }
+}
+
 impl CommandExplanation<'_> {
+    fn write_changes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.changes.is_empty() {
+            writeln!(f, "It had to run:")?;
+        }
+        self.changes.iter().try_for_each(|change| writeln!(f, "  {change}"))?;
+        match self.change_count.saturating_sub(self.changes.len()) {
+            0 => Ok(()),
+            more => writeln!(f, "  and {more} more"),
+        }
+    }
+
     fn write_times(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "It was read at {} of the run", time(self.queued_ms))?;
         if let (Some(started_ms), Some(rank)) = (self.started_ms, self.start_rank) {
@@ -244,6 +279,7 @@ impl CommandState {
             Self::Failed => "failed",
             Self::Interrupted => "was interrupted; `--resume` runs it again",
             Self::NotRun => "was not run; `--resume` runs it",
+            Self::Skipped => "was skipped",
         }
     }
 }

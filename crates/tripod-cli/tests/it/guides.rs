@@ -46,7 +46,7 @@ const PAGES: &[Page] = &[
             chmod +x ~/bin/*
             printf 'a b:\n\ttouch $@\n' > Makefile",
         changes: &[],
-        prints: &["publish"],
+        prints: &["publish", "the input text/a.md has changed", "testing release on bsd"],
     },
     Page {
         name: "seal",

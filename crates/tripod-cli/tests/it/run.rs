@@ -1,10 +1,15 @@
 //! Tasks with names, which need each other.
 
 use std::fs;
-use std::process::{Command, Output, Stdio};
+use std::io::Read;
+use std::process::{Child, Command, Output, Stdio};
 
 use crate::harness::{Bench, Ears, records, run_on, send, stderr, stdout, wait, within_deadline};
 
+mod endings;
+mod names;
+mod services;
+mod up_to_date;
 mod variables;
 
 /// Runs `tripod run -` with `options` on the tasks in `text`.
@@ -21,6 +26,51 @@ fn printed(bench: &Bench, text: &str, options: &[&str]) -> String {
     let output = run(bench, text, options);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     stdout(&output)
+}
+
+/// Starts `tripod run` on a file with the tasks in `text`.
+fn start(bench: &Bench, text: &str, options: &[&str]) -> Child {
+    write(bench, "tasks.toml", text);
+    let mut command = bench.tripod("run");
+    command.arg("tasks.toml").args(options).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.spawn().unwrap()
+}
+
+/// Waits until a run that was [started](start) has written `text` on standard error.
+fn await_message(child: &mut Child, text: &'static str) {
+    let mut stream = child.stderr.take().unwrap();
+    child.stderr = Some(within_deadline(move || {
+        let (mut said, mut byte) = (Vec::new(), [0]);
+        while !said.ends_with(text.as_bytes()) {
+            stream.read_exact(&mut byte).unwrap();
+            said.extend(byte);
+        }
+        stream
+    }));
+}
+
+/// Presses Ctrl-C for the first time, and waits until the run has noticed.
+fn interrupt(child: &mut Child) {
+    send("-INT", child.id());
+    await_message(child, "tripod: interrupted");
+}
+
+/// The name of each task in the output of `--json`, with its outcome or why it has none.
+fn fates(output: &Output) -> Vec<String> {
+    let fate = |record: &serde_json::Value| {
+        let fields = ["argument", "outcome", "cause", "failed_dependency"];
+        fields.iter().filter_map(|name| record[name].as_str()).collect::<Vec<_>>().join(" ")
+    };
+    records(output).iter().filter(|record| record["type"] != "summary").map(fate).collect()
+}
+
+/// What `tripod why` says.
+fn why(bench: &Bench, arguments: &[&str]) -> String {
+    stdout(&bench.tripod("why").args(arguments).output().unwrap())
+}
+
+fn read(bench: &Bench, path: &str) -> String {
+    fs::read_to_string(bench.path().join(path)).unwrap_or_default()
 }
 
 fn write(bench: &Bench, path: &str, contents: impl AsRef<[u8]>) {

@@ -343,7 +343,7 @@ impl Directory {
 }
 
 /// Creates the directory of Tripod below the working directory, or makes it private.
-fn open_project_dir() -> Result<(), RunLogDirError> {
+pub(crate) fn open_project_dir() -> Result<(), RunLogDirError> {
     let home = PrivateFolder::open(Path::new(PROJECT_DIR))?;
     if home.was_open {
         say(format_args!(

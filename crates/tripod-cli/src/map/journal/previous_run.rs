@@ -38,6 +38,8 @@ pub(crate) struct PreviousRun {
 pub(crate) struct Known {
     /// Its number in the log, which is also its number in the input unless that has changed.
     pub(crate) entry: u64,
+    /// Whether the resumed run had it, with the same command and variables.
+    pub(crate) is_resumed: bool,
     /// The number of attempts, except interrupted ones.
     pub(crate) attempts: u32,
     /// How many of them were killed for memory.
@@ -202,6 +204,7 @@ impl PreviousRun {
         let record = records.remove(records.iter().position(is_it)?)?;
         Some(Known {
             entry: record.number,
+            is_resumed: true,
             attempts: record.attempts,
             memory_stops: record.memory_stops,
             finished: self.finished(&record),

@@ -18,7 +18,7 @@ const SALT_BYTES: usize = 16;
 pub(crate) type Variables = [(OsString, OsString)];
 
 /// The salt and the hash of `variables`; `None` if there are none.
-pub(super) fn hash(variables: &Variables) -> Option<String> {
+pub(crate) fn hash(variables: &Variables) -> Option<String> {
     if variables.is_empty() {
         return None;
     }
@@ -33,7 +33,7 @@ pub(super) fn hash(variables: &Variables) -> Option<String> {
 }
 
 /// Whether `hash` belongs to `variables`.
-pub(super) fn is_of(hash: Option<&str>, variables: &Variables) -> bool {
+pub(crate) fn is_of(hash: Option<&str>, variables: &Variables) -> bool {
     let Some(hash) = hash else { return variables.is_empty() };
     let bytes = STANDARD.decode(hash).unwrap_or_default();
     bytes

@@ -17,7 +17,7 @@ impl Run {
     pub(super) async fn write_backlog(&mut self) {
         while self.results.printer.backlog() > 0 && !self.is_output_closed {
             let patience = match self.stop {
-                Some(Stop::Running) => WRITE_PATIENCE,
+                Some(Stop::Running | Stop::Everything) => WRITE_PATIENCE,
                 _ => Duration::MAX,
             };
             tokio::select! {
@@ -81,23 +81,22 @@ impl Run {
             () = written => {}
             // The reader does not read, and the user has interrupted again.
             _ = self.signals.next(), if self.has_supervisor => {}
-            () = tokio::time::sleep(WRITE_PATIENCE), if self.stop == Some(Stop::Running) => {}
+            () = tokio::time::sleep(WRITE_PATIENCE), if self.stop >= Some(Stop::Running) => {}
         }
         Ok(exit_code)
     }
 
     fn summary(&self) -> Summary {
         let signal_code = |signal: i32| 128 + u8::try_from(signal).unwrap_or(0);
-        let is_failed = self.summary.failed > 0 || self.summary.not_run > 0 || self.error.is_some();
+        let is_failed = self.summary.failed > self.summary.failed_allowed
+            || self.summary.not_run > 0
+            || self.error.is_some();
         let exit_code = match self.exit_signal {
             Some(signal) => signal_code(signal),
             None if is_failed && !self.has_reached_aim => EXIT_FAILED,
             None => 0,
         };
         Summary {
-            not_run: self.summary.not_run
-                + self.pending.len() as u64
-                + self.dependencies.held().count() as u64,
             wall_ms: whole_ms(self.clock.elapsed()),
             jobs: self.limits.jobs.get(),
             memory_budget_bytes: self.limits.budget_bytes,

@@ -11,7 +11,10 @@ impl Run {
     /// Ends the run early, if that was asked for and the time has come.
     pub(super) fn halt(&mut self) {
         let Some(halt) = self.options.halt() else { return };
-        if self.stop.is_none() && halt.is_reached(&self.ended, self.read) {
+        if self.stop.is_none()
+            && !self.dependencies.is_in_finale()
+            && halt.is_reached(&self.ended, self.read)
+        {
             self.has_reached_aim = halt.is_success();
             self.stop(if halt.kills { Stop::Running } else { Stop::Feeding });
         }
@@ -22,7 +25,7 @@ impl Run {
             Some(libc::SIGINT) if !self.summary.interrupted => {
                 self.summary.interrupted = true;
                 self.exit_signal = Some(libc::SIGINT);
-                self.stderr.line(match self.runner.monitor().running().len() {
+                self.stderr.line(match self.running_jobs() {
                     0 => "tripod: interrupted".to_owned(),
                     running => format!(
                         "tripod: interrupted; waiting for {running} running (Ctrl-C again kills them)"
@@ -30,7 +33,7 @@ impl Run {
                 });
                 self.stop(Stop::Feeding);
             }
-            Some(libc::SIGINT) => self.stop(Stop::Running),
+            Some(libc::SIGINT) => self.stop(Stop::Everything),
             Some(libc::SIGTSTP) => self.suspend(),
             signal => {
                 // After SIGTERM or similar signals, or the end of the supervisor, leave no processes
@@ -38,9 +41,15 @@ impl Run {
                 self.has_supervisor = signal.is_some();
                 self.summary.interrupted = true;
                 self.exit_signal = Some(signal.unwrap_or(libc::SIGKILL));
-                self.stop(Stop::Running);
+                self.stop(Stop::Everything);
             }
         }
+    }
+
+    /// How many commands run that are not services.
+    fn running_jobs(&self) -> usize {
+        let running = self.runner.monitor().running().into_iter();
+        running.filter(|command| self.services.phase(command.number).is_none()).count()
     }
 
     /// Suspends this process and all commands, until the user resumes them.
@@ -71,10 +80,27 @@ impl Run {
             return;
         }
         self.stop = Some(how);
-        let drain = match how {
-            Stop::Feeding => Drain::FinishRunning,
-            Stop::Running => Drain::Now,
-        };
-        self.runner.stop(drain);
+        if how == Stop::Everything {
+            self.checks.abandon();
+            self.runner.stop(Drain::Now);
+        } else if !self.dependencies.is_in_finale() {
+            self.runner.close();
+            for &number in self.submitted.keys() {
+                self.runner.withdraw(number);
+                // Services end after their users.
+                if how == Stop::Running && self.services.phase(number).is_none() {
+                    self.runner.cancel(number);
+                }
+            }
+        }
+    }
+
+    /// Whether commands may start: the tasks that always run do so even after most stops.
+    pub(super) fn may_start(&self) -> bool {
+        match self.stop {
+            None => true,
+            Some(Stop::Feeding | Stop::Running) => self.dependencies.is_in_finale(),
+            Some(Stop::Everything) => false,
+        }
     }
 }

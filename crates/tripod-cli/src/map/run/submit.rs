@@ -1,26 +1,36 @@
 //! Submits a command to the runner, with everything that belongs to it: program, standard input,
 //! directory and output.
 
+use std::fs::File;
 use std::io;
 use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
 
 use super::super::capture::{Capture, Closing, Finished};
 use super::super::halt::Halt;
 use super::super::job::Job;
 use super::super::live::Live;
+use super::super::omission::Cause;
 use super::super::results_dir::ResultFiles;
+use super::serving::STOP_GRACE;
 use super::{Ended, Run, Stop};
 use crate::printable::argument_label;
+use crate::runner::NoResult;
 use crate::runner::command::{Outcome, Spec};
+
+/// What a run keeps of a submitted job, which itself goes with its command.
+#[derive(Debug)]
+pub(super) struct Submission {
+    /// Its number in the run log.
+    pub(super) entry: u64,
+    pub(super) reservation_bytes: u64,
+}
 
 impl Run {
     /// Submits a command, which starts when there is room for it.
     pub(super) fn submit(&mut self, mut job: Job) {
         job.attempts += 1;
-        self.runner.reserve(&mut job.need);
-        let held = self.results.make_room(&job.need);
-        self.on_held(held);
-        let program = self.work.program(&job.values, job.number);
         let stdin = match job.stdin.as_ref().map(|block| block.reader()).transpose() {
             Ok(stdin) => stdin,
             Err(error) => {
@@ -31,7 +41,48 @@ impl Run {
                 return self.conclude_job(job, finished);
             }
         };
-        let spec = Spec {
+        self.runner.reserve(&mut job.need);
+        if let Err(error) = self.results.make_room(&job.need) {
+            // It would wait for ever for the memory that the output holds.
+            self.results.ended(&job.need);
+            self.on_held(Err(error));
+            return self.omit(job, Cause::Stopped);
+        }
+        let (spec, mut output) = (self.spec(&job, stdin), self.output(&job));
+        let (started, alive) =
+            self.probe(&job, &mut output).map(|tie| (tie.started, tie.alive)).unzip();
+        let (journal, attempt, expected) = (self.journal.clone(), job.attempt(), job.need.expected);
+        let on_start = move |bytes| {
+            journal.started(attempt, bytes, expected);
+            // The probe ends only after the attempt.
+            let _ = started.map(|started| started.send(()));
+        };
+        // The job keeps its whole need, so that it reaches the budget if it is doubled often.
+        let reservation_bytes = self.fit_beside_services(job.need.reservation_bytes);
+        let mut need = job.need.clone();
+        need.reservation_bytes = reservation_bytes;
+        match self.runner.submit(spec, &need, output, on_start) {
+            Ok(end) => {
+                self.submitted
+                    .insert(job.number, Submission { entry: job.entry, reservation_bytes });
+                let end = async move {
+                    let _alive = alive;
+                    end.await
+                };
+                self.in_flight.push(self.follow(job, end));
+            }
+            Err(error) => {
+                self.error = Some(io::Error::other(error));
+                self.pending.add_again(job);
+                self.stop(Stop::Everything);
+            }
+        }
+    }
+
+    fn spec(&self, job: &Job, stdin: Option<File>) -> Spec {
+        let program = self.work.program(&job.values, job.number);
+        let is_service = job.need.is_service;
+        Spec {
             number: job.number,
             attempt: job.attempts,
             label: argument_label(
@@ -44,51 +95,64 @@ impl Run {
                 None => program,
             },
             stdin,
-            terminal: self.terminal.clone(),
+            terminal: self.terminal.clone().filter(|_| !is_service),
             directory: self.texts.directory(&job.values, job.number),
             variables: self.work.variables(job.number).to_vec(),
             withheld: &[],
             joins_streams: false,
             priority: job.options.priority,
-            timeout: job.options.timeout,
-            cancel_grace: None,
-        };
-        let output = self.output(&job);
+            // That of a service is for getting ready.
+            timeout: job.options.timeout.filter(|_| !is_service),
+            cancel_grace: is_service.then_some(STOP_GRACE),
+        }
+    }
+
+    /// Waits for the `end` of an attempt, and writes the files that belong to it.
+    fn follow(
+        &self,
+        mut job: Job,
+        end: impl Future<Output = Result<Finished, NoResult>> + Send + 'static,
+    ) -> BoxFuture<'static, Ended> {
         let files = self.texts.results.as_ref();
         let files = files.map(|results| results.files(&job.values, job.number));
-        let (journal, attempt) = (self.journal.clone(), job.attempt());
-        let (task_journal, expected) = (journal.clone(), job.need.expected);
-        let on_start = move |bytes| task_journal.started(attempt, bytes, expected);
-        match self.runner.submit(spec, &job.need, output, on_start) {
-            Ok(end) => self.in_flight.push(Box::pin(async move {
-                let result = match end.await {
-                    Ok(finished) => {
-                        let finished = journal.keep_output(attempt, finished).await;
-                        Ok(write_results(files, finished).await)
-                    }
-                    Err(vanished) => Err(vanished),
-                };
-                Ended { job, result }
-            })),
-            Err(error) => {
-                self.error = Some(io::Error::other(error));
-                self.pending.add_again(job);
-                self.stop(Stop::Feeding);
+        let tracked = self.work.task(job.number).and_then(|task| task.tracked.clone());
+        let tracked = tracked.map(|task| (task, self.checks.recorder()));
+        let journal = self.journal.clone();
+        Box::pin(async move {
+            let finished = match end.await {
+                Ok(finished) => journal.keep_output(job.attempt(), finished).await,
+                Err(vanished) => return Ended { job, result: Err(vanished) },
+            };
+            let finished = write_results(files, finished).await;
+            let record = job.record.take_if(|_| finished.outcome.is_success());
+            if let Some(((task, recorder), record)) = tracked.zip(record) {
+                recorder.remember(task, *record).await;
             }
-        }
+            Ended { job, result: Ok(finished) }
+        })
     }
 
     /// Where its output goes.
     fn output(&self, job: &Job) -> Capture {
-        let live = self.live.clone();
+        let live = self.live.clone().map(|live| live.under(self.heading(job.number)));
         let live = live.map(|live| Live::new(live, self.texts.tag(&job.values, job.number)));
         self.new_output().printed_by(live).closing(self.closing(job))
     }
 
+    /// The name above the output of a task, unless each line has a tag.
+    pub(super) fn heading(&self, number: u64) -> Option<Arc<str>> {
+        let is_wanted = !self.options.quiet && !self.texts.has_tag();
+        self.work.task(number).filter(|_| is_wanted).map(|task| task.name.as_str().into())
+    }
+
     /// The ends of this attempt that end the run.
     fn closing(&self, job: &Job) -> Option<Closing> {
+        if job.need.is_service || self.dependencies.is_in_finale() {
+            return None;
+        }
         let is_awaited = |halt: Halt| halt.is_one_failure_away(&self.ended) && !job.has_retries();
-        let at_failure = self.options.halt().is_some_and(is_awaited);
+        let at_failure =
+            self.options.halt().is_some_and(is_awaited) && !self.work.traits(job.number).may_fail;
         let gate = || Arc::clone(&self.runner.environment().gate);
         (at_failure || self.terminal.is_some()).then(|| Closing { gate: gate(), at_failure })
     }

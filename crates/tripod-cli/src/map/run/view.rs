@@ -20,7 +20,7 @@ impl Run {
         View {
             total: self.read,
             is_total_final: self.batches.is_none(),
-            done: self.summary.commands,
+            done: self.summary.commands + self.summary.skipped,
             failed: self.summary.failed,
             elapsed: self.clock.elapsed(),
             eta: self.eta(),
@@ -35,7 +35,7 @@ impl Run {
         tripod_api::Run {
             total: self.read,
             is_total_final: self.batches.is_none(),
-            done: self.summary.commands,
+            done: self.summary.commands + self.summary.skipped,
             failed: self.summary.failed,
             elapsed_ms: whole_ms(self.clock.elapsed()),
             workload: self.runner.workload(self.eta()),

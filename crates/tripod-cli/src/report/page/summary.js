@@ -3,7 +3,7 @@
 const { totals } = data;
 
 function verdict() {
-  const { commands: ended, failed, unfinished, not_run: notRun } = totals;
+  const { commands: ended, failed, unfinished, not_run: notRun, skipped } = totals;
   const parts = [];
   if (failed) {
     const link = element('a', { href: '#failures' }, `${plural(failed, 'command')} failed`);
@@ -12,7 +12,8 @@ function verdict() {
     parts.push(unfinished || notRun ? '' : '✓ ',
       ended === 1 ? 'The command succeeded.' : `All ${count(ended)} commands that ended succeeded.`);
   }
-  const rest = [[unfinished, 'did not finish'], [notRun, 'not run']].filter(([value]) => value);
+  const rest = [[unfinished, 'did not finish'], [notRun, 'not run'], [skipped, 'skipped']]
+    .filter(([value]) => value);
   if (rest.length) parts.push(` ${rest.map(([value, what]) => `${count(value)} ${what}`).join(', ')}.`);
   if (totals.state === 'killed') parts.push(' The run was killed.');
   if (totals.state === 'running') parts.push(' The run is still active.');

@@ -129,6 +129,7 @@ impl Driver {
             metrics: settings.metrics.clone(),
             delay: Duration::ZERO,
             starts_in_order: false,
+            services: 0,
         };
         let mut driver = Self {
             runner: Runner::start(setup, |text| tracing::warn!("{text}"))?,

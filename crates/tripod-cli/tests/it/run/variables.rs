@@ -1,6 +1,6 @@
 //! The keys for a whole file, and the matrix.
 
-use super::{check_refused, printed, run, write};
+use super::{check_refused, printed, read, run, write};
 use crate::harness::{Bench, run_on, stderr, stdout};
 
 #[test]
@@ -46,8 +46,8 @@ fn a_value_of_a_dotenv_file_is_not_shown_and_its_change_is_noticed() {
     assert_eq!(printed(&bench, tasks, &[]), "7\n");
     write(&bench, ".env", "TOKEN=hunter22");
     assert_eq!(printed(&bench, tasks, &["--resume"]), "8\n");
-    let log = std::fs::read_to_string(bench.path().join(".tripod/runs/1/events.jsonl")).unwrap();
-    assert!(!log.contains("hunter2"));
+    let log = read(&bench, ".tripod/runs/1/events.jsonl");
+    assert!(log.contains("variables_hash") && !log.contains("hunter2"));
 }
 
 const WITH_VARS: &str = r#"

@@ -1,0 +1,82 @@
+//! `--dry-run`: prints the commands that a run would start, and changes nothing.
+
+use std::io::{self, IsTerminal, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::process::ExitCode;
+
+use super::EXIT_FAILED;
+use super::input::Source;
+use super::work::{NamedTask, Work, place_of};
+use crate::console::say;
+use crate::printable::{self, one_line};
+use crate::run_log::event::Skip;
+
+/// Prints each command as a person would type it. On a terminal, hidden characters are escaped.
+pub(super) fn main(work: &Work, source: Source) -> ExitCode {
+    match print_commands(work, source) {
+        Ok(()) => ExitCode::SUCCESS,
+        // The reader has closed its end, such as `head`.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
+        Err(error) => {
+            say(error);
+            ExitCode::from(EXIT_FAILED)
+        }
+    }
+}
+
+fn print_commands(work: &Work, source: Source) -> io::Result<()> {
+    let is_terminal = io::stdout().is_terminal();
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    let skips = skips(work.tasks());
+    let mut batches = source.start()?;
+    let mut number = 0;
+    while let Some(batch) = batches.blocking_recv() {
+        for argument in batch? {
+            number += 1;
+            let text = argument.values.text();
+            if let Some(Some(skip)) = skips.get(place_of(number)) {
+                out.flush()?;
+                say(format_args!("{} is {}", text.display(), skip.in_words()));
+                continue;
+            }
+            let command = work.display(&argument.values, number);
+            let (name, command) = match is_terminal {
+                true => {
+                    let command = printable::command(&command, &['\n', '\t']);
+                    (one_line(text).into(), command)
+                }
+                false => (text.into_owned(), command.as_bytes().into()),
+            };
+            if work.has_names() {
+                out.write_all(&[name.as_bytes(), b": "].concat())?;
+            }
+            out.write_all(&command)?;
+            out.write_all(b"\n")?;
+        }
+    }
+    out.flush()
+}
+
+/// The tasks that would surely be skipped. One that comes after a task that runs is not among them:
+/// that task may change its inputs.
+fn skips(tasks: &[NamedTask]) -> Vec<Option<Skip>> {
+    let mut is_settled = Vec::<bool>::new();
+    for task in tasks {
+        let is_current = || task.tracked.as_ref().is_some_and(|task| task.is_up_to_date());
+        let follows_settled = task.after.iter().all(|needed| is_settled[place_of(*needed)]);
+        is_settled.push(follows_settled && (task.service().is_some() || is_current()));
+    }
+    // For each task, whether one of its dependents runs; `None` if it has none.
+    let mut is_needed = vec![None; tasks.len()];
+    let mut skips = vec![None; tasks.len()];
+    for (place, task) in tasks.iter().enumerate().rev() {
+        skips[place] = match task.service() {
+            Some(_) => (is_needed[place] == Some(false)).then_some(Skip::NotNeeded),
+            None => is_settled[place].then_some(Skip::UpToDate),
+        };
+        for needed in &task.after {
+            *is_needed[place_of(*needed)].get_or_insert(false) |= skips[place].is_none();
+        }
+    }
+    skips
+}

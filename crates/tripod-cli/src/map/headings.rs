@@ -1,0 +1,27 @@
+//! Names the task above its output, on standard error, so that standard output stays as it is.
+
+use std::sync::Arc;
+
+use super::console_writer::ConsoleWriter;
+use crate::printable::one_line;
+
+#[derive(Debug, Default)]
+pub(crate) struct Headings {
+    /// The task that has printed last.
+    last: Option<Arc<str>>,
+    /// Whether its last line has no end.
+    is_in_line: bool,
+}
+
+impl Headings {
+    /// To be called before output of `task` that ends with `end`. May block.
+    pub(crate) fn announce(&mut self, task: &Arc<str>, end: &[u8], stderr: &ConsoleWriter) {
+        if self.last.as_ref() != Some(task) {
+            let line_end = if self.is_in_line { "\n" } else { "" };
+            let heading = console::style(format!("==> {} <==", one_line(&**task)));
+            stderr.write_printable(&format!("{line_end}{}", heading.bold().for_stderr()));
+            self.last = Some(Arc::clone(task));
+        }
+        self.is_in_line = !end.ends_with(b"\n");
+    }
+}

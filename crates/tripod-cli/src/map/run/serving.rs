@@ -1,0 +1,139 @@
+//! What a run does for services: it waits until they are ready, judges their end, and keeps them
+//! from starving their users of memory.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio::sync::oneshot;
+
+use super::super::capture::{Capture, MEMORY_BYTES_MAX};
+use super::super::job::Job;
+use super::super::omission::Cause;
+use super::super::readiness::{Lookout, Probe, Readiness};
+use super::super::services::Phase;
+use super::{Run, Stop};
+use crate::process::reaper::ExitStatus;
+use crate::runner::command::Outcome;
+use crate::runner::{RESERVATION_BYTES_MIN, SPARE_FRACTION};
+
+/// How long a service without a `timeout` may take to get ready.
+const READY_PATIENCE: Duration = Duration::from_secs(60);
+/// The time between SIGTERM and SIGKILL for a service.
+pub(super) const STOP_GRACE: Duration = Duration::from_secs(5);
+
+/// Whether a service has got ready; `None` if its attempt has ended first.
+pub(super) type Probing = BoxFuture<'static, Option<(u64, Result<(), String>)>>;
+
+/// Ties the probe of a service to one attempt.
+pub(super) struct Tie {
+    pub(super) started: oneshot::Sender<()>,
+    /// To be dropped when the attempt has ended.
+    pub(super) alive: oneshot::Sender<()>,
+}
+
+impl Run {
+    /// Begins to wait until `job` is ready, if it is a service.
+    pub(super) fn probe(&mut self, job: &Job, output: &mut Capture) -> Option<Tie> {
+        let number = job.number;
+        let probe = match &self.work.task(number)?.service()?.readiness {
+            Readiness::Started => Probe::None,
+            Readiness::Port(port) => Probe::Port(*port),
+            Readiness::Command(script) => Probe::Command {
+                program: self.work.shell_program(script)?,
+                variables: self.work.variables(number).to_vec(),
+                reaper: self.runner.environment().reaper.clone(),
+            },
+            Readiness::Output(text) => {
+                let (lookout, probe) = Lookout::new(text);
+                output.lookout = Some(Box::new(lookout));
+                probe
+            }
+        };
+        let patience = job.options.timeout.unwrap_or(READY_PATIENCE);
+        let ((started, has_started), (alive, has_ended)) = (oneshot::channel(), oneshot::channel());
+        let ready = async move {
+            has_started.await.ok()?;
+            Some((number, probe.wait(patience).await))
+        };
+        self.probes.push(Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = has_ended => None,
+                ready = ready => ready,
+            }
+        }));
+        Some(Tie { started, alive })
+    }
+
+    pub(super) fn on_probed(&mut self, probed: Option<(u64, Result<(), String>)>) {
+        let is_awaited =
+            |(number, _): &(u64, _)| self.services.phase(*number) == Some(&Phase::Starting);
+        let Some((number, result)) = probed.filter(is_awaited) else { return };
+        if let (Ok(()), Some(service)) = (&result, self.submitted.get(&number)) {
+            self.journal.ready(service.entry);
+            if self.services.stays(number) && !self.options.quiet {
+                let name = self.runner.label(number);
+                self.stderr.line(format!("tripod: {name} is ready; Ctrl-C ends it"));
+            }
+        }
+        self.services.probed(number, result, &mut self.steps);
+    }
+
+    /// The outcome of a command in view of services: one that the run has stopped as planned has
+    /// succeeded, and one that has ended too early has failed.
+    pub(super) fn judge(&self, number: u64, outcome: Outcome) -> Outcome {
+        let was_stopped = outcome == Outcome::Killed || outcome.is_shortage();
+        let reason = match (self.services.phase(number), self.services.obstacle(number)) {
+            (Some(Phase::Retiring), _) if was_stopped => {
+                return Outcome::Exited(ExitStatus::Code(0));
+            }
+            (Some(Phase::Unready(reason)), _) => reason.clone(),
+            _ if self.stop == Some(Stop::Everything) => return outcome,
+            (_, Some(Cause::Failed(service))) if was_stopped => {
+                let name = self.work.task(service).map_or("", |task| &task.name);
+                format!("stopped because the service {name} has failed")
+            }
+            (Some(Phase::Starting), _) if outcome.is_success() => {
+                "it ended before it was ready; a service has to stay in the foreground".to_owned()
+            }
+            (Some(Phase::Ready), _) if outcome.is_success() && !self.services.stays(number) => {
+                "it ended while tasks needed it; a service has to stay in the foreground".to_owned()
+            }
+            (Some(Phase::Ready), _) if outcome == Outcome::OutOfMemory => {
+                "it outgrew its reservation, and the budget had no room; raise `memory`".to_owned()
+            }
+            _ => return outcome,
+        };
+        Outcome::Error(reason)
+    }
+
+    /// Lowers a reservation to what the services leave: they give nothing back while their users
+    /// wait for it.
+    pub(super) fn fit_beside_services(&self, bytes: u64) -> u64 {
+        match self.room_beside_services() {
+            Some(room_bytes) if bytes > room_bytes => {
+                let output_bytes = 2 * MEMORY_BYTES_MAX * self.services.numbers().count();
+                room_bytes.saturating_sub(output_bytes as u64).max(RESERVATION_BYTES_MIN)
+            }
+            _ => bytes,
+        }
+    }
+
+    /// Takes back the waiting commands that no longer fit, since a service has started or grown.
+    /// They are submitted again with less.
+    pub(super) fn withdraw_unfit(&self) {
+        let Some(room_bytes) = self.room_beside_services() else { return };
+        let unfit = self.submitted.iter().filter(|(_, job)| job.reservation_bytes > room_bytes);
+        unfit.for_each(|(number, _)| self.runner.withdraw(*number));
+    }
+
+    /// `None` if no service runs.
+    fn room_beside_services(&self) -> Option<u64> {
+        self.services.numbers().next()?;
+        let running = self.runner.monitor().running().into_iter();
+        let services = running.filter(|command| self.services.phase(command.number).is_some());
+        let held_bytes = services.map(|service| service.reserved_bytes).reduce(|a, b| a + b)?;
+        let commands_bytes = self.limits.budget_bytes - self.limits.budget_bytes / SPARE_FRACTION;
+        Some(commands_bytes.saturating_sub(held_bytes).max(RESERVATION_BYTES_MIN))
+    }
+}

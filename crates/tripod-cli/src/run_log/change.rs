@@ -1,0 +1,66 @@
+//! Why a task with `inputs` or `outputs` was not up to date.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::printable::one_line;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Change {
+    pub(crate) kind: ChangeKind,
+    /// The variable, file or pattern that it is about.
+    pub(crate) name: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ChangeKind {
+    Forced,
+    NoRecord,
+    Command,
+    Variable,
+    InputAdded,
+    InputChanged,
+    InputRemoved,
+    /// A pattern matches no file.
+    InputMissing,
+    OutputChanged,
+    OutputMissing,
+    Unreadable,
+    /// A kind of a later version.
+    #[serde(other)]
+    Other,
+}
+
+impl ChangeKind {
+    pub(crate) fn of(self, name: impl Into<String>) -> Change {
+        Change { kind: self, name: Some(name.into()) }
+    }
+}
+
+impl From<ChangeKind> for Change {
+    fn from(kind: ChangeKind) -> Self {
+        Self { kind, name: None }
+    }
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = one_line(self.name.as_deref().unwrap_or("something"));
+        match self.kind {
+            ChangeKind::Forced => f.write_str("--force was given"),
+            ChangeKind::NoRecord => f.write_str("it is new, or its last run did not succeed"),
+            ChangeKind::Command => f.write_str("its command has changed"),
+            ChangeKind::Variable => write!(f, "the variable {name} has changed"),
+            ChangeKind::InputAdded => write!(f, "the input {name} is new"),
+            ChangeKind::InputChanged => write!(f, "the input {name} has changed"),
+            ChangeKind::InputRemoved => write!(f, "the input {name} is gone"),
+            ChangeKind::InputMissing => write!(f, "no file matches the input {name}"),
+            ChangeKind::OutputChanged => write!(f, "the output {name} has changed"),
+            ChangeKind::OutputMissing => write!(f, "the output {name} is missing"),
+            ChangeKind::Unreadable => write!(f, "cannot read {name}"),
+            ChangeKind::Other => write!(f, "{name} has changed"),
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Tasks that run while others need them.
+
+use std::net::TcpListener;
+use std::process::Output;
+
+use super::{
+    await_message, check_refused, fates, interrupt, printed, read, run, start, why, write,
+};
+use crate::harness::{Bench, Ears, hog, records, send, stderr, stdout, wait};
+
+/// A service that notes its start and its SIGTERM in the file `events`.
+fn service(name: &str, fields: &str) -> String {
+    format!(
+        "[task.{name}]
+        command = '''trap 'echo {name} down >> events; exit' TERM
+            echo {name} up >> events; echo {name} listens >&2; sleep 1000 & wait'''
+        service = true
+        ready = {{ output = 'listens' }}
+        {fields}\n"
+    )
+}
+
+fn task(name: &str, fields: &str) -> String {
+    format!("[task.{name}]\ncommand = 'echo {name} | tee -a events'\n{fields}\n")
+}
+
+fn reason(output: &Output, name: &str) -> String {
+    let record = records(output).into_iter().find(|record| record["argument"] == name);
+    record.unwrap()["reason"].as_str().unwrap_or_default().to_owned()
+}
+
+fn sorted_fates(output: &Output) -> Vec<String> {
+    let mut fates = fates(output);
+    fates.sort();
+    fates
+}
+
+#[test]
+fn services_take_no_job_start_when_needed_and_end_in_reverse() {
+    let bench = Bench::new();
+    let tasks = [
+        service("db", ""),
+        service("cache", "after = 'db'"),
+        service("api", "after = 'cache'"),
+        task("build", ""),
+        task("one", "after = ['api', 'build']"),
+        task("two", "after = ['api', 'one']"),
+        task("clean", "always = true"),
+    ];
+    assert_eq!(printed(&bench, &tasks.concat(), &["-kj1"]), "build\none\ntwo\nclean\n");
+    let events = "build,db up,cache up,api up,one,two,api down,cache down,db down,clean,";
+    assert_eq!(read(&bench, "events").replace('\n', ","), events);
+    assert!(why(&bench, &["one"]).contains(", done at "));
+}
+
+#[test]
+fn the_job_of_a_service_is_not_given_to_other_tasks() {
+    let tasks = service("db", "after = 'alone'")
+        + "[task.alone]\ncommand = 'echo $PARALLEL_JOBSLOT'\nmatrix.n = [1, 2, 3]\nmemory = '1M'";
+    assert_eq!(printed(&Bench::new(), &tasks, &["-j1"]), "1\n1\n1\n");
+}
+
+#[test]
+fn a_service_ends_with_its_last_user_and_not_with_the_run() {
+    let bench = Bench::new();
+    bench.fifo();
+    let tasks = service("db", "").replace(">> events; exit", "> fifo; exit")
+        + &task("test", "after = 'db'")
+        + "[task.later]\ncommand = 'cat fifo'\nafter = 'test'";
+    assert_eq!(printed(&bench, &tasks, &[]), "test\ndb down\n");
+}
+
+#[test]
+fn a_check_is_repeated_in_the_directory_and_environment_of_its_service() {
+    let bench = Bench::new();
+    write(&bench, "sub/tries", "");
+    let tasks = r#"
+        [task.db]
+        command = "exec sleep 1000"
+        service = true
+        ready = 'echo $WORD >> tries; [ $(wc -l < tries) = 3 ]'
+        directory = "sub"
+        env = { WORD = "try" }
+        [task.test]
+        command = "cat sub/tries"
+        after = "db""#;
+    assert_eq!(printed(&bench, tasks, &[]), "try\ntry\ntry\n");
+}
+
+#[test]
+fn a_port_is_ready_when_it_accepts_a_connection() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let port = format!("port={}", listener.local_addr().unwrap().port());
+    let tasks = service("db", "").replace("output = 'listens'", "port = '${port}'");
+    let tasks = format!("vars.port = 0\n{tasks}{}", task("test", "after = 'db'"));
+    assert_eq!(printed(&Bench::new(), &tasks, &["--var", &port]), "test\n");
+    listener.accept().expect("it was asked");
+}
+
+#[test]
+fn a_service_that_never_gets_ready_fails_what_needs_it() {
+    let users = task("test", "after = 'db'") + &task("next", "after = 'test'") + &task("other", "");
+    for (fields, expected) in [
+        ("command = 'sleep 1000'\nready.output = 'up'\ntimeout = '20ms'", "has not printed \"up\""),
+        ("command = 'sleep 1000'\nready = 'sleep 1000'\ntimeout = '20ms'", "not ready after"),
+        ("command = 'true'\nready = 'false'", "it ended before it was ready"),
+        ("command = 'exit 3'\nready = 'false'", "exit code 3"),
+    ] {
+        let tasks = format!("[task.db]\nservice = true\n{fields}\n{users}");
+        let output = run(&Bench::new(), &tasks, &["--json"]);
+        assert_eq!(output.status.code(), Some(1));
+        assert!(reason(&output, "db").contains(expected), "{}", stdout(&output));
+        let others = ["next dependency_failed db", "other succeeded", "test dependency_failed db"];
+        assert_eq!(sorted_fates(&output)[1..], others);
+    }
+}
+
+#[test]
+fn a_service_is_retried_until_it_is_ready() {
+    let tasks = service("db", "retries = 1").replace("trap", "mkdir once && exit 1; trap");
+    assert_eq!(printed(&Bench::new(), &(tasks + &task("test", "after = 'db'")), &[]), "test\n");
+}
+
+#[test]
+fn a_service_that_dies_stops_its_users() {
+    let bench = Bench::new();
+    bench.fifo();
+    let tasks = "
+        [task.db]\ncommand = 'cat fifo'\nservice = true\nretries = 1
+        [task.test]\ncommand = 'echo > fifo; sleep 1000'\nafter = 'db'\nmatrix.n = [1, 2, 3, 4, 5]
+        retries = 1";
+    let output = run(&bench, tasks, &["--json", "-j1"]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(reason(&output, "db").contains("it ended while tasks needed it"));
+    let fates = fates(&output);
+    let stopped = fates.iter().find_map(|fate| fate.strip_suffix(" error").filter(|n| *n != "db"));
+    assert_eq!(reason(&output, stopped.unwrap()), "stopped because the service db has failed");
+    let not_run = fates.iter().filter(|fate| fate.ends_with(" dependency_failed db"));
+    assert_eq!(not_run.count(), 4, "{fates:?}");
+}
+
+#[test]
+fn a_service_starts_only_for_tasks_that_have_to_run() {
+    let bench = Bench::new();
+    write(&bench, "cases", "");
+    let tasks = service("db", "")
+        + &task("seed", "after = 'db'\ninputs = 'cases'")
+        + "[task.test]\ncommand = 'test -e fixed'\nafter = ['db', 'seed']";
+    assert_eq!(run(&bench, &tasks, &[]).status.code(), Some(1));
+    write(&bench, "fixed", "");
+    printed(&bench, &tasks, &["--resume-failed"]);
+    let twice = "db up\nseed\ndb down\ndb up\ndb down\n";
+    assert_eq!(read(&bench, "events"), twice);
+    let resumed = run(&bench, &tasks, &["--resume", "--json"]);
+    assert_eq!(fates(&resumed), ["seed succeeded", "test succeeded", "db not_needed"]);
+    assert_eq!(printed(&bench, &tasks, &["--only", "seed"]), "");
+    assert_eq!(printed(&bench, &tasks, &["--only", "seed", "--dry-run"]), "");
+    assert_eq!(printed(&bench, &tasks, &["--dry-run"]).matches("db: ").count(), 1);
+    assert_eq!(read(&bench, "events"), twice);
+}
+
+#[test]
+fn a_task_does_not_wait_for_memory_that_its_service_holds() {
+    let tasks = service("db", "memory = '60M'") + &task("test", "after = 'db'\nmemory = '90M'");
+    assert_eq!(printed(&Bench::new(), &tasks, &["--mem", "100M", "-j1"]), "test\n");
+    // `large` already waits when the service starts, which has the higher priority.
+    let tasks = [
+        task("first", "memory = '30M'\npriority = 'critical'").replace("echo first", "cat fifo"),
+        task("large", "memory = '90M'"),
+        service("db", "memory = '50M'\npriority = 'high'").replace("up >> events", "up > fifo"),
+        task("test", "after = ['db', 'large']"),
+        task("early", "after = 'db'\nmemory = '1M'"),
+    ];
+    let bench = Bench::new();
+    bench.fifo();
+    let output = printed(&bench, &tasks.concat(), &["--mem", "100M", "-kj2"]);
+    assert_eq!(output, "db up\nlarge\ntest\nearly\n");
+}
+
+#[test]
+fn a_task_that_cannot_fit_beside_its_service_fails() {
+    let task = format!("[task.test]\ncommand = '{} 60 60000'\nafter = 'db'", hog().display());
+    let tasks = service("db", "memory = '30M'") + &task;
+    let output = run(&Bench::new(), &tasks, &["--mem", "48M", "-j1", "--json"]);
+    assert_eq!(fates(&output), ["test out_of_memory", "db succeeded"]);
+}
+
+#[test]
+fn after_ctrl_c_a_service_stays_for_those_that_still_need_it() {
+    let bench = Bench::new();
+    let fifo = bench.fifo();
+    let tasks = service("db", "")
+        + "[task.test]\ncommand = 'mkfifo go; echo up > fifo; cat go >> events'\nafter = 'db'\n"
+        + &task("never", "after = ['db', 'test']")
+        + &task("dump", "after = 'db'\nalways = true");
+    let mut child = start(&bench, &tasks, &[]);
+    Ears::open(&fifo).until_all_are_gone();
+    interrupt(&mut child);
+    write(&bench, "go", "test\n");
+    assert_eq!(wait(child).status.code(), Some(130));
+    assert_eq!(read(&bench, "events"), "db up\ntest\ndump\ndb down\n");
+}
+
+#[test]
+fn a_service_that_is_asked_for_by_name_runs_until_ctrl_c() {
+    let bench = Bench::new();
+    let mut child = start(&bench, &service("db", ""), &["--only", "db"]);
+    await_message(&mut child, "db is ready; Ctrl-C ends it");
+    assert_eq!(read(&bench, "events"), "db up\n");
+    send("-INT", child.id());
+    let output = wait(child);
+    assert_eq!(output.status.code(), Some(130));
+    assert_eq!(read(&bench, "events"), "db up\ndb down\n", "{}", stderr(&output));
+}
+
+#[test]
+fn contradictions_are_refused() {
+    for (fields, part) in [
+        ("ready = 'true'", "`ready` is for services; add service = true"),
+        ("service = true\nready.port = 0", "-:4: task `a`: ready: invalid port \"0\""),
+        ("service = true\nready.url = 'x'", "ready: write a command, { port = 5432 } or"),
+        ("service = true\nalways = true", "a service cannot be `always`"),
+        ("service = true\ninputs = 'x'", "remove `inputs` and `outputs`"),
+    ] {
+        check_refused(&format!("[task.a]\ncommand = 'true'\n{fields}"), &[], &[part]);
+    }
+}
