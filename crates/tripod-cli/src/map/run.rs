@@ -51,6 +51,7 @@ use serving::Probing;
 use submit::Submission;
 
 mod conclusion;
+mod room;
 mod serving;
 mod steps;
 mod stopping;
@@ -458,6 +459,12 @@ impl Run {
                 None => self.pending.add_again(job),
             }
         } else {
+            if finished.outcome == Outcome::OutOfMemory
+                && self.room_beside_services(job.number).is_some()
+            {
+                // It has not had the whole budget, as that outcome says.
+                finished.outcome = Outcome::Error(room::NO_ROOM.to_owned());
+            }
             self.conclude_job(job, finished);
         }
     }
@@ -473,10 +480,7 @@ impl Run {
                 job.attempts -= 1;
                 self.pending.add_again(job);
             }
-            NoResult::Lost(reason) => {
-                let output = self.new_output();
-                self.conclude_job(job, Finished::without_a_run(output, Outcome::Error(reason)));
-            }
+            NoResult::Lost(reason) => self.fail(job, reason),
         }
     }
 

@@ -1,12 +1,11 @@
-//! What a run does for services: it waits until they are ready, judges their end, and keeps them
-//! from starving their users of memory.
+//! What a run does for services: it waits until they are ready, and judges their end.
 
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
-use super::super::capture::{Capture, MEMORY_BYTES_MAX};
+use super::super::capture::Capture;
 use super::super::job::Job;
 use super::super::omission::Cause;
 use super::super::readiness::{Lookout, Probe, Readiness};
@@ -14,7 +13,6 @@ use super::super::services::Phase;
 use super::{Run, Stop};
 use crate::process::reaper::ExitStatus;
 use crate::runner::command::Outcome;
-use crate::runner::{RESERVATION_BYTES_MIN, SPARE_FRACTION};
 
 /// How long a service without a `timeout` may take to get ready.
 const READY_PATIENCE: Duration = Duration::from_secs(60);
@@ -105,35 +103,5 @@ impl Run {
             _ => return outcome,
         };
         Outcome::Error(reason)
-    }
-
-    /// Lowers a reservation to what the services leave: they give nothing back while their users
-    /// wait for it.
-    pub(super) fn fit_beside_services(&self, bytes: u64) -> u64 {
-        match self.room_beside_services() {
-            Some(room_bytes) if bytes > room_bytes => {
-                let output_bytes = 2 * MEMORY_BYTES_MAX * self.services.numbers().count();
-                room_bytes.saturating_sub(output_bytes as u64).max(RESERVATION_BYTES_MIN)
-            }
-            _ => bytes,
-        }
-    }
-
-    /// Takes back the waiting commands that no longer fit, since a service has started or grown.
-    /// They are submitted again with less.
-    pub(super) fn withdraw_unfit(&self) {
-        let Some(room_bytes) = self.room_beside_services() else { return };
-        let unfit = self.submitted.iter().filter(|(_, job)| job.reservation_bytes > room_bytes);
-        unfit.for_each(|(number, _)| self.runner.withdraw(*number));
-    }
-
-    /// `None` if no service runs.
-    fn room_beside_services(&self) -> Option<u64> {
-        self.services.numbers().next()?;
-        let running = self.runner.monitor().running().into_iter();
-        let services = running.filter(|command| self.services.phase(command.number).is_some());
-        let held_bytes = services.map(|service| service.reserved_bytes).reduce(|a, b| a + b)?;
-        let commands_bytes = self.limits.budget_bytes - self.limits.budget_bytes / SPARE_FRACTION;
-        Some(commands_bytes.saturating_sub(held_bytes).max(RESERVATION_BYTES_MIN))
     }
 }

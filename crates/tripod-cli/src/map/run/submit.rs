@@ -13,6 +13,7 @@ use super::super::job::Job;
 use super::super::live::Live;
 use super::super::omission::Cause;
 use super::super::results_dir::ResultFiles;
+use super::room::NO_ROOM;
 use super::serving::STOP_GRACE;
 use super::{Ended, Run, Stop};
 use crate::printable::argument_label;
@@ -34,14 +35,13 @@ impl Run {
         let stdin = match job.stdin.as_ref().map(|block| block.reader()).transpose() {
             Ok(stdin) => stdin,
             Err(error) => {
-                let finished = Finished::without_a_run(
-                    self.new_output(),
-                    Outcome::Error(format!("cannot open its standard input: {error}")),
-                );
-                return self.conclude_job(job, finished);
+                return self.fail(job, format!("cannot open its standard input: {error}"));
             }
         };
         self.runner.reserve(&mut job.need);
+        let Some(reservation_bytes) = self.reservation_for(&job) else {
+            return self.fail(job, NO_ROOM.to_owned());
+        };
         if let Err(error) = self.results.make_room(&job.need) {
             // It would wait for ever for the memory that the output holds.
             self.results.ended(&job.need);
@@ -58,7 +58,6 @@ impl Run {
             let _ = started.map(|started| started.send(()));
         };
         // The job keeps its whole need, so that it reaches the budget if it is doubled often.
-        let reservation_bytes = self.fit_beside_services(job.need.reservation_bytes);
         let mut need = job.need.clone();
         need.reservation_bytes = reservation_bytes;
         match self.runner.submit(spec, &need, output, on_start) {
@@ -77,6 +76,11 @@ impl Run {
                 self.stop(Stop::Everything);
             }
         }
+    }
+
+    /// Ends a job that has no result of its own.
+    pub(super) fn fail(&mut self, job: Job, reason: String) {
+        self.conclude_job(job, Finished::without_a_run(self.new_output(), Outcome::Error(reason)));
     }
 
     fn spec(&self, job: &Job, stdin: Option<File>) -> Spec {
@@ -157,7 +161,7 @@ impl Run {
         (at_failure || self.terminal.is_some()).then(|| Closing { gate: gate(), at_failure })
     }
 
-    pub(super) fn new_output(&self) -> Capture {
+    fn new_output(&self) -> Capture {
         Capture::new(self.runner.tripod().memory().clone())
     }
 }

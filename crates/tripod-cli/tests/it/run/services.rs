@@ -162,7 +162,7 @@ fn a_service_starts_only_for_tasks_that_have_to_run() {
 
 #[test]
 fn a_task_does_not_wait_for_memory_that_its_service_holds() {
-    let tasks = service("db", "memory = '60M'") + &task("test", "after = 'db'\nmemory = '90M'");
+    let tasks = service("db", "memory = '100M'") + &task("test", "after = 'db'\nmemory = '90M'");
     assert_eq!(printed(&Bench::new(), &tasks, &["--mem", "100M", "-j1"]), "test\n");
     // `large` already waits when the service starts, which has the higher priority.
     let tasks = [
@@ -180,10 +180,13 @@ fn a_task_does_not_wait_for_memory_that_its_service_holds() {
 
 #[test]
 fn a_task_that_cannot_fit_beside_its_service_fails() {
-    let task = format!("[task.test]\ncommand = '{} 60 60000'\nafter = 'db'", hog().display());
-    let tasks = service("db", "memory = '30M'") + &task;
-    let output = run(&Bench::new(), &tasks, &["--mem", "48M", "-j1", "--json"]);
-    assert_eq!(fates(&output), ["test out_of_memory", "db succeeded"]);
+    let db = "[task.db]\ncommand = 'exec sleep 1000'\nservice = true\nmemory = '7M'";
+    let tasks = format!("{db}\n[task.test]\ncommand = '{} 20 1000'\nafter = 'db'", hog().display());
+    // With the first budget it cannot even start.
+    for budget in ["7M", "16M"] {
+        let output = run(&Bench::new(), &tasks, &["--mem", budget, "-j1", "--json"]);
+        assert!(reason(&output, "test").contains("the services leave too little"), "{budget}");
+    }
 }
 
 #[test]
