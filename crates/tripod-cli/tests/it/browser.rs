@@ -12,6 +12,18 @@ const PATIENCE_MS: u32 = 60_000;
 /// The browser gets its commands by descriptor 3 and answers by 4.
 const WITH_PIPES: &str = r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null"#;
 
+/// Clicks an element. The page learns of a new address by an event, and draws with the frame after that.
+const CLICK: &str = "(node) => {
+    const before = location.hash;
+    node.click();
+    window.drawn = new Promise((done) => {
+        const draw = () => (document.hidden ? setTimeout : requestAnimationFrame)(() => done());
+        if (location.hash === before) draw();
+        else addEventListener('hashchange', draw, { once: true });
+    });
+    return true;
+}";
+
 /// A page, as the protocol names it.
 #[derive(Clone, Debug)]
 pub(crate) struct Tab(String);
@@ -156,14 +168,16 @@ impl Browser {
         self.until(&format!("document.body.innerText.includes({})", json!(text)));
     }
 
-    /// Clicks the first element of a selector whose text begins so, once it is there.
+    /// Clicks the first element of a selector whose text begins so, once it is there. Returns when the page has drawn
+    /// the effect, or the next click could hit an element of the page that this one leaves.
     #[track_caller]
     pub(crate) fn click(&mut self, selector: &str, text: &str) {
         let (selector, text) = (json!(selector), json!(text));
         let found = format!(
             "[...document.querySelectorAll({selector})].find((node) => node.innerText.startsWith({text}))"
         );
-        self.until(&format!("(() => {{ const node = {found}; node.click(); return true; }})()"));
+        self.until(&format!("({CLICK})({found})"));
+        self.evaluate("window.drawn");
     }
 
     /// Types a value into a field, as if by hand, and leaves it.
