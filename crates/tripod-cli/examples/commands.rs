@@ -28,14 +28,18 @@ use tripod::MetricsCollector;
 use process::supervisor::{self, Role, Signals};
 use runner::Limits;
 use serve::commands::{Attempt, CommandEnd, CommandTask, Commands, Program, Settings};
-use source::{machine, private, process, runner, units, user_dirs};
+use source::{ledger, machine, printable, private, process, runner, text_file, units, user_dirs};
 
 #[path = "../src"]
 mod source {
+    #[allow(unused_imports, reason = "the binary uses more of it")]
+    pub(crate) mod ledger;
     pub(crate) mod machine;
+    pub(crate) mod printable;
     pub(crate) mod private;
     pub(crate) mod process;
     pub(crate) mod runner;
+    pub(crate) mod text_file;
     pub(crate) mod units;
     pub(crate) mod user_dirs;
 }
@@ -76,6 +80,7 @@ fn settings() -> Option<Settings> {
     let jobs: NonZeroUsize = arguments.next()?.parse().ok()?;
     Some(Settings {
         limits: Limits::in_equal_shares(jobs, budget_bytes),
+        ledger: ledger::Settings::load().ok()?,
         folder,
         output_bytes_max: OUTPUT_BYTES_MAX,
         grace: GRACE,

@@ -23,7 +23,9 @@ You can set your own defaults for options of `tripod map` and `tripod run`. The 
   ~/.config/tripod/config.toml       or below $XDG_CONFIG_HOME
 
 In the files, options have the same names as on the command line: task-mem = \"500M\", keep-order = true. \
-On the command line, --no-keep-order switches off a setting.";
+On the command line, --no-keep-order switches off a setting.
+
+The table [share] in the last file has the budget and the resources of the machine: see `tripod share --help`.";
 
 /// Print the settings in force for `tripod map` and `tripod run`.
 #[derive(Debug, Args)]

@@ -2,9 +2,14 @@
 
 use std::fs;
 use std::num::NonZeroUsize;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, getrlimit};
+
+/// The default budget, as a share of the available memory. The rest is for the page cache and for
+/// other programs.
+const DEFAULT_BUDGET_PERCENT: u64 = 80;
 
 /// The number of processors that this process may use; 1 if unknown.
 pub(crate) fn processors() -> NonZeroUsize {
@@ -14,12 +19,44 @@ pub(crate) fn processors() -> NonZeroUsize {
 /// The memory in bytes that is available without swapping, according to /proc/meminfo and the
 /// limits of control groups. `None` if unknown.
 pub(crate) fn available_memory_bytes() -> Option<u64> {
-    let machine = meminfo_available_bytes(&fs::read_to_string("/proc/meminfo").ok()?)?;
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let within_groups =
-        memory_groups(&groups, &mounts).iter().filter_map(|group| group.available_bytes()).min();
-    Some(within_groups.map_or(machine, |group| group.min(machine)))
+    Memory::find().available_bytes()
+}
+
+/// The default budget when so much memory is available.
+pub(crate) fn default_budget_of(available_bytes: u64) -> u64 {
+    available_bytes / 100 * DEFAULT_BUDGET_PERCENT
+}
+
+/// The memory that this process may use, for repeated measurements.
+#[derive(Debug)]
+pub(crate) struct Memory {
+    /// The hierarchies that set a limit.
+    groups: Vec<MemoryGroup>,
+    /// The inode of the control group with the lowest limit.
+    tightest: Option<u64>,
+}
+
+impl Memory {
+    pub(crate) fn find() -> Self {
+        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        let limited = memory_groups(&groups, &mounts)
+            .into_iter()
+            .filter_map(|group| Some((group.tightest()?, group)));
+        let (limits, groups): (Vec<_>, _) = limited.unzip();
+        Self { groups, tightest: limits.into_iter().min().map(|(_, inode)| inode) }
+    }
+
+    /// Identifies the control group that limits the memory; 0 if none does.
+    pub(crate) fn group(&self) -> u64 {
+        self.tightest.unwrap_or(0)
+    }
+
+    /// As [`available_memory_bytes`].
+    pub(crate) fn available_bytes(&self) -> Option<u64> {
+        let machine = meminfo_available_bytes(&fs::read_to_string("/proc/meminfo").ok()?)?;
+        Some(self.groups.iter().filter_map(MemoryGroup::available_bytes).fold(machine, u64::min))
+    }
 }
 
 /// The memory in bytes that this process can still allocate: the available memory, or less under `ulimit -v` or
@@ -50,21 +87,36 @@ pub(crate) struct MemoryGroup {
 impl MemoryGroup {
     /// The memory available within the limits of the group and its ancestors.
     fn available_bytes(&self) -> Option<u64> {
-        let inside = |directory: &&Path| directory.starts_with(&self.mount_point);
-        self.directory.ancestors().take_while(inside).filter_map(|d| self.free_in(d)).min()
+        self.ancestors().filter_map(|directory| self.free_in(directory)).min()
+    }
+
+    /// The lowest limit of the group and its ancestors, and the inode of the outermost one that sets it.
+    fn tightest(&self) -> Option<(u64, u64)> {
+        let limits = self.ancestors().filter_map(|directory| {
+            Some((self.limits_of(directory).into_iter().flatten().min()?, directory))
+        });
+        let (limit_bytes, directory) = limits.min()?;
+        Some((limit_bytes, directory.metadata().ok()?.ino()))
+    }
+
+    fn ancestors(&self) -> impl Iterator<Item = &Path> {
+        self.directory.ancestors().take_while(|directory| directory.starts_with(&self.mount_point))
+    }
+
+    /// The hard limit, and the soft one, above which the kernel slows processes down and reclaims memory.
+    fn limits_of(&self, directory: &Path) -> [Option<u64>; 2] {
+        // No limit is `max` in version 2, and a number close to 2^63 in version 1.
+        let read = |name| read_number(&directory.join(name)).filter(|bytes| *bytes < 1 << 60);
+        match self.unified {
+            true => [read("memory.max"), read("memory.high")],
+            false => [read("memory.limit_in_bytes"), None],
+        }
     }
 
     fn free_in(&self, directory: &Path) -> Option<u64> {
-        let (limit, usage) = match self.unified {
-            true => ("memory.max", "memory.current"),
-            false => ("memory.limit_in_bytes", "memory.usage_in_bytes"),
-        };
-        // No limit is `max` in version 2, and a number close to 2^63 in version 1.
-        let read_limit = |name| read_number(&directory.join(name)).filter(|bytes| *bytes < 1 << 60);
-        let limit = read_limit(limit);
-        // Above this limit, the kernel slows processes down and reclaims memory.
-        let soft_limit = read_limit("memory.high").filter(|_| self.unified);
+        let [limit, soft_limit] = self.limits_of(directory);
         limit.or(soft_limit)?;
+        let usage = if self.unified { "memory.current" } else { "memory.usage_in_bytes" };
         let usage = read_number(&directory.join(usage))?;
         let stat = fs::read_to_string(directory.join("memory.stat")).unwrap_or_default();
         let used = usage.saturating_sub(self.droppable_bytes(&stat));

@@ -31,6 +31,7 @@ mod descriptor;
 mod help;
 #[cfg(feature = "seal")]
 mod key;
+mod ledger;
 mod machine;
 mod manual;
 mod map;
@@ -53,8 +54,10 @@ mod secret;
 #[cfg(feature = "serve")]
 mod serve;
 mod settings;
+mod share;
 #[cfg(feature = "serve")]
 mod socket;
+mod table;
 mod text_file;
 #[cfg(feature = "serve")]
 mod token;
@@ -94,6 +97,15 @@ impl Cli {
     /// Ends the process after `--help` and after usage errors, even if the settings are invalid.
     fn read() -> Result<Self, SettingsError> {
         let mut words: Vec<OsString> = env::args_os().collect();
+        if words.get(1).is_some_and(|verb| verb == SHARE) {
+            // It stands before other commands, so it spares them the time to define all verbs.
+            let verb = share::ShareArgs::augment_args(Command::new(SHARE).bin_name("tripod share"));
+            let matches = verb.max_term_width(100).try_get_matches_from(&words[1..]);
+            let args = matches.and_then(|matches| share::ShareArgs::from_arg_matches(&matches));
+            return Ok(Self {
+                command: Verb::Share(args.unwrap_or_else(|error| refuse(error, &words))),
+            });
+        }
         let mut definition = Self::definition();
         if words.iter().any(|word| word == "-h") {
             definition = definition.mut_subcommand(MAP, help::on_a_screen);
@@ -124,6 +136,7 @@ fn refuse(error: clap::Error, words: &[OsString]) -> ! {
     printable::usage_error(error).exit()
 }
 
+const SHARE: &str = "share";
 /// The verbs whose options can be set.
 const MAP: &str = "map";
 const RUN: &str = "run";
@@ -137,6 +150,7 @@ fn options() -> Command {
 enum Verb {
     Map(Box<map::args::MapArgs>),
     Run(Box<run::RunArgs>),
+    Share(share::ShareArgs),
     Report(report::ReportArgs),
     Replay(replay::ReplayArgs),
     Why(why::WhyArgs),
@@ -179,6 +193,7 @@ fn main() -> ExitCode {
     match cli.command {
         Verb::Map(args) => map::main(*args),
         Verb::Run(args) => run::main(*args),
+        Verb::Share(args) => share::main(args),
         Verb::Report(args) => report::main(&args),
         Verb::Replay(args) => replay::main(&args),
         Verb::Why(args) => why::main(&args),

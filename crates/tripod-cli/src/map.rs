@@ -19,7 +19,7 @@ use crate::process::supervisor;
 use crate::runner::learning::Kind;
 use crate::runner::{self, Limits, RESERVATION_BYTES_MIN};
 use crate::units::Size;
-use crate::{machine, process};
+use crate::{ledger, machine, process};
 use args::misplaced::{Advice, typed};
 use args::{MapArgs, Options, split_lists};
 pub(crate) use freshness::{FileSet, Files, RecordStore, Tracked};
@@ -122,6 +122,8 @@ pub(crate) enum UsageError {
     Log(#[from] RunLogDirError),
     #[error("cannot tell how much memory is available; give a budget with --mem")]
     UnknownMemory,
+    #[error("{0}")]
+    Ledger(String),
 }
 
 /// Runs the verb and returns its exit code.
@@ -160,7 +162,8 @@ pub(crate) fn carry_out(mut plan: Plan) -> ExitCode {
 
 fn prepare(args: MapArgs) -> Result<Plan, UsageError> {
     let MapArgs { words: mut command, lists, pipe, ignored: _, wd, options } = args;
-    let mut limits = limits(&options)?;
+    let ledger = ledger::Settings::load().map_err(UsageError::Ledger)?;
+    let mut limits = limits(&options, &ledger)?;
     let given = split_lists(&mut command);
     let records = pipe.records(lists.count_max(), lists.has_header());
     if records.is_some() && !given.is_empty() {
@@ -182,9 +185,9 @@ fn prepare(args: MapArgs) -> Result<Plan, UsageError> {
         [] => (Template::of_lines(shell), None),
         words => (Template::parse(words, &syntax, shell)?, Some(Kind::of(words))),
     };
-    let work = Work::Map { template, kind, options: options.command_options() };
+    let work = Work::Map { template, kind, options: Box::new(options.command_options(&ledger)?) };
     let advice = Advice::of(&command);
-    Ok(Plan { advice, ..plan(options, limits, work, source, texts, &command)? })
+    Ok(Plan { advice, ..plan(options, limits, ledger, work, source, texts, &command)? })
 }
 
 /// Sets memory aside for blocks: one for each command, and one that is being read.
@@ -234,6 +237,7 @@ fn check_command(command: &[OsString], input: &Input) -> Result<(), UsageError> 
 pub(crate) fn plan(
     options: Options,
     limits: Limits,
+    ledger: ledger::Settings,
     work: Work,
     source: Source,
     texts: Texts,
@@ -250,6 +254,7 @@ pub(crate) fn plan(
         work,
         source,
         limits,
+        ledger,
         metrics_listener,
         log,
         texts,
@@ -296,14 +301,14 @@ fn open_log(options: &Options, command: &[OsString]) -> Result<Option<RunLogDir>
 
 /// # Errors
 /// If the available memory is unknown, or too small for a command.
-pub(crate) fn limits(options: &Options) -> Result<Limits, UsageError> {
+pub(crate) fn limits(options: &Options, ledger: &ledger::Settings) -> Result<Limits, UsageError> {
     let jobs = match options.tty {
         true => NonZeroUsize::MIN,
         false => options.jobs.unwrap_or_else(machine::processors),
     };
     let budget_bytes = match options.mem {
         Some(bytes) => bytes,
-        None => runner::default_budget_bytes().ok_or(UsageError::UnknownMemory)?,
+        None => runner::default_budget_bytes(ledger).ok_or(UsageError::UnknownMemory)?,
     };
     if budget_bytes < RESERVATION_BYTES_MIN {
         return Err(UsageError::BudgetTooSmall { budget_bytes });

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use clap::Args;
 
 use crate::console::{EXIT_USAGE, say, say_lines};
+use crate::ledger;
 use crate::map::args::Options;
 use crate::map::{
     self, NamedTask, Plan, RecordStore, Shell, Source, Syntax, Texts, Tracked, UsageError, Work,
@@ -128,13 +129,19 @@ pub(crate) fn main(args: RunArgs) -> ExitCode {
 
 fn prepare(args: RunArgs) -> Result<Plan, RunError> {
     let RunArgs { file, only, vars, options, .. } = &args;
-    let limits = map::limits(options)?;
+    let ledger = ledger::Settings::load().map_err(UsageError::Ledger)?;
+    let limits = map::limits(options, &ledger)?;
     let text = read(file).map_err(|error| RunError::Read { file: file.clone(), error })?;
     let refused = |problems| RunError::Tasks { file: file.clone(), problems };
     let contents = file::read(&text).map_err(|problem| refused(vec![problem]))?;
     let preamble =
         Preamble::read(&contents.preamble, vars).map_err(|problem| refused(vec![problem]))?;
-    let context = Context { preamble: &preamble, options: options.command_options(), limits };
+    let context = Context {
+        preamble: &preamble,
+        options: options.command_options(&ledger)?,
+        limits,
+        ledger: &ledger,
+    };
     let ordered = tasks(contents.entries, context).map_err(refused)?;
     let ordered = if only.is_empty() {
         ordered
@@ -149,7 +156,7 @@ fn prepare(args: RunArgs) -> Result<Plan, RunError> {
     let work = Work::Tasks { tasks, shell };
     let texts =
         Texts::parse(&options.output, None, &Syntax::default()).map_err(UsageError::from)?;
-    Ok(map::plan(args.options, limits, work, Source::given(names), texts, &command)?)
+    Ok(map::plan(args.options, limits, ledger, work, Source::given(names), texts, &command)?)
 }
 
 fn read(file: &Path) -> Result<String, TextFileError> {

@@ -2,8 +2,9 @@
 //!
 //! The runner decides how much memory to reserve for a command, when to submit it, and whether to
 //! rerun it with more. The scheduler starts it once the memory is free, [`monitor`] enforces its
-//! reservation, [`throttle`] reacts to low system memory, and [`learning`] estimates the memory and
-//! run time of commands. The caller chooses the commands, handles retries and reports results.
+//! reservation, [`throttle`] reacts to low system memory, [`sharing`] agrees with the other commands of
+//! the machine, and [`learning`] estimates the memory and run time of commands. The caller chooses the
+//! commands, handles retries and reports results.
 //!
 //! A process can have only one runner, which owns all its child processes.
 
@@ -15,17 +16,19 @@ use std::time::{Duration, Instant};
 
 use tripod::scheduler::adaptive::Forecast;
 use tripod::{
-    Drain, MetricsCollector, SubmitError, Task, TaskError, TaskScheduler, TaskStatus, Tripod,
+    Drain, MetricsCollector, SubmitError, Task, TaskContext, TaskError, TaskScheduler, TaskStatus,
+    Tripod,
 };
 
-use crate::machine;
 use crate::process::cgroup::CgroupRoot;
 use crate::process::reaper::Reaper;
+use crate::{ledger, machine};
 use command::{Environment, Finished, Outcome, Output, Spec};
 use gate::Gate;
 use learning::Learning;
 use monitor::MemoryMonitor;
 pub(crate) use need::Need;
+use sharing::{Sharing, Wish};
 use slots::Slots;
 use submitted::Submitted;
 use telemetry::Telemetry;
@@ -37,15 +40,13 @@ pub(crate) mod gate;
 pub(crate) mod learning;
 pub(crate) mod monitor;
 mod need;
+mod sharing;
 mod slots;
 mod submitted;
 mod telemetry;
 pub(crate) mod throttle;
 mod workload;
 
-/// The default budget, as a share of the available memory. The rest is for the page cache and for
-/// other programs.
-const DEFAULT_BUDGET_PERCENT: u64 = 80;
 /// The smallest reservation: less than any process needs.
 pub(crate) const RESERVATION_BYTES_MIN: u64 = 1 << 20;
 /// 1 / this of the budget is kept free for output in memory, and for commands that grow between two
@@ -73,9 +74,17 @@ impl Limits {
     }
 }
 
-/// The default budget; `None` if the available memory is unknown.
-pub(crate) fn default_budget_bytes() -> Option<u64> {
-    Some(machine::available_memory_bytes()? / 100 * DEFAULT_BUDGET_PERCENT)
+/// The default budget: that of the ledger, since what its members use now becomes free again. `None` if the available
+/// memory is unknown.
+pub(crate) fn default_budget_bytes(ledger: &ledger::Settings) -> Option<u64> {
+    let own_bytes = machine::default_budget_of(machine::available_memory_bytes()?);
+    let shared_bytes = || {
+        let viewer = ledger::Viewer::new(ledger.clone());
+        viewer
+            .view(|viewer, ledger, _| viewer.budget_bytes(ledger.entries(), ledger.machine()))
+            .ok()
+    };
+    Some(ledger.accounts.then(shared_bytes).flatten().unwrap_or(own_bytes))
 }
 
 /// Why a command has no result.
@@ -115,6 +124,7 @@ pub(crate) struct Setup {
     /// Part of the names of metrics: `map` gives `tripod_map_...`.
     pub(crate) name: &'static str,
     pub(crate) limits: Limits,
+    pub(crate) ledger: ledger::Settings,
     /// How many commands to submit beyond those that run, so that one is always ready.
     pub(crate) queued_max: usize,
     /// Whether to use and update the estimates of earlier runs.
@@ -163,6 +173,7 @@ impl Runner {
         let Setup {
             name,
             limits,
+            ledger,
             queued_max,
             remembers,
             metrics,
@@ -185,7 +196,15 @@ impl Runner {
         let memory = tripod.memory().clone();
         let (slots, gate) = (Slots::default(), Arc::new(Gate::new(delay, starts_in_order)));
         let reaper = Reaper::start()?;
-        let environment = Environment { memory, reaper, monitor, groups, slots, gate };
+        let environment = Environment {
+            memory,
+            reaper,
+            monitor,
+            groups,
+            slots,
+            gate,
+            sharing: Sharing::new(ledger),
+        };
         let room_max = limits.jobs.get().saturating_add(queued_max);
         let available_bytes = machine::available_memory_bytes().unwrap_or(0);
         let throttle = PressureThrottle::new(Instant::now(), limits.jobs, available_bytes);
@@ -252,38 +271,25 @@ impl Runner {
     ) -> Result<impl Future<Output = Result<Finished<O>, NoResult>> + Send + use<O, S>, SubmitError>
     {
         let (number, label) = (spec.number, spec.label.clone());
-        let (priority, timeout) = (spec.priority, spec.timeout);
+        let (priority, wish) = (spec.priority, need.wish(&spec, self.limits));
         let grace = STOP_GRACE + spec.cancel_grace.unwrap_or_default();
         let environment = Arc::clone(&self.environment);
         let slot = Arc::new(Mutex::new(None));
         let result_slot = Arc::clone(&slot);
-        let gate = Arc::clone(&environment.gate);
-        let mut task = Task::with_context(move |context| async move {
-            if !environment.gate.enter().await {
-                return;
-            }
-            on_start(context.memory().map_or(0, |reservation| reservation.bytes()));
-            let finished = command::run(&environment, spec, output, &context).await;
-            *result_slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(finished);
+        let task = Task::with_context(move |context| async move {
+            let finished = run_in_turn(&environment, spec, wish, output, on_start, &context).await;
+            *result_slot.lock().unwrap_or_else(PoisonError::into_inner) = finished;
         })
         .kind(if need.is_service { "service" } else { self.name })
         .priority(priority)
         .memory_bytes(need.reservation_bytes)
         .cancel_grace(grace);
-        if let Some(timeout) = timeout {
-            task = task.timeout(timeout);
-        }
         let handle = self.tripod.submit(task)?;
         self.submitted.add(number, handle.id(), label, need, self.limits);
         Ok(async move {
             let result = handle.await;
             let finished = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
-            let no_result = || match result {
-                // The gate has not let it start.
-                Ok(()) if gate.is_closed() => NoResult::NotRun,
-                result => NoResult::of(result),
-            };
-            finished.ok_or_else(no_result)
+            finished.ok_or_else(|| NoResult::of(result))
         })
     }
 
@@ -297,10 +303,17 @@ impl Runner {
     ) -> RetryDecision {
         self.submitted.remove(number);
         self.telemetry.record(finished, need.expected.as_ref());
-        RetryDecision {
-            is_news: self.learning.note(need, finished),
-            again: self.is_run_again(need, finished),
+        let evicted_at_bytes = self.environment.sharing.take_evicted(number);
+        let is_news = self.learning.note(need, finished);
+        if finished.outcome == Outcome::OutOfMemory {
+            need.killed_at_bytes = finished.memory_peak_bytes.max(evicted_at_bytes);
+            // It has made way for another member of the ledger, and may well fit this run's budget.
+            if evicted_at_bytes.is_some() {
+                need.memory_stops += 1;
+                return RetryDecision { is_news, again: Some(RetryReason::OutOfMemory) };
+            }
         }
+        RetryDecision { is_news, again: self.is_run_again(need, finished) }
     }
 
     fn is_run_again<O>(&mut self, need: &mut Need, finished: &Finished<O>) -> Option<RetryReason> {
@@ -394,15 +407,22 @@ impl Runner {
             return None;
         }
         self.sample_due = now + throttle::SAMPLE_INTERVAL;
-        let reading = Reading::take(self.tripod.memory())?;
         let monitor = &self.environment.monitor;
-        let demand = self.submitted.demand(&monitor.running(), self.limits, self.room_bytes());
+        let running = monitor.running();
+        self.environment.sharing.take_turn(monitor, &running);
+        let reading = Reading::take(self.tripod.memory())?;
+        let demand = self.submitted.demand(&running, self.limits, self.room_bytes());
         self.throttle.sample(now, reading, demand);
         self.throttle.apply(self.tripod.scheduler(), self.name);
         if self.throttle.is_nearly_out(reading, monitor.totals().used_bytes) {
             monitor.make_room();
         }
         self.throttle.shortage().filter(|_| self.throttle.delay().is_zero())
+    }
+
+    /// What the user should know of other members of the ledger, since the last call.
+    pub(crate) fn take_news(&self) -> Vec<String> {
+        self.environment.sharing.take_news()
     }
 
     /// Starts no more commands, and ends the existing ones according to `drain`.
@@ -446,13 +466,38 @@ impl Runner {
     }
 }
 
+/// Runs a command that the scheduler has started, once the ledger and the gate let it; `None` if they never do.
+async fn run_in_turn<O: Output>(
+    environment: &Environment,
+    mut spec: Spec,
+    wish: Wish,
+    output: O,
+    on_start: impl FnOnce(u64),
+    context: &TaskContext,
+) -> Option<Finished<O>> {
+    let place = tokio::select! {
+        biased;
+        place = environment.sharing.enter(wish) => place,
+        () = environment.gate.until_closed() => return None,
+        () = context.cancelled() => return None,
+    };
+    environment.gate.enter().await.then_some(())?;
+    on_start(context.memory().map_or(0, |reservation| reservation.bytes()));
+    Some(match place {
+        Ok(place) => {
+            spec.variables.extend(place.variables());
+            command::run(environment, spec, output, context).await
+        }
+        Err(problem) => Finished::without_a_run(output, Outcome::Error(problem)),
+    })
+}
+
 impl NoResult {
     /// Converts the end of a task that left no result.
     fn of(result: Result<(), TaskError>) -> Self {
         match result {
-            Err(TaskError::Cancelled) => Self::NotRun,
+            Ok(()) | Err(TaskError::Cancelled) => Self::NotRun,
             Err(error) => Self::Lost(format!("{error}, and it could not be stopped")),
-            Ok(()) => Self::Lost("it returned no result".to_owned()),
         }
     }
 }

@@ -30,6 +30,7 @@ use tripod::queue::{DurableQueue, OpenError, QueueError};
 
 use crate::cluster::MemberError;
 use crate::console::{EXIT_USAGE, LogFormat, say};
+use crate::ledger;
 use crate::printable::one_line;
 use crate::process::supervisor::{self, Role, Signals};
 use crate::runner::{self, Limits, RESERVATION_BYTES_MIN, monitor};
@@ -195,6 +196,8 @@ enum ServeError {
     #[error("the memory budget is too small; set --mem to 1M or more")]
     Memory,
     #[error("{0}")]
+    Settings(String),
+    #[error("{0}")]
     Tls(String),
     #[error("cannot start: {0}")]
     System(#[from] io::Error),
@@ -346,8 +349,10 @@ fn create_server(
         None => Tokens::open(&args.directory)?,
     });
     let output = args.directory.join(OUTPUT);
+    let (limits, ledger) = limits(args)?;
     let commands = Commands::start(commands::Settings {
-        limits: limits(args)?,
+        limits,
+        ledger,
         folder: output.clone(),
         output_bytes_max: commands::OUTPUT_BYTES_MAX,
         grace: COMMAND_GRACE,
@@ -501,12 +506,13 @@ fn listener_kind(args: &ServeArgs, has_tokens: bool) -> Result<ListenerKind, Ser
     }
 }
 
-/// The memory and concurrency limits for commands.
-fn limits(args: &ServeArgs) -> Result<Limits, ServeError> {
-    let budget_bytes = args.mem.or_else(runner::default_budget_bytes);
+/// The memory and concurrency limits for commands, and the ledger that they share.
+fn limits(args: &ServeArgs) -> Result<(Limits, ledger::Settings), ServeError> {
+    let ledger = ledger::Settings::load().map_err(ServeError::Settings)?;
+    let budget_bytes = args.mem.or_else(|| runner::default_budget_bytes(&ledger));
     let budget_bytes = budget_bytes.filter(|bytes| *bytes >= RESERVATION_BYTES_MIN);
     let jobs = args.jobs.unwrap_or_else(machine::processors);
-    Ok(Limits::in_equal_shares(jobs, budget_bytes.ok_or(ServeError::Memory)?))
+    Ok((Limits::in_equal_shares(jobs, budget_bytes.ok_or(ServeError::Memory)?), ledger))
 }
 
 fn tls(args: &ServeArgs) -> Result<Option<TlsAcceptor>, ServeError> {

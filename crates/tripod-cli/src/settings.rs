@@ -28,6 +28,7 @@ const PROJECT_FILE: &str = "tripod.toml";
 const PREFIX: &str = "TRIPOD_";
 const VARIABLES: [&str; 6] =
     ["TRIPOD_BROWSER", "TRIPOD_KEYS", "TRIPOD_LOG", "TRIPOD_TASK", "TRIPOD_TOKEN", "TRIPOD_URL"];
+const LEDGER_PREFIXES: [&str; 2] = ["TRIPOD_SHARE", "TRIPOD_USING_"];
 
 /// A value for an option from a file or the environment.
 #[derive(Debug, PartialEq, Eq)]
@@ -96,8 +97,9 @@ fn is_switch(arg: &Arg) -> bool {
 /// [`SettingsError`] if a file cannot be read.
 pub(crate) fn load(options: &Command) -> Result<Vec<Setting>, SettingsError> {
     let mut settings = Vec::new();
-    for path in [user_file(), project_file()].into_iter().flatten() {
-        settings.extend(file::read(&path)?);
+    for (path, of_user) in [(user_file(), true), (project_file(), false)] {
+        settings
+            .extend(path.map(|path| file::read(&path, of_user)).transpose()?.unwrap_or_default());
     }
     settings.extend(settable(options).filter_map(from_environment));
     Ok(settings)
@@ -121,7 +123,11 @@ pub(crate) fn misspelt(options: &Command) -> Vec<String> {
     let known: Vec<String> = settable(options).map(|arg| variable(name_of(arg))).collect();
     let given = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let unknown = given.filter(|name| {
-        name.starts_with(PREFIX) && !known.contains(name) && !VARIABLES.contains(&name.as_str())
+        let is_of_ledger = LEDGER_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+        name.starts_with(PREFIX)
+            && !is_of_ledger
+            && !known.contains(name)
+            && !VARIABLES.contains(&name.as_str())
     });
     let likeness = |name: &str, known: &str| {
         strsim::jaro_winkler(&name[PREFIX.len()..], &known[PREFIX.len()..])

@@ -9,10 +9,12 @@ use std::time::Duration;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 
+use super::UsageError;
 use super::halt::Halt;
 use super::journal::Resume;
 use super::template::{PLACEHOLDERS, Shell};
 use super::work::CommandOptions;
+use crate::ledger::{self, Request};
 use crate::run_log::place::LogPlace;
 use crate::settings::HEADING;
 use crate::units::{parse_duration, parse_jobs, parse_memory, parse_size};
@@ -91,7 +93,7 @@ const RUN_HEADING: &str = "This run";
 pub(crate) struct Options {
     /// Memory budget for all commands together, such as 2G
     ///
-    /// The default is 80% of the available memory.
+    /// The default is 80% of the available memory. All runs on the machine share that, whatever this says.
     #[arg(long, value_name = "SIZE", value_parser = parse_memory, help_heading = HEADING)]
     pub(crate) mem: Option<u64>,
 
@@ -115,6 +117,10 @@ pub(crate) struct Options {
         help_heading = HEADING
     )]
     pub(crate) jobs: Option<NonZeroUsize>,
+
+    /// Give each command N units of a resource from the settings, such as gpu=1; can be repeated
+    #[arg(long = "use", value_name = "NAME=N", hide_short_help = true)]
+    pub(crate) uses: Vec<Request>,
 
     /// The shell for commands of one word, such as bash [default: sh, or bash if functions of bash
     /// are exported]
@@ -259,9 +265,16 @@ impl Options {
     }
 
     /// The defaults for commands that do not set their own options.
-    pub(crate) fn command_options(&self) -> CommandOptions {
+    ///
+    /// # Errors
+    /// If the settings of the `ledger` lack a resource.
+    pub(crate) fn command_options(
+        &self,
+        ledger: &ledger::Settings,
+    ) -> Result<CommandOptions, UsageError> {
         let Self { priority, timeout, retries, .. } = *self;
-        CommandOptions { priority, timeout, retries, memory_bytes: self.task_mem }
+        let uses = ledger.uses(&self.uses).map_err(UsageError::Ledger)?;
+        Ok(CommandOptions { priority, timeout, retries, memory_bytes: self.task_mem, uses })
     }
 }
 
@@ -274,7 +287,7 @@ fn parse_pause(text: &str) -> Result<Duration, String> {
 }
 
 /// It lists the priorities in the help and in its errors.
-fn priority_parser() -> impl TypedValueParser<Value = tripod::Priority> {
+pub(crate) fn priority_parser() -> impl TypedValueParser<Value = tripod::Priority> {
     PossibleValuesParser::new(tripod::Priority::ALL.map(tripod::Priority::as_str))
         .try_map(|name| name.parse::<tripod::Priority>())
 }

@@ -148,12 +148,14 @@ mod tests {
         let (template, kind) =
             (Template::parse(&words, &Syntax::default(), Shell::default()), Kind::of(&words));
         let options = CommandOptions {
+            uses: crate::ledger::Uses::default(),
             priority: Priority::Normal,
             timeout: None,
             retries: 0,
             memory_bytes: None,
         };
-        let work = Work::Map { template: template.unwrap(), kind: Some(kind), options };
+        let work =
+            Work::Map { template: template.unwrap(), kind: Some(kind), options: Box::new(options) };
         let mut backlog = Backlog::new(is_in_order);
         for (number, seconds) in (1..).zip(seconds) {
             let argument = Argument::from(Values::from(OsString::from("x")));

@@ -41,6 +41,7 @@ use super::step::{Effect, Steps};
 use super::texts::Texts;
 use super::work::Work;
 use crate::console::say;
+use crate::ledger;
 use crate::metrics_server::{self, Hosts};
 use crate::process::supervisor::Signals;
 use crate::process::terminal::Terminal;
@@ -72,6 +73,7 @@ pub(crate) struct Plan {
     pub(crate) work: Work,
     pub(crate) source: Source,
     pub(crate) limits: Limits,
+    pub(crate) ledger: ledger::Settings,
     pub(crate) metrics_listener: Option<TcpListener>,
     pub(crate) log: Option<RunLogDir>,
     pub(crate) texts: Texts,
@@ -173,6 +175,7 @@ fn open_terminal() -> io::Result<Arc<Terminal>> {
 fn start_runner(
     options: &Options,
     limits: Limits,
+    ledger: ledger::Settings,
     services: usize,
     stderr: &ConsoleWriter,
 ) -> io::Result<Runner> {
@@ -180,6 +183,7 @@ fn start_runner(
     let setup = Setup {
         name: "map",
         limits,
+        ledger,
         queued_max: QUEUED_MAX,
         remembers: !options.no_learn,
         metrics: MetricsCollector::new(),
@@ -216,7 +220,17 @@ fn start_joblog(path: &Path, resume: Resume, stderr: &ConsoleWriter) -> io::Resu
 
 impl Run {
     async fn start(plan: Plan, signals: OwnedFd) -> io::Result<Self> {
-        let Plan { mut options, work, source, limits, metrics_listener, log, texts, advice } = plan;
+        let Plan {
+            mut options,
+            work,
+            source,
+            limits,
+            ledger,
+            metrics_listener,
+            log,
+            texts,
+            advice,
+        } = plan;
         if options.tty {
             // A question on standard output has to be seen before the answer. The order stays: one runs at a time.
             options.output.ungroup = true;
@@ -228,7 +242,7 @@ impl Run {
         let progress = if has_others { ProgressMode::None } else { options.progress };
         let progress = Progress::new(progress);
         let stderr = ConsoleWriter::start(progress.bar())?;
-        let runner = start_runner(&options, limits, work.services().count(), &stderr)?;
+        let runner = start_runner(&options, limits, ledger, work.services().count(), &stderr)?;
         let dashboard = metrics_listener.map(|at| start_dashboard(at, &options, &runner, &stderr));
         let (journal, previous_run) =
             Journal::start(log, &work, limits, runner.environment(), &stderr)?;
@@ -316,6 +330,10 @@ impl Run {
                     "tripod: system memory is low; no new commands start {shortage}"
                 ));
             }
+            self.runner
+                .take_news()
+                .iter()
+                .for_each(|news| self.stderr.line(format!("tripod: {news}")));
             let wants_input = self.stop.is_none() && self.pending.len() < PENDING_MIN;
             tokio::select! {
                 biased;

@@ -12,6 +12,7 @@ use super::freshness::Tracked;
 use super::readiness::Readiness;
 use super::template::{Shell, Template};
 use super::values::Values;
+use crate::ledger::Uses;
 use crate::run_log::event::Traits;
 use crate::runner::command::Program;
 use crate::runner::learning::Kind;
@@ -25,6 +26,7 @@ pub(crate) struct CommandOptions {
     pub(crate) retries: u32,
     /// The initial reservation, if the user has specified it.
     pub(crate) memory_bytes: Option<u64>,
+    pub(crate) uses: Uses,
 }
 
 #[derive(Debug)]
@@ -33,7 +35,7 @@ pub(crate) enum Work {
         template: Template,
         /// `None` if each command is a program of its own.
         kind: Option<Kind>,
-        options: CommandOptions,
+        options: Box<CommandOptions>,
     },
     /// Sorted by their numbers; dependencies come first.
     Tasks { tasks: Vec<NamedTask>, shell: Shell },
@@ -139,7 +141,7 @@ impl Work {
 
     pub(crate) fn options(&self, number: u64) -> CommandOptions {
         match self {
-            Self::Map { options, .. } => *options,
+            Self::Map { options, .. } => **options,
             Self::Tasks { tasks, .. } => task(tasks, number).options,
         }
     }

@@ -276,23 +276,28 @@ fn wait4(pid: i32) -> Option<Exit> {
         status: ExitStatus::from_raw(status),
         user_time: duration(usage.ru_utime),
         system_time: duration(usage.ru_stime),
-        process_peak_bytes: (usage.ru_maxrss > own_peak_kibibytes())
+        process_peak_bytes: (usage.ru_maxrss > peak_kibibytes(libc::RUSAGE_SELF))
             .then(|| u64::try_from(usage.ru_maxrss).unwrap_or(0) * 1024),
         leaves_group: false,
         wanted_terminal: false,
     })
 }
 
-fn own_peak_kibibytes() -> libc::c_long {
+/// The largest resident set of a single process among the reaped descendants of this one.
+pub(crate) fn largest_child_bytes() -> u64 {
+    u64::try_from(peak_kibibytes(libc::RUSAGE_CHILDREN)).unwrap_or(0) * 1024
+}
+
+fn peak_kibibytes(whose: libc::c_int) -> libc::c_long {
     // SAFETY: all zeroes is a valid value of this plain C struct.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     // SAFETY: the pointer is valid for writing for the length of the call.
-    unsafe { libc::getrusage(libc::RUSAGE_SELF, &raw mut usage) };
+    unsafe { libc::getrusage(whose, &raw mut usage) };
     usage.ru_maxrss
 }
 
 impl ExitStatus {
-    fn from_raw(status: libc::c_int) -> Self {
+    pub(crate) fn from_raw(status: libc::c_int) -> Self {
         if libc::WIFSIGNALED(status) {
             Self::Signal(libc::WTERMSIG(status))
         } else {

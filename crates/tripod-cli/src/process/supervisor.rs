@@ -159,9 +159,9 @@ fn become_subreaper() -> io::Result<()> {
     Ok(set_child_subreaper(Some(getpid()))?)
 }
 
-/// Closes standard input and output, so that other programs see them close when the runner process
-/// ends.
-fn detach_stdio() {
+/// Closes standard input and output, so that other programs see them close when the child that has
+/// them does.
+pub(crate) fn detach_stdio() {
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdin(null.as_fd());
         let _ = rustix::stdio::dup2_stdout(null.as_fd());

@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 use std::fs;
 use std::io::{self, Read};
+use std::time::Duration;
 
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, getpgid, kill_process, kill_process_group, waitid,
@@ -20,6 +21,8 @@ pub(crate) struct Stat {
     pub(crate) is_zombie: bool,
     /// Whether it is stopped by a signal such as SIGSTOP.
     is_stopped: bool,
+    /// The processor time of the process and of the children that it has reaped.
+    ticks: u64,
     threads: u64,
     rss_pages: u64,
 }
@@ -34,6 +37,7 @@ pub(crate) struct TreeUsage {
     pub(crate) pids: Vec<i32>,
     /// Whether any of them is stopped by a signal.
     pub(crate) has_stopped: bool,
+    ticks: u64,
 }
 
 impl TreeUsage {
@@ -74,10 +78,16 @@ impl TreeUsage {
             let Some(stat) = read_stat(pid)? else { continue };
             self.rss_bytes += stat.rss_pages * page_bytes();
             self.has_stopped |= stat.is_stopped;
+            self.ticks += stat.ticks;
             self.pids.push(pid);
             append_children(pid, stat.threads, &mut unvisited)?;
         }
         Ok(())
+    }
+
+    /// The processor time of the processes, including those that they have reaped.
+    pub(crate) fn processor_time(&self) -> Duration {
+        Duration::from_millis(self.ticks * 1000 / rustix::param::clock_ticks_per_second())
     }
 
     /// Sum of the proportional set sizes, in bytes: shared pages count once. `None` if the kernel
@@ -91,7 +101,10 @@ impl TreeUsage {
     pub(crate) fn pss_bytes(&self) -> io::Result<Option<u64>> {
         let mut sum = None;
         for pid in &self.pids {
-            if let Some(bytes) = read_pss(*pid)? {
+            // A process of another user, as below `sudo`, tells its resident size only.
+            let rss_bytes =
+                || Ok::<_, io::Error>(read_stat(*pid)?.map(|stat| stat.rss_pages * page_bytes()));
+            if let Some(bytes) = read_pss(*pid)?.map_or_else(rss_bytes, |bytes| Ok(Some(bytes)))? {
                 sum = Some(sum.unwrap_or(0) + bytes);
             }
         }
@@ -152,6 +165,12 @@ fn kill_all(find: impl Fn() -> Vec<i32>) -> usize {
 /// Whether there is a process `pid` that has not ended.
 pub(crate) fn is_alive(pid: i32) -> bool {
     matches!(read_stat(pid), Ok(Some(stat)) if !stat.is_zombie)
+}
+
+/// Whether this process descends from the process `pid`.
+pub(crate) fn is_ancestor(pid: i32) -> bool {
+    let parent = |pid: &i32| Some(read_stat(*pid).ok()??.parent);
+    std::iter::successors(Some(own_pid()), parent).skip(1).any(|ancestor| ancestor == pid)
 }
 
 /// Sends `signal` to `child`, if it is a child of this process, and to everything below it.
@@ -293,10 +312,11 @@ fn parse_stat(line: &[u8]) -> Option<Stat> {
     let mut fields = rest.split_ascii_whitespace();
     let state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
-    let threads = fields.nth(15)?.parse().ok()?;
+    let ticks = fields.by_ref().skip(9).take(4).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+    let threads = fields.nth(2)?.parse().ok()?;
     let rss_pages = fields.nth(3)?.parse().unwrap_or(0);
     let (is_zombie, is_stopped) = (matches!(state, "Z" | "X"), state == "T");
-    Some(Stat { parent, is_zombie, is_stopped, threads, rss_pages })
+    Some(Stat { parent, is_zombie, is_stopped, ticks, threads, rss_pages })
 }
 
 fn read_pss(pid: i32) -> io::Result<Option<u64>> {
@@ -320,7 +340,10 @@ mod tests {
             b"42 (a) b ) R (x) S 7 42 42 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 3 0 99 1000 555 18";
         let stat = parse_stat(line).expect("a good line");
         let (is_zombie, is_stopped) = (false, false);
-        assert_eq!(stat, Stat { parent: 7, is_zombie, is_stopped, threads: 3, rss_pages: 555 });
+        assert_eq!(
+            stat,
+            Stat { parent: 7, is_zombie, is_stopped, ticks: 26, threads: 3, rss_pages: 555 }
+        );
         let stopped = String::from_utf8_lossy(line).replace(" S ", " T ");
         assert!(parse_stat(stopped.as_bytes()).expect("a good line").is_stopped);
     }

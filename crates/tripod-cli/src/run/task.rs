@@ -11,6 +11,7 @@ use super::ready::Ready;
 use super::value::{self, Pairs, switch, text, texts};
 use super::vars::Scope;
 use super::{matrix, suggest};
+use crate::ledger::{self, Request, Uses};
 use crate::map::{CommandOptions, FileSet, Files, Readiness, Role, Service};
 use crate::runner::{Limits, RESERVATION_BYTES_MIN};
 use crate::units::{Size, parse_duration, parse_size};
@@ -20,6 +21,7 @@ const FIELDS: &[&str] = &[
     "after",
     "priority",
     "memory",
+    "use",
     "timeout",
     "retries",
     "directory",
@@ -40,6 +42,7 @@ pub(super) struct Context<'a> {
     /// The defaults of the command line.
     pub(super) options: CommandOptions,
     pub(super) limits: Limits,
+    pub(super) ledger: &'a ledger::Settings,
 }
 
 /// A task of a file.
@@ -112,6 +115,10 @@ impl Task {
                 problems.push(problem(entry, field, &text));
             }
         }
+        if task.is_service && !fields.iter().any(|field| field.name == "use") {
+            // It would keep the units of `--use` from the tasks that it serves.
+            task.options.uses = Uses::default();
+        }
         if let Some(text) = task.contradiction() {
             problems.push(Problem { line: *line, text: format!("task `{name}`: {text}") });
         }
@@ -141,18 +148,19 @@ impl Task {
             "after" => {
                 (self.after, self.after_line) = (texts(&scope.fill(&field.value))?, field.line)
             }
-            name => self.set_plain(name, &scope.fill(&field.value), context.limits)?,
+            name => self.set_plain(name, &scope.fill(&field.value), context)?,
         }
         Ok(())
     }
 
     /// Sets a field in which the variables are already replaced.
-    fn set_plain(&mut self, name: &str, value: &Value, limits: Limits) -> Result<(), String> {
+    fn set_plain(&mut self, name: &str, value: &Value, context: Context<'_>) -> Result<(), String> {
         match name {
             "priority" => {
                 self.options.priority = text(value)?.parse().map_err(|error| format!("{error}"))?;
             }
-            "memory" => self.options.memory_bytes = Some(memory(&text(value)?, limits)?),
+            "memory" => self.options.memory_bytes = Some(memory(&text(value)?, context.limits)?),
+            "use" => self.options.uses = context.ledger.uses(&requests(value)?)?,
             "timeout" => self.options.timeout = Some(parse_duration(&text(value)?)?),
             "retries" => {
                 let retries = text(value)?;
@@ -228,6 +236,16 @@ impl Task {
 
 fn problem(entry: &Entry, field: &Field, text: &str) -> Problem {
     Problem { line: field.line, text: format!("task `{}`: {}: {text}", entry.name, field.name) }
+}
+
+/// `"gpu=1"`, a list of such, or `{ gpu = 1 }`.
+fn requests(value: &Value) -> Result<Vec<Request>, String> {
+    match value {
+        Value::Object(counts) => {
+            counts.iter().map(|(name, count)| format!("{name}={}", text(count)?).parse()).collect()
+        }
+        value => texts(value)?.iter().map(|request| request.parse()).collect(),
+    }
 }
 
 fn memory(text: &str, limits: Limits) -> Result<u64, String> {

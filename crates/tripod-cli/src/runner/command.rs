@@ -17,9 +17,12 @@ use tokio::net::unix::pipe;
 use tokio::sync::oneshot;
 use tripod::{MemoryManager, Priority, StopReason, TaskContext};
 
+use super::STOP_GRACE;
 use super::gate::Gate;
 use super::monitor::{MARKER, MemoryMonitor, MonitorHandle, Subject, own_marker};
+use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
+use crate::ledger::Uses;
 use crate::process::cgroup::{CgroupRoot, CommandGroup};
 use crate::process::is_shortage;
 use crate::process::reaper::{Child, Exit, ExitStatus, Reaper};
@@ -76,6 +79,7 @@ pub(crate) struct Environment {
     pub(crate) groups: Option<CgroupRoot>,
     pub(crate) slots: Slots,
     pub(crate) gate: Arc<Gate>,
+    pub(crate) sharing: Sharing,
 }
 
 /// A command to run.
@@ -100,6 +104,9 @@ pub(crate) struct Spec {
     /// written.
     pub(crate) joins_streams: bool,
     pub(crate) priority: Priority,
+    /// The resources that it waits for.
+    pub(crate) uses: Uses,
+    /// Counted from its start, not while it waits.
     pub(crate) timeout: Option<Duration>,
     /// The time between SIGTERM and SIGKILL if the command is cancelled; `None` to kill it at once.
     pub(crate) cancel_grace: Option<Duration>,
@@ -386,7 +393,12 @@ async fn follow<O: Output>(
             }
         };
         let Some(exit) = exit else {
-            return Outcome::Error("lost track of the process".to_owned());
+            let problem = if reason.is_some() {
+                "it could not be stopped"
+            } else {
+                "lost track of the process"
+            };
+            return Outcome::Error(problem.to_owned());
         };
         watching.exited();
         if exit.leaves_group || output_open {
@@ -469,11 +481,17 @@ async fn wait_or_stop(
 ) -> (Option<Exit>, Option<StopReason>) {
     let pid = child.pid;
     let exit = &mut child.exit;
-    tokio::select! {
+    let timed_out = async {
+        match spec.timeout {
+            Some(timeout) => tokio::time::sleep(timeout).await,
+            None => std::future::pending().await,
+        }
+    };
+    let reason = tokio::select! {
         exit = &mut *exit => return (exit.ok(), None),
-        () = context.cancelled() => {}
-    }
-    let reason = context.stop_reason();
+        () = context.cancelled() => context.stop_reason(),
+        () = timed_out => Some(StopReason::TimedOut),
+    };
     let grace = match reason {
         Some(StopReason::TimedOut) => Some(spec.cancel_grace.unwrap_or(TERMINATE_GRACE)),
         _ => spec.cancel_grace,
@@ -487,12 +505,14 @@ async fn wait_or_stop(
             return (ended, reason);
         }
     }
-    loop {
+    let given_up = Instant::now() + STOP_GRACE;
+    while Instant::now() < given_up {
         watching.signal(Signal::KILL);
         if let Ok(exit) = tokio::time::timeout(KILL_AGAIN_AFTER, &mut *exit).await {
             return (exit.ok(), reason);
         }
     }
+    (None, reason)
 }
 
 /// Sends SIGTERM to the whole process tree, and waits until its process group has ended. A shell

@@ -50,6 +50,14 @@ impl Gate {
         self.is_closed.load(Ordering::Relaxed)
     }
 
+    /// Waits until it is closed.
+    pub(crate) async fn until_closed(&self) {
+        let closed = self.closed.notified();
+        if !self.is_closed() {
+            closed.await;
+        }
+    }
+
     /// Waits until the caller may start; false if it may not.
     pub(crate) async fn enter(&self) -> bool {
         let closed = self.closed.notified();

@@ -29,11 +29,11 @@ const TOLD_FROM: u32 = 4;
 
 /// A command that has ended.
 #[derive(Debug)]
-struct Measurement {
-    kind: Arc<str>,
-    size_bytes: Option<u64>,
-    ran: Duration,
-    peak_bytes: Option<u64>,
+pub(crate) struct Measurement {
+    pub(crate) kind: Arc<str>,
+    pub(crate) size_bytes: Option<u64>,
+    pub(crate) ran: Duration,
+    pub(crate) peak_bytes: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -81,7 +81,11 @@ impl Learning {
     /// Loads the estimates of earlier runs, if `remembers`; otherwise only this run counts. Calls
     /// `tell` with a message if they cannot be read.
     pub(crate) fn start(remembers: bool, tell: impl FnOnce(String)) -> Self {
-        let file = user_dirs::data().filter(|_| remembers).map(|folder| folder.join(NAME));
+        Self::of_file(user_dirs::data().filter(|_| remembers).map(|folder| folder.join(NAME)), tell)
+    }
+
+    /// Like [`start`](Self::start), with another file.
+    pub(crate) fn of_file(file: Option<PathBuf>, tell: impl FnOnce(String)) -> Self {
         let opened = file.as_ref().map(Learner::open);
         let learner = match opened {
             Some(Ok((learner, opened))) => {
@@ -108,7 +112,7 @@ impl Learning {
         self.forecast_of(&need.kind, need.size_bytes)
     }
 
-    fn forecast_of(&self, kind: &Arc<str>, size_bytes: Option<u64>) -> Option<Forecast> {
+    pub(crate) fn forecast_of(&self, kind: &Arc<str>, size_bytes: Option<u64>) -> Option<Forecast> {
         let profile = profile(kind, size_bytes);
         self.learner.knows(kind).then(|| self.learner.forecast(&profile)).flatten()
     }
@@ -120,7 +124,11 @@ impl Learning {
         }
         let (ran, peak_bytes) = (finished.wall_time, finished.memory_peak_bytes);
         let (kind, size_bytes) = (Arc::clone(&need.kind), need.size_bytes);
-        let measurement = Measurement { kind, size_bytes, ran, peak_bytes };
+        self.add(Measurement { kind, size_bytes, ran, peak_bytes })
+    }
+
+    /// Like [`note`](Self::note), for a command that no runner has run.
+    pub(crate) fn add(&mut self, measurement: Measurement) -> bool {
         measurement.teach(&self.learner);
         if self.file.is_some() && self.measurements.len() < MEASUREMENTS_MAX {
             self.measurements.push(measurement);

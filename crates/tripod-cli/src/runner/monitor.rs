@@ -16,6 +16,7 @@
 //! Commands can grow unnoticed between two samples. To limit that, samples become more frequent as
 //! a growing command approaches its reservation while the budget has little room for more.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
@@ -210,6 +211,38 @@ impl MemoryMonitor {
         }
     }
 
+    /// Keeps the commands with these numbers paused, and no others, unless they exceed the budget.
+    pub(super) fn hold(&self, numbers: &BTreeSet<u64>) {
+        let mut state = self.lock();
+        let mut has_changed = false;
+        for command in &mut state.commands {
+            let is_held = numbers.contains(&command.number);
+            has_changed |= std::mem::replace(&mut command.is_held, is_held) != is_held;
+        }
+        if has_changed {
+            self.hasten(&mut state, Instant::now());
+        }
+    }
+
+    /// Kills a command to be rerun.
+    pub(super) fn evict(&self, number: u64) {
+        let mut guard = self.lock();
+        let State { commands, orphans, .. } = &mut *guard;
+        let running = commands.iter_mut().filter(|command| command.is_held_to_reservation());
+        running
+            .filter(|command| command.number == number)
+            .for_each(|command| command.stop(orphans));
+    }
+
+    /// The processor time of each command so far, by number.
+    pub(super) fn processor_times(&self) -> BTreeMap<u64, Duration> {
+        let state = self.lock();
+        let time = |command: &MonitoredCommand| {
+            Some((command.number, command.tree(&state.orphans).ok()?.processor_time()))
+        };
+        state.commands.iter().filter_map(time).collect()
+    }
+
     /// Pauses or resumes all commands, for Ctrl-Z and `fg`.
     pub(crate) fn set_suspended(&self, suspended: bool) {
         let now = Instant::now();
@@ -329,7 +362,9 @@ impl State {
         let Some(index) = position else { return false };
         let ended = self.commands.remove(index);
         let Some(reservation) = ended.context.memory() else { return false };
-        let paused = || self.commands.iter().filter(|command| command.run_state.is_paused());
+        let paused = || {
+            self.commands.iter().filter(|command| command.run_state.is_paused() && !command.is_held)
+        };
         paused().for_each(|command| command.take_from(reservation));
         paused().next().is_some()
     }

@@ -4,10 +4,14 @@ use std::sync::Arc;
 
 use tripod::scheduler::adaptive::Forecast;
 
+use super::command::Spec;
+use super::sharing::Wish;
 use super::{Limits, RESERVATION_BYTES_MIN};
 
 /// How often to kill a command for memory and double its reservation, before it runs alone.
 const DOUBLINGS_MAX: u32 = 3;
+/// The most that an unknown command asks of the machine's ledger. It can be run again, so this may be too little.
+const GUESS_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Need {
@@ -25,6 +29,8 @@ pub(crate) struct Need {
     pub(crate) reservation_bytes: u64,
     /// Whether it runs beside the commands that use it, and does not count as one of the jobs.
     pub(crate) is_service: bool,
+    /// How much it used when it was last killed for memory.
+    pub(super) killed_at_bytes: Option<u64>,
 }
 
 impl Need {
@@ -50,6 +56,7 @@ impl Need {
             memory_stops,
             reservation_bytes,
             is_service: false,
+            killed_at_bytes: None,
         }
     }
 
@@ -76,6 +83,25 @@ impl Need {
         self.reservation_bytes = had_bytes.saturating_mul(factor).min(budget_bytes);
         self.memory_stops += 1;
         true
+    }
+
+    /// What the command asks of the machine's ledger: what it needs, where its reservation may be a share of the budget.
+    pub(super) fn wish(&self, spec: &Spec, limits: Limits) -> Wish {
+        let learned_bytes = self.expected.map(|expected| expected.memory_bytes.unwrap_or(0));
+        let known_bytes =
+            self.given_bytes.or(learned_bytes).max(self.killed_at_bytes.map(|bytes| 2 * bytes));
+        let guess_bytes = GUESS_BYTES_MAX.min(limits.reservation_bytes / 2);
+        Wish {
+            number: spec.number,
+            need_bytes: known_bytes.unwrap_or(guess_bytes).min(limits.budget_bytes),
+            is_guess: known_bytes.is_none(),
+            expected: self.expected.map(|expected| expected.duration),
+            priority: spec.priority,
+            // A pause would use up its time, take the terminal from the user, or hold up the commands that it serves.
+            may_pause: spec.timeout.is_none() && spec.terminal.is_none() && !self.is_service,
+            may_rerun: !self.is_service,
+            uses: spec.uses,
+        }
     }
 
     /// The known need of the command. An equal share of the budget does not count as known.

@@ -35,7 +35,9 @@ impl Runner {
     fn limit(&self, running: &[Running]) -> Option<String> {
         let (needed, room) = (self.submitted.next_reservation_bytes(running)?, self.room_bytes());
         let jobs = self.limits.jobs.get();
-        if running.len() >= jobs {
+        if let Some(reason) = self.environment.sharing.reason() {
+            Some(reason)
+        } else if running.len() >= jobs {
             Some(format!("the limit is {jobs} at once (--jobs)"))
         } else if needed > room {
             Some(format!(

@@ -2,19 +2,21 @@
 
 use std::path::Path;
 
-use toml::de::{DeTable, DeValue};
+use toml::de::DeTable;
 
 use super::{Origin, Setting, SettingsError};
+use crate::ledger::settings::{TABLE, text_of};
 use crate::text_file::{self, Lines, lookalike};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Reads the settings in a file; their names are checked later.
+/// Reads the settings in a file; their names are checked later. The ledger reads its own table, which only the file
+/// `of_user` may have.
 ///
 /// # Errors
 /// [`SettingsError`] if the file cannot be read, is not valid TOML, or has a list or table as a
 /// value.
-pub(super) fn read(path: &Path) -> Result<Vec<Setting>, SettingsError> {
+pub(super) fn read(path: &Path, of_user: bool) -> Result<Vec<Setting>, SettingsError> {
     let text = text_file::read(path, FILE_BYTES_MAX)
         .map_err(|error| SettingsError::Read { path: path.to_owned(), error })?;
     let lines = Lines::of(&text);
@@ -34,6 +36,13 @@ pub(super) fn read(path: &Path) -> Result<Vec<Setting>, SettingsError> {
         let name = name.get_ref().to_string();
         match text_of(value.get_ref()) {
             Some(value) => settings.push(Setting { name, value: value.into(), origin }),
+            None if name == TABLE && of_user => {}
+            None if name == TABLE => {
+                let problem = format!(
+                    "[{TABLE}] is about the machine, not a project; move it to ~/.config/tripod/config.toml"
+                );
+                return Err(SettingsError::Bad { origin, problem });
+            }
             None => {
                 let problem = format!(
                     "`{name}` is not a single value; write for example mem = \"2G\" or quiet = \
@@ -44,15 +53,4 @@ pub(super) fn read(path: &Path) -> Result<Vec<Setting>, SettingsError> {
         }
     }
     Ok(settings)
-}
-
-/// The value as text, as on the command line.
-fn text_of(value: &DeValue<'_>) -> Option<String> {
-    match value {
-        DeValue::String(text) => Some(text.to_string()),
-        DeValue::Integer(number) => Some(number.to_string()),
-        DeValue::Float(number) => Some(number.to_string()),
-        DeValue::Boolean(is_on) => Some(is_on.to_string()),
-        _ => None,
-    }
 }

@@ -24,6 +24,7 @@ impl Server {
     fn start_on(bench: Bench, budget_mib: u64, jobs: usize) -> Self {
         let mut command = Command::new(example("commands"));
         command.arg("output").args([budget_mib.to_string(), jobs.to_string()]);
+        command.env("TRIPOD_SHARE_DIR", bench.ledger());
         command.current_dir(bench.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let (orders, answers) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());

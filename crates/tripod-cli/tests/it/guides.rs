@@ -49,6 +49,12 @@ const PAGES: &[Page] = &[
         prints: &["publish", "the input text/a.md has changed", "testing release on bsd"],
     },
     Page {
+        name: "share",
+        setup: "printf 'test:\n\t@echo tested in $$TRIPOD_SHARED\n' > Makefile",
+        changes: &[],
+        prints: &["memory: 0 B of ", "GPU 2, licences 0,1", "large on GPU "],
+    },
+    Page {
         name: "seal",
         setup: "
             export TRIPOD_KEYS=colleague
@@ -125,6 +131,7 @@ impl Reader {
         bash.args(["-xeo", "pipefail", "-c", program]).current_dir(self.bench.path());
         let path = std::env::var("PATH").unwrap();
         bash.env("PATH", format!("{}:{path}", home.join("bin").display())).env("HOME", home);
+        bash.env("TRIPOD_SHARE_DIR", self.bench.ledger()).env_remove("TRIPOD_SHARED");
         for name in ["XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_RUNTIME_DIR"] {
             bash.env(name, home);
         }

@@ -58,6 +58,11 @@ impl Bench {
         self.folder.path()
     }
 
+    /// The directory of the ledger.
+    pub(crate) fn ledger(&self) -> PathBuf {
+        self.home().join("ledger")
+    }
+
     /// `tripod map` with `arguments`, in the directory.
     pub(crate) fn map<S: AsRef<std::ffi::OsStr>>(&self, arguments: &[S]) -> Command {
         let mut command = self.tripod("map");
@@ -71,6 +76,11 @@ impl Bench {
         command.arg(verb).current_dir(self.path());
         command.env_remove("TRIPOD_LOG").stdin(Stdio::null());
         command.env("XDG_CONFIG_HOME", self.home()).env("XDG_DATA_HOME", self.home());
+        // Each test has a machine of its own, even if the tests run under `tripod share`.
+        command
+            .env("TRIPOD_SHARE_DIR", self.ledger())
+            .env_remove("TRIPOD_SHARED")
+            .env_remove("MAKEFLAGS");
         heed_signals(&mut command);
         command
     }

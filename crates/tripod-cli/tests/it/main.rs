@@ -45,6 +45,7 @@ mod serve_problems;
 mod serve_schema;
 mod serve_worker;
 mod settings;
+mod share;
 mod signals;
 mod terminal;
 mod text_files;

@@ -105,6 +105,7 @@ impl Run {
             withheld: &[],
             joins_streams: false,
             priority: job.options.priority,
+            uses: job.options.uses,
             // That of a service is for getting ready.
             timeout: job.options.timeout.filter(|_| !is_service),
             cancel_grace: is_service.then_some(STOP_GRACE),

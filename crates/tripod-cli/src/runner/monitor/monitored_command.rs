@@ -38,6 +38,8 @@ pub(super) struct MonitoredCommand {
     /// The processes as of the last sample.
     pub(super) pids: Vec<i32>,
     pub(super) run_state: RunState,
+    /// Whether the ledger of the machine keeps it paused.
+    pub(super) is_held: bool,
 }
 
 /// The life cycle of a command.
@@ -88,6 +90,7 @@ impl MonitoredCommand {
             shared: None,
             pids: Vec::new(),
             run_state: RunState::Running,
+            is_held: false,
         }
     }
 
@@ -120,7 +123,7 @@ impl MonitoredCommand {
     }
 
     /// The processes of the command and their memory, with shared pages counted for each process.
-    fn tree(&self, orphans: &Orphans) -> io::Result<TreeUsage> {
+    pub(super) fn tree(&self, orphans: &Orphans) -> io::Result<TreeUsage> {
         let mut tree = TreeUsage::default();
         if let Phase::Running(pid) = self.phase {
             tree.add_child_tree(pid)?;
@@ -160,7 +163,7 @@ impl MonitoredCommand {
     }
 
     /// Enforces the reservation, which can grow by up to `room_bytes`. Returns whether the command
-    /// fits; otherwise it is paused.
+    /// fits; otherwise it is paused, as is one that is held.
     pub(super) fn enforce_reservation(
         &mut self,
         now: Instant,
@@ -168,7 +171,7 @@ impl MonitoredCommand {
         room_bytes: u64,
     ) -> bool {
         let is_within = self.grow_reservation(room_bytes);
-        if !is_within {
+        if !is_within || self.is_held {
             self.pause(now);
         } else if self.run_state.is_paused() {
             self.resume(now);

@@ -15,6 +15,7 @@ use tripod_api::Workload;
 
 use super::output_log::{self, OutputLog};
 use super::{Attempt, CommandEnd, CommandTask, Ending, Load, Running, Settings};
+use crate::ledger::Uses;
 use crate::process::reaper::ExitStatus;
 use crate::process::tree;
 use crate::runner::command::{Finished, Outcome, Spec};
@@ -124,6 +125,7 @@ impl Driver {
         let setup = Setup {
             name: "serve",
             limits: settings.limits,
+            ledger: settings.ledger.clone(),
             queued_max: QUEUED_MAX,
             remembers: settings.remembers,
             metrics: settings.metrics.clone(),
@@ -154,6 +156,7 @@ impl Driver {
             if let Some(shortage) = self.runner.sample_machine() {
                 tracing::warn!("system memory is low; no new commands start {shortage}");
             }
+            self.runner.take_news().iter().for_each(|news| tracing::info!("{news}"));
             self.report_load();
             if self.stopping.is_some() && self.pending.is_empty() {
                 break;
@@ -385,6 +388,7 @@ impl PendingCommand {
             withheld: &OF_SERVICE,
             joins_streams: command.joins_output,
             priority: command.priority,
+            uses: Uses::default(),
             timeout: command.timeout,
             cancel_grace: Some(grace),
         }

@@ -1,0 +1,39 @@
+//! The ledger: one account of memory, processors and named resources for all commands of a machine.
+//!
+//! `tripod share`, `map`, `run` and `serve` are its **members**. It has no owner: it is a file with an [`Entry`] for
+//! each command, and each member writes only its own entries. A member reads all entries, applies the same [`rules`] as
+//! every other, and acts on its own commands. The kernel releases the lock on an entry when its member ends, however
+//! that happens, and an entry without a lock does not count.
+//!
+//! No member ever waits for a lock, so one that is stopped holds up nobody. Instead, a member **claims** what it wants,
+//! reads the ledger again, and takes the claim back if all does not fit. Of two members that claim at the same time, at
+//! least one sees the other.
+
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
+pub(crate) use entry::{Entry, State};
+pub(crate) use member::Member;
+pub(crate) use resources::{Request, Uses};
+pub(crate) use rules::Ledger;
+pub(crate) use settings::Settings;
+pub(crate) use viewer::Viewer;
+
+mod doorbell;
+mod entry;
+pub(crate) mod label;
+mod member;
+mod nesting;
+pub(crate) mod reason;
+mod resources;
+pub(crate) mod rules;
+mod seat;
+pub(crate) mod settings;
+mod store;
+mod viewer;
+
+/// The time by a clock that all members share, and that nobody can set.
+pub(crate) fn now() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
+}

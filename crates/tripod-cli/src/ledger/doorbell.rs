@@ -1,0 +1,67 @@
+//! How a member that waits is woken: it has a named pipe, to which others write a byte.
+//!
+//! The pipe also tells others about the member. It has no reader once the member has stopped waiting or has ended. And
+//! a byte that stays in it shows that the member is stopped, as by Ctrl-Z.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use super::store::{Belonging, Store, open_pipe};
+
+/// A member that does not answer for so long keeps its place in the queue, but holds up nobody.
+const ABSENT_AFTER: Duration = Duration::from_secs(2);
+
+/// The doorbell of this member.
+#[derive(Debug)]
+pub(super) struct Doorbell(File);
+
+impl Doorbell {
+    pub(super) fn install(store: &Store, member: u64) -> io::Result<Self> {
+        store.create_pipe(member, Belonging::Doorbell).map(Self)
+    }
+
+    pub(super) fn answer(&self) {
+        let _ = (&self.0).read(&mut [0; 4096]);
+    }
+
+    /// Waits until it rings, the member `ahead` stops waiting, or `timeout` has passed.
+    pub(super) fn wait(&self, ahead: Option<&Door>, timeout: Duration) {
+        let mut pipes = vec![PollFd::new(&self.0, PollFlags::IN)];
+        // The writing end of a pipe reports an error once it has no reader (poll(2)).
+        pipes.extend(ahead.map(|door| PollFd::new(&door.0, PollFlags::empty())));
+        let _ = poll(&mut pipes, Timespec::try_from(timeout).ok().as_ref());
+    }
+}
+
+/// The doorbell of another member.
+#[derive(Debug)]
+pub(super) struct Door(File);
+
+impl Door {
+    /// `None` if the member does not wait.
+    pub(super) fn of(store: &Store, member: u64) -> Option<Self> {
+        open_pipe(&store.path(member, Belonging::Doorbell), false).ok().map(Self)
+    }
+
+    pub(super) fn ring(&self) {
+        // The time of the first ring has to stay that of the pipe.
+        if !self.is_ringing() {
+            let _ = (&self.0).write(b"!");
+        }
+    }
+
+    pub(super) fn is_absent(&self) -> bool {
+        let rung = || self.0.metadata().and_then(|pipe| pipe.modified()).ok();
+        // It may have been rung before the clock was set back.
+        let age =
+            |rung: std::time::SystemTime| rung.elapsed().unwrap_or_else(|early| early.duration());
+        self.is_ringing() && rung().is_some_and(|rung| age(rung) > ABSENT_AFTER)
+    }
+
+    fn is_ringing(&self) -> bool {
+        rustix::io::ioctl_fionread(&self.0).is_ok_and(|bytes| bytes > 0)
+    }
+}

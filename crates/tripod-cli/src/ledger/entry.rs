@@ -1,0 +1,274 @@
+//! What the ledger knows of a command, and its record in the file (`docs/formats/share.md`).
+
+use std::time::Duration;
+
+use tripod::Priority;
+
+use super::resources::{Name, Use, Uses};
+
+/// The length of a record. It divides every page size, so the kernel writes a record whole or not at all.
+pub(super) const RECORD_BYTES: usize = 256;
+const CHECKSUM_AT: usize = RECORD_BYTES - 4;
+
+/// Where a command stands.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum State {
+    #[default]
+    Waiting = 1,
+    /// It holds its share, and has yet to see that all fits.
+    Claiming,
+    Running,
+    Paused,
+    /// It is being killed, to run again later.
+    Evicted,
+}
+
+/// A command of a member. Times are those of [`now`](super::now).
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Entry {
+    /// A random number.
+    pub(crate) member: u64,
+    /// The number of the command among those of its member.
+    pub(crate) number: u64,
+    pub(crate) user: u32,
+    pub(crate) pid: u32,
+    /// The control group that limits its memory; 0 for none. Each group has a budget of its own.
+    pub(crate) group: u64,
+    pub(crate) state: State,
+    pub(crate) priority: Priority,
+    pub(crate) arrived: Duration,
+    pub(crate) started: Duration,
+    /// When it last used a processor; zero while the user has stopped it.
+    pub(crate) active: Duration,
+    /// How long it is expected to run.
+    pub(crate) expected: Option<Duration>,
+    /// The budget of its group.
+    pub(crate) budget_bytes: u64,
+    pub(crate) need_bytes: u64,
+    /// The most that it has used recently.
+    pub(crate) peak_bytes: u64,
+    pub(crate) used_bytes: u64,
+    /// Whether its need was neither given nor learned.
+    pub(crate) is_guess: bool,
+    pub(crate) may_pause: bool,
+    pub(crate) may_rerun: bool,
+    /// Whether only its resources count, as for a part of another command.
+    pub(crate) is_nested: bool,
+    /// Whether its member keeps a budget of its own, which is all that counts while it is the only member.
+    pub(crate) has_own_budget: bool,
+    /// Whether its jobserver has handed out all its tokens.
+    pub(crate) wants_tokens: bool,
+    /// How many jobs it may run besides the first.
+    pub(crate) tokens: u16,
+    /// How many more it claims.
+    pub(crate) tokens_claimed: u16,
+    pub(crate) tokens_max: u16,
+    /// How many of its tokens lie in the pipe.
+    pub(crate) tokens_unused: u16,
+    pub(crate) uses: Uses,
+}
+
+/// What a record holds.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Record {
+    Empty,
+    /// It was read while it was written, or it is damaged.
+    Torn,
+    Whole,
+}
+
+impl Record {
+    pub(super) fn check(bytes: &[u8; RECORD_BYTES]) -> Self {
+        let (content, checksum) = bytes.split_at(CHECKSUM_AT);
+        match bytes[0] {
+            0 => Self::Empty,
+            _ if crc32c::crc32c(content).to_le_bytes() == checksum => Self::Whole,
+            _ => Self::Torn,
+        }
+    }
+}
+
+impl Entry {
+    /// Identifies it among all entries.
+    pub(crate) fn id(&self) -> (u64, u64) {
+        (self.member, self.number)
+    }
+
+    pub(super) fn encode(&self) -> [u8; RECORD_BYTES] {
+        let flags = [
+            self.is_guess,
+            self.may_pause,
+            self.may_rerun,
+            self.is_nested,
+            self.has_own_budget,
+            self.wants_tokens,
+        ];
+        let flags = flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag));
+        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        let mut bytes = vec![self.state as u8, self.priority as u8, flags];
+        bytes.extend(
+            [self.tokens, self.tokens_claimed, self.tokens_max, self.tokens_unused]
+                .map(u16::to_le_bytes)
+                .concat(),
+        );
+        bytes.extend([self.user, self.pid].map(u32::to_le_bytes).concat());
+        let times = [self.arrived, self.started, self.active, self.expected.unwrap_or_default()];
+        let sizes = [self.budget_bytes, self.need_bytes, self.peak_bytes, self.used_bytes];
+        let numbers = [self.member, self.number, self.group].into_iter();
+        bytes.extend(numbers.chain(times.map(micros)).chain(sizes).flat_map(u64::to_le_bytes));
+        for used in self.uses.iter() {
+            bytes.extend(used.name.0);
+            bytes.extend([used.count, used.total]);
+            bytes.extend(used.units.to_le_bytes());
+        }
+        let mut record = [0; RECORD_BYTES];
+        record[..bytes.len()].copy_from_slice(&bytes);
+        let checksum = crc32c::crc32c(&record[..CHECKSUM_AT]);
+        record[CHECKSUM_AT..].copy_from_slice(&checksum.to_le_bytes());
+        record
+    }
+
+    /// Reads a [whole](Record::Whole) record. Another user may have written it, so no number can make a sum overflow.
+    pub(super) fn decode(record: &[u8; RECORD_BYTES]) -> Option<Self> {
+        const STATES: [State; 5] =
+            [State::Waiting, State::Claiming, State::Running, State::Paused, State::Evicted];
+        const BYTES_MAX: u64 = 1 << 46;
+        let mut fields = Fields(record);
+        let [state, priority, flags] = fields.next();
+        let flag = |bit: u8| flags >> bit & 1 == 1;
+        let [tokens, tokens_claimed, tokens_max, tokens_unused] =
+            [(); 4].map(|()| u16::from_le_bytes(fields.next()));
+        let [user, pid] = [(); 2].map(|()| u32::from_le_bytes(fields.next()));
+        let mut number = || u64::from_le_bytes(fields.next());
+        let [member, number_of_command, group] = [(); 3].map(|()| number());
+        let [arrived, started, active, expected] =
+            [(); 4].map(|()| Duration::from_micros(number()));
+        let [budget_bytes, need_bytes, peak_bytes, used_bytes] =
+            [(); 4].map(|()| number().min(BYTES_MAX));
+        let uses = Uses([(); Uses::MAX].map(|()| {
+            let (name, [count, total]) = (Name(fields.next()), fields.next());
+            Use { name, count, total, units: u128::from_le_bytes(fields.next()) }
+        }));
+        Some(Self {
+            member,
+            number: number_of_command,
+            user,
+            pid,
+            group,
+            state: STATES.into_iter().find(|known| *known as u8 == state)?,
+            priority: *Priority::ALL.get(usize::from(priority))?,
+            arrived,
+            started,
+            active,
+            expected: Some(expected).filter(|expected| !expected.is_zero()),
+            budget_bytes,
+            need_bytes,
+            peak_bytes,
+            used_bytes,
+            is_guess: flag(0),
+            may_pause: flag(1),
+            may_rerun: flag(2),
+            is_nested: flag(3),
+            has_own_budget: flag(4),
+            wants_tokens: flag(5),
+            tokens,
+            tokens_claimed,
+            tokens_max,
+            tokens_unused,
+            uses,
+        })
+    }
+}
+
+/// The fields of a record that are still to be read.
+struct Fields<'a>(&'a [u8]);
+
+impl Fields<'_> {
+    fn next<const N: usize>(&mut self) -> [u8; N] {
+        let (field, rest) = self.0.split_first_chunk().expect("a record has room for all fields");
+        self.0 = rest;
+        *field
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::ledger::Ledger;
+    use crate::ledger::rules::tests::PLENTY;
+
+    fn sample() -> Entry {
+        let gpu = Use { name: Name::parse("gpu").unwrap(), count: 2, total: 4, units: 0b1010 };
+        Entry {
+            member: 0x0102_0304_0506_0708,
+            number: 9,
+            user: 1000,
+            pid: 4711,
+            group: 77,
+            state: State::Paused,
+            priority: Priority::High,
+            arrived: Duration::from_secs(1),
+            started: Duration::from_secs(2),
+            active: Duration::from_secs(3),
+            expected: Some(Duration::from_secs(4)),
+            budget_bytes: 8 << 30,
+            need_bytes: 1 << 30,
+            peak_bytes: 3 << 20,
+            used_bytes: 2 << 20,
+            is_guess: true,
+            may_rerun: true,
+            wants_tokens: true,
+            tokens: 3,
+            tokens_claimed: 1,
+            tokens_max: 7,
+            tokens_unused: 2,
+            uses: Uses([gpu; Uses::MAX]),
+            ..Entry::default()
+        }
+    }
+
+    // Members of different releases share a file.
+    #[test]
+    fn a_record_has_the_bytes_of_version_1() {
+        let record = sample().encode();
+        let hex: String = record[..141].iter().map(|byte| format!("{byte:02x}")).collect();
+        let expected = "04 02 25  0300 0100 0700 0200  e8030000 67120000
+            0807060504030201 0900000000000000 4d00000000000000
+            40420f0000000000 80841e0000000000 c0c62d0000000000 00093d0000000000
+            0000000002000000 0000004000000000 0000300000000000 0000200000000000
+            67707500000000000000000000000000 02 04 0a000000000000000000000000000000";
+        assert_eq!(hex, expected.split_whitespace().collect::<String>());
+        assert_eq!(
+            (Record::check(&record), Entry::decode(&record)),
+            (Record::Whole, Some(sample()))
+        );
+    }
+
+    #[test]
+    fn half_of_a_new_record_is_noticed() {
+        let mut record = sample().encode();
+        let new = Entry { state: State::Running, used_bytes: 0, ..sample() }.encode();
+        record[..64].copy_from_slice(&new[..64]);
+        assert_eq!(Record::check(&record), Record::Torn);
+        assert_eq!(Record::check(&[0; RECORD_BYTES]), Record::Empty);
+    }
+
+    proptest! {
+        #[test]
+        fn the_rules_bear_whatever_records_say(
+            records in prop::collection::vec((1..=5_u8, prop::collection::vec(prop_oneof![Just(0), Just(255), any::<u8>()], RECORD_BYTES)), 1..6)
+        ) {
+            let entries = records.into_iter().filter_map(|(state, mut bytes)| {
+                (bytes[0], bytes[1]) = (state, 1);
+                Some(Entry { group: 0, ..Entry::decode(&bytes.try_into().ok()?)? })
+            });
+            let ledger = Ledger::new(entries.collect(), PLENTY);
+            ledger.starts();
+            for entry in ledger.entries() {
+                ledger.step(entry.member, true);
+            }
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! What a member runs, and where. It is in a file of its own that only its user can read, never in the ledger.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, Read, Write};
+
+use serde::{Deserialize, Serialize};
+
+use super::store::{Belonging, Store};
+use crate::private;
+
+/// The most characters of each part.
+const CHARACTERS_MAX: usize = 1000;
+const FILE_BYTES_MAX: u64 = 1 << 14;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Label {
+    pub(crate) command: String,
+    pub(crate) directory: String,
+}
+
+impl Label {
+    /// The label of a command with these words, in the working directory.
+    pub(crate) fn here(words: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Self {
+        let cut = |text: &str| text.chars().take(CHARACTERS_MAX).collect::<String>();
+        let words = words.into_iter().take(CHARACTERS_MAX);
+        let words: Vec<String> = words.map(|word| cut(&word.as_ref().to_string_lossy())).collect();
+        let directory = std::env::current_dir().unwrap_or_default();
+        Self { command: cut(&words.join(" ")), directory: cut(&directory.to_string_lossy()) }
+    }
+
+    pub(super) fn write(&self, store: &Store, member: u64) -> io::Result<()> {
+        let path = store.path(member, Belonging::Label);
+        let mut file = private::open_own(&path, File::options().write(true).create(true))?;
+        file.write_all(&serde_json::to_vec(self)?)
+    }
+
+    /// `None` if it is another user's.
+    pub(super) fn read(store: &Store, member: u64) -> Option<Self> {
+        let file = private::open_plain(&store.path(member, Belonging::Label)).ok()?;
+        private::is_own(&file.metadata().ok()?).then_some(())?;
+        let mut bytes = Vec::new();
+        file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+        serde_json::from_slice(&bytes).ok()
+    }
+}

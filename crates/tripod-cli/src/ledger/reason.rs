@@ -1,0 +1,122 @@
+//! Why a command waits or is paused, in words.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::rules::Obstacle;
+use super::{Entry, Ledger, Viewer};
+use crate::printable;
+use crate::units::{Elapsed, Size};
+
+/// The most characters of a command in a message.
+const COMMAND_WIDTH_MAX: usize = 40;
+
+/// Why a command waits, for whom, and for how long.
+#[derive(Debug)]
+pub(crate) struct Reason {
+    pub(crate) obstacle: Obstacle,
+    /// The commands in its way, the one that matters most first.
+    pub(crate) rivals: Vec<Entry>,
+    pub(crate) left: Option<Duration>,
+    need_bytes: u64,
+}
+
+impl Obstacle {
+    /// The word for it in JSON.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Memory { .. } => "memory",
+            Self::Machine { .. } => "machine",
+            Self::Queue => "queue",
+            Self::Resource(_) => "resource",
+        }
+    }
+
+    /// A word or two, to follow "waits for".
+    pub(crate) fn subject(self) -> String {
+        match self {
+            Self::Memory { .. } => "memory".to_owned(),
+            Self::Machine { .. } => "other programs".to_owned(),
+            Self::Queue => "its turn".to_owned(),
+            Self::Resource(name) => name.to_string(),
+        }
+    }
+}
+
+impl Reason {
+    /// The reason of the first waiting command of `member`.
+    pub(crate) fn of_member(ledger: &Ledger, member: u64) -> Option<Self> {
+        let mut own = ledger.queue().filter(|(entry, _)| entry.member == member);
+        let (entry, obstacle) = own.find_map(|(entry, claim)| Some((entry, claim.err()?)))?;
+        Some(Self::new(ledger, entry, obstacle, ledger.starts().get(&entry.id()).copied()))
+    }
+
+    pub(crate) fn new(
+        ledger: &Ledger,
+        entry: &Entry,
+        obstacle: Obstacle,
+        start: Option<Duration>,
+    ) -> Self {
+        let ahead = || ledger.waiters().take_while(|other| other.id() != entry.id());
+        let mut rivals: Vec<Entry> = match obstacle {
+            Obstacle::Memory { .. } | Obstacle::Machine { .. } => {
+                ledger.holders_in(entry.group).copied().collect()
+            }
+            Obstacle::Queue => {
+                ahead().filter(|other| other.group == entry.group).copied().collect()
+            }
+            Obstacle::Resource(name) => {
+                let uses_it = |other: &&Entry| other.uses.iter().any(|used| used.name == name);
+                ledger.holders().chain(ahead()).filter(uses_it).copied().collect()
+            }
+        };
+        if matches!(obstacle, Obstacle::Memory { .. } | Obstacle::Machine { .. }) {
+            rivals.sort_by_key(|rival| std::cmp::Reverse(rival.held_bytes()));
+        }
+        let left = start.map(|start| start.saturating_sub(ledger.machine().now));
+        Self { obstacle, rivals, left, need_bytes: entry.share_bytes() }
+    }
+
+    /// For example `2.0 GiB (1.1 GiB free)`, to follow "waits for".
+    fn what(&self) -> String {
+        let need = Size(self.need_bytes);
+        match self.obstacle {
+            Obstacle::Memory { free_bytes } => format!("{need} ({} free)", Size(free_bytes)),
+            Obstacle::Machine { free_bytes } => {
+                format!("{need} (other programs leave {})", Size(free_bytes))
+            }
+            Obstacle::Queue | Obstacle::Resource(_) => self.obstacle.subject(),
+        }
+    }
+
+    /// For example ``waits about 40.0 s for 2.0 GiB (1.1 GiB free), behind `make` in kernel and 2 more``.
+    pub(crate) fn describe(&self, viewer: &Viewer) -> String {
+        let time = self.left.map(|left| format!(" about {}", Elapsed(left))).unwrap_or_default();
+        let whom = match &self.rivals[..] {
+            [] => String::new(),
+            [one] => format!(", behind {}", name(viewer, one)),
+            [first, rest @ ..] => {
+                format!(", behind {} and {} more", name(viewer, first), rest.len())
+            }
+        };
+        format!("waits{time} for {}{whom}", self.what())
+    }
+}
+
+/// Why `entry` has to make way, to follow "paused" or "stopped".
+pub(crate) fn making_way(viewer: &Viewer, ledger: &Ledger, entry: &Entry) -> String {
+    let others = ledger.holders_in(entry.group).filter(|other| other.id() != entry.id());
+    let whom = others.max_by_key(|other| other.held_bytes()).map(|other| name(viewer, other));
+    let whom = whom.map(|whom| format!(", to leave memory to {whom}")).unwrap_or_default();
+    format!("at {}{whom}", Size(entry.used_bytes))
+}
+
+fn name(viewer: &Viewer, entry: &Entry) -> String {
+    let Some(label) = viewer.label(entry) else {
+        return format!("a command of user {}", entry.user);
+    };
+    let folder = Path::new(&label.directory).file_name().unwrap_or("/".as_ref());
+    let [command, folder] =
+        [label.command.as_ref(), folder].map(|text| printable::label(text, COMMAND_WIDTH_MAX));
+    format!("`{command}` in {folder}")
+}

@@ -1,0 +1,171 @@
+//! Resources with names, such as `gpu` or `licence`: what there is, and what a command uses.
+//!
+//! A resource consists of numbered units, and a unit belongs to one command at a time.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fmt;
+use std::str::FromStr;
+
+/// The most units of a resource: the bits of [`Use::units`].
+pub(super) const UNITS_MAX: usize = 128;
+const NAME_BYTES_MAX: usize = 16;
+
+/// The name of a resource, in lower case, filled up with zeros.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Name(pub(super) [u8; NAME_BYTES_MAX]);
+
+impl Name {
+    /// # Errors
+    /// A description of the problem.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        if text.is_empty() || text.len() > NAME_BYTES_MAX || !is_plain {
+            return Err(format!(
+                "{text:?} is no name of a resource; write up to {NAME_BYTES_MAX} letters, digits or _"
+            ));
+        }
+        let mut name = Self::default();
+        name.0[..text.len()].copy_from_slice(text.to_ascii_lowercase().as_bytes());
+        Ok(name)
+    }
+
+    /// The variable that tells a command its units.
+    fn variable(self) -> String {
+        format!("TRIPOD_USING_{}", self.to_string().to_uppercase())
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let len = self.0.iter().position(|byte| *byte == 0).unwrap_or(NAME_BYTES_MAX);
+        self.0[..len].escape_ascii().fmt(f)
+    }
+}
+
+/// `gpu=2`, or `gpu` for one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Request {
+    name: Name,
+    count: u8,
+}
+
+impl FromStr for Request {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (name, count) = text.split_once('=').unwrap_or((text, "1"));
+        let name = Name::parse(name.trim())?;
+        let count = count
+            .trim()
+            .parse()
+            .ok()
+            .filter(|count| (1..=UNITS_MAX).contains(&usize::from(*count)));
+        let count = count.ok_or_else(|| format!("write {name}=N, with N from 1 to {UNITS_MAX}"))?;
+        Ok(Self { name, count })
+    }
+}
+
+impl Request {
+    /// Whether a command that this process is a part of holds the units already.
+    pub(super) fn is_inherited(&self) -> bool {
+        let units = std::env::var(self.name.variable());
+        units.is_ok_and(|units| units.split(',').count() >= usize::from(self.count))
+    }
+}
+
+/// A command's part of a resource; unused if `count` is 0.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Use {
+    pub(crate) name: Name,
+    pub(crate) count: u8,
+    /// How many units there are.
+    pub(crate) total: u8,
+    /// A bit for each unit that it holds.
+    pub(crate) units: u128,
+}
+
+impl Use {
+    /// The lowest units that are not `taken`, if there are enough.
+    pub(super) fn choose(&self, taken: u128) -> Option<u128> {
+        let all = (0..usize::from(self.total).min(UNITS_MAX)).map(|unit| 1 << unit);
+        let units: u128 = all.filter(|unit| taken & unit == 0).take(self.count.into()).sum();
+        (units.count_ones() == u32::from(self.count)).then_some(units)
+    }
+}
+
+/// All that a command uses.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Uses(pub(super) [Use; Self::MAX]);
+
+impl Uses {
+    pub(super) const MAX: usize = 4;
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Use> {
+        self.0.iter().filter(|used| used.count > 0)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.iter().next().is_none()
+    }
+
+    /// The same request, without units.
+    pub(super) fn released(self) -> Self {
+        Self(self.0.map(|used| Use { units: 0, ..used }))
+    }
+}
+
+/// What there is: the names of the units of each resource.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub(crate) struct Resources(pub(super) BTreeMap<Name, Vec<String>>);
+
+impl Resources {
+    /// Checks requests against what there is. Of two for the same resource, the last counts.
+    ///
+    /// # Errors
+    /// A description of the problem.
+    pub(super) fn uses<'a>(
+        &self,
+        requests: impl Iterator<Item = &'a Request>,
+    ) -> Result<Uses, String> {
+        let counts: BTreeMap<Name, u8> = requests.map(|it| (it.name, it.count)).collect();
+        if counts.len() > Uses::MAX {
+            return Err(format!("a command can use at most {} resources", Uses::MAX));
+        }
+        let mut uses = Uses::default();
+        for (used, (name, count)) in uses.0.iter_mut().zip(counts) {
+            let Some(units) = self.0.get(&name) else {
+                return Err(format!(
+                    "the settings have no resource `{name}`; say how many there are, such as `{name} = 2` \
+                     under [share.resources] in ~/.config/tripod/config.toml"
+                ));
+            };
+            let total = u8::try_from(units.len()).expect("the settings allow no more");
+            if count > total {
+                return Err(format!("{name}={count} can never be free: the settings have {total}"));
+            }
+            *used = Use { name, count, total, units: 0 };
+        }
+        Ok(uses)
+    }
+
+    /// The variables that tell a command which units it has.
+    pub(super) fn variables(&self, uses: &Uses) -> Vec<(OsString, OsString)> {
+        let mut variables = Vec::new();
+        for used in uses.iter() {
+            let all = self.0.get(&used.name).into_iter().flatten().enumerate();
+            let own = all.filter(|(unit, _)| used.units >> unit & 1 == 1);
+            let list = own.map(|(_, name)| name.as_str()).collect::<Vec<_>>().join(",");
+            if used.name.to_string() == "gpu" {
+                variables.push(("CUDA_VISIBLE_DEVICES".into(), list.clone().into()));
+            }
+            variables.push((used.name.variable().into(), list.into()));
+        }
+        variables
+    }
+
+    /// Each resource, and how many units it has.
+    pub(crate) fn totals(&self) -> impl Iterator<Item = (Name, usize)> {
+        self.0.iter().map(|(name, units)| (*name, units.len()))
+    }
+}

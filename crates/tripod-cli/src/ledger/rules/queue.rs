@@ -1,0 +1,154 @@
+//! Who starts next: by priority, then by arrival.
+//!
+//! A command may overtake the first one that waits for memory, but only with memory that this one can do without. So
+//! the first one starts at the latest when all that were ahead of it have ended. Nobody overtakes with a resource that
+//! an earlier command waits for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Ledger, SMALL_FRACTION};
+use crate::ledger::resources::{Name, Uses};
+use crate::ledger::{Entry, State};
+
+/// Why a command waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// Others hold too much of the budget.
+    Memory {
+        free_bytes: u64,
+    },
+    /// The budget has room, but programs outside the ledger use the memory.
+    Machine {
+        free_bytes: u64,
+    },
+    /// It would delay a command that is ahead of it.
+    Queue,
+    Resource(Name),
+}
+
+/// The memory of a control group, while the queue is served.
+struct Group {
+    held_bytes: u64,
+    /// How much the holders are still expected to allocate.
+    promised_bytes: u64,
+    /// Whether a holder can be expected to end.
+    is_active: bool,
+    /// Behind the first command that waits for memory: how much it can do without.
+    spare_bytes: Option<u64>,
+}
+
+/// The state of one pass over the queue.
+struct Pass<'a> {
+    ledger: &'a Ledger,
+    groups: BTreeMap<u64, Group>,
+    taken: BTreeMap<Name, u128>,
+    awaited: BTreeSet<Name>,
+}
+
+impl Ledger {
+    /// Each waiting command, with its claim or the reason why it has to wait.
+    pub(crate) fn queue(&self) -> impl Iterator<Item = (&Entry, Result<Entry, Obstacle>)> {
+        let mut taken = BTreeMap::new();
+        for used in self.holders().flat_map(|holder| holder.uses.iter()) {
+            *taken.entry(used.name).or_default() |= used.units;
+        }
+        let mut pass =
+            Pass { ledger: self, groups: BTreeMap::new(), taken, awaited: BTreeSet::new() };
+        self.waiters().map(move |entry| (entry, pass.serve(entry)))
+    }
+
+    /// The claims of the commands that may start now.
+    pub(crate) fn ready(&self) -> impl Iterator<Item = Entry> {
+        self.queue().filter_map(|(_, claim)| claim.ok())
+    }
+}
+
+impl Pass<'_> {
+    fn serve(&mut self, entry: &Entry) -> Result<Entry, Obstacle> {
+        let now = self.ledger.machine.now;
+        let claim = self.choose_units(entry).and_then(|uses| {
+            let need_bytes = self.reserve(entry)?;
+            Ok(Entry {
+                state: State::Claiming,
+                uses,
+                need_bytes,
+                started: now,
+                active: now,
+                ..*entry
+            })
+        });
+        match &claim {
+            Ok(claim) => claim.uses.iter().for_each(|used| {
+                *self.taken.entry(used.name).or_default() |= used.units;
+            }),
+            Err(_) => self.awaited.extend(entry.uses.iter().map(|used| used.name)),
+        }
+        claim
+    }
+
+    fn choose_units(&self, entry: &Entry) -> Result<Uses, Obstacle> {
+        let mut uses = entry.uses;
+        for used in uses.0.iter_mut().filter(|used| used.count > 0) {
+            // Those ahead may be waiting for the command that a nested one is a part of.
+            let has_turn = entry.is_nested || !self.awaited.contains(&used.name);
+            let units = used.choose(self.taken.get(&used.name).copied().unwrap_or(0));
+            used.units = units.filter(|_| has_turn).ok_or(Obstacle::Resource(used.name))?;
+        }
+        Ok(uses)
+    }
+
+    /// Sets the share of `entry` aside, and returns its need.
+    fn reserve(&mut self, entry: &Entry) -> Result<u64, Obstacle> {
+        let ledger = self.ledger;
+        if ledger.is_exempt(entry) {
+            return Ok(entry.need_bytes);
+        }
+        let group =
+            self.groups.entry(entry.group).or_insert_with(|| Group::of(ledger, entry.group));
+        let free_bytes = entry.budget_bytes.saturating_sub(group.held_bytes);
+        // A guess is no reason to wait for commands that may never end.
+        let makes_do =
+            entry.is_guess && !group.is_active && free_bytes > entry.budget_bytes / SMALL_FRACTION;
+        let need_bytes = if makes_do { entry.need_bytes.min(free_bytes) } else { entry.need_bytes };
+        let share_bytes = Entry { need_bytes, ..*entry }.share_bytes();
+        let (floor_bytes, available_bytes) = ledger.floor_and_available_bytes(entry);
+        let of_machine_bytes = available_bytes.saturating_sub(floor_bytes + group.promised_bytes);
+        let obstacle = if share_bytes > free_bytes {
+            Obstacle::Memory { free_bytes }
+        } else if share_bytes > of_machine_bytes && group.is_active {
+            Obstacle::Machine { free_bytes: of_machine_bytes }
+        } else if group.spare_bytes.is_some_and(|spare_bytes| share_bytes > spare_bytes) {
+            Obstacle::Queue
+        } else {
+            group.add(share_bytes);
+            return Ok(need_bytes);
+        };
+        group.spare_bytes.get_or_insert_with(|| {
+            let overtakers = ledger
+                .holders_in(entry.group)
+                .filter(|other| other.rank() > entry.rank() && other.started >= entry.arrived);
+            let overtaken_bytes: u64 = overtakers.map(Entry::held_bytes).sum();
+            entry.budget_bytes.saturating_sub(share_bytes + overtaken_bytes)
+        });
+        Err(obstacle)
+    }
+}
+
+impl Group {
+    fn of(ledger: &Ledger, group: u64) -> Self {
+        let holders = || ledger.holders_in(group);
+        Self {
+            held_bytes: holders().map(Entry::held_bytes).sum(),
+            promised_bytes: holders().map(|entry| entry.held_bytes() - entry.used_bytes).sum(),
+            is_active: holders().any(|entry| !entry.is_idle(ledger.machine.now)),
+            spare_bytes: None,
+        }
+    }
+
+    fn add(&mut self, share_bytes: u64) {
+        self.held_bytes += share_bytes;
+        self.promised_bytes += share_bytes;
+        self.is_active = true;
+        self.spare_bytes = self.spare_bytes.map(|spare_bytes| spare_bytes - share_bytes);
+    }
+}

@@ -1,0 +1,226 @@
+//! The rules, case by case. Sizes are in MiB, and the budget is 1,600.
+
+use super::*;
+use crate::ledger::resources::{Name, Use, Uses};
+
+const MIB: u64 = 1 << 20;
+const NOW: Duration = Duration::from_secs(1000);
+
+pub(crate) const PLENTY: Machine =
+    Machine { now: NOW, group: 0, available_bytes: 1 << 40, jobs: 8 };
+
+/// A waiting command. Members with lower numbers have come earlier.
+pub(super) fn waits(member: u64, need: u64) -> Entry {
+    let entry = Entry {
+        budget_bytes: 1600 * MIB,
+        may_pause: true,
+        tokens_max: u16::MAX,
+        ..Entry::default()
+    };
+    Entry { member, arrived: Duration::from_secs(member), need_bytes: need * MIB, ..entry }
+}
+
+fn runs(member: u64, need: u64, used: u64) -> Entry {
+    let (started, used_bytes) = (Duration::from_secs(900 + member), used * MIB);
+    Entry { state: State::Running, started, active: NOW, used_bytes, ..waits(member, need) }
+}
+
+fn idle(entry: Entry) -> Entry {
+    Entry { active: NOW - 2 * IDLE_AFTER, ..entry }
+}
+
+pub(super) fn with_gpus(count: u8, units: u128, entry: Entry) -> Entry {
+    let mut uses = Uses::default();
+    uses.0[0] = Use { name: Name::parse("gpu").unwrap(), count, total: 2, units };
+    Entry { uses, ..entry }
+}
+
+fn available(mib: u64) -> Machine {
+    Machine { available_bytes: mib * MIB, ..PLENTY }
+}
+
+/// What each waiting command is told.
+#[track_caller]
+fn check_queue(machine: Machine, entries: &[Entry], expected: &[&str]) {
+    let ledger = Ledger::new(entries.to_vec(), machine);
+    let told: Vec<_> =
+        ledger.queue().map(|(_, claim)| claim.map_or_else(Obstacle::name, |_| "starts")).collect();
+    assert_eq!(told, expected);
+}
+
+/// The entries after each member has taken its turn.
+fn settled(machine: Machine, entries: &[Entry]) -> Vec<Entry> {
+    let mut entries = entries.to_vec();
+    for at in 0..entries.len() {
+        while let Some(next) =
+            Ledger::new(entries.clone(), machine).step(entries[at].member, true).pop()
+        {
+            entries[at] = next;
+        }
+    }
+    entries
+}
+
+#[track_caller]
+fn check_states(machine: Machine, entries: &[Entry], expected: &[State]) {
+    assert_eq!(
+        settled(machine, entries).iter().map(|entry| entry.state).collect::<Vec<_>>(),
+        expected
+    );
+}
+
+#[test]
+fn commands_start_while_their_shares_fit() {
+    check_queue(
+        PLENTY,
+        &[waits(1, 800), waits(2, 800), waits(3, 1)],
+        &["starts", "starts", "memory"],
+    );
+    check_queue(PLENTY, &[runs(1, 100, 1000), waits(2, 601)], &["memory"]);
+    check_queue(PLENTY, &[runs(1, 50, 50), waits(2, 99_999)], &["starts"]);
+    let urgent = Entry { priority: tripod::Priority::High, ..waits(2, 900) };
+    check_states(PLENTY, &[waits(1, 900), urgent], &[State::Waiting, State::Running]);
+}
+
+#[test]
+fn small_commands_overtake_only_with_what_the_first_can_do_without() {
+    let (old, large) = (runs(1, 600, 0), waits(2, 1200));
+    check_queue(
+        PLENTY,
+        &[old, large, waits(3, 300), waits(4, 300), waits(5, 100)],
+        &["memory", "starts", "queue", "starts"],
+    );
+    check_queue(PLENTY, &[old, large, runs(3, 300, 0), waits(4, 300)], &["memory", "queue"]);
+}
+
+#[test]
+fn other_programs_delay_a_start_only_while_a_command_can_end() {
+    check_queue(available(900), &[runs(1, 500, 200), waits(2, 400)], &["starts"]);
+    check_queue(available(899), &[runs(1, 500, 200), waits(2, 400)], &["machine"]);
+    check_queue(available(1), &[idle(runs(1, 500, 200)), waits(2, 400)], &["starts"]);
+}
+
+#[test]
+fn a_guess_takes_half_at_most_and_does_not_wait_for_idle_commands() {
+    let guess = |member| Entry { is_guess: true, ..waits(member, 2048) };
+    check_queue(PLENTY, &[guess(1), guess(2), guess(3)], &["starts", "starts", "memory"]);
+    check_queue(PLENTY, &[runs(1, 1200, 0), guess(2)], &["memory"]);
+    check_states(PLENTY, &[idle(runs(1, 1200, 0)), guess(2)], &[State::Running; 2]);
+}
+
+#[test]
+fn each_control_group_has_its_own_memory_and_all_share_the_resources() {
+    let elsewhere = with_gpus(2, 0b11, Entry { group: 7, ..runs(1, 1500, 0) });
+    check_queue(
+        PLENTY,
+        &[elsewhere, with_gpus(1, 0, waits(2, 1)), waits(3, 1500)],
+        &["resource", "starts"],
+    );
+}
+
+#[test]
+fn nobody_but_a_nested_command_overtakes_with_a_resource() {
+    let (holder, both, one) = (
+        with_gpus(1, 0b01, runs(1, 1500, 0)),
+        with_gpus(2, 0, waits(2, 1)),
+        with_gpus(1, 0, waits(3, 500)),
+    );
+    check_queue(PLENTY, &[holder, both, one], &["resource", "resource"]);
+    let after = settled(PLENTY, &[holder, both, Entry { is_nested: true, ..one }]);
+    assert_eq!((after[2].state, after[2].uses.0[0].units), (State::Running, 0b10));
+}
+
+#[test]
+fn a_run_that_is_alone_keeps_to_its_own_budget() {
+    let of_run = |number, entry| Entry { member: 1, number, has_own_budget: true, ..entry };
+    let run =
+        [of_run(1, runs(1, 1000, 1000)), of_run(2, runs(2, 1000, 1000)), of_run(3, waits(3, 1000))];
+    check_queue(PLENTY, &run, &["starts"]);
+    assert!(Ledger::new(run.to_vec(), PLENTY).enforce(1).is_empty());
+    let with_rival = [&run[..], &[runs(9, 1, 1)]].concat();
+    check_queue(PLENTY, &with_rival, &["memory"]);
+    assert_eq!(Ledger::new(with_rival, PLENTY).enforce(1)[0].state, State::Paused);
+}
+
+#[test]
+fn what_outgrows_its_share_gets_what_is_free_and_then_the_youngest_is_paused() {
+    use State::{Paused, Running};
+    check_states(PLENTY, &[runs(1, 800, 100), runs(2, 100, 600)], &[Running, Running]);
+    check_states(PLENTY, &[runs(1, 800, 100), runs(2, 100, 601)], &[Running, Paused]);
+    check_states(
+        PLENTY,
+        &[runs(1, 100, 1000), runs(2, 400, 300), runs(3, 200, 200)],
+        &[Running; 3],
+    );
+    check_states(
+        PLENTY,
+        &[runs(1, 100, 1001), runs(2, 400, 300), runs(3, 200, 200)],
+        &[Running, Running, Paused],
+    );
+    let editor = Entry { may_pause: false, ..runs(3, 200, 200) };
+    check_states(
+        PLENTY,
+        &[runs(1, 100, 1001), runs(2, 400, 400), editor],
+        &[Running, Paused, Running],
+    );
+}
+
+#[test]
+fn a_paused_command_goes_on_when_there_is_room_or_nobody_works() {
+    use State::{Paused, Running};
+    let paused = |used| Entry { state: Paused, ..runs(2, 100, used) };
+    check_states(PLENTY, &[runs(1, 800, 0), paused(551)], &[Running, Paused]);
+    check_states(PLENTY, &[runs(1, 800, 0), paused(550)], &[Running, Running]);
+    check_states(PLENTY, &[idle(runs(1, 800, 0)), paused(900)], &[Running, Running]);
+    check_states(PLENTY, &[paused(9999)], &[Running]);
+}
+
+#[test]
+fn only_a_command_that_allows_it_is_evicted_and_never_the_oldest() {
+    use State::{Evicted, Paused, Running};
+    let rerun = |entry| Entry { may_rerun: true, ..entry };
+    let [a, b, c] = [1, 2, 3].map(|member| runs(member, 100, 600));
+    check_states(PLENTY, &[a, b, c], &[Running, Paused, Paused]);
+    check_states(PLENTY, &[rerun(a), b, c], &[Running, Paused, Paused]);
+    check_states(PLENTY, &[a, rerun(b), c], &[Running, Evicted, Paused]);
+    check_states(PLENTY, &[a, rerun(b), rerun(c)], &[Running, Paused, Evicted]);
+}
+
+#[test]
+fn a_machine_that_is_short_brakes_all_but_the_oldest() {
+    use State::{Evicted, Paused, Running};
+    let all =
+        [runs(1, 200, 200), runs(2, 200, 200), Entry { may_rerun: true, ..runs(3, 200, 200) }];
+    check_states(available(200), &all, &[Running; 3]);
+    check_states(available(199), &all, &[Running, Paused, Paused]);
+    check_states(available(49), &all, &[Running, Paused, Evicted]);
+}
+
+#[test]
+fn builds_divide_the_processors() {
+    let wants = |member, tokens| Entry { wants_tokens: true, tokens, ..runs(member, 1, 1) };
+    let allowed = |entries: &[Entry]| {
+        let ledger = Ledger::new(entries.to_vec(), PLENTY);
+        entries.iter().map(|entry| ledger.tokens_allowed(entry)).collect::<Vec<_>>()
+    };
+    assert_eq!(settled(PLENTY, &[wants(1, 0)])[0].tokens, 7);
+    assert_eq!(allowed(&[wants(1, 7), wants(2, 0)]), [3, 0]);
+    assert_eq!(settled(PLENTY, &[wants(1, 3), wants(2, 0)])[1].tokens, 3);
+    assert_eq!(allowed(&(1..=8).map(|member| wants(member, 0)).collect::<Vec<_>>()), [0; 8]);
+    assert_eq!(allowed(&[wants(1, 0), idle(runs(2, 1, 1))])[0], 7, "an editor is no job");
+    assert_eq!(allowed(&[Entry { tokens_max: 3, ..wants(1, 0) }]), [3]);
+    assert_eq!(allowed(&[Entry { used_bytes: 1401 * MIB, ..wants(1, 7) }]), [0], "memory is tight");
+}
+
+#[test]
+fn starts_are_forecast_as_far_as_durations_are_known() {
+    let takes = |seconds, entry| Entry { expected: Some(Duration::from_secs(seconds)), ..entry };
+    let entries =
+        [takes(109, runs(1, 900, 0)), takes(50, waits(2, 900)), waits(3, 900), waits(4, 900)];
+    let starts = Ledger::new(entries.to_vec(), PLENTY).starts();
+    let left: Vec<_> =
+        starts.into_iter().map(|((member, _), start)| (member, (start - NOW).as_secs())).collect();
+    assert_eq!(left, [(2, 10), (3, 60)]);
+    let overdue = [takes(1, runs(1, 900, 0)), waits(2, 900)];
+    assert!(Ledger::new(overdue.to_vec(), PLENTY).starts().is_empty());
+}

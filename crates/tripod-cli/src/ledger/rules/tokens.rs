@@ -1,0 +1,80 @@
+//! Who runs how many jobs.
+//!
+//! Each working command has one job of its own, as in the jobserver protocol of GNU make. The remaining processors are
+//! tokens. A command gets all that are free, and an equal part once others want some too.
+
+use super::Ledger;
+use crate::ledger::{Entry, State};
+
+impl Entry {
+    /// How many jobs it runs, if it runs.
+    pub(crate) fn jobs(&self) -> u32 {
+        1 + u32::from(self.tokens.saturating_sub(self.tokens_unused))
+    }
+}
+
+impl Ledger {
+    /// The commands that use processors.
+    fn working(&self) -> impl Iterator<Item = &Entry> {
+        let runs = |entry: &&Entry| matches!(entry.state, State::Claiming | State::Running);
+        self.holders()
+            .filter(runs)
+            .filter(|entry| !entry.is_nested && !entry.is_idle(self.machine.now))
+    }
+
+    /// How many jobs run.
+    pub(crate) fn running_jobs(&self) -> u32 {
+        self.working().map(Entry::jobs).sum()
+    }
+
+    /// How many jobs run or may run.
+    fn jobs(&self) -> u32 {
+        self.working()
+            .map(|entry| 1 + u32::from(entry.tokens) + u32::from(entry.tokens_claimed))
+            .sum()
+    }
+
+    /// Whether a command other than `own` would take a token.
+    pub(crate) fn others_want_tokens(&self, own: &Entry) -> bool {
+        self.working().any(|other| other.wants_tokens && other.id() != own.id())
+    }
+
+    /// How many tokens `own` may have.
+    pub(crate) fn tokens_allowed(&self, own: &Entry) -> u16 {
+        if own.state != State::Running || self.is_tight(own) {
+            return 0;
+        }
+        if own.is_idle(self.machine.now) {
+            // Its jobs wait for something else, so they count for nothing.
+            return own.tokens.saturating_sub(own.tokens_unused);
+        }
+        let others = || self.working().filter(|other| other.id() != own.id());
+        let pool = usize::from(self.machine.jobs).saturating_sub(1 + others().count());
+        let taken =
+            others().map(|other| usize::from(other.tokens) + usize::from(other.tokens_claimed));
+        let mut allowed = pool.saturating_sub(taken.sum());
+        let rivals = others().filter(|other| other.wants_tokens || other.tokens > 0).count();
+        let part = pool / (1 + rivals);
+        if others().any(|other| other.wants_tokens && usize::from(other.tokens) < part) {
+            allowed = allowed.min(pool.div_ceil(1 + rivals));
+        }
+        u16::try_from(allowed).unwrap_or(u16::MAX).min(own.tokens_max)
+    }
+
+    pub(super) fn claim_tokens(&self, own: &Entry) -> Option<Entry> {
+        let allowed = own.wants_tokens.then(|| self.tokens_allowed(own))?;
+        let tokens_claimed = allowed.checked_sub(own.tokens).filter(|more| *more > 0)?;
+        Some(Entry { tokens_claimed, ..*own })
+    }
+
+    pub(super) fn conclude_token_claim(&self, own: &Entry) -> Option<Entry> {
+        if own.tokens_claimed == 0 {
+            return None;
+        }
+        let are_free = self.jobs() <= u32::from(self.machine.jobs);
+        let more = if are_free { own.tokens_claimed } else { 0 };
+        let [tokens, tokens_unused] =
+            [own.tokens, own.tokens_unused].map(|count| count.saturating_add(more));
+        Some(Entry { tokens, tokens_unused, tokens_claimed: 0, wants_tokens: !are_free, ..*own })
+    }
+}

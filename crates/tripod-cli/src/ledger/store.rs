@@ -1,0 +1,297 @@
+//! The file of the ledger, its locks, and the directory with the files of its members.
+//!
+//! Record `n` belongs to whoever has a lock on byte `n` of the file. The locks are those of an open file description
+//! (fcntl(2)): a forked process shares them, and the kernel releases them when the last one has ended. The last member
+//! locks the whole file and removes it, so a member checks that the file still has a name once it has a lock.
+//!
+//! Other users may be able to write in the directory. So no link is followed, and the file is not mapped.
+#![allow(unsafe_code, reason = "locks of open file descriptions are not offered by a safe crate")]
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{Ordering, fence};
+use std::time::Duration;
+
+use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
+
+use super::entry::{Entry, RECORD_BYTES, Record};
+use super::settings::Place;
+use crate::private::{self, NotPrivate, PrivateFolder};
+
+/// With the version of the format.
+const FILE: &str = "ledger-1";
+/// How the names of all other files begin.
+const PREFIX: &str = "member-";
+const RECORDS_MAX: usize = 1 << 16;
+/// How often to try, and how long to wait, while another member writes a record or removes the file.
+const TRIES_MAX: u32 = 500;
+const TRY_AFTER: Duration = Duration::from_micros(200);
+
+/// A file that a member can have.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Belonging {
+    Label,
+    Doorbell,
+    Jobserver,
+}
+
+#[derive(Debug)]
+pub(super) struct Store {
+    place: Place,
+    folder: File,
+    file: File,
+    /// The permissions of what all members write to: those who may write in the directory.
+    shared_mode: u32,
+    /// The records that are locked through this description.
+    own: BTreeSet<usize>,
+}
+
+impl Store {
+    /// Opens the ledger, or creates it.
+    pub(super) fn open(place: &Place) -> io::Result<Self> {
+        // The last member may remove the file and the directory at any point of this.
+        let tries = (0..TRIES_MAX).map(|_| Self::create(place));
+        let is_in_vain = |error: &io::Error| {
+            matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists)
+        };
+        let mut results = tries.filter(|result| !result.as_ref().is_err_and(is_in_vain));
+        results.next().unwrap_or_else(|| Err(ErrorKind::NotFound.into()))
+    }
+
+    fn create(place: &Place) -> io::Result<Self> {
+        let folder = match place {
+            Place::Own(path) => own_folder(PrivateFolder::open(path))?,
+            Place::Given(path) => private::create_folders(path).and_then(|()| File::open(path))?,
+        };
+        let (within, mode) = (private::path_of(&folder), shared_mode(&folder)?);
+        let file = match open_file(&within) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                // It gets its name when the others can open it.
+                let new = tempfile::Builder::new().prefix(PREFIX).tempfile_in(&within)?;
+                new.as_file().set_permissions(Permissions::from_mode(mode))?;
+                new.persist_noclobber(within.join(FILE))?
+            }
+            opened => opened?,
+        };
+        Ok(Self { place: place.clone(), folder, file, shared_mode: mode, own: BTreeSet::new() })
+    }
+
+    /// Opens the ledger if there is one.
+    pub(super) fn open_existing(place: &Place) -> io::Result<Option<Self>> {
+        let folder = match place {
+            Place::Own(path) => own_folder(PrivateFolder::open_existing(path)),
+            Place::Given(path) => File::open(path),
+        };
+        let store = folder.and_then(|folder| {
+            let (file, shared_mode) =
+                (open_file(&private::path_of(&folder))?, shared_mode(&folder)?);
+            Ok(Self { place: place.clone(), folder, file, shared_mode, own: BTreeSet::new() })
+        });
+        match store {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            store => store.map(Some),
+        }
+    }
+
+    /// Whether the file was removed, so that new members use another.
+    pub(super) fn is_gone(&self) -> bool {
+        self.file.metadata().is_ok_and(|file| file.nlink() == 0)
+    }
+
+    /// Locks an empty record; `None` if the file [is gone](Self::is_gone).
+    pub(super) fn take(&mut self) -> io::Result<Option<usize>> {
+        for _ in 0..TRIES_MAX {
+            let bytes = self.read_bytes()?;
+            let is_empty =
+                |slot: &usize| bytes.get(slot * RECORD_BYTES).is_none_or(|state| *state == 0);
+            let end = (bytes.len() / RECORD_BYTES + self.own.len() + 64).min(RECORDS_MAX);
+            for slot in (0..end).filter(|slot| is_empty(slot) && !self.own.contains(slot)) {
+                if self.lock(libc::F_WRLCK, slot, 1)? {
+                    self.own.insert(slot);
+                    return Ok(Some(slot).filter(|_| !self.is_gone()));
+                }
+            }
+            if self.is_gone() {
+                return Ok(None);
+            }
+            std::thread::sleep(TRY_AFTER);
+        }
+        Err(io::Error::other("it has no free record"))
+    }
+
+    pub(super) fn write(&self, slot: usize, entry: &Entry) -> io::Result<()> {
+        self.file.write_all_at(&entry.encode(), (slot * RECORD_BYTES) as u64)?;
+        // A claim must be visible before the next read begins.
+        fence(Ordering::SeqCst);
+        Ok(())
+    }
+
+    /// Empties and unlocks a record.
+    pub(super) fn release(&mut self, slot: usize) {
+        // A record without a lock does not count, whatever it holds.
+        let _ = self.file.write_all_at(&[0; RECORD_BYTES], (slot * RECORD_BYTES) as u64);
+        let _ = self.lock(libc::F_UNLCK, slot, 1);
+        self.own.remove(&slot);
+    }
+
+    /// All entries and their slots, including those of members that have ended.
+    pub(super) fn read(&mut self) -> io::Result<Vec<(usize, Entry)>> {
+        let bytes = self.read_bytes()?;
+        let mut tries_left = TRIES_MAX;
+        let mut entries = Vec::with_capacity(bytes.len() / RECORD_BYTES);
+        for (slot, record) in bytes.as_chunks().0.iter().enumerate() {
+            let mut record = *record;
+            loop {
+                match Record::check(&record) {
+                    Record::Whole => {
+                        entries.extend(Entry::decode(&record).map(|entry| (slot, entry)))
+                    }
+                    Record::Torn if tries_left > 0 && !self.sweep(slot, None)? => {
+                        tries_left -= 1;
+                        std::thread::sleep(TRY_AFTER);
+                        self.file.read_exact_at(&mut record, (slot * RECORD_BYTES) as u64)?;
+                        continue;
+                    }
+                    Record::Torn | Record::Empty => {}
+                }
+                break;
+            }
+        }
+        Ok(entries)
+    }
+
+    fn read_bytes(&self) -> io::Result<Vec<u8>> {
+        let len = usize::try_from(self.file.metadata()?.len()).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; len.min(RECORDS_MAX * RECORD_BYTES)];
+        self.file.read_exact_at(&mut bytes, 0)?;
+        Ok(bytes)
+    }
+
+    /// Empties a record if nobody has it, and returns whether that was so. If `member` has left it there, its files are
+    /// removed as well.
+    pub(super) fn sweep(&mut self, slot: usize, member: Option<u64>) -> io::Result<bool> {
+        if self.own.contains(&slot) || !self.lock(libc::F_WRLCK, slot, 1)? {
+            return Ok(false);
+        }
+        let mut record = [0; RECORD_BYTES];
+        let read = self.file.read_exact_at(&mut record, (slot * RECORD_BYTES) as u64);
+        // A member that lives has emptied the record itself, and may have others.
+        let left = read.ok().and_then(|()| Entry::decode(&record)).map(|entry| entry.member);
+        if let Some(member) = member.filter(|member| left == Some(*member)) {
+            self.remove_belongings(member);
+        }
+        self.release(slot);
+        Ok(true)
+    }
+
+    pub(super) fn remove_belongings(&self, member: u64) {
+        for belonging in [Belonging::Label, Belonging::Doorbell, Belonging::Jobserver] {
+            let _ = fs::remove_file(self.path(member, belonging));
+        }
+    }
+
+    /// A path that only this process can use, and that nobody can redirect.
+    pub(super) fn path(&self, member: u64, belonging: Belonging) -> PathBuf {
+        private::path_of(&self.folder).join(name(member, belonging))
+    }
+
+    /// A path for other processes.
+    pub(super) fn public_path(&self, member: u64, belonging: Belonging) -> PathBuf {
+        self.place.path().join(name(member, belonging))
+    }
+
+    /// Creates a named pipe, and opens it for reading and writing without blocking.
+    pub(super) fn create_pipe(&self, member: u64, belonging: Belonging) -> io::Result<File> {
+        let path = self.path(member, belonging);
+        let _ = fs::remove_file(&path);
+        mkfifoat(CWD, &path, Mode::RUSR | Mode::WUSR)?;
+        let pipe = open_pipe(&path, true)?;
+        if matches!(belonging, Belonging::Doorbell) {
+            pipe.set_permissions(Permissions::from_mode(self.shared_mode))?;
+        }
+        Ok(pipe)
+    }
+
+    /// Releases all records, and removes the ledger if no other member has any.
+    pub(super) fn close(mut self) {
+        self.own.clone().into_iter().for_each(|slot| self.release(slot));
+        if !self.lock(libc::F_WRLCK, 0, RECORDS_MAX).unwrap_or(false) {
+            return;
+        }
+        if !self.is_gone() {
+            let within = private::path_of(&self.folder);
+            let files = fs::read_dir(&within).into_iter().flatten().flatten();
+            for file in files.filter(|file| file.file_name().to_string_lossy().starts_with(PREFIX))
+            {
+                let _ = fs::remove_file(file.path());
+            }
+            let _ = fs::remove_file(within.join(FILE));
+            if let Place::Own(path) = &self.place {
+                let _ = fs::remove_dir(path);
+            }
+        }
+        // Closing is not enough if another process shares the description.
+        let _ = self.lock(libc::F_UNLCK, 0, RECORDS_MAX);
+    }
+
+    /// Locks or unlocks `count` bytes. Returns false if another description has a lock on one.
+    fn lock(&self, kind: libc::c_int, first: usize, count: usize) -> io::Result<bool> {
+        // SAFETY: all zeroes is a valid value of this plain C struct.
+        let mut lock: libc::flock = unsafe { std::mem::zeroed() };
+        (lock.l_type, lock.l_whence) = (kind as _, libc::SEEK_SET as _);
+        (lock.l_start, lock.l_len) = (first as _, count as _);
+        // SAFETY: the descriptor is open, and `lock` is valid for reading during the call.
+        if unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_OFD_SETLK, &raw const lock) } == 0 {
+            return Ok(true);
+        }
+        let error = io::Error::last_os_error();
+        if error.kind() == ErrorKind::WouldBlock { Ok(false) } else { Err(error) }
+    }
+}
+
+fn name(member: u64, belonging: Belonging) -> String {
+    let extension = match belonging {
+        Belonging::Label => "json",
+        Belonging::Doorbell => "bell",
+        Belonging::Jobserver => "jobs",
+    };
+    format!("{PREFIX}{member:016x}.{extension}")
+}
+
+fn own_folder(opened: Result<PrivateFolder, NotPrivate>) -> io::Result<File> {
+    opened.map(|folder| folder.handle).map_err(|problem| match problem {
+        NotPrivate::System { error, .. } => error,
+        problem => io::Error::other(problem),
+    })
+}
+
+/// Reading and writing, for each class of users that may write in `folder`.
+fn shared_mode(folder: &File) -> io::Result<u32> {
+    let writers = folder.metadata()?.mode() & 0o222;
+    Ok(private::FILE_MODE | writers | writers << 1)
+}
+
+fn open_file(folder: &Path) -> io::Result<File> {
+    let file = open_no_link(&folder.join(FILE), true)?;
+    let metadata = file.metadata()?;
+    match metadata.is_file() && metadata.nlink() <= 1 {
+        true => Ok(file),
+        false => Err(io::Error::other(format!("{FILE} is not a plain file"))),
+    }
+}
+
+/// Opens a named pipe without blocking. That fails for writing alone if nobody reads it.
+pub(super) fn open_pipe(path: &Path, reads: bool) -> io::Result<File> {
+    let pipe = open_no_link(path, reads)?;
+    let is_pipe = std::os::unix::fs::FileTypeExt::is_fifo(&pipe.metadata()?.file_type());
+    if is_pipe { Ok(pipe) } else { Err(ErrorKind::InvalidInput.into()) }
+}
+
+fn open_no_link(path: &Path, reads: bool) -> io::Result<File> {
+    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY;
+    File::options().read(reads).write(true).custom_flags(flags.bits().cast_signed()).open(path)
+}

@@ -1,0 +1,63 @@
+//! What a command needed when it ran before, with the same words in the same directory.
+
+use std::ffi::OsString;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tripod::scheduler::adaptive::Forecast;
+
+use crate::console::say;
+use crate::runner::learning::{Learning, Measurement};
+use crate::user_dirs;
+
+/// The need of an unknown command: a large compiler or linker.
+pub(super) const GUESS_BYTES: u64 = 2 << 30;
+/// The estimates are spread over so many files, because each start reads one.
+const FILES: u32 = 64;
+/// A run that is shorter and smaller than this is not worth a write to the disk, except the first.
+const TRIVIAL: (Duration, u64) = (Duration::from_millis(500), 64 << 20);
+
+#[derive(Debug)]
+pub(super) struct Estimate {
+    kind: Arc<str>,
+    learning: Learning,
+    forecast: Option<Forecast>,
+}
+
+impl Estimate {
+    pub(super) fn of(words: &[OsString], remembers: bool) -> Self {
+        let directory = std::env::current_dir().unwrap_or_default().into_os_string();
+        let words: Vec<_> =
+            [&directory].into_iter().chain(words).map(|word| word.to_string_lossy()).collect();
+        let kind: Arc<str> = words.join("\0").into();
+        let name = format!("learned-share/{:02}", crc32c::crc32c(kind.as_bytes()) % FILES);
+        let file = user_dirs::data().filter(|_| remembers).map(|folder| folder.join(name));
+        let learning = Learning::of_file(file, say);
+        Self { forecast: learning.forecast_of(&kind, None), kind, learning }
+    }
+
+    pub(super) fn memory_bytes(&self) -> Option<u64> {
+        self.forecast?.memory_bytes
+    }
+
+    pub(super) fn duration(&self) -> Option<Duration> {
+        Some(self.forecast?.duration)
+    }
+
+    /// Learns from a run that has ended by itself, and took this long without its pauses.
+    pub(super) fn learn(&mut self, ran: Duration, peak_bytes: u64) {
+        if self.forecast.is_some() && ran < TRIVIAL.0 && peak_bytes < TRIVIAL.1 {
+            return;
+        }
+        let kind = Arc::clone(&self.kind);
+        self.learning.add(Measurement {
+            kind,
+            size_bytes: None,
+            ran,
+            peak_bytes: Some(peak_bytes),
+        });
+        if let Err(error) = self.learning.take_lessons().save() {
+            tracing::warn!(%error, "cannot save the estimates");
+        }
+    }
+}

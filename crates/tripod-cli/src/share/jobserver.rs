@@ -1,0 +1,147 @@
+//! The jobserver of a command: a named pipe with a byte for each job that it may run besides its first (GNU make,
+//! "POSIX Jobserver Interaction").
+//!
+//! Each command has a pipe of its own, and the ledger says how many tokens belong to it. In one pipe for all, the tokens
+//! of a killed build would be lost for good. A client does not ask for tokens, so an empty pipe counts as a request.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{Read, Write};
+use std::num::NonZeroUsize;
+use std::os::fd::AsRawFd;
+use std::time::{Duration, Instant};
+
+use rustix::io::{FdFlags, fcntl_setfd};
+
+use super::COMMAND;
+use crate::ledger::{Entry, Ledger, Member};
+
+mod flags;
+
+/// How long a token may lie in the pipe while another command wants it.
+const UNUSED_FOR: Duration = Duration::from_millis(50);
+/// How long a command that has left its tokens unused is not offered any: twice as long each time.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(8);
+
+#[derive(Debug)]
+pub(super) struct Jobserver {
+    pipe: File,
+    /// The ends that make inherits, if it is to run several jobs.
+    _inherited: Option<[File; 2]>,
+    flags: OsString,
+    /// How many tokens are in the pipe or with jobs, and how many may be.
+    issued: u16,
+    allowed: u16,
+    /// When tokens were last put in.
+    offered: Instant,
+    /// Until when the command asks for none, and for how long the next time.
+    pause: (Instant, Duration),
+}
+
+impl Jobserver {
+    /// Creates the pipe, with the tokens that are free. If `words` name a number of `jobs` that would override the
+    /// jobserver, it becomes the limit instead. `None` if there is a jobserver already, or there can be none.
+    pub(super) fn start(
+        member: &mut Member,
+        words: &mut Vec<OsString>,
+        jobs: Option<NonZeroUsize>,
+    ) -> Option<Self> {
+        let before = std::env::var_os("MAKEFLAGS").unwrap_or_default();
+        if flags::have_jobserver(&before) || member.entry(COMMAND)?.is_nested {
+            return None;
+        }
+        let (pipe, path) =
+            member.create_jobserver().ok().filter(|(_, path)| flags::can_name(path))?;
+        let mut rest = words.clone();
+        let (before, of_variable) = flags::without_jobs(&before);
+        let jobs = [jobs, flags::take_jobs(&mut rest).or(of_variable)].into_iter().flatten().min();
+        let inherited = match jobs {
+            Some(_) => Some([inheritable(&pipe, true)?, inheritable(&pipe, false)?]),
+            None => None,
+        };
+        let flags = flags::naming(
+            &before,
+            &path,
+            inherited.as_ref().map(|ends| ends.each_ref().map(File::as_raw_fd)),
+        );
+        *words = rest;
+        let now = Instant::now();
+        let mut jobserver = Self {
+            pipe,
+            _inherited: inherited,
+            flags,
+            issued: 0,
+            allowed: 0,
+            offered: now,
+            pause: (now, PAUSE_MIN),
+        };
+        let entry = member.entry_mut(COMMAND)?;
+        entry.tokens_max =
+            jobs.and_then(|jobs| u16::try_from(jobs.get() - 1).ok()).unwrap_or(u16::MAX);
+        jobserver.report(entry);
+        // Ninja looks for tokens at its start, and then only when a job ends.
+        if let Ok(ledger) = member.turn() {
+            jobserver.follow(&ledger, member.entry(COMMAND)?);
+        }
+        Some(jobserver)
+    }
+
+    pub(super) fn variable(&self) -> (&'static str, &OsString) {
+        ("MAKEFLAGS", &self.flags)
+    }
+
+    /// Writes in `entry` what the command has and wants, before a turn.
+    pub(super) fn report(&mut self, entry: &mut Entry) {
+        let unused = self.unused();
+        if unused < self.issued {
+            self.pause.1 = PAUSE_MIN;
+        }
+        (entry.tokens, entry.tokens_unused) = (self.issued, unused);
+        entry.wants_tokens =
+            unused == 0 && self.issued < entry.tokens_max && Instant::now() >= self.pause.0;
+    }
+
+    /// Puts in or takes out tokens, after a turn.
+    pub(super) fn follow(&mut self, ledger: &Ledger, entry: &Entry) {
+        let now = Instant::now();
+        let more = vec![b'+'; entry.tokens.saturating_sub(self.issued).into()];
+        if let Some(written) = (&self.pipe).write(&more).ok().filter(|written| *written > 0) {
+            self.issued += u16::try_from(written).expect("no more than was asked");
+            self.offered = now;
+        }
+        self.allowed = ledger.tokens_allowed(entry);
+        let unused = self.unused();
+        if unused > 0 && now > self.offered + UNUSED_FOR && ledger.others_want_tokens(entry) {
+            self.allowed = self.allowed.min(self.issued - unused);
+            self.pause = (now + self.pause.1, PAUSE_MAX.min(2 * self.pause.1));
+        }
+        self.collect();
+    }
+
+    /// The pipe, while the command has more tokens than it may. Jobs put them back as they end.
+    pub(super) fn owing(&self) -> Option<&File> {
+        (self.issued > self.allowed).then_some(&self.pipe)
+    }
+
+    /// Takes out the tokens that are owed, as far as they are in the pipe.
+    pub(super) fn collect(&mut self) {
+        let mut owed = vec![0; self.issued.saturating_sub(self.allowed).into()];
+        if !owed.is_empty() {
+            self.issued -= u16::try_from((&self.pipe).read(&mut owed).unwrap_or(0))
+                .expect("no more than was asked");
+        }
+    }
+
+    fn unused(&self) -> u16 {
+        let bytes = rustix::io::ioctl_fionread(&self.pipe).unwrap_or(0);
+        u16::try_from(bytes).unwrap_or(u16::MAX).min(self.issued)
+    }
+}
+
+/// Opens one end of the pipe anew, since clients expect it to block and ours must not.
+fn inheritable(pipe: &File, reads: bool) -> Option<File> {
+    let end = File::options().read(reads).write(!reads).open(crate::private::path_of(pipe)).ok()?;
+    fcntl_setfd(&end, FdFlags::empty()).ok()?;
+    Some(end)
+}

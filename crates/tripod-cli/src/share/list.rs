@@ -1,0 +1,209 @@
+//! `tripod share ls`: who runs, who waits, why, and until when.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::notice::{VERSION, reason_fields};
+use crate::console::say;
+use crate::ledger::label::Label;
+use crate::ledger::reason::Reason;
+use crate::ledger::{Entry, Ledger, Settings, State, Viewer};
+use crate::table::{Cell, Table};
+use crate::units::{Elapsed, Size, whole_ms};
+
+/// Show who runs, who waits, why, and until when.
+#[derive(Debug, Args)]
+pub(super) struct ListArgs {
+    /// Print a line of JSON for the budget, and one for each command
+    #[arg(long)]
+    json: bool,
+}
+
+/// A command, as far as the user may see it.
+struct Row {
+    entry: Entry,
+    label: Option<Label>,
+    state: &'static str,
+    /// How long it has run, or waited.
+    elapsed: Duration,
+    ends_in: Option<Duration>,
+    reason: Option<Reason>,
+}
+
+/// What there is for the commands of this control group, and how much is taken.
+struct Totals {
+    budget_bytes: u64,
+    reserved_bytes: u64,
+    used_bytes: u64,
+    /// Taken and total.
+    jobs: (u32, u16),
+    resources: BTreeMap<String, (u32, usize)>,
+}
+
+pub(super) fn main(args: &ListArgs, settings: Settings) -> ExitCode {
+    let directory = settings.place.path().to_owned();
+    let read = Viewer::new(settings)
+        .view(|viewer, ledger, absent| (Totals::of(viewer, ledger), rows(viewer, ledger, absent)));
+    let (totals, rows) = match read {
+        Ok(read) => read,
+        Err(error) => {
+            say(format_args!("cannot read the ledger in {}: {error}", directory.display()));
+            return ExitCode::FAILURE;
+        }
+    };
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    let printed = match args.json {
+        true => [totals.record()]
+            .into_iter()
+            .chain(rows.iter().map(Row::record))
+            .try_for_each(|record| writeln!(out, "{record}")),
+        false => print_table(&mut out, &totals, &rows),
+    };
+    match printed.and_then(|()| out.flush()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            say(format_args!("cannot write the list: {error}"));
+            ExitCode::FAILURE
+        }
+        _ => ExitCode::SUCCESS,
+    }
+}
+
+fn rows(viewer: &Viewer, ledger: &Ledger, absent: &[Entry]) -> Vec<Row> {
+    let (now, starts) = (ledger.machine().now, ledger.starts());
+    let row = |entry: &Entry, state, reason| Row {
+        entry: *entry,
+        label: viewer.label(entry),
+        state,
+        elapsed: now.saturating_sub(if entry.is_holder() { entry.started } else { entry.arrived }),
+        ends_in: entry.end().and_then(|end| end.checked_sub(now)).filter(|_| state == "running"),
+        reason,
+    };
+    let holders = ledger.holders().map(|entry| match entry.state {
+        _ if entry.active.is_zero() => row(entry, "stopped", None),
+        State::Paused | State::Evicted => row(entry, "paused", None),
+        _ => row(entry, "running", None),
+    });
+    let waiters = ledger.queue().map(|(entry, claim)| {
+        let reason =
+            |obstacle| Reason::new(ledger, entry, obstacle, starts.get(&entry.id()).copied());
+        row(entry, "waiting", claim.err().map(reason))
+    });
+    holders.chain(waiters).chain(absent.iter().map(|entry| row(entry, "stopped", None))).collect()
+}
+
+fn print_table(out: &mut dyn Write, totals: &Totals, rows: &[Row]) -> io::Result<()> {
+    if !rows.is_empty() {
+        let cells: Vec<_> = rows.iter().map(Row::cells).collect();
+        let table = Table::begin(
+            out,
+            ["PID", "STATE", "TIME", "MEMORY", "HAS OR NEEDS", "UNTIL", "COMMAND"],
+            &cells,
+        )?;
+        cells.iter().try_for_each(|row| table.write_row(out, row))?;
+    }
+    let Totals { budget_bytes, reserved_bytes, used_bytes, jobs, resources } = totals;
+    let [budget, reserved, used] =
+        [budget_bytes, reserved_bytes, used_bytes].map(|bytes| Size(*bytes));
+    write!(
+        out,
+        "memory: {reserved} of {budget} reserved, {used} used; jobs: {} of {}",
+        jobs.0, jobs.1
+    )?;
+    resources
+        .iter()
+        .try_for_each(|(name, (taken, total))| write!(out, "; {name}: {taken} of {total}"))?;
+    writeln!(out)
+}
+
+impl Row {
+    fn reserved_bytes(&self) -> u64 {
+        if self.entry.is_nested { 0 } else { self.entry.held_bytes() }
+    }
+
+    fn cells(&self) -> [Cell; 7] {
+        let Self { entry, reason, .. } = self;
+        let uses = entry.uses.iter().map(|used| format!("{}={}", used.name, used.count));
+        let jobs = (entry.jobs() > 1).then(|| format!("{} jobs", entry.jobs()));
+        let has: Vec<String> =
+            [Size(self.reserved_bytes()).to_string()].into_iter().chain(jobs).chain(uses).collect();
+        let until = match (self.ends_in, reason.as_ref().and_then(|reason| reason.left)) {
+            (Some(left), _) => format!("ends in {}", Elapsed(left)),
+            (None, Some(left)) => format!("starts in {}", Elapsed(left)),
+            (None, None) => "-".to_owned(),
+        };
+        let command = match &self.label {
+            Some(Label { command, directory }) if entry.number > 0 => {
+                format!("#{} of {command}  in {directory}", entry.number)
+            }
+            Some(Label { command, directory }) => format!("{command}  in {directory}"),
+            None => format!("(of user {})", entry.user),
+        };
+        let state = reason.as_ref().map_or(self.state.to_owned(), |reason| {
+            format!("waits for {}", reason.obstacle.subject())
+        });
+        let used =
+            if entry.is_holder() { Size(entry.used_bytes).to_string() } else { "-".to_owned() };
+        [
+            entry.pid.to_string(),
+            state,
+            Elapsed(self.elapsed).to_string(),
+            used,
+            has.join(", "),
+            until,
+            command,
+        ]
+        .map(Cell::from)
+    }
+
+    fn record(&self) -> Value {
+        let Self { entry, label, .. } = self;
+        let uses: BTreeMap<String, u8> =
+            entry.uses.iter().map(|used| (used.name.to_string(), used.count)).collect();
+        json!({
+            "v": VERSION, "type": "command", "pid": entry.pid, "user": entry.user,
+            "number": Some(entry.number).filter(|number| *number > 0),
+            "command": label.as_ref().map(|label| &label.command),
+            "directory": label.as_ref().map(|label| &label.directory),
+            "state": self.state, "priority": entry.priority.as_str(), "elapsed_ms": whole_ms(self.elapsed),
+            "used_bytes": entry.used_bytes, "reserved_bytes": self.reserved_bytes(),
+            "jobs": if entry.is_holder() { entry.jobs() } else { 0 }, "uses": uses,
+            "ends_in_ms": self.ends_in.map(whole_ms), "waits": self.reason.as_ref().map(reason_fields),
+        })
+    }
+}
+
+impl Totals {
+    fn of(viewer: &Viewer, ledger: &Ledger) -> Self {
+        let machine = ledger.machine();
+        let uses = || ledger.holders().flat_map(|entry| entry.uses.iter());
+        let resources = viewer.settings().resources.totals().map(|(name, total)| {
+            let taken =
+                uses().filter(|used| used.name == name).map(|used| u32::from(used.count)).sum();
+            (name.to_string(), (taken, total))
+        });
+        Self {
+            budget_bytes: viewer.budget_bytes(ledger.entries(), machine),
+            reserved_bytes: ledger.holders_in(machine.group).map(Entry::held_bytes).sum(),
+            used_bytes: ledger.used_bytes(machine.group),
+            jobs: (ledger.running_jobs(), machine.jobs),
+            resources: resources.collect(),
+        }
+    }
+
+    fn record(&self) -> Value {
+        let resources = self
+            .resources
+            .iter()
+            .map(|(name, (taken, total))| (name, json!({ "taken": taken, "total": total })));
+        json!({
+            "v": VERSION, "type": "budget",
+            "budget_bytes": self.budget_bytes, "reserved_bytes": self.reserved_bytes, "used_bytes": self.used_bytes,
+            "jobs": { "taken": self.jobs.0, "total": self.jobs.1 }, "resources": resources.collect::<BTreeMap<_, _>>(),
+        })
+    }
+}

@@ -1,0 +1,169 @@
+//! What `tripod share` tells its caller on standard error, as text or as JSON (`docs/formats/share.md`).
+//!
+//! A command that starts at once and is never paused causes no text at all.
+
+use std::io::{self, IsTerminal, Write};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::console::say;
+use crate::ledger::reason::{Reason, making_way};
+use crate::ledger::{Entry, Ledger, Viewer};
+use crate::process::reaper::ExitStatus;
+use crate::units::{Elapsed, Size, whole_ms};
+
+/// The version of the records.
+pub(super) const VERSION: u32 = 1;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Text,
+    Json,
+    Quiet,
+}
+
+#[derive(Debug)]
+pub(super) struct Notices {
+    form: Form,
+    /// When the current wait began.
+    since: Instant,
+    has_told: bool,
+    /// Whether the terminal shows an unfinished line about the wait.
+    has_line: bool,
+}
+
+impl Notices {
+    pub(super) fn new(is_json: bool, is_quiet: bool) -> Self {
+        let form = match (is_json, is_quiet) {
+            (true, _) => Form::Json,
+            (false, true) => Form::Quiet,
+            (false, false) => Form::Text,
+        };
+        Self { form, since: Instant::now(), has_told: false, has_line: false }
+    }
+
+    /// Whether [`waiting`](Self::waiting) would print something.
+    pub(super) fn wants_reason(&self) -> bool {
+        self.form != Form::Quiet && (!self.has_told || self.has_line)
+    }
+
+    /// On a terminal, the line is kept up to date, and goes when the command starts.
+    pub(super) fn waiting(&mut self, viewer: &Viewer, reason: &Reason) {
+        let has_told = std::mem::replace(&mut self.has_told, true);
+        if self.form == Form::Text && is_on_screen() {
+            let width = usize::from(console::Term::stderr().size().1).saturating_sub(1);
+            let line = format!("tripod: {}", reason.describe(viewer));
+            let _ = write!(io::stderr(), "\r{}\x1b[K", console::truncate_str(&line, width, "..."));
+            self.has_line = true;
+        } else if !has_told {
+            self.tell("waiting", reason_fields(reason), Some(reason.describe(viewer)));
+        }
+    }
+
+    pub(super) fn gave_up(&mut self, viewer: &Viewer, reason: Option<&Reason>) {
+        let mut fields = reason.map_or_else(|| json!({}), reason_fields);
+        fields["waited_ms"] = whole_ms(self.since.elapsed()).into();
+        let why =
+            reason.map(|reason| format!("; it {}", reason.describe(viewer))).unwrap_or_default();
+        self.warn(
+            "gave_up",
+            fields,
+            format!("gave up after {}{why}", Elapsed(self.since.elapsed())),
+        );
+    }
+
+    pub(super) fn unusable(&mut self, directory: &Path, error: &io::Error) {
+        let text = format!(
+            "cannot use the ledger in {}: {error}; nothing is shared (TRIPOD_SHARE_DIR names another directory)",
+            directory.display()
+        );
+        self.warn("unshared", json!({ "error": error.to_string() }), text);
+    }
+
+    pub(super) fn started(&mut self, entry: &Entry, pid: u32) {
+        let is_cut = !entry.is_guess && entry.need_bytes > entry.budget_bytes;
+        let (need, budget) = (Size(entry.need_bytes), Size(entry.budget_bytes));
+        let text = is_cut
+            .then(|| format!("needs {need}, more than the budget of {budget}, so it runs alone"));
+        let waited_ms = whole_ms(self.since.elapsed());
+        self.tell(
+            "started",
+            json!({ "pid": pid, "waited_ms": waited_ms, "reserved_bytes": entry.share_bytes() }),
+            text,
+        );
+    }
+
+    /// Removes the line about the wait, before the command writes.
+    pub(super) fn clear(&mut self) {
+        if std::mem::take(&mut self.has_line) && is_on_screen() {
+            let _ = write!(io::stderr(), "\r\x1b[K");
+        }
+    }
+
+    pub(super) fn paused(&mut self, viewer: &Viewer, ledger: &Ledger, entry: &Entry) {
+        let text = format!("paused {}", making_way(viewer, ledger, entry));
+        self.tell("paused", json!({ "used_bytes": entry.used_bytes }), Some(text));
+    }
+
+    pub(super) fn resumed(&mut self, paused: Duration) {
+        let text = format!("resumed after {}", Elapsed(paused));
+        self.tell("resumed", json!({ "paused_ms": whole_ms(paused) }), Some(text));
+    }
+
+    pub(super) fn evicted(&mut self, viewer: &Viewer, ledger: &Ledger, entry: &Entry) {
+        let text = format!("killed {}; it will run again", making_way(viewer, ledger, entry));
+        self.warn("rerun", json!({ "used_bytes": entry.used_bytes }), text);
+        (self.since, self.has_told) = (Instant::now(), false);
+    }
+
+    pub(super) fn ended(&mut self, status: ExitStatus, ran: Duration, peak_bytes: u64) {
+        let (exit_code, signal) = match status {
+            ExitStatus::Code(code) => (Some(code), None),
+            ExitStatus::Signal(signal) => (None, Some(signal)),
+        };
+        let fields = json!({
+            "exit_code": exit_code, "signal": signal, "ran_ms": whole_ms(ran), "memory_peak_bytes": peak_bytes,
+        });
+        self.tell("ended", fields, None);
+    }
+
+    fn tell(&mut self, event: &str, fields: Value, text: Option<String>) {
+        match (self.form, text) {
+            (Form::Json, _) => write_record(event, fields),
+            (Form::Text, Some(text)) => say(text),
+            _ => {}
+        }
+    }
+
+    /// Tells what `--quiet` must not hide.
+    fn warn(&mut self, event: &str, fields: Value, text: String) {
+        self.clear();
+        if self.form == Form::Json { write_record(event, fields) } else { say(text) }
+    }
+}
+
+/// The fields that say why a command waits.
+pub(super) fn reason_fields(reason: &Reason) -> Value {
+    let behind: Vec<u32> = reason.rivals.iter().take(100).map(|rival| rival.pid).collect();
+    json!({ "reason": reason.obstacle.name(), "behind": behind, "starts_in_ms": reason.left.map(whole_ms) })
+}
+
+fn write_record(event: &str, fields: Value) {
+    let rest = fields.to_string();
+    let rest = rest.strip_prefix('{').unwrap_or_default();
+    // In one piece, since the command writes there as well.
+    let line = format!("{{\"v\":{VERSION},\"type\":\"share\",\"event\":\"{event}\",{rest}\n");
+    let _ = io::stderr().write_all(line.as_bytes());
+}
+
+/// Whether standard error is a terminal that can redraw a line, and this job is in its foreground.
+fn is_on_screen() -> bool {
+    let is_dumb = std::env::var_os("TERM").is_none_or(|name| name == "dumb");
+    let is_in_front = || {
+        rustix::termios::tcgetpgrp(io::stderr())
+            .is_ok_and(|group| group == rustix::process::getpgrp())
+    };
+    !is_dumb && io::stderr().is_terminal() && is_in_front()
+}

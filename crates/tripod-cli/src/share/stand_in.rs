@@ -1,0 +1,79 @@
+//! The process that the caller knows. It passes signals on, and stops and ends exactly as the command does, so that a
+//! shell sees no difference.
+
+use std::process::ExitCode;
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, waitpid};
+
+use super::signals::{self, Forked, Line, Message, Signals};
+use super::{COMMAND, EXIT_OWN_FAILURE, Plan, watch};
+use crate::console::say;
+use crate::ledger::Member;
+use crate::process::reaper::ExitStatus;
+use crate::process::{supervisor, tree};
+
+/// Runs the command of `member`, which has its share.
+pub(super) fn run(mut member: Member, plan: Plan) -> ExitCode {
+    // A failure only matters after a `kill -9` of the watcher.
+    let _ = set_child_subreaper(Some(getpid()));
+    let stand_in = getpid();
+    match Signals::take_all().and_then(|signals| Ok((signals, signals::fork()?))) {
+        Ok((signals, Forked::Child(line))) => {
+            watch::run(member, plan, signals, line, stand_in);
+            ExitCode::SUCCESS
+        }
+        Ok((signals, Forked::Parent(watcher, line))) => {
+            supervisor::detach_stdio();
+            let status = relay(&signals, &line, watcher).unwrap_or_else(|| {
+                tree::kill_all_descendants();
+                member.remove(COMMAND);
+                ExitStatus::Signal(libc::SIGKILL)
+            });
+            let _ = waitpid(Some(watcher), WaitOptions::empty());
+            end_with(status)
+        }
+        Err(error) => {
+            member.remove(COMMAND);
+            say(format_args!("cannot start: {error}"));
+            ExitCode::from(EXIT_OWN_FAILURE)
+        }
+    }
+}
+
+/// Returns how the command has ended; `None` if the watcher was killed.
+fn relay(signals: &Signals, line: &Line, watcher: Pid) -> Option<ExitStatus> {
+    loop {
+        let mut sources = [PollFd::new(signals, PollFlags::IN), PollFd::new(line, PollFlags::IN)];
+        let _ = poll(&mut sources, None);
+        while let Some((signal, sender)) = signals.next() {
+            let is_own = signal == libc::SIGCONT && sender == watcher.as_raw_pid();
+            if signal != libc::SIGCHLD && !is_own {
+                line.send(Message::Received(signal));
+            }
+        }
+        if sources[1].revents().is_empty() {
+            continue;
+        }
+        match line.receive()? {
+            Message::Stopped(signal) => {
+                signals::suffer(signal);
+                line.send(Message::Continued);
+            }
+            Message::Ended(status) => return Some(status),
+            Message::Received(_) | Message::Continued => {}
+        }
+    }
+}
+
+/// A shell ends a loop after Ctrl-C only if the command was killed by the signal.
+fn end_with(status: ExitStatus) -> ExitCode {
+    match status {
+        ExitStatus::Code(code) => ExitCode::from(code),
+        ExitStatus::Signal(signal) => {
+            signals::suffer(signal);
+            // The first process of a container is immune to its own signals.
+            ExitCode::from(128 + u8::try_from(signal).unwrap_or(0))
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Measures and signals all processes below the watcher.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Signal, getpgrp};
+use rustix::termios::{LocalModes, tcgetattr, tcgetpgrp};
+
+use crate::process::tree::{self, TreeUsage};
+
+/// Shared pages are measured for at most 1 / this of the time.
+const SHARED_COST_FRACTION: u32 = 50;
+
+#[derive(Debug, Default)]
+pub(super) struct Usage {
+    pub(super) used_bytes: u64,
+    pub(super) peak_bytes: u64,
+    pub(super) worked: Duration,
+    pids: Vec<i32>,
+    /// How much the resident sizes of these processes counted more than once.
+    shared: (u64, Vec<i32>),
+    shared_due: Option<Instant>,
+}
+
+impl Usage {
+    /// Measures the processes. Before it reports a new peak, it checks what they share, which is slow.
+    ///
+    /// # Errors
+    /// If the system lacks a resource. The earlier measurement stays.
+    pub(super) fn measure(&mut self) -> io::Result<()> {
+        let mut tree = TreeUsage::default();
+        for child in tree::own_children()? {
+            tree.add_child_tree(child)?;
+        }
+        tree.add_missed(&self.pids)?;
+        let (shared_bytes, sharing) = &self.shared;
+        let left = sharing.iter().filter(|pid| tree.pids.contains(pid)).count();
+        let shared_bytes =
+            shared_bytes * left.saturating_sub(1) as u64 / (sharing.len().max(2) - 1) as u64;
+        self.used_bytes = tree.rss_bytes.saturating_sub(shared_bytes);
+        let now = Instant::now();
+        if self.used_bytes > self.peak_bytes
+            && tree.pids.len() > 1
+            && self.shared_due.is_none_or(|due| now >= due)
+        {
+            if let Some(pss_bytes) = tree.pss_bytes()? {
+                self.shared = (tree.rss_bytes.saturating_sub(pss_bytes), tree.pids.clone());
+                self.used_bytes = tree.rss_bytes.min(pss_bytes);
+            }
+            self.shared_due = Some(now + now.elapsed() * SHARED_COST_FRACTION);
+        }
+        self.peak_bytes = self.peak_bytes.max(self.used_bytes);
+        (self.worked, self.pids) = (tree.processor_time(), tree.pids);
+        Ok(())
+    }
+
+    /// Whether the command has the terminal and reads it key by key, as editors, pagers and `ssh` do.
+    pub(super) fn is_interactive(&self) -> bool {
+        // Standard input and output are closed here.
+        let terminal = std::fs::File::open("/dev/tty");
+        terminal.is_ok_and(|terminal| {
+            let Ok(front) = tcgetpgrp(&terminal) else { return false };
+            let is_raw = || {
+                tcgetattr(&terminal)
+                    .is_ok_and(|modes| !modes.local_modes.contains(LocalModes::ICANON))
+            };
+            // A shell among its processes would take a pause for Ctrl-Z.
+            self.pids.contains(&front.as_raw_pid()) || (front == getpgrp() && is_raw())
+        })
+    }
+}
+
+/// Sends `signal` to all processes of the command. One that is just being forked can be missed.
+pub(super) fn signal_all(signal: Signal) {
+    for child in tree::own_children().unwrap_or_default() {
+        let _ = tree::signal_child_tree(child, signal);
+    }
+}

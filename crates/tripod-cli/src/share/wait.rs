@@ -1,0 +1,58 @@
+//! Waiting until the ledger admits the command.
+
+use std::time::{Duration, Instant};
+
+use super::COMMAND;
+use super::notice::Notices;
+use crate::ledger::reason::Reason;
+use crate::ledger::{Entry, Ledger, Member};
+
+/// Why the command has no share. The user has been told.
+#[derive(Debug)]
+pub(super) enum NotAdmitted {
+    TooLate,
+    Unusable,
+}
+
+/// Blocks until the command of `member` has its share. Signals have their default effect meanwhile.
+///
+/// # Errors
+/// [`NotAdmitted`]; the member has then left the ledger.
+pub(super) fn until_admitted(
+    member: &mut Member,
+    notices: &mut Notices,
+    patience: Option<Duration>,
+) -> Result<(), NotAdmitted> {
+    let clock = Instant::now();
+    let failure = loop {
+        let ledger = match member.turn() {
+            Ok(ledger) => ledger,
+            Err(error) => {
+                notices.unusable(member.viewer().settings().place.path(), &error);
+                break NotAdmitted::Unusable;
+            }
+        };
+        if member.entry(COMMAND).is_some_and(Entry::is_holder) {
+            return Ok(());
+        }
+        let left =
+            patience.map_or(Duration::MAX, |patience| patience.saturating_sub(clock.elapsed()));
+        if left.is_zero() {
+            notices.gave_up(member.viewer(), Reason::of_member(&ledger, member.id()).as_ref());
+            break NotAdmitted::TooLate;
+        }
+        tell(member, &ledger, notices);
+        member.wait(&ledger, left);
+    };
+    member.remove(COMMAND);
+    Err(failure)
+}
+
+/// Says why the command waits, if that would be news.
+pub(super) fn tell(member: &Member, ledger: &Ledger, notices: &mut Notices) {
+    if notices.wants_reason()
+        && let Some(reason) = Reason::of_member(ledger, member.id())
+    {
+        notices.waiting(member.viewer(), &reason);
+    }
+}

@@ -1,0 +1,175 @@
+//! Who starts when, what callers are told, and the settings.
+
+use serde_json::json;
+
+use super::{MIB, Machine, SETTINGS, finish};
+use crate::harness::{hog, stderr, stdout};
+
+#[test]
+fn a_command_waits_for_room_and_a_small_one_does_not() {
+    let machine = Machine::new();
+    let mut first = machine.hold("--mem 300M");
+    let mut second = machine.queue("--mem 300M", "memory");
+    let mut urgent = machine.queue("--mem 200M --priority high", "memory");
+    assert!(machine.run("--mem 50M --max-wait 0", "true").status.success());
+    let list = machine.list();
+    assert_eq!(
+        (&list[0]["budget_bytes"], &list[0]["reserved_bytes"]),
+        (&json!(400 * MIB), &json!(300 * MIB))
+    );
+    let rows: Vec<_> = list[1..]
+        .iter()
+        .map(|row| json!([row["pid"], row["state"], row["waits"]["behind"]]))
+        .collect();
+    let waits = |pid| json!([pid, "waiting", [first.pid()]]);
+    assert_eq!(
+        rows,
+        [json!([first.pid(), "running", null]), waits(urgent.pid()), waits(second.pid())]
+    );
+    let table = stdout(&machine.bench.tripod("share").arg("ls").output().unwrap());
+    assert_eq!(table.matches("waits for memory").count(), 2, "{table}");
+    assert!(
+        table.contains("sh -c echo up") && table.contains("300 MiB of 400 MiB reserved"),
+        "{table}"
+    );
+    first.end();
+    urgent.expect("started");
+    assert_eq!(machine.list()[2]["state"], "waiting");
+    urgent.end();
+    second.expect("started");
+    assert!(second.end().success());
+    assert_eq!(second.expect("ended")["exit_code"], 0);
+    machine.assert_nothing_is_left();
+}
+
+#[test]
+fn a_caller_gives_up_with_an_exit_code_of_its_own() {
+    let machine = Machine::new();
+    let _first = machine.hold("--mem 300M");
+    let output = machine.run("--mem 200M --max-wait 50ms", "echo ran");
+    assert_eq!((output.status.code(), stdout(&output).as_str()), (Some(75), ""));
+    let said = stderr(&output);
+    assert!(
+        said.contains("for 200 MiB (100 MiB free), behind `sh -c echo up; read line; true` in "),
+        "{said}"
+    );
+    assert!(said.lines().last().unwrap().starts_with("tripod: gave up after "), "{said}");
+    let mut caller = machine.start("--mem 200M --max-wait 0", "true");
+    assert_eq!(caller.expect("gave_up")["reason"], "memory");
+    assert_eq!(caller.end().code(), Some(75));
+    assert_eq!(machine.list().len(), 2);
+}
+
+#[test]
+fn memory_and_time_are_learned_by_command_and_directory() {
+    let machine = Machine::new();
+    let script = format!("{} 60", hog().display());
+    let reserved_mib = |directory: &std::path::Path| {
+        let mut command = machine.command("--json", &script);
+        command.current_dir(directory);
+        let mut caller = super::Caller::start(command);
+        let reserved_bytes = caller.expect("started")["reserved_bytes"].as_u64().unwrap();
+        assert!(caller.end().success());
+        reserved_bytes / MIB
+    };
+    assert_eq!(reserved_mib(machine.bench.path()), 200, "a guess");
+    let learned_mib = reserved_mib(machine.bench.path());
+    assert!((60..150).contains(&learned_mib), "{learned_mib}");
+    assert_eq!(reserved_mib(machine.bench.home()), 200);
+}
+
+#[test]
+fn a_waiting_caller_is_told_how_long_by_what_was_learned() {
+    use tripod::scheduler::adaptive::{Learner, TaskProfile};
+    let machine = Machine::new();
+    machine.hold("--mem 300M").end();
+    let folder = std::fs::read_dir(machine.bench.home().join("tripod/learned-share")).unwrap();
+    let file =
+        folder.flatten().map(|file| file.path()).find(|path| path.extension().is_none()).unwrap();
+    let kind = format!(
+        "{}\0sh\0-c\0{}",
+        machine.bench.path().canonicalize().unwrap().display(),
+        super::HOLD
+    );
+    let learner = Learner::new();
+    learner.note_duration(&TaskProfile::new(kind), std::time::Duration::from_secs(3600));
+    learner.save(file).unwrap();
+    let _first = machine.hold("--mem 300M");
+    let said = stderr(&machine.run("--mem 300M --max-wait 0", "true"));
+    assert!(said.contains("waits about 59m") || said.contains("waits about 1h 00m"), "{said}");
+    assert!(machine.list()[1]["ends_in_ms"].as_u64().unwrap() > 3_400_000);
+}
+
+#[test]
+fn a_unit_of_a_resource_has_one_user_at_a_time() {
+    let machine = Machine::new();
+    let script = "echo $CUDA_VISIBLE_DEVICES $TRIPOD_USING_LICENCE; read line";
+    let mut callers = ["--use gpu", "--use GPU=1 --use licence=2"].map(|options| {
+        let mut caller = machine.start(&format!("--mem 1M {options}"), script);
+        (caller.line(), caller)
+    });
+    assert_eq!([&callers[0].0, &callers[1].0], ["a", "b 0,1"]);
+    let mut third = machine.start("--mem 1M --use gpu=1", script);
+    assert_eq!(third.expect("waiting")["reason"], "resource");
+    assert_eq!(machine.list()[0]["resources"]["gpu"], json!({ "taken": 2, "total": 2 }));
+    callers[1].1.end();
+    assert_eq!(third.line(), "b");
+    for (options, problem) in
+        [("--use gpu=3", "the settings have 2"), ("--use tpu", "`tpu = 2` under [share.resources]")]
+    {
+        let output = machine.run(options, "true");
+        assert!(output.status.code() == Some(2) && stderr(&output).contains(problem), "{output:?}");
+    }
+}
+
+#[test]
+fn a_command_within_another_does_not_wait_for_it() {
+    let machine = Machine::new();
+    let script = "$TRIPOD share --mem 300M --use gpu=2 --use licence -- sh -c 'echo $CUDA_VISIBLE_DEVICES $TRIPOD_USING_LICENCE'
+        $TRIPOD map -q --task-mem 300M --use gpu 'echo {} $CUDA_VISIBLE_DEVICES' ::: map";
+    let output = machine.run("--mem 300M --use gpu=2", script);
+    assert_eq!(stdout(&output), "a,b 0\nmap a,b\n", "{}", stderr(&output));
+    let mut map = machine.bench.map(&[
+        "-q",
+        "--task-mem",
+        "300M",
+        "$TRIPOD share --mem 300M -- echo {}",
+        ":::",
+        "share",
+    ]);
+    map.env("TRIPOD", env!("CARGO_BIN_EXE_tripod"));
+    assert_eq!(stdout(&finish(map)), "share\n");
+}
+
+#[test]
+fn settings_are_read_as_editors_save_them_and_mistakes_are_named() {
+    let machine = Machine::new();
+    let windows = format!("\u{feff}quiet = true\n{SETTINGS}").replace('\n', "\r\n");
+    for bytes in
+        [windows.clone().into_bytes(), windows.encode_utf16().flat_map(u16::to_le_bytes).collect()]
+    {
+        machine.set(&bytes);
+        assert_eq!(machine.list()[0]["budget_bytes"], 400 * MIB);
+        let output = machine.bench.run(&["echo", ":::", "1"], b"");
+        assert_eq!((stdout(&output).as_str(), stderr(&output).as_str()), ("1\n", ""));
+    }
+    for (text, problem) in [
+        ("[share]\nmemory = 1", "config.toml:2: unknown setting `memory`"),
+        ("[share]\nmem = 6", "config.toml:2: 6 B is too little"),
+        ("[share.resources]\n\ngpu = [0, 0]", "config.toml:3: write `gpu` as"),
+        ("[share.resources]\ngpu = 129", "config.toml:2: write `gpu` as a number up to 128"),
+    ] {
+        machine.set(text.as_bytes());
+        let output = machine.run("", "true");
+        assert!(output.status.code() == Some(2) && stderr(&output).contains(problem), "{output:?}");
+    }
+}
+
+#[test]
+fn sharing_can_be_switched_off() {
+    let machine = Machine::new();
+    let _first = machine.hold("--mem 300M");
+    let mut command = machine.command("--mem 300M --max-wait 0", "true");
+    command.env("TRIPOD_SHARE_ENABLED", "false");
+    assert!(finish(command).status.success());
+}
