@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{Notify, broadcast, oneshot};
+use tokio::sync::{Semaphore, broadcast, oneshot};
 
 use crate::command::{Action, Claim};
 use crate::effect::Effect;
@@ -132,8 +132,9 @@ pub(crate) struct Engine {
     /// The size of the newest snapshot.
     pub(crate) snapshot_bytes: AtomicU64,
     pub(crate) memory: Memory,
-    /// In a member of a cluster, a task takes the requests in place of the writer. This wakes it.
-    pub(crate) front: OnceLock<Notify>,
+    /// In a member of a cluster, a task takes the requests in place of the writer. Each request or other news adds
+    /// a permit, so it can sleep until several have come.
+    pub(crate) front: OnceLock<Semaphore>,
 }
 
 /// The table and related state.
@@ -173,7 +174,7 @@ impl Engine {
 
     pub(crate) fn wake_front(&self) {
         if let Some(front) = self.front.get() {
-            front.notify_one();
+            front.add_permits(1);
         }
     }
 

@@ -3,7 +3,7 @@
 //! A caller that got a response often sends its next request at once. A sync that begins earlier
 //! misses it; then each sync covers half of the callers, and everyone waits for two. Waiting pays
 //! off if the others arrive sooner than a sync takes. If they do not, it is tried less and less
-//! often.
+//! often. In a cluster, a round takes the place of the sync.
 
 use std::time::{Duration, Instant};
 
@@ -58,9 +58,13 @@ impl GroupCommit {
         }
     }
 
-    /// A few callers may be late.
+    /// How many more callers end the wait. A few may be late.
+    pub(crate) fn missing(&self, present: usize) -> usize {
+        (self.callers - self.callers / 8).saturating_sub(present)
+    }
+
     fn is_enough(&self, present: usize) -> bool {
-        present >= self.callers - self.callers / 8
+        self.missing(present) == 0
     }
 }
 

@@ -1,13 +1,14 @@
 //! Takes the requests of this member's callers, proposes them to the leader, and answers from this member's table.
 //!
-//! One proposal is under way at a time; the requests that come meanwhile are the next. Workers wait here, and their
-//! request is proposed again when this table has a task for them.
+//! One proposal is under way at a time; the requests that come meanwhile are the next. That may
+//! [wait](crate::group_commit) briefly for the callers who just got an answer. Workers wait here, and their request is
+//! proposed again when this table has a task for them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 use tripod_metrics::Histogram;
 
@@ -20,6 +21,7 @@ use crate::codec::Encode;
 use crate::command::Action;
 use crate::engine::{Answer, Ask, Reply, Request};
 use crate::error::QueueError;
+use crate::group_commit::GroupCommit;
 use crate::writer::tasks_max;
 
 /// A proposal takes no further request once it has this size.
@@ -35,43 +37,82 @@ struct Caller {
 
 struct Front {
     node: Arc<Node>,
+    operations: mpsc::UnboundedReceiver<(Operation, Reply)>,
     next: VecDeque<Caller>,
     /// Workers by their queues, first come, first served.
     waiting: BTreeMap<Vec<Arc<str>>, VecDeque<Caller>>,
+    group_commit: GroupCommit,
     last_number: u64,
 }
 
 /// Works until the queue is closed and all requests are answered.
 pub(super) async fn run(
     node: Arc<Node>,
-    mut operations: mpsc::UnboundedReceiver<(Operation, Reply)>,
+    operations: mpsc::UnboundedReceiver<(Operation, Reply)>,
     seconds: Option<Histogram>,
 ) {
     let engine = Arc::clone(&node.replica.engine);
-    let mut front = Front { node, next: VecDeque::new(), waiting: BTreeMap::new(), last_number: 0 };
+    let mut front = Front {
+        node,
+        operations,
+        next: VecDeque::new(),
+        waiting: BTreeMap::new(),
+        group_commit: GroupCommit::default(),
+        last_number: 0,
+    };
     while !engine.has_failed() {
         // The leases of a proposal that was given up return to their queues.
         let unclaimed = locked(&front.node.replica.answers).take();
         drop(unclaimed);
         let is_closed = engine.is_closed();
         let patience = if is_closed { Duration::ZERO } else { front.wake_workers() };
-        engine.take(Duration::ZERO).into_iter().for_each(|request| front.take(request));
-        while let Ok((operation, reply)) = operations.try_recv() {
-            front.next.push_back(Caller { operation, reply, waits: false, since: Instant::now() });
-        }
+        front.take_all();
         if !front.next.is_empty() {
-            let begin = Instant::now();
-            front.round().await;
-            seconds.iter().for_each(|seconds| seconds.observe(begin.elapsed().as_secs_f64()));
+            front.gather().await;
+            let took = front.round().await;
+            seconds.iter().for_each(|seconds| seconds.observe(took.as_secs_f64()));
         } else if is_closed {
             return;
         } else {
-            let _ = timeout(patience, engine.front.get_or_init(Default::default).notified()).await;
+            front.sleep(patience, 1).await;
         }
     }
 }
 
 impl Front {
+    /// Has a permit for each request or other news since the last sleep or round.
+    fn news(&self) -> &Semaphore {
+        self.node.replica.engine.front.get().expect("the replica has set it")
+    }
+
+    /// Waits for so many requests or other news, up to `patience`.
+    async fn sleep(&self, patience: Duration, count: usize) {
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
+        let _ = timeout(patience, self.news().acquire_many(count)).await;
+        self.news().forget_permits(usize::MAX);
+    }
+
+    /// Waits for more callers as long as that may pay off.
+    async fn gather(&mut self) {
+        let mut have_waited = false;
+        while let Some(patience) =
+            self.group_commit.patience(Instant::now().into_std(), self.next.len())
+        {
+            have_waited = true;
+            self.sleep(patience, self.group_commit.missing(self.next.len())).await;
+            self.take_all();
+        }
+        self.group_commit.begin(self.next.len(), have_waited);
+    }
+
+    fn take_all(&mut self) {
+        let requests = self.node.replica.engine.take(Duration::ZERO);
+        requests.into_iter().for_each(|request| self.take(request));
+        while let Ok((operation, reply)) = self.operations.try_recv() {
+            self.next.push_back(Caller { operation, reply, waits: false, since: Instant::now() });
+        }
+    }
+
     fn take(&mut self, request: Request) {
         let (Ask { action, reply, .. }, waits) = match request {
             Request::Act(ask) => (ask, false),
@@ -118,15 +159,21 @@ impl Front {
         patience.max(Duration::from_millis(1))
     }
 
-    async fn round(&mut self) {
-        let (mut operations, mut callers) = (Vec::new(), Vec::new());
+    /// Proposes the next requests and answers them; returns how long the proposal took.
+    async fn round(&mut self) -> Duration {
+        let (begin, mut operations, mut callers) = (Instant::now(), Vec::new(), Vec::new());
         while operations.len() < PROPOSAL_BYTES
             && let Some(caller) = self.next.pop_front()
         {
             caller.operation.encode(&mut operations);
             callers.push(caller);
         }
-        match self.propose(operations.into()).await {
+        let answers = self.propose(operations.into()).await;
+        self.news().forget_permits(usize::MAX);
+        // Counted before the answers, so that no caller counts twice.
+        self.take_all();
+        let (took, all) = (begin.elapsed(), callers.len() + self.next.len());
+        match answers {
             Ok(answers) => callers
                 .into_iter()
                 .zip(answers)
@@ -135,6 +182,8 @@ impl Front {
                 callers.into_iter().for_each(|caller| drop(caller.reply.send(Err(error.clone()))))
             }
         }
+        self.group_commit.end(Instant::now().into_std(), took, all);
+        took
     }
 
     fn answer(&mut self, caller: Caller, answer: Answer) {

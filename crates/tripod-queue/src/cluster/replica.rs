@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::{Stream, TryStreamExt};
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::{EntryResponder, RaftStateMachine};
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, Semaphore, watch};
 use tokio::time::Instant;
 
 use super::host::{FULL_PAUSE, Host};
@@ -52,7 +52,7 @@ impl Replica {
         let Image { machine, commands, table, bytes, .. } = image;
         let time = Mutex::new((table.now(), Instant::now()));
         let engine = Arc::new(Engine::new(table, commands, memory_bytes_max));
-        engine.front.get_or_init(Default::default);
+        engine.front.get_or_init(|| Semaphore::new(0));
         Self {
             host,
             applier: Mutex::new(Applier { engine: Arc::clone(&engine), telemetry: None }),

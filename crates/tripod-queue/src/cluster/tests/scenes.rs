@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::clients::all_tasks;
@@ -38,6 +39,24 @@ fn a_request_outlasts_its_leader() {
             assert_eq!(all_tasks(&world.process(1).queue).len(), 1);
         });
     }
+}
+
+#[test]
+fn callers_that_soon_ask_again_share_a_round() {
+    with_three(async |world| {
+        let entries = || *world.process(1).cluster.node.replica.applied.borrow();
+        let before = entries();
+        let caller = async |number| {
+            sleep(ms(number)).await;
+            for _ in 0..20 {
+                add(world, 1).await.unwrap();
+                sleep(ms(1)).await;
+            }
+        };
+        join_all((0..4).map(caller)).await;
+        // Two groups that take turns need 40.
+        assert!(entries() - before < 30, "{} rounds", entries() - before);
+    });
 }
 
 #[test]
