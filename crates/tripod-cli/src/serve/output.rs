@@ -135,8 +135,8 @@ impl Reader {
             let task = self.server.queue.task(TaskId::new(self.place.task));
             // A command that was released begins again, as the same attempt.
             if let Some(task) = &task
-                && let Some(lease) = &task.lease
-                && self.lease.replace(lease.token).is_some_and(|old| old != lease.token)
+                && let Some(token) = last_token(task)
+                && self.lease.replace(token).is_some_and(|old| old != token)
                 && task.attempts == self.place.attempt
             {
                 self.place.from = 0;
@@ -173,6 +173,12 @@ impl Reader {
         }
         !task.state.is_final()
     }
+}
+
+/// The token of a task's lease, or of the one that has ended its last attempt: a short lease is easily missed.
+fn last_token(task: &TaskInfo) -> Option<u64> {
+    let ended = task.end.as_ref().map(|end| end.token).filter(|token| *token != 0);
+    task.lease.as_ref().map(|lease| lease.token).or(ended)
 }
 
 impl Place {

@@ -3,9 +3,6 @@
 mod faults;
 mod lab;
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
-
 use serde_json::json;
 
 use crate::browser::Browser;
@@ -57,9 +54,7 @@ fn any_member_answers_any_request() {
     let Some(mut lab) = Lab::new() else { return };
     lab.found();
     let [a, b, c] = THREE.map(|name| &lab.servers[name]);
-    let mut events = TcpStream::connect(&a.address).unwrap();
-    events.write_all(b"GET /v1/events HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
-    let mut events = BufReader::new(events).lines().map(Result::unwrap);
+    let mut events = lab.stream("a", "/v1/events");
     assert!(events.any(|line| line.contains("from now on")));
 
     let add = |server: &crate::serve::Server| {
@@ -185,7 +180,7 @@ fn a_command_waits_for_its_member_unless_any_may_run_it() {
     let Some(mut lab) = Lab::new() else { return };
     lab.found();
     let fifo = lab.bench.fifo();
-    lab.sh("a", "tripod add --on any -- 'test -e ../moved || { exec 3> ../fifo; echo $MACHINE >&3; sleep 1000; }; echo $MACHINE'");
+    lab.sh("a", "tripod add --on any -- 'echo $MACHINE; test -e ../moved || { exec 3> ../fifo; echo $MACHINE >&3; sleep 1000; }'");
     let (ears, lines) = Ears::open(&fifo).lines(1);
     let [first, other] = [true, false]
         .map(|is_it| THREE.into_iter().find(|name| (*name == lines[0]) == is_it).unwrap());
@@ -205,9 +200,14 @@ fn a_command_waits_for_its_member_unless_any_may_run_it() {
     lab.sh(other, "tripod add --wait -- true");
     assert_eq!(lease(&lab), Some(started), "another member has released the command");
 
+    let mut followed = lab.stream(other, "/v1/tasks/1/output?follow=true");
+    assert_eq!(followed.next().unwrap(), first);
+
     lab.isolate(first);
     ears.until_all_are_gone();
-    assert_ne!(lab.sh(other, "tripod wait 1; tripod log 1"), first);
+    let second = lab.sh(other, "tripod wait 1; tripod log 1");
+    assert_ne!(second, first);
+    assert_eq!(Vec::from_iter(followed), [second], "the output is not followed to the next member");
     assert!(
         lab.servers[other].get("/v1/tasks/2/why").body.to_string().contains("waiting for member")
     );

@@ -2,6 +2,8 @@
 //! the test, which runs in namespaces of its own, so nothing outlives it.
 
 use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
@@ -15,6 +17,8 @@ pub(super) type Name = &'static str;
 
 /// The machine `d` stands by.
 pub(super) const THREE: [Name; 3] = ["a", "b", "c"];
+
+const DEADLINE: Duration = Duration::from_secs(120);
 
 const INSIDE: &str = "TRIPOD_TEST_IN_NAMESPACES";
 
@@ -42,7 +46,7 @@ pub(super) fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
         if let Some(found) = look() {
             return found;
         }
-        assert!(begin.elapsed() < Duration::from_secs(120), "it never happens");
+        assert!(begin.elapsed() < DEADLINE, "it never happens");
         std::thread::park_timeout(Duration::from_millis(100));
     }
 }
@@ -152,6 +156,15 @@ impl Lab {
             output.status.code() == Some(code) && stderr(&output).contains(text),
             "{line}: {output:?}"
         );
+    }
+
+    /// Gets the body of an answer line by line, as it comes.
+    pub(super) fn stream(&self, at: Name, path: &str) -> impl Iterator<Item = String> + use<> {
+        let mut stream = TcpStream::connect(&self.servers[at].address).unwrap();
+        stream.set_read_timeout(Some(DEADLINE)).unwrap();
+        write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
+        let lines = BufReader::new(stream).lines().map(Result::unwrap);
+        lines.skip_while(|line| !line.is_empty()).skip(1)
     }
 
     /// Waits until all running members vote, are ready and name the same leader.
