@@ -85,6 +85,15 @@ impl Server {
         });
     }
 
+    /// Reads the log up to the next line that has one of `texts`.
+    pub(crate) fn until_logged(mut self, texts: &'static [&str]) -> (Self, String) {
+        within_deadline(move || {
+            let mut lines = self.log.by_ref().lines().map(Result::unwrap);
+            let line = lines.find(|line| texts.iter().any(|text| line.contains(text)));
+            (self, line.expect("the server has ended"))
+        })
+    }
+
     pub(crate) fn ask(&self, method: &str, path: &str, headers: &str, body: &str) -> Reply {
         ask(TcpStream::connect(&self.address).unwrap(), method, path, headers, body)
     }

@@ -1,6 +1,7 @@
 //! Tests a server with a full, read-only or failing disk, and with changes of the clock.
 
 use std::fs::{self, File};
+use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
@@ -31,6 +32,10 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     return result;
 }
 "#;
+
+/// Mounts a disk with space for one log file, but not for a second.
+const SMALL_DISK: &str =
+    "mount -t tmpfs -o size=72m none tasks && head -c 36m /dev/zero > tasks/filler";
 
 /// Preloads the shim in `command`; returns false if there is no C compiler.
 pub(crate) fn add_shim(command: &mut Command, bench: &Bench) -> bool {
@@ -83,6 +88,16 @@ fn add(server: &Server, payload: &str) -> Reply {
     server.post("/v1/tasks", &json!({ "payload": payload }))
 }
 
+/// Adds tasks until the disk is full. First only large payloads are refused, then all.
+fn fill_log(server: &Server) {
+    for bytes in [1_000_000, 10_000, 1] {
+        let payload = "x".repeat(bytes);
+        let mut answers = std::iter::repeat_with(|| add(server, &payload));
+        let refused = answers.find(|added| added.status != 201).unwrap();
+        assert_eq!((refused.status, &refused.body["status"]), (507, &json!(507)), "{refused:?}");
+    }
+}
+
 fn lease(server: &Server, request: &Value) -> Value {
     let leases = server.post("/v1/leases", request).body;
     let lease = &leases["leases"][0];
@@ -92,24 +107,12 @@ fn lease(server: &Server, request: &Value) -> Value {
 #[test]
 fn a_server_with_a_full_disk_continues_when_there_is_space() {
     let bench = Bench::new();
-    // There is space for one log file, but not for a second.
-    let mount = "mount -t tmpfs -o size=72m none tasks && head -c 36m /dev/zero > tasks/filler";
-    let Some(mut command) = in_own_mounts(&bench, mount) else { return };
+    let Some(mut command) = in_own_mounts(&bench, SMALL_DISK) else { return };
     let server = Server::of(&mut command, &bench);
     assert_eq!(add(&server, "first").status, 201);
     let claims = lease(&server, &json!({ "duration_ms": 600_000 }));
 
-    // First only large payloads are refused, then all.
-    let mut refused = Vec::new();
-    for bytes in [1_000_000, 10_000, 1] {
-        let payload = "x".repeat(bytes);
-        refused.push(
-            std::iter::repeat_with(|| add(&server, &payload)).find(|added| added.status != 201),
-        );
-    }
-    for refused in refused.into_iter().flatten() {
-        assert_eq!((refused.status, &refused.body["status"]), (507, &json!(507)), "{refused:?}");
-    }
+    fill_log(&server);
     assert_eq!(server.get("/readyz").status, 503);
     let listed = server.get("/v1/queues/default").body;
     let is_done = server.post("/v1/leases/complete", &claims).status;
@@ -124,6 +127,30 @@ fn a_server_with_a_full_disk_continues_when_there_is_space() {
     let queued = listed["counts"]["queued"].as_u64().unwrap();
     assert_eq!(counts["queued"], queued + 1, "refused tasks are not stored");
     assert_eq!(server.stop().0, Some(0));
+}
+
+#[test]
+fn a_member_records_the_result_of_a_command_when_there_is_space() {
+    const TRIES: &str = "a command has ended";
+    let bench = Bench::new();
+    let fifo = bench.fifo();
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let tripod = env!("CARGO_BIN_EXE_tripod");
+    let mount =
+        format!("{SMALL_DISK} && '{tripod}' cluster new tasks --name a --address {address}");
+    let Some(mut command) = in_own_mounts(&bench, &mount) else { return };
+    let server = Server::of(command.env("TRIPOD_LOG", "info,tripod::serve::worker=debug"), &bench);
+    let command = json!({ "command": { "script": "cat fifo" } });
+    assert_eq!(server.post_at_socket("/v1/tasks", &command).status, 201);
+    let input = within_deadline(move || File::create(fifo).unwrap());
+    fill_log(&server);
+    drop(input);
+
+    let (server, _) = server.until_logged(&[TRIES]);
+    let (server, next) = server.until_logged(&[TRIES, "cannot record"]);
+    assert!(next.contains(TRIES), "{next}");
+    remove_filler(&bench, &server);
+    assert_eq!(server.ask_at_socket("GET", "/v1/tasks/1/wait").body["state"], "succeeded");
 }
 
 #[test]
