@@ -254,7 +254,7 @@ impl Runner {
     }
 
     /// Submits a command, which starts when the budget has room for it. Its output goes to
-    /// `output`, and `on_start` receives its reservation.
+    /// `output`, and `on_start` receives its reservation and how long it has waited for the ledger.
     ///
     /// The future completes when the command and all processes that it started have ended. The
     /// command runs even if the future is not polled. Pass the result to [`ended`](Self::ended) or
@@ -262,7 +262,7 @@ impl Runner {
     ///
     /// # Errors
     /// If the runner was stopped.
-    pub(crate) fn submit<O: Output, S: FnOnce(u64) + Send + 'static>(
+    pub(crate) fn submit<O: Output, S: FnOnce(u64, Duration) + Send + 'static>(
         &mut self,
         spec: Spec,
         need: &Need,
@@ -472,17 +472,19 @@ async fn run_in_turn<O: Output>(
     mut spec: Spec,
     wish: Wish,
     output: O,
-    on_start: impl FnOnce(u64),
+    on_start: impl FnOnce(u64, Duration),
     context: &TaskContext,
 ) -> Option<Finished<O>> {
+    let asked = Instant::now();
     let place = tokio::select! {
         biased;
         place = environment.sharing.enter(wish) => place,
         () = environment.gate.until_closed() => return None,
         () = context.cancelled() => return None,
     };
+    let waited = asked.elapsed();
     environment.gate.enter().await.then_some(())?;
-    on_start(context.memory().map_or(0, |reservation| reservation.bytes()));
+    on_start(context.memory().map_or(0, |reservation| reservation.bytes()), waited);
     Some(match place {
         Ok(place) => {
             spec.variables.extend(place.variables());

@@ -10,7 +10,7 @@ use std::io;
 use std::path::{self, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use tripod::scheduler::adaptive::Forecast;
 
@@ -178,11 +178,12 @@ impl Journal {
         log.writer.add(Event::Ready(Ready { number: entry }));
     }
 
-    /// Records the start of an attempt.
+    /// Records the start of an attempt, which has `waited` for the ledger of the machine.
     pub(crate) fn started(
         &self,
         attempt: Attempt,
         memory_reserved_bytes: u64,
+        waited: Duration,
         expected: Option<Forecast>,
     ) {
         let Some(log) = &self.log else { return };
@@ -190,6 +191,7 @@ impl Journal {
             number: attempt.entry,
             attempt: attempt.number,
             memory_reserved_bytes,
+            others_ms: whole_ms(waited),
             predicted_ms: expected.map(|expected| whole_ms(expected.duration)),
             predicted_memory_bytes: expected.and_then(|expected| expected.memory_bytes),
             why: expected.map(|expected| {

@@ -140,6 +140,9 @@ pub(crate) struct Started {
     pub(crate) number: u64,
     pub(crate) attempt: u32,
     pub(crate) memory_reserved_bytes: u64,
+    /// How long it has just waited for the ledger of the machine.
+    #[serde(default)]
+    pub(crate) others_ms: u64,
     /// The forecast for the command.
     pub(crate) predicted_ms: Option<u64>,
     pub(crate) predicted_memory_bytes: Option<u64>,
@@ -341,6 +344,7 @@ mod tests {
                 number: 3,
                 attempt: 1,
                 memory_reserved_bytes: 512,
+                others_ms: 4,
                 predicted_ms: None,
                 predicted_memory_bytes: None,
                 why: None,
@@ -348,7 +352,7 @@ mod tests {
             serde_json::json!({
                 "type": "started", "at_ms": 7, "number": 3, "attempt": 1,
                 "memory_reserved_bytes": 512, "predicted_ms": null, "predicted_memory_bytes": null,
-                "why": null,
+                "why": null, "others_ms": 4,
             }),
         );
     }

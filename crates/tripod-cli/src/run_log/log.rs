@@ -92,6 +92,9 @@ pub(crate) struct Attempt {
     #[serde(skip)]
     pub(crate) number: u64,
     pub(crate) start_ms: u64,
+    /// How long it waited for the ledger of the machine, up to its start.
+    #[serde(skip)]
+    pub(crate) others_ms: u64,
     pub(crate) wall_ms: u64,
     pub(crate) processor_ms: u64,
     #[serde(skip)]
@@ -304,6 +307,7 @@ impl Reader {
             end: End::Unfinished,
             reason: String::new(),
             memory_peak_bytes: None,
+            others_ms: started.others_ms,
             memory_asked_bytes: started.memory_reserved_bytes,
             memory_reserved_bytes: started.memory_reserved_bytes,
             predicted_ms: started.predicted_ms,

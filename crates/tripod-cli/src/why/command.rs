@@ -190,10 +190,11 @@ impl CommandExplanation<'_> {
     }
 
     fn write_waits(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Limits { jobs_ms, memory_ms, output_ms, .. } = self.waited;
+        let Limits { jobs_ms, memory_ms, others_ms, output_ms, .. } = self.waited;
         let waits = [
             (jobs_ms, format!("for one of the {} jobs", self.jobs)),
             (memory_ms, "for memory".to_owned()),
+            (others_ms, "for other commands of the machine, or a resource".to_owned()),
             (output_ms, "for results to be written".to_owned()),
         ];
         let waits: Vec<String> = waits

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::run_log::queue::{self, Queue};
-use crate::run_log::{Log, State};
+use crate::run_log::{Attempt, Log, State};
 
 /// A job slot that is free for a shorter time counts as taken, since starting a command takes time.
 const HANDOVER_MS: u64 = 100;
@@ -16,6 +16,8 @@ pub(super) enum Limit {
     Jobs,
     /// The reservations and the need of the next command exceed the budget.
     Memory,
+    /// Other commands of the machine held the memory, or a resource was taken.
+    Others,
     /// There was room, but results had to be written first, or the system lacked a resource.
     Output,
     /// No command was ready yet.
@@ -29,6 +31,7 @@ pub(super) enum Limit {
 pub(super) struct Limits {
     pub(super) jobs_ms: u64,
     pub(super) memory_ms: u64,
+    pub(super) others_ms: u64,
     pub(super) output_ms: u64,
     pub(super) input_ms: u64,
     pub(super) end_ms: u64,
@@ -53,7 +56,8 @@ impl Limits {
 
     /// The limit that applied longest.
     pub(super) fn longest(mut self) -> Limit {
-        let all = [Limit::Jobs, Limit::Memory, Limit::Output, Limit::Input, Limit::End];
+        let all =
+            [Limit::Jobs, Limit::Memory, Limit::Others, Limit::Output, Limit::Input, Limit::End];
         // Of equal limits, the first is more specific.
         all.into_iter().rev().max_by_key(|limit| *self.of(*limit)).unwrap_or(Limit::Jobs)
     }
@@ -62,6 +66,7 @@ impl Limits {
         match limit {
             Limit::Jobs => &mut self.jobs_ms,
             Limit::Memory => &mut self.memory_ms,
+            Limit::Others => &mut self.others_ms,
             Limit::Output => &mut self.output_ms,
             Limit::Input => &mut self.input_ms,
             Limit::End => &mut self.end_ms,
@@ -87,6 +92,8 @@ impl Span {
             Limit::Input
         } else if self.queue.waiting <= 0 || (next.is_none() && log.state() != State::Running) {
             Limit::End
+        } else if next.is_some_and(|next| self.is_wait_for_others(next)) {
+            Limit::Others
         } else if self.reserved_bytes(log)
             + next.or(log.attempts.last()).map_or(0, |attempt| attempt.memory_asked_bytes)
             > log.memory_budget_bytes
@@ -97,6 +104,12 @@ impl Span {
         } else {
             Limit::Output
         }
+    }
+
+    /// Whether the `next` attempt has spent most of this span waiting for the ledger of the machine.
+    fn is_wait_for_others(&self, next: &Attempt) -> bool {
+        let asked_ms = next.start_ms.saturating_sub(next.others_ms);
+        next.others_ms >= HANDOVER_MS && asked_ms <= self.from_ms.midpoint(self.until_ms)
     }
 
     /// The larger of the attempts' reservations and the sampled total, which includes output in memory.

@@ -116,6 +116,11 @@ impl RunExplanation<'_> {
                 "commands waited for memory while jobs were free; a higher --mem or a lower \
                  --task-mem lets more of them run at once."
             ),
+            Limit::Others => writeln!(
+                f,
+                "commands waited for a resource, or for memory that other commands of the machine \
+                 held; `tripod share ls` shows those while they run."
+            ),
             Limit::Output => writeln!(
                 f,
                 "commands waited although jobs and memory were free: for a slow reader of the output, \

@@ -52,8 +52,8 @@ impl Run {
         let (started, alive) =
             self.probe(&job, &mut output).map(|tie| (tie.started, tie.alive)).unzip();
         let (journal, attempt, expected) = (self.journal.clone(), job.attempt(), job.need.expected);
-        let on_start = move |bytes| {
-            journal.started(attempt, bytes, expected);
+        let on_start = move |bytes, waited| {
+            journal.started(attempt, bytes, waited, expected);
             // The probe ends only after the attempt.
             let _ = started.map(|started| started.send(()));
         };

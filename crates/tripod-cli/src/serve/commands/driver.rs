@@ -195,7 +195,7 @@ impl Driver {
         let paths = output_log::files(&self.settings.folder, attempt, joins_output);
         let output = OutputLog::begin(paths, self.settings.output_bytes_max);
         let spec = pending.spec(number, self.settings.grace);
-        match self.runner.submit(spec, &pending.need, output, |_| {}) {
+        match self.runner.submit(spec, &pending.need, output, |_, _| {}) {
             Ok(end) => self.in_flight.push(Box::pin(async move { (number, end.await) })),
             Err(error) => {
                 tracing::debug!(%error, "not started");

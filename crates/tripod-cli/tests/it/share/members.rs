@@ -27,6 +27,10 @@ fn map_waits_for_others_whatever_its_own_budget_and_not_on_the_time_of_its_comma
         first.end();
         assert_eq!(map.line(), "1");
         assert!(map.end().success());
+        if !own.is_empty() {
+            let why = records(&machine.bench.tripod("why").args(["--json", "1"]).output().unwrap());
+            assert!(why[0]["waited"]["others_ms"].as_u64().unwrap() >= 3000, "{why:?}");
+        }
         machine.assert_nothing_is_left();
     }
 }
