@@ -25,12 +25,14 @@ use estimate::Estimate;
 use notice::Notices;
 use wait::NotAdmitted;
 
+mod attempt;
 mod estimate;
 mod jobserver;
 mod list;
 mod notice;
 mod signals;
 mod stand_in;
+mod terminal;
 mod usage;
 mod wait;
 mod watch;
@@ -155,7 +157,7 @@ pub(crate) fn main(args: ShareArgs) -> ExitCode {
 fn share(args: ShareArgs, settings: Settings) -> Result<ExitCode, String> {
     let uses = settings.uses(&args.uses)?;
     if uses.is_empty() && !settings.accounts {
-        return Ok(replace_with(&args.words));
+        return Ok(replace_with(&args.words, args.jobs));
     }
     let mut member = Member::new(settings, Label::here(&args.words));
     let estimate = Estimate::of(&args.words, !args.no_learn);
@@ -181,14 +183,16 @@ fn share(args: ShareArgs, settings: Settings) -> Result<ExitCode, String> {
         }
         Err(NotAdmitted::TooLate) => ExitCode::from(EXIT_WAITED_IN_VAIN),
         // A build should not fail because of the ledger. But nobody else can hand out resources.
-        Err(NotAdmitted::Unusable) if uses.is_empty() => replace_with(&args.words),
+        Err(NotAdmitted::Unusable) if uses.is_empty() => replace_with(&args.words, args.jobs),
         Err(NotAdmitted::Unusable) => ExitCode::from(EXIT_OWN_FAILURE),
     })
 }
 
 /// Becomes the command. Returns only if that fails.
-fn replace_with(words: &[OsString]) -> ExitCode {
-    ExitCode::from(cannot_start(words, &Command::new(&words[0]).args(&words[1..]).exec()))
+fn replace_with(words: &[OsString], jobs: Option<NonZeroUsize>) -> ExitCode {
+    let error =
+        Command::new(&words[0]).args(&words[1..]).envs(jobserver::without_server(jobs)).exec();
+    ExitCode::from(cannot_start(words, &error))
 }
 
 /// Says why the command has not started, and returns the exit code that a shell would.

@@ -118,8 +118,8 @@ impl Entry {
         bytes.extend(numbers.chain(times.map(micros)).chain(sizes).flat_map(u64::to_le_bytes));
         for used in self.uses.iter() {
             bytes.extend(used.name.0);
-            bytes.extend([used.count, used.total]);
-            bytes.extend(used.units.to_le_bytes());
+            bytes.extend([used.count, used.depth]);
+            bytes.extend([used.pool, used.units].map(u64::to_le_bytes).concat());
         }
         let mut record = [0; RECORD_BYTES];
         record[..bytes.len()].copy_from_slice(&bytes);
@@ -146,8 +146,9 @@ impl Entry {
         let [budget_bytes, need_bytes, peak_bytes, used_bytes] =
             [(); 4].map(|()| number().min(BYTES_MAX));
         let uses = Uses([(); Uses::MAX].map(|()| {
-            let (name, [count, total]) = (Name(fields.next()), fields.next());
-            Use { name, count, total, units: u128::from_le_bytes(fields.next()) }
+            let (name, [count, depth]) = (Name(fields.next()), fields.next());
+            let [pool, units] = [(); 2].map(|()| u64::from_le_bytes(fields.next()));
+            Use { name, count, depth, pool, units }
         }));
         Some(Self {
             member,
@@ -200,7 +201,13 @@ mod tests {
     use crate::ledger::rules::tests::PLENTY;
 
     fn sample() -> Entry {
-        let gpu = Use { name: Name::parse("gpu").unwrap(), count: 2, total: 4, units: 0b1010 };
+        let gpu = Use {
+            name: Name::parse("gpu").unwrap(),
+            count: 2,
+            depth: 1,
+            pool: 0b1111,
+            units: 0b1010,
+        };
         Entry {
             member: 0x0102_0304_0506_0708,
             number: 9,
@@ -238,7 +245,7 @@ mod tests {
             0807060504030201 0900000000000000 4d00000000000000
             40420f0000000000 80841e0000000000 c0c62d0000000000 00093d0000000000
             0000000002000000 0000004000000000 0000300000000000 0000200000000000
-            67707500000000000000000000000000 02 04 0a000000000000000000000000000000";
+            67707500000000000000000000000000 02 01 0f00000000000000 0a00000000000000";
         assert_eq!(hex, expected.split_whitespace().collect::<String>());
         assert_eq!(
             (Record::check(&record), Entry::decode(&record)),

@@ -76,7 +76,9 @@ impl Member {
             .entry(number)
             .map(|entry| settings.resources.variables(&entry.uses))
             .unwrap_or_default();
-        variables.extend(settings.accounts.then(nesting::variable));
+        if settings.accounts || !variables.is_empty() {
+            variables.push(nesting::variable());
+        }
         variables
     }
 

@@ -66,7 +66,11 @@ impl Reason {
                 ahead().filter(|other| other.group == entry.group).copied().collect()
             }
             Obstacle::Resource(name) => {
-                let uses_it = |other: &&Entry| other.uses.iter().any(|used| used.name == name);
+                let uses_it = |other: &&Entry| {
+                    other.uses.iter().any(|used| {
+                        used.name == name && entry.uses.iter().any(|own| own.key() == used.key())
+                    })
+                };
                 ledger.holders().chain(ahead()).filter(uses_it).copied().collect()
             }
         };

@@ -1,15 +1,18 @@
 //! Resources with names, such as `gpu` or `licence`: what there is, and what a command uses.
 //!
-//! A resource consists of numbered units, and a unit belongs to one command at a time.
+//! A resource consists of numbered units, and a unit belongs to one command at a time. The parts of that command can
+//! divide its units among themselves in the same way, one level deeper.
 
 use std::collections::BTreeMap;
+use std::env;
 use std::ffi::OsString;
 use std::fmt;
 use std::str::FromStr;
 
 /// The most units of a resource: the bits of [`Use::units`].
-pub(super) const UNITS_MAX: usize = 128;
+pub(super) const UNITS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 16;
+const CUDA: &str = "CUDA_VISIBLE_DEVICES";
 
 /// The name of a resource, in lower case, filled up with zeros.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,9 +33,13 @@ impl Name {
         Ok(name)
     }
 
-    /// The variable that tells a command its units.
-    fn variable(self) -> String {
-        format!("TRIPOD_USING_{}", self.to_string().to_uppercase())
+    /// The variables that tell a command its units, and the depth at which it has them.
+    fn variables(self) -> [String; 2] {
+        ["USING", "SHARED"].map(|word| format!("TRIPOD_{word}_{}", self.to_string().to_uppercase()))
+    }
+
+    fn is_gpu(self) -> bool {
+        self.0.starts_with(b"gpu\0")
     }
 }
 
@@ -66,30 +73,29 @@ impl FromStr for Request {
     }
 }
 
-impl Request {
-    /// Whether a command that this process is a part of holds the units already.
-    pub(super) fn is_inherited(&self) -> bool {
-        let units = std::env::var(self.name.variable());
-        units.is_ok_and(|units| units.split(',').count() >= usize::from(self.count))
-    }
-}
-
 /// A command's part of a resource; unused if `count` is 0.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Use {
     pub(crate) name: Name,
     pub(crate) count: u8,
-    /// How many units there are.
-    pub(crate) total: u8,
-    /// A bit for each unit that it holds.
-    pub(crate) units: u128,
+    /// How many commands around it hold the units as well.
+    pub(crate) depth: u8,
+    /// A bit for each unit that it could get, and for each that it holds.
+    pub(crate) pool: u64,
+    pub(crate) units: u64,
 }
 
 impl Use {
+    /// Uses with the same key compete.
+    pub(super) fn key(&self) -> (Name, u8) {
+        (self.name, self.depth)
+    }
+
     /// The lowest units that are not `taken`, if there are enough.
-    pub(super) fn choose(&self, taken: u128) -> Option<u128> {
-        let all = (0..usize::from(self.total).min(UNITS_MAX)).map(|unit| 1 << unit);
-        let units: u128 = all.filter(|unit| taken & unit == 0).take(self.count.into()).sum();
+    pub(super) fn choose(&self, taken: u64) -> Option<u64> {
+        let free =
+            (0..UNITS_MAX).map(|unit| 1 << unit).filter(|unit| self.pool & !taken & unit != 0);
+        let units: u64 = free.take(self.count.into()).sum();
         (units.count_ones() == u32::from(self.count)).then_some(units)
     }
 }
@@ -124,11 +130,8 @@ impl Resources {
     ///
     /// # Errors
     /// A description of the problem.
-    pub(super) fn uses<'a>(
-        &self,
-        requests: impl Iterator<Item = &'a Request>,
-    ) -> Result<Uses, String> {
-        let counts: BTreeMap<Name, u8> = requests.map(|it| (it.name, it.count)).collect();
+    pub(super) fn uses(&self, requests: &[Request], is_nested: bool) -> Result<Uses, String> {
+        let counts: BTreeMap<Name, u8> = requests.iter().map(|it| (it.name, it.count)).collect();
         if counts.len() > Uses::MAX {
             return Err(format!("a command can use at most {} resources", Uses::MAX));
         }
@@ -140,11 +143,33 @@ impl Resources {
                      under [share.resources] in ~/.config/tripod/config.toml"
                 ));
             };
-            let total = u8::try_from(units.len()).expect("the settings allow no more");
-            if count > total {
-                return Err(format!("{name}={count} can never be free: the settings have {total}"));
+            let [list, depth] =
+                name.variables().map(|variable| env::var(variable).ok().filter(|_| is_nested));
+            let depth =
+                depth.and_then(|depth| depth.parse::<u8>().ok()?.checked_add(1)).unwrap_or(0);
+            let (list, source) = match (list, env::var(CUDA).ok().filter(|_| name.is_gpu())) {
+                (Some(list), _) => (Some(list), "the command around this one has"),
+                (None, Some(list)) => {
+                    (Some(list), "of those in the settings, CUDA_VISIBLE_DEVICES has")
+                }
+                (None, None) => (None, "the settings have"),
+            };
+            let is_allowed = |unit: &String| {
+                list.as_ref().is_none_or(|list| list.split(',').any(|name| name.trim() == unit))
+            };
+            let pool: u64 = units
+                .iter()
+                .enumerate()
+                .filter(|(_, unit)| is_allowed(unit))
+                .map(|(at, _)| 1 << at)
+                .sum();
+            if u32::from(count) > pool.count_ones() {
+                return Err(format!(
+                    "{name}={count} can never be free: {source} {}",
+                    pool.count_ones()
+                ));
             }
-            *used = Use { name, count, total, units: 0 };
+            *used = Use { name, count, depth, pool, units: 0 };
         }
         Ok(uses)
     }
@@ -156,10 +181,11 @@ impl Resources {
             let all = self.0.get(&used.name).into_iter().flatten().enumerate();
             let own = all.filter(|(unit, _)| used.units >> unit & 1 == 1);
             let list = own.map(|(_, name)| name.as_str()).collect::<Vec<_>>().join(",");
-            if used.name.to_string() == "gpu" {
-                variables.push(("CUDA_VISIBLE_DEVICES".into(), list.clone().into()));
+            if used.name.is_gpu() {
+                variables.push((CUDA.into(), list.clone().into()));
             }
-            variables.push((used.name.variable().into(), list.into()));
+            let values = [list, used.depth.to_string()].map(OsString::from);
+            variables.extend(used.name.variables().map(OsString::from).into_iter().zip(values));
         }
         variables
     }

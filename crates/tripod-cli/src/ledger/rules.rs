@@ -71,8 +71,19 @@ impl Entry {
         self.expected.filter(|_| self.is_holder()).map(|expected| self.started + expected)
     }
 
+    /// Its need, to judge by what it has used.
+    pub(super) fn shown_need_bytes(&self) -> u64 {
+        self.peak_bytes + self.peak_bytes / 2
+    }
+
+    /// Whether it is a service of a run, which lasts as long as other commands need it.
+    pub(crate) fn is_service(&self) -> bool {
+        self.has_own_budget && !self.may_rerun
+    }
+
     fn is_idle(&self, now: Duration) -> bool {
-        self.state == State::Running && (self.active.is_zero() || now > self.active + IDLE_AFTER)
+        let rests = self.is_service() || self.active.is_zero() || now > self.active + IDLE_AFTER;
+        self.state == State::Running && rests
     }
 
     /// Lower ones are served first.
@@ -117,6 +128,9 @@ impl Ledger {
         if next.is_empty() {
             next = self.enforce(member);
         }
+        if next.is_empty() {
+            next = self.give_way(member);
+        }
         if next.is_empty() && may_claim {
             if own().any(|entry| !entry.is_holder()) {
                 next.extend(self.ready().filter(|entry| entry.member == member));
@@ -140,10 +154,11 @@ impl Ledger {
     fn fits(&self, claim: &Entry) -> bool {
         let others = self.holders().filter(|other| other.id() != claim.id());
         let is_doubled = others.flat_map(|other| other.uses.iter()).any(|theirs| {
-            claim.uses.iter().any(|own| own.name == theirs.name && own.units & theirs.units != 0)
+            claim.uses.iter().any(|own| own.key() == theirs.key() && own.units & theirs.units != 0)
         });
         let held_bytes: u64 = self.holders_in(claim.group).map(Entry::held_bytes).sum();
-        let has_room = held_bytes <= claim.budget_bytes || self.is_exempt(claim);
+        let has_room =
+            held_bytes <= claim.budget_bytes || claim.need_bytes == 0 || self.is_exempt(claim);
         has_room && !is_doubled
     }
 

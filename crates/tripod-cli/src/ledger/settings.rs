@@ -92,13 +92,12 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Checks requests against the resources that there are. What this process has inherited is not asked for again.
+    /// Checks requests against the resources that there are. A part of a command gets its units from those of the command.
     ///
     /// # Errors
     /// A description of the problem.
     pub(crate) fn uses(&self, requests: &[Request]) -> Result<Uses, String> {
-        self.resources
-            .uses(requests.iter().filter(|request| !(self.is_nested && request.is_inherited())))
+        self.resources.uses(requests, self.is_nested)
     }
 
     /// Applies the text of a file. An error comes with its offset.

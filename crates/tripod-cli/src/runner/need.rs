@@ -12,6 +12,8 @@ use super::{Limits, RESERVATION_BYTES_MIN};
 const DOUBLINGS_MAX: u32 = 3;
 /// The most that an unknown command asks of the machine's ledger. It can be run again, so this may be too little.
 const GUESS_BYTES_MAX: u64 = 256 << 20;
+/// Commands that are estimated to need less do not ask it. A learned need has 50 MiB to spare.
+const SMALL_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Need {
@@ -87,10 +89,12 @@ impl Need {
 
     /// What the command asks of the machine's ledger: what it needs, where its reservation may be a share of the budget.
     pub(super) fn wish(&self, spec: &Spec, limits: Limits) -> Wish {
-        let learned_bytes = self.expected.map(|expected| expected.memory_bytes.unwrap_or(0));
+        let unless_small = |bytes| if bytes < SMALL_BYTES { 0 } else { bytes };
+        let learned_bytes =
+            self.expected.map(|expected| unless_small(expected.memory_bytes.unwrap_or(0)));
         let known_bytes =
             self.given_bytes.or(learned_bytes).max(self.killed_at_bytes.map(|bytes| 2 * bytes));
-        let guess_bytes = GUESS_BYTES_MAX.min(limits.reservation_bytes / 2);
+        let guess_bytes = unless_small(GUESS_BYTES_MAX.min(limits.reservation_bytes / 2));
         Wish {
             number: spec.number,
             need_bytes: known_bytes.unwrap_or(guess_bytes).min(limits.budget_bytes),

@@ -17,8 +17,6 @@ use crate::ledger::label::Label;
 use crate::ledger::reason::{Reason, making_way};
 use crate::ledger::{self, Entry, Ledger, Member, Settings, State, Uses};
 
-/// Commands that need less do not ask, and hold only what they use. A learned need has 50 MiB to spare.
-const SMALL_BYTES: u64 = 64 << 20;
 /// How often to measure the processor time of commands.
 const WORK_EVERY: Duration = Duration::from_secs(5);
 
@@ -26,6 +24,7 @@ const WORK_EVERY: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wish {
     pub(super) number: u64,
+    /// 0 for a command that is too small to ask.
     pub(super) need_bytes: u64,
     pub(super) is_guess: bool,
     pub(super) expected: Option<Duration>,
@@ -155,11 +154,7 @@ impl Sharing {
 impl Shared {
     /// Returns what to wait for, unless the command may start without asking.
     fn ask(&mut self, wish: Wish) -> Option<oneshot::Receiver<Result<(), String>>> {
-        let need_bytes = match wish.need_bytes {
-            ..SMALL_BYTES => 0,
-            need_bytes => need_bytes.min(self.beside_services_bytes()),
-        };
-        let wish = Wish { need_bytes, ..wish };
+        let wish = Wish { need_bytes: wish.need_bytes.min(self.beside_services_bytes()), ..wish };
         self.wishes.insert(wish.number, wish);
         if wish.uses.is_empty() && (!self.accounts || wish.need_bytes == 0) {
             return None;
@@ -174,7 +169,7 @@ impl Shared {
     /// The most that a command can get while the run's services last, which may be until it has ended.
     fn beside_services_bytes(&self) -> u64 {
         let services =
-            || self.member.entries().filter(|entry| !entry.may_rerun && entry.is_holder());
+            || self.member.entries().filter(|entry| entry.is_service() && entry.is_holder());
         let largest_bytes = services().next().map_or(u64::MAX, Entry::largest_share_bytes);
         largest_bytes.saturating_sub(services().map(Entry::held_bytes).sum())
     }
@@ -233,7 +228,7 @@ impl Shared {
         self.reason = reason.as_ref().map(|reason| format!("it {}", reason.describe(viewer)));
         // That its commands wait for each other is no news, unless one is a service, which does not end by itself.
         let waits = reason.filter(|reason| {
-            reason.rivals.iter().any(|rival| rival.member != own || !rival.may_rerun)
+            reason.rivals.iter().any(|rival| rival.member != own || rival.is_service())
         });
         let mut news = vec![waits.map(|reason| ("waits", reason.describe(viewer)))];
         for (state, word) in

@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 use rustix::io::{FdFlags, fcntl_setfd};
 
 use super::COMMAND;
-use crate::ledger::{Entry, Ledger, Member};
+use crate::ledger::{self, Entry, Ledger, Member};
 
 mod flags;
 
+const VARIABLE: &str = "MAKEFLAGS";
 /// How long a token may lie in the pipe while another command wants it.
 const UNUSED_FOR: Duration = Duration::from_millis(50);
 /// How long a command that has left its tokens unused is not offered any: twice as long each time.
@@ -47,7 +48,7 @@ impl Jobserver {
         words: &mut Vec<OsString>,
         jobs: Option<NonZeroUsize>,
     ) -> Option<Self> {
-        let before = std::env::var_os("MAKEFLAGS").unwrap_or_default();
+        let before = std::env::var_os(VARIABLE).unwrap_or_default();
         if flags::have_jobserver(&before) || member.entry(COMMAND)?.is_nested {
             return None;
         }
@@ -55,7 +56,11 @@ impl Jobserver {
             member.create_jobserver().ok().filter(|(_, path)| flags::can_name(path))?;
         let mut rest = words.clone();
         let (before, of_variable) = flags::without_jobs(&before);
-        let jobs = [jobs, flags::take_jobs(&mut rest).or(of_variable)].into_iter().flatten().min();
+        let of_words = flags::take_jobs(&mut rest);
+        if of_words == Some(NonZeroUsize::MIN) {
+            return None;
+        }
+        let jobs = [jobs, of_words.or(of_variable)].into_iter().flatten().min();
         let inherited = match jobs {
             Some(_) => Some([inheritable(&pipe, true)?, inheritable(&pipe, false)?]),
             None => None,
@@ -87,8 +92,8 @@ impl Jobserver {
         Some(jobserver)
     }
 
-    pub(super) fn variable(&self) -> (&'static str, &OsString) {
-        ("MAKEFLAGS", &self.flags)
+    pub(super) fn variable(&self) -> (&'static str, OsString) {
+        (VARIABLE, self.flags.clone())
     }
 
     /// Writes in `entry` what the command has and wants, before a turn.
@@ -96,6 +101,10 @@ impl Jobserver {
         let unused = self.unused();
         if unused < self.issued {
             self.pause.1 = PAUSE_MIN;
+        }
+        if self.issued - unused > entry.tokens.saturating_sub(entry.tokens_unused) {
+            // A job has started, even if it uses no processor here.
+            entry.active = ledger::now();
         }
         (entry.tokens, entry.tokens_unused) = (self.issued, unused);
         entry.wants_tokens =
@@ -137,6 +146,13 @@ impl Jobserver {
         let bytes = rustix::io::ioctl_fionread(&self.pipe).unwrap_or(0);
         u16::try_from(bytes).unwrap_or(u16::MAX).min(self.issued)
     }
+}
+
+/// The variable that gives make its `jobs` where we offer no jobserver, unless it has one from elsewhere.
+pub(super) fn without_server(jobs: Option<NonZeroUsize>) -> Option<(&'static str, OsString)> {
+    let before = std::env::var_os(VARIABLE).unwrap_or_default();
+    let jobs = jobs.filter(|_| !flags::have_jobserver(&before))?;
+    Some((VARIABLE, flags::with_jobs(&flags::without_jobs(&before).0, jobs)))
 }
 
 /// Opens one end of the pipe anew, since clients expect it to block and ours must not.

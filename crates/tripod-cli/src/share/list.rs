@@ -182,8 +182,10 @@ impl Totals {
         let machine = ledger.machine();
         let uses = || ledger.holders().flat_map(|entry| entry.uses.iter());
         let resources = viewer.settings().resources.totals().map(|(name, total)| {
-            let taken =
-                uses().filter(|used| used.name == name).map(|used| u32::from(used.count)).sum();
+            let taken = uses()
+                .filter(|used| used.name == name && used.depth == 0)
+                .map(|used| u32::from(used.count))
+                .sum();
             (name.to_string(), (taken, total))
         });
         Self {

@@ -47,7 +47,8 @@ fn relay(signals: &Signals, line: &Line, watcher: Pid) -> Option<ExitStatus> {
         let mut sources = [PollFd::new(signals, PollFlags::IN), PollFd::new(line, PollFlags::IN)];
         let _ = poll(&mut sources, None);
         while let Some((signal, sender)) = signals.next() {
-            let is_own = signal == libc::SIGCONT && sender == watcher.as_raw_pid();
+            // SIGCONT from the watcher, or SIGPIPE from a write to it after its end.
+            let is_own = [watcher, getpid()].iter().any(|pid| pid.as_raw_pid() == sender);
             if signal != libc::SIGCHLD && !is_own {
                 line.send(Message::Received(signal));
             }

@@ -3,8 +3,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Signal, getpgrp};
-use rustix::termios::{LocalModes, tcgetattr, tcgetpgrp};
+use rustix::process::Signal;
 
 use crate::process::tree::{self, TreeUsage};
 
@@ -16,7 +15,9 @@ pub(super) struct Usage {
     pub(super) used_bytes: u64,
     pub(super) peak_bytes: u64,
     pub(super) worked: Duration,
-    pids: Vec<i32>,
+    pub(super) pids: Vec<i32>,
+    /// Whether one of them is stopped by a signal.
+    pub(super) has_stopped: bool,
     /// How much the resident sizes of these processes counted more than once.
     shared: (u64, Vec<i32>),
     shared_due: Option<Instant>,
@@ -50,23 +51,9 @@ impl Usage {
             self.shared_due = Some(now + now.elapsed() * SHARED_COST_FRACTION);
         }
         self.peak_bytes = self.peak_bytes.max(self.used_bytes);
-        (self.worked, self.pids) = (tree.processor_time(), tree.pids);
+        (self.worked, self.has_stopped, self.pids) =
+            (tree.processor_time(), tree.has_stopped, tree.pids);
         Ok(())
-    }
-
-    /// Whether the command has the terminal and reads it key by key, as editors, pagers and `ssh` do.
-    pub(super) fn is_interactive(&self) -> bool {
-        // Standard input and output are closed here.
-        let terminal = std::fs::File::open("/dev/tty");
-        terminal.is_ok_and(|terminal| {
-            let Ok(front) = tcgetpgrp(&terminal) else { return false };
-            let is_raw = || {
-                tcgetattr(&terminal)
-                    .is_ok_and(|modes| !modes.local_modes.contains(LocalModes::ICANON))
-            };
-            // A shell among its processes would take a pause for Ctrl-Z.
-            self.pids.contains(&front.as_raw_pid()) || (front == getpgrp() && is_raw())
-        })
     }
 }
 

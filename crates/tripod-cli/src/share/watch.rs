@@ -13,9 +13,11 @@ use rustix::process::{
     Pid, Signal, WaitOptions, getpgid, getpgrp, getpid, set_child_subreaper, wait,
 };
 
-use super::jobserver::Jobserver;
+use super::attempt::Attempt;
+use super::jobserver::{self, Jobserver};
 use super::signals::{self, Line, Message, Signals};
-use super::usage::{Usage, signal_all};
+use super::terminal::Terminal;
+use super::usage::signal_all;
 use super::{COMMAND, Plan, cannot_start};
 use crate::ledger::{self, Entry, Ledger, Member, State};
 use crate::process::reaper::{self, ExitStatus};
@@ -26,8 +28,6 @@ const TURN_EVERY_MIN: Duration = Duration::from_millis(10);
 const TURN_EVERY_MAX: Duration = Duration::from_millis(100);
 /// How fast a command can grow.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
-/// How often SIGCONT is sent, since it can miss a process.
-const CONTINUES: u8 = 3;
 /// How long a command is not paused after a signal, so that it can clean up and end.
 const SIGNAL_GRACE: Duration = Duration::from_secs(10);
 /// The signals of the terminal. A command must not get them twice, and they go to the whole process group.
@@ -51,23 +51,6 @@ struct Watcher {
     /// How often the stand-in was told to stop and has not yet run again.
     stops: u32,
     turn_due: Instant,
-}
-
-/// A started command.
-struct Attempt {
-    pid: Pid,
-    started: Instant,
-    usage: Usage,
-    jobserver: Option<Jobserver>,
-    /// Since when the ledger has paused it.
-    paused: Option<Instant>,
-    /// Since when the user has stopped it.
-    suspended: Option<Instant>,
-    /// How long it has stood still for either reason.
-    still: Duration,
-    continues_left: u8,
-    /// When it was asked to end.
-    signalled: Option<Instant>,
 }
 
 /// Runs the command to its end, and tells the stand-in how that was.
@@ -98,7 +81,8 @@ impl Watcher {
         let entry = *self.entry();
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]).envs(self.member.variables(COMMAND));
-        command.envs(jobserver.as_ref().map(Jobserver::variable));
+        let variable = jobserver.as_ref().map(Jobserver::variable);
+        command.envs(variable.or_else(|| jobserver::without_server(self.plan.jobs)));
         self.signals.prepare(&mut command);
         // The command was not there to receive those.
         self.receive_signals();
@@ -108,22 +92,12 @@ impl Watcher {
             Err(error) => return Some(ExitStatus::Code(cannot_start(&words, &error))),
         };
         self.plan.notices.started(&entry, child.id());
+        let terminal = Terminal::open();
         if !entry.may_rerun {
             supervisor::detach_stdio();
         }
-        let started = Instant::now();
-        self.turn_due = started + TURN_EVERY_MIN;
-        self.attempt = Some(Attempt {
-            pid: Pid::from_child(&child),
-            started,
-            usage: Usage::default(),
-            jobserver,
-            paused: None,
-            suspended: None,
-            still: Duration::ZERO,
-            continues_left: 0,
-            signalled: None,
-        });
+        self.turn_due = Instant::now() + TURN_EVERY_MIN;
+        self.attempt = Some(Attempt::new(Pid::from_child(&child), jobserver, terminal));
         None
     }
 
@@ -223,7 +197,13 @@ impl Watcher {
             };
             match status.stopping_signal() {
                 Some(libc::SIGSTOP) if attempt.paused.is_some() => {}
-                Some(signal) => self.suspend(signal),
+                Some(signal) => {
+                    if !([libc::SIGTTIN, libc::SIGTTOU].contains(&signal)
+                        && attempt.lend_terminal())
+                    {
+                        self.suspend(signal);
+                    }
+                }
                 None if status.continued() => attempt.end_suspension(),
                 None => return Some(ExitStatus::from_raw(status.as_raw())),
             }
@@ -255,9 +235,16 @@ impl Watcher {
         if attempt.usage.measure().is_ok() {
             self.member.observe(COMMAND, attempt.usage.used_bytes, Some(attempt.usage.worked));
         }
+        if attempt.usage.has_stopped {
+            attempt.lend_terminal();
+        }
         let entry = self.member.entry_mut(COMMAND).expect("it has one until the end");
         let is_ending = attempt.signalled.is_some_and(|time| time.elapsed() < SIGNAL_GRACE);
-        let is_interactive = attempt.paused.is_none() && attempt.usage.is_interactive();
+        let is_interactive = attempt.paused.is_none()
+            && attempt
+                .terminal
+                .as_ref()
+                .is_some_and(|terminal| terminal.is_interactive(&attempt.usage.pids));
         entry.may_pause = self.plan.entry.may_pause && !is_ending && !is_interactive;
         entry.may_rerun = self.plan.entry.may_rerun && attempt.signalled.is_none();
         if attempt.suspended.is_some() {
@@ -345,26 +332,5 @@ impl Watcher {
 
     fn entry(&self) -> &Entry {
         self.member.entry(COMMAND).expect("it has one until the end")
-    }
-}
-
-impl Attempt {
-    /// Lets a paused command go on. Returns for how long it was paused, the first time.
-    fn resume(&mut self) -> Option<Duration> {
-        let paused = self.paused.take().map(|since| since.elapsed());
-        if let Some(paused) = paused {
-            (self.still, self.continues_left) = (self.still + paused, CONTINUES);
-        }
-        if self.continues_left > 0 && self.suspended.is_none() {
-            self.continues_left -= 1;
-            signal_all(Signal::CONT);
-        }
-        paused
-    }
-
-    fn end_suspension(&mut self) {
-        if let Some(since) = self.suspended.take().filter(|_| self.paused.is_none()) {
-            self.still += since.elapsed();
-        }
     }
 }

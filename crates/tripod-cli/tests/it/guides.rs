@@ -131,7 +131,9 @@ impl Reader {
         bash.args(["-xeo", "pipefail", "-c", program]).current_dir(self.bench.path());
         let path = std::env::var("PATH").unwrap();
         bash.env("PATH", format!("{}:{path}", home.join("bin").display())).env("HOME", home);
-        bash.env("TRIPOD_SHARE_DIR", self.bench.ledger()).env_remove("TRIPOD_SHARED");
+        bash.env("TRIPOD_SHARE_DIR", self.bench.ledger())
+            .env_remove("TRIPOD_SHARED")
+            .env_remove("CUDA_VISIBLE_DEVICES");
         for name in ["XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_RUNTIME_DIR"] {
             bash.env(name, home);
         }

@@ -80,7 +80,8 @@ impl Bench {
         command
             .env("TRIPOD_SHARE_DIR", self.ledger())
             .env_remove("TRIPOD_SHARED")
-            .env_remove("MAKEFLAGS");
+            .env_remove("MAKEFLAGS")
+            .env_remove("CUDA_VISIBLE_DEVICES");
         heed_signals(&mut command);
         command
     }

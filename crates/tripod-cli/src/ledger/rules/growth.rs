@@ -87,7 +87,12 @@ impl Ledger {
         let least_bytes = used_bytes / holders().count() as u64 / 2;
         let oldest = holders().filter(|entry| !entry.is_idle(self.machine.now)).map(age).min()?;
         let is_worth_it = |entry: &&Entry| entry.used_bytes >= least_bytes && age(entry) > oldest;
-        holders().filter(|entry| entry.may_rerun).filter(is_worth_it).max_by_key(|entry| age(entry))
+        // A run promises that a command within its reservation is not killed.
+        let allows_it = |entry: &&Entry| {
+            entry.may_rerun
+                && (!entry.has_own_budget || entry.used_bytes > entry.need_bytes || is_nearly_out)
+        };
+        holders().filter(allows_it).filter(is_worth_it).max_by_key(|entry| age(entry))
     }
 }
 

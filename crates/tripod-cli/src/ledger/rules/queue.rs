@@ -1,13 +1,14 @@
 //! Who starts next: by priority, then by arrival.
 //!
 //! A command may overtake the first one that waits for memory, but only with memory that this one can do without. So
-//! the first one starts at the latest when all that were ahead of it have ended. Nobody overtakes with a resource that
+//! the first one starts at the latest when all that were ahead of it have ended. One that needs the memory of idle
+//! commands holds up nobody. Nobody overtakes with a resource that
 //! an earlier command waits for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Ledger, SMALL_FRACTION};
-use crate::ledger::resources::{Name, Uses};
+use crate::ledger::resources::{Name, Use, Uses};
 use crate::ledger::{Entry, State};
 
 /// Why a command waits.
@@ -33,6 +34,8 @@ struct Group {
     promised_bytes: u64,
     /// Whether a holder can be expected to end.
     is_active: bool,
+    /// What the other holders have.
+    idle_bytes: u64,
     /// Behind the first command that waits for memory: how much it can do without.
     spare_bytes: Option<u64>,
 }
@@ -41,8 +44,8 @@ struct Group {
 struct Pass<'a> {
     ledger: &'a Ledger,
     groups: BTreeMap<u64, Group>,
-    taken: BTreeMap<Name, u128>,
-    awaited: BTreeSet<Name>,
+    taken: BTreeMap<(Name, u8), u64>,
+    awaited: BTreeSet<(Name, u8)>,
 }
 
 impl Ledger {
@@ -50,11 +53,28 @@ impl Ledger {
     pub(crate) fn queue(&self) -> impl Iterator<Item = (&Entry, Result<Entry, Obstacle>)> {
         let mut taken = BTreeMap::new();
         for used in self.holders().flat_map(|holder| holder.uses.iter()) {
-            *taken.entry(used.name).or_default() |= used.units;
+            *taken.entry(used.key()).or_default() |= used.units;
         }
         let mut pass =
             Pass { ledger: self, groups: BTreeMap::new(), taken, awaited: BTreeSet::new() };
         self.waiters().map(move |entry| (entry, pass.serve(entry)))
+    }
+
+    /// The entries of `member` with less need, if a command waits for memory and nobody works. The holders may be
+    /// waiting for that command, as in a pipeline, so they give up what they have not used.
+    pub(super) fn give_way(&self, member: u64) -> Vec<Entry> {
+        let Some(own) = self.holders().find(|entry| entry.member == member) else {
+            return Vec::new();
+        };
+        let lacks_memory = |(entry, claim): (&Entry, Result<Entry, Obstacle>)| {
+            entry.group == own.group && matches!(claim, Err(Obstacle::Memory { .. }))
+        };
+        if Group::of(self, own.group).is_active || !self.queue().any(lacks_memory) {
+            return Vec::new();
+        }
+        let own = self.holders_in(own.group).filter(|entry| entry.member == member);
+        let too_large = own.filter(|entry| entry.need_bytes > entry.shown_need_bytes());
+        too_large.map(|entry| Entry { need_bytes: entry.shown_need_bytes(), ..*entry }).collect()
     }
 
     /// The claims of the commands that may start now.
@@ -79,9 +99,9 @@ impl Pass<'_> {
         });
         match &claim {
             Ok(claim) => claim.uses.iter().for_each(|used| {
-                *self.taken.entry(used.name).or_default() |= used.units;
+                *self.taken.entry(used.key()).or_default() |= used.units;
             }),
-            Err(_) => self.awaited.extend(entry.uses.iter().map(|used| used.name)),
+            Err(_) => self.awaited.extend(entry.uses.iter().map(Use::key)),
         }
         claim
     }
@@ -90,8 +110,8 @@ impl Pass<'_> {
         let mut uses = entry.uses;
         for used in uses.0.iter_mut().filter(|used| used.count > 0) {
             // Those ahead may be waiting for the command that a nested one is a part of.
-            let has_turn = entry.is_nested || !self.awaited.contains(&used.name);
-            let units = used.choose(self.taken.get(&used.name).copied().unwrap_or(0));
+            let has_turn = entry.is_nested || !self.awaited.contains(&used.key());
+            let units = used.choose(self.taken.get(&used.key()).copied().unwrap_or(0));
             used.units = units.filter(|_| has_turn).ok_or(Obstacle::Resource(used.name))?;
         }
         Ok(uses)
@@ -106,9 +126,9 @@ impl Pass<'_> {
         let group =
             self.groups.entry(entry.group).or_insert_with(|| Group::of(ledger, entry.group));
         let free_bytes = entry.budget_bytes.saturating_sub(group.held_bytes);
-        // A guess is no reason to wait for commands that may never end.
-        let makes_do =
-            entry.is_guess && !group.is_active && free_bytes > entry.budget_bytes / SMALL_FRACTION;
+        // A guess is no reason to wait for commands that may never end, and a run always makes progress.
+        let is_enough = entry.is_guess && free_bytes > entry.budget_bytes / SMALL_FRACTION;
+        let makes_do = !group.is_active && (is_enough || entry.has_own_budget);
         let need_bytes = if makes_do { entry.need_bytes.min(free_bytes) } else { entry.need_bytes };
         let share_bytes = Entry { need_bytes, ..*entry }.share_bytes();
         let (floor_bytes, available_bytes) = ledger.floor_and_available_bytes(entry);
@@ -123,6 +143,10 @@ impl Pass<'_> {
             group.add(share_bytes);
             return Ok(need_bytes);
         };
+        if share_bytes + group.idle_bytes > entry.budget_bytes {
+            // It needs memory that may never become free.
+            return Err(obstacle);
+        }
         group.spare_bytes.get_or_insert_with(|| {
             let overtakers = ledger
                 .holders_in(entry.group)
@@ -141,6 +165,10 @@ impl Group {
             held_bytes: holders().map(Entry::held_bytes).sum(),
             promised_bytes: holders().map(|entry| entry.held_bytes() - entry.used_bytes).sum(),
             is_active: holders().any(|entry| !entry.is_idle(ledger.machine.now)),
+            idle_bytes: holders()
+                .filter(|entry| entry.is_idle(ledger.machine.now))
+                .map(Entry::held_bytes)
+                .sum(),
             spare_bytes: None,
         }
     }

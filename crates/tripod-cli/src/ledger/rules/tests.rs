@@ -29,9 +29,9 @@ fn idle(entry: Entry) -> Entry {
     Entry { active: NOW - 2 * IDLE_AFTER, ..entry }
 }
 
-pub(super) fn with_gpus(count: u8, units: u128, entry: Entry) -> Entry {
+pub(super) fn with_gpus(count: u8, units: u64, entry: Entry) -> Entry {
     let mut uses = Uses::default();
-    uses.0[0] = Use { name: Name::parse("gpu").unwrap(), count, total: 2, units };
+    uses.0[0] = Use { name: Name::parse("gpu").unwrap(), count, depth: 0, pool: 0b11, units };
     Entry { uses, ..entry }
 }
 
@@ -109,6 +109,34 @@ fn a_guess_takes_half_at_most_and_does_not_wait_for_idle_commands() {
 }
 
 #[test]
+fn when_nobody_works_holders_give_up_what_they_have_not_used() {
+    let upstream = Entry { peak_bytes: 10 * MIB, ..runs(1, 1000, 10) };
+    check_states(PLENTY, &[upstream, waits(2, 1000)], &[State::Running, State::Waiting]);
+    check_states(PLENTY, &[idle(upstream), waits(2, 1000)], &[State::Running; 2]);
+    assert_eq!(settled(PLENTY, &[idle(upstream)])[0].need_bytes, 1000 * MIB, "nobody waits");
+}
+
+#[test]
+fn a_command_that_waits_for_idle_ones_holds_up_nobody() {
+    check_queue(PLENTY, &[runs(1, 500, 500), waits(2, 1300), waits(3, 500)], &["memory", "queue"]);
+    check_queue(
+        PLENTY,
+        &[idle(runs(1, 500, 500)), waits(2, 1300), waits(3, 500)],
+        &["memory", "starts"],
+    );
+}
+
+#[test]
+fn runs_do_not_wait_for_each_others_services() {
+    let service = |member| Entry { has_own_budget: true, ..runs(member, 900, 900) };
+    let task =
+        Entry { member: 1, number: 1, has_own_budget: true, may_rerun: true, ..waits(3, 600) };
+    let ledger = Ledger::new(vec![service(1), service(2), task], PLENTY);
+    let claim = ledger.ready().next().unwrap();
+    assert!(Ledger::new(vec![service(1), service(2), claim], PLENTY).fits(&claim));
+}
+
+#[test]
 fn each_control_group_has_its_own_memory_and_all_share_the_resources() {
     let elsewhere = with_gpus(2, 0b11, Entry { group: 7, ..runs(1, 1500, 0) });
     check_queue(
@@ -132,7 +160,8 @@ fn nobody_but_a_nested_command_overtakes_with_a_resource() {
 
 #[test]
 fn a_run_that_is_alone_keeps_to_its_own_budget() {
-    let of_run = |number, entry| Entry { member: 1, number, has_own_budget: true, ..entry };
+    let of_run =
+        |number, entry| Entry { member: 1, number, has_own_budget: true, may_rerun: true, ..entry };
     let run =
         [of_run(1, runs(1, 1000, 1000)), of_run(2, runs(2, 1000, 1000)), of_run(3, waits(3, 1000))];
     check_queue(PLENTY, &run, &["starts"]);
@@ -184,6 +213,9 @@ fn only_a_command_that_allows_it_is_evicted_and_never_the_oldest() {
     check_states(PLENTY, &[rerun(a), b, c], &[Running, Paused, Paused]);
     check_states(PLENTY, &[a, rerun(b), c], &[Running, Evicted, Paused]);
     check_states(PLENTY, &[a, rerun(b), rerun(c)], &[Running, Paused, Evicted]);
+    let of_run = |need| Entry { has_own_budget: true, ..rerun(runs(3, need, 600)) };
+    check_states(PLENTY, &[a, b, of_run(599)], &[Running, Paused, Evicted]);
+    check_states(PLENTY, &[a, b, of_run(600)], &[Running, Paused, Paused]);
 }
 
 #[test]

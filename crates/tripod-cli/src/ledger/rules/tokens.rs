@@ -44,10 +44,6 @@ impl Ledger {
         if own.state != State::Running || self.is_tight(own) {
             return 0;
         }
-        if own.is_idle(self.machine.now) {
-            // Its jobs wait for something else, so they count for nothing.
-            return own.tokens.saturating_sub(own.tokens_unused);
-        }
         let others = || self.working().filter(|other| other.id() != own.id());
         let pool = usize::from(self.machine.jobs).saturating_sub(1 + others().count());
         let taken =

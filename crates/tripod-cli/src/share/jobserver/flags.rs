@@ -10,12 +10,13 @@ use std::num::NonZeroUsize;
 use std::os::fd::RawFd;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
+use std::process::{Command, Stdio};
 
-/// The commands of cargo whose `-j` counts compilers.
-const CARGO_BUILDS: [&str; 14] = [
-    "b", "bench", "build", "c", "check", "clippy", "d", "doc", "fix", "install", "r", "run", "t",
-    "test",
-];
+/// The commands of cargo, besides `run`, whose `-j` counts compilers.
+const CARGO_BUILDS: [&str; 12] =
+    ["b", "bench", "build", "c", "check", "clippy", "d", "doc", "fix", "install", "t", "test"];
+/// The short options of make that take no value.
+const MAKE_SWITCHES: &str = "BdeikLnpqrRsStw";
 
 /// Whether `flags` name a jobserver, other than a pipe that is gone with the command that had it.
 pub(super) fn have_jobserver(flags: &OsStr) -> bool {
@@ -48,68 +49,106 @@ pub(super) fn without_jobs(flags: &OsStr) -> (OsString, Option<NonZeroUsize>) {
 
 /// The flags `before` with a jobserver at `path`, and for make at these `ends`.
 pub(super) fn naming(before: &OsStr, path: &Path, ends: Option<[RawFd; 2]>) -> OsString {
-    let before = [before.as_bytes(), b" "].concat();
-    let split = if before.starts_with(b"-- ") {
-        Some(0)
-    } else {
-        before.windows(4).position(|bytes| bytes == b" -- ")
-    };
-    let (options, variables) = before.split_at(split.unwrap_or(before.len()));
-    let for_make = ends
-        .map(|[read, write]| format!(" -j --jobserver-auth={read},{write}"))
-        .unwrap_or_default();
-    let variables = if split.is_some() { variables.trim_ascii() } else { b"--" };
-    let path = path.as_os_str().as_bytes();
-    let parts = [
-        options.trim_ascii_end(),
-        for_make.as_bytes(),
-        b" ",
-        variables,
-        b" --jobserver-auth=fifo:",
-        path,
-    ];
-    OsString::from_vec(parts.concat())
+    let (mut flags, variables) = split(before);
+    flags.push(
+        ends.map(|[read, write]| format!(" -j --jobserver-auth={read},{write}"))
+            .unwrap_or_default(),
+    );
+    flags.extend([
+        " --".as_ref(),
+        &*variables,
+        " --jobserver-auth=fifo:".as_ref(),
+        path.as_os_str(),
+    ]);
+    flags
+}
+
+/// The flags `before` with a number of jobs.
+pub(super) fn with_jobs(before: &OsStr, jobs: NonZeroUsize) -> OsString {
+    let (mut flags, variables) = split(before);
+    flags.push(format!(" -j{jobs}"));
+    if !variables.is_empty() {
+        flags.extend([" --".as_ref(), &*variables]);
+    }
+    flags
+}
+
+/// What stands before `--`, and what after.
+fn split(flags: &OsStr) -> (OsString, OsString) {
+    let flags = [b" ", flags.as_bytes(), b" "].concat();
+    let at = flags.windows(4).position(|bytes| bytes == b" -- ");
+    let (options, variables) =
+        at.map_or((&flags[..], &[][..]), |at| (&flags[..at], &flags[at + 3..]));
+    let options = options.get(1..).unwrap_or_default();
+    [options, variables].map(|part| OsString::from_vec(part.trim_ascii_end().to_vec())).into()
 }
 
 /// Removes the number of jobs from a command line of make, ninja or cargo, and returns it.
 pub(super) fn take_jobs(words: &mut Vec<OsString>) -> Option<NonZeroUsize> {
-    let is_verb =
-        |word: &&OsString| !word.as_bytes().starts_with(b"+") && !word.as_bytes().starts_with(b"-");
-    let verb = words.iter().skip(1).find(is_verb).and_then(|verb| verb.to_str());
-    match Path::new(words.first()?).file_name()?.to_str()? {
-        "make" | "gmake" => take_option(words, true),
+    let is_option = |word: &OsString| matches!(word.as_bytes().first(), Some(b'+' | b'-'));
+    let verb = (1..words.len()).find(|at| !is_option(&words[*at]));
+    match (Path::new(words.first()?).file_name()?.to_str()?, verb.and_then(|at| words[at].to_str()))
+    {
+        ("make" | "gmake", _) => take_option(words, true),
         // The tools of ninja have options of their own.
-        "ninja" if !words.iter().any(|word| word == "-t") => take_option(words, false),
-        "cargo" if verb.is_some_and(|verb| CARGO_BUILDS.contains(&verb)) => {
-            take_option(words, false)
+        ("ninja", _) if !words.iter().any(|word| word == "-t") => {
+            let mut rest = words.clone();
+            let jobs = take_option(&mut rest, false).filter(|_| is_client_ninja(&words[0]))?;
+            *words = rest;
+            Some(jobs)
         }
+        ("cargo", Some("r" | "run")) => {
+            // From the first word that may be no option of cargo, all belong to the program.
+            let is_own = |at: &usize| {
+                is_option(&words[*at]) || ["-j", "--jobs"].iter().any(|name| words[at - 1] == *name)
+            };
+            let of_program = words
+                .split_off((verb? + 1..words.len()).find(|at| !is_own(at)).unwrap_or(words.len()));
+            let jobs = take_option(words, false);
+            words.extend(of_program);
+            jobs
+        }
+        ("cargo", Some(verb)) if CARGO_BUILDS.contains(&verb) => take_option(words, false),
         _ => None,
     }
 }
 
-/// Removes `-j 8`, `-j8`, `--jobs 8` and `--jobs=8` before `--`, and returns the last number. `-j` alone sets no limit
-/// where it `may_be_bare`.
-fn take_option(words: &mut Vec<OsString>, may_be_bare: bool) -> Option<NonZeroUsize> {
+/// Whether this ninja knows jobservers. An older one would take all processors without its `-j`.
+fn is_client_ninja(program: &OsStr) -> bool {
+    let output = Command::new(program).arg("--version").stdin(Stdio::null()).output();
+    let version = output
+        .map(|output| String::from_utf8_lossy(&output.stdout).into_owned())
+        .unwrap_or_default();
+    let numbers = version.trim().split('.').map_while(|number| number.parse::<u32>().ok());
+    numbers.take(2).ge([1, 13])
+}
+
+/// Removes `-j 8`, `-j8`, `--jobs 8` and `--jobs=8` before `--`, and returns the last number. For make, `-j` alone sets
+/// no limit, and it can follow other letters, as in `-sj8`.
+fn take_option(words: &mut Vec<OsString>, is_make: bool) -> Option<NonZeroUsize> {
+    let number = |text: &str| text.parse::<NonZeroUsize>().ok();
     let (mut jobs, mut at) = (None, 0);
-    while let Some(word) =
-        words.get(at).filter(|word| *word != "--").map(|word| word.to_string_lossy())
-    {
-        let number = |text: &str| text.parse::<NonZeroUsize>().ok();
+    while let Some(word) = words.get(at).filter(|word| *word != "--") {
+        let word = word.to_string_lossy().into_owned();
+        let long =
+            word.strip_prefix("--jobs").map(|rest| ("", rest.strip_prefix('=').unwrap_or(rest)));
+        let are_switches =
+            |letters: &str| letters.chars().all(|letter| is_make && MAKE_SWITCHES.contains(letter));
+        let short =
+            || word.strip_prefix('-')?.split_once('j').filter(|(letters, _)| are_switches(letters));
         let next = words.get(at + 1).and_then(|next| number(next.to_str()?));
-        let found = match word
-            .strip_prefix("--jobs=")
-            .or(word.strip_prefix("--jobs"))
-            .or(word.strip_prefix("-j"))
-        {
-            Some("") => {
-                next.map(|jobs| (jobs, 2)).or(may_be_bare.then_some((NonZeroUsize::MAX, 1)))
-            }
-            attached => attached.and_then(number).map(|jobs| (jobs, 1)),
-        };
+        let found = long.or_else(short).and_then(|(letters, value)| match (value, next) {
+            ("", Some(jobs)) => Some((letters, jobs, 2)),
+            ("", None) => is_make.then_some((letters, NonZeroUsize::MAX, 1)),
+            (value, _) => Some((letters, number(value)?, 1)),
+        });
         match found {
-            Some((number, count)) => {
+            Some((letters, number, count)) => {
                 jobs = Some(number);
-                words.drain(at..at + count);
+                words.splice(
+                    at..at + count,
+                    (!letters.is_empty()).then(|| format!("-{letters}").into()),
+                );
             }
             None => at += 1,
         }
@@ -128,7 +167,9 @@ mod tests {
             ("/usr/bin/gmake -j2 -k --jobs=4", "/usr/bin/gmake -k", 4),
             ("make -j all", "make all", usize::MAX),
             ("make all", "make all", 0),
-            ("ninja -C out -j 3", "ninja -C out", 3),
+            ("make -skj8 -fjobs.mk -Cj2", "make -sk -fjobs.mk -Cj2", 8),
+            ("/no/such/ninja -j 3", "/no/such/ninja -j 3", 0),
+            ("cargo run -j 2 --release input -j 4", "cargo run --release input -j 4", 2),
             ("cargo +nightly test --jobs 2 -- -j 5", "cargo +nightly test -- -j 5", 2),
             ("cargo build -j -1", "cargo build -j -1", 0),
             ("cargo nextest run -j 2", "cargo nextest run -j 2", 0),
@@ -157,6 +198,7 @@ mod tests {
             assert_eq!(found, NonZeroUsize::new(jobs));
             assert_eq!(naming(&rest, "/p".as_ref(), found.map(|_| [3, 4])), after);
         }
+        assert_eq!(with_jobs("k -- A=1".as_ref(), NonZeroUsize::MIN), "k -j1 -- A=1");
         assert!(have_jobserver("-j2 --jobserver-auth=3,4".as_ref()));
     }
 }

@@ -84,6 +84,19 @@ fn the_caller_stops_and_goes_on_with_the_command() {
 }
 
 #[test]
+fn a_signal_after_the_end_of_the_command_changes_nothing() {
+    let machine = Machine::new();
+    let mut caller = machine.hold("");
+    let watcher = crate::harness::runner_of(caller.pid()).unwrap();
+    send("-STOP", caller.pid());
+    until_state(caller.pid().into(), |state| state == Some('T'));
+    caller.type_in("end");
+    until_state(watcher.into(), |state| state.is_none());
+    send("-CONT", caller.pid());
+    assert!(caller.end().success());
+}
+
+#[test]
 fn a_daemon_outlives_the_command_and_is_no_part_of_it_any_more() {
     let machine = Machine::new();
     let script = "exec 3<&0; (read line <&3; $TRIPOD share --json -- true 2>&1) &";
@@ -131,6 +144,30 @@ fn ctrl_z_fg_and_ctrl_c_work_as_without_it() {
     terminal.type_in("exit\n");
     assert_eq!(bash.wait().unwrap().code(), Some(130));
     machine.assert_nothing_is_left();
+}
+
+#[test]
+fn a_command_with_a_process_group_of_its_own_can_read_the_terminal() {
+    let (machine, terminal) = (Machine::new(), Terminal::new());
+    let mut bash = shell(&machine, &terminal);
+    terminal.type_in("$TRIPOD share -- timeout 100 sed -n 's/a/b/p;q'; exit\nbanana\n");
+    terminal.read_until("bbnana");
+    assert!(bash.wait().unwrap().success());
+}
+
+#[test]
+fn a_command_is_paused_even_if_its_caller_reads_keys() {
+    let (machine, terminal) = (Machine::new(), Terminal::new());
+    let _older = machine.hold("--mem 300M");
+    let mut bash = shell(&machine, &terminal);
+    let command = format!(
+        "$TRIPOD share --mem 10M -- {} 150 1000 < /dev/null > log 2>&1",
+        crate::harness::hog().display()
+    );
+    terminal.type_in(&format!("sh -c 'stty -icanon; {command}'; exit\n"));
+    let list = machine.until(|list| list.len() == 3 && list[2]["state"] == "paused");
+    send("-TERM", list[2]["pid"].as_u64().unwrap().try_into().unwrap());
+    bash.wait().unwrap();
 }
 
 #[test]

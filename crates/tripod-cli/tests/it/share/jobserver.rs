@@ -129,6 +129,13 @@ fn make_runs_in_parallel_only_if_somebody_has_asked_for_it() {
 }
 
 #[test]
+fn the_number_of_jobs_counts_without_a_jobserver_too() {
+    let machine = Machine::new();
+    let script = "unset MAKEFLAGS; $TRIPOD share -j 3 -- printenv MAKEFLAGS";
+    assert_eq!(stdout(&machine.run("", script)), " -j3\n");
+}
+
+#[test]
 fn ninja_gets_the_free_processors_and_those_of_a_killed_build() {
     if !has("ninja", [1, 13]) || !has("make", [4, 2]) {
         return;

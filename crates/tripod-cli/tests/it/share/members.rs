@@ -67,7 +67,16 @@ fn a_command_of_map_makes_way_and_runs_again() {
     let mut older = machine.start("--mem 10M", &format!("read line; {}", super::growth::grow(300)));
     older.expect("started");
     let command = format!("test -e again || {{ : > again; {} {{}} 1000; }}", hog().display());
-    let mut map = Caller::start(machine.bench.map(&["--json", "-j", "1", &command, ":::", "150"]));
+    let mut map = Caller::start(machine.bench.map(&[
+        "--json",
+        "-j",
+        "1",
+        "--task-mem",
+        "140M",
+        &command,
+        ":::",
+        "150",
+    ]));
     machine.until(|list| list[0]["used_bytes"].as_u64().unwrap() > 150 * MIB);
     older.type_in("grow");
     while !map.message().starts_with("tripod: a command is killed and run again") {}

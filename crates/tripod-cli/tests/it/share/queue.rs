@@ -128,7 +128,7 @@ fn a_command_within_another_does_not_wait_for_it() {
     let script = "$TRIPOD share --mem 300M --use gpu=2 --use licence -- sh -c 'echo $CUDA_VISIBLE_DEVICES $TRIPOD_USING_LICENCE'
         $TRIPOD map -q --task-mem 300M --use gpu 'echo {} $CUDA_VISIBLE_DEVICES' ::: map";
     let output = machine.run("--mem 300M --use gpu=2", script);
-    assert_eq!(stdout(&output), "a,b 0\nmap a,b\n", "{}", stderr(&output));
+    assert_eq!(stdout(&output), "a,b 0\nmap a\n", "{}", stderr(&output));
     let mut map = machine.bench.map(&[
         "-q",
         "--task-mem",
@@ -139,6 +139,20 @@ fn a_command_within_another_does_not_wait_for_it() {
     ]);
     map.env("TRIPOD", env!("CARGO_BIN_EXE_tripod"));
     assert_eq!(stdout(&finish(map)), "share\n");
+}
+
+#[test]
+fn units_come_from_those_that_the_caller_has() {
+    let machine = Machine::new();
+    let both = "mkfifo $CUDA_VISIBLE_DEVICES; until test -p a -a -p b; do :; done; echo $CUDA_VISIBLE_DEVICES; : {}";
+    let output =
+        machine.run("--use gpu=2", &format!("$TRIPOD map -j 2 --use gpu '{both}' ::: 1 2 | sort"));
+    assert_eq!(stdout(&output), "a\nb\n");
+    let output = machine.run("--use gpu=1", "$TRIPOD share --use gpu=2 -- true");
+    assert!(stderr(&output).contains("the command around this one has 1"), "{output:?}");
+    let mut command = machine.command("--use gpu", "echo $CUDA_VISIBLE_DEVICES");
+    command.env("CUDA_VISIBLE_DEVICES", "z,b");
+    assert_eq!(stdout(&finish(command)), "b\n");
 }
 
 #[test]
@@ -157,7 +171,7 @@ fn settings_are_read_as_editors_save_them_and_mistakes_are_named() {
         ("[share]\nmemory = 1", "config.toml:2: unknown setting `memory`"),
         ("[share]\nmem = 6", "config.toml:2: 6 B is too little"),
         ("[share.resources]\n\ngpu = [0, 0]", "config.toml:3: write `gpu` as"),
-        ("[share.resources]\ngpu = 129", "config.toml:2: write `gpu` as a number up to 128"),
+        ("[share.resources]\ngpu = 65", "config.toml:2: write `gpu` as a number up to 64"),
     ] {
         machine.set(text.as_bytes());
         let output = machine.run("", "true");
