@@ -111,11 +111,13 @@ impl Server {
         let id = self.child.id();
         let children =
             fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap_or_default();
-        let ids = children
-            .split_whitespace()
-            .filter_map(|child| child.parse().ok())
-            .chain([id.cast_signed()]);
-        ids.filter_map(rustix::process::Pid::from_raw)
+        let mut ids: Vec<_> =
+            children.split_whitespace().filter_map(|child| child.parse().ok()).collect();
+        // The supervisor of `tripod` would resume a child that stops before it.
+        let place = if signal == rustix::process::Signal::STOP { 0 } else { ids.len() };
+        ids.insert(place, id.cast_signed());
+        ids.into_iter()
+            .filter_map(rustix::process::Pid::from_raw)
             .for_each(|id| _ = rustix::process::kill_process(id, signal));
     }
 
