@@ -74,8 +74,12 @@ impl Load {
     fn end(mut self, lab: &mut Lab, line: &str) {
         self.goes_on();
         IS_OVER.store(true, Ordering::Relaxed);
-        THREE.into_iter().for_each(|name| signal(lab, name, "-STOP"));
-        THREE.into_iter().for_each(|name| lab.take(name).kill());
+        THREE.into_iter().for_each(|name| pause(lab, name));
+        for name in THREE {
+            send("-KILL", runner_of(lab.servers[name].id()).unwrap());
+            resume(lab, name);
+            assert_eq!(lab.take(name).ended().0, Some(137));
+        }
         lab.sh("a", line);
         self.clients.into_iter().for_each(|client| client.join().unwrap());
         self.told.iter().for_each(|event| self.book.hear(event).unwrap());
@@ -87,8 +91,17 @@ impl Load {
     }
 }
 
-fn signal(lab: &Lab, name: Name, signal: &str) {
-    send(signal, runner_of(lab.servers[name].id()).unwrap());
+/// The supervisor resumes its runner process whenever it runs itself, so it stops first.
+fn pause(lab: &Lab, name: Name) {
+    let supervisor = lab.servers[name].id();
+    send("-STOP", supervisor);
+    send("-STOP", runner_of(supervisor).unwrap());
+}
+
+fn resume(lab: &Lab, name: Name) {
+    let supervisor = lab.servers[name].id();
+    send("-CONT", runner_of(supervisor).unwrap());
+    send("-CONT", supervisor);
 }
 
 /// Kills two leaders, or the number in `TRIPOD_LEADER_KILLS`, one every 5 s.
@@ -127,13 +140,13 @@ fn answers_hold_over_cuts_pauses_wrong_clocks_and_a_rolling_upgrade() {
         |lab, leader| fs::write(lab.bench.path().join(leader).join("ahead"), "").unwrap(),
         |lab, leader| THREE.into_iter().for_each(|other| lab.cut(other, leader)),
         |lab, leader| fs::write(lab.bench.path().join(leader).join("behind"), "").unwrap(),
-        |lab, leader| signal(lab, leader, "-STOP"),
+        pause,
     ];
     for fault in faults {
         let leader = lab.leader();
         fault(&lab, leader);
         load.goes_on();
-        signal(&lab, leader, "-CONT");
+        resume(&lab, leader);
         lab.mend();
     }
     for name in THREE {
