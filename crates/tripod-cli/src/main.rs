@@ -19,6 +19,7 @@ use tracing_subscriber::filter::LevelFilter;
 use crate::console::{EXIT_USAGE, LogFormat, say, start_log};
 use crate::settings::SettingsError;
 
+mod allocator;
 #[cfg(feature = "serve")]
 mod client;
 #[cfg(feature = "serve")]
@@ -65,10 +66,8 @@ mod units;
 mod user_dirs;
 mod why;
 
-/// The threads of a server free most of their memory on other threads than they allocated it on,
-/// which costs a quarter of the time with the system's allocator.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 /// Run commands in parallel, within a memory budget
 #[derive(Debug, Parser)]

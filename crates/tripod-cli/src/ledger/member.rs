@@ -18,7 +18,7 @@ use super::store::{Belonging, Store};
 use super::{Entry, Ledger, Settings, State, Viewer, nesting, now};
 
 /// How often the first member of the queue looks by itself. For the others this grows with the square of their place.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// After so many steps, a member leaves further claims to its next turn.
 const CLAIMING_STEPS_MAX: usize = 6;
 
@@ -210,13 +210,15 @@ impl Member {
     }
 
     /// Blocks until another turn may be of use to a member that only waits, for `timeout` at most.
-    pub(crate) fn wait(&self, ledger: &Ledger, timeout: Duration) {
+    pub(crate) fn wait(&self, ledger: Ledger, timeout: Duration) {
         let Some(doorbell) = &self.doorbell else { return };
         let ahead: Vec<&Entry> =
             ledger.waiters().take_while(|entry| entry.member != self.id).collect();
         // The nearest one that lives is watched, so the end of those in front is noticed at once.
         let door = ahead.iter().rev().find_map(|entry| self.viewer.door(entry.member));
         let place = if door.is_some() { u32::try_from(ahead.len()).unwrap_or(u32::MAX) } else { 1 };
+        // It may be large, and the wait long.
+        drop(ledger);
         doorbell
             .wait(door.as_ref(), LOOK_EVERY.saturating_mul(place.saturating_pow(2)).min(timeout));
     }

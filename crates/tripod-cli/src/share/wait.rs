@@ -42,7 +42,7 @@ pub(super) fn until_admitted(
             break NotAdmitted::TooLate;
         }
         tell(member, &ledger, notices);
-        member.wait(&ledger, left);
+        member.wait(ledger, left);
     };
     member.remove(COMMAND);
     Err(failure)

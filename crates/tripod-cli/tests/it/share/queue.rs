@@ -43,6 +43,16 @@ fn a_command_waits_for_room_and_a_small_one_does_not() {
 }
 
 #[test]
+fn a_waiting_caller_has_no_huge_pages() {
+    let machine = Machine::new();
+    let _first = machine.hold("--mem 300M");
+    let waiting = machine.queue("--mem 300M", "memory");
+    let pages = std::fs::read_to_string(format!("/proc/{}/smaps", waiting.pid())).unwrap();
+    // The flag of a mapping for which they were asked (proc_pid_smaps(5)).
+    assert!(!pages.lines().any(|line| line.starts_with("VmFlags:") && line.contains(" hg")));
+}
+
+#[test]
 fn a_caller_gives_up_with_an_exit_code_of_its_own() {
     let machine = Machine::new();
     let _first = machine.hold("--mem 300M");
