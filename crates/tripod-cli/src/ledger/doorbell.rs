@@ -23,8 +23,9 @@ impl Doorbell {
         store.create_pipe(member, Belonging::Doorbell).map(Self)
     }
 
-    pub(super) fn answer(&self) {
-        let _ = (&self.0).read(&mut [0; 4096]);
+    /// Returns whether it has rung.
+    pub(super) fn answer(&self) -> bool {
+        (&self.0).read(&mut [0; 4096]).is_ok_and(|len| len > 0)
     }
 
     /// Waits until it rings, the member `ahead` stops waiting, or `timeout` has passed.

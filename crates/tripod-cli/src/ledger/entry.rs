@@ -104,7 +104,8 @@ impl Entry {
             self.wants_tokens,
         ];
         let flags = flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag));
-        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        // Nothing is rounded: a member that saw its own entry otherwise than the rest could wait for one that waits for it.
+        let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let mut bytes = vec![self.state as u8, self.priority as u8, flags];
         bytes.extend(
             [self.tokens, self.tokens_claimed, self.tokens_max, self.tokens_unused]
@@ -115,7 +116,7 @@ impl Entry {
         let times = [self.arrived, self.started, self.active, self.expected.unwrap_or_default()];
         let sizes = [self.budget_bytes, self.need_bytes, self.peak_bytes, self.used_bytes];
         let numbers = [self.member, self.number, self.group].into_iter();
-        bytes.extend(numbers.chain(times.map(micros)).chain(sizes).flat_map(u64::to_le_bytes));
+        bytes.extend(numbers.chain(times.map(nanos)).chain(sizes).flat_map(u64::to_le_bytes));
         for used in self.uses.iter() {
             bytes.extend(used.name.0);
             bytes.extend([used.count, used.depth]);
@@ -141,8 +142,7 @@ impl Entry {
         let [user, pid] = [(); 2].map(|()| u32::from_le_bytes(fields.next()));
         let mut number = || u64::from_le_bytes(fields.next());
         let [member, number_of_command, group] = [(); 3].map(|()| number());
-        let [arrived, started, active, expected] =
-            [(); 4].map(|()| Duration::from_micros(number()));
+        let [arrived, started, active, expected] = [(); 4].map(|()| Duration::from_nanos(number()));
         let [budget_bytes, need_bytes, peak_bytes, used_bytes] =
             [(); 4].map(|()| number().min(BYTES_MAX));
         let uses = Uses([(); Uses::MAX].map(|()| {
@@ -216,7 +216,7 @@ mod tests {
             group: 77,
             state: State::Paused,
             priority: Priority::High,
-            arrived: Duration::from_secs(1),
+            arrived: Duration::new(1, 1),
             started: Duration::from_secs(2),
             active: Duration::from_secs(3),
             expected: Some(Duration::from_secs(4)),
@@ -243,7 +243,7 @@ mod tests {
         let hex: String = record[..141].iter().map(|byte| format!("{byte:02x}")).collect();
         let expected = "04 02 25  0300 0100 0700 0200  e8030000 67120000
             0807060504030201 0900000000000000 4d00000000000000
-            40420f0000000000 80841e0000000000 c0c62d0000000000 00093d0000000000
+            01ca9a3b00000000 0094357700000000 005ed0b200000000 00286bee00000000
             0000000002000000 0000004000000000 0000300000000000 0000200000000000
             67707500000000000000000000000000 02 01 0f00000000000000 0a00000000000000";
         assert_eq!(hex, expected.split_whitespace().collect::<String>());

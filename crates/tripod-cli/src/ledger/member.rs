@@ -114,7 +114,7 @@ impl Member {
     /// If the ledger cannot be opened, read or written. A later turn can succeed.
     pub(crate) fn turn(&mut self) -> io::Result<Ledger> {
         self.sit_down()?;
-        self.doorbell.iter().for_each(Doorbell::answer);
+        let was_woken = self.doorbell.as_ref().is_some_and(Doorbell::answer);
         let (machine, mut entries) = (self.viewer.machine(), self.read()?);
         if machine.available_bytes < u64::MAX || self.entries().any(|entry| entry.budget_bytes == 0)
         {
@@ -130,7 +130,10 @@ impl Member {
             }
             self.publish()?;
             if next.is_empty() {
-                self.viewer.wake(&ledger, self.id, false);
+                // Members of two control groups can each think that the other may start, and would wake it for ever.
+                if !was_woken || self.entries().any(Entry::is_holder) {
+                    self.viewer.wake(&ledger, self.id, false);
+                }
                 return Ok(ledger);
             }
             entries = self.read()?;

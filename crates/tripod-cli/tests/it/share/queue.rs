@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{MIB, Machine, SETTINGS, finish};
+use super::{Caller, MIB, Machine, SETTINGS, finish};
 use crate::harness::{hog, stderr, stdout};
 
 #[test]
@@ -43,6 +43,18 @@ fn a_command_waits_for_room_and_a_small_one_does_not() {
 }
 
 #[test]
+fn a_hundred_callers_that_come_at_once_all_run_alone() {
+    let machine = Machine::new();
+    let start = |_| {
+        Caller::start(machine.command("-q --no-learn --mem 300M", "mkdir alone && rmdir alone"))
+    };
+    for mut caller in (0..100).map(start).collect::<Vec<_>>() {
+        assert!(caller.end().success(), "{}", caller.message());
+    }
+    machine.assert_nothing_is_left();
+}
+
+#[test]
 fn a_waiting_caller_has_no_huge_pages() {
     let machine = Machine::new();
     let _first = machine.hold("--mem 300M");
@@ -77,7 +89,7 @@ fn memory_and_time_are_learned_by_command_and_directory() {
     let reserved_mib = |directory: &std::path::Path| {
         let mut command = machine.command("--json", &script);
         command.current_dir(directory);
-        let mut caller = super::Caller::start(command);
+        let mut caller = Caller::start(command);
         let reserved_bytes = caller.expect("started")["reserved_bytes"].as_u64().unwrap();
         assert!(caller.end().success());
         reserved_bytes / MIB
