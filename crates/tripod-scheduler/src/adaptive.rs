@@ -55,6 +55,8 @@ pub struct Forecast {
     pub memory_bytes: Option<u64>,
     /// How many tasks the forecast is based on.
     pub runs: u32,
+    /// The most memory that a similar task has used, without the margin of `memory_bytes`.
+    pub memory_peak_bytes: Option<u64>,
 }
 
 /// How duration and memory of a kind grow with the size of the input; `None` where they do not.
@@ -195,15 +197,16 @@ impl Learner {
         })?;
         // Tasks of other kinds do not count: the peak of the largest of all would be reserved for the smallest.
         let of_kind = profile.keys()[..=profile::OF_KIND].to_vec();
-        let mut peaks = of_kind.into_iter().filter_map(|key| Some(&table.get(key)?.peaks));
+        let peaks = || of_kind.iter().filter_map(|key| Some(&table.get(*key)?.peaks));
         let within = |q| Duration::from_nanos(durations.quantile_ns(q));
         Some(Forecast {
             duration: Duration::try_from_secs_f64(expected_s).unwrap_or(Duration::MAX),
             p50: within(0.5),
             p95: within(0.95),
             p99: within(0.99),
-            memory_bytes: peaks.find_map(|peaks| peaks.forecast_bytes(profile)),
+            memory_bytes: peaks().find_map(|peaks| peaks.forecast_bytes(profile)),
             runs: durations.count(),
+            memory_peak_bytes: peaks().find_map(|peaks| peaks.highest_bytes()),
         })
     }
 

@@ -12,6 +12,8 @@ use crate::user_dirs;
 
 /// The need of an unknown command: a large compiler or linker.
 pub(super) const GUESS_BYTES: u64 = 2 << 30;
+/// A need is 1 / this above the peak. It can be small: a command that outgrows it is at worst paused, not killed.
+const MARGIN_FRACTION: u64 = 32;
 /// The estimates are spread over so many files, because each start reads one.
 const FILES: u32 = 64;
 /// A run that is shorter and smaller than this is not worth a write to the disk, except the first.
@@ -37,7 +39,8 @@ impl Estimate {
     }
 
     pub(super) fn memory_bytes(&self) -> Option<u64> {
-        self.forecast?.memory_bytes
+        let peak_bytes = self.forecast?.memory_peak_bytes?;
+        Some(peak_bytes + peak_bytes / MARGIN_FRACTION)
     }
 
     pub(super) fn duration(&self) -> Option<Duration> {

@@ -27,6 +27,10 @@ impl Peaks {
         &self.by_size
     }
 
+    pub(super) fn highest_bytes(&self) -> Option<u64> {
+        (self.count > 0).then_some(self.highest_bytes)
+    }
+
     /// Returns how much to reserve for a task.
     pub(super) fn forecast_bytes(&self, profile: &TaskProfile) -> Option<u64> {
         if self.count == 0 {

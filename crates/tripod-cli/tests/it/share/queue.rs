@@ -96,7 +96,7 @@ fn memory_and_time_are_learned_by_command_and_directory() {
     };
     assert_eq!(reserved_mib(machine.bench.path()), 200, "a guess");
     let learned_mib = reserved_mib(machine.bench.path());
-    assert!((60..150).contains(&learned_mib), "{learned_mib}");
+    assert!((60..75).contains(&learned_mib), "{learned_mib}");
     assert_eq!(reserved_mib(machine.bench.home()), 200);
 }
 
