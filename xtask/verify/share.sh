@@ -4,9 +4,10 @@
 #
 #   xtask/verify/share.sh TRIPOD [ROUNDS]
 #
-# Needs root, g++, make, cargo and python3. It fails if nothing is killed without tripod, or if under it a command fails
-# or the memory exceeds the budget. Times are only printed. With version 2 of control groups, TRIPOD_GROUP must name a
-# group that can have children with the memory controller.
+# Needs root, g++, make, cargo and python3, and takes 7 to 15 minutes.
+# It fails if nothing is killed without tripod, or if under it a command fails or the memory exceeds the budget. Times
+# are only printed. With version 2 of control groups, TRIPOD_GROUP must name a group that can have children with the
+# memory controller.
 set -euo pipefail
 tripod="$(realpath "$1")" rounds="${2:-1}"
 folder="$(mktemp -d)"

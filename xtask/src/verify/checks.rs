@@ -161,7 +161,7 @@ fn claims(ledger: &Ledger) -> Vec<Check> {
 }
 
 /// Tests that are short unless a variable says how long they go on.
-fn campaigns() -> [Check; 4] {
+fn campaigns() -> [Check; 5] {
     let campaign = |name: &str, load, package: &str, test, variable| {
         let package = format!("--package={package}");
         let build = ["test", &package, "--all-features", "--test=it", "--release", "--locked"];
@@ -182,6 +182,13 @@ fn campaigns() -> [Check; 4] {
             "tripod-cli",
             "cluster::faults::answers_hold_when_leaders_are_killed_and_the_power_fails",
             ("TRIPOD_LEADER_KILLS", "120"),
+        ),
+        campaign(
+            "killed-callers",
+            Load::Processor,
+            "tripod-cli",
+            "share::faults::random_kills_neither_double_nor_lose_anything",
+            ("TRIPOD_KILL_SECONDS", "300"),
         ),
         campaign(
             "ten-minutes-of-use",

@@ -104,7 +104,12 @@ fn without_a_ledger_commands_run_unless_they_need_a_resource() {
 
 /// Callers come and go, and one of their processes after the other is killed. The kernel shows that no GPU has two users:
 /// each command locks a file for its own. Afterwards everything can be had at once.
-fn kill_at_random(duration: Duration) {
+///
+/// `TRIPOD_KILL_SECONDS` says for how long.
+#[test]
+fn random_kills_neither_double_nor_lose_anything() {
+    let seconds = std::env::var("TRIPOD_KILL_SECONDS").map_or(2, |text| text.parse().unwrap());
+    let duration = Duration::from_secs(seconds);
     let (machine, mut dice) = (Machine::new(), Dice::new());
     eprintln!("{dice:?}");
     let script = "exec 9> $CUDA_VISIBLE_DEVICES; flock -n 9 || echo $CUDA_VISIBLE_DEVICES >> doubled; exec sleep 1000";
@@ -139,15 +144,4 @@ fn kill_at_random(duration: Duration) {
         "a,b\n"
     );
     machine.until(|list| list.len() == 1);
-}
-
-#[test]
-fn random_kills_neither_double_nor_lose_anything() {
-    kill_at_random(Duration::from_secs(2));
-}
-
-#[test]
-#[ignore = "takes five minutes; run it after a change to the ledger"]
-fn five_minutes_of_random_kills_neither_double_nor_lose_anything() {
-    kill_at_random(Duration::from_secs(300));
 }
