@@ -159,6 +159,14 @@ impl Caller {
         next_line(&mut self.err)
     }
 
+    /// Reads standard error up to a line with this text.
+    #[track_caller]
+    fn skip_to(&mut self, text: &str) {
+        let mut lines =
+            std::iter::repeat_with(|| self.message()).take_while(|line| !line.is_empty());
+        assert!(lines.any(|line| line.contains(text)), "it has ended without {text}");
+    }
+
     #[track_caller]
     fn expect(&mut self, event: &str) -> Value {
         let line = self.message();

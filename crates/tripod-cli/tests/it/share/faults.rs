@@ -112,7 +112,7 @@ fn random_kills_neither_double_nor_lose_anything() {
     let duration = Duration::from_secs(seconds);
     let (machine, mut dice) = (Machine::new(), Dice::new());
     eprintln!("{dice:?}");
-    let script = "exec 9> $CUDA_VISIBLE_DEVICES; flock -n 9 || echo $CUDA_VISIBLE_DEVICES >> doubled; exec sleep 1000";
+    let script = "exec flock --nonblock --no-fork $CUDA_VISIBLE_DEVICES sleep 1000";
     let start = || machine.start("--no-learn --mem 150M --use gpu", script);
     let mut callers: Vec<Caller> = (0..6).map(|_| start()).collect();
     let (clock, mut kills, mut slowest) = (Instant::now(), 0, Duration::ZERO);
@@ -125,7 +125,7 @@ fn random_kills_neither_double_nor_lose_anything() {
             std::iter::successors(Some(victim.pid()), child).take(3).collect();
         let first = dice.below(processes.len() as u64) as usize;
         let _ = kill_process(Pid::from_raw(processes[first].cast_signed()).unwrap(), Signal::KILL);
-        victim.end();
+        assert_eq!(victim.end().signal(), Some(libc::SIGKILL), "its GPU had another user");
         callers.push(start());
         kills += 1;
         if dice.below(4) == 0 {
@@ -140,7 +140,7 @@ fn random_kills_neither_double_nor_lose_anything() {
     eprintln!("{kills} kills; the ledger was right again after {slowest:?} at most");
     drop(callers);
     assert_eq!(
-        stdout(&machine.run("--mem 375M --use gpu=2", "cat doubled; echo $CUDA_VISIBLE_DEVICES")),
+        stdout(&machine.run("--mem 375M --use gpu=2", "echo $CUDA_VISIBLE_DEVICES")),
         "a,b\n"
     );
     machine.until(|list| list.len() == 1);

@@ -58,7 +58,7 @@ fn only_a_command_that_allows_it_is_killed_and_run_again() {
     let [kept, first] = [patient.line(), willing.line()].map(|pid| pid.parse().unwrap());
     machine.until(|list| list[0]["used_bytes"].as_u64().unwrap() > 180 * MIB);
     older.type_in("grow");
-    while !willing.message().contains(r#""event":"rerun""#) {}
+    willing.skip_to(r#""event":"rerun""#);
     assert_eq!(willing.expect("waiting")["reason"], "memory");
     until_state(first, |state| state.is_none());
     older.end();
