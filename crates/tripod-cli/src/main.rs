@@ -20,6 +20,7 @@ use crate::console::{EXIT_USAGE, LogFormat, say, start_log};
 use crate::settings::SettingsError;
 
 mod allocator;
+mod byte_lock;
 #[cfg(feature = "serve")]
 mod client;
 #[cfg(feature = "serve")]

@@ -5,12 +5,10 @@
 //! locks the whole file and removes it, so a member checks that the file still has a name once it has a lock.
 //!
 //! Other users may be able to write in the directory. So no link is followed, and the file is not mapped.
-#![allow(unsafe_code, reason = "locks of open file descriptions are not offered by a safe crate")]
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{Ordering, fence};
@@ -20,6 +18,7 @@ use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
 
 use super::entry::{Entry, RECORD_BYTES, Record};
 use super::settings::Place;
+use crate::byte_lock;
 use crate::private::{self, NotPrivate, PrivateFolder};
 
 /// With the version of the format.
@@ -240,16 +239,7 @@ impl Store {
 
     /// Locks or unlocks `count` bytes. Returns false if another description has a lock on one.
     fn lock(&self, kind: libc::c_int, first: usize, count: usize) -> io::Result<bool> {
-        // SAFETY: all zeroes is a valid value of this plain C struct.
-        let mut lock: libc::flock = unsafe { std::mem::zeroed() };
-        (lock.l_type, lock.l_whence) = (kind as _, libc::SEEK_SET as _);
-        (lock.l_start, lock.l_len) = (first as _, count as _);
-        // SAFETY: the descriptor is open, and `lock` is valid for reading during the call.
-        if unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_OFD_SETLK, &raw const lock) } == 0 {
-            return Ok(true);
-        }
-        let error = io::Error::last_os_error();
-        if error.kind() == ErrorKind::WouldBlock { Ok(false) } else { Err(error) }
+        byte_lock::set(&self.file, kind, first, count)
     }
 }
 
