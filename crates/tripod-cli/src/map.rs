@@ -22,7 +22,7 @@ use crate::units::Size;
 use crate::{ledger, machine, process};
 use args::misplaced::{Advice, typed};
 use args::{MapArgs, Options, split_lists};
-pub(crate) use freshness::{FileSet, Files, RecordStore, Tracked};
+pub(crate) use freshness::{FileSet, Files, Recipe, RecordStore, Tracked, Tracking};
 pub(crate) use input::Source;
 use input::{Blocks, Input, InputError, Origin, Records};
 use journal::{Resume, Resumed, RunLogDir, RunLogDirError};

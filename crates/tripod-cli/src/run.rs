@@ -7,7 +7,6 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use clap::Args;
 
@@ -15,7 +14,8 @@ use crate::console::{EXIT_USAGE, say, say_lines};
 use crate::ledger;
 use crate::map::args::Options;
 use crate::map::{
-    self, NamedTask, Plan, RecordStore, Shell, Source, Syntax, Texts, Tracked, UsageError, Work,
+    self, NamedTask, Plan, RecordStore, Shell, Source, Syntax, Texts, Tracked, Tracking,
+    UsageError, Work,
 };
 use crate::printable::one_line;
 use crate::runner::Limits;
@@ -195,12 +195,12 @@ fn with_services(limits: Limits, ordered: &Ordered) -> Limits {
 }
 
 fn named(ordered: Ordered, args: &RunArgs, preamble: &Preamble, shell: &Shell) -> Vec<NamedTask> {
-    let records = Arc::new(RecordStore::of(&args.file, args.options.logs));
-    let mut named = Vec::<NamedTask>::new();
+    let has_records = ordered.iter().any(|(task, _)| task.tracking() == Tracking::Recorded);
+    let (mut named, mut recipes) = (Vec::new(), Vec::new());
     for (task, needs) in ordered {
         let (name, script, variables) =
             (task.name.clone(), task.script(), task.variables(preamble));
-        let mut new = NamedTask {
+        let new = NamedTask {
             script_with_values: task.script_with_values(),
             options: task.options,
             kind: Kind::of(&[OsString::from(&name), script.clone()]),
@@ -212,21 +212,11 @@ fn named(ordered: Ordered, args: &RunArgs, preamble: &Preamble, shell: &Shell) -
             script,
             variables,
         };
-        let upstream = needs.iter().filter_map(|place| named[*place].tracked.as_ref());
-        new.tracked = task.into_files().map(|files| {
-            Arc::new(Tracked {
-                name: new.name.clone(),
-                shell: shell.name(),
-                script: new.script.clone(),
-                variables: new.variables.clone(),
-                files: Arc::new(files),
-                upstream: upstream.map(|task| Arc::clone(&task.files)).collect(),
-                records: Arc::clone(&records),
-                is_forced: args.force,
-            })
-        });
+        recipes.extend(has_records.then(|| task.into_recipe(&new, shell, needs)));
         named.push(new);
     }
+    let tracked = Tracked::all(recipes, RecordStore::of(&args.file, args.options.logs), args.force);
+    named.iter_mut().zip(tracked).for_each(|(task, tracked)| task.tracked = tracked);
     named
 }
 

@@ -1,27 +1,31 @@
 //! Checks and records the files of tasks on other threads, a few tasks at a time.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::watch;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::spawn_blocking;
 
 use super::console_writer::ConsoleWriter;
-use super::freshness::{Record, Tracked, Verdict};
+use super::freshness::{Claim, Tracked, Verdict};
 use super::job::Job;
+use crate::printable::one_line;
 
+/// The time between two tries to lock a task that another run has.
+const LOCK_PAUSE: Duration = Duration::from_millis(100);
 const NO_PANIC: &str = "hashing does not panic, and the runtime ends after it";
 
 /// The jobs of which it is not yet known whether they are up to date.
-#[derive(Debug)]
 pub(crate) struct Checks {
-    running_max: NonZeroUsize,
-    waiting: VecDeque<(Job, Arc<Tracked>)>,
-    running: HashMap<u64, Job>,
-    verdicts: FuturesUnordered<JoinHandle<(u64, Verdict)>>,
+    jobs: BTreeMap<u64, Job>,
+    /// One for each thread. They are given in the order in which jobs were added.
+    permits: Arc<Semaphore>,
+    verdicts: FuturesUnordered<BoxFuture<'static, (u64, Verdict)>>,
     recorder: Recorder,
     abandon: watch::Sender<bool>,
 }
@@ -37,9 +41,8 @@ impl Checks {
     pub(crate) fn new(running_max: NonZeroUsize, stderr: ConsoleWriter) -> Self {
         let (abandon, is_abandoned) = watch::channel(false);
         Self {
-            running_max,
-            waiting: VecDeque::new(),
-            running: HashMap::new(),
+            jobs: BTreeMap::new(),
+            permits: Arc::new(Semaphore::new(running_max.get().min(Semaphore::MAX_PERMITS))),
             verdicts: FuturesUnordered::new(),
             recorder: Recorder { stderr, is_abandoned },
             abandon,
@@ -47,33 +50,43 @@ impl Checks {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.running.is_empty()
+        self.jobs.is_empty()
     }
 
-    pub(crate) fn add(&mut self, job: Job, task: Arc<Tracked>) {
-        if self.running.len() >= self.running_max.get() {
-            return self.waiting.push_back((job, task));
-        }
+    pub(crate) fn add(&mut self, job: Job, task: Tracked) {
         let (number, has_succeeded) = (job.number, job.finished.is_some());
-        self.running.insert(number, job);
-        self.verdicts.push(spawn_blocking(move || (number, task.check(has_succeeded))));
+        let permits = Arc::clone(&self.permits);
+        self.jobs.insert(number, job);
+        self.verdicts
+            .push(Box::pin(async move { (number, check(task, has_succeeded, &permits).await) }));
+    }
+
+    /// Checks a job that was [locked](Verdict::Locked) again and again, until it is not.
+    pub(crate) fn add_locked(&mut self, job: Job, task: Tracked) {
+        let (number, has_succeeded) = (job.number, job.finished.is_some());
+        let permits = Arc::clone(&self.permits);
+        self.jobs.insert(number, job);
+        self.verdicts.push(Box::pin(async move {
+            loop {
+                tokio::time::sleep(LOCK_PAUSE).await;
+                match check(task.clone(), has_succeeded, &permits).await {
+                    Verdict::Locked => {}
+                    verdict => return (number, verdict),
+                }
+            }
+        }));
     }
 
     /// Waits for the next verdict; `None` if no job is being checked. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Option<(Job, Verdict)> {
-        let (number, verdict) = self.verdicts.next().await?.expect(NO_PANIC);
-        let job = self.running.remove(&number)?;
-        if let Some((job, task)) = self.waiting.pop_front() {
-            self.add(job, task);
-        }
-        Some((job, verdict))
+        let (number, verdict) = self.verdicts.next().await?;
+        Some((self.jobs.remove(&number)?, verdict))
     }
 
     /// Gives all jobs back without waiting for their verdicts.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = Job> {
         self.verdicts.clear();
-        let running = self.running.drain().map(|(_, job)| job);
-        running.chain(self.waiting.drain(..).map(|(job, _)| job))
+        std::mem::take(&mut self.jobs).into_values()
     }
 
     pub(crate) fn recorder(&self) -> Recorder {
@@ -86,11 +99,16 @@ impl Checks {
     }
 }
 
+async fn check(task: Tracked, has_succeeded: bool, permits: &Semaphore) -> Verdict {
+    let _permit = permits.acquire().await;
+    spawn_blocking(move || task.check(has_succeeded)).await.expect(NO_PANIC)
+}
+
 impl Recorder {
-    pub(crate) async fn remember(mut self, task: Arc<Tracked>, record: Record) {
-        let name = task.name.clone();
+    pub(crate) async fn remember(mut self, claim: Claim) {
+        let name = one_line(claim.name());
         tokio::select! {
-            remembered = spawn_blocking(move || task.remember(record)) => {
+            remembered = spawn_blocking(move || claim.remember()) => {
                 if let Err(reason) = remembered.expect(NO_PANIC) {
                     self.stderr.line(format!("tripod: {name} will run again next time: {reason}"));
                 }

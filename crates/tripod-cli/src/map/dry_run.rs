@@ -64,7 +64,7 @@ fn skips(tasks: &[NamedTask]) -> Vec<Option<Skip>> {
     for task in tasks {
         let is_current = || task.tracked.as_ref().is_some_and(|task| task.is_up_to_date());
         let follows_settled = task.after.iter().all(|needed| is_settled[place_of(*needed)]);
-        is_settled.push(follows_settled && (task.service().is_some() || is_current()));
+        is_settled.push(follows_settled && (is_current() || task.service().is_some()));
     }
     // For each task, whether one of its dependents runs; `None` if it has none.
     let mut is_needed = vec![None; tasks.len()];

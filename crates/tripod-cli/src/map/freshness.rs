@@ -1,26 +1,32 @@
 //! Decides whether a task with `inputs` or `outputs` is up to date.
 //!
-//! It is if its command, its variables and the contents of its files are those of its last success.
-//! Inputs are hashed before the task runs, so an edit during the run counts the next time. The
-//! record is removed before the task runs, so a task that fails or is killed has none. Everything
-//! here may block for long.
+//! It is if its fingerprint and its outputs are those of its last success. The fingerprint covers
+//! its command, its variables, its inputs, and the outputs and fingerprints of its dependencies,
+//! and so everything before it. A task has none if it is unknown what it has done, and then no task
+//! behind it has one.
+//!
+//! The record is removed before the task runs, so a task that fails or is killed has none. It is
+//! written only if no file that the task may have read has changed meanwhile. The task is locked
+//! against other runs from its check until then. Everything here may block for long.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::SystemTime;
+use std::sync::{Arc, OnceLock};
 
-use super::journal::variables;
+use crate::printable::one_line;
 use crate::run_log::change::{Change, ChangeKind};
-use digest::Digests;
+use digest::Snapshot;
 pub(crate) use file_set::FileSet;
 use file_set::Unreadable;
-pub(crate) use record::{Record, RecordStore};
+pub(crate) use record::RecordStore;
+use record::{Lock, Record};
+use survey::Survey;
 
 mod digest;
 mod file_set;
 mod record;
+mod survey;
 
 /// The files of a task.
 #[derive(Debug)]
@@ -30,161 +36,287 @@ pub(crate) struct Files {
     outputs: FileSet,
 }
 
-/// A task that is skipped when it is up to date.
+/// What decides about the result of a task.
 #[derive(Debug)]
-pub(crate) struct Tracked {
+pub(crate) struct Recipe {
     pub(crate) name: String,
+    pub(crate) tracking: Tracking,
     pub(crate) shell: Arc<OsStr>,
     pub(crate) script: OsString,
+    /// Those of `env` and `dotenv`.
     pub(crate) variables: Vec<(OsString, OsString)>,
-    pub(crate) files: Arc<Files>,
-    /// The files of its dependencies, whose outputs count as its inputs.
-    pub(crate) upstream: Vec<Arc<Files>>,
-    pub(crate) records: Arc<RecordStore>,
-    /// Whether it runs even if it is up to date.
-    pub(crate) is_forced: bool,
+    /// The other variables of the environment that the script names.
+    pub(crate) inherited: Vec<(OsString, OsString)>,
+    pub(crate) files: Files,
+    /// The places of its dependencies, which come first.
+    pub(crate) after: Vec<usize>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tracking {
+    /// It has a record, and is skipped when it is up to date.
+    Recorded,
+    /// It is never up to date, but has a fingerprint for the tasks behind it.
+    Transparent,
+    /// It may read any file, so it has no fingerprint.
+    Opaque,
+}
+
+/// A task that has a record, or whose fingerprint such a task needs.
+#[derive(Debug, Clone)]
+pub(crate) struct Tracked {
+    graph: Arc<Graph>,
+    place: usize,
+}
+
+/// The tasks of a run. They refer to each other by place, since a chain of them can be long.
+#[derive(Debug)]
+struct Graph {
+    nodes: Vec<Node>,
+    records: RecordStore,
+    /// Whether tasks run even if they are up to date.
+    is_forced: bool,
+}
+
+#[derive(Debug)]
+struct Node {
+    recipe: Recipe,
+    /// Whether a task with a record comes behind it.
+    is_needed: bool,
+    /// The place of an opaque task that it is, or is behind without a record in between.
+    opaque: Option<usize>,
+    /// Set before its dependents are checked, if it is needed and has a fingerprint.
+    state: OnceLock<State>,
+}
+
+/// What the tasks behind a task know of it.
+#[derive(Debug)]
+struct State {
+    fingerprint: String,
+    /// Whether neither it nor a task before it has run since records have had `after`.
+    is_migrated: bool,
+    inputs: Snapshot,
+    outputs: Snapshot,
 }
 
 /// The result of a check.
 #[derive(Debug)]
-pub(crate) struct Verdict {
-    /// Empty if the task is up to date.
-    pub(crate) changes: Vec<Change>,
-    /// What to record once the task has succeeded, or why it can never be up to date.
-    pub(crate) record: Result<Box<Record>, Change>,
+pub(crate) enum Verdict {
+    /// The task is transparent, so there is nothing to decide.
+    Passed,
+    UpToDate,
+    /// Another run has the task.
+    Locked,
+    Outdated {
+        changes: Vec<Change>,
+        /// Why the task can never be up to date, if it has no claim.
+        claim: Result<Box<Claim>, Change>,
+    },
+    /// The task is transparent, but has no fingerprint.
+    Obstructed(Change),
+}
+
+/// A task that has to run: its lock, and what to record once it has succeeded.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    task: Tracked,
+    before: Survey,
+    _lock: Lock,
 }
 
 impl Files {
-    /// The patterns are relative to `directory`. `None` if there are none.
-    pub(crate) fn new(directory: Option<&str>, inputs: FileSet, outputs: FileSet) -> Option<Self> {
+    /// The patterns are relative to `directory`.
+    pub(crate) fn new(directory: Option<&str>, inputs: FileSet, outputs: FileSet) -> Self {
         let directory = record::without_dots(Path::new(directory.unwrap_or_default()));
-        (!inputs.is_empty() || !outputs.is_empty()).then_some(Self { directory, inputs, outputs })
+        Self { directory, inputs, outputs }
     }
 }
 
 impl Tracked {
-    /// Whether the task would be skipped now. Writes nothing.
+    /// One for each of `recipes`; `None` for a task that need not be checked.
+    pub(crate) fn all(
+        recipes: Vec<Recipe>,
+        records: RecordStore,
+        is_forced: bool,
+    ) -> impl Iterator<Item = Option<Self>> {
+        let mut nodes = Vec::<Node>::with_capacity(recipes.len());
+        for (place, recipe) in recipes.into_iter().enumerate() {
+            let opaque = match recipe.tracking {
+                Tracking::Recorded => None,
+                Tracking::Transparent => recipe.after.iter().find_map(|need| nodes[*need].opaque),
+                Tracking::Opaque => Some(place),
+            };
+            nodes.push(Node { recipe, is_needed: false, opaque, state: OnceLock::new() });
+        }
+        for place in (0..nodes.len()).rev() {
+            let (before, rest) = nodes.split_at_mut(place);
+            if rest[0].is_checked() {
+                rest[0].recipe.after.iter().for_each(|need| before[*need].is_needed = true);
+            }
+        }
+        let graph = Arc::new(Graph { nodes, records, is_forced });
+        (0..graph.nodes.len()).map(move |place| {
+            graph.nodes[place].is_checked().then(|| Self { graph: Arc::clone(&graph), place })
+        })
+    }
+
+    fn name(&self) -> &str {
+        &self.node().recipe.name
+    }
+
+    /// Whether the task would be skipped now; ask for its dependencies first. Writes nothing.
     pub(crate) fn is_up_to_date(&self) -> bool {
-        !self.is_forced && self.compare(self.records.read(&self.name).as_ref()).changes.is_empty()
+        if self.node().recipe.tracking == Tracking::Transparent {
+            self.pass();
+            return false;
+        }
+        let old = self.graph.records.read(self.name()).filter(|_| !self.graph.is_forced);
+        let Some(old) = old else { return false };
+        let current =
+            self.survey(Some(&old)).ok().filter(|new| new.changes(&old, false).is_empty());
+        current.map(|new| self.publish(new)).is_some()
     }
 
-    /// Checks a task that runs next unless it is up to date. `--force` does not apply to one that
-    /// `has_succeeded` in the run that this one resumes.
+    /// Checks a task that runs next unless it is up to date.
+    ///
+    /// If it `has_succeeded` in the run that this one resumes, no dependency has run since. Then
+    /// they need no fingerprints, and `--force` does not apply.
     pub(crate) fn check(&self, has_succeeded: bool) -> Verdict {
-        let old = self.records.read(&self.name);
-        let mut verdict = self.compare(old.as_ref());
-        if self.is_forced && !has_succeeded {
-            verdict.changes.insert(0, ChangeKind::Forced.into());
+        if self.node().recipe.tracking == Tracking::Transparent {
+            return self.pass();
         }
-        let updated = match (&old, &verdict.record) {
-            (Some(_), _) if !verdict.changes.is_empty() => self.records.remove(&self.name),
-            // With new stamps, the next check need not read the files.
-            (Some(old), Ok(new)) if *old != **new => self.records.write(new),
-            _ => Ok(()),
+        let records = &self.graph.records;
+        let Some(lock) = records.lock(self.name()) else { return Verdict::Locked };
+        let old = records.read(self.name());
+        let new = self.survey(old.as_ref());
+        let mut changes = match (&old, &new) {
+            (_, Err(obstacle)) => vec![obstacle.clone()],
+            (None, Ok(_)) => vec![ChangeKind::NoRecord.into()],
+            (Some(old), Ok(new)) => new.changes(old, has_succeeded),
         };
-        if let Err(error) = updated {
-            tracing::warn!(%error, task = self.name, "cannot update the record of a task");
+        if self.graph.is_forced && !has_succeeded {
+            changes.insert(0, ChangeKind::Forced.into());
         }
-        verdict
+        match (old, new) {
+            (Some(old), Ok(new)) if changes.is_empty() => {
+                // With new stamps, the next check need not read the files.
+                if old != new.record {
+                    self.warn(records.write(&new.record));
+                }
+                self.publish(new);
+                Verdict::UpToDate
+            }
+            (_, new) => {
+                self.warn(records.remove(self.name()).map(drop));
+                let claim = |before| Box::new(Claim { task: self.clone(), before, _lock: lock });
+                Verdict::Outdated { changes, claim: new.map(claim) }
+            }
+        }
     }
 
-    /// Adds the outputs to the `record` of a task that has succeeded, and stores it.
+    /// The opaque task that keeps this one from ever being up to date.
+    pub(crate) fn opaque_dependency(&self) -> Option<&str> {
+        let place = self.dependencies().find_map(|need| need.opaque)?;
+        Some(&self.graph.nodes[place].recipe.name)
+    }
+
+    fn pass(&self) -> Verdict {
+        match self.survey(None) {
+            Ok(mut survey) => {
+                survey.record.migrated = self.node().recipe.files.inputs.is_empty()
+                    && self.dependencies().all(Node::is_migrated);
+                self.publish(survey);
+                Verdict::Passed
+            }
+            Err(obstacle) => Verdict::Obstructed(obstacle),
+        }
+    }
+
+    fn survey(&self, old: Option<&Record>) -> Result<Survey, Change> {
+        Survey::take(&self.node().recipe, &self.dependencies().collect::<Vec<_>>(), old)
+    }
+
+    /// Gives the tasks behind this one its fingerprint.
+    fn publish(&self, survey: Survey) {
+        let node = self.node();
+        if let Some(state) = node.is_needed.then(|| survey.into_state()).flatten() {
+            // A task ends once in a run.
+            let _ = node.state.set(state);
+        }
+    }
+
+    /// A file that an earlier task has read, and that has changed since. Those in `own` do not count.
+    fn change_upstream(&self, own: &Survey) -> Option<PathBuf> {
+        let (mut open, mut seen) = (self.node().recipe.after.clone(), HashSet::new());
+        while let Some(place) = open.pop() {
+            let node = &self.graph.nodes[place];
+            let files = node.state.get().into_iter().flat_map(|state| &state.inputs);
+            let mut files = files.filter(|(path, _)| !own.has(path));
+            if let Some((path, _)) = files.find(|(path, file)| !file.is_still_at(path)) {
+                return Some(path.clone());
+            }
+            open.extend(node.recipe.after.iter().filter(|need| seen.insert(**need)));
+        }
+        None
+    }
+
+    fn node(&self) -> &Node {
+        &self.graph.nodes[self.place]
+    }
+
+    fn dependencies(&self) -> impl Iterator<Item = &Node> {
+        self.node().recipe.after.iter().map(|need| &self.graph.nodes[*need])
+    }
+
+    fn warn(&self, updated: std::io::Result<()>) {
+        if let Err(error) = updated {
+            tracing::warn!(%error, task = self.name(), "cannot update the record of a task");
+        }
+    }
+}
+
+impl Node {
+    fn is_checked(&self) -> bool {
+        match self.recipe.tracking {
+            Tracking::Recorded => true,
+            Tracking::Transparent => self.is_needed,
+            Tracking::Opaque => false,
+        }
+    }
+
+    fn is_migrated(&self) -> bool {
+        self.state.get().is_some_and(|state| state.is_migrated)
+    }
+}
+
+impl Claim {
+    pub(crate) fn name(&self) -> &str {
+        self.task.name()
+    }
+
+    /// Records the task, which has succeeded.
     ///
     /// # Errors
-    /// A phrase that says why the task will not be up to date.
-    pub(crate) fn remember(&self, mut record: Record) -> Result<(), String> {
-        let outputs = self.files.outputs.find(&self.files.directory);
-        let outputs = outputs.map_err(|error| Change::from(error).to_string())?;
-        if let Some(pattern) = outputs.unmatched.first() {
+    /// A phrase that says why it will not be up to date.
+    pub(crate) fn remember(self) -> Result<(), String> {
+        let Self { task, before, _lock } = self;
+        let records = &task.graph.records;
+        // Only on a file system without locks.
+        if records.remove(task.name()).unwrap_or(false) {
+            return Err("another run has run it at the same time".to_owned());
+        }
+        let mut after = task.survey(Some(&before.record)).map_err(|change| change.to_string())?;
+        if let Some(pattern) = after.missing_outputs.first() {
             return Err(ChangeKind::OutputMissing.of(pattern).to_string());
         }
-        let digests = digest::of_files(SystemTime::now(), &outputs.files, &record.outputs);
-        record.outputs = digests.map_err(|error| Change::from(error).to_string())?;
-        self.records.write(&record).map_err(|error| format!("cannot record its files: {error}"))
-    }
-
-    fn compare(&self, old: Option<&Record>) -> Verdict {
-        match self.survey(old) {
-            Ok((new, missing)) => {
-                let changes = match old {
-                    Some(old) => changes(old, &new, &missing),
-                    None => vec![ChangeKind::NoRecord.into()],
-                };
-                Verdict { changes, record: Ok(Box::new(new)) }
-            }
-            Err(obstacle) => Verdict { changes: vec![obstacle.clone()], record: Err(obstacle) },
+        if let Some(path) = after.change_since(&before).or_else(|| task.change_upstream(&after)) {
+            return Err(format!("{} changed while it ran", one_line(path)));
         }
+        after.record.migrated = false;
+        let written = records.write(&after.record);
+        task.publish(after);
+        written.map_err(|error| format!("cannot record its files: {error}"))
     }
-
-    /// The present state, and the patterns of outputs that match nothing.
-    fn survey(&self, old: Option<&Record>) -> Result<(Record, Vec<String>), Change> {
-        let (now, none) = (SystemTime::now(), Record::default());
-        let outputs = self.files.outputs.find(&self.files.directory)?;
-        let inputs = &self.inputs()? - &outputs.files;
-        let command = [&*self.shell, &self.script].map(OsStr::as_encoded_bytes).join(&0);
-        let hash = |variable: &(OsString, OsString)| {
-            let (name, variable) = (variable.0.to_string_lossy(), std::slice::from_ref(variable));
-            let known = old.and_then(|old| old.variables.get(&*name)).cloned();
-            let known = known.filter(|hash| variables::is_of(Some(hash), variable));
-            (name.into(), known.or_else(|| variables::hash(variable)).unwrap_or_default())
-        };
-        let record = Record {
-            v: record::VERSION,
-            task: self.name.clone(),
-            command_sha256: digest::of_bytes(&command),
-            variables: self.variables.iter().map(hash).collect(),
-            inputs: digest::of_files(now, &inputs, &old.unwrap_or(&none).inputs)?,
-            outputs: match old {
-                Some(old) => digest::of_files(now, &outputs.files, &old.outputs)?,
-                None => Digests::new(),
-            },
-        };
-        Ok((record, outputs.unmatched))
-    }
-
-    /// A pattern without a match is most likely mistyped, and would hide every change.
-    fn inputs(&self) -> Result<BTreeSet<PathBuf>, Change> {
-        let mut inputs = self.files.inputs.find(&self.files.directory)?;
-        if let Some(pattern) = inputs.unmatched.first() {
-            return Err(ChangeKind::InputMissing.of(pattern));
-        }
-        for upstream in &self.upstream {
-            inputs.files.append(&mut upstream.outputs.find(&upstream.directory)?.files);
-        }
-        Ok(inputs.files)
-    }
-}
-
-fn changes(old: &Record, new: &Record, missing: &[String]) -> Vec<Change> {
-    let mut changes = Vec::new();
-    if old.command_sha256 != new.command_sha256 {
-        changes.push(ChangeKind::Command.into());
-    }
-    let names: BTreeSet<_> = old.variables.keys().chain(new.variables.keys()).collect();
-    let differs = |name: &&String| old.variables.get(*name) != new.variables.get(*name);
-    changes.extend(names.into_iter().filter(differs).map(|name| ChangeKind::Variable.of(name)));
-    let added = new.inputs.keys().filter(|path| !old.inputs.contains_key(*path));
-    changes.extend(added.map(|path| ChangeKind::InputAdded.of(path)));
-    let kinds = [ChangeKind::InputChanged, ChangeKind::InputRemoved];
-    changes.extend(differences(&old.inputs, &new.inputs, kinds));
-    let kinds = [ChangeKind::OutputChanged, ChangeKind::OutputMissing];
-    changes.extend(differences(&old.outputs, &new.outputs, kinds));
-    if changes.is_empty() {
-        changes.extend(missing.iter().map(|pattern| ChangeKind::OutputMissing.of(pattern)));
-    }
-    changes
-}
-
-/// The files of `old` that have `changed` or are `gone`.
-fn differences(
-    old: &Digests,
-    new: &Digests,
-    [changed, gone]: [ChangeKind; 2],
-) -> impl Iterator<Item = Change> {
-    old.iter().filter_map(move |(path, old)| match new.get(path) {
-        Some(new) => (new.sha256 != old.sha256).then(|| changed.of(path)),
-        None => Some(gone.of(path)),
-    })
 }
 
 impl From<Unreadable> for Change {

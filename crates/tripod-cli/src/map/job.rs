@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::capture::Finished;
-use super::freshness::Record;
+use super::freshness::Claim;
 use super::input::{Argument, Block};
 use super::journal::{Attempt, Known};
 use super::values::Values;
@@ -25,8 +25,8 @@ pub(crate) struct Job {
     pub(crate) finished: Option<Box<Finished>>,
     /// Whether the resumed run had it, and none of its dependencies has run since.
     pub(crate) is_resumed: bool,
-    /// The state of its inputs before it started, to be stored once it has succeeded.
-    pub(crate) record: Option<Box<Record>>,
+    /// What to record once it has succeeded.
+    pub(crate) claim: Option<Box<Claim>>,
 }
 
 impl Job {
@@ -58,7 +58,7 @@ impl Job {
             options,
             finished: known.finished.map(Box::new),
             is_resumed: known.is_resumed,
-            record: None,
+            claim: None,
         }
     }
 

@@ -57,8 +57,8 @@ pub(crate) struct NamedTask {
     pub(crate) role: Role,
     /// Whether the run goes on after its failure as after a success.
     pub(crate) may_fail: bool,
-    /// `None` if it has neither inputs nor outputs.
-    pub(crate) tracked: Option<Arc<Tracked>>,
+    /// `None` if neither it nor a task behind it can be up to date.
+    pub(crate) tracked: Option<Tracked>,
 }
 
 /// When a task runs.

@@ -1,10 +1,19 @@
 //! Turns a command of the file into a script for the shell.
 
+use std::collections::BTreeSet;
+use std::env;
+use std::ffi::OsString;
+
 use serde_json::Value;
 
-use super::value::{self, Pairs};
+use super::value::{self, Pairs, is_in_name, is_name};
 use super::vars::Scope;
 use crate::map::{interpreter_of, quote};
+use crate::runner::command::SLOT;
+use crate::runner::monitor::MARKER;
+
+/// Variables that a command does not inherit: its shell or its run sets them.
+const SET_ANEW: [&str; 6] = ["_", "OLDPWD", "PWD", "SHLVL", SLOT, MARKER];
 
 /// The field `command`.
 #[derive(Debug, Default)]
@@ -37,6 +46,16 @@ impl Command {
         }
         let stops_on_error = stops_on_error && !value.is_array();
         Ok(Self { vars: scope.for_script(&text), text, stops_on_error })
+    }
+
+    /// The variables of the environment that it names as `$NAME` or `${NAME}`.
+    pub(super) fn inherited(&self) -> impl Iterator<Item = (OsString, OsString)> {
+        let starts = self.text.split('$').skip(1).map(|rest| rest.trim_start_matches(['{', '#']));
+        let names = starts.filter_map(|rest| rest.split(|letter| !is_in_name(letter)).next());
+        let is_own = |name: &str| self.vars.iter().any(|(own, _)| own == name);
+        let names = names.filter(|name| is_name(name) && !SET_ANEW.contains(name) && !is_own(name));
+        let names: BTreeSet<_> = names.collect();
+        names.into_iter().filter_map(|name| Some((name.into(), env::var_os(name)?)))
     }
 
     /// The program for `sh -c`, as a person would type it. It changes to `directory`, and runs

@@ -12,7 +12,9 @@ use super::value::{self, Pairs, switch, text, texts};
 use super::vars::Scope;
 use super::{matrix, suggest};
 use crate::ledger::{self, Request, Uses};
-use crate::map::{CommandOptions, FileSet, Files, Readiness, Role, Service};
+use crate::map::{
+    CommandOptions, FileSet, Files, NamedTask, Readiness, Recipe, Role, Service, Shell, Tracking,
+};
 use crate::runner::{Limits, RESERVATION_BYTES_MIN};
 use crate::units::{Size, parse_duration, parse_size};
 
@@ -60,7 +62,8 @@ pub(super) struct Task {
     pub(super) is_always: bool,
     pub(super) may_fail: bool,
     ready: Option<Ready>,
-    inputs: FileSet,
+    /// An empty list says that it reads no files.
+    inputs: Option<FileSet>,
     outputs: FileSet,
     command: Command,
     directory: Option<String>,
@@ -96,7 +99,7 @@ impl Task {
             is_always: false,
             may_fail: false,
             ready: None,
-            inputs: FileSet::default(),
+            inputs: None,
             outputs: FileSet::default(),
             command: Command::default(),
             directory: None,
@@ -126,14 +129,16 @@ impl Task {
     }
 
     fn contradiction(&self) -> Option<&'static str> {
-        let has_files = !self.inputs.is_empty() || !self.outputs.is_empty();
         match (self.is_service, self.is_always) {
             (false, _) if self.ready.is_some() => {
                 Some("`ready` is for services; add service = true")
             }
             (true, true) => Some("a service cannot be `always`; remove one of them"),
-            (true, _) | (_, true) if has_files => {
-                Some("`service` and `always` are never up to date; remove `inputs` and `outputs`")
+            (true, _) if !self.outputs.is_empty() => {
+                Some("a service is never up to date; remove `outputs`")
+            }
+            (_, true) if self.has_files() => {
+                Some("a task with `always` is never up to date; remove `inputs` and `outputs`")
             }
             _ => None,
         }
@@ -170,7 +175,7 @@ impl Task {
             }
             "directory" => self.directory = Some(text(value)?),
             "env" => self.env = value::variables(value)?,
-            "inputs" => self.inputs = FileSet::parse(texts(value)?)?,
+            "inputs" => self.inputs = Some(FileSet::parse(texts(value)?)?),
             "outputs" => self.outputs = FileSet::parse(texts(value)?)?,
             "service" => self.is_service = switch(value)?,
             "always" => self.is_always = switch(value)?,
@@ -202,9 +207,34 @@ impl Task {
         Role::Service(Service { readiness, is_asked_for: self.is_among(only) })
     }
 
-    /// `None` if it has neither inputs nor outputs.
-    pub(super) fn into_files(self) -> Option<Files> {
-        Files::new(self.directory.as_deref(), self.inputs, self.outputs)
+    fn has_files(&self) -> bool {
+        self.inputs.as_ref().is_some_and(|inputs| !inputs.is_empty()) || !self.outputs.is_empty()
+    }
+
+    pub(super) fn tracking(&self) -> Tracking {
+        match self {
+            Self { is_service: true, .. } => Tracking::Transparent,
+            _ if self.has_files() => Tracking::Recorded,
+            // Without a record, its fingerprint would be the same after a failure.
+            Self { inputs: Some(_), may_fail: false, .. } => Tracking::Transparent,
+            _ => Tracking::Opaque,
+        }
+    }
+
+    /// `named` is the same task, and `after` are the places of its dependencies.
+    pub(super) fn into_recipe(self, named: &NamedTask, shell: &Shell, after: Vec<usize>) -> Recipe {
+        let is_own = |name: &OsString| named.variables.iter().any(|(own, _)| own == name);
+        let (tracking, directory) = (self.tracking(), self.directory.as_deref());
+        Recipe {
+            name: self.name,
+            tracking,
+            shell: shell.name(),
+            script: named.script.clone(),
+            variables: named.variables.clone(),
+            inherited: self.command.inherited().filter(|(name, _)| !is_own(name)).collect(),
+            files: Files::new(directory, self.inputs.unwrap_or_default(), self.outputs),
+            after,
+        }
     }
 
     /// The variables that are added to the environment: those of the file, and its own.

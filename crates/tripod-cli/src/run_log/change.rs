@@ -9,7 +9,7 @@ use crate::printable::one_line;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Change {
     pub(crate) kind: ChangeKind,
-    /// The variable, file or pattern that it is about.
+    /// The variable, file, pattern or task that it is about.
     pub(crate) name: Option<String>,
 }
 
@@ -28,6 +28,10 @@ pub(crate) enum ChangeKind {
     OutputChanged,
     OutputMissing,
     Unreadable,
+    /// The fingerprint of a dependency, or the list of them.
+    Dependency,
+    /// A dependency has no fingerprint.
+    DependencyUnknown,
     /// A kind of a later version.
     #[serde(other)]
     Other,
@@ -60,6 +64,8 @@ impl fmt::Display for Change {
             ChangeKind::OutputChanged => write!(f, "the output {name} has changed"),
             ChangeKind::OutputMissing => write!(f, "the output {name} is missing"),
             ChangeKind::Unreadable => write!(f, "cannot read {name}"),
+            ChangeKind::Dependency => write!(f, "its dependency {name} has changed"),
+            ChangeKind::DependencyUnknown => write!(f, "its dependency {name} may have changed"),
             ChangeKind::Other => write!(f, "{name} has changed"),
         }
     }

@@ -133,6 +133,26 @@ fn the_log_of_a_run_that_was_killed_is_read_and_goes_on() {
     check_runs("killed", template, "abcc");
 }
 
+/// The script `make-tasks` has made the records. They say nothing of dependencies and permissions.
+#[test]
+fn recorded_tasks_are_skipped_until_something_before_them_changes() {
+    for is_skipped_first in [true, false] {
+        let bench = Bench::new();
+        unpack(&bench, "tasks.tar.gz");
+        let run = |options: &[&str]| {
+            let mut command = bench.tripod("run");
+            command.arg("tasks.toml").args(options).env("TARGET", "arm");
+            stdout(&run_on(command, b""))
+        };
+        if is_skipped_first {
+            assert_eq!([run(&["--dry-run"]), run(&["--only", "install"]), run(&[])], [""; 3]);
+        }
+        fs::write(bench.path().join("lock"), "two").unwrap();
+        assert_eq!(run(&["--only", "install"]), "install\n");
+        assert_eq!([run(&[]), run(&[])], ["build\ntest\n", ""]);
+    }
+}
+
 #[test]
 fn what_was_learned_still_counts() {
     let bench = Bench::new();

@@ -7,7 +7,9 @@ use std::process::{Child, Command, Output, Stdio};
 use crate::harness::{Bench, Ears, records, run_on, send, stderr, stdout, wait, within_deadline};
 
 mod endings;
+mod fingerprints;
 mod names;
+mod random;
 mod services;
 mod up_to_date;
 mod variables;
@@ -30,7 +32,10 @@ fn printed(bench: &Bench, text: &str, options: &[&str]) -> String {
 
 /// Starts `tripod run` on a file with the tasks in `text`.
 fn start(bench: &Bench, text: &str, options: &[&str]) -> Child {
-    write(bench, "tasks.toml", text);
+    // A run that has just started may be reading it.
+    if read(bench, "tasks.toml") != text {
+        write(bench, "tasks.toml", text);
+    }
     let mut command = bench.tripod("run");
     command.arg("tasks.toml").args(options).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.spawn().unwrap()

@@ -1,6 +1,6 @@
 //! Hashes the contents of files, except for those that surely have not changed since the last time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::MetadataExt;
@@ -17,51 +17,137 @@ use super::file_set::Unreadable;
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 const READ_BYTES: usize = 64 << 10;
 
-/// By the path of the file.
+/// By the [name](name_of) of the file.
 pub(super) type Digests = BTreeMap<String, Digest>;
+pub(super) type Snapshot = BTreeMap<PathBuf, Sighting>;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Digest {
-    pub(super) sha256: String,
+    sha256: String,
+    /// The permissions of a regular file. Records that lack them lack `link` as well.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mode: Option<u32>,
+    /// The target of a link to a regular file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    link: Option<String>,
     /// As long as the file has this stamp, it has these contents.
     #[serde(skip_serializing_if = "Option::is_none")]
     stamp: Option<String>,
 }
 
-/// The digests of `files`; those that are `known` are not read again.
-pub(super) fn of_files(
-    now: SystemTime,
-    files: &BTreeSet<PathBuf>,
-    known: &Digests,
-) -> Result<Digests, Unreadable> {
-    let digest = |path: &PathBuf| {
-        let escaped = || path.as_os_str().as_encoded_bytes().escape_ascii().to_string();
-        let name = path.to_str().map_or_else(escaped, str::to_owned);
-        match of_file(now, path, known.get(&name)) {
-            Ok(digest) => Ok((name, digest)),
-            Err(error) => Err(Unreadable { path: path.clone(), error }),
+/// A file at one time of this run.
+#[derive(Debug)]
+pub(super) struct Sighting {
+    pub(super) digest: Digest,
+    /// `None` unless it is a regular file.
+    inode: Option<Inode>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Inode {
+    number: u64,
+    bytes: u64,
+    modified: (i64, i64),
+    changed: (i64, i64),
+    has_other_names: bool,
+}
+
+impl Digest {
+    /// What a task can see of the file.
+    pub(super) fn identity(&self) -> (&str, Option<u32>, Option<&str>) {
+        (&self.sha256, self.mode, self.link.as_deref())
+    }
+
+    /// Whether it is the same as far as `old` says.
+    pub(super) fn matches(&self, old: &Self) -> bool {
+        match old.mode {
+            Some(_) => self.identity() == old.identity(),
+            None => self.sha256 == old.sha256,
         }
+    }
+}
+
+impl Sighting {
+    /// Whether the file was written or replaced, even with the same contents.
+    pub(super) fn was_written_since(&self, old: &Self) -> bool {
+        let Some((new, old)) = self.inode.zip(old.inode) else { return false };
+        // A new hard link changes the inode, but not the file.
+        let is_linked = new.has_other_names || old.has_other_names;
+        (new.number, new.modified) != (old.number, old.modified)
+            || (new.changed != old.changed && !is_linked)
+    }
+
+    /// Whether `path` is still such a file. It is read only if its inode has changed.
+    pub(super) fn is_still_at(&self, path: &Path) -> bool {
+        fs::metadata(path).is_ok_and(|file| Some(Inode::of(&file)) == self.inode)
+            || of_file(SystemTime::now(), path, None)
+                .is_ok_and(|it| it.digest.matches(&self.digest))
+    }
+}
+
+impl Inode {
+    fn of(file: &Metadata) -> Self {
+        Self {
+            number: file.ino(),
+            bytes: file.len(),
+            modified: (file.mtime(), file.mtime_nsec()),
+            changed: (file.ctime(), file.ctime_nsec()),
+            has_other_names: file.nlink() > 1,
+        }
+    }
+}
+
+/// Looks at `files`; those whose stamps are `known` by name or path are not read again.
+pub(super) fn of_files<'a>(
+    now: SystemTime,
+    files: impl Iterator<Item = &'a PathBuf>,
+    known: impl Fn(&str, &Path) -> Option<&'a Digest>,
+) -> Result<Snapshot, Unreadable> {
+    let look = |path: &PathBuf| match of_file(now, path, known(&name_of(path), path)) {
+        Ok(file) => Ok((path.clone(), file)),
+        Err(error) => Err(Unreadable { path: path.clone(), error }),
     };
-    files.iter().map(digest).collect()
+    files.map(look).collect()
+}
+
+pub(super) fn by_name(files: &Snapshot) -> Digests {
+    files.iter().map(|(path, file)| (name_of(path), file.digest.clone())).collect()
+}
+
+/// A path as a record has it.
+pub(super) fn name_of(path: &Path) -> String {
+    let escaped = || path.as_os_str().as_encoded_bytes().escape_ascii().to_string();
+    path.to_str().map_or_else(escaped, str::to_owned)
 }
 
 pub(super) fn of_bytes(bytes: &[u8]) -> String {
     hex(&Sha256::digest(bytes))
 }
 
-fn of_file(now: SystemTime, path: &Path, known: Option<&Digest>) -> io::Result<Digest> {
-    let Some(metadata) = fs::metadata(path).ok().filter(Metadata::is_file) else {
+/// A hash of texts, numbers and lists of them.
+pub(super) fn of_parts(parts: &impl Serialize) -> String {
+    of_bytes(&serde_json::to_vec(parts).expect("JSON can hold all of these"))
+}
+
+fn of_file(now: SystemTime, path: &Path, known: Option<&Digest>) -> io::Result<Sighting> {
+    let own = fs::symlink_metadata(path)?;
+    let target = own.is_symlink().then(|| fs::read_link(path)).transpose()?;
+    let metadata = if target.is_some() { fs::metadata(path).ok() } else { Some(own) };
+    let Some(metadata) = metadata.filter(Metadata::is_file) else {
         // A link that leads to no file is known by its target. Reading a pipe may never end.
-        let target = match fs::symlink_metadata(path)?.is_symlink() {
-            true => fs::read_link(path)?,
-            false => PathBuf::new(),
-        };
-        return Ok(Digest { sha256: of_bytes(target.as_os_str().as_encoded_bytes()), stamp: None });
+        let sha256 = of_bytes(target.unwrap_or_default().as_os_str().as_encoded_bytes());
+        return Ok(Sighting { digest: Digest { sha256, ..Digest::default() }, inode: None });
     };
     let stamp = stamp(now, &metadata);
-    if let Some(known) = known.filter(|known| stamp.is_some() && known.stamp == stamp) {
-        return Ok(known.clone());
-    }
+    let sha256 = match known.filter(|known| stamp.is_some() && known.stamp == stamp) {
+        Some(known) => known.sha256.clone(),
+        None => of_contents(path)?,
+    };
+    let (mode, link) = (Some(metadata.mode() & 0o7777), target.as_deref().map(name_of));
+    Ok(Sighting { digest: Digest { sha256, mode, link, stamp }, inode: Some(Inode::of(&metadata)) })
+}
+
+fn of_contents(path: &Path) -> io::Result<String> {
     let (mut file, mut hash) =
         (BufReader::with_capacity(READ_BYTES, File::open(path)?), Sha256::new());
     while let bytes @ [_, ..] = file.fill_buf()? {
@@ -69,7 +155,7 @@ fn of_file(now: SystemTime, path: &Path, known: Option<&Digest>) -> io::Result<D
         let len = bytes.len();
         file.consume(len);
     }
-    Ok(Digest { sha256: hex(&hash.finalize()), stamp })
+    Ok(hex(&hash.finalize()))
 }
 
 /// It has the time of the last change of the inode, which no program can set back.
@@ -95,8 +181,9 @@ mod tests {
         fs::write(&path, "one").unwrap();
         let (now, later) = (fs::metadata(&path).unwrap().modified().unwrap(), SystemTime::now());
         let later = later + 10 * SETTLED_AFTER;
-        let read = |now, known: &Digest| of_file(now, &path, Some(known)).unwrap().sha256;
-        let marked = |at| Digest { sha256: "known".into(), ..of_file(at, &path, None).unwrap() };
+        let read = |now, known: &Digest| of_file(now, &path, Some(known)).unwrap().digest.sha256;
+        let marked =
+            |at| Digest { sha256: "known".into(), ..of_file(at, &path, None).unwrap().digest };
         let (fresh, settled) = (marked(now), marked(later));
         assert_eq!([read(now, &fresh), read(later, &fresh)], [(); 2].map(|()| of_bytes(b"one")));
         assert_eq!(read(later, &settled), "known");

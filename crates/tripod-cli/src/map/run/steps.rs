@@ -1,13 +1,13 @@
 //! The way of a job from its dependencies to the backlog, or to its omission.
 
-use std::sync::Arc;
-
-use super::super::freshness::Verdict;
+use super::super::freshness::{Claim, Tracked, Verdict};
 use super::super::job::Job;
 use super::super::omission::{Cause, Omission};
 use super::super::report::Record;
 use super::super::step::{Effect, Step};
 use super::{Run, Stop};
+use crate::printable::one_line;
+use crate::run_log::change::Change;
 use crate::run_log::event::Skip;
 
 impl Run {
@@ -46,36 +46,65 @@ impl Run {
 
     fn release(&mut self, job: Job) {
         let has_failed = job.finished.as_ref().is_some_and(|past| !past.outcome.is_success());
-        let tracked = self.work.task(job.number).and_then(|task| task.tracked.as_ref());
+        match self.tracked(job.number).filter(|_| !has_failed) {
+            Some(task) => self.checks.add(job, task.clone()),
+            None => self.proceed(job),
+        }
+    }
+
+    fn tracked(&self, number: u64) -> Option<&Tracked> {
+        self.work.task(number)?.tracked.as_ref()
+    }
+
+    /// Passes on a job that is not skipped.
+    fn proceed(&mut self, job: Job) {
         if job.need.is_service {
             self.dependencies.offer(job.number, !job.is_resumed, &mut self.steps);
             self.services.offer(job, &mut self.steps);
-        } else if let Some(task) = tracked.filter(|_| !has_failed) {
-            self.checks.add(job, Arc::clone(task));
         } else {
             self.steps.push_back(Step::Admit(job));
         }
     }
 
     pub(super) fn on_checked(&mut self, mut job: Job, verdict: Verdict) {
-        if verdict.changes.is_empty() {
+        let name = one_line(job.values.text());
+        match verdict {
+            Verdict::Locked => {
+                self.stderr.line(format!("tripod: {name} waits for another run in this directory"));
+                let task = self.tracked(job.number).expect("it was checked").clone();
+                return self.checks.add_locked(job, task);
+            }
+            Verdict::UpToDate if job.finished.is_none() => {
+                return self.steps.push_back(Step::Omit(job, Cause::Skipped(Skip::UpToDate)));
+            }
             // A resumed run prints the result that it has.
-            return self.steps.push_back(match job.finished {
-                Some(_) => Step::Admit(job),
-                None => Step::Omit(job, Cause::Skipped(Skip::UpToDate)),
-            });
-        }
-        self.journal.outdated(job.entry, verdict.changes);
-        job.begin_anew();
-        match verdict.record {
-            Ok(record) => job.record = Some(record),
-            Err(obstacle) => {
-                let name = job.values.text();
-                let name = name.display();
-                self.stderr.line(format!("tripod: {name} will run again next time: {obstacle}"));
+            Verdict::UpToDate | Verdict::Passed => {}
+            Verdict::Obstructed(obstacle) => {
+                self.stderr.line(format!("tripod: the tasks behind {name} always run: {obstacle}"));
+            }
+            Verdict::Outdated { changes, claim } => {
+                self.journal.outdated(job.entry, changes);
+                job.begin_anew();
+                if let Some(reason) = self.why_never_up_to_date(job.number, &claim) {
+                    self.stderr.line(format!("tripod: {name} will run again next time: {reason}"));
+                }
+                job.claim = claim.ok();
             }
         }
-        self.steps.push_back(Step::Admit(job));
+        self.proceed(job);
+    }
+
+    fn why_never_up_to_date(
+        &self,
+        number: u64,
+        claim: &Result<Box<Claim>, Change>,
+    ) -> Option<String> {
+        if let Err(obstacle) = claim {
+            return Some(obstacle.to_string());
+        }
+        let task = self.tracked(number).filter(|_| !self.options.quiet)?;
+        let name = one_line(task.opaque_dependency()?);
+        Some(format!("it is unknown what {name} reads; give that `inputs`, or inputs = []"))
     }
 
     /// Gives up the jobs that have not been submitted, because the run was stopped.

@@ -120,8 +120,7 @@ impl Run {
     ) -> BoxFuture<'static, Ended> {
         let files = self.texts.results.as_ref();
         let files = files.map(|results| results.files(&job.values, job.number));
-        let tracked = self.work.task(job.number).and_then(|task| task.tracked.clone());
-        let tracked = tracked.map(|task| (task, self.checks.recorder()));
+        let recorder = job.claim.is_some().then(|| self.checks.recorder());
         let journal = self.journal.clone();
         Box::pin(async move {
             let finished = match end.await {
@@ -129,9 +128,9 @@ impl Run {
                 Err(vanished) => return Ended { job, result: Err(vanished) },
             };
             let finished = write_results(files, finished).await;
-            let record = job.record.take_if(|_| finished.outcome.is_success());
-            if let Some(((task, recorder), record)) = tracked.zip(record) {
-                recorder.remember(task, *record).await;
+            let claim = job.claim.take_if(|_| finished.outcome.is_success());
+            if let Some((recorder, claim)) = recorder.zip(claim) {
+                recorder.remember(*claim).await;
             }
             Ended { job, result: Ok(finished) }
         })

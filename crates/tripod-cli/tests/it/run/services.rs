@@ -224,7 +224,8 @@ fn contradictions_are_refused() {
         ("service = true\nready.port = 0", "-:4: task `a`: ready: invalid port \"0\""),
         ("service = true\nready.url = 'x'", "ready: write a command, { port = 5432 } or"),
         ("service = true\nalways = true", "a service cannot be `always`"),
-        ("service = true\ninputs = 'x'", "remove `inputs` and `outputs`"),
+        ("service = true\noutputs = 'x'", "a service is never up to date; remove `outputs`"),
+        ("always = true\ninputs = 'x'", "remove `inputs` and `outputs`"),
     ] {
         check_refused(&format!("[task.a]\ncommand = 'true'\n{fields}"), &[], &[part]);
     }

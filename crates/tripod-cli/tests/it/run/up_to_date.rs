@@ -68,20 +68,20 @@ fn each_kind_of_change_runs_it_again_and_why_names_it() {
     let modified = source.metadata().unwrap().modified().unwrap();
     write(&bench, "src/a.c", "A");
     File::open(&source).unwrap().set_modified(modified).unwrap();
-    // The output of `build` is an input of `test`, which runs only if that has changed.
     check(BUILD, &[], "build\ntest\n", "the input src/a.c has changed");
     write(&bench, "src/x/y/c.h", "");
-    check(BUILD, &[], "build\n", "the input src/x/y/c.h is new");
+    check(BUILD, &[], "build\ntest\n", "the input src/x/y/c.h is new");
     fs::remove_file(bench.path().join("src/x/b.h")).unwrap();
-    check(BUILD, &[], "build\n", "the input src/x/b.h is gone");
+    check(BUILD, &[], "build\ntest\n", "the input src/x/b.h is gone");
+    // `build` makes the same again, so nothing changes for `test`.
     write(&bench, "out/all", "edited");
     check(BUILD, &[], "build\n", "the output out/all has changed");
     fs::remove_dir_all(bench.path().join("out")).unwrap();
     check(BUILD, &[], "build\n", "the output out/all is missing");
     check(BUILD, &["--force"], "build\ntest\n", "--force was given");
     let other = BUILD.replace("hunter2", "hunter3");
-    check(&other, &[], "build\n", "the variable TOKEN has changed");
-    check(&other, &["--var", "flag=-u"], "build\n", "its command has changed");
+    check(&other, &[], "build\ntest\n", "the variable TOKEN has changed");
+    check(&other, &["--var", "flag=-u"], "build\ntest\n", "its command has changed");
     let explained: Value = serde_json::from_str(&why(&bench, &["build", "--json"])).unwrap();
     assert_eq!(explained["changes"], json!([{"kind": "command", "name": null}]));
 }
@@ -96,11 +96,13 @@ fn a_task_that_has_failed_is_not_up_to_date() {
 }
 
 #[test]
-fn an_input_that_changes_while_the_task_runs_counts_next_time() {
+fn patterns_are_relative_to_the_directory_of_the_task() {
     let bench = Bench::new();
-    write(&bench, "sub/in", "one\n");
-    let tasks = "[task.a]\ncommand = 'cat in; echo two > in'\ninputs = 'in'\ndirectory = 'sub'";
-    assert_eq!([(); 3].map(|()| printed(&bench, tasks, &[])), ["one\n", "two\n", ""]);
+    let tasks = "[task.a]\ncommand = 'cat in'\ninputs = 'in'\ndirectory = 'sub'";
+    for contents in ["one", "two"] {
+        write(&bench, "sub/in", contents);
+        assert_eq!([(); 2].map(|()| printed(&bench, tasks, &[])), [contents, ""]);
+    }
 }
 
 #[test]

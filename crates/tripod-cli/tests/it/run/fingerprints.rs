@@ -1,0 +1,263 @@
+//! Changes that must keep a task from being skipped, wherever and whenever they happen.
+
+use std::fs::{self, Permissions};
+use std::io::Read;
+use std::os::unix::fs::{PermissionsExt, symlink};
+
+use super::{await_message, interrupt, printed, read, run, start, why, write};
+use crate::harness::{Bench, Ears, run_on, stderr, stdout, wait};
+
+/// A task that prints its name, and then runs `script`.
+fn task(name: &str, script: &str, fields: &str) -> String {
+    format!("[task.{name}]\ncommand = '''echo {name}; {script}'''\n{fields}\n")
+}
+
+fn service(name: &str, fields: &str) -> String {
+    format!("[task.{name}]\ncommand = 'exec sleep 1000'\nservice = true\n{fields}\n")
+}
+
+/// A directory with the files `source` and `spec`.
+fn project() -> Bench {
+    let bench = Bench::new();
+    write(&bench, "source", "old");
+    write(&bench, "spec", "");
+    bench
+}
+
+/// Asserts that a run prints `names`, and the next one nothing.
+#[track_caller]
+fn runs_once(bench: &Bench, tasks: &str, names: &str) {
+    assert_eq!([(); 2].map(|()| printed(bench, tasks, &["-k"])), [names, ""], "{tasks}");
+}
+
+#[test]
+fn a_change_reaches_a_task_through_whatever_stands_between() {
+    let test = task("test", "", "inputs = 'spec'\nafter = 'between'");
+    for between in [
+        service("between", "after = 'build'"),
+        service("inner", "after = 'build'") + &service("between", "after = 'inner'"),
+        service("between", "after = 'build'\nmatrix.n = [1, 2]"),
+        "[task.between]\ncommand = 'true'\ninputs = []\nafter = 'build'\n".to_owned(),
+        "[task.between]\ncommand = ': > stamp'\noutputs = 'stamp'\nafter = 'build'\n".to_owned(),
+    ] {
+        for outputs in ["", "outputs = 'built'"] {
+            let bench = project();
+            let build = task("build", "cp source built", &format!("inputs = 'source'\n{outputs}"));
+            let tasks = [&*build, &between, &test].concat();
+            runs_once(&bench, &tasks, "build\ntest\n");
+            write(&bench, "source", "new");
+            assert_eq!(printed(&bench, &tasks, &["--only", "build"]), "build\n");
+            assert!(printed(&bench, &tasks, &["--dry-run"]).contains("test: "));
+            assert_eq!(printed(&bench, &tasks, &[]), "test\n", "{tasks}");
+            assert!(why(&bench, &["test"]).contains("  its dependency between"));
+        }
+    }
+}
+
+#[test]
+fn the_inputs_command_and_variables_of_a_service_count_for_its_users() {
+    let bench = project();
+    let tasks = service("server", "inputs = 'source'\nenv.MODE = 'a'")
+        + &task("test", "", "inputs = 'spec'\nafter = 'server'");
+    runs_once(&bench, &tasks, "test\n");
+    assert_eq!(printed(&bench, &tasks, &["--dry-run"]), "");
+    write(&bench, "source", "new");
+    runs_once(&bench, &tasks, "test\n");
+    runs_once(&bench, &tasks.replace("'a'", "'b'"), "test\n");
+    runs_once(&bench, &tasks.replace("'a'", "'b'").replace("1000", "999"), "test\n");
+    fs::remove_file(bench.path().join("source")).unwrap();
+    for _ in 0..2 {
+        let output = run(&bench, &tasks, &[]);
+        assert_eq!(stdout(&output), "test\n");
+        assert!(stderr(&output).contains("behind server always run: no file matches the input"));
+    }
+}
+
+#[test]
+fn nothing_is_up_to_date_behind_a_task_that_may_read_anything() {
+    let bench = project();
+    let tasks = task("build", "cp source built", "")
+        + &task("test", "", "inputs = 'spec'\nafter = 'build'")
+        + &task("pack", "", "inputs = 'spec'\nafter = 'test'");
+    printed(&bench, &tasks, &[]);
+    let again = run(&bench, &tasks, &[]);
+    assert_eq!(stdout(&again), "build\ntest\npack\n");
+    assert_eq!(stderr(&again).matches("it is unknown what build reads; give that").count(), 1);
+    assert!(why(&bench, &["pack"]).contains("  its dependency test may have changed\n"));
+    // A resumed run does not repeat `build`, so the others need not run either.
+    printed(&bench, &tasks, &["--resume"]);
+    assert_eq!(read(&bench, ".tripod/runs/2/events.jsonl").matches("\"started\"").count(), 3);
+}
+
+#[test]
+fn a_task_runs_again_once_its_dependency_no_longer_fails() {
+    for inputs in ["'source'", "[]"] {
+        let bench = project();
+        let tasks = task("fetch", "test -e up", &format!("inputs = {inputs}\nmay_fail = true"))
+            + &task("test", "", "inputs = 'spec'\nafter = 'fetch'");
+        printed(&bench, &tasks, &[]);
+        write(&bench, "up", "");
+        assert_eq!(printed(&bench, &tasks, &[]), "fetch\ntest\n");
+    }
+}
+
+#[test]
+fn the_variables_of_the_environment_that_a_command_names_count() {
+    let bench = project();
+    let tasks = task("build", ": $ONE ${TWO:-x} $PWD", "inputs = 'source'");
+    let has_run = |variables: &[(&str, &str)]| {
+        let mut command = bench.tripod("run");
+        command.arg("-").envs(variables.iter().copied());
+        !run_on(command, tasks.as_bytes()).stdout.is_empty()
+    };
+    assert!(has_run(&[("ONE", "1")]));
+    assert!(!has_run(&[("ONE", "1"), ("OTHER", "1"), ("PWD", "/")]));
+    assert!(has_run(&[("ONE", "2")]) && has_run(&[]) && has_run(&[("TWO", "1")]));
+}
+
+#[test]
+fn a_new_input_among_the_outputs_counts() {
+    for inputs in ["docs/*.md", "**/*.md", "docs", "."] {
+        let bench = Bench::new();
+        let script = "for page in docs/*.md; do cp $page ${page%.md}.html; done";
+        let tasks = task("pages", script, &format!("inputs = '{inputs}'\noutputs = 'docs'"));
+        write(&bench, "docs/a.md", "a");
+        write(&bench, "docs/a.html", "a");
+        runs_once(&bench, &tasks, "pages\n");
+        write(&bench, "docs/b.md", "b");
+        assert_eq!(printed(&bench, &tasks, &[]), "pages\n", "{inputs}");
+        assert!(why(&bench, &["pages"]).contains("  the input docs/b.md is new\n"));
+    }
+}
+
+#[test]
+fn a_task_that_rewrites_its_inputs_runs_until_it_changes_nothing() {
+    let bench = Bench::new();
+    let tasks = task("format", "sed -i s/ugly/neat/ *.c", "inputs = '*.c'\noutputs = '*.c'");
+    for file in ["a.c", "b.c", "a.c"] {
+        write(&bench, file, "ugly");
+        assert_eq!(printed(&bench, &tasks, &[]), "format\n");
+        runs_once(&bench, &tasks, "format\n");
+    }
+}
+
+#[test]
+fn outputs_that_a_wider_pattern_of_inputs_matches_do_not_count() {
+    let bench = Bench::new();
+    let script = "mkdir -p dist; echo >> dist/all.js; ln -f a.js dist";
+    let tasks = task("bundle", script, "inputs = '**/*.js'\noutputs = 'dist'");
+    for contents in ["old", "new"] {
+        write(&bench, "a.js", contents);
+        runs_once(&bench, &tasks, "bundle\n");
+    }
+}
+
+#[test]
+fn tasks_that_share_a_directory_of_outputs_come_to_rest() {
+    let bench = project();
+    let tasks = task("prepare", "mkdir -p out", "outputs = 'out'")
+        + &task("copy", "cp source out/$n", "matrix.n = [1, 2]\noutputs = 'out/${n}'")
+        + "after = 'prepare'";
+    printed(&bench, &tasks, &[]);
+    printed(&bench, &tasks, &[]);
+    assert_eq!(printed(&bench, &tasks, &[]), "");
+}
+
+#[test]
+fn a_file_that_changes_while_a_task_runs_counts_even_if_it_changes_back() {
+    let earlier = task("lint", "", "inputs = 'src'") + &service("server", "after = 'lint'");
+    for (edit, fields) in [
+        ("echo new > src/a", "inputs = 'src'"),
+        ("echo new > src/b", "inputs = 'src'"),
+        ("rm src/a", "inputs = 'src'"),
+        ("mv src/a kept; echo new > src/a; cp kept src/b; mv src/b src/a", "inputs = 'src'"),
+        ("echo new > src/a", "inputs = 'src/*'\noutputs = 'src'"),
+        ("echo new > src/a", "inputs = 'spec'\nafter = 'server'"),
+    ] {
+        let bench = project();
+        let tasks = earlier.clone() + &task("build", edit, fields);
+        write(&bench, "src/a", "old");
+        let first = run(&bench, &tasks, &["--only", "build"]);
+        assert!(stderr(&first).contains(" changed while it ran"), "{edit}: {}", stderr(&first));
+        write(&bench, "src/a", "old");
+        drop(fs::remove_file(bench.path().join("src/b")));
+        assert_eq!(printed(&bench, &tasks, &["--only", "build"]), "build\n", "{edit}");
+    }
+}
+
+#[test]
+fn links_permissions_and_empty_directories_count() {
+    let bench = project();
+    let at = |path: &str| bench.path().join(path);
+    let link = |target: &str, path: &str| {
+        drop(fs::remove_file(at(path)));
+        symlink(target, at(path)).unwrap();
+    };
+    let chmod = |path, mode| fs::set_permissions(at(path), Permissions::from_mode(mode)).unwrap();
+    for path in ["src/main", "one/a.c", "two/a.c", "lib/b.c", "deep/c.c"] {
+        write(&bench, path, "same");
+    }
+    let tasks = task("build", ": > out", "inputs = ['src', 'lib/**/*.c']\noutputs = 'out'");
+    let changes: [&dyn Fn(); 14] = [
+        &|| link("../one", "src/common"),
+        &|| link("../two", "src/common"),
+        &|| write(&bench, "two/a.c", "other"),
+        &|| link("../deep", "lib/deep"),
+        &|| write(&bench, "deep/c.c", "other"),
+        &|| link("../one/a.c", "src/file"),
+        &|| link("../lib/b.c", "src/file"),
+        &|| link("nowhere", "lib/lost.c"),
+        &|| link("lost.c", "lib/lost.c"),
+        &|| link("../src", "two/back"),
+        &|| chmod("src/main", 0o755),
+        &|| chmod("out", 0o700),
+        &|| fs::create_dir(at("src/empty")).unwrap(),
+        &|| fs::rename(at("src/main"), at("src/renamed")).unwrap(),
+    ];
+    for (step, change) in changes.iter().enumerate() {
+        change();
+        assert_eq!([(); 2].map(|()| printed(&bench, &tasks, &[])), ["build\n", ""], "{step}");
+    }
+}
+
+/// `slow` runs until something is written to `go`.
+const SLOW: &str = "
+    [task.slow]
+    command = 'echo slow; mkfifo go; echo up > fifo; cat go > built'
+    outputs = 'built'
+    [task.other]
+    command = 'echo other'
+    inputs = 'source'";
+
+#[test]
+fn a_second_run_waits_for_a_task_of_the_first_and_then_skips_it() {
+    let bench = project();
+    let fifo = bench.fifo();
+    let first = start(&bench, SLOW, &["--only", "slow"]);
+    Ears::open(&fifo).until_all_are_gone();
+    let [mut second, mut third] = ["slow", "other"].map(|name| {
+        let mut child = start(&bench, SLOW, &["--only", "slow", name]);
+        await_message(&mut child, "slow waits for another run in this directory");
+        child
+    });
+    third.stdout.as_mut().unwrap().read_exact(&mut [0; 6]).expect("other tasks go on");
+    interrupt(&mut third);
+    assert_eq!(wait(third).status.code(), Some(130));
+    write(&bench, "go", "");
+    await_message(&mut second, "slow is up to date");
+    assert_eq!([first, second].map(|child| stdout(&wait(child))), ["slow\n", ""]);
+}
+
+#[test]
+fn without_locks_a_task_that_two_runs_have_run_at_once_has_no_record() {
+    let bench = project();
+    let fifo = bench.fifo();
+    fs::create_dir_all(bench.path().join(".tripod/tasks/lock")).unwrap();
+    let tasks = task("a", "if mkfifo go; then echo up > fifo; cat go; fi", "inputs = 'source'");
+    let first = start(&bench, &tasks, &[]);
+    Ears::open(&fifo).until_all_are_gone();
+    assert_eq!(stdout(&wait(start(&bench, &tasks, &[]))), "a\n");
+    write(&bench, "go", "");
+    assert!(stderr(&wait(first)).contains("another run has run it at the same time"));
+    assert_eq!(stdout(&wait(start(&bench, &tasks, &[]))), "a\n");
+}
