@@ -1,7 +1,7 @@
 //! Finds out when a service that has started is ready.
 
 use std::ffi::OsString;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{self, IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 use std::time::Duration;
@@ -17,6 +17,10 @@ use crate::units::Elapsed;
 /// The pause between two tries doubles from the first to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
+
+const LOCAL: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
+/// The local machine answers at once, unless a firewall or a full queue drops the request.
+const ANSWER_PATIENCE: Duration = Duration::from_millis(100);
 
 /// What shows that a service is ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,7 +52,10 @@ impl Probe {
     pub(crate) async fn wait(mut self, patience: Duration) -> Result<(), String> {
         let mut last = "its check has not ended".to_owned();
         if let Self::Output { text, .. } = &self {
-            last = format!("it has not printed {text:?}");
+            last = format!(
+                "it has not printed {text:?}; many programs buffer their output in a pipe (try \
+                 `stdbuf -oL` or PYTHONUNBUFFERED=1), or put colours inside the text (try NO_COLOR=1)"
+            );
         }
         let tries = async {
             let mut pause = PAUSE_MIN;
@@ -76,8 +83,15 @@ impl Probe {
     }
 }
 
+/// Whether a program listens on `port` already.
+pub(crate) fn is_taken(port: u16) -> bool {
+    let connect =
+        |address| net::TcpStream::connect_timeout(&(address, port).into(), ANSWER_PATIENCE);
+    LOCAL.into_iter().any(|address| connect(address).is_ok())
+}
+
 async fn connect(port: u16) -> Result<(), String> {
-    for address in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
+    for address in LOCAL {
         if TcpStream::connect((address, port)).await.is_ok() {
             return Ok(());
         }

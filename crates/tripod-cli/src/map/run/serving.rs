@@ -1,6 +1,6 @@
 //! What a run does for services: it waits until they are ready, and judges their end.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::super::capture::Capture;
 use super::super::job::Job;
 use super::super::omission::Cause;
-use super::super::readiness::{Lookout, Probe, Readiness};
+use super::super::readiness::{self, Lookout, Probe, Readiness};
 use super::super::services::Phase;
 use super::{Run, Stop};
 use crate::process::reaper::ExitStatus;
@@ -18,6 +18,8 @@ use crate::runner::command::Outcome;
 const READY_PATIENCE: Duration = Duration::from_secs(60);
 /// The time between SIGTERM and SIGKILL for a service.
 pub(super) const STOP_GRACE: Duration = Duration::from_secs(5);
+/// How long to wait before looking again whether an earlier service has left a port.
+const PORT_PAUSE: Duration = Duration::from_millis(20);
 
 /// Whether a service has got ready; `None` if its attempt has ended first.
 pub(super) type Probing = BoxFuture<'static, Option<(u64, Result<(), String>)>>;
@@ -30,6 +32,33 @@ pub(super) struct Tie {
 }
 
 impl Run {
+    /// Gives `job` back unless it is a service whose port is not free: the program that has the port
+    /// would pass for the service. It waits only for a service of this run that is being stopped.
+    pub(super) fn with_free_port(&mut self, mut job: Job) -> Option<Job> {
+        let Some(port) = self.port_of(job.number) else { return Some(job) };
+        let is_leaving = |other: u64| {
+            self.port_of(other) == Some(port)
+                && self.services.phase(other) == Some(&Phase::Retiring)
+        };
+        if self.services.numbers().any(is_leaving) {
+            job.attempts -= 1;
+            self.pending.add_later(job, PORT_PAUSE, Instant::now());
+        } else if readiness::is_taken(port) {
+            let remedy = "stop the program that has it, or choose another port";
+            self.fail(job, format!("port {port} answers before the service has started; {remedy}"));
+        } else {
+            return Some(job);
+        }
+        None
+    }
+
+    fn port_of(&self, number: u64) -> Option<u16> {
+        match self.work.task(number)?.service()?.readiness {
+            Readiness::Port(port) => Some(port),
+            _ => None,
+        }
+    }
+
     /// Begins to wait until `job` is ready, if it is a service.
     pub(super) fn probe(&mut self, job: &Job, output: &mut Capture) -> Option<Tie> {
         let number = job.number;

@@ -32,6 +32,7 @@ impl Run {
     /// Submits a command, which starts when there is room for it.
     pub(super) fn submit(&mut self, mut job: Job) {
         job.attempts += 1;
+        let Some(mut job) = self.with_free_port(job) else { return };
         let stdin = match job.stdin.as_ref().map(|block| block.reader()).transpose() {
             Ok(stdin) => stdin,
             Err(error) => {

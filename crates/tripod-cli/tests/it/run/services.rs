@@ -1,7 +1,10 @@
 //! Tasks that run while others need them.
 
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::fd::OwnedFd;
 use std::process::Output;
+
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
 use super::{
     await_message, check_refused, fates, interrupt, printed, read, run, start, why, write,
@@ -87,15 +90,61 @@ fn a_check_is_repeated_in_the_directory_and_environment_of_its_service() {
     assert_eq!(printed(&bench, tasks, &[]), "try\ntry\ntry\n");
 }
 
+/// A port on which nothing listens, and which no other test gets while the socket is open.
+fn reserved_port() -> (OwnedFd, u16) {
+    let socket =
+        net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
+    let socket = socket.unwrap();
+    net::bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
+    let address = SocketAddr::try_from(net::getsockname(&socket).unwrap()).unwrap();
+    (socket, address.port())
+}
+
 #[test]
 fn a_port_is_ready_when_it_accepts_a_connection() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.set_nonblocking(true).unwrap();
-    let port = format!("port={}", listener.local_addr().unwrap().port());
+    let (bench, (socket, port)) = (Bench::new(), reserved_port());
+    let fifo = bench.fifo();
     let tasks = service("db", "").replace("output = 'listens'", "port = '${port}'");
     let tasks = format!("vars.port = 0\n{tasks}{}", task("test", "after = 'db'"));
-    assert_eq!(printed(&Bench::new(), &tasks, &["--var", &port]), "test\n");
-    listener.accept().expect("it was asked");
+    let tasks = tasks.replace("up >> events", "up > fifo");
+    let child = start(&bench, &tasks, &["--var", &format!("port={port}")]);
+    Ears::open(&fifo).until_all_are_gone();
+    assert_eq!(read(&bench, "events"), "");
+    net::listen(&socket, 8).unwrap();
+    assert_eq!(stdout(&wait(child)), "test\n");
+}
+
+#[test]
+fn a_service_whose_port_already_answers_fails_without_starting() {
+    let (bench, listener) = (Bench::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let port = listener.local_addr().unwrap().port();
+    let tasks = service("db", "").replace("output = 'listens'", &format!("port = {port}"));
+    let output = run(&bench, &(tasks + &task("test", "after = 'db'")), &["--json"]);
+    assert_eq!(sorted_fates(&output), ["db error", "test dependency_failed db"]);
+    assert!(reason(&output, "db").starts_with(&format!("port {port} answers before the service")));
+    assert_eq!((output.status.code(), read(&bench, "events").as_str()), (Some(1), ""));
+}
+
+#[test]
+fn a_service_waits_for_the_port_of_one_that_is_being_stopped() {
+    let (bench, (socket, port)) = (Bench::new(), reserved_port());
+    let [up, down] = ["up", "down"].map(|name| bench.path().join(name));
+    [&up, &down].iter().for_each(|path| std::fs::rename(bench.fifo(), path).unwrap());
+    let ready = format!("service = true\nready.port = {port}\n");
+    let tasks = format!(
+        "[task.old]\n{ready}command = '''mkfifo go; trap 'echo > down; cat go; exit' TERM
+            echo > up; sleep 1000 & wait'''
+        [task.new]\n{ready}command = 'exit 3'\nafter = 'one'\n{}{}",
+        task("one", "after = 'old'"),
+        task("two", "after = 'new'"),
+    );
+    let child = start(&bench, &tasks, &["--json"]);
+    Ears::open(&up).until_all_are_gone();
+    net::listen(&socket, 8).unwrap();
+    Ears::open(&down).until_all_are_gone();
+    net::shutdown(&socket, net::Shutdown::Both).unwrap();
+    write(&bench, "go", "");
+    assert_eq!(reason(&wait(child), "new"), "exit code 3", "it was started");
 }
 
 #[test]
@@ -103,6 +152,7 @@ fn a_service_that_never_gets_ready_fails_what_needs_it() {
     let users = task("test", "after = 'db'") + &task("next", "after = 'test'") + &task("other", "");
     for (fields, expected) in [
         ("command = 'sleep 1000'\nready.output = 'up'\ntimeout = '20ms'", "has not printed \"up\""),
+        ("command = 'sleep 1000'\nready.output = 'up'\ntimeout = '20ms'", "buffer their output"),
         ("command = 'sleep 1000'\nready = 'sleep 1000'\ntimeout = '20ms'", "not ready after"),
         ("command = 'true'\nready = 'false'", "it ended before it was ready"),
         ("command = 'exit 3'\nready = 'false'", "exit code 3"),
