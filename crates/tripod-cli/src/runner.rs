@@ -72,6 +72,11 @@ impl Limits {
         let reservation_bytes = (commands_bytes / jobs.get() as u64).max(RESERVATION_BYTES_MIN);
         Self { jobs, budget_bytes, reservation_bytes }
     }
+
+    /// Whether there is a single job, so that commands keep their order.
+    pub(crate) fn is_one_by_one(&self) -> bool {
+        self.jobs == NonZeroUsize::MIN
+    }
 }
 
 /// The default budget: that of the ledger, since what its members use now becomes free again. `None` if the available
@@ -233,8 +238,12 @@ impl Runner {
     }
 
     /// Whether this command can be submitted. One that takes long is submitted shortly before it can
-    /// start, because its reservation follows what was learned until then.
+    /// start, because its reservation follows what was learned until then. With one job none is
+    /// submitted ahead: it would overtake a command that has to run again.
     pub(crate) fn has_room_for(&self, need: &Need) -> bool {
+        if self.limits.is_one_by_one() {
+            return self.submitted.jobs() == 0;
+        }
         let takes_long = need.expected.is_none_or(|expected| expected.duration > LONG);
         let ahead_max = if takes_long { AHEAD_MAX_OF_LONG } else { usize::MAX };
         self.has_room() && self.submitted.jobs() < self.limits.jobs.get().saturating_add(ahead_max)

@@ -1,8 +1,8 @@
 //! The queue of commands that are not yet submitted to the scheduler.
 //!
 //! The longest command comes first, because a long one that starts last delays the end of the run.
-//! With
-//! `--keep-order` the oldest comes first, because the output of all others waits for its output.
+//! With `--keep-order` the oldest comes first, because the output of all others waits for its output.
+//! With one job no order is faster than another, and commands may rely on the earlier ones.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -14,9 +14,19 @@ use crate::units::whole_ms;
 /// starve it.
 const OLDEST_EVERY: u32 = 8;
 
+/// Which command comes next.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Order {
+    #[default]
+    LongestFirst,
+    OldestFirst,
+    /// The oldest of the highest priority, and none while another waits for its retry.
+    OneByOne,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    is_in_order: bool,
+    order: Order,
     /// Those that are run again.
     again: VecDeque<Job>,
     /// Those that are run again at a time.
@@ -30,8 +40,8 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    pub(crate) fn new(is_in_order: bool) -> Self {
-        Self { is_in_order, ..Self::default() }
+    pub(crate) fn new(order: Order) -> Self {
+        Self { order, ..Self::default() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -44,14 +54,15 @@ impl Backlog {
 
     /// Adds a new command.
     pub(crate) fn add(&mut self, job: Job) {
-        let expected_ms = match &job.need.expected {
-            _ if self.is_in_order => 0,
+        let urgency = match &job.need.expected {
+            _ if self.order == Order::OneByOne => job.options.priority as u64,
+            _ if self.order == Order::OldestFirst => 0,
             // Already done by an earlier run; only its output has to be printed.
             _ if job.finished.is_some() => u64::MAX,
             Some(expected) => whole_ms(expected.duration),
             None => 0,
         };
-        let rank = u64::MAX - expected_ms;
+        let rank = u64::MAX - urgency;
         self.ranks.insert(job.number, rank);
         self.jobs.insert((rank, job.number), job);
     }
@@ -94,7 +105,10 @@ impl Backlog {
     }
 
     fn next_key(&self) -> Option<(u64, u64)> {
-        if self.taken + 1 == OLDEST_EVERY {
+        if self.order == Order::OneByOne && !self.later.is_empty() {
+            return None;
+        }
+        if self.order == Order::LongestFirst && self.taken + 1 == OLDEST_EVERY {
             let (number, rank) = self.ranks.first_key_value()?;
             return Some((*rank, *number));
         }
@@ -108,7 +122,7 @@ impl Backlog {
 
     /// Removes all commands.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = Job> + use<> {
-        let all = std::mem::replace(self, Self::new(self.is_in_order));
+        let all = std::mem::replace(self, Self::new(self.order));
         let later = all.later.into_iter().map(|(_, job)| job);
         all.again.into_iter().chain(later).chain(all.jobs.into_values())
     }
@@ -141,7 +155,7 @@ mod tests {
     use crate::runner::Limits;
     use crate::runner::learning::Kind;
 
-    fn backlog(is_in_order: bool, seconds: &[u64]) -> Backlog {
+    fn backlog(order: Order, seconds: &[u64]) -> Backlog {
         let limits =
             Limits { jobs: NonZeroUsize::MIN, budget_bytes: 1 << 30, reservation_bytes: 1 << 20 };
         let words = ["x".into()];
@@ -156,7 +170,7 @@ mod tests {
         };
         let work =
             Work::Map { template: template.unwrap(), kind: Some(kind), options: Box::new(options) };
-        let mut backlog = Backlog::new(is_in_order);
+        let mut backlog = Backlog::new(order);
         for (number, seconds) in (1..).zip(seconds) {
             let argument = Argument::from(Values::from(OsString::from("x")));
             let mut job = Job::new(number, argument, Known::default(), &work, limits);
@@ -181,13 +195,15 @@ mod tests {
     #[test]
     fn the_longest_goes_first_and_each_eighth_time_the_oldest() {
         let seconds = [1, 5, 3, 7, 7, 20, 30, 40, 50, 60];
-        assert_eq!(order(backlog(false, &seconds)), [10, 9, 8, 7, 6, 4, 5, 1, 2, 3]);
-        assert_eq!(order(backlog(true, &seconds)), (1..=10).collect::<Vec<_>>());
+        assert_eq!(order(backlog(Order::LongestFirst, &seconds)), [10, 9, 8, 7, 6, 4, 5, 1, 2, 3]);
+        for by_age in [Order::OldestFirst, Order::OneByOne] {
+            assert_eq!(order(backlog(by_age, &seconds)), (1..=10).collect::<Vec<_>>());
+        }
     }
 
     #[test]
     fn a_retry_waits_twice_as_long_each_time() {
-        let mut backlog = backlog(false, &[1]);
+        let mut backlog = backlog(Order::LongestFirst, &[1]);
         let (second, now) = (Duration::from_secs(1), Instant::now());
         for (attempts, seconds) in [(1, 1), (2, 2), (3, 4)] {
             let mut job = backlog.take().unwrap();
@@ -203,7 +219,7 @@ mod tests {
 
     #[test]
     fn who_is_run_again_goes_before_all_and_a_new_forecast_counts() {
-        let mut backlog = backlog(false, &[1, 5, 3]);
+        let mut backlog = backlog(Order::LongestFirst, &[1, 5, 3]);
         let again = backlog.take().unwrap();
         assert_eq!(again.number, 2);
         backlog.add_again(again);

@@ -20,7 +20,7 @@ use tripod::scheduler::adaptive::Forecast;
 use super::EXIT_FAILED;
 use super::args::misplaced::Advice;
 use super::args::{Options, ProgressMode};
-use super::backlog::Backlog;
+use super::backlog::{Backlog, Order};
 use super::capture::Finished;
 use super::checks::Checks;
 use super::console_writer::ConsoleWriter;
@@ -171,6 +171,16 @@ fn open_terminal() -> io::Result<Arc<Terminal>> {
     })
 }
 
+fn order(options: &Options, limits: Limits) -> Order {
+    if limits.is_one_by_one() {
+        Order::OneByOne
+    } else if options.output.keep_order || options.no_learn {
+        Order::OldestFirst
+    } else {
+        Order::LongestFirst
+    }
+}
+
 /// Starts what runs the commands.
 fn start_runner(
     options: &Options,
@@ -260,7 +270,7 @@ impl Run {
         let joblog =
             joblog.map(|path| start_joblog(path, options.resume(), &stderr)).transpose()?;
         let results = Results::new(printer, output.keep_order, &work, limits);
-        let pending = Backlog::new(output.keep_order || options.no_learn);
+        let pending = Backlog::new(order(&options, limits));
         Ok(Self {
             dependencies: Dependencies::of(work.tasks()),
             checks: Checks::new(limits.jobs, stderr.clone()),
@@ -433,7 +443,8 @@ impl Run {
             // Commands that are rerun, or have dependencies, may block the output of all others.
             let may_start = |job: &Job| {
                 let has_turn = job.attempts > 0 || self.results.has_room_for(job.number);
-                has_turn && (job.need.is_service || self.runner.has_room_for(&job.need))
+                let has_room = self.runner.has_room_for(&job.need) && !self.awaits_order();
+                has_turn && (job.need.is_service || has_room)
             };
             if self.results.printer.backlog() >= BACKLOG_MAX
                 || !self.pending.next().is_some_and(may_start)
@@ -450,6 +461,12 @@ impl Run {
                 (None, None) => self.submit(job),
             }
         }
+    }
+
+    /// Whether the single job stays free for a task that may be earlier than the next one: its files
+    /// are being compared, or its service is getting ready.
+    fn awaits_order(&self) -> bool {
+        self.limits.is_one_by_one() && !(self.checks.is_empty() && self.probes.is_empty())
     }
 
     fn on_ended(&mut self, ended: Ended) {

@@ -21,7 +21,7 @@ fn the_next_run_knows_what_commands_take_and_starts_the_longest_first() {
     }
     let command = "test {} != b || sleep 0.5";
     let run = |options: &[&str]| {
-        let words = [&["-j", "1"], options, &[command, ":::", "a", "b", "c"]].concat();
+        let words = [&["-j", "2"], options, &[command, ":::", "a", "b", "c"]].concat();
         let output = bench.map(&words).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         started(&bench)
@@ -51,4 +51,34 @@ fn a_damaged_memory_is_said_once_and_set_aside() {
     assert!(output.status.success() && said.contains("learning starts again"), "{said}");
     assert_eq!(fs::read_to_string(learned.with_extension("damaged")).unwrap(), "what?");
     assert!(!stderr(&run()).contains("anew"));
+}
+
+#[test]
+fn one_job_keeps_the_order_whatever_was_learned_and_whatever_runs_again() {
+    let bench = Bench::new();
+    for (name, bytes) in [("a", 1 << 10), ("b", 1 << 20), ("c", 4 << 20)] {
+        std::fs::write(bench.path().join(name), vec![0; bytes]).unwrap();
+    }
+    // The time grows with the size, and `a` fails at its first attempt.
+    let script = "gzip < {} > /dev/null; printf {} >> order; [ {} != a ] || ! mkdir tried";
+    for delay in ["0", "0.02", "0"] {
+        let options = ["-j1", "--retries", "1", "--retry-delay", delay];
+        let output = bench.run(&[&options[..], &[script, ":::", "a", "b", "c"]].concat(), b"");
+        assert!(output.status.success());
+        assert_eq!(std::fs::read_to_string(bench.path().join("order")).unwrap(), "aabc");
+        std::fs::remove_file(bench.path().join("order")).unwrap();
+        std::fs::remove_dir(bench.path().join("tried")).unwrap();
+    }
+}
+
+#[test]
+fn one_job_runs_tasks_in_the_order_of_their_file() {
+    let bench = Bench::new();
+    let tasks = "[task.a]\ncommand = 'printf a >> order'\n\
+        [task.b]\ncommand = 'printf b >> order; : > made'\nafter = 'a'\noutputs = ['made']\n\
+        [task.c]\ncommand = 'printf c >> order'\n";
+    std::fs::write(bench.path().join("tasks.toml"), tasks).unwrap();
+    let output = bench.tripod("run").args(["-j1", "tasks.toml"]).output().unwrap();
+    assert!(output.status.success());
+    assert_eq!(std::fs::read_to_string(bench.path().join("order")).unwrap(), "abc");
 }
