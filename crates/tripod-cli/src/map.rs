@@ -149,9 +149,9 @@ pub(crate) fn carry_out(mut plan: Plan) -> ExitCode {
     match supervisor::split() {
         Ok(supervisor::Role::Supervisor(code)) => code,
         Ok(supervisor::Role::Runner(signals)) => {
-            let code = run::main(plan, signals);
+            let status = run::main(plan, signals);
             process::tree::kill_all_descendants();
-            ExitCode::from(code)
+            process::ending::end_with(status)
         }
         Err(error) => {
             say(format_args!("cannot start: {error}"));

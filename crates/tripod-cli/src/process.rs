@@ -12,6 +12,7 @@ use std::io;
 
 pub(crate) mod cgroup;
 pub(crate) mod descriptors;
+pub(crate) mod ending;
 pub(crate) mod reaper;
 pub(crate) mod supervisor;
 pub(crate) mod terminal;

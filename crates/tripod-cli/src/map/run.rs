@@ -43,6 +43,7 @@ use super::work::Work;
 use crate::console::say;
 use crate::ledger;
 use crate::metrics_server::{self, Hosts};
+use crate::process::reaper::ExitStatus;
 use crate::process::supervisor::Signals;
 use crate::process::terminal::Terminal;
 use crate::run_log::event::Summary;
@@ -80,8 +81,8 @@ pub(crate) struct Plan {
     pub(crate) advice: Advice,
 }
 
-/// Runs `plan` and returns the exit code.
-pub(crate) fn main(plan: Plan, signals: OwnedFd) -> u8 {
+/// Runs `plan` and returns how the process has to end.
+pub(crate) fn main(plan: Plan, signals: OwnedFd) -> ExitStatus {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let result = runtime.and_then(|runtime| {
         let code = runtime.block_on(async { Run::start(plan, signals).await?.finish().await });
@@ -91,7 +92,7 @@ pub(crate) fn main(plan: Plan, signals: OwnedFd) -> u8 {
     });
     result.unwrap_or_else(|error| {
         say(error);
-        EXIT_FAILED
+        ExitStatus::Code(EXIT_FAILED)
     })
 }
 
@@ -156,6 +157,8 @@ struct Run {
     has_reached_aim: bool,
     is_output_closed: bool,
     exit_signal: Option<i32>,
+    /// Whether Ctrl-C has reached only a command, which had the terminal.
+    has_taken_ctrl_c: bool,
     error: Option<io::Error>,
     /// The forecast for a command that has ended, for those that started without one.
     typical: Option<Forecast>,
@@ -308,6 +311,7 @@ impl Run {
             has_reached_aim: false,
             is_output_closed: false,
             exit_signal: None,
+            has_taken_ctrl_c: false,
             error: None,
             typical: None,
             busy: Duration::ZERO,
@@ -315,8 +319,8 @@ impl Run {
         })
     }
 
-    /// Runs all commands, and returns the exit code.
-    async fn finish(mut self) -> io::Result<u8> {
+    /// Runs all commands, and returns how the process has to end.
+    async fn finish(mut self) -> io::Result<ExitStatus> {
         let mut ticks = self.progress.interval().map(|every| {
             let first = tokio::time::Instant::now() + every;
             tokio::time::interval_at(first, every)
@@ -549,6 +553,7 @@ impl Run {
         let attempt = job.attempt();
         // Ctrl-C on the terminal reaches only the command that has it.
         if self.terminal.is_some() && finished.outcome.is_interrupt() {
+            self.has_taken_ctrl_c |= finished.outcome.signal().is_some();
             self.on_signal(Some(libc::SIGINT));
         }
         if self.has_reached_aim && finished.outcome == Outcome::Killed {

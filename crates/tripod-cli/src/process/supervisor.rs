@@ -1,27 +1,32 @@
 //! The supervisor: forks the runner process, forwards signals to it, and outlives it.
 //!
-//! The runner process receives signals only from the supervisor, as bytes on a pipe. The terminal
+//! The runner process acts on signals only from the supervisor, as bytes on a pipe. The terminal
 //! sends Ctrl-C to both processes, but `kill` signals only the supervisor; with the pipe, each
-//! signal counts once. When the supervisor dies, the pipe closes.
+//! signal counts once. When the supervisor dies, the pipe closes. The runner process only notes the
+//! signals that reach it directly: they were meant for more than this program.
 #![allow(unsafe_code, reason = "fork, sigwait and wait are not offered by a safe crate")]
 
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, set_child_subreaper, waitid,
 };
 use tokio::net::unix::pipe;
-use tokio::signal::unix::{SignalKind, signal as take_over};
 
-use super::tree;
+use super::reaper::ExitStatus;
+use super::{ending, tree};
 
 /// The signals that the supervisor forwards.
 const FORWARDED: [libc::c_int; 5] =
     [libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGQUIT, libc::SIGTSTP];
+
+/// A bit for each signal that the runner process has received directly.
+static RECEIVED: AtomicU32 = AtomicU32::new(0);
 
 /// The role of this process after the fork.
 #[derive(Debug)]
@@ -52,6 +57,7 @@ pub(crate) fn split() -> io::Result<Role> {
         -1 => Err(io::Error::last_os_error()),
         0 => {
             drop(write_end);
+            note_signals();
             set_mask(&original)?;
             // Emulators, such as those for containers of another architecture, may not support it.
             if let Err(error) = become_subreaper() {
@@ -72,20 +78,15 @@ pub(crate) fn split() -> io::Result<Role> {
 #[derive(Debug)]
 pub(crate) struct Signals {
     channel: pipe::Receiver,
-    /// Replaces the default actions of the signals, which would end the process.
-    _taken_over: Vec<tokio::signal::unix::Signal>,
 }
 
 impl Signals {
     /// Listens on the pipe that [`split`] returned.
     ///
     /// # Errors
-    /// If the runtime cannot register a signal or the pipe.
+    /// If the runtime cannot register the pipe.
     pub(crate) fn listen(channel: OwnedFd) -> io::Result<Self> {
-        let taken = FORWARDED.into_iter().filter(|number| !is_ignored(*number));
-        let taken_over = taken.map(|number| take_over(SignalKind::from_raw(number)));
-        let _taken_over = taken_over.collect::<io::Result<_>>()?;
-        Ok(Self { channel: pipe::Receiver::from_owned_fd(channel)?, _taken_over })
+        Ok(Self { channel: pipe::Receiver::from_owned_fd(channel)? })
     }
 
     /// Waits for the next signal; `None` if the supervisor is dead. Cancel-safe.
@@ -103,6 +104,24 @@ impl Signals {
             }
         }
     }
+}
+
+/// Replaces the default actions of the forwarded signals, which would end the runner process.
+fn note_signals() {
+    extern "C" fn note(signal: libc::c_int) {
+        RECEIVED.fetch_or(1 << signal, Ordering::SeqCst);
+    }
+    let handler: extern "C" fn(libc::c_int) = note;
+    for signal in FORWARDED.into_iter().filter(|signal| !is_ignored(*signal)) {
+        // SAFETY: the handler only changes an atomic, which is safe at any moment.
+        unsafe { libc::signal(signal, handler as libc::sighandler_t) };
+    }
+}
+
+/// Whether `signal` has reached the runner process directly: it was sent to the process group, as by a terminal, or to
+/// every process of a job, and not to the supervisor alone.
+pub(crate) fn has_reached_both(signal: libc::c_int) -> bool {
+    RECEIVED.load(Ordering::SeqCst) & (1 << signal) != 0
 }
 
 /// Whether `signal` was ignored when the program was started, as under `nohup`.
@@ -168,19 +187,21 @@ pub(crate) fn detach_stdio() {
     }
 }
 
-/// Kills the processes that the runner process left behind, and returns its exit code.
+/// Kills the processes that the runner process left behind, and returns its exit code. If it has ended by
+/// SIGINT, which it does after Ctrl-C, so does this process.
 fn finish(status: libc::c_int) -> ExitCode {
     let stopped = tree::kill_all_descendants();
     while reap_any().is_some() {}
-    if libc::WIFSIGNALED(status) {
-        let signal = libc::WTERMSIG(status);
-        let _ = writeln!(
-            io::stderr(),
-            "tripod: killed by signal {signal}; killed its {stopped} running processes"
-        );
-        return ExitCode::from(128 + u8::try_from(signal).unwrap_or(0));
+    match ExitStatus::from_raw(status) {
+        ExitStatus::Signal(signal) if signal != libc::SIGINT => {
+            let _ = writeln!(
+                io::stderr(),
+                "tripod: killed by signal {signal}; killed its {stopped} running processes"
+            );
+            ExitCode::from(128 + u8::try_from(signal).unwrap_or(0))
+        }
+        status => ending::end_with(status),
     }
-    ExitCode::from(u8::try_from(libc::WEXITSTATUS(status)).unwrap_or(1))
 }
 
 /// Reaps all ended children; returns the status of the runner process if it has ended.

@@ -7,9 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd, FromRawFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use rustix::process::{
-    Pid, Resource, Rlimit, Signal, getppid, set_parent_process_death_signal, setrlimit,
-};
+use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 use crate::process::reaper::ExitStatus;
 
@@ -80,22 +78,6 @@ fn empty_set() -> libc::sigset_t {
     // SAFETY: `set` is valid for writing.
     unsafe { libc::sigemptyset(&raw mut set) };
     set
-}
-
-/// Lets the default action of `signal` happen to this process. Returns if that does not end it.
-pub(super) fn suffer(signal: i32) {
-    // A core of this process would replace that of the command.
-    let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
-    let mut set = empty_set();
-    // SAFETY: `set` is initialised, and an invalid number is refused.
-    unsafe { libc::sigaddset(&raw mut set, signal) };
-    // SAFETY: the default action involves no handler.
-    unsafe { libc::signal(signal, libc::SIG_DFL) };
-    send(rustix::process::getpid().as_raw_pid(), signal);
-    for how in [libc::SIG_UNBLOCK, libc::SIG_BLOCK] {
-        // SAFETY: `set` is valid for reading, and a null third argument asks for nothing back.
-        unsafe { libc::sigprocmask(how, &raw const set, std::ptr::null_mut()) };
-    }
 }
 
 /// Sends any signal, real-time ones too, to a process, or to a group if `target` is negative.

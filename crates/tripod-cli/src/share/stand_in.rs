@@ -11,7 +11,7 @@ use super::{COMMAND, EXIT_OWN_FAILURE, Plan, watch};
 use crate::console::say;
 use crate::ledger::Member;
 use crate::process::reaper::ExitStatus;
-use crate::process::{supervisor, tree};
+use crate::process::{ending, supervisor, tree};
 
 /// Runs the command of `member`, which has its share.
 pub(super) fn run(mut member: Member, plan: Plan) -> ExitCode {
@@ -31,7 +31,7 @@ pub(super) fn run(mut member: Member, plan: Plan) -> ExitCode {
                 ExitStatus::Signal(libc::SIGKILL)
             });
             let _ = waitpid(Some(watcher), WaitOptions::empty());
-            end_with(status)
+            ending::end_with(status)
         }
         Err(error) => {
             member.remove(COMMAND);
@@ -58,23 +58,11 @@ fn relay(signals: &Signals, line: &Line, watcher: Pid) -> Option<ExitStatus> {
         }
         match line.receive()? {
             Message::Stopped(signal) => {
-                signals::suffer(signal);
+                ending::suffer(signal);
                 line.send(Message::Continued);
             }
             Message::Ended(status) => return Some(status),
             Message::Received(_) | Message::Continued => {}
-        }
-    }
-}
-
-/// A shell ends a loop after Ctrl-C only if the command was killed by the signal.
-fn end_with(status: ExitStatus) -> ExitCode {
-    match status {
-        ExitStatus::Code(code) => ExitCode::from(code),
-        ExitStatus::Signal(signal) => {
-            signals::suffer(signal);
-            // The first process of a container is immune to its own signals.
-            ExitCode::from(128 + u8::try_from(signal).unwrap_or(0))
         }
     }
 }

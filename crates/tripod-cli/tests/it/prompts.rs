@@ -1,5 +1,6 @@
 //! Commands that ask the user for something, as ssh and sudo do.
 
+use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
@@ -56,7 +57,7 @@ fn an_interrupt_at_a_question_ends_the_run() {
     terminal.read_until("? ");
     terminal.type_in("\u{3}");
     terminal.read_until("not run");
-    assert_eq!(wait(child).status.code(), Some(130));
+    assert_eq!(wait(child).status.signal(), Some(libc::SIGINT));
     assert!(terminal.shows_what_is_typed(), "as before the command");
     // It was interrupted, and has not failed.
     let child = terminal.run(&bench.map(&["--tty", "--resume", &asks, ":::", "a", "b"]));
@@ -102,5 +103,5 @@ fn what_ctrl_c_shows_is_in_the_last_line_of_the_bar_and_goes_with_it() {
     assert!(!shown.ends_with(" ^C"), "{shown:?}");
     terminal.read_until("Ctrl-C again kills");
     terminal.type_in("\u{3}");
-    assert_eq!(wait(run).status.code(), Some(130));
+    assert_eq!(wait(run).status.signal(), Some(libc::SIGINT));
 }

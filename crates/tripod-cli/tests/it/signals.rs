@@ -4,9 +4,14 @@
 //! end of that pipe is the moment when the last one is gone: nothing to poll, nothing to sleep for.
 
 use std::io::{BufRead, BufReader, Read};
-use std::process::{Child, ChildStderr, Stdio};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, ChildStderr, Command, Stdio};
 
-use crate::harness::{Bench, Ears, records, runner_of, send, stderr, wait, within_deadline};
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use crate::harness::{
+    Bench, Ears, heed_signals, records, runner_of, send, stderr, wait, within_deadline,
+};
 use crate::serve::Server;
 
 /// Processes of every kind below a command: in its pipeline, in the background, in a session of
@@ -93,6 +98,25 @@ fn ctrl_c_once_lets_the_running_finish_and_starts_nothing_more() {
     let output = wait(child);
     assert_eq!(output.status.code(), Some(130));
     assert_eq!(output.stdout, b"finished 1\n");
+}
+
+#[test]
+fn ctrl_c_ends_a_loop_of_the_calling_shell() {
+    let bench = Bench::new();
+    let fifo = bench.fifo();
+    // The command ends when the test closes its standard input.
+    let map = bench.map(&["-q", "echo up > fifo; cat <&7; : {}", ":::", "a"]);
+    let mut shell = Command::new("bash");
+    shell.args(["-c", "\"$@\" 7<&0; echo went on", "bash"]).arg(map.get_program());
+    shell.args(map.get_args()).current_dir(bench.path()).process_group(0);
+    shell.envs(map.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    heed_signals(&mut shell);
+    let shell = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut shell = shell.spawn().unwrap();
+    Ears::open(&fifo).lines(1);
+    kill_process_group(Pid::from_child(&shell), Signal::INT).unwrap();
+    let _errors = until_interrupted(&mut shell, 1);
+    assert_eq!(wait(shell).stdout, b"");
 }
 
 #[test]

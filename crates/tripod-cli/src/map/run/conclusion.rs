@@ -3,8 +3,12 @@
 use std::io;
 use std::time::Duration;
 
+use rustix::process::{Signal, kill_current_process_group};
+
 use super::super::EXIT_FAILED;
 use super::{Run, Stop};
+use crate::process::reaper::ExitStatus;
+use crate::process::supervisor;
 use crate::run_log::event::Summary;
 use crate::units::whole_ms;
 
@@ -33,7 +37,7 @@ impl Run {
     }
 
     /// Writes the summary.
-    pub(super) async fn conclude(mut self) -> io::Result<u8> {
+    pub(super) async fn conclude(mut self) -> io::Result<ExitStatus> {
         self.progress.finish();
         let (summary, state) = (self.summary(), self.state());
         let mut exit_code = summary.exit_code;
@@ -83,7 +87,7 @@ impl Run {
             _ = self.signals.next(), if self.has_supervisor => {}
             () = tokio::time::sleep(WRITE_PATIENCE), if self.stop >= Some(Stop::Running) => {}
         }
-        Ok(exit_code)
+        Ok(status(exit_code, self.exit_signal, self.has_taken_ctrl_c))
     }
 
     fn summary(&self) -> Summary {
@@ -109,5 +113,19 @@ impl Run {
             exit_code,
             ..self.summary.clone()
         }
+    }
+}
+
+/// After Ctrl-C the process ends by the signal, so that a loop of the calling shell ends too. A program that has
+/// sent SIGINT to this one alone gets the exit code.
+fn status(exit_code: u8, exit_signal: Option<i32>, has_taken_ctrl_c: bool) -> ExitStatus {
+    if has_taken_ctrl_c {
+        // The terminal would have sent it to the calling shell as well.
+        let _ = kill_current_process_group(Signal::INT);
+    }
+    let is_ctrl_c = has_taken_ctrl_c || supervisor::has_reached_both(libc::SIGINT);
+    match exit_signal {
+        None | Some(libc::SIGINT) if is_ctrl_c => ExitStatus::Signal(libc::SIGINT),
+        _ => ExitStatus::Code(exit_code),
     }
 }
