@@ -9,6 +9,7 @@
 //! shell runs.
 
 use std::io;
+use std::time::Duration;
 
 pub(crate) mod cgroup;
 pub(crate) mod descriptors;
@@ -18,6 +19,18 @@ pub(crate) mod supervisor;
 pub(crate) mod terminal;
 pub(crate) mod tree;
 pub(crate) mod urgency;
+
+/// How much later than a command this program may receive a signal that was sent to both.
+pub(crate) const SIGNAL_PATIENCE: Duration = Duration::from_millis(500);
+
+/// Whether a command has ended by a signal with which a whole job is stopped, as by systemd or Slurm.
+pub(crate) fn is_stop_request(signal: Option<i32>, exit_code: Option<u8>) -> bool {
+    const SIGNALS: [i32; 5] =
+        [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGQUIT, libc::SIGKILL];
+    // A shell reports the signal of its program as an exit code.
+    let by_shell = exit_code.map(|code| i32::from(code) - 128);
+    signal.or(by_shell).is_some_and(|signal| SIGNALS.contains(&signal))
+}
 
 /// Whether the system lacks a resource that may become available again.
 pub(crate) fn is_shortage(error: &io::Error) -> bool {

@@ -254,6 +254,12 @@ impl Journal {
         });
     }
 
+    /// Takes the final result of a command back, so that a resumed run repeats it.
+    pub(crate) fn retract(&self, entry: u64) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::Lost(Lost { number: entry }));
+    }
+
     /// Records the end of the run, and waits until everything is written.
     pub(crate) async fn finish(&self, summary: &Summary) {
         let Some(log) = &self.log else { return };

@@ -49,9 +49,11 @@ use crate::process::terminal::Terminal;
 use crate::run_log::event::Summary;
 use crate::runner::command::Outcome;
 use crate::runner::{Limits, NoResult, RetryReason, Runner, Setup};
+use casualties::Casualties;
 use serving::Probing;
 use submit::Submission;
 
+mod casualties;
 mod conclusion;
 mod room;
 mod serving;
@@ -131,6 +133,7 @@ struct Run {
     in_flight: FuturesUnordered<BoxFuture<'static, Ended>>,
     /// The jobs in flight, by their numbers.
     submitted: HashMap<u64, Submission>,
+    casualties: Casualties,
     probes: FuturesUnordered<Probing>,
     results: Results,
     terminal: Option<Arc<Terminal>>,
@@ -291,6 +294,7 @@ impl Run {
             pending,
             in_flight: FuturesUnordered::new(),
             submitted: HashMap::new(),
+            casualties: Casualties::default(),
             probes: FuturesUnordered::new(),
             results,
             terminal,
@@ -331,6 +335,7 @@ impl Run {
             self.on_batch(batch);
         }
         loop {
+            self.release_casualties(Instant::now());
             self.pending.wake(Instant::now());
             self.feed();
             self.withdraw_unfit();
@@ -353,7 +358,7 @@ impl Run {
                 biased;
                 signal = self.signals.next(), if self.has_supervisor => self.on_signal(signal),
                 () = self.runner.sample_is_due() => {}
-                Some(ended) = self.in_flight.next() => self.on_ended(ended),
+                Some(ended) = self.in_flight.next() => self.on_result(ended),
                 Some(probed) = self.probes.next() => self.on_probed(probed),
                 Some((job, verdict)) = self.checks.next() => self.on_checked(job, verdict),
                 written = self.results.printer.written(),
@@ -367,6 +372,7 @@ impl Run {
                     self.on_batch(batch);
                 }
                 () = sleep_until(self.pending.next_due()) => {}
+                () = sleep_until(self.casualties.next_due()) => {}
                 Some(request) = asked(&mut self.dashboard) => drop(request.send(self.state())),
                 () = tick(&mut ticks) => {
                     let view = self.view();
@@ -385,6 +391,7 @@ impl Run {
             && self.pending.is_empty()
             && self.checks.is_empty()
             && self.in_flight.is_empty()
+            && self.casualties.is_empty()
     }
 
     fn on_batch(&mut self, batch: Option<io::Result<Vec<Argument>>>) {
@@ -568,6 +575,9 @@ impl Run {
             self.journal.ended(attempt, &report.finished);
         } else {
             self.journal.concluded(attempt, &report);
+            if matches!(report.finished.outcome, Outcome::Exited(_)) && !report.is_success() {
+                self.casualties.note_failure(Instant::now(), attempt.entry);
+            }
         }
         if let Some(joblog) = &self.joblog {
             joblog.add(&report);

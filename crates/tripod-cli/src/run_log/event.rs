@@ -171,7 +171,8 @@ pub(crate) struct Ended<'a> {
     pub(crate) stderr: Option<Kept>,
 }
 
-/// A resumed run has found that the output of an ended command is gone, and runs it again.
+/// The result of an ended command does not count, and a resumed run repeats it: its output is gone, or it failed when
+/// the whole job received a signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lost {
     pub(crate) number: u64,

@@ -27,6 +27,7 @@ use super::command_queue::{StoredCommand, decode, stored_command};
 use super::commands::{Attempt, CommandEnd, CommandTask, Ending, Program};
 use super::orphans::{RENEW_EVERY, STOP_AFTER};
 use super::server::Server;
+use crate::process::{SIGNAL_PATIENCE, is_stop_request};
 use crate::units::whole_ms;
 
 /// The progress of a command that was leased ahead, but has not started.
@@ -36,9 +37,6 @@ const NAME: &str = "tripod serve";
 
 /// The duration of a lease; a single server renews it three times as often.
 pub(super) const LEASE: Duration = Duration::from_secs(60);
-
-/// How much later than a command the server may receive a signal that was sent to both.
-const SIGNAL_PATIENCE: Duration = Duration::from_millis(500);
 
 /// How long to wait after an error of the queue.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -328,11 +326,7 @@ async fn renew(server: &Server, lease: &Lease) {
 /// Whether a command was ended by a signal that was meant for the server: systemd, for example,
 /// signals all processes of a unit, and the command may receive it first.
 async fn is_interrupted(server: &Server, end: &CommandEnd) -> bool {
-    const SIGNALS: [i32; 4] = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGKILL];
-    // A shell reports the signal of its program as an exit code.
-    let by_shell = end.exit_code.map(|code| i32::from(code) - 128);
-    let signal = end.signal.or(by_shell);
-    if end.ending != Ending::Failed || !signal.is_some_and(|signal| SIGNALS.contains(&signal)) {
+    if end.ending != Ending::Failed || !is_stop_request(end.signal, end.exit_code) {
         return false;
     }
     server.sleep(SIGNAL_PATIENCE).await;

@@ -158,6 +158,28 @@ fn a_command_that_was_killed_with_the_run_is_run_again() {
 }
 
 #[test]
+fn a_command_that_a_signal_to_the_whole_job_reaches_first_is_run_again() {
+    // It dies of the signal, its shell makes an exit code of it, or it catches it.
+    for (name, end) in
+        [("TERM", "kill $$"), ("HUP", "exit 129"), ("INT", "exit 130"), ("TERM", "exit 1")]
+    {
+        let bench = Bench::new();
+        // When the first process of `a` is gone, `b` signals both processes of the run.
+        let script = format!(
+            "[ ! -e fixed ] || exec echo {{}}
+             if [ {{}} = a ]; then echo $$ > fifo; {end}; fi
+             read pid < fifo; while kill -0 $pid; do :; done
+             read _ _ _ supervisor _ < /proc/$PPID/stat; kill -{name} $PPID $supervisor; kill $$"
+        );
+        bench.fifo();
+        let run = |option| bench.run(&["-kj2", option, &script, ":::", "a", "b"], b"");
+        assert!(!run("-q").status.success());
+        fs::write(bench.path().join("fixed"), "").unwrap();
+        check(&run("--resume"), 0, "a\nb\n");
+    }
+}
+
+#[test]
 fn what_is_left_when_both_processes_are_killed_at_once_is_stopped_first() {
     let bench = Bench::new();
     let fifo = bench.fifo();

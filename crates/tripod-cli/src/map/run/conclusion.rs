@@ -39,6 +39,7 @@ impl Run {
     /// Writes the summary.
     pub(super) async fn conclude(mut self) -> io::Result<ExitStatus> {
         self.progress.finish();
+        self.retract_failures();
         let (summary, state) = (self.summary(), self.state());
         let mut exit_code = summary.exit_code;
         let mut conclusion = self.results.conclusion(&summary);

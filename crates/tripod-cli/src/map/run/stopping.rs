@@ -1,6 +1,7 @@
 //! How a run ends early: by a signal, a lost reader of its output, or `--halt`.
 
 use std::io;
+use std::time::Instant;
 
 use rustix::process::{Signal, getpid, kill_process};
 use tripod::Drain;
@@ -21,6 +22,9 @@ impl Run {
     }
 
     pub(super) fn on_signal(&mut self, signal: Option<i32>) {
+        if signal != Some(libc::SIGTSTP) {
+            self.casualties.note_signal(Instant::now());
+        }
         match signal {
             Some(libc::SIGINT) if !self.summary.interrupted => {
                 self.summary.interrupted = true;
