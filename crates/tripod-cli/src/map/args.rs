@@ -187,7 +187,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..=19), help_heading = HEADING, hide_short_help = true)]
     pub(crate) nice: Option<u8>,
 
-    /// Resume the latest run in this directory
+    /// Resume the latest run of this command in this directory
     ///
     /// Finished commands are skipped, and their saved output is printed.
     #[arg(long, conflicts_with = "dry_run")]

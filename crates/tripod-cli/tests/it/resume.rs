@@ -69,11 +69,22 @@ fn another_command_is_refused_and_both_are_shown() {
     for words in ["two {}", "one {}"] {
         assert!(bench.run(&["echo", words, ":::", "a"], b"").status.success());
     }
-    let output = bench.run(&["--resume", "echo", "two {}", ":::", "a"], b"");
+    check(&bench.run(&["--resume", "echo", "three {}", ":::", "a"], b""), 2, "");
+    let output =
+        bench.run(&["--resume", "--log", ".tripod/runs/2", "echo", "two {}", ":::", "a"], b"");
     check(&output, 2, "");
     for part in ["echo 'one {}'", "echo 'two {}'", "leave out --resume", "--log .tripod/runs/1"] {
         assert!(stderr(&output).contains(part), "{}", stderr(&output));
     }
+}
+
+#[test]
+fn a_run_is_found_behind_later_runs_of_other_commands() {
+    let bench = Bench::new();
+    check(&bench.run(&[PROGRAM, ":::", "a"], b""), 0, "out a\n");
+    check(&bench.run(&["echo", ":::", "other"], b""), 0, "other\n");
+    check(&bench.run(&["-k", "--resume", PROGRAM, ":::", "a", "c"], b""), 0, "out a\nout c\n");
+    assert_eq!(ran(&bench), "ac");
 }
 
 #[test]

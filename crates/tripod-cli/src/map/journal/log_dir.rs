@@ -69,9 +69,9 @@ pub(crate) struct Choice<'a> {
 /// Which run to resume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Resumed {
-    /// The latest one. Another command is refused.
+    /// The latest one of the same command. If there are only others, it is refused.
     Latest,
-    /// The latest one of the same command.
+    /// The latest one of the same command, or else a new one.
     SameCommand,
     /// None: a new one begins.
     Nothing,
@@ -139,7 +139,7 @@ impl RunLogDir {
     ) -> Result<Self, RunLogDirError> {
         let resumed = match choice.resumed {
             _ if resume == Resume::No => None,
-            Resumed::Latest => latest_begun(),
+            Resumed::Latest => latest_of(command).or_else(latest_begun),
             Resumed::SameCommand => latest_of(command),
             Resumed::Nothing => None,
         };
