@@ -139,6 +139,7 @@ pub(crate) fn main(args: MapArgs) -> ExitCode {
 
 /// Runs `plan`, or prints its commands, and returns the exit code.
 pub(crate) fn carry_out(mut plan: Plan) -> ExitCode {
+    plan.advice.at_start.iter().filter(|_| !plan.options.quiet).for_each(say);
     if plan.source.is_terminal() {
         say("reading arguments from the terminal, one per line; end with Ctrl-D");
         plan.advice.if_empty.take().iter().for_each(say);

@@ -52,6 +52,8 @@ pub(crate) struct Input {
     /// Whether all lists go on together, instead of each argument with each.
     pub(crate) links_all: bool,
     pub(crate) skips_empty: bool,
+    /// Whether the user may expect that blanks divide lines, as they do for xargs.
+    pub(crate) suggests_words: bool,
     pub(crate) shuffles: bool,
     pub(crate) grouping: Grouping,
     /// If it is data for commands instead of their arguments.
@@ -100,6 +102,7 @@ pub(crate) struct Source {
     grouping: Grouping,
     /// Whether they are lists of others, in which an empty argument may be a mistake.
     is_read: bool,
+    suggests_words: bool,
 }
 
 /// The channel for batches of arguments.
@@ -112,6 +115,8 @@ pub(crate) struct Argument {
     pub(crate) size_bytes: Option<u64>,
     /// Whether it comes from a blank line.
     pub(crate) is_blank_line: bool,
+    /// Whether it has a line that was probably meant as several words.
+    pub(crate) has_words: bool,
     /// The standard input of the command, if it has one.
     pub(crate) stdin: Option<Arc<Block>>,
 }
@@ -122,7 +127,7 @@ impl From<Values> for Argument {
         let metadata = values.iter().filter_map(|value| fs::metadata(value).ok());
         let sizes = metadata.filter(fs::Metadata::is_file).map(|file| file.len());
         let size_bytes = sizes.reduce(u64::saturating_add);
-        Self { values, size_bytes, is_blank_line: false, stdin: None }
+        Self { values, size_bytes, is_blank_line: false, has_words: false, stdin: None }
     }
 }
 
@@ -138,6 +143,7 @@ impl Source {
             shuffles: false,
             grouping: Grouping::SINGLE,
             is_read: false,
+            suggests_words: false,
         }
     }
 
@@ -175,9 +181,17 @@ impl Source {
                 .map_err(|error| InputError { name: "the header".to_owned(), error })?,
             false => Vec::new(),
         };
-        let Input { skips_empty, shuffles, grouping, .. } = input;
-        let source =
-            Self { blocks: None, rows, is_terminal, skips_empty, shuffles, grouping, is_read };
+        let Input { skips_empty, shuffles, grouping, suggests_words, .. } = input;
+        let source = Self {
+            blocks: None,
+            rows,
+            is_terminal,
+            skips_empty,
+            shuffles,
+            grouping,
+            is_read,
+            suggests_words,
+        };
         Ok((source, names.into_iter().map(OsString::into_vec).collect()))
     }
 
@@ -222,7 +236,7 @@ fn send_blocks(
         let argument = block.map(|(values, block)| {
             let size_bytes = Some(block.len);
             let stdin = Some(Arc::new(block));
-            vec![Argument { values, size_bytes, is_blank_line: false, stdin }]
+            vec![Argument { values, size_bytes, is_blank_line: false, has_words: false, stdin }]
         });
         let is_over = argument.is_err();
         // The receiver is gone after an interrupt.
@@ -280,7 +294,8 @@ impl Reader {
     fn arguments(&self, batch: Vec<Values>) -> Vec<Argument> {
         let argument = |values: Values| {
             let is_blank_line = self.source.is_read && values.is_empty_text();
-            Argument { is_blank_line, ..Argument::from(values) }
+            let has_words = self.source.suggests_words && values.iter().any(words::are_in);
+            Argument { is_blank_line, has_words, ..Argument::from(values) }
         };
         batch.into_iter().map(argument).collect()
     }

@@ -155,6 +155,8 @@ struct Run {
     has_left_out: bool,
     /// Whether there was a blank line among them.
     has_blank: bool,
+    /// Whether there was a line of several words.
+    has_words: bool,
     stop: Option<Stop>,
     /// Whether `--halt` has ended the run because enough commands succeeded.
     has_reached_aim: bool,
@@ -311,6 +313,7 @@ impl Run {
             read: 0,
             has_left_out: false,
             has_blank: false,
+            has_words: false,
             stop: None,
             has_reached_aim: false,
             is_output_closed: false,
@@ -422,15 +425,26 @@ impl Run {
         }
     }
 
-    /// Creates a job for an argument, in the state that an earlier run left it in.
-    fn queue(&mut self, argument: Argument) {
-        self.read += 1;
+    /// Says once that a line is probably not passed as it was meant.
+    fn remark_on(&mut self, argument: &Argument) {
+        let number = self.read;
         if argument.is_blank_line && !std::mem::replace(&mut self.has_blank, true) {
-            let number = self.read;
             self.stderr.line(format!(
                 "tripod: argument {number} is a blank line, and is passed as an empty one; -r skips those"
             ));
         }
+        let is_wanted = argument.has_words && !self.options.quiet;
+        if is_wanted && !std::mem::replace(&mut self.has_words, true) {
+            self.stderr.line(
+                "tripod: a line with blanks is passed as one argument; --words splits it, as xargs does",
+            );
+        }
+    }
+
+    /// Creates a job for an argument, in the state that an earlier run left it in.
+    fn queue(&mut self, argument: Argument) {
+        self.read += 1;
+        self.remark_on(&argument);
         let (number, text, work) = (self.read, &argument.values.text(), &self.work);
         let command = work.display(&argument.values, number);
         let variables = work.variables(number);

@@ -74,7 +74,7 @@ pub(crate) struct ListArgs {
     #[arg(short = 'n', short_alias = 'N', long, alias = "max-replace-args", value_name = "N")]
     max_args: Option<NonZeroUsize>,
 
-    /// The same, for lines
+    /// The same, for lines; with --words, all words of N lines
     #[arg(short = 'L', long, value_name = "N", conflicts_with = "max_args", hide = true)]
     max_lines: Option<NonZeroUsize>,
 
@@ -138,21 +138,11 @@ impl ListArgs {
         if lists.is_empty() {
             lists.push(ListOf { origin: Origin::Stdin, is_linked: false });
         }
-        let comma = self.colsep.as_ref().and_then(|regex| parse_byte(regex.as_str()).ok());
-        let csv_separator = comma.unwrap_or(b',');
-        let columns = match &self.colsep {
-            _ if self.csv => Some(Columns::Csv { separator: csv_separator }),
-            Some(separator) => Some(Columns::At(separator.clone())),
-            None => None,
-        };
-        let items = match self.delimiter {
-            Some(delimiter) => Items::EndingIn(delimiter),
-            None if self.null => Items::EndingIn(0),
-            None if self.words => Items::Words,
-            None if self.csv => Items::Csv { separator: csv_separator },
-            None => Items::Lines,
-        };
+        let (items, columns) = self.format();
+        let is_read = lists.iter().all(|list| !matches!(list.origin, Origin::Given(_)));
         let count_max = self.count_max();
+        let suggests_words =
+            count_max.is_some() && is_read && items == Items::Lines && columns.is_none();
         let grouping = match self.fits {
             true => Grouping { count_max, fits: Some(jobs) },
             false => Grouping { count_max: count_max.or(Some(NonZeroUsize::MIN)), fits: None },
@@ -164,9 +154,29 @@ impl ListArgs {
             has_header: self.has_header(),
             links_all: self.link,
             skips_empty: self.no_run_if_empty,
+            suggests_words: suggests_words && self.mark.is_none(),
             shuffles: self.shuf,
             grouping,
             blocks,
+        }
+    }
+
+    /// How a list is divided into arguments, and each of them into values.
+    fn format(&self) -> (Items, Option<Columns>) {
+        let columns = self.colsep.clone().map(Columns::At);
+        match self.delimiter {
+            Some(delimiter) => (Items::EndingIn(delimiter), columns),
+            None if self.null => (Items::EndingIn(0), columns),
+            None if self.words && self.max_lines.is_some() && columns.is_none() => {
+                (Items::LinesOfWords, Some(Columns::Words))
+            }
+            None if self.words => (Items::Words, columns),
+            None if self.csv => {
+                let given = self.colsep.as_ref().and_then(|regex| parse_byte(regex.as_str()).ok());
+                let separator = given.unwrap_or(b',');
+                (Items::Csv { separator }, Some(Columns::Csv { separator }))
+            }
+            None => (Items::Lines, columns),
         }
     }
 

@@ -1,4 +1,5 @@
-//! What was typed after the command, and so became a part of it: options of `tripod map`, and arguments without `:::`.
+//! What was typed after the command, and so became a part of it: options of `tripod map`, arguments without `:::`, and
+//! operators of the shell.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -13,6 +14,8 @@ use crate::printable::one_line;
 /// What may help someone whose run did not do what was meant.
 #[derive(Debug, Default)]
 pub(crate) struct Advice {
+    /// Before the first command.
+    pub(crate) at_start: Option<String>,
     pub(crate) if_failed: Option<String>,
     /// If nobody has given arguments.
     pub(crate) if_empty: Option<String>,
@@ -20,7 +23,44 @@ pub(crate) struct Advice {
 
 impl Advice {
     pub(crate) fn of(command: &[OsString]) -> Self {
-        Self { if_failed: misplaced_option(command), if_empty: missing_separator(command) }
+        Self {
+            at_start: operator_as_word(command),
+            if_failed: misplaced_option(command),
+            if_empty: missing_separator(command),
+        }
+    }
+}
+
+/// A word that GNU parallel would give to a shell as an operator.
+fn operator_as_word(command: &[OsString]) -> Option<String> {
+    // It ends the command that `find` runs.
+    let is_for_find = |word: &OsString| {
+        word == ";"
+            && command.iter().any(|word| {
+                ["-exec", "-execdir", "-ok", "-okdir"].iter().any(|action| word == action)
+            })
+    };
+    let mut words = command.iter().skip(1);
+    let operator = words.find(|word| is_operator(word.as_bytes()) && !is_for_find(word))?;
+    Some(format!(
+        "{} goes to the command as a word; for a shell to read it, quote the whole command as one \
+         word, or use `tripod parallel`",
+        typed(operator)
+    ))
+}
+
+/// Whether `word` is an operator, a redirection with its file, or a placeholder that ends a command.
+fn is_operator(word: &[u8]) -> bool {
+    let redirection = match word {
+        [b'0'..=b'9' | b'&', rest @ ..] => rest,
+        _ => word,
+    };
+    match redirection {
+        // A comparison, or a tag as in `<b>`.
+        [b'<' | b'>', b'=', ..] => false,
+        [b'<', rest @ ..] => !rest.contains(&b'>'),
+        [b'>', ..] => true,
+        _ => matches!(word, b"|" | b"||" | b"|&" | b"&" | b"&&" | b";" | [b'{', .., b'}', b';']),
     }
 }
 
@@ -75,6 +115,21 @@ fn has_name(option: &Arg, word: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn operators_among_words_are_named() {
+        let is_named = |line: &str| {
+            operator_as_word(&line.split(' ').map(OsString::from).collect::<Vec<_>>()).is_some()
+        };
+        for word in
+            [">", ">>", "<", "|", "||", "&&", "&", ";", "2>&1", "&>", ">{}.out", "<{}", "{};"]
+        {
+            assert!(is_named(&format!("echo {word} a")), "{word}");
+        }
+        for line in ["a>b", "echo <{}> >=2 a|b 2 s/a/b/;", "find {} -exec ls ;"] {
+            assert!(!is_named(line), "{line}");
+        }
+    }
 
     #[test]
     fn only_an_option_of_ours_behind_the_last_placeholder_is_named() {

@@ -5,6 +5,8 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use regex::bytes::Regex;
 
+use super::words;
+
 /// What is between two columns.
 #[derive(Debug, Clone)]
 pub(crate) enum Columns {
@@ -12,6 +14,8 @@ pub(crate) enum Columns {
     At(Regex),
     /// A character, unless it is in a quoted field (RFC 4180).
     Csv { separator: u8 },
+    /// Blanks, unless they are quoted, as for `xargs`.
+    Words,
 }
 
 impl Columns {
@@ -22,6 +26,11 @@ impl Columns {
                 separator.split(line).map(|column| OsString::from_vec(column.to_vec())).collect()
             }
             Self::Csv { separator } => fields(line, *separator).0,
+            // A list that is read has refused a quote that is not closed.
+            Self::Words => match words::split(line) {
+                Ok(words) if !words.is_empty() => words.into_iter().rev().collect(),
+                _ => vec![OsString::from_vec(line.to_vec())],
+            },
         }
     }
 }

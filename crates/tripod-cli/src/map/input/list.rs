@@ -27,6 +27,8 @@ pub(crate) enum Items {
     EndingIn(u8),
     /// Separated by blanks, with quotes, as for `xargs`.
     Words,
+    /// Lines of such words, as for `xargs -L`: blank ones do not count, and a blank at the end continues one.
+    LinesOfWords,
     /// Lines with quoted fields, which may contain line ends.
     Csv {
         separator: u8,
@@ -118,7 +120,8 @@ impl Reading {
             let Some(item) = self.read_item()? else { return Ok(None) };
             match self.items {
                 Items::Words => self.next = words::split(item.as_encoded_bytes())?,
-                Items::EndingIn(_) => return Ok(Some(item)),
+                Items::LinesOfWords if words::split(item.as_encoded_bytes())?.is_empty() => {}
+                Items::EndingIn(_) | Items::LinesOfWords => return Ok(Some(item)),
                 Items::Lines | Items::Csv { .. } if item.is_empty() => self.blank += 1,
                 Items::Lines | Items::Csv { .. } => self.next.push(item),
             }
@@ -133,6 +136,15 @@ impl Reading {
             return Ok(Some(item));
         }
         self.lines.clean(&mut item)?;
+        while self.items == Items::LinesOfWords
+            && words::is_continued(item.as_encoded_bytes())
+            && let Some(mut line) = next_item(&mut self.reader, b'\n')?
+        {
+            self.lines.clean(&mut line)?;
+            // The blank before it may be escaped.
+            item.push(" ");
+            item.push(line);
+        }
         if let Items::Csv { separator } = self.items {
             while columns::is_open(item.as_encoded_bytes(), separator) {
                 let Some(mut line) = next_item(&mut self.reader, b'\n')? else {
@@ -151,7 +163,7 @@ impl Reading {
     fn separator(&self) -> u8 {
         match self.items {
             Items::EndingIn(separator) => separator,
-            Items::Lines | Items::Words | Items::Csv { .. } => b'\n',
+            Items::Lines | Items::Words | Items::LinesOfWords | Items::Csv { .. } => b'\n',
         }
     }
 

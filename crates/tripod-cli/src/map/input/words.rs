@@ -1,8 +1,19 @@
 //! Words in a line, as `xargs` reads them.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
-use std::os::unix::ffi::OsStringExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+
+/// Whether `line` has several words, and is not the name of a file.
+pub(super) fn are_in(line: &OsStr) -> bool {
+    line.as_bytes().trim_ascii().iter().any(|byte| matches!(byte, b' ' | b'\t'))
+        && std::fs::symlink_metadata(line).is_err()
+}
+
+/// Whether the next line belongs to `line`, which ends in a blank.
+pub(super) fn is_continued(line: &[u8]) -> bool {
+    matches!(line, [.., b' ' | b'\t'])
+}
 
 /// Splits a line at its blanks, and returns its words, the last one first.
 ///
