@@ -25,6 +25,7 @@ use args::{MapArgs, Options, split_lists};
 pub(crate) use freshness::{FileSet, Files, Recipe, RecordStore, Tracked, Tracking};
 pub(crate) use input::Source;
 use input::{Blocks, Input, InputError, Origin, Records};
+use joblog::Joblog;
 use journal::{Resume, Resumed, RunLogDir, RunLogDirError};
 pub(crate) use readiness::Readiness;
 pub(crate) use run::Plan;
@@ -100,6 +101,8 @@ pub(crate) enum UsageError {
     NeverFits { needed_bytes: u64, budget_bytes: u64 },
     #[error("--pipe takes its data from standard input or -a FILE; leave out `:::`")]
     PipeWithArguments,
+    #[error("with --pipe, -n is the number of records for each command; give at least 1")]
+    PipeWithoutRecords,
     #[error(
         "a block of {} does not fit in the budget of {} with a command; lower --block or raise --mem",
         Size(*.block_bytes), Size(*.budget_bytes)
@@ -169,6 +172,9 @@ fn prepare(args: MapArgs) -> Result<Plan, UsageError> {
     let records = pipe.records(lists.count_max(), lists.has_header());
     if records.is_some() && !given.is_empty() {
         return Err(UsageError::PipeWithArguments);
+    }
+    if records.is_some() && lists.withholds_arguments() {
+        return Err(UsageError::PipeWithoutRecords);
     }
     let blocks = records.map(|records| set_aside(records, &mut limits)).transpose()?;
     let input = lists.input(given, blocks, limits.jobs);
@@ -246,9 +252,10 @@ pub(crate) fn plan(
 ) -> Result<Plan, UsageError> {
     let metrics_listener = metrics_listener(&options)?;
     let log = open_log(&options, command)?;
-    if let Some(path) = options.output.joblog.as_ref().filter(|_| !options.dry_run) {
+    let joblog = options.output.joblog.as_ref().filter(|_| !options.dry_run);
+    if let Some(path) = joblog.and_then(Joblog::path) {
         let opened = File::options().append(true).create(true).open(path);
-        opened.map_err(|error| UsageError::Joblog { path: path.clone(), error })?;
+        opened.map_err(|error| UsageError::Joblog { path: path.to_owned(), error })?;
     }
     Ok(Plan {
         options,
@@ -287,7 +294,7 @@ fn open_log(options: &Options, command: &[OsString]) -> Result<Option<RunLogDir>
         // GNU parallel resumes from the job log.
         resumed: match &options.output.joblog {
             None => Resumed::Latest,
-            Some(path) if path.exists() => Resumed::SameCommand,
+            Some(joblog) if joblog.path().is_none_or(Path::exists) => Resumed::SameCommand,
             Some(_) => Resumed::Nothing,
         },
     };

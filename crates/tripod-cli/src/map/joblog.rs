@@ -1,8 +1,11 @@
 //! The table of commands that GNU parallel writes with `--joblog`.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::Path;
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use tokio::sync::oneshot;
@@ -15,6 +18,55 @@ use crate::units::unix_ms;
 
 pub(crate) const HEADER: &str =
     "Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n";
+
+/// Where the table goes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Joblog {
+    /// `FILE`: the table replaces its contents, unless the run is resumed.
+    File(PathBuf),
+    /// `+FILE`: the rows are added to it, without the header.
+    EndOf(PathBuf),
+    /// `-`.
+    Stdout,
+}
+
+impl From<PathBuf> for Joblog {
+    fn from(path: PathBuf) -> Self {
+        match path.as_os_str().as_bytes() {
+            b"-" => Self::Stdout,
+            [b'+', rest @ ..] => Self::EndOf(OsStr::from_bytes(rest).into()),
+            _ => Self::File(path),
+        }
+    }
+}
+
+impl Joblog {
+    pub(crate) fn path(&self) -> Option<&Path> {
+        match self {
+            Self::File(path) | Self::EndOf(path) => Some(path),
+            Self::Stdout => None,
+        }
+    }
+
+    pub(crate) fn name(&self) -> String {
+        self.path().map_or_else(|| "-".to_owned(), |path| path.display().to_string())
+    }
+
+    /// Opens it, and writes the header where the table begins.
+    fn open(&self, is_resumed: bool) -> io::Result<File> {
+        let append = |path| File::options().create(true).append(true).open(path);
+        let mut file = match self {
+            Self::EndOf(path) => return append(path),
+            Self::File(path) if is_resumed => append(path)?,
+            Self::File(path) => File::create(path)?,
+            Self::Stdout => File::from(io::stdout().as_fd().try_clone_to_owned()?),
+        };
+        if *self == Self::Stdout || file.metadata()?.len() == 0 {
+            file.write_all(HEADER.as_bytes())?;
+        }
+        Ok(file)
+    }
+}
 
 /// Writes the table to a file of the user's choice, on a thread: the file may be a pipe.
 #[derive(Debug)]
@@ -29,16 +81,15 @@ impl JoblogWriter {
     ///
     /// # Errors
     /// If it cannot be written, or the system refuses a thread.
-    pub(crate) fn start(path: &Path, is_resumed: bool, stderr: ConsoleWriter) -> io::Result<Self> {
-        let mut options = File::options();
-        options.create(true).write(true).append(is_resumed).truncate(!is_resumed);
-        let mut file = options.open(path)?;
-        if !is_resumed || file.metadata()?.len() == 0 {
-            file.write_all(HEADER.as_bytes())?;
-        }
+    pub(crate) fn start(
+        joblog: &Joblog,
+        is_resumed: bool,
+        stderr: ConsoleWriter,
+    ) -> io::Result<Self> {
+        let mut file = joblog.open(is_resumed)?;
         let (lines, receiver) = mpsc::channel::<Vec<u8>>();
         let (done, ended) = oneshot::channel();
-        let name = path.display().to_string();
+        let name = joblog.name();
         std::thread::Builder::new().name("joblog".to_owned()).spawn(move || {
             for line in receiver {
                 if let Err(error) = file.write_all(&line) {

@@ -7,7 +7,6 @@ use std::collections::HashMap;
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -28,7 +27,7 @@ use super::dashboard::{self, Dashboard};
 use super::dependencies::Dependencies;
 use super::input::{Argument, Batches, Source};
 use super::job::Job;
-use super::joblog::JoblogWriter;
+use super::joblog::{Joblog, JoblogWriter};
 use super::journal::{Journal, PreviousRun, Resume, RunLogDir};
 use super::live::LiveWriter;
 use super::omission::Cause;
@@ -231,9 +230,13 @@ fn start_dashboard(
     Ok(dashboard)
 }
 
-fn start_joblog(path: &Path, resume: Resume, stderr: &ConsoleWriter) -> io::Result<JoblogWriter> {
-    let started = JoblogWriter::start(path, resume != Resume::No, stderr.clone());
-    started.map_err(|error| io::Error::other(format!("cannot write {}: {error}", path.display())))
+fn start_joblog(
+    joblog: &Joblog,
+    resume: Resume,
+    stderr: &ConsoleWriter,
+) -> io::Result<JoblogWriter> {
+    let started = JoblogWriter::start(joblog, resume != Resume::No, stderr.clone());
+    started.map_err(|error| io::Error::other(format!("cannot write {}: {error}", joblog.name())))
 }
 
 impl Run {
@@ -274,9 +277,9 @@ impl Run {
         };
         let printer = Printer::start(style)?;
         let live = output.is_live().then(|| printer.live(!output.ungroup));
-        let joblog = output.joblog.as_deref();
+        let joblog = output.joblog.as_ref();
         let joblog =
-            joblog.map(|path| start_joblog(path, options.resume(), &stderr)).transpose()?;
+            joblog.map(|joblog| start_joblog(joblog, options.resume(), &stderr)).transpose()?;
         let results = Results::new(printer, output.keep_order, &work, limits);
         let pending = Backlog::new(order(&options, limits));
         Ok(Self {

@@ -27,10 +27,10 @@ impl Texts {
     ) -> Result<Self, TemplateError> {
         let parse = |text: &OsStr| Text::parse(text, syntax);
         let tag = match &output.tagstring {
-            Some(text) => Some(text.as_str()),
+            Some(text) => Some(unescaped(text)),
             // Blocks of standard input have no argument.
-            None if syntax.count == Some(0) => output.tag.then_some(""),
-            None => output.tag.then_some("{}"),
+            None if syntax.count == Some(0) => output.tag.then(String::new),
+            None => output.tag.then(|| String::from_utf8_lossy(&syntax.mark).into_owned()),
         };
         let results = output.results.as_ref().map(|path| parse(path.as_os_str())).transpose()?;
         Ok(Self {
@@ -53,4 +53,24 @@ impl Texts {
     pub(crate) fn directory(&self, values: &Values, number: u64) -> Option<PathBuf> {
         self.directory.as_ref().map(|text| text.fill(values, number).into())
     }
+}
+
+/// Replaces the escapes that GNU parallel knows in a tag: `\t`, `\n`, `\r`, and an octal code such as `\033`.
+fn unescaped(text: &str) -> String {
+    let mut parts = text.split('\\');
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let (byte, len) = match *part.as_bytes() {
+            [b't', ..] => (b'\t', 1),
+            [b'n', ..] => (b'\n', 1),
+            [b'r', ..] => (b'\r', 1),
+            [high @ b'0'..=b'1', middle @ b'0'..=b'7', low @ b'0'..=b'7', ..] => {
+                ([high, middle, low].iter().fold(0, |code, digit| code * 8 + (digit - b'0')), 3)
+            }
+            _ => (b'\\', 0),
+        };
+        plain.push(char::from(byte));
+        plain.push_str(&part[len..]);
+    }
+    plain
 }

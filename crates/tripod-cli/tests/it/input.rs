@@ -80,3 +80,35 @@ fn words_are_counted_by_lines_as_xargs_does() {
         assert_eq!(stdout(&output), stdout(&run_on(xargs, input)), "{count}");
     }
 }
+
+#[test]
+fn borrowed_options_mean_what_they_do_in_gnu_parallel() {
+    let bench = Bench::new();
+    fs::write(bench.path().join("A"), "a\nb\n").unwrap();
+    fs::write(bench.path().join("B"), "1\n2\n").unwrap();
+    for (line, expected) in [
+        ("echo ::::+ A B", "a 1\nb 2\n"),
+        ("-N0 echo x :::: A", "x\nx\n"),
+        ("-n0 printf [%s] {} x{}y {#} :::: A", "[xy][1][xy][2]"),
+        ("-N0 echo;echo :::: A", "\n\n\n\n"),
+        (r"--tagstring \033{}\t\d echo ::: a", "\x1ba\t\\d\ta\n"),
+        ("-I @ --tag echo @ ::: a", "a\ta\n"),
+    ] {
+        let words: Vec<_> = ["-k"].into_iter().chain(line.split(' ')).collect();
+        assert_eq!(stdout(&bench.run(&words, b"")), expected, "{line}");
+    }
+}
+
+#[test]
+fn a_job_log_is_continued_after_a_plus_and_printed_for_a_dash() {
+    let bench = Bench::new();
+    let run = |log, argument| stdout(&bench.run(&["--joblog", log, "true", ":::", argument], b""));
+    let commands = |table: String| -> Vec<_> {
+        table.lines().map(|line| line.rsplit('\t').next().unwrap().to_owned()).collect()
+    };
+    run("log", "a");
+    run("+log", "b");
+    let table = fs::read_to_string(bench.path().join("log")).unwrap();
+    assert_eq!(commands(table), ["Command", "true a", "true b"]);
+    assert_eq!(commands(run("-", "c")), ["Command", "true c"]);
+}

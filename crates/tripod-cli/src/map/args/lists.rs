@@ -70,13 +70,13 @@ pub(crate) struct ListArgs {
 
     /// Give each command up to N arguments
     ///
-    /// They are {1} to {N}, or all of them {}.
+    /// They are {1} to {N}, or all of them {}. With 0, a command runs for each argument and gets none.
     #[arg(short = 'n', short_alias = 'N', long, alias = "max-replace-args", value_name = "N")]
-    max_args: Option<NonZeroUsize>,
+    max_args: Option<usize>,
 
     /// The same, for lines; with --words, all words of N lines
     #[arg(short = 'L', long, value_name = "N", conflicts_with = "max_args", hide = true)]
-    max_lines: Option<NonZeroUsize>,
+    max_lines: Option<usize>,
 
     /// Give each command as many arguments as fit, and all commands about the same number
     #[arg(short = 'X', long = "xargs", short_alias = 'm', hide_short_help = true)]
@@ -105,12 +105,14 @@ pub(crate) fn split_lists(command: &mut Vec<OsString>) -> Vec<ListOf> {
     let (mut has_files, mut links) = (false, false);
     for word in command.split_off(start) {
         if let Some((files, is_linked)) = separator(&word) {
-            (has_files, links) = (files, is_linked && !lists.is_empty());
+            (has_files, links) = (files, is_linked);
             if !has_files {
-                lists.push(ListOf { origin: Origin::Given(Vec::new()), is_linked: links });
+                let is_linked = links && !lists.is_empty();
+                lists.push(ListOf { origin: Origin::Given(Vec::new()), is_linked });
             }
         } else if has_files {
-            lists.push(ListOf { origin: file(Path::new(&word)), is_linked: links });
+            let is_linked = links && !lists.is_empty();
+            lists.push(ListOf { origin: file(Path::new(&word)), is_linked });
         } else if let Some(ListOf { origin: Origin::Given(values), .. }) = lists.last_mut() {
             values.push(word);
         }
@@ -143,7 +145,7 @@ impl ListArgs {
         let count_max = self.count_max();
         let suggests_words =
             count_max.is_some() && is_read && items == Items::Lines && columns.is_none();
-        let grouping = match self.fits {
+        let grouping = match self.fits && !self.withholds_arguments() {
             true => Grouping { count_max, fits: Some(jobs) },
             false => Grouping { count_max: count_max.or(Some(NonZeroUsize::MIN)), fits: None },
         };
@@ -187,7 +189,12 @@ impl ListArgs {
 
     /// The maximum number of arguments, or records, for each command.
     pub(crate) fn count_max(&self) -> Option<NonZeroUsize> {
-        self.max_args.or(self.max_lines)
+        self.max_args.or(self.max_lines).and_then(NonZeroUsize::new)
+    }
+
+    /// Whether the arguments only say how many commands there are.
+    pub(crate) fn withholds_arguments(&self) -> bool {
+        self.max_args.or(self.max_lines) == Some(0)
     }
 
     /// The placeholders for arguments of `input`, whose columns have these names.
@@ -201,6 +208,8 @@ impl ListArgs {
             mark,
             count: count.map(|count| count * input.lists.len()),
             repeats_text: self.fits,
+            withholds: self.withholds_arguments(),
+            appends: !self.withholds_arguments(),
             ..Syntax::default()
         }
     }
@@ -264,6 +273,7 @@ mod tests {
         let stdin = ListOf { origin: Origin::Stdin, is_linked: false };
         let lists = vec![stdin, named("x", false), named("y", true), given(&["a"], false)];
         assert_eq!(split(":::: - x ::::+ y ::: a"), (vec![], lists));
+        assert_eq!(split("::::+ x y").1, [named("x", false), named("y", true)]);
     }
 
     #[test]

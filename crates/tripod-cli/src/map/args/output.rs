@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
+use super::super::joblog::Joblog;
 use crate::settings::HEADING;
 
 /// How the output of commands is shown and kept.
@@ -27,7 +28,7 @@ pub(crate) struct OutputArgs {
     #[arg(long, help_heading = HEADING, hide_short_help = true)]
     pub(crate) tag: bool,
 
-    /// Begin each line of output with TEXT, in which placeholders are replaced, and a tab
+    /// Begin each line of output with TEXT, in which placeholders and `\t` are replaced, and a tab
     #[arg(long, value_name = "TEXT", hide_short_help = true)]
     pub(crate) tagstring: Option<String>,
 
@@ -41,9 +42,9 @@ pub(crate) struct OutputArgs {
     )]
     pub(crate) results: Option<PathBuf>,
 
-    /// Write a table of all commands to FILE, in the format of GNU parallel
-    #[arg(long, value_name = "FILE", hide_short_help = true)]
-    pub(crate) joblog: Option<PathBuf>,
+    /// Write a table of all commands to FILE, in the format of GNU parallel; +FILE adds to it, and - is standard output
+    #[arg(long, value_name = "FILE", value_parser = PathBufValueParser::new().map(Joblog::from), hide_short_help = true)]
+    pub(crate) joblog: Option<Joblog>,
 
     /// Print a JSON object for each finished command, then one for the run
     #[arg(long, conflicts_with_all = ["dry_run", "tagstring"], hide_short_help = true)]

@@ -35,6 +35,7 @@ pub(crate) enum Placeholder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Which {
     All,
+    None,
     /// A position from 1, or from the end if it is negative.
     At(i32),
 }
@@ -68,7 +69,7 @@ impl Placeholder {
             Self::Value { which: Which::At(position), part } => {
                 values.at(position).map(|value| part.of(value)).into_iter().collect()
             }
-            Self::Number | Self::Slot => Vec::new(),
+            Self::Value { which: Which::None, .. } | Self::Number | Self::Slot => Vec::new(),
         }
     }
 
@@ -79,7 +80,7 @@ impl Placeholder {
             Self::Value { which: Which::At(position), .. } => {
                 usize::from(position.unsigned_abs() as usize <= count)
             }
-            Self::Number | Self::Slot => 0,
+            Self::Value { which: Which::None, .. } | Self::Number | Self::Slot => 0,
         }
     }
 }

@@ -20,6 +20,8 @@ pub(crate) struct Syntax {
     pub(crate) appends: bool,
     /// Whether the text beside a placeholder is repeated for each of its values, as for `-X`.
     pub(crate) repeats_text: bool,
+    /// Whether placeholders for values are replaced by nothing, as for `-N0`.
+    pub(crate) withholds: bool,
 }
 
 impl Default for Syntax {
@@ -31,6 +33,7 @@ impl Default for Syntax {
             names: Vec::new(),
             appends: true,
             repeats_text: false,
+            withholds: false,
         }
     }
 }
@@ -42,6 +45,25 @@ impl Syntax {
     /// [`TemplateError::Unsupported`] if GNU parallel would replace the text there, and Tripod does
     /// not.
     pub(super) fn at(
+        &self,
+        text: &[u8],
+        position: usize,
+    ) -> Result<Option<(Placeholder, usize)>, TemplateError> {
+        let found = self.as_written(text, position)?;
+        Ok(found.map(|(placeholder, len)| (self.meaning(placeholder), len)))
+    }
+
+    /// What a placeholder stands for with these options.
+    fn meaning(&self, written: Placeholder) -> Placeholder {
+        match written {
+            Placeholder::Value { part, .. } if self.withholds => {
+                Placeholder::Value { which: Which::None, part }
+            }
+            _ => written,
+        }
+    }
+
+    fn as_written(
         &self,
         text: &[u8],
         position: usize,
