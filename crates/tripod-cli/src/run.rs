@@ -34,6 +34,7 @@ mod object;
 mod order;
 mod preamble;
 mod ready;
+mod reference;
 mod task;
 mod value;
 mod vars;
@@ -132,7 +133,12 @@ fn prepare(args: RunArgs) -> Result<Plan, RunError> {
     let ledger = ledger::Settings::load().map_err(UsageError::Ledger)?;
     let limits = map::limits(options, &ledger)?;
     let text = read(file).map_err(|error| RunError::Read { file: file.clone(), error })?;
-    let refused = |problems| RunError::Tasks { file: file.clone(), problems };
+    let refused = |mut problems: Vec<Problem>| {
+        problems.sort();
+        // The tasks of a matrix have the same ones.
+        problems.dedup();
+        RunError::Tasks { file: file.clone(), problems }
+    };
     let contents = file::read(&text).map_err(|problem| refused(vec![problem]))?;
     let preamble =
         Preamble::read(&contents.preamble, vars).map_err(|problem| refused(vec![problem]))?;
@@ -148,6 +154,10 @@ fn prepare(args: RunArgs) -> Result<Plan, RunError> {
     } else {
         order::only(ordered, only).map_err(RunError::Only)?
     };
+    let unset: Vec<_> = ordered.iter().flat_map(|(task, _)| task.unset.clone()).collect();
+    if !unset.is_empty() {
+        return Err(refused(unset));
+    }
     let limits = if options.task_mem.is_some() { limits } else { with_services(limits, &ordered) };
     let shell = options.shell.clone().unwrap_or_default();
     let tasks = named(ordered, &args, &preamble, &shell);
@@ -178,13 +188,7 @@ fn tasks(entries: Vec<Entry>, context: Context<'_>) -> Result<Ordered, Vec<Probl
             Err(found) => problems.extend(found),
         }
     }
-    let ordered = if problems.is_empty() { order::sort(tasks) } else { Err(problems) };
-    ordered.map_err(|mut problems| {
-        problems.sort();
-        // The tasks of a matrix have the same ones.
-        problems.dedup();
-        problems
-    })
+    if problems.is_empty() { order::sort(tasks) } else { Err(problems) }
 }
 
 /// The memory of each command if nothing is known: services get a share as well.

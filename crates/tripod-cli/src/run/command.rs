@@ -6,7 +6,8 @@ use std::ffi::OsString;
 
 use serde_json::Value;
 
-use super::value::{self, Pairs, is_in_name, is_name};
+use super::reference::{self, ExpandError, Part, split_name};
+use super::value::{self, FieldError, Pairs, is_name};
 use super::vars::Scope;
 use crate::map::{interpreter_of, quote};
 use crate::runner::command::SLOT;
@@ -14,6 +15,9 @@ use crate::runner::monitor::MARKER;
 
 /// Variables that a command does not inherit: its shell or its run sets them.
 const SET_ANEW: [&str; 6] = ["_", "OLDPWD", "PWD", "SHLVL", SLOT, MARKER];
+
+/// A shell that lacks the option would end at it, so a subshell tries it first.
+const PIPEFAIL: &str = "(set -o pipefail) 2>/dev/null && set -o pipefail; ";
 
 /// The field `command`.
 #[derive(Debug, Default)]
@@ -34,15 +38,14 @@ impl Command {
         value: &Value,
         scope: Scope<'_>,
         stops_on_error: bool,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, FieldError> {
         let text = match value {
             Value::Array(_) => of_words(&value::texts(value)?, scope)?,
             value => value::text(value)?,
         };
         if text.trim().is_empty() {
-            return Err(
-                "it is empty; write for example \"make -j4\" or [\"make\", \"-j4\"]".to_owned()
-            );
+            let remedy = "write for example \"make -j4\" or [\"make\", \"-j4\"]";
+            return Err(format!("it is empty; {remedy}").into());
         }
         let stops_on_error = stops_on_error && !value.is_array();
         Ok(Self { vars: scope.for_script(&text), text, stops_on_error })
@@ -51,7 +54,7 @@ impl Command {
     /// The variables of the environment that it names as `$NAME` or `${NAME}`.
     pub(super) fn inherited(&self) -> impl Iterator<Item = (OsString, OsString)> {
         let starts = self.text.split('$').skip(1).map(|rest| rest.trim_start_matches(['{', '#']));
-        let names = starts.filter_map(|rest| rest.split(|letter| !is_in_name(letter)).next());
+        let names = starts.map(|rest| split_name(rest).0);
         let is_own = |name: &str| self.vars.iter().any(|(own, _)| own == name);
         let names = names.filter(|name| is_name(name) && !SET_ANEW.contains(name) && !is_own(name));
         let names: BTreeSet<_> = names.collect();
@@ -70,6 +73,9 @@ impl Command {
         script += exports;
         script.extend(self.vars.iter().map(|(name, value)| export(name, value)));
         if self.stops_on_error {
+            if self.text.replace("||", "").contains('|') {
+                script += PIPEFAIL;
+            }
             script += "set -e; ";
         }
         script + &self.text
@@ -80,16 +86,49 @@ pub(super) fn export(name: &str, value: &str) -> String {
     format!("export {name}={}; ", quoted(value))
 }
 
-fn of_words(written: &[String], scope: Scope<'_>) -> Result<String, String> {
-    let words: Vec<String> = written.iter().map(|word| scope.fill_text(word)).collect();
-    let filled = words.iter().zip(written).map(|(word, written)| (word.as_str(), word != written));
-    match interpreter_of(filled) {
-        Some(interpreter) => Err(format!(
+fn of_words(written: &[String], scope: Scope<'_>) -> Result<String, FieldError> {
+    let find = &mut |name: &str, form| Ok(scope.find(name, form));
+    let expanded: Vec<_> = written.iter().map(|word| reference::parts(word, find)).collect();
+    let value = |(word, parts): (&String, &Result<Vec<Part<'_>>, ExpandError>)| match parts {
+        Ok(parts) => parts.iter().map(|part| part.text.as_str()).collect(),
+        Err(_) => word.clone(),
+    };
+    let values: Vec<String> = written.iter().zip(&expanded).map(value).collect();
+    let mut words = Vec::new();
+    for (place, (word, parts)) in written.iter().zip(expanded).enumerate() {
+        let marked = values[..place].iter().map(|it| (it.as_str(), false)).chain([(&**word, true)]);
+        words.push(match word.contains("${").then(|| interpreter_of(marked)).flatten() {
+            Some(interpreter) => program_text(word, interpreter, scope)?,
+            None => shell_word(&parts?, scope),
+        });
+    }
+    Ok(words.join(" "))
+}
+
+/// The references in program text are left to its interpreter, which knows only the environment.
+fn program_text(word: &str, interpreter: &str, scope: Scope<'_>) -> Result<String, String> {
+    let mut names = word.split("${").skip(1).map(split_name);
+    match names.any(|(name, rest)| rest.starts_with('}') && scope.var(name).is_some()) {
+        true => Err(format!(
             "a variable is inside the program text of `{interpreter}`, which would run its value \
              as code; pass it as a further argument, or write the command as one text"
         )),
-        None => Ok(words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")),
+        false => Ok(quoted(word)),
     }
+}
+
+/// The shell inserts the variables of the environment: the script is logged, and they may be secret.
+fn shell_word(parts: &[Part<'_>], scope: Scope<'_>) -> String {
+    let is_in_environment = |name: &&str| scope.var(name).is_none() && !SET_ANEW.contains(name);
+    let (mut word, mut text) = (String::new(), String::new());
+    for part in parts {
+        match part.name.filter(is_in_environment) {
+            Some(name) if text.is_empty() => word += &format!("\"${{{name}}}\""),
+            Some(name) => word += &format!("{}\"${{{name}}}\"", quoted(&std::mem::take(&mut text))),
+            None => text += &part.text,
+        }
+    }
+    if word.is_empty() || !text.is_empty() { word + &quoted(&text) } else { word }
 }
 
 fn quoted(word: &str) -> String {

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::file::Problem;
+use super::reference::{self, Form};
 use super::value::is_name;
-use super::vars::replace;
 use crate::text_file::lookalike;
 
 /// Adds the variables of `text` to `variables`. A variable that is `inherited` keeps that value.
@@ -29,7 +29,11 @@ pub(super) fn read(
             rest = split_line(rest).1;
             continue;
         }
-        let find = |name: &str| inherited(name).or_else(|| variables.get(name).cloned());
+        let find = |name: &str, form| match variables.get(name) {
+            // A password may have a `$` before any word.
+            None if form == Form::Bare => None,
+            known => inherited(name).or_else(|| known.cloned()),
+        };
         let (name, value, after) = assignment(rest, find).map_err(|problem| {
             let line = text[..text.len() - rest.len()].matches('\n').count() + 1;
             Problem { line, text: problem + &lookalike(text, line) }
@@ -46,7 +50,7 @@ fn split_line(text: &str) -> (&str, &str) {
 /// The name and the value at the start of `text`, and the lines after them.
 fn assignment(
     text: &str,
-    find: impl Fn(&str) -> Option<String>,
+    find: impl Fn(&str, Form) -> Option<String>,
 ) -> Result<(&str, String, &str), String> {
     let Some((name, _)) = split_line(text).0.split_once('=') else {
         return Err("write NAME=value, or # before a comment".to_owned());
@@ -64,7 +68,10 @@ fn assignment(
 }
 
 /// The value at the start of `text`, and the lines after it.
-fn value(text: &str, find: impl Fn(&str) -> Option<String>) -> Result<(String, &str), String> {
+fn value(
+    text: &str,
+    find: impl Fn(&str, Form) -> Option<String>,
+) -> Result<(String, &str), String> {
     let start = text.trim_start_matches(|c: char| c.is_whitespace() && c != '\n');
     let unclosed = || "the quotation mark is never closed".to_owned();
     let (value, rest) = if let Some(inside) = start.strip_prefix('\'') {
@@ -109,25 +116,9 @@ fn unescape(inside: &str) -> Option<(Vec<String>, &str)> {
     Some((parts, letters.as_str()))
 }
 
-/// Replaces `${NAME}` and `${NAME:-default}`.
-fn expand(text: &str, find: impl Fn(&str) -> Option<String>) -> Result<String, String> {
-    let mut missing = None;
-    let expanded = replace(text, |inside| match inside.split_once(":-") {
-        Some((name, default)) if is_name(name) => {
-            find(name).filter(|value| !value.is_empty()).or_else(|| Some(default.to_owned()))
-        }
-        _ if !is_name(inside) => None,
-        _ => find(inside).or_else(|| {
-            missing = Some(inside.to_owned());
-            None
-        }),
-    });
-    match missing {
-        Some(name) => Err(format!(
-            "{name} is not set; write ${{{name}:-}} if it may be empty, or put the value in ' '"
-        )),
-        None => Ok(expanded),
-    }
+fn expand(text: &str, find: impl Fn(&str, Form) -> Option<String>) -> Result<String, String> {
+    let expanded = reference::expand(text, &mut |name, form| Ok(find(name, form)));
+    expanded.map_err(|error| format!("{error}, or put the value in ' '"))
 }
 
 #[cfg(test)]
@@ -154,6 +145,9 @@ mod tests {
             (r#"A="a\n\"b\" \\ \${HOME} C:\x""#, "a\n\"b\" \\ ${HOME} C:\\x"),
             ("A=\"one\n\n# two\"\nB=c", "one\n\n# two"),
             ("B=b\nA=\"${B}${HOME}${NONE:-c}${B:-d}\"", "b/hcb"),
+            ("B=b\nA=$B/$Bx/$HOME/$$B", "b/$Bx/$HOME/$$B"),
+            ("B=b\nA=\"$B \\$B\"", "b $B"),
+            ("B=b\nA='$B'", "$B"),
             ("HOME=other\nA=${HOME}", "/h"),
         ] {
             assert_eq!(parse(text).unwrap()["A"], expected, "{text}");

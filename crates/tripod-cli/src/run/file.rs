@@ -13,7 +13,7 @@ use super::preamble::KEYS;
 use crate::text_file::{Lines, lookalike};
 
 /// An error in the file.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Problem {
     pub(super) line: usize,
     pub(super) text: String,

@@ -13,7 +13,7 @@ const COMBINATIONS_MAX: usize = 100_000;
 /// # Errors
 /// A phrase that says what to write instead.
 pub(super) fn combinations(matrix: &Value, scope: Scope<'_>) -> Result<Vec<Pairs>, String> {
-    let matrix = scope.fill(matrix);
+    let matrix = scope.fill(matrix).map_err(|error| error.to_string())?;
     let tables = match &matrix {
         Value::Array(tables) if !tables.is_empty() => &tables[..],
         table => std::slice::from_ref(table),

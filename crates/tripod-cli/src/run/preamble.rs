@@ -1,13 +1,12 @@
 //! The keys of a task file that apply to all of its tasks.
 
-use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
-use std::{env, io};
 
-use super::dotenv;
 use super::file::{Field, Problem};
-use super::value::{self, Pairs};
-use super::vars::{Vars, replace};
+use super::reference::ExpandError;
+use super::vars::{self, Resolver, Scope, Table, inherited};
+use super::{dotenv, suggest, value};
 use crate::text_file::{self, TextFileError};
 
 pub(super) const KEYS: [&str; 4] = ["vars", "dotenv", "env", "stop_on_error"];
@@ -17,9 +16,9 @@ const DOTENV_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Preamble {
-    pub(super) vars: Vars,
+    pub(super) vars: Table,
     /// The variables of `dotenv` and `env`.
-    pub(super) env: BTreeMap<String, String>,
+    pub(super) env: Table,
     /// Whether a script ends at its first command that fails.
     pub(super) stops_on_error: bool,
 }
@@ -32,39 +31,50 @@ impl Preamble {
     /// The first invalid field.
     pub(super) fn read(fields: &[Field], given: &[(String, String)]) -> Result<Self, Problem> {
         let [vars, dotenv, env, stop_on_error] = KEYS.map(|name| Key::find(name, fields));
-        let written = vars.parse(value::variables)?;
-        let vars = Vars::resolve(written, given).map_err(|text| vars.problem(text))?;
-        let stops_on_error = stop_on_error.parse(value::switch)?;
-        let mut preamble = Self { vars, stops_on_error, ..Self::default() };
+        let written_vars: Table = vars.parse(value::variables)?.into_iter().collect();
+        let written_env: Table = env.parse(value::variables)?.into_iter().collect();
+        check_given(given, &written_vars).map_err(|text| vars.problem(text))?;
+        let (written, mut loaded) = ([&written_vars, &written_env], Table::new());
         for path in dotenv.parse(value::texts)? {
-            let path = replace(&path, |name| preamble.find(name));
-            preamble.add_dotenv(&path).map_err(|text| dotenv.problem(text))?;
+            let outer = |name: &str| loaded.get(name).cloned().or_else(|| inherited(name));
+            let path = Resolver::new(written, given, &outer).expand(&path);
+            let path = path.map_err(|error| dotenv.unexpanded(&error))?;
+            add_dotenv(&path, &mut loaded).map_err(|text| dotenv.problem(text))?;
         }
-        let fill = |(name, text): (String, String)| (name, replace(&text, |it| preamble.find(it)));
-        let env: Pairs = env.parse(value::variables)?.into_iter().map(fill).collect();
-        preamble.env.extend(env);
-        Ok(preamble)
+        let outer = |name: &str| loaded.get(name).cloned().or_else(|| inherited(name));
+        let mut resolver = Resolver::new(written, given, &outer);
+        let vars = resolver.table(vars::Key::Vars).map_err(|error| vars.unexpanded(&error))?;
+        let mut env = resolver.table(vars::Key::Env).map_err(|error| env.unexpanded(&error))?;
+        loaded.append(&mut env);
+        Ok(Self { vars, env: loaded, stops_on_error: stop_on_error.parse(value::switch)? })
     }
 
-    /// What `${name}` means in `dotenv` and `env`.
-    fn find(&self, name: &str) -> Option<String> {
-        self.vars.get(name).or_else(|| self.env.get(name).cloned()).or_else(|| inherited(name))
-    }
-
-    /// A missing file is no error: secrets are in a file on one machine, and in the environment on
-    /// another.
-    fn add_dotenv(&mut self, path: &str) -> Result<(), String> {
-        match text_file::read(Path::new(path), DOTENV_BYTES_MAX) {
-            Ok(text) => dotenv::read(&text, &mut self.env, inherited)
-                .map_err(|Problem { line, text }| format!("{path}:{line}: {text}")),
-            Err(TextFileError::Read(error)) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(format!("cannot read {path}: {}", error.or("name a readable file"))),
-        }
+    /// The variables that all tasks see.
+    pub(super) fn scope(&self) -> Scope<'_> {
+        Scope { combination: &[], vars: &self.vars, own_env: &[], env: &self.env }
     }
 }
 
-fn inherited(name: &str) -> Option<String> {
-    value::is_name(name).then(|| env::var(name).ok()).flatten()
+fn check_given(given: &[(String, String)], vars: &Table) -> Result<(), String> {
+    let Some((name, _)) = given.iter().find(|(name, _)| !vars.contains_key(name)) else {
+        return Ok(());
+    };
+    let remedy = match vars.is_empty() {
+        true => "give it a default in [vars]".to_owned(),
+        false => suggest(name, vars.keys().map(String::as_str)),
+    };
+    Err(format!("there is no `{name}` for --var to set; {remedy}"))
+}
+
+/// A missing file is no error: secrets are in a file on one machine, and in the environment on
+/// another.
+fn add_dotenv(path: &str, variables: &mut Table) -> Result<(), String> {
+    match text_file::read(Path::new(path), DOTENV_BYTES_MAX) {
+        Ok(text) => dotenv::read(&text, variables, inherited)
+            .map_err(|Problem { line, text }| format!("{path}:{line}: {text}")),
+        Err(TextFileError::Read(error)) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(format!("cannot read {path}: {}", error.or("name a readable file"))),
+    }
 }
 
 /// A key that the file may have.
@@ -84,6 +94,10 @@ impl<'a> Key<'a> {
     ) -> Result<T, Problem> {
         let parsed = self.field.map_or_else(|| Ok(T::default()), |field| parse(&field.value));
         parsed.map_err(|text| self.problem(text))
+    }
+
+    fn unexpanded(&self, error: &ExpandError) -> Problem {
+        self.problem(error.to_string())
     }
 
     fn problem(&self, text: String) -> Problem {

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::command::Command;
-use super::value;
+use super::value::{self, FieldError};
 use super::vars::Scope;
 use crate::map::Readiness;
 
@@ -21,21 +21,22 @@ impl Ready {
         value: &Value,
         scope: Scope<'_>,
         stops_on_error: bool,
-    ) -> Result<Self, String> {
-        let Value::Object(table) = value else {
+    ) -> Result<Self, FieldError> {
+        let Value::Object(_) = value else {
             return Command::read(value, scope, stops_on_error).map(Self::Command);
         };
-        let only = table.iter().next().filter(|_| table.len() == 1);
-        let only = only.and_then(|(name, value)| {
-            Some((name.as_str(), scope.fill_text(&value::text(value).ok()?)))
-        });
-        match only {
-            Some(("port", port)) => match port.parse() {
-                Ok(port @ 1..) => Ok(Self::Other(Readiness::Port(port))),
-                _ => Err(format!("invalid port {port:?}; write a number from 1 to 65535")),
-            },
-            Some(("output", text)) if !text.is_empty() => Ok(Self::Other(Readiness::Output(text))),
-            _ => Err("write a command, { port = 5432 } or { output = \"listening\" }".to_owned()),
-        }
+        Ok(Self::Other(of_table(&scope.fill(value)?)?))
+    }
+}
+
+fn of_table(table: &Value) -> Result<Readiness, String> {
+    let only = table.as_object().filter(|table| table.len() == 1).and_then(|it| it.iter().next());
+    match only.and_then(|(name, value)| Some((name.as_str(), value::text(value).ok()?))) {
+        Some(("port", port)) => match port.parse() {
+            Ok(port @ 1..) => Ok(Readiness::Port(port)),
+            _ => Err(format!("invalid port {port:?}; write a number from 1 to 65535")),
+        },
+        Some(("output", text)) if !text.is_empty() => Ok(Readiness::Output(text)),
+        _ => Err("write a command, { port = 5432 } or { output = \"listening\" }".to_owned()),
     }
 }

@@ -8,7 +8,8 @@ use super::command::{Command, export};
 use super::file::{Entry, Field, Problem};
 use super::preamble::{self, Preamble};
 use super::ready::Ready;
-use super::value::{self, Pairs, switch, text, texts};
+use super::reference::ExpandError;
+use super::value::{self, FieldError, Pairs, switch, text, texts};
 use super::vars::Scope;
 use super::{matrix, suggest};
 use crate::ledger::{self, Request, Uses};
@@ -61,6 +62,8 @@ pub(super) struct Task {
     pub(super) is_service: bool,
     pub(super) is_always: bool,
     pub(super) may_fail: bool,
+    /// The fields that name a variable without a value. They are errors only if it is to run.
+    pub(super) unset: Vec<Problem>,
     ready: Option<Ready>,
     /// An empty list says that it reads no files.
     inputs: Option<FileSet>,
@@ -76,7 +79,7 @@ impl Task {
     /// # Errors
     /// All invalid fields.
     pub(super) fn read(entry: &Entry, context: Context<'_>) -> Result<Vec<Self>, Vec<Problem>> {
-        let scope = Scope { vars: &context.preamble.vars, combination: &[] };
+        let scope = context.preamble.scope();
         let combinations = match entry.fields.iter().find(|field| field.name == "matrix") {
             Some(field) => matrix::combinations(&field.value, scope)
                 .map_err(|text| vec![problem(entry, field, &text)])?,
@@ -98,6 +101,7 @@ impl Task {
             is_service: false,
             is_always: false,
             may_fail: false,
+            unset: Vec::new(),
             ready: None,
             inputs: None,
             outputs: FileSet::default(),
@@ -113,11 +117,7 @@ impl Task {
         if !fields.iter().any(|field| field.name == "command") {
             refuse(format!("task `{name}` has no command; add command = \"...\""));
         }
-        for field in fields {
-            if let Err(text) = task.set(field, scope, context) {
-                problems.push(problem(entry, field, &text));
-            }
-        }
+        problems.extend(task.set_all(entry, scope, context));
         if task.is_service && !fields.iter().any(|field| field.name == "use") {
             // It would keep the units of `--use` from the tasks that it serves.
             task.options.uses = Uses::default();
@@ -144,16 +144,43 @@ impl Task {
         }
     }
 
-    fn set(&mut self, field: &Field, scope: Scope<'_>, context: Context<'_>) -> Result<(), String> {
+    /// Returns the invalid fields.
+    fn set_all(&mut self, entry: &Entry, scope: Scope<'_>, context: Context<'_>) -> Vec<Problem> {
+        let (mut problems, mut own_env) = (Vec::new(), Pairs::new());
+        // The other fields see the variables of `env`.
+        let (env, others): (Vec<_>, Vec<_>) = entry.fields.iter().partition(|it| it.name == "env");
+        for field in env.into_iter().chain(others) {
+            match self.set(field, Scope { own_env: &own_env, ..scope }, context) {
+                Ok(()) if field.name == "env" => own_env.clone_from(&self.env),
+                Ok(()) => {}
+                Err(FieldError::Expand(error @ ExpandError::Unset(_))) if field.name != "after" => {
+                    self.unset.push(problem(entry, field, &error.to_string()));
+                }
+                Err(error) => problems.push(problem(entry, field, &error.to_string())),
+            }
+        }
+        problems
+    }
+
+    fn set(
+        &mut self,
+        field: &Field,
+        scope: Scope<'_>,
+        context: Context<'_>,
+    ) -> Result<(), FieldError> {
         let stops_on_error = context.preamble.stops_on_error;
         match field.name.as_str() {
             "matrix" => {}
+            "env" => self.env = scope.fill_env(value::variables(&field.value)?)?,
             "command" => self.command = Command::read(&field.value, scope, stops_on_error)?,
             "ready" => self.ready = Some(Ready::read(&field.value, scope, stops_on_error)?),
             "after" => {
-                (self.after, self.after_line) = (texts(&scope.fill(&field.value))?, field.line)
+                (self.after, self.after_line) = (texts(&scope.fill(&field.value)?)?, field.line)
             }
-            name => self.set_plain(name, &scope.fill(&field.value), context)?,
+            name if FIELDS.contains(&name) => {
+                self.set_plain(name, &scope.fill(&field.value)?, context)?
+            }
+            name => return Err(unknown_field(name).into()),
         }
         Ok(())
     }
@@ -174,16 +201,12 @@ impl Task {
                     .map_err(|_| format!("invalid number {retries:?}; write for example 2"))?;
             }
             "directory" => self.directory = Some(text(value)?),
-            "env" => self.env = value::variables(value)?,
             "inputs" => self.inputs = Some(FileSet::parse(texts(value)?)?),
             "outputs" => self.outputs = FileSet::parse(texts(value)?)?,
             "service" => self.is_service = switch(value)?,
             "always" => self.is_always = switch(value)?,
             "may_fail" => self.may_fail = switch(value)?,
-            _ if preamble::KEYS.contains(&name) => {
-                return Err("it is for the whole file; move it above the first task".to_owned());
-            }
-            _ => return Err(format!("unknown field; {}", suggest(name, FIELDS.iter().copied()))),
+            _ => unreachable!("`set` has all other fields"),
         }
         Ok(())
     }
@@ -261,6 +284,13 @@ impl Task {
     fn script_with(&self, export: impl Fn(&str, &str) -> String) -> OsString {
         let exports: String = self.env.iter().map(|(name, value)| export(name, value)).collect();
         self.command.script(self.directory.as_deref(), &exports).into()
+    }
+}
+
+fn unknown_field(name: &str) -> String {
+    match preamble::KEYS.contains(&name) {
+        true => "it is for the whole file; move it above the first task".to_owned(),
+        false => format!("unknown field; {}", suggest(name, FIELDS.iter().copied())),
     }
 }
 

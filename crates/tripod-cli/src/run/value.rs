@@ -2,8 +2,25 @@
 
 use serde_json::Value;
 
+use super::reference::ExpandError;
+
 /// Names and values of variables.
 pub(super) type Pairs = Vec<(String, String)>;
+
+/// Why a field cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FieldError {
+    #[error("{0}")]
+    Invalid(String),
+    #[error(transparent)]
+    Expand(#[from] ExpandError),
+}
+
+impl From<String> for FieldError {
+    fn from(phrase: String) -> Self {
+        Self::Invalid(phrase)
+    }
+}
 
 pub(super) fn text(value: &Value) -> Result<String, String> {
     match value {

@@ -77,12 +77,78 @@ fn variables_reach_all_fields_and_the_command_line_sets_them() {
     check_refused(&circle, &[], &["-:2: vars: `out` leads to a variable that refers to itself"]);
 }
 
+/// The output of `tasks` with `OUTER=outer` in the environment, and a wrong `PWD`.
+fn printed_in_environment(bench: &Bench, tasks: &str) -> String {
+    let mut command = bench.tripod("run");
+    command.args(["-", "-q"]).envs([("OUTER", "outer"), ("PWD", "/")]);
+    let output = run_on(command, tasks.as_bytes());
+    stdout(&output) + &stderr(&output)
+}
+
 #[test]
-fn a_file_without_variables_means_what_it_always_did() {
+fn the_environment_and_defaults_are_replaced_outside_of_scripts() {
+    let bench = Bench::new();
+    write(&bench, ".env.dev", "NAME=shop\nURL=db/$NAME\nFOLDER=sub\n");
+    write(&bench, "sub/in", "");
+    let tasks = r#"
+        dotenv = ".env.${STAGE}"
+        env = { STAGE = "${STAGE}", MODE = "${MODE:-${OUTER}}" }
+        vars = { STAGE = "${STAGE:-dev}", tools = "${PWD}/bin", url = "${URL}?${MODE}" }
+        [task.a]
+        command = ["echo", "${tools}", "${url}", "<${OUTER}>", "${B}", "${n}", "${NO:-a b}", "${PWD}"]
+        env = { OUTER = "a:$OUTER:${OUTER}", A = "${STAGE}", B = "${A}!" }
+        matrix.n = "${NAME}"
+        directory = "${FOLDER}"
+        inputs = "${FILE:-in}"
+        retries = "${RETRIES:-1}""#;
+    let here = bench.path().canonicalize().unwrap();
+    let expected =
+        format!("{0}/bin db/shop?outer <a:outer:outer> dev! shop a b {0}\n", here.display());
+    assert_eq!(printed_in_environment(&bench, tasks), expected);
+}
+
+#[test]
+fn program_text_and_doubled_dollars_are_not_replaced() {
     let tasks = r#"[task.a]
-        command = ["sh", "-c", 'echo "$0" "$B" "${A}"', "${A} {{A}}"]
-        env = { A = "1", B = "${A}${HOME}" }"#;
-    assert_eq!(printed(&Bench::new(), tasks, &[]), "${A} {{A}} ${A}${HOME} 1\n");
+        command = ["sh", "-c", 'x=2; echo "$0" "$B" "${A}${x}${x%2}"', "$${A} $A {{A}} ${1}"]
+        env = { A = "1", B = "$${HOME} $HOME" }"#;
+    assert_eq!(printed(&Bench::new(), tasks, &[]), "${A} $A {{A}} ${1} ${HOME} $HOME 12\n");
+}
+
+#[test]
+fn a_variable_of_the_environment_in_a_list_is_one_word_and_is_not_logged() {
+    let bench = Bench::new();
+    write(&bench, ".env", "TOKEN='hunter2  $(false) *'");
+    let tasks = "dotenv = '.env'\n[task.a]\ncommand = ['printf', '%s|', 'a ${TOKEN} b', '']";
+    assert_eq!(printed(&bench, tasks, &[]), "a hunter2  $(false) * b||");
+    assert!(!read(&bench, ".tripod/runs/1/events.jsonl").contains("hunter2"));
+}
+
+#[test]
+fn an_unknown_variable_is_refused_in_every_field() {
+    let unset = "NO is not set; write ${NO:-} if it may be empty, or $${NO}";
+    let fields =
+        "after priority memory use timeout directory env.A matrix.n inputs outputs ready.output";
+    for field in fields.split(' ') {
+        check_refused(&format!("[task.a]\ncommand = 'true'\n{field} = '${{NO}}'"), &[], &[unset]);
+    }
+    for text in ["vars.a = '${NO}'", "env.A = '${NO}'", "dotenv = '${NO}'"] {
+        check_refused(text, &[], &[unset]);
+    }
+    let tasks = "[task.a]\ncommand = ['echo', '${NO}']\n[task.b]\ncommand = 'echo b'";
+    check_refused(tasks, &[], &["-:2: task `a`: command: NO is not set"]);
+    assert_eq!(printed(&Bench::new(), tasks, &["--only", "b"]), "b\n", "`a` does not run");
+}
+
+#[test]
+fn stop_on_error_includes_pipes_where_the_shell_can() {
+    let bench = Bench::new();
+    let tasks = "[task.a]\ncommand = 'false | cat; echo on'";
+    assert_eq!(printed(&bench, tasks, &["--shell", "bash"]), "on\n");
+    let tasks = format!("stop_on_error = true\n{tasks}");
+    let stopped = run(&bench, &tasks, &["--shell", "bash"]);
+    assert_eq!((stopped.status.code(), stdout(&stopped).as_str()), (Some(1), ""));
+    assert_eq!(printed(&bench, &tasks.replace("false", "true"), &["--shell", "sh"]), "on\n");
 }
 
 #[test]
