@@ -4,9 +4,9 @@
 //! file are reported before anything starts, with exit code 2.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::{env, io};
 
 use clap::Args;
 
@@ -20,27 +20,28 @@ use crate::map::{
 use crate::printable::one_line;
 use crate::runner::Limits;
 use crate::runner::learning::Kind;
-use crate::text_file::{self, TextFileError};
+use crate::text_file::TextFileError;
 use file::{Entry, Problem};
 use order::Ordered;
 use preamble::Preamble;
+use source::TaskFile;
 use task::{Context, Task};
 
 mod command;
 mod dotenv;
 mod file;
+mod hint;
+mod list;
 mod matrix;
 mod object;
 mod order;
 mod preamble;
 mod ready;
 mod reference;
+mod source;
 mod task;
 mod value;
 mod vars;
-
-/// Room for a million tasks.
-const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// The maximum number of errors to print.
 const PROBLEMS_MAX: usize = 50;
@@ -57,17 +58,18 @@ A task is a table in a TOML file, or one JSON object per line in a JSON file:
   memory = \"200M\"
 
 Fields: command, after, priority, memory, timeout, retries, directory, env, matrix, inputs, outputs, \
-service, ready, always, may_fail. Fields that a task omits default to the command-line options. \
+service, ready, always, may_fail, description. Fields that a task omits default to the command-line options. \
 Keys for the whole file, above the first task: vars, env, dotenv, stop_on_error.
 
 Exit codes: 0 all tasks succeeded, 1 some failed or were not run, 2 bad usage, 130 interrupted.";
 
-/// Run the tasks in FILE in dependency order, within memory limits.
+/// Run the tasks of a file in dependency order, within memory limits.
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct RunArgs {
-    /// File that describes the tasks; `-` for standard input
-    file: PathBuf,
+    /// A task file (`-` for standard input), or tasks of the nearest tasks.toml; none lists those
+    #[arg(value_name = "FILE|TASK")]
+    words: Vec<OsString>,
 
     /// Run only these tasks and their dependencies
     #[arg(long, value_name = "NAME", num_args = 1..)]
@@ -101,10 +103,30 @@ enum RunError {
     Read { file: PathBuf, error: TextFileError },
     #[error("{}", in_lines(file, problems))]
     Tasks { file: PathBuf, problems: Vec<Problem> },
+    #[error("there is no tasks.toml in this directory or above; create one, or name a task file")]
+    NoFile,
+    #[error(
+        "cannot read {} as a task file, and there is no tasks.toml in this directory or above",
+        one_line(.0)
+    )]
+    NoFileFor(PathBuf),
+    #[error("cannot change to {}: {error}", one_line(directory))]
+    Directory { directory: PathBuf, error: io::Error },
+    #[error("cannot list the tasks: {0}")]
+    List(io::Error),
     #[error("{}", one_line(.0))]
-    Only(String),
+    Name(String),
     #[error(transparent)]
     Usage(#[from] UsageError),
+}
+
+impl RunError {
+    fn tasks(file: &Path, mut problems: Vec<Problem>) -> Self {
+        problems.sort();
+        // The tasks of a matrix have the same ones.
+        problems.dedup();
+        Self::Tasks { file: file.into(), problems }
+    }
 }
 
 fn in_lines(file: &Path, problems: &[Problem]) -> String {
@@ -120,7 +142,8 @@ fn in_lines(file: &Path, problems: &[Problem]) -> String {
 /// Runs the verb and returns its exit code.
 pub(crate) fn main(args: RunArgs) -> ExitCode {
     match prepare(args) {
-        Ok(plan) => map::carry_out(plan),
+        Ok(Some(plan)) => map::carry_out(plan),
+        Ok(None) => ExitCode::SUCCESS,
         Err(error) => {
             say_lines(error);
             ExitCode::from(EXIT_USAGE)
@@ -128,55 +151,61 @@ pub(crate) fn main(args: RunArgs) -> ExitCode {
     }
 }
 
-fn prepare(args: RunArgs) -> Result<Plan, RunError> {
-    let RunArgs { file, only, vars, options, .. } = &args;
+/// `None` if the tasks were only to be listed.
+fn prepare(mut args: RunArgs) -> Result<Option<Plan>, RunError> {
     let ledger = ledger::Settings::load().map_err(UsageError::Ledger)?;
-    let limits = map::limits(options, &ledger)?;
-    let text = read(file).map_err(|error| RunError::Read { file: file.clone(), error })?;
-    let refused = |mut problems: Vec<Problem>| {
-        problems.sort();
-        // The tasks of a matrix have the same ones.
-        problems.dedup();
-        RunError::Tasks { file: file.clone(), problems }
-    };
-    let contents = file::read(&text).map_err(|problem| refused(vec![problem]))?;
-    let preamble =
-        Preamble::read(&contents.preamble, vars).map_err(|problem| refused(vec![problem]))?;
+    let limits = map::limits(&args.options, &ledger)?;
+    let (file, names) = TaskFile::of(&args.words)?;
+    let names = names.iter().map(|name| name.to_string_lossy().into_owned());
+    let names: Vec<String> = names.chain(args.only.iter().cloned()).collect();
+    let is_listing = args.words.is_empty() && names.is_empty();
+    if let Some(directory) = &file.directory {
+        enter(directory, &mut args.options)
+            .map_err(|error| RunError::Directory { directory: directory.clone(), error })?;
+    }
+    let (options, shown) = (&args.options, file.shown());
+    let refused = |problems| RunError::tasks(&shown, problems);
+    let preamble = Preamble::read(&file.contents.preamble, &args.vars);
+    let preamble = preamble.map_err(|problem| refused(vec![problem]))?;
     let context = Context {
         preamble: &preamble,
         options: options.command_options(&ledger)?,
         limits,
         ledger: &ledger,
     };
-    let ordered = tasks(contents.entries, context).map_err(refused)?;
-    let ordered = if only.is_empty() {
-        ordered
-    } else {
-        order::only(ordered, only).map_err(RunError::Only)?
-    };
+    let ordered = tasks(file.contents.entries, context).map_err(refused)?;
+    if is_listing {
+        return match list::write(ordered.iter().map(|(task, _)| task), &mut io::stdout().lock()) {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(RunError::List(error)),
+            _ => Ok(None),
+        };
+    }
+    let ordered = order::select(ordered, &names).map_err(RunError::Name)?;
     let unset: Vec<_> = ordered.iter().flat_map(|(task, _)| task.unset.clone()).collect();
     if !unset.is_empty() {
         return Err(refused(unset));
     }
     let limits = if options.task_mem.is_some() { limits } else { with_services(limits, &ordered) };
     let shell = options.shell.clone().unwrap_or_default();
-    let tasks = named(ordered, &args, &preamble, &shell);
+    let tasks = named(ordered, &file.path, &args, &preamble, &shell);
     let names = tasks.iter().map(|task| OsString::from(&task.name)).collect();
-    let command = ["tripod".into(), "run".into(), file.into()];
+    let command = ["tripod".into(), "run".into(), file.path.into()];
     let work = Work::Tasks { tasks, shell };
     let texts =
         Texts::parse(&options.output, None, &Syntax::default()).map_err(UsageError::from)?;
-    Ok(map::plan(args.options, limits, ledger, work, Source::given(names), texts, &command)?)
+    Ok(Some(map::plan(args.options, limits, ledger, work, Source::given(names), texts, &command)?))
 }
 
-fn read(file: &Path) -> Result<String, TextFileError> {
-    if file != Path::new("-") {
-        return text_file::read(file, FILE_BYTES_MAX);
+/// Changes to the directory of the task file. The paths of `options` keep their meaning.
+fn enter(directory: &Path, options: &mut Options) -> io::Result<()> {
+    let here = env::current_dir()?;
+    let joblog = options.output.joblog.as_mut().and_then(|joblog| joblog.path_mut());
+    let paths = [options.log.as_mut(), options.output.results.as_mut(), joblog];
+    paths.into_iter().flatten().for_each(|path| *path = here.join(&path));
+    if !options.quiet {
+        say(format_args!("in {}", one_line(directory)));
     }
-    if io::stdin().is_terminal() {
-        say("reading tasks from the terminal; end with Ctrl-D");
-    }
-    text_file::read_from(io::stdin(), FILE_BYTES_MAX)
+    env::set_current_dir(directory)
 }
 
 /// Parses the tasks, and sorts them by their dependencies.
@@ -198,7 +227,13 @@ fn with_services(limits: Limits, ordered: &Ordered) -> Limits {
     Limits { reservation_bytes: shares.reservation_bytes, ..limits }
 }
 
-fn named(ordered: Ordered, args: &RunArgs, preamble: &Preamble, shell: &Shell) -> Vec<NamedTask> {
+fn named(
+    ordered: Ordered,
+    file: &Path,
+    args: &RunArgs,
+    preamble: &Preamble,
+    shell: &Shell,
+) -> Vec<NamedTask> {
     let has_records = ordered.iter().any(|(task, _)| task.tracking() == Tracking::Recorded);
     let (mut named, mut recipes) = (Vec::new(), Vec::new());
     for (task, needs) in ordered {
@@ -209,7 +244,7 @@ fn named(ordered: Ordered, args: &RunArgs, preamble: &Preamble, shell: &Shell) -
             options: task.options,
             kind: Kind::of(&[OsString::from(&name), script.clone()]),
             after: needs.iter().map(|place| *place as u64 + 1).collect(),
-            role: task.role(&args.only),
+            role: task.role(),
             may_fail: task.may_fail,
             tracked: None,
             name,
@@ -219,7 +254,7 @@ fn named(ordered: Ordered, args: &RunArgs, preamble: &Preamble, shell: &Shell) -
         recipes.extend(has_records.then(|| task.into_recipe(&new, shell, needs)));
         named.push(new);
     }
-    let tracked = Tracked::all(recipes, RecordStore::of(&args.file, args.options.logs), args.force);
+    let tracked = Tracked::all(recipes, RecordStore::of(file, args.options.logs), args.force);
     named.iter_mut().zip(tracked).for_each(|(task, tracked)| task.tracked = tracked);
     named
 }
@@ -227,7 +262,7 @@ fn named(ordered: Ordered, args: &RunArgs, preamble: &Preamble, shell: &Shell) -
 /// Suggests the most similar of `names`, or lists them.
 fn suggest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> String {
     const ALIKE: f64 = 0.7;
-    const LISTED_MAX: usize = 10;
+    const LISTED_MAX: usize = 20;
     let names: Vec<&str> = names.into_iter().collect();
     let alike = names.iter().map(|known| (strsim::jaro(name, known), known));
     let nearest = alike.filter(|(alike, _)| *alike > ALIKE).max_by(|(a, _), (b, _)| a.total_cmp(b));

@@ -48,6 +48,13 @@ impl Joblog {
         }
     }
 
+    pub(crate) fn path_mut(&mut self) -> Option<&mut PathBuf> {
+        match self {
+            Self::File(path) | Self::EndOf(path) => Some(path),
+            Self::Stdout => None,
+        }
+    }
+
     pub(crate) fn name(&self) -> String {
         self.path().map_or_else(|| "-".to_owned(), |path| path.display().to_string())
     }

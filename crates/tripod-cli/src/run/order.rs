@@ -1,7 +1,7 @@
-//! Sorts tasks so that each one comes after its dependencies.
+//! Sorts tasks so that each one comes after its dependencies, and selects those of a run.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet};
 
 use super::file::Problem;
 use super::task::Task;
@@ -43,7 +43,21 @@ pub(super) fn sort(tasks: Vec<Task>) -> Result<Ordered, Vec<Problem>> {
     let place = |(_, (task, needs)): (usize, (Task, HashSet<usize>))| {
         (task, needs.iter().map(|need| places[need]).collect())
     };
-    Ok(ordered.into_iter().map(place).collect())
+    let mut ordered: Ordered = ordered.into_iter().map(place).collect();
+    look_through_groups(&mut ordered);
+    Ok(ordered)
+}
+
+/// Replaces each dependency without a command by its own. So a task behind it uses its services.
+fn look_through_groups(ordered: &mut Ordered) {
+    for place in 0..ordered.len() {
+        let members = |need: &usize| match &ordered[*need] {
+            (task, members) if task.is_group => members.clone(),
+            _ => vec![*need],
+        };
+        let needs: BTreeSet<usize> = ordered[place].1.iter().flat_map(members).collect();
+        ordered[place].1 = needs.into_iter().collect();
+    }
 }
 
 /// The positions of the tasks that each name stands for: a task, or all tasks of a matrix.
@@ -122,19 +136,16 @@ fn cycle(tasks: &[Task], needs: &[HashSet<usize>], missing: &[usize], task: usiz
     Problem { line: tasks[path[start]].after_line, text }
 }
 
-/// Keeps the tasks with `names` and all their dependencies. A task that always runs is kept if
-/// it depends on one of those, or on nothing; its other dependencies are dropped.
+/// Keeps the tasks with `names` and all their dependencies, or all without names, but none that has
+/// no command. A task that always runs is kept if it depends on one of those, or on nothing; its
+/// other dependencies are dropped.
 ///
 /// # Errors
 /// The first unknown name, with a remedy.
-pub(super) fn only(ordered: Ordered, names: &[String]) -> Result<Ordered, String> {
-    let mut is_wanted = vec![false; ordered.len()];
-    let named = places(ordered.iter().map(|(task, _)| task));
-    for name in names {
-        let places = named.get(name.as_str()).ok_or_else(|| {
-            format!("--only: there is no task `{name}`; {}", suggest(name, named.keys().copied()))
-        })?;
-        places.iter().for_each(|place| is_wanted[*place] = true);
+pub(super) fn select(mut ordered: Ordered, names: &[String]) -> Result<Ordered, String> {
+    let mut is_wanted = vec![names.is_empty(); ordered.len()];
+    for place in asked_for(&ordered, names)? {
+        (is_wanted[place], ordered[place].0.is_asked_for) = (true, true);
     }
     // Every dependency comes before the tasks that need it.
     for (place, (_, needs)) in ordered.iter().enumerate().rev() {
@@ -144,8 +155,25 @@ pub(super) fn only(ordered: Ordered, names: &[String]) -> Result<Ordered, String
     }
     for (place, (task, needs)) in ordered.iter().enumerate() {
         let follows = needs.is_empty() || needs.iter().any(|need| is_wanted[*need]);
-        is_wanted[place] |= task.is_always && follows;
+        is_wanted[place] = !task.is_group && (is_wanted[place] || (task.is_always && follows));
     }
+    Ok(keep(ordered, &is_wanted))
+}
+
+/// The places of the tasks with `names`, and of the members of those without a command.
+fn asked_for(ordered: &Ordered, names: &[String]) -> Result<Vec<usize>, String> {
+    let (named, mut asked) = (places(ordered.iter().map(|(task, _)| task)), Vec::new());
+    for name in names {
+        let places = named.get(name.as_str()).ok_or_else(|| {
+            format!("there is no task `{name}`; {}", suggest(name, named.keys().copied()))
+        })?;
+        let groups = places.iter().map(|place| &ordered[*place]).filter(|(task, _)| task.is_group);
+        asked.extend(places.iter().chain(groups.flat_map(|(_, members)| members)));
+    }
+    Ok(asked)
+}
+
+fn keep(ordered: Ordered, is_wanted: &[bool]) -> Ordered {
     let places = is_wanted.iter().scan(0, |next, is_wanted| {
         let place = *next;
         *next += usize::from(*is_wanted);
@@ -156,5 +184,5 @@ pub(super) fn only(ordered: Ordered, names: &[String]) -> Result<Ordered, String
     let moved = |needs: Vec<usize>| {
         needs.into_iter().filter(|need| is_wanted[*need]).map(|need| places[need]).collect()
     };
-    Ok(kept.map(|(_, (task, needs))| (task, moved(needs))).collect())
+    kept.map(|(_, (task, needs))| (task, moved(needs))).collect()
 }

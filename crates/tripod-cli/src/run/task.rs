@@ -6,12 +6,12 @@ use serde_json::Value;
 
 use super::command::{Command, export};
 use super::file::{Entry, Field, Problem};
-use super::preamble::{self, Preamble};
+use super::preamble::Preamble;
 use super::ready::Ready;
 use super::reference::ExpandError;
 use super::value::{self, FieldError, Pairs, switch, text, texts};
 use super::vars::Scope;
-use super::{matrix, suggest};
+use super::{hint, matrix};
 use crate::ledger::{self, Request, Uses};
 use crate::map::{
     CommandOptions, FileSet, Files, NamedTask, Readiness, Recipe, Role, Service, Shell, Tracking,
@@ -36,7 +36,11 @@ const FIELDS: &[&str] = &[
     "ready",
     "always",
     "may_fail",
+    "description",
 ];
+
+/// The fields that mean something without a command.
+const GROUP_FIELDS: [&str; 4] = ["after", "always", "description", "matrix"];
 
 /// What all tasks of a run have in common.
 #[derive(Debug, Clone, Copy)]
@@ -59,6 +63,11 @@ pub(super) struct Task {
     pub(super) after: Vec<String>,
     pub(super) after_line: usize,
     pub(super) options: CommandOptions,
+    pub(super) description: String,
+    /// Whether it has no command, and so only stands for its dependencies.
+    pub(super) is_group: bool,
+    /// Whether the command line names it, or a group that it is in.
+    pub(super) is_asked_for: bool,
     pub(super) is_service: bool,
     pub(super) is_always: bool,
     pub(super) may_fail: bool,
@@ -98,6 +107,9 @@ impl Task {
             after: Vec::new(),
             after_line: *line,
             options: context.options,
+            description: String::new(),
+            is_group: !fields.iter().any(|field| field.name == "command"),
+            is_asked_for: false,
             is_service: false,
             is_always: false,
             may_fail: false,
@@ -114,8 +126,10 @@ impl Task {
         if name.is_empty() || task.name.contains(char::is_control) {
             refuse(format!("invalid task name {:?}; use one line of text", task.name));
         }
-        if !fields.iter().any(|field| field.name == "command") {
-            refuse(format!("task `{name}` has no command; add command = \"...\""));
+        let needs_command = |name: &&str| FIELDS.contains(name) && !GROUP_FIELDS.contains(name);
+        let mut names = fields.iter().map(|field| field.name.as_str());
+        if let Some(field) = names.find(needs_command).filter(|_| task.is_group) {
+            refuse(format!("task `{name}` has no command, but `{field}`; add command = \"...\""));
         }
         problems.extend(task.set_all(entry, scope, context));
         if task.is_service && !fields.iter().any(|field| field.name == "use") {
@@ -171,6 +185,7 @@ impl Task {
         let stops_on_error = context.preamble.stops_on_error;
         match field.name.as_str() {
             "matrix" => {}
+            "description" => self.description = text(&field.value)?,
             "env" => self.env = scope.fill_env(value::variables(&field.value)?)?,
             "command" => self.command = Command::read(&field.value, scope, stops_on_error)?,
             "ready" => self.ready = Some(Ready::read(&field.value, scope, stops_on_error)?),
@@ -180,7 +195,7 @@ impl Task {
             name if FIELDS.contains(&name) => {
                 self.set_plain(name, &scope.fill(&field.value)?, context)?
             }
-            name => return Err(unknown_field(name).into()),
+            name => return Err(hint::unknown_field(name, FIELDS).into()),
         }
         Ok(())
     }
@@ -211,13 +226,7 @@ impl Task {
         Ok(())
     }
 
-    /// Whether one of `names` stands for it.
-    pub(super) fn is_among(&self, names: &[String]) -> bool {
-        self.family.iter().chain([&self.name]).any(|name| names.contains(name))
-    }
-
-    /// `only` are the names of `--only`.
-    pub(super) fn role(&self, only: &[String]) -> Role {
+    pub(super) fn role(&self) -> Role {
         let readiness = match &self.ready {
             _ if self.is_always => return Role::Always,
             _ if !self.is_service => return Role::Ordinary,
@@ -227,7 +236,7 @@ impl Task {
             }
             Some(Ready::Other(readiness)) => readiness.clone(),
         };
-        Role::Service(Service { readiness, is_asked_for: self.is_among(only) })
+        Role::Service(Service { readiness, is_asked_for: self.is_asked_for })
     }
 
     fn has_files(&self) -> bool {
@@ -284,13 +293,6 @@ impl Task {
     fn script_with(&self, export: impl Fn(&str, &str) -> String) -> OsString {
         let exports: String = self.env.iter().map(|(name, value)| export(name, value)).collect();
         self.command.script(self.directory.as_deref(), &exports).into()
-    }
-}
-
-fn unknown_field(name: &str) -> String {
-    match preamble::KEYS.contains(&name) {
-        true => "it is for the whole file; move it above the first task".to_owned(),
-        false => format!("unknown field; {}", suggest(name, FIELDS.iter().copied())),
     }
 }
 

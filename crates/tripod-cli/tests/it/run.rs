@@ -6,6 +6,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use crate::harness::{Bench, Ears, records, run_on, send, stderr, stdout, wait, within_deadline};
 
+mod by_name;
 mod endings;
 mod fingerprints;
 mod names;
