@@ -1,6 +1,6 @@
 //! Checks and records the files of tasks on other threads, a few tasks at a time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +23,8 @@ const NO_PANIC: &str = "hashing does not panic, and the runtime ends after it";
 /// The jobs of which it is not yet known whether they are up to date.
 pub(crate) struct Checks {
     jobs: BTreeMap<u64, Job>,
+    /// Those of them that wait for another run.
+    locked: HashSet<u64>,
     /// One for each thread. They are given in the order in which jobs were added.
     permits: Arc<Semaphore>,
     verdicts: FuturesUnordered<BoxFuture<'static, (u64, Verdict)>>,
@@ -42,6 +44,7 @@ impl Checks {
         let (abandon, is_abandoned) = watch::channel(false);
         Self {
             jobs: BTreeMap::new(),
+            locked: HashSet::new(),
             permits: Arc::new(Semaphore::new(running_max.get().min(Semaphore::MAX_PERMITS))),
             verdicts: FuturesUnordered::new(),
             recorder: Recorder { stderr, is_abandoned },
@@ -51,6 +54,12 @@ impl Checks {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.jobs.is_empty()
+    }
+
+    /// Whether a verdict will come without the help of another run. Two runs that each held back
+    /// their tasks for those of the other would wait for ever.
+    pub(crate) fn is_comparing(&self) -> bool {
+        self.jobs.len() > self.locked.len()
     }
 
     pub(crate) fn add(&mut self, job: Job, task: Tracked) {
@@ -66,6 +75,7 @@ impl Checks {
         let (number, has_succeeded) = (job.number, job.finished.is_some());
         let permits = Arc::clone(&self.permits);
         self.jobs.insert(number, job);
+        self.locked.insert(number);
         self.verdicts.push(Box::pin(async move {
             loop {
                 tokio::time::sleep(LOCK_PAUSE).await;
@@ -80,12 +90,14 @@ impl Checks {
     /// Waits for the next verdict; `None` if no job is being checked. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Option<(Job, Verdict)> {
         let (number, verdict) = self.verdicts.next().await?;
+        self.locked.remove(&number);
         Some((self.jobs.remove(&number)?, verdict))
     }
 
     /// Gives all jobs back without waiting for their verdicts.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = Job> {
         self.verdicts.clear();
+        self.locked.clear();
         std::mem::take(&mut self.jobs).into_values()
     }
 

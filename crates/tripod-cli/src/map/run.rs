@@ -494,7 +494,7 @@ impl Run {
     /// Whether the single job stays free for a task that may be earlier than the next one: its files
     /// are being compared, or its service is getting ready.
     fn awaits_order(&self) -> bool {
-        self.limits.is_one_by_one() && !(self.checks.is_empty() && self.probes.is_empty())
+        self.limits.is_one_by_one() && (self.checks.is_comparing() || !self.probes.is_empty())
     }
 
     fn on_ended(&mut self, ended: Ended) {

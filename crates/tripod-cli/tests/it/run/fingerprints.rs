@@ -236,7 +236,7 @@ fn a_second_run_waits_for_a_task_of_the_first_and_then_skips_it() {
     let first = start(&bench, SLOW, &["--only", "slow"]);
     Ears::open(&fifo).until_all_are_gone();
     let [mut second, mut third] = ["slow", "other"].map(|name| {
-        let mut child = start(&bench, SLOW, &["--only", "slow", name]);
+        let mut child = start(&bench, SLOW, &["-j1", "--only", "slow", name]);
         await_message(&mut child, "slow waits for another run in this directory");
         child
     });
