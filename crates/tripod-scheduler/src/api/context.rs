@@ -207,6 +207,32 @@ impl TaskContext {
         })
     }
 
+    /// Lets this attempt time out after `timeout` from now, for a task that first waits for something that should not
+    /// count.
+    ///
+    /// For a task without a [`timeout`](Task::timeout) of its own. Each call replaces the one before. The
+    /// [total timeout](Task::total_timeout) still applies, and a task that was told to stop keeps its grace. Takes the
+    /// scheduler's lock.
+    ///
+    /// # Examples
+    /// ```
+    /// # use std::time::Duration;
+    /// # use tripod_scheduler::{Task, TaskError, TaskScheduler};
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let scheduler = TaskScheduler::builder().build()?;
+    /// let task = Task::with_context(|context| async move {
+    ///     context.set_timeout(Duration::from_millis(5));
+    ///     std::future::pending::<()>().await;
+    /// });
+    /// assert!(matches!(scheduler.submit(task)?.await, Err(TaskError::TimedOut { .. })));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn set_timeout(&self, timeout: Duration) {
+        self.shared().set_timeout(self.id(), timeout);
+    }
+
     /// Returns the memory that was reserved for the task, or `None` if it asked for none.
     ///
     /// A task that needs more can grow its reservation. All of it is released when the attempt has ended, even if a

@@ -653,6 +653,12 @@ impl Shared {
         self.state().queue.remove_await(awaited);
     }
 
+    /// Lets a running task time out after `timeout`.
+    pub(crate) fn set_timeout(&self, id: TaskId, timeout: Duration) {
+        let due_ns = Clock::add(self.clock.now_ns(), timeout);
+        self.change(|state, _| state.queue.set_timeout(id, due_ns));
+    }
+
     /// Starts the timeout of a task.
     #[cold]
     pub(crate) fn limit_run(&self, id: TaskId, due_ns: u64) {

@@ -248,6 +248,13 @@ impl<P: Copy> Queue<P> {
         }
     }
 
+    /// Replaces the timeout of a running task. One that was told to stop keeps its grace.
+    pub(crate) fn set_timeout(&mut self, id: TaskId, due_ns: u64) {
+        if self.slots.find(id).is_some_and(|slot| self.slots[slot].state == State::Running) {
+            self.limit_run(id, due_ns);
+        }
+    }
+
     /// Returns when a task must have ended.
     pub(super) fn end_ns(&self, slot: u32) -> u64 {
         self.slots[slot].cold.as_deref().map_or(NEVER, |cold| cold.end_ns)

@@ -267,3 +267,19 @@ async fn what_a_timed_out_task_held_is_back_before_the_next_one_starts() {
     let next = scheduler.submit(next.memory_bytes(10)).unwrap();
     assert_eq!(soon(next).await, Ok((true, 10, 1)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_that_a_task_sets_counts_from_then_and_does_not_prolong_its_grace() {
+    let scheduler = scheduler(1);
+    let task = Task::with_context(|context| async move {
+        tokio::time::sleep(10 * SECOND).await;
+        context.set_timeout(2 * SECOND);
+        context.cancelled().await;
+        context.set_timeout(100 * SECOND);
+        std::future::pending::<()>().await;
+    });
+    let submitted = Instant::now();
+    let result = scheduler.submit(task.cancel_grace(3 * SECOND)).unwrap().await;
+    assert_eq!(result, Err(TaskError::TimedOut { timeout: None }));
+    assert_eq!((submitted.elapsed().as_secs(), scheduler.stats().timed_out), (15, 1));
+}
