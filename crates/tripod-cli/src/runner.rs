@@ -283,10 +283,15 @@ impl Runner {
         let (priority, wish) = (spec.priority, need.wish(&spec, self.limits));
         let grace = STOP_GRACE + spec.cancel_grace.unwrap_or_default();
         let environment = Arc::clone(&self.environment);
+        let scheduler = self.tripod.scheduler().clone();
         let slot = Arc::new(Mutex::new(None));
         let result_slot = Arc::clone(&slot);
         let task = Task::with_context(move |context| async move {
             let finished = run_in_turn(&environment, spec, wish, output, on_start, &context).await;
+            if finished.is_none() {
+                // Or the metrics would count a command that never started as a success.
+                scheduler.cancel(context.id());
+            }
             *result_slot.lock().unwrap_or_else(PoisonError::into_inner) = finished;
         })
         .kind(if need.is_service { "service" } else { self.name })

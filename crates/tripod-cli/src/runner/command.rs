@@ -277,6 +277,9 @@ pub(crate) async fn run<O: Output>(
 ) -> Finished<O> {
     let mut finished = Finished::without_a_run(output, Outcome::Killed);
     let clock = Instant::now();
+    if let Some(timeout) = spec.timeout {
+        context.set_timeout(timeout);
+    }
     finished.outcome = match start(environment, &spec, context).await {
         Ok(started) => follow(&environment.reaper, started, &spec, context, &mut finished).await,
         Err(error) if is_shortage(&error) => Outcome::Starved(describe_start_error(&spec, &error)),
@@ -481,16 +484,9 @@ async fn wait_or_stop(
 ) -> (Option<Exit>, Option<StopReason>) {
     let pid = child.pid;
     let exit = &mut child.exit;
-    let timed_out = async {
-        match spec.timeout {
-            Some(timeout) => tokio::time::sleep(timeout).await,
-            None => std::future::pending().await,
-        }
-    };
     let reason = tokio::select! {
         exit = &mut *exit => return (exit.ok(), None),
         () = context.cancelled() => context.stop_reason(),
-        () = timed_out => Some(StopReason::TimedOut),
     };
     let grace = match reason {
         Some(StopReason::TimedOut) => Some(spec.cancel_grace.unwrap_or(TERMINATE_GRACE)),

@@ -315,3 +315,27 @@ fn prometheus_with_native_histograms_scrapes_protobuf() {
     }
     run.end();
 }
+
+#[test]
+fn the_scheduler_counts_a_command_that_times_out() {
+    let bench = Bench::new();
+    let fifo = bench.fifo();
+    let tasks = "[task.a]\ncommand = 'sleep 1000'\ntimeout = '10ms'\n\
+        [task.b]\ncommand = 'echo up > fifo; exec sleep 1000'\n";
+    std::fs::write(bench.path().join("tasks.toml"), tasks).unwrap();
+    let mut run = bench.tripod("run");
+    run.args(["-j1", "--metrics-addr", "127.0.0.1:0", "tasks.toml"]).stderr(Stdio::piped());
+    let mut child = run.spawn().unwrap();
+    let (mut said, mut line) = (BufReader::new(child.stderr.take().unwrap()), String::new());
+    said.read_line(&mut line).unwrap();
+    crate::harness::Ears::open(&fifo).lines(1);
+    let (_, page) = get(line.split('/').nth(2).unwrap(), "/metrics", "text/plain");
+    crate::harness::send("-TERM", child.id());
+    crate::harness::wait(child);
+    let page = String::from_utf8(page).unwrap();
+    let is_counted = |line: &&str| {
+        line.starts_with("tripod_scheduler_tasks_finished_total") && !line.ends_with(" 0")
+    };
+    let counted: Vec<_> = page.lines().filter(is_counted).collect();
+    assert!(matches!(counted[..], [line] if line.contains("\"timed_out\"")), "{counted:?}");
+}
