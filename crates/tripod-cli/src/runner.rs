@@ -38,6 +38,7 @@ pub(crate) mod command;
 pub(crate) mod eta;
 pub(crate) mod gate;
 pub(crate) mod learning;
+mod leftovers;
 pub(crate) mod monitor;
 mod need;
 mod sharing;
@@ -209,6 +210,7 @@ impl Runner {
             slots,
             gate,
             sharing: Sharing::new(ledger),
+            leftovers: leftovers::Notes::default(),
         };
         let room_max = limits.jobs.get().saturating_add(queued_max);
         let available_bytes = machine::available_memory_bytes().unwrap_or(0);
@@ -434,9 +436,12 @@ impl Runner {
         self.throttle.shortage().filter(|_| self.throttle.delay().is_zero())
     }
 
-    /// What the user should know of other members of the ledger, since the last call.
+    /// What the user should know of other members of the ledger, and of processes that commands have left behind,
+    /// since the last call.
     pub(crate) fn take_news(&self) -> Vec<String> {
-        self.environment.sharing.take_news()
+        let Environment { sharing, leftovers, monitor, .. } = &*self.environment;
+        monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped(name));
+        [sharing.take_news(), leftovers.take()].concat()
     }
 
     /// Starts no more commands, and ends the existing ones according to `drain`.

@@ -101,20 +101,37 @@ impl Reaper {
     /// `on_start` receives the process ID at once, on that thread, because the caller may be
     /// delayed when all processors are in use.
     ///
-    /// When the child ends, the rest of its process group is stopped, unless it is
-    /// [spared](Self::spare_group).
+    /// When the child ends, the rest of its process group is stopped.
     ///
     /// # Errors
     /// If the program cannot be started: an argument list that is too long, no processes left.
     pub(crate) async fn spawn(
         &self,
+        command: Command,
+        on_start: impl FnOnce(i32) + Send + 'static,
+    ) -> io::Result<Child> {
+        self.spawn_with(command, false, on_start).await
+    }
+
+    /// Like [`spawn`](Self::spawn), but the caller stops the rest of the process group.
+    pub(crate) async fn spawn_sparing_group(
+        &self,
+        command: Command,
+        on_start: impl FnOnce(i32) + Send + 'static,
+    ) -> io::Result<Child> {
+        self.spawn_with(command, true, on_start).await
+    }
+
+    async fn spawn_with(
+        &self,
         mut command: Command,
+        spares_group: bool,
         on_start: impl FnOnce(i32) + Send + 'static,
     ) -> io::Result<Child> {
         let shared = Arc::clone(&self.shared);
         let start = shared.lock().begin();
         let started = tokio::task::spawn_blocking(move || {
-            let child = shared.finish(start, command.spawn())?;
+            let child = shared.finish(start, spares_group, command.spawn())?;
             on_start(child.pid);
             Ok(child)
         });
@@ -124,13 +141,6 @@ impl Reaper {
     /// Suspends the whole run when the user suspends a child, which has the terminal.
     pub(crate) fn stop_with_children(&self) {
         self.shared.stops_with_children.store(true, Ordering::Relaxed);
-    }
-
-    /// Does not kill the process group of `pid` when `pid` ends; the caller must do that.
-    pub(crate) fn spare_group(&self, pid: i32) {
-        if let Some(known) = self.shared.lock().known.get_mut(&pid) {
-            known.spares_group = true;
-        }
     }
 }
 
@@ -153,7 +163,12 @@ impl Shared {
     }
 
     /// Registers the child that start number `start` has created.
-    fn finish(&self, start: u64, spawned: io::Result<process::Child>) -> io::Result<Child> {
+    fn finish(
+        &self,
+        start: u64,
+        spares_group: bool,
+        spawned: io::Result<process::Child>,
+    ) -> io::Result<Child> {
         let mut children = self.lock();
         children.starting.remove(&start);
         let child = spawned.map(|child| {
@@ -161,7 +176,7 @@ impl Shared {
             let (sender, exit) = oneshot::channel();
             children
                 .known
-                .insert(pid, Known { exit: sender, spares_group: false, wanted_terminal: false });
+                .insert(pid, Known { exit: sender, spares_group, wanted_terminal: false });
             Child { pid, exit }
         });
         self.settled.notify_one();

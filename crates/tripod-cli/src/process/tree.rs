@@ -21,6 +21,8 @@ pub(crate) struct Stat {
     pub(crate) is_zombie: bool,
     /// Whether it is stopped by a signal such as SIGSTOP.
     is_stopped: bool,
+    /// Whether it runs, or waits for a processor or a disk.
+    is_busy: bool,
     /// The processor time of the process and of the children that it has reaped.
     ticks: u64,
     threads: u64,
@@ -37,6 +39,8 @@ pub(crate) struct TreeUsage {
     pub(crate) pids: Vec<i32>,
     /// Whether any of them is stopped by a signal.
     pub(crate) has_stopped: bool,
+    /// Whether any of them runs, or waits for a processor or a disk.
+    pub(crate) has_busy: bool,
     ticks: u64,
 }
 
@@ -78,6 +82,7 @@ impl TreeUsage {
             let Some(stat) = read_stat(pid)? else { continue };
             self.rss_bytes += stat.rss_pages * page_bytes();
             self.has_stopped |= stat.is_stopped;
+            self.has_busy |= stat.is_busy;
             self.ticks += stat.ticks;
             self.pids.push(pid);
             append_children(pid, stat.threads, &mut unvisited)?;
@@ -126,6 +131,25 @@ pub(crate) fn own_children() -> io::Result<Vec<i32>> {
         }
     }
     Ok(alive)
+}
+
+/// Whether this process may have adopted an orphan. The kernel gives those to the first thread, so this reads one file.
+pub(crate) fn may_have_adopted() -> bool {
+    let (pid, mut children) = (own_pid(), Vec::new());
+    append_children_of_thread(pid, &pid.to_string(), &mut children).is_err() || !children.is_empty()
+}
+
+/// Whether `pid` ignores SIGINT, as a process does that a script has started with `&`.
+pub(crate) fn ignores_interrupt(pid: i32) -> bool {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (libc::SIGINT - 1)) != 0)
+}
+
+/// The name of the program that `pid` runs.
+pub(crate) fn name(pid: i32) -> Option<String> {
+    Some(fs::read_to_string(format!("/proc/{pid}/comm")).ok()?.trim_end().to_owned())
 }
 
 /// Kills everything below this process with SIGKILL, and returns the number of processes.
@@ -316,7 +340,8 @@ fn parse_stat(line: &[u8]) -> Option<Stat> {
     let threads = fields.nth(2)?.parse().ok()?;
     let rss_pages = fields.nth(3)?.parse().unwrap_or(0);
     let (is_zombie, is_stopped) = (matches!(state, "Z" | "X"), state == "T");
-    Some(Stat { parent, is_zombie, is_stopped, ticks, threads, rss_pages })
+    let is_busy = matches!(state, "R" | "D");
+    Some(Stat { parent, is_zombie, is_stopped, is_busy, ticks, threads, rss_pages })
 }
 
 fn read_pss(pid: i32) -> io::Result<Option<u64>> {
@@ -339,10 +364,18 @@ mod tests {
         let line =
             b"42 (a) b ) R (x) S 7 42 42 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 3 0 99 1000 555 18";
         let stat = parse_stat(line).expect("a good line");
-        let (is_zombie, is_stopped) = (false, false);
+        let (is_zombie, is_stopped, is_busy) = (false, false, false);
         assert_eq!(
             stat,
-            Stat { parent: 7, is_zombie, is_stopped, ticks: 26, threads: 3, rss_pages: 555 }
+            Stat {
+                parent: 7,
+                is_zombie,
+                is_stopped,
+                is_busy,
+                ticks: 26,
+                threads: 3,
+                rss_pages: 555
+            }
         );
         let stopped = String::from_utf8_lossy(line).replace(" S ", " T ");
         assert!(parse_stat(stopped.as_bytes()).expect("a good line").is_stopped);

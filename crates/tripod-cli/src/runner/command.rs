@@ -19,14 +19,15 @@ use tripod::{MemoryManager, Priority, StopReason, TaskContext};
 
 use super::STOP_GRACE;
 use super::gate::Gate;
+use super::leftovers::{self, Notes};
 use super::monitor::{MARKER, MemoryMonitor, MonitorHandle, Subject, own_marker};
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
 use crate::ledger::Uses;
 use crate::process::cgroup::{CgroupRoot, CommandGroup};
-use crate::process::is_shortage;
 use crate::process::reaper::{Child, Exit, ExitStatus, Reaper};
 use crate::process::terminal::Terminal;
+use crate::process::{is_shortage, tree};
 use crate::units::{Elapsed, Size};
 
 /// The variable with the number of the [slot](super::slots) of a command, as GNU parallel has it.
@@ -80,6 +81,7 @@ pub(crate) struct Environment {
     pub(crate) slots: Slots,
     pub(crate) gate: Arc<Gate>,
     pub(crate) sharing: Sharing,
+    pub(crate) leftovers: Notes,
 }
 
 /// A command to run.
@@ -110,6 +112,13 @@ pub(crate) struct Spec {
     pub(crate) timeout: Option<Duration>,
     /// The time between SIGTERM and SIGKILL if the command is cancelled; `None` to kill it at once.
     pub(crate) cancel_grace: Option<Duration>,
+}
+
+impl Spec {
+    /// The time between SIGTERM and SIGKILL; `None` to kill the command at once.
+    fn grace(&self, reason: StopReason) -> Option<Duration> {
+        self.cancel_grace.or((reason == StopReason::TimedOut).then_some(TERMINATE_GRACE))
+    }
 }
 
 /// The program of a command.
@@ -281,7 +290,7 @@ pub(crate) async fn run<O: Output>(
         context.set_timeout(timeout);
     }
     finished.outcome = match start(environment, &spec, context).await {
-        Ok(started) => follow(&environment.reaper, started, &spec, context, &mut finished).await,
+        Ok(started) => follow(&environment.leftovers, started, &spec, context, &mut finished).await,
         Err(error) if is_shortage(&error) => Outcome::Starved(describe_start_error(&spec, &error)),
         Err(error) => Outcome::Error(describe_start_error(&spec, &error)),
     };
@@ -339,7 +348,7 @@ async fn start(
     let subject = Subject { number, marker, context, group: group.clone() };
     let watching = environment.monitor.add(subject);
     let turn = environment.gate.start().await;
-    let child = environment.reaper.spawn(command, watching.on_start()).await?;
+    let child = environment.reaper.spawn_sparing_group(command, watching.on_start()).await?;
     drop(turn);
     Ok(Started { child, watching, group, out, err, slot })
 }
@@ -376,7 +385,7 @@ fn describe_start_error(spec: &Spec, error: &io::Error) -> String {
 
 /// Collects the output of `started` until all its processes have ended.
 async fn follow<O: Output>(
-    reaper: &Reaper,
+    notes: &Notes,
     started: Started,
     spec: &Spec,
     context: &TaskContext,
@@ -384,47 +393,43 @@ async fn follow<O: Output>(
 ) -> Outcome {
     let Started { mut child, watching, group, out, err, slot: _slot } = started;
     let mut output_error = None;
-    let (exit, reason) = {
-        let output = &mut finished.output;
-        let mut collected = pin!(collect(out, err, output, &mut output_error));
-        let mut ended = pin!(wait_or_stop(reaper, &mut child, &watching, spec, context));
-        let mut output_open = true;
-        let (exit, reason) = loop {
-            tokio::select! {
-                () = &mut collected, if output_open => output_open = false,
-                end = &mut ended => break end,
+    let end = {
+        let mut collected = pin!(collect(out, err, &mut finished.output, &mut output_error));
+        let mut ended = pin!(async {
+            let mut end = wait_or_stop(&mut child, &watching, spec, context).await?;
+            finish_leftovers(&mut end, child.pid, &watching, notes, spec, context).await;
+            watching.exited();
+            if end.has_leftovers {
+                watching.stop_leftovers();
             }
-        };
-        let Some(exit) = exit else {
-            let problem = if reason.is_some() {
-                "it could not be stopped"
-            } else {
-                "lost track of the process"
-            };
-            return Outcome::Error(problem.to_owned());
-        };
-        watching.exited();
-        if exit.leaves_group || output_open {
-            watching.stop_leftovers();
+            if end.exit.leaves_group {
+                until_group_is_gone(child.pid).await;
+            }
+            if let Some(group) = &group {
+                until_empty(group).await;
+            }
+            Ok::<_, &str>(end)
+        });
+        tokio::select! {
+            () = &mut collected => ended.await,
+            end = &mut ended => {
+                // Completes as soon as the last process that holds the pipe has ended.
+                let _ = tokio::time::timeout(OUTPUT_GRACE, collected).await;
+                end
+            }
         }
-        if let Some(group) = &group {
-            until_empty(group).await;
-        }
-        if output_open {
-            // Completes as soon as the last process that holds the pipe has ended.
-            let _ = tokio::time::timeout(OUTPUT_GRACE, collected).await;
-        }
-        (exit, reason)
     };
-    if exit.leaves_group {
-        until_group_is_gone(child.pid).await;
-    }
+    let End { exit, reason, problem, is_cut, .. } = match end {
+        Ok(end) => end,
+        Err(problem) => return Outcome::Error(problem.to_owned()),
+    };
     finished.user_time = exit.user_time;
     finished.system_time = exit.system_time;
     finished.memory_peak_bytes = peak_bytes(&exit, &watching);
     finished.memory_reserved_bytes = context.memory().map_or(0, |reservation| reservation.bytes());
     // A command that has just ended by itself is not rerun.
-    let was_stopped = watching.was_stopped() && exit.status == ExitStatus::Signal(libc::SIGKILL);
+    let was_stopped =
+        watching.was_stopped() && (is_cut || exit.status == ExitStatus::Signal(libc::SIGKILL));
     watching.end();
     if let Some(terminal) = &spec.terminal {
         terminal.take_back();
@@ -438,8 +443,52 @@ async fn follow<O: Output>(
         (None, Some(StopReason::TimedOut)) => Outcome::TimedOut,
         (None, Some(_)) => Outcome::Killed,
         (None, None) if was_stopped => Outcome::OutOfMemory,
-        (None, None) => Outcome::Exited(exit.status),
+        (None, None) => problem.map_or(Outcome::Exited(exit.status), Outcome::Error),
     }
+}
+
+/// How the processes of a command have ended.
+struct End {
+    /// That of its first process.
+    exit: Exit,
+    /// Why it was stopped, if it was.
+    reason: Option<StopReason>,
+    has_leftovers: bool,
+    /// Whether it was killed for memory when only leftovers ran.
+    is_cut: bool,
+    /// Why its result may be incomplete.
+    problem: Option<String>,
+}
+
+impl End {
+    fn of(exit: Exit, reason: Option<StopReason>) -> Self {
+        let has_leftovers = exit.leaves_group || tree::may_have_adopted();
+        Self { exit, reason, has_leftovers, is_cut: false, problem: None }
+    }
+}
+
+/// Lets the processes finish that a command has left behind when it ended by itself.
+async fn finish_leftovers(
+    end: &mut End,
+    pid: i32,
+    watching: &MonitorHandle,
+    notes: &Notes,
+    spec: &Spec,
+    context: &TaskContext,
+) {
+    if !end.has_leftovers || end.reason.is_some() || end.exit.wanted_terminal {
+        return;
+    }
+    let had_work = !watching.leftovers(pid).is_empty();
+    tokio::select! {
+        biased;
+        result = leftovers::finish(pid, watching, notes) => end.problem = result.err(),
+        () = context.cancelled() => end.reason = context.stop_reason(),
+    }
+    if let Some(grace) = end.reason.and_then(|reason| spec.grace(reason)) {
+        let _ = tokio::time::timeout(grace, leftovers::terminate(pid, watching)).await;
+    }
+    end.is_cut = had_work && watching.was_stopped();
 }
 
 /// Waits until the process group of a reaped command has released its memory.
@@ -475,52 +524,50 @@ fn peak_bytes(exit: &Exit, watching: &MonitorHandle) -> Option<u64> {
 
 /// Waits for the child to end. Stops it if the task is cancelled or times out, gracefully if there
 /// is time for that.
+///
+/// # Errors
+/// A phrase, if its end is unknown.
 async fn wait_or_stop(
-    reaper: &Reaper,
     child: &mut Child,
     watching: &MonitorHandle,
     spec: &Spec,
     context: &TaskContext,
-) -> (Option<Exit>, Option<StopReason>) {
+) -> Result<End, &'static str> {
     let pid = child.pid;
     let exit = &mut child.exit;
     let reason = tokio::select! {
-        exit = &mut *exit => return (exit.ok(), None),
+        exit = &mut *exit => return exit.map(|exit| End::of(exit, None)).map_err(|_| "lost track of the process"),
         () = context.cancelled() => context.stop_reason(),
     };
-    let grace = match reason {
-        Some(StopReason::TimedOut) => Some(spec.cancel_grace.unwrap_or(TERMINATE_GRACE)),
-        _ => spec.cancel_grace,
-    };
-    if let Some(grace) = grace {
+    if let Some(grace) = reason.and_then(|reason| spec.grace(reason)) {
         let mut ended = None;
-        let terminated = terminate(reaper, pid, exit, watching, &mut ended);
+        let terminated = terminate(pid, exit, watching, &mut ended);
         let _ = tokio::time::timeout(grace, terminated).await;
-        if ended.is_some() {
+        if let Some(exit) = ended {
             // The caller kills the rest of its process group.
-            return (ended, reason);
+            return Ok(End::of(exit, reason));
         }
     }
     let given_up = Instant::now() + STOP_GRACE;
     while Instant::now() < given_up {
         watching.signal(Signal::KILL);
-        if let Ok(exit) = tokio::time::timeout(KILL_AGAIN_AFTER, &mut *exit).await {
-            return (exit.ok(), reason);
+        match tokio::time::timeout(KILL_AGAIN_AFTER, &mut *exit).await {
+            Ok(Ok(exit)) => return Ok(End::of(exit, reason)),
+            Ok(Err(_)) => break,
+            Err(_) => {}
         }
     }
-    (None, reason)
+    Err("it could not be stopped")
 }
 
 /// Sends SIGTERM to the whole process tree, and waits until its process group has ended. A shell
 /// dies at once, but the programs that it runs may need to clean up.
 async fn terminate(
-    reaper: &Reaper,
     pid: i32,
     exit: &mut oneshot::Receiver<Exit>,
     watching: &MonitorHandle,
     ended: &mut Option<Exit>,
 ) {
-    reaper.spare_group(pid);
     watching.signal(Signal::TERM);
     // A paused process receives the signal only when it resumes.
     watching.signal(Signal::CONT);

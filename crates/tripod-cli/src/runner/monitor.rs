@@ -181,6 +181,11 @@ impl MemoryMonitor {
         self.lock().totals
     }
 
+    /// The name of a leftover that was killed since the last call, and whose command is unknown.
+    pub(super) fn take_killed_stray(&self) -> Option<String> {
+        self.lock().orphans.killed_stray.take()
+    }
+
     /// The running commands, the oldest first.
     pub(crate) fn running(&self) -> Vec<Running> {
         let running = |command: &MonitoredCommand| Running {
@@ -403,7 +408,20 @@ impl MonitorHandle {
         }
     }
 
-    /// Records that the process has ended and was reaped.
+    /// Records that the process `pid` was reaped, and returns the roots of the trees that it has left behind. They
+    /// count as the command until it has [`exited`](Self::exited).
+    pub(crate) fn leftovers(&self, pid: i32) -> Vec<i32> {
+        self.with(|command, _| command.phase = Phase::Finishing(pid));
+        self.stop_leftovers();
+        self.with(|command, orphans| orphans.of(command).collect()).unwrap_or_default()
+    }
+
+    /// Whether the command is paused for memory.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.with(|command, _| command.run_state.is_paused()).unwrap_or(false)
+    }
+
+    /// Records that the command has ended, so that its remaining processes are killed.
     pub(crate) fn exited(&self) {
         self.with(|command, _| command.phase = Phase::Ended);
     }

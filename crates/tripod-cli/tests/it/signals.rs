@@ -257,3 +257,48 @@ fn it_works_where_the_end_of_children_is_ignored() {
     };
     assert_eq!(wait(python).stdout, b"a\nb\n");
 }
+
+/// Runs `script` twice, and returns the exit code and what the run has said.
+fn with_leftovers(bench: &Bench, options: &[&str], script: &str) -> (Option<i32>, String) {
+    let output =
+        bench.run(&[options, &["-q", "--shell", "bash", script, ":::", "a", "b"]].concat(), b"");
+    (output.status.code(), stderr(&output))
+}
+
+#[test]
+fn a_reader_that_outlives_its_command_finishes_its_work() {
+    // It begins when the shell of the command is gone, and takes longer than a process without a pipe gets.
+    let late =
+        "late() { while kill -0 $$ 2>&-; do :; done; for i in {1..20000}; do :; done; cat; }";
+    for script in [
+        "echo data | tee >(late > {}) > /dev/null",
+        "echo data > >(cat > >(late > {}))",
+        "echo data | late > {} &",
+        "mkfifo {}.pipe; late < {}.pipe > {} & echo data > {}.pipe",
+        "exec > >(late > {}) 2>&1; echo data",
+    ] {
+        let bench = Bench::new();
+        let ended = with_leftovers(&bench, &[], &format!("{late}; {script}"));
+        assert_eq!(ended, (Some(0), String::new()), "{script}");
+        assert_eq!(std::fs::read(bench.path().join("b")).unwrap(), b"data\n", "{script}");
+    }
+}
+
+#[test]
+fn other_leftovers_are_stopped_and_that_is_said_once() {
+    for script in ["sleep 1000 &", "setsid sleep 1000 >&- 2>&- &", "sleep 1000 | sleep 1000 &"] {
+        let (code, said) = with_leftovers(&Bench::new(), &["-j2"], &format!(": {{}}; {script}"));
+        assert_eq!(
+            (code, said.matches("left in the background").count()),
+            (Some(0), 1),
+            "{script}: {said}"
+        );
+    }
+}
+
+#[test]
+fn the_wait_for_a_reader_ends_at_the_timeout() {
+    let (code, said) =
+        with_leftovers(&Bench::new(), &["--timeout", "0.2s"], "echo {} > >(sleep 1000)");
+    assert!(code == Some(1) && said.contains("timed out"), "{said}");
+}

@@ -55,6 +55,8 @@ impl Casualties {
 impl Run {
     /// Takes the end of an attempt, at once unless a signal has caused it.
     pub(super) fn on_result(&mut self, ended: Ended) {
+        // The run may be over before it looks for news again.
+        self.runner.take_news().iter().for_each(|news| self.stderr.line(format!("tripod: {news}")));
         let is_suspect = |outcome: &Outcome| {
             // The run has no signal to wait for if the command had the terminal.
             let is_ctrl_c = self.terminal.is_some() && outcome.is_interrupt();

@@ -48,6 +48,8 @@ pub(super) enum Phase {
     /// Its process may exist, but its ID is not known yet.
     Starting,
     Running(i32),
+    /// That process was reaped, and those that it left behind may finish their work.
+    Finishing(i32),
     /// The process was reaped; processes that it left behind may still be ending.
     Ended,
 }
@@ -115,7 +117,9 @@ impl MonitoredCommand {
         };
         self.usage.grown_bytes = used_bytes.saturating_sub(self.usage.used_bytes);
         let since = now.saturating_duration_since(std::mem::replace(&mut self.measured, now));
-        if matches!(self.phase, Phase::Running(_)) && !self.run_state.is_paused() {
+        if matches!(self.phase, Phase::Running(_) | Phase::Finishing(_))
+            && !self.run_state.is_paused()
+        {
             self.growth_rate.observe(self.usage.grown_bytes, since);
         }
         self.set_used(used_bytes);
@@ -275,7 +279,7 @@ impl MonitoredCommand {
         }
         let root = match self.phase {
             Phase::Running(pid) => tree::signal_child_tree(pid, signal),
-            Phase::Starting | Phase::Ended => Ok(()),
+            Phase::Starting | Phase::Finishing(_) | Phase::Ended => Ok(()),
         };
         orphans.of(self).map(|pid| tree::signal_child_tree(pid, signal)).fold(root, Result::and)
     }

@@ -2,13 +2,13 @@
 //!
 //! This process adopts orphans as a child subreaper. The variable [`MARKER`] in their environment
 //! names their command. An orphan without it (after `env -i`, or of a run within a command) may
-//! have been in the process tree of a command at an earlier scan. Otherwise it can only belong to a
+//! be in the process group of a command, or have been in its tree at an earlier scan. Otherwise it can only belong to a
 //! command that was started before that.
 
 use std::collections::HashMap;
 use std::time::Instant;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, getpgid};
 
 use super::monitored_command::{MonitoredCommand, Phase};
 use super::sample_interval::SAMPLE_INTERVAL_MAX;
@@ -22,6 +22,8 @@ pub(super) struct Orphans {
     /// The processes found in the trees of commands, with the markers of the commands.
     members: HashMap<i32, String>,
     scanned: Option<Instant>,
+    /// The name of a process that was killed and belonged to no command in particular.
+    pub(super) killed_stray: Option<String>,
 }
 
 /// The origin of an adopted process.
@@ -61,12 +63,15 @@ impl Orphans {
             if commands.iter().any(|command| command.phase == Phase::Running(pid)) {
                 continue;
             }
-            let origin = self.origin(pid, started);
+            let origin = self.origin(pid, commands, started);
             match belongs_to(&origin, commands) {
                 // It may be the main process of a command that is just starting.
                 Belongs::Starting => continue,
                 // Processes that this misses are found again as orphans.
-                Belongs::Nobody => drop(tree::signal_child_tree(pid, Signal::KILL)),
+                Belongs::Nobody => {
+                    self.note_if_stray(pid, &origin);
+                    let _ = tree::signal_child_tree(pid, Signal::KILL);
+                }
                 Belongs::Running => {}
             }
             known.insert(pid, origin);
@@ -92,7 +97,18 @@ impl Orphans {
         })
     }
 
-    fn origin(&mut self, pid: i32, started: u64) -> Origin {
+    fn note_if_stray(&mut self, pid: i32, origin: &Origin) {
+        let mut tree = tree::TreeUsage::default();
+        // A process that is ending by itself has lost its marker together with its memory.
+        if matches!(origin, Origin::UpTo(_))
+            && tree.add_child_tree(pid).is_ok()
+            && tree.rss_bytes > 0
+        {
+            self.killed_stray = tree::name(pid);
+        }
+    }
+
+    fn origin(&mut self, pid: i32, commands: &[MonitoredCommand], started: u64) -> Origin {
         let before = self.known.remove(&pid);
         if let Some(Origin::Marked(marker)) = before {
             return Origin::Marked(marker);
@@ -100,8 +116,16 @@ impl Orphans {
         // Asked again each time: in the middle of an exec the environment is empty.
         let marker = tree::environment_variable(pid, MARKER).filter(|marker| is_own(marker));
         let marker = marker.or_else(|| self.members.get(&pid).cloned());
+        let marker = marker.or_else(|| marker_of_group(pid, commands));
         marker.map(Origin::Marked).or(before).unwrap_or(Origin::UpTo(started))
     }
+}
+
+/// The marker of the command in whose process group `pid` is.
+fn marker_of_group(pid: i32, commands: &[MonitoredCommand]) -> Option<String> {
+    let group = getpgid(Pid::from_raw(pid)).ok()?.as_raw_pid();
+    let leads = |phase| phase == Phase::Running(group) || phase == Phase::Finishing(group);
+    commands.iter().find(|command| leads(command.phase)).map(|command| command.marker.clone())
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -119,7 +143,7 @@ fn belongs_to(origin: &Origin, commands: &[MonitoredCommand]) -> Belongs {
     let possible = || commands.iter().filter(comes_from).map(|command| command.phase);
     if possible().any(|phase| phase == Phase::Starting) {
         Belongs::Starting
-    } else if possible().any(|phase| matches!(phase, Phase::Running(_))) {
+    } else if possible().any(|phase| matches!(phase, Phase::Running(_) | Phase::Finishing(_))) {
         Belongs::Running
     } else {
         Belongs::Nobody

@@ -1,0 +1,61 @@
+//! The pipes that processes have open, named or not, as /proc shows them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+/// A pipe, by its device and inode.
+pub(crate) type Pipe = (u64, u64);
+
+/// The ends that some processes hold.
+#[derive(Debug, Default)]
+pub(crate) struct Ends {
+    pub(crate) read: BTreeMap<Pipe, ReadEnd>,
+    pub(crate) written: BTreeSet<Pipe>,
+}
+
+#[derive(Debug)]
+pub(crate) struct ReadEnd {
+    /// Its link in /proc.
+    path: PathBuf,
+    /// Whether it is the standard input of the first process, or has a name. A shell also opens pipes for a moment, as
+    /// for `$(...)`.
+    pub(crate) is_input: bool,
+}
+
+impl Ends {
+    /// Processes that have ended, or belong to another user, have none.
+    pub(crate) fn of(pids: &[i32]) -> Self {
+        let mut ends = Self::default();
+        for (index, pid) in pids.iter().enumerate() {
+            for entry in fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
+                ends.add(entry.path(), index == 0 && entry.file_name() == "0");
+            }
+        }
+        ends
+    }
+
+    fn add(&mut self, path: PathBuf, is_first_stdin: bool) -> Option<()> {
+        let file = fs::metadata(&path).ok().filter(|file| file.file_type().is_fifo())?;
+        let pipe = (file.dev(), file.ino());
+        // The permissions of the link say how the file was opened (proc_pid_fd(5)).
+        if fs::symlink_metadata(&path).ok()?.mode() & libc::S_IWUSR != 0 {
+            self.written.insert(pipe);
+        } else {
+            let is_input = is_first_stdin || fs::read_link(&path).ok()?.is_absolute();
+            self.read.entry(pipe).or_insert(ReadEnd { path, is_input }).is_input |= is_input;
+        }
+        Some(())
+    }
+}
+
+impl ReadEnd {
+    /// How much is in the pipe; 0 if that is unknown.
+    pub(crate) fn unread_bytes(&self) -> u64 {
+        let open = |path: &Path| {
+            File::options().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path)
+        };
+        open(&self.path).ok().and_then(|pipe| rustix::io::ioctl_fionread(pipe).ok()).unwrap_or(0)
+    }
+}

@@ -1,0 +1,227 @@
+//! The processes that a command leaves behind: which may finish their work, and when they are stopped.
+//!
+//! A shell does not wait for `>(xz > file)`, so a tree of processes that reads from a pipe gets time. A daemon that has
+//! only inherited a pipe looks the same, except that it does nothing; so the wait ends when nothing is done. It ends
+//! sooner for trees that write to such a pipe, because they may never stop: `tail -f log | grep x &`.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, getpid, getsid};
+
+use super::monitor::MonitorHandle;
+use crate::process::pipes::{Ends, Pipe};
+use crate::process::supervisor;
+use crate::process::tree::{self, TreeUsage};
+
+const LOOK_EVERY_MIN: Duration = Duration::from_millis(1);
+const LOOK_EVERY_MAX: Duration = Duration::from_millis(50);
+/// How long a busy process may take to open its pipe, or to end by itself.
+const SETTLE: Duration = Duration::from_millis(250);
+/// How long readers may be idle, and how long feeders may run.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How long feeders may be idle while their pipes are empty.
+const FEEDER_PATIENCE: Duration = Duration::from_secs(1);
+/// Processes are at work if they use 1 / this of a processor.
+const WORK_FRACTION: u32 = 10;
+
+/// The messages about leftovers: the first of each kind.
+#[derive(Debug, Default)]
+pub(crate) struct Notes(Mutex<(BTreeSet<&'static str>, Vec<String>)>);
+
+impl Notes {
+    pub(super) fn stopped(&self, name: &str) {
+        self.add("stopped", format!(
+            "stopped `{name}`, which a command left in the background; to let it finish, end the command with `wait`"
+        ));
+    }
+
+    fn waiting(&self, name: &str) {
+        self.add(
+            "waiting",
+            format!("waiting for `{name}`, which still reads from a pipe of an ended command"),
+        );
+    }
+
+    fn add(&self, kind: &'static str, text: String) {
+        let (told, news) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        news.extend(told.insert(kind).then_some(text));
+    }
+
+    pub(super) fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner).1)
+    }
+}
+
+/// A tree of processes that has lost its parent.
+struct Leftover {
+    root: i32,
+    usage: TreeUsage,
+    /// It reads only pipes that another tree of the command writes, or wrote.
+    ends: Ends,
+}
+
+impl Leftover {
+    fn of(root: i32, inherited: &Ends) -> Self {
+        let mut usage = TreeUsage::default();
+        // After a shortage the next look sees more, and until then it counts as ending.
+        if usage.add_child_tree(root).is_err() {
+            usage = TreeUsage::default();
+        }
+        let Ends { mut read, written } = Ends::of(&usage.pids);
+        read.retain(|pipe, _| !written.contains(pipe) && !inherited.read.contains_key(pipe));
+        Self { root, usage, ends: Ends { read, written } }
+    }
+
+    fn is_ending(&self) -> bool {
+        self.usage.rss_bytes == 0
+    }
+
+    fn is_daemon(&self) -> bool {
+        getsid(Pid::from_raw(self.root)).is_ok_and(|session| Ok(session) != getsid(None))
+    }
+
+    /// Whether it was started with `&`; `None` if all processes look like that.
+    fn is_detached(&self) -> Option<bool> {
+        (!supervisor::is_ignored(libc::SIGINT)).then(|| tree::ignores_interrupt(self.root))
+    }
+
+    fn name(&self) -> String {
+        // The root is often a shell that waits for the program.
+        self.usage.pids.iter().rev().find_map(|pid| tree::name(*pid)).unwrap_or_default()
+    }
+}
+
+/// What the looks so far have seen.
+#[derive(Debug, Default)]
+struct Watch {
+    /// The roots that have read their input from a pipe. They may close it before their work is done.
+    readers: BTreeSet<i32>,
+    stopped: BTreeSet<i32>,
+    waited: Duration,
+    /// The time without work, less the work since.
+    idle: Duration,
+    processor_time: Duration,
+    unread_bytes: u64,
+    /// A reader that was stopped although the command relies on it.
+    abandoned: Option<String>,
+}
+
+impl Watch {
+    fn is_reader(&self, leftover: &Leftover) -> bool {
+        self.readers.contains(&leftover.root) || !leftover.ends.read.is_empty()
+    }
+
+    /// Records the state of `all` after another `interval`.
+    fn observe(&mut self, all: &[Leftover], interval: Duration) {
+        let has_input = |it: &&Leftover| it.ends.read.values().any(|end| end.is_input);
+        self.readers.extend(all.iter().filter(has_input).map(|it| it.root));
+        let ends = all.iter().flat_map(|it| it.ends.read.values());
+        let unread_bytes = ends.map(|end| end.unread_bytes()).sum();
+        let processor_time: Duration = all.iter().map(|it| it.usage.processor_time()).sum();
+        let work = processor_time.saturating_sub(self.processor_time) * WORK_FRACTION;
+        if unread_bytes != self.unread_bytes {
+            self.idle = Duration::ZERO;
+        } else if !all.iter().any(|it| it.usage.has_busy) {
+            self.idle += interval;
+        }
+        self.idle = self.idle.saturating_sub(work);
+        self.waited += interval;
+        (self.unread_bytes, self.processor_time) = (unread_bytes, processor_time);
+    }
+
+    /// Those of `all` that get no more time.
+    fn due<'a>(&self, all: &'a [Leftover]) -> Vec<&'a Leftover> {
+        let is_quiet = self.idle >= FEEDER_PATIENCE && self.unread_bytes == 0;
+        let are_feeders_due = is_quiet || self.waited >= PATIENCE;
+        let read: BTreeSet<&Pipe> = all.iter().flat_map(|it| it.ends.read.keys()).collect();
+        let is_feeder = |it: &Leftover| {
+            !self.is_reader(it) && it.ends.written.iter().any(|pipe| read.contains(pipe))
+        };
+        let is_fed = |reader: &Leftover| {
+            let mut written = all.iter().filter(|it| is_feeder(it)).flat_map(|it| &it.ends.written);
+            written.any(|pipe| reader.ends.read.contains_key(pipe))
+        };
+        let is_due = |it: &&Leftover| match self.is_reader(it) {
+            _ if it.is_ending() => self.idle >= PATIENCE,
+            // A pipeline in the background ends as a whole, or it would take a part of its input for all.
+            true if are_feeders_due
+                && (it.is_daemon() || is_fed(it) && it.is_detached() == Some(true)) =>
+            {
+                true
+            }
+            true => self.idle >= PATIENCE,
+            false if is_feeder(it) => are_feeders_due,
+            false => self.waited >= if it.usage.has_busy { SETTLE } else { 2 * LOOK_EVERY_MIN },
+        };
+        all.iter().filter(is_due).collect()
+    }
+
+    fn stop(&mut self, leftover: &Leftover, notes: &Notes) {
+        let name = leftover.name();
+        if self.is_reader(leftover)
+            && !leftover.is_daemon()
+            && leftover.is_detached() == Some(false)
+        {
+            self.abandoned = Some(name);
+        } else if !leftover.is_ending() {
+            notes.stopped(&name);
+        }
+        // Processes that this misses are found again as orphans.
+        let _ = tree::signal_child_tree(leftover.root, Signal::KILL);
+        self.stopped.extend(&leftover.usage.pids);
+        self.stopped.insert(leftover.root);
+    }
+}
+
+/// Waits until the processes that the reaped process `pid` has left behind have ended or were stopped. Cancel-safe.
+///
+/// # Errors
+/// A phrase, if the result of the command may be incomplete.
+pub(super) async fn finish(
+    pid: i32,
+    watching: &MonitorHandle,
+    notes: &Notes,
+) -> Result<(), String> {
+    let (mut watch, mut interval, mut inherited) = (Watch::default(), Duration::ZERO, None);
+    while !watching.was_stopped() {
+        let mut roots = watching.leftovers(pid);
+        if roots.is_empty() {
+            // A process that ends during a scan hides its children from it.
+            roots = watching.leftovers(pid);
+        }
+        roots.retain(|root| !watch.stopped.contains(root));
+        if roots.is_empty() {
+            break;
+        }
+        let inherited = inherited.get_or_insert_with(|| Ends::of(&[getpid().as_raw_pid()]));
+        let all: Vec<_> = roots.into_iter().map(|root| Leftover::of(root, inherited)).collect();
+        watch.observe(&all, if watching.is_paused() { Duration::ZERO } else { interval });
+        for leftover in watch.due(&all) {
+            watch.stop(leftover, notes);
+        }
+        if watch.waited >= PATIENCE / 2
+            && let Some(reader) = all.iter().find(|it| watch.is_reader(it))
+        {
+            notes.waiting(&reader.name());
+        }
+        interval = (2 * interval).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX);
+        tokio::time::sleep(interval).await;
+    }
+    watch.abandoned.map_or(Ok(()), |name| {
+        Err(format!(
+            "`{name}` still read from its pipe, did nothing for {} s, and was stopped; end the command with `wait $!`",
+            PATIENCE.as_secs()
+        ))
+    })
+}
+
+/// Asks the leftovers of `pid` to end, and waits until they have.
+pub(super) async fn terminate(pid: i32, watching: &MonitorHandle) {
+    watching.signal(Signal::TERM);
+    watching.signal(Signal::CONT);
+    while !watching.leftovers(pid).is_empty() {
+        tokio::time::sleep(LOOK_EVERY_MAX).await;
+    }
+}
