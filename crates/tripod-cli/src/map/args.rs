@@ -122,8 +122,8 @@ pub(crate) struct Options {
     #[arg(long = "use", value_name = "NAME=N", hide_short_help = true)]
     pub(crate) uses: Vec<Request>,
 
-    /// The shell for commands of one word, such as bash [default: sh, or bash if functions of bash
-    /// are exported]
+    /// The shell for commands of one word, such as bash [default: bash, or sh if that surely does
+    /// the same or there is no bash]
     #[arg(long, value_name = "SHELL", value_parser = Shell::parse, help_heading = HEADING, hide_short_help = true)]
     pub(crate) shell: Option<Shell>,
 

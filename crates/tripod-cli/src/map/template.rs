@@ -16,6 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::values::Values;
+use crate::console::say;
 use crate::runner::command::Program;
 pub(crate) use placeholder::{PLACEHOLDERS, Placeholder, argument_bytes_max};
 pub(crate) use program_text::interpreter_of;
@@ -24,6 +25,7 @@ use segment::{Context, Segment};
 pub(crate) use shell::Shell;
 pub(crate) use syntax::Syntax;
 
+mod dialect;
 mod here_document;
 mod placeholder;
 mod program_text;
@@ -163,12 +165,12 @@ impl Template {
                 return Err(TemplateError::Empty);
             }
             [program] if shell.only_starts(program) => Body::of_words(words, syntax, shell)?,
-            [program] => {
-                let shell = shell.for_program(program.as_bytes());
-                (Body::script(scan::program(program.as_bytes(), syntax)?), shell)
-            }
+            [program] => (Body::script(scan::program(program.as_bytes(), syntax)?), shell),
             words => Body::of_words(words, syntax, shell)?,
         };
+        if matches!(body, Body::Script(_)) && shell.lacks_bash_for(words[0].as_bytes()) {
+            say("the command seems to be written for bash, which is not installed; it runs in sh");
+        }
         Ok(Self { body, shell, is_single: syntax.count == Some(1) })
     }
 
@@ -179,7 +181,6 @@ impl Template {
 
     /// The program for `values`; `number` is that of the command.
     pub(crate) fn program(&self, values: &Values, number: u64) -> Program {
-        let shell = self.shell.clone();
         match &self.body {
             Body::Script(script) => {
                 let text = match &script.fixed {
@@ -187,7 +188,7 @@ impl Template {
                     _ => script.text(values.len(), number),
                 };
                 let texts = script.parameters.iter().flat_map(|slot| slot.texts(values));
-                Program::Script { shell: shell.name(), text, parameters: texts.collect() }
+                self.shell.program(text, texts.collect())
             }
             Body::Words { found, words, repeats_text } => {
                 let mut words =
@@ -195,11 +196,7 @@ impl Template {
                 let name = words.next().unwrap_or_default();
                 Program::Words { name, found: found.clone(), arguments: words.collect() }
             }
-            Body::Lines => Program::Script {
-                shell: shell.for_program(values.text().as_bytes()).name(),
-                text: values.text().into_owned(),
-                parameters: Vec::new(),
-            },
+            Body::Lines => self.shell.program(values.text().into_owned(), Vec::new()),
         }
     }
 

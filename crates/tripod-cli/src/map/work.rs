@@ -197,7 +197,7 @@ impl Work {
 }
 
 fn program(shell: &Shell, script: &OsStr) -> Program {
-    Program::Script { shell: shell.name(), text: script.to_owned(), parameters: Vec::new() }
+    shell.program(script.to_owned(), Vec::new())
 }
 
 fn task(tasks: &[NamedTask], number: u64) -> &NamedTask {

@@ -112,3 +112,43 @@ fn a_job_log_is_continued_after_a_plus_and_printed_for_a_dash() {
     assert_eq!(commands(table), ["Command", "true a", "true b"]);
     assert_eq!(commands(run("-", "c")), ["Command", "true c"]);
 }
+
+#[test]
+fn a_script_gives_what_bash_gives() {
+    let bench = Bench::new();
+    fs::write(bench.path().join("settings"), "level=9").unwrap();
+    let scripts = [
+        "[ a == a ] && echo same",
+        "echo {in,out} {1..3}",
+        "source ./settings; echo $level",
+        "echo -e 'a\\tb'",
+        "(( 2 > 1 )) && echo more",
+        "pushd / > /dev/null; pwd",
+        "a=(x y); echo ${a[1]} ${#RANDOM[@]}",
+    ];
+    let bash = std::process::Command::new("bash")
+        .args(["-c", &scripts.join("\n")])
+        .current_dir(bench.path())
+        .output();
+    let expected = stdout(&bash.unwrap());
+    assert_eq!(stdout(&bench.run(&["-k"], scripts.join("\n").as_bytes())), expected, "as lines");
+    let templates =
+        scripts.map(|script| stdout(&bench.run(&[&format!("{script}; : {{}}"), ":::", "a"], b"")));
+    assert_eq!(templates.concat(), expected, "as templates");
+    let tasks = scripts.iter().enumerate().map(|(name, script)| {
+        format!("{}\n", serde_json::json!({"name": format!("t{name}"), "command": script}))
+    });
+    let mut run = bench.tripod("run");
+    run.args(["-kq", "-"]);
+    assert_eq!(stdout(&run_on(run, tasks.collect::<String>().as_bytes())), expected, "as tasks");
+    assert_eq!(stdout(&bench.run(&["echo {} | cat", ":::", "C:\\new"], b"")), "C:\\new\n");
+}
+
+#[test]
+fn a_script_that_relies_on_sh_gives_what_sh_gives() {
+    let bench = Bench::new();
+    for script in ["echo \"a\\tb\"", "UID=7; echo $UID", "set -e; a=$(false; echo b); echo $a"] {
+        let sh = std::process::Command::new("/bin/sh").args(["-c", script]).output().unwrap();
+        assert_eq!(stdout(&bench.run(&[":::", script], b"")), stdout(&sh), "{script}");
+    }
+}

@@ -7,7 +7,10 @@ use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+
+use super::dialect;
+use crate::runner::command::Program;
 
 /// Shells that take `-c TEXT NAME ARGUMENT...`, with the arguments as `$1`, `$2` ...
 const NAMES: [&str; 8] = ["ash", "bash", "dash", "ksh", "mksh", "sh", "yash", "zsh"];
@@ -18,19 +21,34 @@ const DEFAULT: &str = "/bin/sh";
 /// Programs that shells have in themselves as well, and not quite the same.
 const ALSO_IN_SHELLS: [&str; 7] = ["[", "echo", "kill", "printf", "pwd", "test", "time"];
 
+/// Where bash is, if the machine has it.
+static BASH: LazyLock<Option<Arc<OsStr>>> = LazyLock::new(|| {
+    // A command may have another PATH and another directory.
+    let found = find("bash".as_ref()).filter(|path| path.is_absolute());
+    found.or_else(|| find("/bin/bash".as_ref())).map(|path| path.as_os_str().into())
+});
+
+/// Whether `echo` of `sh` replaces escapes such as `\t`.
+static IS_SH_DASH: LazyLock<bool> =
+    LazyLock::new(|| Path::new(DEFAULT).canonicalize().is_ok_and(|path| path.ends_with("dash")));
+
 /// The program that runs templates.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Shell(Arc<OsStr>);
+pub(crate) struct Shell {
+    name: Arc<OsStr>,
+    /// Whether it runs every script. Otherwise bash does, unless `sh` surely does the same.
+    is_fixed: bool,
+}
 
 impl Default for Shell {
-    /// `sh`, or `bash` if the caller has exported functions of bash, which other shells drop.
+    /// Always `bash` if the caller has exported functions of bash, which other shells drop.
     fn default() -> Self {
         let is_function = |(name, _): (OsString, OsString)| {
             name.as_bytes().starts_with(b"BASH_FUNC_") && name.as_bytes().ends_with(b"%%")
         };
         let bash = OsStr::new("bash");
-        let exports_functions = env::vars_os().any(is_function) && find(bash).is_some();
-        Self(if exports_functions { bash } else { OsStr::new(DEFAULT) }.into())
+        let is_fixed = env::vars_os().any(is_function) && find(bash).is_some();
+        Self { name: if is_fixed { bash } else { OsStr::new(DEFAULT) }.into(), is_fixed }
     }
 }
 
@@ -38,7 +56,10 @@ impl Shell {
     /// The shell called `program`, if it is one that can run templates.
     pub(crate) fn named(program: &OsStr) -> Option<Self> {
         let name = Path::new(program).file_name()?;
-        NAMES.iter().any(|known| name == *known).then(|| Self(program.into()))
+        NAMES
+            .iter()
+            .any(|known| name == *known)
+            .then(|| Self { name: program.into(), is_fixed: true })
     }
 
     /// Reads the value of `--shell`.
@@ -52,52 +73,40 @@ impl Shell {
         })
     }
 
-    /// This shell, or `bash` in place of `sh` for a program that uses what only bash has. `sh` would not refuse
-    /// `sort x &> y`, but run it in the background and leave `y` empty.
-    pub(super) fn for_program(&self, text: &[u8]) -> Self {
-        let bash = OsStr::new("bash");
-        match *self.0 == *DEFAULT && needs_bash(text) && find(bash).is_some() {
-            true => Self(bash.into()),
-            false => self.clone(),
-        }
+    /// The program that runs the script `text`.
+    ///
+    /// `sh` would not refuse what only bash has, but do something else: `sort x &> y` leaves `y` empty. It starts
+    /// sooner, though.
+    pub(crate) fn program(&self, text: OsString, parameters: Vec<OsString>) -> Program {
+        let script = text.as_bytes();
+        let suits_sh = || dialect::is_plain(script, &parameters) || dialect::needs_sh(script);
+        let Some(bash) = BASH.as_ref().filter(|_| !self.is_fixed && !suits_sh()) else {
+            return Program::Script { shell: self.name(), text, parameters };
+        };
+        let mut whole = OsString::from(dialect::options_for_bash(script, *IS_SH_DASH));
+        whole.push(text);
+        Program::Script { shell: Arc::clone(bash), text: whole, parameters }
+    }
+
+    /// Whether `text` is written for bash, and would run in `sh` because there is none.
+    pub(super) fn lacks_bash_for(&self, text: &[u8]) -> bool {
+        !self.is_fixed && BASH.is_none() && dialect::is_for_bash(text)
     }
 
     /// Whether the shell would do no more with `program` than to start it: it is a plain name, and nobody has chosen a
     /// shell that may know it as well. It then starts sooner, with all variables of the environment.
     pub(super) fn only_starts(&self, program: &OsStr) -> bool {
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._+-".contains(byte);
-        *self.0 == *DEFAULT
+        *self.name == *DEFAULT
             && program.as_bytes().iter().all(is_plain)
             && !ALSO_IN_SHELLS.iter().any(|known| program == *known)
             && find_program(program).is_some()
     }
 
+    /// The shell that was chosen, or `sh`.
     pub(crate) fn name(&self) -> Arc<OsStr> {
-        Arc::clone(&self.0)
+        Arc::clone(&self.name)
     }
-}
-
-/// Whether a program has operators of bash, outside of quotes.
-fn needs_bash(text: &[u8]) -> bool {
-    const OPERATORS: [&[u8]; 7] = [b"&>", b"|&", b"<<<", b"<(", b">(", b"[[ ", b"pipefail"];
-    let (mut quote, mut rest) = (None, text);
-    while let [byte, after @ ..] = rest {
-        match (quote, byte) {
-            (None, b'\'') if text[..text.len() - rest.len()].ends_with(b"$") => return true,
-            (None, b'\'' | b'"') => quote = Some(*byte),
-            (Some(open), byte) if open == *byte => quote = None,
-            (None, _) if OPERATORS.iter().any(|operator| rest.starts_with(operator)) => {
-                return true;
-            }
-            (None | Some(b'"'), b'\\') => {
-                rest = after.get(1..).unwrap_or_default();
-                continue;
-            }
-            _ => {}
-        }
-        rest = after;
-    }
-    false
 }
 
 pub(super) fn has_blank(word: &OsStr) -> bool {
@@ -124,30 +133,4 @@ fn find(name: &OsStr) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let folders: Vec<PathBuf> = env::split_paths(&path).collect();
     folders.into_iter().map(|folder| folder.join(name)).find(is_executable)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn operators_of_bash_count_outside_of_quotes() {
-        for text in
-            ["sort a &> b", "a |& b", "diff <(a) b", "[[ -e a ]] && b", "cat <<< a", "echo $'a'"]
-        {
-            assert!(needs_bash(text.as_bytes()), "{text}");
-        }
-        for text in [
-            "grep '[[ ' a",
-            "echo \"a &> b\"",
-            "a > b 2>&1",
-            "echo \\<\\<\\< a",
-            "cat <<E\nE",
-            "a && b",
-            "it\\'s &",
-            "",
-        ] {
-            assert!(!needs_bash(text.as_bytes()), "{text}");
-        }
-    }
 }
