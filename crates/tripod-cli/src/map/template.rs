@@ -18,6 +18,7 @@ use std::sync::Arc;
 use super::values::Values;
 use crate::console::say;
 use crate::runner::command::Program;
+pub(crate) use batch::Batch;
 pub(crate) use placeholder::{PLACEHOLDERS, Placeholder, argument_bytes_max};
 pub(crate) use program_text::interpreter_of;
 pub(crate) use segment::quote;
@@ -25,6 +26,7 @@ use segment::{Context, Segment};
 pub(crate) use shell::Shell;
 pub(crate) use syntax::Syntax;
 
+mod batch;
 mod dialect;
 mod here_document;
 mod placeholder;
@@ -48,7 +50,7 @@ enum Body {
     /// A program for a shell.
     Script(Script),
     /// A program that was `found`, and its arguments, each with its placeholders. It is started without a shell.
-    Words { found: Option<Arc<Path>>, words: Vec<Vec<Segment>>, repeats_text: bool },
+    Words { found: Option<Arc<Path>>, words: Vec<Vec<Segment>> },
     /// The arguments themselves are programs for the shell.
     Lines,
 }
@@ -86,6 +88,11 @@ pub(crate) enum TemplateError {
          nothing; write <<{delimiter} without quotes, and \\$ for each literal $"
     )]
     InsideQuotedHereDocument { placeholder: Placeholder, delimiter: String },
+    #[error(
+        "{placeholder} stands for several arguments, but is in {place}, which cannot be repeated for each; \
+         write a loop: for a in {placeholder}; do ... \"$a\" ...; done"
+    )]
+    SeveralArguments { placeholder: Placeholder, place: &'static str },
     #[error("{}", unsupported(.text, *.count))]
     Unsupported { text: String, count: Option<usize> },
     #[error(
@@ -142,7 +149,7 @@ impl Text {
     }
 
     pub(crate) fn fill(&self, values: &Values, number: u64) -> OsString {
-        expand(&self.0, values, number, false).join(OsStr::new(" "))
+        expand(&self.0, values, number, None).join(OsStr::new(" "))
     }
 }
 
@@ -188,11 +195,14 @@ impl Template {
                     _ => script.text(values.len(), number),
                 };
                 let texts = script.parameters.iter().flat_map(|slot| slot.texts(values));
-                self.shell.program(text, texts.collect())
+                let mut program = self.shell.program(text, texts.collect());
+                if values.len() > 1 {
+                    divide_long_script(&mut program);
+                }
+                program
             }
-            Body::Words { found, words, repeats_text } => {
-                let mut words =
-                    words.iter().flat_map(|word| expand(word, values, number, *repeats_text));
+            Body::Words { found, words } => {
+                let mut words = words.iter().flat_map(|word| expand(word, values, number, None));
                 let name = words.next().unwrap_or_default();
                 Program::Words { name, found: found.clone(), arguments: words.collect() }
             }
@@ -204,14 +214,13 @@ impl Template {
     pub(crate) fn display(&self, values: &Values, number: u64) -> OsString {
         match &self.body {
             Body::Script(script) => {
-                render(&script.segments, number, |placeholder, context, out| match placeholder {
-                    Placeholder::Slot => context.write_slot(out),
-                    _ => context.write_values(&placeholder.texts(values), out),
-                })
+                let write = |placeholder: Placeholder, index, context: Context, out: &mut _| {
+                    context.write_values(&placeholder.texts_at(values, index), out);
+                };
+                Rendering { count: values.len(), number, write }.text(&script.segments)
             }
-            Body::Words { words, repeats_text, .. } => {
-                let words =
-                    words.iter().flat_map(|word| expand(word, values, number, *repeats_text));
+            Body::Words { words, .. } => {
+                let words = words.iter().flat_map(|word| expand(word, values, number, None));
                 let words: Vec<_> = words.map(|word| quote(word.as_bytes())).collect();
                 OsString::from_vec(words.join(&b' '))
             }
@@ -220,15 +229,17 @@ impl Template {
     }
 
     /// Whether the arguments alone do not identify a command: it contains its number, or they can be
-    /// divided in several ways.
+    /// divided in several ways. A command with a repeated word is known by its arguments, because run logs of version
+    /// 0.1.0 show it without the repetition.
     pub(crate) fn is_known_by_text(&self) -> bool {
         let is_number = |segment: &Segment| segment.is(Placeholder::Number);
-        let has_numbers = match &self.body {
-            Body::Script(script) => script.segments.iter().any(is_number),
-            Body::Words { words, .. } => words.iter().flatten().any(is_number),
+        let is_repeated = |segment: &Segment| matches!(segment, Segment::Each(_));
+        let has = |test: &dyn Fn(&Segment) -> bool| match &self.body {
+            Body::Script(script) => script.segments.iter().any(test),
+            Body::Words { words, .. } => words.iter().flatten().any(test),
             Body::Lines => false,
         };
-        has_numbers || !self.is_single
+        has(&is_number) || !(self.is_single || has(&is_repeated))
     }
 }
 
@@ -245,7 +256,9 @@ impl Body {
             && let Some(shell) = Shell::named(program)
         {
             let segments = scan::program(text.as_bytes(), &without_appending)?;
-            if segments.len() > 1 && segments.iter().any(Segment::is_slot) {
+            if !matches!(segments[..], [Segment::Slot { .. }])
+                && segments.iter().any(Segment::is_slot)
+            {
                 return Ok((Self::script(segments), shell));
             }
         }
@@ -269,7 +282,7 @@ impl Body {
             Some(path) => {
                 // Another directory would give a relative path another meaning.
                 let found = Some(path).filter(|path| path.is_absolute()).map(Arc::from);
-                Self::Words { found, words, repeats_text: syntax.repeats_text }
+                Self::Words { found, words }
             }
             None => Self::script(joined(&words)),
         };
@@ -278,12 +291,9 @@ impl Body {
 
     fn script(segments: Vec<Segment>) -> Self {
         let mut parameters = Vec::new();
-        for segment in &segments {
-            if let Segment::Slot { placeholder, .. } = segment
-                && !placeholder.is_number()
-                && !parameters.contains(placeholder)
-            {
-                parameters.push(*placeholder);
+        for placeholder in segments.iter().flat_map(Segment::placeholders) {
+            if !placeholder.is_number() && !parameters.contains(&placeholder) {
+                parameters.push(placeholder);
             }
         }
         let mut script = Script { segments, parameters, fixed: None };
@@ -297,33 +307,68 @@ impl Body {
 impl Script {
     /// The program for a command with `count` values.
     fn text(&self, count: usize, number: u64) -> OsString {
-        render(&self.segments, number, |placeholder, context, out| {
-            if placeholder == Placeholder::Slot {
-                return context.write_slot(out);
-            }
+        let write = |placeholder: Placeholder, index, context: Context, out: &mut _| {
             let earlier = self.parameters.iter().take_while(|other| **other != placeholder);
             let first = 1 + earlier.map(|other| other.texts_count(count)).sum::<usize>();
-            context.write_references(first..first + placeholder.texts_count(count), out);
-        })
+            let range = placeholder.range(count, index);
+            context.write_references(first + range.start..first + range.end, out);
+        };
+        Rendering { count, number, write }.text(&self.segments)
     }
 }
 
-fn render(
-    segments: &[Segment],
+/// Passes a script that repetition has made too long for one argument in several, before the values.
+fn divide_long_script(program: &mut Program) {
+    let Program::Script { text, parameters, .. } = program else { return };
+    if text.len() < argument_bytes_max() {
+        return;
+    }
+    let pieces = text.as_bytes().chunks(argument_bytes_max() - 1);
+    let count = pieces.len();
+    parameters.splice(..0, pieces.map(|piece| OsStr::from_bytes(piece).to_owned()));
+    let references: String = (1..=count).map(|position| format!("${{{position}}}")).collect();
+    *text = format!("eval \"shift {count}; {references}\"").into();
+}
+
+/// Makes the text of a script for command `number`, which has `count` values.
+struct Rendering<W> {
+    count: usize,
     number: u64,
-    mut write_slot: impl FnMut(Placeholder, Context, &mut Vec<u8>),
-) -> OsString {
-    let mut out = Vec::new();
-    for segment in segments {
-        match segment {
-            Segment::Text(text) => out.extend_from_slice(text),
-            Segment::Slot { placeholder: Placeholder::Number, .. } => {
-                out.extend_from_slice(number.to_string().as_bytes());
+    /// Writes a placeholder for values; within a repeated word, for the value at an index.
+    write: W,
+}
+
+impl<W: Fn(Placeholder, Option<usize>, Context, &mut Vec<u8>)> Rendering<W> {
+    fn text(&self, segments: &[Segment]) -> OsString {
+        let mut out = Vec::new();
+        self.add(segments, None, &mut out);
+        OsString::from_vec(out)
+    }
+
+    fn add(&self, segments: &[Segment], index: Option<usize>, out: &mut Vec<u8>) {
+        for segment in segments {
+            match segment {
+                Segment::Text(text) => out.extend_from_slice(text),
+                Segment::Slot { placeholder: Placeholder::Number, .. } => {
+                    out.extend(self.number.to_string().bytes())
+                }
+                Segment::Slot { placeholder: Placeholder::Slot, context } => {
+                    context.write_slot(out)
+                }
+                Segment::Slot { placeholder, context } => {
+                    (self.write)(*placeholder, index, *context, out)
+                }
+                // It is within `$(...)` in a word that is being repeated.
+                Segment::Each(word) if index.is_some() => self.add(word, index, out),
+                Segment::Each(word) => {
+                    for index in 0..self.count {
+                        out.extend((index > 0).then_some(b' '));
+                        self.add(word, Some(index), out);
+                    }
+                }
             }
-            Segment::Slot { placeholder, context } => write_slot(*placeholder, *context, &mut out),
         }
     }
-    OsString::from_vec(out)
 }
 
 /// The words as a part of a program, which passes them on unchanged.
@@ -336,22 +381,26 @@ fn joined(words: &[Vec<Segment>]) -> Vec<Segment> {
         if word.is_empty() {
             segments.push(Segment::Text(quote(b"")));
         }
-        segments.extend(word.iter().map(|segment| match segment {
-            Segment::Text(text) => Segment::Text(quote(text)),
-            slot => slot.clone(),
-        }));
+        segments.extend(word.iter().flat_map(quoted));
     }
     segments
 }
 
-/// The words that `word` stands for: a placeholder of several values makes as many.
-///
-/// Text beside it belongs to the first and the last of them, or to each if `repeats_text`.
-fn expand(word: &[Segment], values: &Values, number: u64, repeats_text: bool) -> Vec<OsString> {
-    if repeats_text && values.len() > 1 && word.iter().any(Segment::is_slot) {
-        let one_by_one = values.iter().map(|value| Values::from(value.to_owned()));
-        return one_by_one.flat_map(|value| expand(word, &value, number, false)).collect();
+fn quoted(segment: &Segment) -> Vec<Segment> {
+    match segment {
+        Segment::Text(text) => vec![Segment::Text(quote(text))],
+        Segment::Slot { context: Context::Bare, .. } => vec![segment.clone()],
+        Segment::Slot { .. } => {
+            vec![Segment::Text(b"\"".to_vec()), segment.clone(), Segment::Text(b"\"".to_vec())]
+        }
+        Segment::Each(word) => vec![Segment::Each(word.iter().flat_map(quoted).collect())],
     }
+}
+
+/// The words that `word` stands for, or its repetition for the value at `index`.
+///
+/// A bare placeholder of several values makes as many. Text beside it belongs to the first and the last of them.
+fn expand(word: &[Segment], values: &Values, number: u64, index: Option<usize>) -> Vec<OsString> {
     let mut words: Vec<OsString> = word.is_empty().then(OsString::new).into_iter().collect();
     for segment in word {
         let texts = match segment {
@@ -359,7 +408,15 @@ fn expand(word: &[Segment], values: &Values, number: u64, repeats_text: bool) ->
             Segment::Slot { placeholder: Placeholder::Number, .. } => {
                 vec![number.to_string().into()]
             }
-            Segment::Slot { placeholder, .. } => placeholder.texts(values),
+            Segment::Slot { placeholder, context: Context::Bare } => {
+                placeholder.texts_at(values, index)
+            }
+            Segment::Slot { placeholder, .. } => {
+                vec![placeholder.texts(values).join(OsStr::new(" "))]
+            }
+            Segment::Each(word) => (0..values.len())
+                .flat_map(|index| expand(word, values, number, Some(index)))
+                .collect(),
         };
         let mut texts = texts.into_iter();
         if let Some(last) = words.last_mut()

@@ -8,7 +8,7 @@ use clap::Args;
 use regex::bytes::{Regex, RegexBuilder};
 
 use super::super::input::{Blocks, Columns, Grouping, Input, Items, ListOf, Origin};
-use super::super::template::Syntax;
+use super::super::template::{Batch, Syntax};
 
 /// How the arguments are read and shared out.
 #[derive(Debug, Args)]
@@ -207,7 +207,14 @@ impl ListArgs {
         Syntax {
             mark,
             count: count.map(|count| count * input.lists.len()),
-            repeats_text: self.fits,
+            batch: match input.grouping {
+                Grouping { count_max: Some(NonZeroUsize::MIN), .. } => None,
+                Grouping { fits: Some(_), .. } => Some(Batch::Fitting),
+                Grouping { fits: None, .. } => Some(Batch::Counted),
+            },
+            is_first_all: input.grouping.count_max.is_none()
+                && input.lists.len() == 1
+                && input.columns.is_none(),
             withholds: self.withholds_arguments(),
             appends: !self.withholds_arguments(),
             ..Syntax::default()

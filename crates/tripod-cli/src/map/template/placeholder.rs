@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
 use std::fmt;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 
 use super::super::values::Values;
@@ -58,6 +59,29 @@ impl Placeholder {
     /// Whether only Tripod determines the text, so that it is harmless anywhere.
     pub(super) fn is_number(self) -> bool {
         matches!(self, Self::Number | Self::Slot)
+    }
+
+    /// Whether it stands for all values of a command.
+    pub(super) fn is_of_all(self) -> bool {
+        matches!(self, Self::Value { which: Which::All, .. })
+    }
+
+    /// Which of its [texts](Self::texts) replace it in the repetition of a word for the value at `index`.
+    pub(super) fn range(self, count: usize, index: Option<usize>) -> Range<usize> {
+        match index.filter(|_| self.is_of_all()) {
+            Some(index) => index..index + 1,
+            None => 0..self.texts_count(count),
+        }
+    }
+
+    /// The texts that replace it in the repetition of a word for the value at `index`, or else all.
+    pub(super) fn texts_at(self, values: &Values, index: Option<usize>) -> Vec<OsString> {
+        match (self, index) {
+            (Self::Value { which: Which::All, part }, Some(index)) => {
+                values.iter().nth(index).map(|value| part.of(value)).into_iter().collect()
+            }
+            _ => self.texts(values),
+        }
     }
 
     /// The texts that replace it: one for each value that it refers to, and that there is.

@@ -249,6 +249,20 @@ pub(super) enum Target {
     HereString,
 }
 
+/// Where a word is in a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    Argument,
+    Assignment,
+    /// After `>` or `<`.
+    File,
+    /// A here-string, or the body of a here-document.
+    Input,
+}
+
+/// Commands whose arguments are assignments.
+const DECLARING: [&str; 5] = ["declare", "export", "local", "readonly", "typeset"];
+
 /// The words of the simple command being read.
 #[derive(Debug, Default)]
 pub(super) struct CommandWords {
@@ -257,6 +271,7 @@ pub(super) struct CommandWords {
     /// Whether the name of the command has been read.
     named: bool,
     runs_nothing: bool,
+    declares: bool,
     /// The next word is the `$0` of the program text, which is not executed.
     dollar_zero_next: bool,
     reading: Option<Reading>,
@@ -268,6 +283,19 @@ pub(super) struct CommandWords {
 }
 
 impl CommandWords {
+    /// Where `word` is, if it comes next.
+    pub(super) fn place_of(&self, word: &Word) -> Place {
+        let may_assign = !self.named || self.declares;
+        match self.target {
+            Some(Target::File) => Place::File,
+            Some(Target::HereString) => Place::Input,
+            None if may_assign && is_assignment(&String::from_utf8_lossy(&word.text)) => {
+                Place::Assignment
+            }
+            None => Place::Argument,
+        }
+    }
+
     /// Adds a finished word.
     ///
     /// # Errors
@@ -322,6 +350,7 @@ impl CommandWords {
                 return;
             }
             self.named = true;
+            self.declares = DECLARING.contains(&text);
             self.runs_nothing = RUN_NOTHING.contains(&text.rsplit('/').next().unwrap_or_default());
         }
         if !self.runs_nothing

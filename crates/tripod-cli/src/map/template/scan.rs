@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use super::TemplateError;
 use super::here_document::HereDocument;
 use super::placeholder::Placeholder;
-use super::program_text::{CommandWords, Target, Word};
+use super::program_text::{CommandWords, Place, Target, Word};
 use super::segment::{Context, Segment};
 use super::syntax::{self, Syntax};
 
@@ -35,7 +35,11 @@ pub(super) fn words(
         }
         let (text, segments) = scan_literal_word(word, syntax)?;
         command.push(&text)?;
-        templates.push(segments);
+        templates.push(match syntax.batch {
+            Some(batch) if batch.lists_in(&text) => segments.into_iter().map(as_one_text).collect(),
+            Some(batch) => batch.arrange(&text, Place::Argument, segments)?,
+            None => segments,
+        });
     }
     if syntax.appends && !templates.iter().any(|word| has_slot(word)) {
         let mut word = Word::default();
@@ -44,6 +48,16 @@ pub(super) fn words(
         templates.push(vec![argument()]);
     }
     Ok(templates)
+}
+
+/// Keeps all values of a placeholder within its word.
+fn as_one_text(segment: Segment) -> Segment {
+    match segment {
+        Segment::Slot { placeholder, .. } => {
+            Segment::Slot { placeholder, context: Context::DoubleQuoted }
+        }
+        other => other,
+    }
 }
 
 /// Scans text in which only placeholders have a meaning.
@@ -81,7 +95,7 @@ fn scan_literal_word(text: &[u8], syntax: &Syntax) -> Result<(Word, Vec<Segment>
 }
 
 fn has_slot(segments: &[Segment]) -> bool {
-    segments.iter().any(|segment| matches!(segment, Segment::Slot { .. }))
+    segments.iter().any(Segment::is_slot)
 }
 
 /// `{}` outside of quotes.
@@ -111,6 +125,7 @@ enum Frame {
 /// The state outside of `(...)` or `$(...)`, to be restored at its end.
 struct Outer {
     word: Word,
+    word_start: usize,
     command: CommandWords,
     here_documents: Vec<HereDocument>,
 }
@@ -123,6 +138,8 @@ struct Scanner<'a> {
     segments: Vec<Segment>,
     text: Vec<u8>,
     word: Word,
+    /// Its first segment, if commands have several arguments.
+    word_start: usize,
     command: CommandWords,
     /// Here-documents of finished commands, whose bodies begin at the next newline.
     here_documents: Vec<HereDocument>,
@@ -139,6 +156,7 @@ impl<'a> Scanner<'a> {
             segments: Vec::new(),
             text: Vec::new(),
             word: Word::default(),
+            word_start: 0,
             command: CommandWords::default(),
             here_documents: Vec::new(),
             outer: Vec::new(),
@@ -151,6 +169,7 @@ impl<'a> Scanner<'a> {
         self.flush_text();
         if self.syntax.appends && !has_slot(&self.segments) {
             self.segments.extend([Segment::Text(b" ".to_vec()), argument()]);
+            self.word_start = self.segments.len() - 1;
             self.word.push_slot(Placeholder::ALL);
         }
         self.end_command()?;
@@ -182,6 +201,10 @@ impl<'a> Scanner<'a> {
     }
 
     fn step_program(&mut self, byte: u8) -> Result<(), TemplateError> {
+        if self.syntax.batch.is_some() && !self.word.started {
+            self.flush_text();
+            self.word_start = self.segments.len();
+        }
         match byte {
             b'\'' => self.single_quoted()?,
             b'"' => self.open(Frame::Double, 1),
@@ -374,6 +397,7 @@ impl<'a> Scanner<'a> {
         self.open(Frame::Program, len);
         self.outer.push(Outer {
             word: std::mem::take(&mut self.word),
+            word_start: self.word_start,
             command: std::mem::take(&mut self.command),
             here_documents: std::mem::take(&mut self.here_documents),
         });
@@ -383,7 +407,8 @@ impl<'a> Scanner<'a> {
     fn close_program(&mut self) {
         self.close(1);
         if let Some(outer) = self.outer.pop() {
-            (self.word, self.command) = (outer.word, outer.command);
+            (self.word, self.word_start, self.command) =
+                (outer.word, outer.word_start, outer.command);
             self.here_documents.splice(..0, outer.here_documents);
             self.word.text.extend_from_slice(b"$()");
         }
@@ -397,7 +422,17 @@ impl<'a> Scanner<'a> {
     /// Ends the word being read: a space inside quotes never gets here.
     fn end_word(&mut self) -> Result<(), TemplateError> {
         let word = std::mem::take(&mut self.word);
-        if word.started { self.command.push(&word) } else { Ok(()) }
+        if !word.started {
+            return Ok(());
+        }
+        let place = self.command.place_of(&word);
+        self.command.push(&word)?;
+        if let Some(batch) = self.syntax.batch {
+            self.flush_text();
+            let segments = self.segments.split_off(self.word_start);
+            self.segments.extend(batch.arrange(&word, place, segments)?);
+        }
+        Ok(())
     }
 
     /// Ends the simple command.
@@ -480,5 +515,8 @@ fn here_document_body(
         let delimiter = String::from_utf8_lossy(&document.delimiter).into_owned();
         return Err(TemplateError::InsideQuotedHereDocument { placeholder, delimiter });
     }
-    Ok(scanner.segments)
+    match syntax.batch {
+        Some(batch) => batch.arrange(&scanner.word, Place::Input, scanner.segments),
+        None => Ok(scanner.segments),
+    }
 }

@@ -11,16 +11,29 @@ use crate::runner::command::SLOT;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Segment {
     Text(Vec<u8>),
-    Slot { placeholder: Placeholder, context: Context },
+    Slot {
+        placeholder: Placeholder,
+        context: Context,
+    },
+    /// A word that is repeated for each value of a command with several arguments.
+    Each(Vec<Segment>),
 }
 
 impl Segment {
     pub(super) fn is_slot(&self) -> bool {
-        matches!(self, Self::Slot { .. })
+        !matches!(self, Self::Text(_))
     }
 
     pub(super) fn is(&self, wanted: Placeholder) -> bool {
-        matches!(self, Self::Slot { placeholder, .. } if *placeholder == wanted)
+        self.placeholders().contains(&wanted)
+    }
+
+    pub(super) fn placeholders(&self) -> Vec<Placeholder> {
+        match self {
+            Self::Text(_) => Vec::new(),
+            Self::Slot { placeholder, .. } => vec![*placeholder],
+            Self::Each(word) => word.iter().flat_map(Self::placeholders).collect(),
+        }
     }
 }
 

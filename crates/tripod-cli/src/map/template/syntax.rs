@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use super::TemplateError;
+use super::batch::Batch;
 use super::placeholder::{Part, Placeholder, Which};
 
 /// The spelling of placeholders, and the values that there are to refer to.
@@ -18,8 +19,10 @@ pub(crate) struct Syntax {
     pub(crate) names: Vec<Vec<u8>>,
     /// Whether a template without a placeholder gets the argument at its end.
     pub(crate) appends: bool,
-    /// Whether the text beside a placeholder is repeated for each of its values, as for `-X`.
-    pub(crate) repeats_text: bool,
+    /// How a command gets several arguments, if it does.
+    pub(crate) batch: Option<Batch>,
+    /// Whether `{1}` is `{}`: the only column of any number of arguments.
+    pub(crate) is_first_all: bool,
     /// Whether placeholders for values are replaced by nothing, as for `-N0`.
     pub(crate) withholds: bool,
 }
@@ -32,7 +35,8 @@ impl Default for Syntax {
             count: Some(1),
             names: Vec::new(),
             appends: true,
-            repeats_text: false,
+            batch: None,
+            is_first_all: false,
             withholds: false,
         }
     }
@@ -58,6 +62,9 @@ impl Syntax {
         match written {
             Placeholder::Value { part, .. } if self.withholds => {
                 Placeholder::Value { which: Which::None, part }
+            }
+            Placeholder::Value { which: Which::At(1), part } if self.is_first_all => {
+                Placeholder::Value { which: Which::All, part }
             }
             _ => written,
         }

@@ -125,8 +125,69 @@ fn each_value_is_a_word_and_has_a_position() {
     assert_eq!(all(&["printf", "<%s>", "{2}{1}", "{-1.}", "x{}y"]), "<c.xa b><c><xa b><c.xy>");
     assert_eq!(all(&["printf '<%s>' {2.} {} x{}y"]), "<c><a b><c.x><xa b><c.xy>");
     assert_eq!(all(&["printf '<%s>' \"{}\" '{2} {1}'"]), "<a b c.x><c.x a b>");
-    let repeated = Syntax { count: None, repeats_text: true, ..Syntax::default() };
-    assert_eq!(output(&["printf", "<%s>", "x{}y"], &repeated, &["1", "2"]), "<x1y><x2y>");
+}
+
+fn in_batches(batch: Batch) -> Syntax {
+    Syntax { count: None, batch: Some(batch), ..Syntax::default() }
+}
+
+#[test]
+fn each_of_several_arguments_gets_the_text_around_its_placeholder() {
+    for syntax in [Batch::Counted, Batch::Fitting].map(in_batches) {
+        let all = |words: &[&str]| output(words, &syntax, &["d/a b.c", "$e"]);
+        for (word, expected) in [
+            ("x/{}", "<x/d/a b.c><x/$e>"),
+            ("{}", "<d/a b.c><$e>"),
+            ("{/.}-{/}.{#}", "<a b-a b.c.7><$e-$e.7>"),
+            ("{2}:{.}", "<$e:d/a b><$e:$e>"),
+            ("n{#}", "<n7>"),
+        ] {
+            assert_eq!(all(&["printf", "<%s>", word]), expected);
+            assert_eq!(all(&["command", "printf", "<%s>", word]), expected);
+            assert_eq!(all(&["sh", "-c", &format!("printf '<%s>' {word}")]), expected);
+            for quote in ["", "'", "\""] {
+                let script = format!("true;printf '<%s>' {quote}{word}{quote}|cat");
+                assert_eq!(all(&[&script]), expected, "{script}");
+            }
+        }
+        assert_eq!(
+            all(&["printf '<%s>' \"my dir\"/{/}$(echo .x{//})"]),
+            "<my dir/a b.c.xd><my dir/$e.x.>"
+        );
+        assert_eq!(all(&["printf '<%s>' \"$(printf %s, x{/})\""]), "<xa b.c,x$e,>");
+        assert_eq!(all(&["a=\"{/}\"; printf '<%s>' \"$a\""]), "<a b.c $e>");
+    }
+}
+
+#[test]
+fn a_sentence_lists_a_counted_batch() {
+    for words in [
+        &["printf", "<%s>", "got {}"][..],
+        &["command", "printf", "<%s>", "got {}"],
+        &["printf '<%s>' 'got {}'"],
+    ] {
+        assert_eq!(output(words, &in_batches(Batch::Counted), &["a", "b"]), "<got a b>");
+        assert_eq!(output(words, &in_batches(Batch::Fitting), &["a", "b"]), "<got a><got b>");
+    }
+}
+
+#[test]
+fn a_word_that_cannot_be_repeated_is_refused() {
+    for script in
+        ["ls > {}.out", "a={}; ls", "export a=\"x/{}\"", "cat <<< x{}", "cat <<E\nx/{}\nE"]
+    {
+        let parsed =
+            Template::parse(&[script.into()], &in_batches(Batch::Fitting), Shell::default());
+        assert!(matches!(parsed, Err(TemplateError::SeveralArguments { .. })), "{script}");
+    }
+}
+
+#[test]
+fn repetition_may_make_a_script_longer_than_an_argument_can_be() {
+    let script = format!("printf '%.1s' {{}}{}", "x".repeat(argument_bytes_max() / 100));
+    let template = Template::parse(&[script.into()], &in_batches(Batch::Fitting), Shell::default());
+    let program = template.unwrap().program(&values(&["a", "b"].map(OsStr::new).repeat(100)), 1);
+    assert_eq!(program.command().output().unwrap().stdout, b"ab".repeat(100));
 }
 
 #[test]
