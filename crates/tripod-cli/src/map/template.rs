@@ -93,6 +93,8 @@ pub(crate) enum TemplateError {
          write a loop: for a in {placeholder}; do ... \"$a\" ...; done"
     )]
     SeveralArguments { placeholder: Placeholder, place: &'static str },
+    #[error("{}", no_column(.name, .columns))]
+    NoColumn { name: String, columns: Vec<String> },
     #[error("{}", unsupported(.text, *.count))]
     Unsupported { text: String, count: Option<usize> },
     #[error(
@@ -118,6 +120,29 @@ fn unsupported(text: &str, count: Option<usize>) -> String {
             PLACEHOLDERS.map(|(text, _)| text).join(", ")
         ),
     }
+}
+
+/// Why `{name}` is not replaced, and the likely cause.
+fn no_column(name: &str, columns: &[String]) -> String {
+    let separators = [(";", ";"), ("\t", "\\t"), (",", ","), ("|", "|")];
+    let has = |text: &str| columns.iter().any(|column| column.contains(text));
+    let remedy = match separators.iter().find(|(separator, _)| has(separator)) {
+        Some((_, written)) => format!("to divide the lines there, add --colsep '{written}'"),
+        None if columns.iter().any(|column| column.trim() == name) => {
+            "--colsep ' *, *' without --csv takes the blanks beside a comma away".to_owned()
+        }
+        None if columns.iter().any(|column| column.eq_ignore_ascii_case(name)) => {
+            "the letter case counts".to_owned()
+        }
+        None => format!(
+            "`tail -n +2` removes a title above the names, and in a script \\{{{name}}} is plain text"
+        ),
+    };
+    let columns: Vec<_> = columns.iter().map(|column| format!("{column:.80?}")).collect();
+    format!(
+        "there is no column for {{{name}}}: the first line names {}; {remedy}",
+        columns.join(", ")
+    )
 }
 
 /// An example that passes `placeholder` to `interpreter` as data.

@@ -152,3 +152,44 @@ fn a_script_that_relies_on_sh_gives_what_sh_gives() {
         assert_eq!(stdout(&bench.run(&[":::", script], b"")), stdout(&sh), "{script}");
     }
 }
+
+#[test]
+fn a_name_that_no_column_has_is_refused_with_the_columns() {
+    let bench = Bench::new();
+    for (header, said) in [
+        ("from;to", "--colsep ';'"),
+        ("From,To", "\"From\", \"To\""),
+        ("from, to", "\" to\""),
+        ("Report\nfrom,to", "\"Report\""),
+        ("from,target", "{to}"),
+    ] {
+        for command in
+            [&["echo", "{from}", "{to.}"][..], &["echo {from} > '{to}'"], &["--wd", "{to}", "ls"]]
+        {
+            let output = bench.run(
+                &[&["--csv", "--header", ":"], command].concat(),
+                format!("{header}\na,b\n").as_bytes(),
+            );
+            assert!(
+                output.status.code() == Some(2) && stderr(&output).contains(said),
+                "{header}: {output:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn braces_of_other_programs_stay_text_beside_columns() {
+    let script = "v=1; echo {from} ${v} %{code} \\{text} | awk '{print}'";
+    let output = Bench::new().run(&["--csv", "--header", ":", script], b"from\na\n");
+    assert_eq!(stdout(&output), "a 1 %{code} {text}\n", "{}", stderr(&output));
+}
+
+#[test]
+fn lines_may_end_in_cr() {
+    let bench = Bench::new();
+    let table =
+        bench.run(&["-k", "--csv", "--header", ":", "echo {to}"], b"from,to\ra,\"b\nc\"\rd,e\r");
+    assert_eq!(stdout(&table), "b\nc\ne\n");
+    assert_eq!(stdout(&bench.run(&["-k", "echo"], b"a\rb\r")), "a\nb\n");
+}

@@ -1,5 +1,5 @@
-//! Cleans lists of arguments from other systems: removes a byte-order mark, and the CR of each line
-//! end.
+//! Cleans lists of arguments from other systems: finds their line end, and removes a byte-order mark and the CR of
+//! CRLF.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
@@ -38,6 +38,16 @@ impl Lines {
         }
         Ok(())
     }
+}
+
+/// The byte that ends the lines of a list that begins with `start`: CR, as spreadsheets on a Mac write it, or LF.
+pub(super) fn end_of(start: &[u8], is_csv: bool) -> u8 {
+    // A quoted field may contain LF in either case.
+    let unquoted = start.split(|byte| is_csv && *byte == b'"').step_by(2);
+    let has_lf = unquoted.flatten().any(|byte| *byte == b'\n');
+    let has_lone_cr = start.windows(2).any(|pair| pair[0] == b'\r' && pair[1] != b'\n');
+    let is_file = || fs::symlink_metadata(OsStr::from_bytes(start)).is_ok();
+    if has_lone_cr && !has_lf && !is_file() { b'\r' } else { b'\n' }
 }
 
 fn take_mark(line: &mut OsString) -> io::Result<()> {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use super::super::template::argument_bytes_max;
 use super::columns;
-use super::lines::Lines;
+use super::lines::{self, Lines};
 use super::words;
 
 /// Where a list is.
@@ -47,6 +47,8 @@ pub(super) struct Reading {
     reader: BufReader<Reader>,
     items: Items,
     lines: Lines,
+    /// The byte that ends a line; unknown before the first one.
+    line_end: Option<u8>,
     /// Blank lines that were read. At the end of the list, they are not arguments.
     blank: usize,
     /// What follows them, the next item last.
@@ -105,7 +107,7 @@ impl List {
 impl Reading {
     fn new(reader: Reader, capacity: usize, items: Items) -> Self {
         let reader = BufReader::with_capacity(capacity, reader);
-        Self { reader, items, lines: Lines::default(), blank: 0, next: Vec::new() }
+        Self { reader, items, lines: Lines::default(), line_end: None, blank: 0, next: Vec::new() }
     }
 
     fn next(&mut self) -> io::Result<Option<OsString>> {
@@ -130,15 +132,19 @@ impl Reading {
 
     /// Reads up to the next separator; a CSV record up to the end of its last field.
     fn read_item(&mut self) -> io::Result<Option<OsString>> {
-        let separator = self.separator();
-        let Some(mut item) = next_item(&mut self.reader, separator)? else { return Ok(None) };
-        if separator != b'\n' {
+        if self.line_end.is_none() {
+            let is_csv = matches!(self.items, Items::Csv { .. });
+            self.line_end = Some(lines::end_of(self.reader.fill_buf()?, is_csv));
+        }
+        let end = self.separator();
+        let Some(mut item) = next_item(&mut self.reader, end)? else { return Ok(None) };
+        if matches!(self.items, Items::EndingIn(separator) if separator != b'\n') {
             return Ok(Some(item));
         }
         self.lines.clean(&mut item)?;
         while self.items == Items::LinesOfWords
             && words::is_continued(item.as_encoded_bytes())
-            && let Some(mut line) = next_item(&mut self.reader, b'\n')?
+            && let Some(mut line) = next_item(&mut self.reader, end)?
         {
             self.lines.clean(&mut line)?;
             // The blank before it may be escaped.
@@ -147,7 +153,7 @@ impl Reading {
         }
         if let Items::Csv { separator } = self.items {
             while columns::is_open(item.as_encoded_bytes(), separator) {
-                let Some(mut line) = next_item(&mut self.reader, b'\n')? else {
+                let Some(mut line) = next_item(&mut self.reader, end)? else {
                     let error =
                         "a quoted field does not end; quote a quotation mark by another one";
                     return Err(io::Error::new(ErrorKind::InvalidData, error));
@@ -163,7 +169,9 @@ impl Reading {
     fn separator(&self) -> u8 {
         match self.items {
             Items::EndingIn(separator) => separator,
-            Items::Lines | Items::Words | Items::LinesOfWords | Items::Csv { .. } => b'\n',
+            Items::Lines | Items::Words | Items::LinesOfWords | Items::Csv { .. } => {
+                self.line_end.unwrap_or(b'\n')
+            }
         }
     }
 

@@ -205,6 +205,8 @@ pub(super) struct Word {
     pub(super) slots: Vec<Placeholder>,
     /// Whether a word has begun: `''` is an empty word.
     pub(super) started: bool,
+    /// The refusal of a name in braces that no column has, unless the word is a program.
+    pub(super) missing_column: Option<TemplateError>,
 }
 
 impl Word {
@@ -212,6 +214,12 @@ impl Word {
         self.text.extend_from_slice(placeholder.to_string().as_bytes());
         self.slots.push(placeholder);
         self.started = true;
+    }
+
+    /// # Errors
+    /// If it has a name in braces that no column has.
+    pub(super) fn check_columns(&self) -> Result<(), TemplateError> {
+        self.missing_column.clone().map_or(Ok(()), Err)
     }
 
     /// The first placeholder with untrusted text. A number is harmless.
@@ -234,7 +242,8 @@ pub(crate) fn interpreter_of<'a>(
     let mut command = CommandWords::default();
     words.find_map(|(text, is_marked)| {
         let slots = is_marked.then_some(Placeholder::ALL).into_iter().collect();
-        match command.push(&Word { text: text.into(), slots, started: true }) {
+        match command.push(&Word { text: text.into(), slots, started: true, missing_column: None })
+        {
             Err(TemplateError::InsideProgramText { interpreter, .. }) => Some(interpreter),
             _ => None,
         }
@@ -272,6 +281,8 @@ pub(super) struct CommandWords {
     named: bool,
     runs_nothing: bool,
     declares: bool,
+    /// Whether it runs a program such as `jq`, in whose arguments braces are common.
+    has_filter: bool,
     /// The next word is the `$0` of the program text, which is not executed.
     dollar_zero_next: bool,
     reading: Option<Reading>,
@@ -302,24 +313,25 @@ impl CommandWords {
     /// [`TemplateError::InsideProgramText`] if a placeholder is part of program text.
     pub(super) fn push(&mut self, word: &Word) -> Result<(), TemplateError> {
         match self.target.take() {
-            Some(Target::File) => return Ok(()),
+            Some(Target::File) => return word.check_columns(),
             Some(Target::HereString) => {
                 self.stdin_slot = word.slot_within_text();
-                return Ok(());
+                return word.check_columns();
             }
             None => {}
         }
         let text = String::from_utf8_lossy(&word.text);
         let Some(reading) = &mut self.reading else {
             self.look_for_interpreter(&text);
-            return Ok(());
+            self.has_filter |= matches!(&*text, "jq" | "yq");
+            return if self.has_filter { Ok(()) } else { word.check_columns() };
         };
         let name = reading.name;
         let role = reading.role_of(&text);
         let refused = match role {
             Role::Text => word.slot_within_text(),
             Role::MoreText => word.slot(),
-            Role::Plain | Role::Operand => None,
+            Role::Plain | Role::Operand => word.check_columns().map(|()| None)?,
         };
         if let Some(placeholder) = refused {
             return Err(TemplateError::InsideProgramText { placeholder, interpreter: name });

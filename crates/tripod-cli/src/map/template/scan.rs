@@ -62,7 +62,8 @@ fn as_one_text(segment: Segment) -> Segment {
 
 /// Scans text in which only placeholders have a meaning.
 pub(super) fn literal_word(text: &[u8], syntax: &Syntax) -> Result<Vec<Segment>, TemplateError> {
-    scan_literal_word(text, syntax).map(|(_, segments)| segments)
+    let (word, segments) = scan_literal_word(text, syntax)?;
+    word.check_columns().map(|()| segments)
 }
 
 fn scan_literal_word(text: &[u8], syntax: &Syntax) -> Result<(Word, Vec<Segment>), TemplateError> {
@@ -81,6 +82,7 @@ fn scan_literal_word(text: &[u8], syntax: &Syntax) -> Result<(Word, Vec<Segment>
             false => None,
         };
         let Some((placeholder, len)) = found else {
+            word.missing_column = word.missing_column.or(syntax.missing_column(text, position)?);
             position += 1;
             continue;
         };
@@ -298,7 +300,7 @@ impl<'a> Scanner<'a> {
             _ if self.syntax.may_begin_with(byte) => {
                 match self.syntax.at(self.source, self.position)? {
                     Some((placeholder, len)) => self.slot(placeholder, len, context)?,
-                    None => self.take(1),
+                    None => self.take_other()?,
                 }
             }
             _ => self.take(1),
@@ -356,8 +358,16 @@ impl<'a> Scanner<'a> {
     fn step_literal(&mut self, context: Context) -> Result<(), TemplateError> {
         match self.syntax.at(self.source, self.position)? {
             Some((placeholder, len)) => self.push_slot(placeholder, len, context),
-            None => self.take(1),
+            None => self.take_other()?,
         }
+        Ok(())
+    }
+
+    /// Copies a byte with which no placeholder begins.
+    fn take_other(&mut self) -> Result<(), TemplateError> {
+        let missing = self.syntax.missing_column(self.source, self.position)?;
+        self.word.missing_column = self.word.missing_column.take().or(missing);
+        self.take(1);
         Ok(())
     }
 
@@ -507,6 +517,9 @@ fn here_document_body(
         && let Some(placeholder) = scanner.word.slot_within_text()
     {
         return Err(TemplateError::InsideProgramText { placeholder, interpreter });
+    }
+    if document.interpreter.is_none() {
+        scanner.word.check_columns()?;
     }
     let needs_expansion = |placeholder: &Placeholder| *placeholder != Placeholder::Number;
     if document.quoted

@@ -125,6 +125,28 @@ impl Syntax {
         })
     }
 
+    /// The refusal of text at `position` that is no placeholder, but looks like the name of a column. It does not
+    /// apply within a program, such as `{print}` for awk.
+    ///
+    /// # Errors
+    /// If it applies even there, because the header has that name in another form.
+    pub(super) fn missing_column(
+        &self,
+        text: &[u8],
+        position: usize,
+    ) -> Result<Option<TemplateError>, TemplateError> {
+        let Some(name) = name_at(text, position).filter(|_| !self.names.is_empty()) else {
+            return Ok(None);
+        };
+        let columns: Vec<String> =
+            self.names.iter().map(|name| String::from_utf8_lossy(name).into()).collect();
+        let mut fields = columns.iter().flat_map(|column| column.split([';', ',', '\t', '|']));
+        let is_meant = fields
+            .any(|field| field.trim_matches([' ', '"']).to_lowercase() == name.to_lowercase());
+        let error = TemplateError::NoColumn { name: name.to_owned(), columns };
+        if is_meant { Err(error) } else { Ok(Some(error)) }
+    }
+
     /// Whether the text at `position` may be a placeholder: all of them begin with one of two
     /// characters.
     pub(super) fn may_begin_with(&self, byte: u8) -> bool {
@@ -147,6 +169,22 @@ impl Syntax {
         let text = format!("{{{}}}", String::from_utf8_lossy(inner));
         TemplateError::Unsupported { text, count: self.count }
     }
+}
+
+/// The name in `{name}` or `{name/.}` at `position`, unless the braces belong to the character before them, as in
+/// `${HOME}`, `%{http_code}`, `@{upstream}`, `^{commit}` and `{{Name}}`.
+fn name_at(text: &[u8], position: usize) -> Option<&str> {
+    let rest = text[position..].strip_prefix(b"{")?;
+    let inner = &rest[..rest.iter().position(|byte| *byte == b'}')?];
+    let name = std::str::from_utf8(split_part(inner).0).ok()?;
+    let is_name = name.starts_with(|c: char| c.is_alphabetic() || c == '_')
+        && name.chars().all(|c| c.is_alphanumeric() || "_-. ".contains(c))
+        && !name.contains("..");
+    let is_taken = matches!(
+        text[..position],
+        [.., b'$' | b'%' | b'@' | b'^' | b'{' | b'\\'] | [.., b'\\', b'p' | b'P' | b'x']
+    );
+    (is_name && !is_taken).then_some(name)
 }
 
 /// Refuses `{= ... =}` and `{2= ... =}`.
