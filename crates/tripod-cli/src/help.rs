@@ -8,7 +8,7 @@ use clap::builder::StyledStr;
 
 /// Every verb that is not hidden, by purpose.
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Run commands", &["map", "run", "share"]),
+    ("Run commands", &["map", "run", "share", "parallel", "xargs"]),
     ("Look at runs", &["why", "report", "replay"]),
     ("Run a task server", &["serve", "token", "cluster", "data"]),
     (

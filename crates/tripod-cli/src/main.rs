@@ -10,7 +10,8 @@
 #![warn(clippy::print_stderr, reason = "it panics when standard error cannot be written")]
 
 use std::env;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -30,6 +31,7 @@ mod console;
 #[cfg(feature = "serve")]
 mod data;
 mod descriptor;
+mod front_end;
 mod help;
 #[cfg(feature = "seal")]
 mod key;
@@ -39,6 +41,7 @@ mod manual;
 mod map;
 mod metrics_server;
 mod output;
+mod parallel;
 #[cfg(feature = "serve")]
 mod pem;
 mod printable;
@@ -66,6 +69,7 @@ mod token;
 mod units;
 mod user_dirs;
 mod why;
+mod xargs;
 
 #[global_allocator]
 static ALLOCATOR: allocator::Allocator = allocator::Allocator;
@@ -86,8 +90,9 @@ struct Cli {
 impl Cli {
     /// The definition of the command line, in which options can override settings.
     fn definition() -> Command {
+        let all = Self::command().subcommands([parallel::definition(), xargs::definition()]);
         let verbs = [MAP, RUN].into_iter();
-        verbs.fold(help::with_groups(Self::command()), |all, verb| {
+        verbs.fold(help::with_groups(all), |all, verb| {
             all.mut_subcommand(verb, settings::can_be_overridden)
         })
     }
@@ -177,7 +182,25 @@ enum Verb {
     Man(manual::ManArgs),
 }
 
+/// Runs `tripod parallel` or `tripod xargs`, also if the program is called by such a name. They read their options
+/// themselves.
+fn run_front_end() -> Option<ExitCode> {
+    let mut words = env::args_os();
+    let of_name = |name: &OsStr| match name.to_str()? {
+        parallel::NAME => Some(parallel::main as fn(Vec<OsString>) -> ExitCode),
+        xargs::NAME => Some(xargs::main as _),
+        _ => None,
+    };
+    let of_link = Path::new(&words.next()?).file_name().and_then(of_name);
+    let main = of_link.or_else(|| of_name(&words.next()?))?;
+    start_log(LogFormat::Text, LevelFilter::ERROR);
+    Some(main(words.collect()))
+}
+
 fn main() -> ExitCode {
+    if let Some(code) = run_front_end() {
+        return code;
+    }
     let cli = match Cli::read() {
         Ok(cli) => cli,
         Err(error) => {

@@ -22,32 +22,37 @@ use crate::units::Size;
 use crate::{ledger, machine, process};
 use args::misplaced::{Advice, typed};
 use args::{MapArgs, Options, split_lists};
+pub(crate) use capture::Finished;
+pub(crate) use console_writer::ConsoleWriter;
 pub(crate) use freshness::{FileSet, Files, Recipe, RecordStore, Tracked, Tracking};
-pub(crate) use input::Source;
-use input::{Blocks, Input, InputError, Origin, Records};
+pub(crate) use input::{Argument, Columns, Source, shuffle};
+use input::{Blocks, Input, InputError, Origin};
 use joblog::Joblog;
 use journal::{Resume, Resumed, RunLogDir, RunLogDirError};
+pub(crate) use live::Tag;
 pub(crate) use readiness::Readiness;
 pub(crate) use run::Plan;
-pub(crate) use template::{Shell, Syntax, interpreter_of, quote};
-use template::{Template, TemplateError};
+use template::TemplateError;
+pub(crate) use template::{Shell, Syntax, Template, find_executable, interpreter_of, quote};
 pub(crate) use texts::Texts;
+pub(crate) use values::Values;
 pub(crate) use work::{CommandOptions, NamedTask, Role, Service, Work};
 
 pub(crate) mod args;
 mod backlog;
 mod capture;
 mod checks;
+pub(crate) mod composed;
 mod console_writer;
 mod dashboard;
 mod dependencies;
 mod dry_run;
 mod freshness;
-mod halt;
+pub(crate) mod halt;
 mod headings;
 mod input;
 mod job;
-mod joblog;
+pub(crate) mod joblog;
 mod journal;
 mod live;
 mod omission;
@@ -154,7 +159,9 @@ pub(crate) fn carry_out(mut plan: Plan) -> ExitCode {
         Ok(supervisor::Role::Supervisor(code)) => code,
         Ok(supervisor::Role::Runner(signals)) => {
             let status = run::main(plan, signals);
-            process::tree::kill_all_descendants();
+            if !process::spares_leftovers() {
+                process::tree::kill_all_descendants();
+            }
             process::ending::end_with(status)
         }
         Err(error) => {
@@ -176,7 +183,11 @@ fn prepare(args: MapArgs) -> Result<Plan, UsageError> {
     if records.is_some() && lists.withholds_arguments() {
         return Err(UsageError::PipeWithoutRecords);
     }
-    let blocks = records.map(|records| set_aside(records, &mut limits)).transpose()?;
+    let blocks = records.map(|records| {
+        let count_max = set_aside(records.block_bytes, &mut limits)?.get();
+        Ok::<_, UsageError>(Blocks { records, count_max })
+    });
+    let blocks = blocks.transpose()?;
     let input = lists.input(given, blocks, limits.jobs);
     let from_stdin = input.lists.iter().filter(|list| list.origin == Origin::Stdin).count();
     if from_stdin > 1 {
@@ -197,9 +208,15 @@ fn prepare(args: MapArgs) -> Result<Plan, UsageError> {
     Ok(Plan { advice, ..plan(options, limits, ledger, work, source, texts, &command)? })
 }
 
-/// Sets memory aside for blocks: one for each command, and one that is being read.
-fn set_aside(records: Records, limits: &mut Limits) -> Result<Blocks, UsageError> {
-    let block_bytes = records.block_bytes as u64;
+/// Sets memory aside for blocks: one for each command, and one that is being read. Returns their number.
+///
+/// # Errors
+/// If not even one fits.
+pub(crate) fn set_aside(
+    block_bytes: usize,
+    limits: &mut Limits,
+) -> Result<NonZeroUsize, UsageError> {
+    let block_bytes = block_bytes as u64;
     // The commands need some as well.
     let fitting = limits.budget_bytes / 2 / block_bytes;
     if fitting == 0 {
@@ -211,7 +228,7 @@ fn set_aside(records: Records, limits: &mut Limits) -> Result<Blocks, UsageError
     let shares = Limits::in_equal_shares(limits.jobs, budget_bytes);
     let reservation_bytes = limits.reservation_bytes.min(shares.reservation_bytes);
     *limits = Limits { reservation_bytes, ..shares };
-    Ok(Blocks { records, count_max: usize::try_from(count_max).unwrap_or(usize::MAX) })
+    Ok(usize::try_from(count_max).ok().and_then(NonZeroUsize::new).unwrap_or(NonZeroUsize::MAX))
 }
 
 /// Refuses what is surely a mistake: nothing to run, or arguments without `:::`.
@@ -267,6 +284,7 @@ pub(crate) fn plan(
         log,
         texts,
         advice: Advice::default(),
+        front_end: None,
     })
 }
 

@@ -38,3 +38,15 @@ pub(crate) fn is_shortage(error: &io::Error) -> bool {
     let shortages = [libc::EAGAIN, libc::EMFILE, libc::ENFILE, libc::ENOMEM];
     error.raw_os_error().is_some_and(|number| shortages.contains(&number))
 }
+
+static SPARES_LEFTOVERS: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+
+/// Lets the processes live on that commands leave behind, as xargs does. It holds for the whole program, so call it
+/// before the supervisor forks.
+pub(crate) fn spare_leftovers() {
+    SPARES_LEFTOVERS.get_or_init(|| ());
+}
+
+pub(crate) fn spares_leftovers() -> bool {
+    SPARES_LEFTOVERS.get().is_some()
+}

@@ -42,7 +42,7 @@ mod leftovers;
 pub(crate) mod monitor;
 mod need;
 mod sharing;
-mod slots;
+pub(crate) mod slots;
 mod submitted;
 mod telemetry;
 pub(crate) mod throttle;
@@ -197,8 +197,10 @@ impl Runner {
         let monitor = MemoryMonitor::start(tripod.memory().root().clone())?;
         let telemetry = Telemetry::register(tripod.metrics(), name, &monitor);
         let telemetry = telemetry.map_err(io::Error::other)?;
-        let groups = CgroupRoot::create();
-        let groups = groups.map_err(|why| tracing::debug!(why, "measuring by /proc")).ok();
+        // A group cannot be removed while processes are left in it.
+        let groups = (!crate::process::spares_leftovers()).then(CgroupRoot::create);
+        let groups =
+            groups.and_then(|it| it.map_err(|why| tracing::debug!(why, "measuring by /proc")).ok());
         let memory = tripod.memory().clone();
         let (slots, gate) = (Slots::default(), Arc::new(Gate::new(delay, starts_in_order)));
         let reaper = Reaper::start()?;

@@ -92,7 +92,7 @@ pub(crate) fn parse_memory(text: &str) -> Result<u64, String> {
 }
 
 /// The number of commands that `0` stands for: more would only wait for each other.
-const JOBS_MAX: usize = 1000;
+pub(crate) const JOBS_MAX: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
 
 /// Parses how many commands run at once: a number, a share of the processors such as `50%`, so many
 /// more or less than there are processors, such as `+2` or `-1`, or `0` for as many as fit.
@@ -116,7 +116,7 @@ fn jobs_on(text: &str, processors: usize) -> Option<NonZeroUsize> {
     match text.as_bytes().first()? {
         b'+' => at_least_one(processors.saturating_add(number)),
         b'-' => at_least_one(processors.saturating_sub(number)),
-        _ if number == 0 => NonZeroUsize::new(JOBS_MAX),
+        _ if number == 0 => Some(JOBS_MAX),
         _ => NonZeroUsize::new(number),
     }
 }
@@ -216,7 +216,7 @@ mod tests {
     fn jobs_can_depend_on_the_processors() {
         for (text, jobs) in [
             ("3", 3),
-            ("0", JOBS_MAX),
+            ("0", JOBS_MAX.get()),
             ("50%", 4),
             ("200%", 16),
             ("1%", 1),

@@ -161,14 +161,30 @@ fn claims(ledger: &Ledger) -> Vec<Check> {
 }
 
 /// Tests that are short unless a variable says how long they go on.
-fn campaigns() -> [Check; 5] {
+fn campaigns() -> [Check; 7] {
     let campaign = |name: &str, load, package: &str, test, variable| {
         let package = format!("--package={package}");
         let build = ["test", &package, "--all-features", "--test=it", "--release", "--locked"];
         let command = cargo(&[&build[..], &[test, "--", "--nocapture"]].concat());
         Check { variables: vec![variable], ..Check::new(name, load, command) }
     };
+    let mut examples = campaign(
+        "examples-of-parallel",
+        Load::Processor,
+        "tripod-cli",
+        "front_ends::examples::",
+        ("CI", "1"),
+    );
+    examples.command.push("--ignored".to_owned());
     [
+        examples,
+        campaign(
+            "drawn-lines-of-parallel",
+            Load::Processor,
+            "tripod-cli",
+            "front_ends::drawn_lines_",
+            ("TRIPOD_ORACLE_LINES", "20000"),
+        ),
         campaign(
             "killed-servers",
             Load::Processor,

@@ -3,11 +3,12 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use tripod::{Buffer, MemoryManager};
 
-use super::live::Live;
+use super::live::{Live, Tag};
 use super::readiness::Lookout;
 use crate::private;
 use crate::run_log::output::Section;
@@ -34,6 +35,8 @@ pub(crate) struct Capture {
     pub(crate) is_logged: bool,
     /// Prints it while the command runs.
     live: Option<Live>,
+    /// If it is only printed, and not kept: the bytes of standard output so far.
+    passed_bytes: Option<u64>,
     /// What this command may close by its end.
     closing: Option<Closing>,
     /// Waits for the text that says that a service is ready.
@@ -51,7 +54,16 @@ pub(crate) struct Closing {
 impl Capture {
     pub(crate) fn new(memory: MemoryManager) -> Self {
         let (out, err) = (Stored::default(), Stored::default());
-        Self { memory, out, err, is_logged: false, live: None, closing: None, lookout: None }
+        Self {
+            memory,
+            out,
+            err,
+            is_logged: false,
+            live: None,
+            passed_bytes: None,
+            closing: None,
+            lookout: None,
+        }
     }
 
     /// Output of an earlier run, in its log.
@@ -63,6 +75,35 @@ impl Capture {
     /// Prints it while the command runs.
     pub(crate) fn printed_by(self, live: Option<Live>) -> Self {
         Self { live, ..self }
+    }
+
+    /// Keeps nothing, because it is printed while the command runs.
+    pub(crate) fn passed_on(self) -> Self {
+        Self { passed_bytes: Some(0), ..self }
+    }
+
+    /// Takes the `files` to which the command has written its two streams.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    pub(crate) fn adopt(&mut self, files: [File; 2]) -> io::Result<()> {
+        for (stored, file) in [&mut self.out, &mut self.err].into_iter().zip(files) {
+            // Few results can wait in files.
+            match usize::try_from(file.metadata()?.len()) {
+                Ok(len @ ..=BUFFER_BYTES) => {
+                    let mut bytes = vec![0; len];
+                    file.read_exact_at(&mut bytes, 0)?;
+                    stored.append(&self.memory, &bytes)?;
+                }
+                _ => stored.file = Some(file),
+            }
+        }
+        Ok(())
+    }
+
+    /// The length of its standard output, whether or not that was kept.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.passed_bytes.unwrap_or_else(|| self.out.len())
     }
 
     pub(crate) fn closing(self, closing: Option<Closing>) -> Self {
@@ -122,6 +163,10 @@ impl Output for Capture {
         }
         if let Some(lookout) = &mut self.lookout {
             lookout.read(stream, bytes);
+        }
+        if let Some(passed_bytes) = &mut self.passed_bytes {
+            *passed_bytes += if stream == Stream::Out { bytes.len() as u64 } else { 0 };
+            return Ok(());
         }
         stored.append(&self.memory, bytes)
     }
@@ -255,6 +300,17 @@ impl Stored {
             tail.extend(self.chunks().flatten().skip(start as usize));
         }
         Ok(tail)
+    }
+
+    /// Writes all output, with `tag` before each line.
+    ///
+    /// # Errors
+    /// Those of `to`, and of reading a temporary file.
+    pub(crate) fn write_to(&self, tag: Option<Tag>, to: &mut impl Write) -> io::Result<()> {
+        match tag {
+            Some(mut tag) => self.for_each_chunk(|chunk| tag.write(chunk, to)),
+            None => self.for_each_chunk(|chunk| to.write_all(chunk)),
+        }
     }
 
     /// Passes all output to `take`, in pieces.

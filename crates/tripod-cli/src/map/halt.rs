@@ -9,19 +9,19 @@ use crate::run_log::event::Summary;
 pub(crate) struct Halt {
     /// Whether running commands are killed. Otherwise they finish.
     pub(crate) kills: bool,
-    what: What,
-    limit: Limit,
+    pub(crate) what: What,
+    pub(crate) limit: Limit,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum What {
+pub(crate) enum What {
     Failures,
     Successes,
     Ends,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Limit {
+pub(crate) enum Limit {
     Commands(u64),
     /// Of the commands that are known, from 3 ended ones on: one of one is no share.
     Percent(f64),

@@ -2,6 +2,7 @@
 //! several.
 
 use std::ffi::OsString;
+use std::fmt;
 use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
+use super::composed::Composed;
 use super::template::argument_bytes_max;
 use super::values::Values;
 use crate::printable::one_line;
@@ -20,6 +22,7 @@ pub(crate) use group::Grouping;
 use group::Groups;
 use list::List;
 pub(crate) use list::{Items, Origin};
+pub(crate) use shuffle::shuffle;
 
 mod blocks;
 mod columns;
@@ -94,6 +97,7 @@ pub(crate) struct InputError {
 /// Arguments that were opened and not yet read, except for a header.
 #[derive(Debug)]
 pub(crate) struct Source {
+    composer: Option<Composer>,
     blocks: Option<BlockReader<list::Reader>>,
     rows: Combinations,
     is_terminal: bool,
@@ -103,6 +107,15 @@ pub(crate) struct Source {
     /// Whether they are lists of others, in which an empty argument may be a mistake.
     is_read: bool,
     suggests_words: bool,
+}
+
+/// Makes the commands of a front end.
+struct Composer(Box<dyn Iterator<Item = io::Result<Argument>> + Send>);
+
+impl fmt::Debug for Composer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Composer")
+    }
 }
 
 /// The channel for batches of arguments.
@@ -119,6 +132,21 @@ pub(crate) struct Argument {
     pub(crate) has_words: bool,
     /// The standard input of the command, if it has one.
     pub(crate) stdin: Option<Arc<Block>>,
+    /// The command, if a front end has made it.
+    pub(crate) composed: Option<Arc<dyn Composed>>,
+}
+
+impl Argument {
+    pub(crate) fn without_size(values: Values) -> Self {
+        Self {
+            values,
+            size_bytes: None,
+            is_blank_line: false,
+            has_words: false,
+            stdin: None,
+            composed: None,
+        }
+    }
 }
 
 impl From<Values> for Argument {
@@ -127,7 +155,7 @@ impl From<Values> for Argument {
         let metadata = values.iter().filter_map(|value| fs::metadata(value).ok());
         let sizes = metadata.filter(fs::Metadata::is_file).map(|file| file.len());
         let size_bytes = sizes.reduce(u64::saturating_add);
-        Self { values, size_bytes, is_blank_line: false, has_words: false, stdin: None }
+        Self { size_bytes, ..Self::without_size(values) }
     }
 }
 
@@ -136,6 +164,7 @@ impl Source {
     pub(crate) fn given(arguments: Vec<OsString>) -> Self {
         let list = Linked::new(vec![List::Given(arguments.into_iter())], false);
         Self {
+            composer: None,
             blocks: None,
             rows: Combinations::new(list, Vec::new(), None),
             is_terminal: false,
@@ -145,6 +174,13 @@ impl Source {
             is_read: false,
             suggests_words: false,
         }
+    }
+
+    /// The commands of a front end.
+    pub(crate) fn composed(
+        commands: impl Iterator<Item = io::Result<Argument>> + Send + 'static,
+    ) -> Self {
+        Self { composer: Some(Composer(Box::new(commands))), ..Self::given(Vec::new()) }
     }
 
     /// Opens all lists, and reads the names of the columns if there is a header.
@@ -183,6 +219,7 @@ impl Source {
         };
         let Input { skips_empty, shuffles, grouping, suggests_words, .. } = input;
         let source = Self {
+            composer: None,
             blocks: None,
             rows,
             is_terminal,
@@ -206,9 +243,10 @@ impl Source {
     /// If the system refuses a thread.
     pub(crate) fn start(mut self) -> io::Result<Batches> {
         let input = std::thread::Builder::new().name("input".to_owned());
-        if let Some(blocks) = self.blocks.take() {
+        let blocks = self.blocks.take().map(|blocks| Composer(Box::new(of_blocks(blocks))));
+        if let Some(Composer(arguments)) = self.composer.take().or(blocks) {
             let (sender, batches) = mpsc::channel(1);
-            input.spawn(move || send_blocks(blocks, &sender))?;
+            input.spawn(move || send_each(arguments, &sender))?;
             return Ok(batches);
         }
         let batches_ahead = BATCHES_AHEAD_MAX.min(READ_AHEAD_BYTES_MAX / batch_bytes_max());
@@ -228,19 +266,22 @@ impl Source {
     }
 }
 
-fn send_blocks(
-    mut blocks: BlockReader<list::Reader>,
+fn of_blocks(mut blocks: BlockReader<list::Reader>) -> impl Iterator<Item = io::Result<Argument>> {
+    std::iter::from_fn(move || blocks.next().transpose()).map(|block| {
+        let (values, block) = block?;
+        let (size_bytes, stdin) = (Some(block.len), Some(Arc::new(block)));
+        Ok(Argument { size_bytes, stdin, ..Argument::without_size(values) })
+    })
+}
+
+fn send_each(
+    arguments: impl Iterator<Item = io::Result<Argument>>,
     sender: &mpsc::Sender<io::Result<Vec<Argument>>>,
 ) {
-    while let Some(block) = blocks.next().transpose() {
-        let argument = block.map(|(values, block)| {
-            let size_bytes = Some(block.len);
-            let stdin = Some(Arc::new(block));
-            vec![Argument { values, size_bytes, is_blank_line: false, has_words: false, stdin }]
-        });
+    for argument in arguments {
         let is_over = argument.is_err();
         // The receiver is gone after an interrupt.
-        if sender.blocking_send(argument).is_err() || is_over {
+        if sender.blocking_send(argument.map(|argument| vec![argument])).is_err() || is_over {
             return;
         }
     }
@@ -268,7 +309,7 @@ impl Reader {
             let all: io::Result<Vec<_>> = std::iter::from_fn(|| self.next().transpose()).collect();
             let _ = match all {
                 Ok(mut all) => {
-                    shuffle::shuffle(&mut all);
+                    shuffle(&mut all);
                     sender.blocking_send(Ok(self.arguments(all)))
                 }
                 Err(error) => sender.blocking_send(Err(error)),

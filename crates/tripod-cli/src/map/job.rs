@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::capture::Finished;
+use super::composed::Composed;
 use super::freshness::Claim;
 use super::input::{Argument, Block};
 use super::journal::{Attempt, Known};
@@ -18,6 +19,8 @@ pub(crate) struct Job {
     pub(crate) entry: u64,
     pub(crate) values: Values,
     pub(crate) stdin: Option<Arc<Block>>,
+    /// The command, if a front end has made it.
+    pub(crate) composed: Option<Arc<dyn Composed>>,
     pub(crate) need: Need,
     pub(crate) attempts: u32,
     pub(crate) options: CommandOptions,
@@ -38,7 +41,8 @@ impl Job {
         work: &Work,
         limits: Limits,
     ) -> Self {
-        let (options, kind) = (work.options(number), work.kind_of(&argument.values, number));
+        let (mut options, kind) = (work.options(number), work.kind_of(&argument.values, number));
+        options.retries = argument.composed.as_ref().map_or(options.retries, |it| it.retries());
         let traits = work.traits(number);
         let known = match traits.service || traits.always {
             // Their earlier result is of no use to this run.
@@ -53,6 +57,7 @@ impl Job {
             entry: known.entry,
             values: argument.values,
             stdin: argument.stdin,
+            composed: argument.composed,
             need,
             attempts: known.attempts,
             options,

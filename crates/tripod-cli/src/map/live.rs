@@ -20,11 +20,18 @@ const UNWRITTEN_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct Tag {
     text: Arc<[u8]>,
     is_in_line: bool,
+    /// The bytes that end a line.
+    ends: &'static [u8],
 }
 
 impl Tag {
     pub(crate) fn new(text: &[u8]) -> Self {
-        Self { text: text.into(), is_in_line: false }
+        Self { text: text.into(), is_in_line: false, ends: b"\n" }
+    }
+
+    /// Lets CR end a line too, as GNU parallel does for progress bars.
+    pub(crate) fn also_after_returns(self) -> Self {
+        Self { ends: b"\n\r", ..self }
     }
 
     /// Writes the next part of a stream.
@@ -32,12 +39,12 @@ impl Tag {
     /// # Errors
     /// Those of `out`.
     pub(crate) fn write(&mut self, bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
-        for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+        for line in bytes.split_inclusive(|byte| self.ends.contains(byte)) {
             if !self.is_in_line {
                 out.write_all(&self.text)?;
             }
             out.write_all(line)?;
-            self.is_in_line = !line.ends_with(b"\n");
+            self.is_in_line = !line.last().is_some_and(|last| self.ends.contains(last));
         }
         Ok(())
     }

@@ -6,10 +6,9 @@ use std::sync::{Arc, mpsc as thread_mpsc};
 
 use tokio::sync::mpsc;
 
-use super::capture::Stored;
 use super::console_writer::ConsoleWriter;
 use super::headings::Headings;
-use super::live::{LiveWriter, Tag, Unwritten};
+use super::live::{LiveWriter, Unwritten};
 use super::report::{CommandReport, Record};
 use crate::printable::one_line;
 use crate::run_log::event::Summary;
@@ -150,7 +149,12 @@ impl Style {
     /// for them would cost more than the rest of their handling.
     fn has_to_write(&self, record: &Record) -> bool {
         let Record::Command(report) = record else { return true };
-        self.json || self.verbose || !report.finished.output.is_empty() || !report.is_success()
+        let is_composed = report.composed.is_some();
+        self.json
+            || self.verbose
+            || is_composed
+            || !report.finished.output.is_empty()
+            || !report.is_success()
     }
 
     fn write_text(&self, stream: Stream, text: &[u8]) -> io::Result<()> {
@@ -184,6 +188,9 @@ impl Style {
     }
 
     fn write_report(&self, report: &CommandReport, headings: &mut Headings) -> io::Result<()> {
+        if let Some(composed) = &report.composed {
+            return composed.print(&report.finished, report.budget_bytes, &self.stderr);
+        }
         if self.verbose {
             self.stderr.write_printable(&one_line(&report.command));
         }
@@ -195,24 +202,16 @@ impl Style {
                 headings.announce(heading, &last.tail(1)?, &self.stderr);
             }
             if !out.is_empty() {
-                self.stderr.write_output(|to| copy(out, report.tag.clone(), to))?;
+                self.stderr.write_output(|to| out.write_to(report.tag.clone(), to))?;
             }
             if !err.is_empty() {
-                self.stderr.write(|to| copy(err, report.tag.clone(), to));
+                self.stderr.write(|to| err.write_to(report.tag.clone(), to));
             }
         }
         if !report.is_success() {
             self.stderr.write_printable(&failure_note(report));
         }
         Ok(())
-    }
-}
-
-/// Copies a stream, with `tag` before each line.
-fn copy(stored: &Stored, tag: Option<Tag>, to: &mut impl Write) -> io::Result<()> {
-    match tag {
-        Some(mut tag) => stored.for_each_chunk(|chunk| tag.write(chunk, to)),
-        None => stored.for_each_chunk(|chunk| to.write_all(chunk)),
     }
 }
 

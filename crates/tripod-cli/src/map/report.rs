@@ -13,6 +13,7 @@ use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
 
 use super::capture::{Finished, Stored};
+use super::composed::Composed;
 use super::live::Tag;
 use super::omission::Omission;
 use super::values::Values;
@@ -53,6 +54,8 @@ pub(crate) struct CommandReport {
     pub(crate) heading: Option<Arc<str>>,
     /// Whether it has failed, and may.
     pub(crate) is_failure_allowed: bool,
+    /// The command of a front end, which prints it.
+    pub(crate) composed: Option<Arc<dyn Composed>>,
 }
 
 impl Record {
@@ -333,6 +336,7 @@ mod tests {
             memory_reserved_bytes: 8192,
         };
         CommandReport {
+            composed: None,
             number: 3,
             values: Values::from(OsString::from("a b")),
             command: "gzip 'a b'".into(),

@@ -22,6 +22,7 @@ use super::args::{Options, ProgressMode};
 use super::backlog::{Backlog, Order};
 use super::capture::Finished;
 use super::checks::Checks;
+use super::composed::FrontEnd;
 use super::console_writer::ConsoleWriter;
 use super::dashboard::{self, Dashboard};
 use super::dependencies::Dependencies;
@@ -40,7 +41,6 @@ use super::step::{Effect, Steps};
 use super::texts::Texts;
 use super::work::Work;
 use crate::console::say;
-use crate::ledger;
 use crate::metrics_server::{self, Hosts};
 use crate::process::reaper::ExitStatus;
 use crate::process::supervisor::Signals;
@@ -48,6 +48,7 @@ use crate::process::terminal::Terminal;
 use crate::run_log::event::Summary;
 use crate::runner::command::Outcome;
 use crate::runner::{Limits, NoResult, RetryReason, Runner, Setup};
+use crate::{ledger, printable};
 use casualties::Casualties;
 use serving::Probing;
 use submit::Submission;
@@ -80,6 +81,8 @@ pub(crate) struct Plan {
     pub(crate) log: Option<RunLogDir>,
     pub(crate) texts: Texts,
     pub(crate) advice: Advice,
+    /// The rules for commands that a front end composes.
+    pub(crate) front_end: Option<Arc<dyn FrontEnd>>,
 }
 
 /// Runs `plan` and returns how the process has to end.
@@ -138,6 +141,7 @@ struct Run {
     terminal: Option<Arc<Terminal>>,
     texts: Texts,
     advice: Advice,
+    front_end: Option<Arc<dyn FrontEnd>>,
     joblog: Option<JoblogWriter>,
     /// The way to print output while commands run, if wanted.
     live: Option<LiveWriter>,
@@ -178,10 +182,10 @@ fn open_terminal() -> io::Result<Arc<Terminal>> {
     })
 }
 
-fn order(options: &Options, limits: Limits) -> Order {
+fn order(options: &Options, limits: Limits, is_composed: bool) -> Order {
     if limits.is_one_by_one() {
         Order::OneByOne
-    } else if options.output.keep_order || options.no_learn {
+    } else if options.output.keep_order || options.no_learn || is_composed {
         Order::OldestFirst
     } else {
         Order::LongestFirst
@@ -194,6 +198,7 @@ fn start_runner(
     limits: Limits,
     ledger: ledger::Settings,
     services: usize,
+    is_composed: bool,
     stderr: &ConsoleWriter,
 ) -> io::Result<Runner> {
     let tell = |text| stderr.line(format!("tripod: {text}"));
@@ -201,11 +206,12 @@ fn start_runner(
         name: "map",
         limits,
         ledger,
-        queued_max: QUEUED_MAX,
+        // The end of each command of a front end may forbid the next start.
+        queued_max: if is_composed { 0 } else { QUEUED_MAX },
         remembers: !options.no_learn,
         metrics: MetricsCollector::new(),
         delay: options.delay.unwrap_or_default(),
-        starts_in_order: options.output.is_live(),
+        starts_in_order: options.output.is_live() || is_composed,
         services,
     };
     let runner = Runner::start(setup, tell)?;
@@ -251,6 +257,7 @@ impl Run {
             log,
             texts,
             advice,
+            front_end,
         } = plan;
         if options.tty {
             // A question on standard output has to be seen before the answer. The order stays: one runs at a time.
@@ -263,7 +270,14 @@ impl Run {
         let progress = if has_others { ProgressMode::None } else { options.progress };
         let progress = Progress::new(progress);
         let stderr = ConsoleWriter::start(progress.bar())?;
-        let runner = start_runner(&options, limits, ledger, work.services().count(), &stderr)?;
+        let runner = start_runner(
+            &options,
+            limits,
+            ledger,
+            work.services().count(),
+            front_end.is_some(),
+            &stderr,
+        )?;
         let dashboard = metrics_listener.map(|at| start_dashboard(at, &options, &runner, &stderr));
         let (journal, previous_run) =
             Journal::start(log, &work, limits, runner.environment(), &stderr)?;
@@ -281,7 +295,7 @@ impl Run {
         let joblog =
             joblog.map(|joblog| start_joblog(joblog, options.resume(), &stderr)).transpose()?;
         let results = Results::new(printer, output.keep_order, &work, limits);
-        let pending = Backlog::new(order(&options, limits));
+        let pending = Backlog::new(order(&options, limits, front_end.is_some()));
         Ok(Self {
             dependencies: Dependencies::of(work.tasks()),
             checks: Checks::new(limits.jobs, stderr.clone()),
@@ -305,6 +319,7 @@ impl Run {
             terminal,
             texts,
             advice,
+            front_end,
             joblog,
             live,
             progress,
@@ -403,13 +418,17 @@ impl Run {
     fn on_batch(&mut self, batch: Option<io::Result<Vec<Argument>>>) {
         match batch {
             Some(Ok(mut arguments)) => {
-                if !self.work.has_names() {
+                if !self.work.has_names() && self.front_end.is_none() {
                     self.leave_log_out(&mut arguments);
                 }
                 arguments.into_iter().for_each(|argument| self.queue(argument));
             }
             Some(Err(error)) => {
                 self.batches = None;
+                if self.front_end.is_some() {
+                    // It is reported after the output of the commands before it.
+                    return self.error = Some(error);
+                }
                 let text = format!("cannot read more arguments: {error}");
                 self.stderr.line(format!("tripod: {text}"));
                 self.error = Some(io::Error::other(text));
@@ -449,7 +468,8 @@ impl Run {
         self.read += 1;
         self.remark_on(&argument);
         let (number, text, work) = (self.read, &argument.values.text(), &self.work);
-        let command = work.display(&argument.values, number);
+        let composed = argument.composed.as_ref().map(|composed| composed.text().to_owned());
+        let command = composed.unwrap_or_else(|| work.display(&argument.values, number));
         let variables = work.variables(number);
         let known = self
             .previous_run
@@ -558,7 +578,15 @@ impl Run {
             return false;
         }
         match again {
-            Some(RetryReason::OutOfMemory) => self.summary.memory_stops += 1,
+            Some(RetryReason::OutOfMemory) => {
+                self.summary.memory_stops += 1;
+                // Its output may be printed already, and the original program never does this.
+                if let Some(composed) = &job.composed {
+                    let command = printable::label(composed.text(), 200);
+                    self.stderr
+                        .line(format!("tripod: killed for memory, and run again: {command}"));
+                }
+            }
             Some(RetryReason::Starved) => job.attempts -= 1,
             None => {}
         }
@@ -586,6 +614,7 @@ impl Run {
             return self.omit(job, Cause::Stopped);
         }
         let is_cut_short = self.is_cut_short(&job, &finished);
+        let halting = job.composed.as_ref().and_then(|it| it.concluded(&finished.outcome));
         let is_service = job.need.is_service;
         let report = self.report(job, finished);
         if is_cut_short {
@@ -605,6 +634,7 @@ impl Run {
         }
         self.show(report, true);
         self.halt();
+        halting.into_iter().for_each(|halting| self.stop(halting.into()));
     }
 
     /// Whether the command would have been rerun or completed if the run had not been stopped.
@@ -626,7 +656,11 @@ impl Run {
             heading: self.heading(job.number),
             is_failure_allowed: has_failed && self.work.traits(job.number).may_fail,
             number: job.number,
-            command: self.work.display(&job.values, job.number),
+            command: match &job.composed {
+                Some(composed) => composed.text().to_owned(),
+                None => self.work.display(&job.values, job.number),
+            },
+            composed: job.composed,
             is_named: self.work.has_names(),
             values: job.values,
             attempts: job.attempts,

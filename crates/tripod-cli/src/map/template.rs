@@ -23,7 +23,7 @@ pub(crate) use placeholder::{PLACEHOLDERS, Placeholder, argument_bytes_max};
 pub(crate) use program_text::interpreter_of;
 pub(crate) use segment::quote;
 use segment::{Context, Segment};
-pub(crate) use shell::Shell;
+pub(crate) use shell::{Shell, find_executable};
 pub(crate) use syntax::Syntax;
 
 mod batch;

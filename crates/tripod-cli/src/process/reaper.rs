@@ -107,31 +107,31 @@ impl Reaper {
     /// If the program cannot be started: an argument list that is too long, no processes left.
     pub(crate) async fn spawn(
         &self,
-        command: Command,
+        mut command: Command,
         on_start: impl FnOnce(i32) + Send + 'static,
     ) -> io::Result<Child> {
-        self.spawn_with(command, false, on_start).await
+        self.spawn_with(move || command.spawn(), false, on_start).await
     }
 
     /// Like [`spawn`](Self::spawn), but the caller stops the rest of the process group.
     pub(crate) async fn spawn_sparing_group(
         &self,
-        command: Command,
+        spawn: impl FnOnce() -> io::Result<process::Child> + Send + 'static,
         on_start: impl FnOnce(i32) + Send + 'static,
     ) -> io::Result<Child> {
-        self.spawn_with(command, true, on_start).await
+        self.spawn_with(spawn, true, on_start).await
     }
 
     async fn spawn_with(
         &self,
-        mut command: Command,
+        spawn: impl FnOnce() -> io::Result<process::Child> + Send + 'static,
         spares_group: bool,
         on_start: impl FnOnce(i32) + Send + 'static,
     ) -> io::Result<Child> {
         let shared = Arc::clone(&self.shared);
         let start = shared.lock().begin();
         let started = tokio::task::spawn_blocking(move || {
-            let child = shared.finish(start, spares_group, command.spawn())?;
+            let child = shared.finish(start, spares_group, spawn())?;
             on_start(child.pid);
             Ok(child)
         });
@@ -221,8 +221,8 @@ impl Shared {
         }
         let mut children = self.children_with(pid);
         if let (Some(known), Some(group)) = (children.known.get_mut(&pid), Pid::from_raw(pid)) {
-            known.wanted_terminal = true;
-            let _ = kill_process_group(group, Signal::KILL);
+            // Without a group of its own, it was stopped with this process, and goes on with it.
+            known.wanted_terminal = kill_process_group(group, Signal::KILL).is_ok();
         }
     }
 

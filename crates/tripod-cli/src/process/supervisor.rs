@@ -190,7 +190,9 @@ pub(crate) fn detach_stdio() {
 /// Kills the processes that the runner process left behind, and returns its exit code. If it has ended by
 /// SIGINT, which it does after Ctrl-C, so does this process.
 fn finish(status: libc::c_int) -> ExitCode {
-    let stopped = tree::kill_all_descendants();
+    let is_orderly = !libc::WIFSIGNALED(status) || libc::WTERMSIG(status) == libc::SIGINT;
+    let are_spared = is_orderly && super::spares_leftovers();
+    let stopped = if are_spared { 0 } else { tree::kill_all_descendants() };
     while reap_any().is_some() {}
     match ExitStatus::from_raw(status) {
         ExitStatus::Signal(signal) if signal != libc::SIGINT => {

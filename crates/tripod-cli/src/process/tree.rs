@@ -193,8 +193,13 @@ pub(crate) fn is_alive(pid: i32) -> bool {
 
 /// Whether this process descends from the process `pid`.
 pub(crate) fn is_ancestor(pid: i32) -> bool {
+    ancestors().any(|ancestor| ancestor == pid)
+}
+
+/// The parent of this process, its parent, and so on.
+pub(crate) fn ancestors() -> impl Iterator<Item = i32> {
     let parent = |pid: &i32| Some(read_stat(*pid).ok()??.parent);
-    std::iter::successors(Some(own_pid()), parent).skip(1).any(|ancestor| ancestor == pid)
+    std::iter::successors(Some(own_pid()), parent).skip(1)
 }
 
 /// Sends `signal` to `child`, if it is a child of this process, and to everything below it.

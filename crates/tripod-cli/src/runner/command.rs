@@ -27,7 +27,7 @@ use crate::ledger::Uses;
 use crate::process::cgroup::{CgroupRoot, CommandGroup};
 use crate::process::reaper::{Child, Exit, ExitStatus, Reaper};
 use crate::process::terminal::Terminal;
-use crate::process::{is_shortage, tree};
+use crate::process::{is_shortage, spares_leftovers, tree};
 use crate::units::{Elapsed, Size};
 
 /// The variable with the number of the [slot](super::slots) of a command, as GNU parallel has it.
@@ -112,6 +112,24 @@ pub(crate) struct Spec {
     pub(crate) timeout: Option<Duration>,
     /// The time between SIGTERM and SIGKILL if the command is cancelled; `None` to kill it at once.
     pub(crate) cancel_grace: Option<Duration>,
+    pub(crate) starter: Option<Arc<dyn Starter>>,
+}
+
+/// Starts the process of a command in its own way.
+pub(crate) trait Starter: std::fmt::Debug + Send + Sync {
+    /// Starts `command`, perhaps with other streams and more variables, on a thread that may block.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    fn spawn(&self, command: Command) -> io::Result<std::process::Child>;
+
+    /// Whether it stays in the process group of this process, where it can use the terminal.
+    fn shares_process_group(&self) -> bool;
+
+    /// The signals that ask it to end, each with the time that it has then.
+    fn stop_signals(&self) -> &[(Signal, Duration)] {
+        &[(Signal::TERM, TERMINATE_GRACE)]
+    }
 }
 
 impl Spec {
@@ -331,7 +349,9 @@ async fn start(
     let slot = environment.slots.take();
     let variables = spec.variables.iter().map(|(name, value)| (name, value));
     command.env(SLOT, slot.number().to_string()).envs(variables).env(MARKER, &marker);
-    command.process_group(0);
+    if !spec.starter.as_ref().is_some_and(|starter| starter.shares_process_group()) {
+        command.process_group(0);
+    }
     let stdin = match &spec.terminal {
         Some(terminal) => Some(terminal.input()?),
         None => spec.stdin.as_ref().map(File::try_clone).transpose()?,
@@ -348,7 +368,12 @@ async fn start(
     let subject = Subject { number, marker, context, group: group.clone() };
     let watching = environment.monitor.add(subject);
     let turn = environment.gate.start().await;
-    let child = environment.reaper.spawn_sparing_group(command, watching.on_start()).await?;
+    let starter = spec.starter.clone();
+    let spawn = move || match starter {
+        Some(starter) => starter.spawn(command),
+        None => command.spawn(),
+    };
+    let child = environment.reaper.spawn_sparing_group(spawn, watching.on_start()).await?;
     drop(turn);
     Ok(Started { child, watching, group, out, err, slot })
 }
@@ -461,8 +486,10 @@ struct End {
 }
 
 impl End {
-    fn of(exit: Exit, reason: Option<StopReason>) -> Self {
-        let has_leftovers = exit.leaves_group || tree::may_have_adopted();
+    fn of(mut exit: Exit, reason: Option<StopReason>) -> Self {
+        let are_spared = reason.is_none() && !exit.wanted_terminal && spares_leftovers();
+        exit.leaves_group &= !are_spared;
+        let has_leftovers = !are_spared && (exit.leaves_group || tree::may_have_adopted());
         Self { exit, reason, has_leftovers, is_cut: false, problem: None }
     }
 }
@@ -541,8 +568,14 @@ async fn wait_or_stop(
     };
     if let Some(grace) = reason.and_then(|reason| spec.grace(reason)) {
         let mut ended = None;
-        let terminated = terminate(pid, exit, watching, &mut ended);
-        let _ = tokio::time::timeout(grace, terminated).await;
+        let terminated = until_ended(pid, exit, &mut ended);
+        let usual = [(Signal::TERM, grace)];
+        let signals = spec.starter.as_ref().map_or(&usual[..], |starter| starter.stop_signals());
+        tokio::select! {
+            biased;
+            () = ask_to_end(watching, signals) => {}
+            () = terminated => {}
+        }
         if let Some(exit) = ended {
             // The caller kills the rest of its process group.
             return Ok(End::of(exit, reason));
@@ -560,17 +593,19 @@ async fn wait_or_stop(
     Err("it could not be stopped")
 }
 
-/// Sends SIGTERM to the whole process tree, and waits until its process group has ended. A shell
-/// dies at once, but the programs that it runs may need to clean up.
-async fn terminate(
-    pid: i32,
-    exit: &mut oneshot::Receiver<Exit>,
-    watching: &MonitorHandle,
-    ended: &mut Option<Exit>,
-) {
-    watching.signal(Signal::TERM);
-    // A paused process receives the signal only when it resumes.
-    watching.signal(Signal::CONT);
+/// Sends each of `signals` to the whole process tree, and waits for its time.
+async fn ask_to_end(watching: &MonitorHandle, signals: &[(Signal, Duration)]) {
+    for (signal, time) in signals {
+        watching.signal(*signal);
+        // A paused process receives the signal only when it resumes.
+        watching.signal(Signal::CONT);
+        tokio::time::sleep(*time).await;
+    }
+}
+
+/// Waits until the process group of `pid` has ended. A shell dies at once, but the programs that it runs may need to
+/// clean up.
+async fn until_ended(pid: i32, exit: &mut oneshot::Receiver<Exit>, ended: &mut Option<Exit>) {
     *ended = exit.await.ok();
     let Some(group) = Pid::from_raw(pid) else { return };
     while ended.is_some_and(|exit| exit.leaves_group) && test_kill_process_group(group).is_ok() {

@@ -1,11 +1,12 @@
 //! Job slots: small numbers for the running commands, such as the number of a GPU to use.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::num::NonZeroUsize;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 /// The numbers in use.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Slots(Arc<Mutex<BTreeSet<u32>>>);
+pub(crate) struct Slots(Arc<(Mutex<BTreeSet<u32>>, Condvar)>);
 
 /// A number from 1 that no other command has while this exists.
 #[derive(Debug)]
@@ -17,7 +18,15 @@ pub(crate) struct Slot {
 impl Slots {
     /// Takes the lowest free number.
     pub(crate) fn take(&self) -> Slot {
-        let mut taken = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        self.wait_for_one_of(NonZeroUsize::MAX)
+    }
+
+    /// Blocks until fewer than `count` numbers are taken, and takes the lowest free one.
+    pub(crate) fn wait_for_one_of(&self, count: NonZeroUsize) -> Slot {
+        let (taken, freed) = &*self.0;
+        let taken = taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let taken = freed.wait_while(taken, |taken| taken.len() >= count.get());
+        let mut taken = taken.unwrap_or_else(PoisonError::into_inner);
         let lower = taken.iter().zip(1..).take_while(|(taken, number)| **taken == *number);
         let number = u32::try_from(lower.count() + 1).expect("there are fewer processes");
         taken.insert(number);
@@ -33,7 +42,9 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.slots.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
+        let (taken, freed) = &*self.slots.0;
+        taken.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
+        freed.notify_one();
     }
 }
 

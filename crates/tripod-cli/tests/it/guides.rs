@@ -37,6 +37,7 @@ const PAGES: &[Page] = &[
         ],
         prints: &["1 b.txt", "analysed data/2", "#17 ", "report.html", "keep-order = "],
     },
+    Page { name: "parallel", setup: "", changes: &[], prints: &["ONE\nTWO\n", "3 4\n"] },
     Page {
         name: "run",
         // Replace the programs that would access other machines.
@@ -190,7 +191,7 @@ fn blocks(text: &str) -> impl Iterator<Item = &str> {
     text.split("\n```sh\n").skip(1).map(|rest| rest.split("\n```").next().unwrap())
 }
 
-fn is_installed(program: &str) -> bool {
+pub(crate) fn is_installed(program: &str) -> bool {
     let is_there = Command::new(program).arg("--version").output().is_ok();
     assert!(is_there || std::env::var_os("CI").is_none(), "{program} is not installed");
     if !is_there {

@@ -11,6 +11,7 @@ mod commands;
 mod dashboard;
 #[path = "../../../tripod-queue/tests/it/dice.rs"]
 mod dice;
+mod front_ends;
 mod guides;
 mod harness;
 mod input;

@@ -19,7 +19,7 @@ pub(crate) enum Columns {
 }
 
 impl Columns {
-    pub(super) fn split(&self, line: &OsString) -> Vec<OsString> {
+    pub(crate) fn split(&self, line: &OsString) -> Vec<OsString> {
         let line = line.as_bytes();
         match self {
             Self::At(separator) => {

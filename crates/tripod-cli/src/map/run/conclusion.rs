@@ -21,6 +21,8 @@ impl Run {
     pub(super) async fn write_backlog(&mut self) {
         while self.results.printer.backlog() > 0 && !self.is_output_closed {
             let patience = match self.stop {
+                // After `--halt`, the reader is only slow.
+                _ if self.exit_signal.is_none() && self.error.is_none() => Duration::MAX,
                 Some(Stop::Running | Stop::Everything) => WRITE_PATIENCE,
                 _ => Duration::MAX,
             };
@@ -65,7 +67,8 @@ impl Run {
             self.stderr.printable(conclusion);
         }
         if let Some(error) = &self.error {
-            self.stderr.line(format!("tripod: stopped: {error}"));
+            let stopped = if self.front_end.is_some() { "" } else { "stopped: " };
+            self.stderr.line(format!("tripod: {stopped}{error}"));
         }
         if let Err(error) = self.runner.learning().take_lessons().save() {
             tracing::warn!(%error, "cannot save the learned estimates");
@@ -97,6 +100,9 @@ impl Run {
             || self.summary.not_run > 0
             || self.error.is_some();
         let exit_code = match self.exit_signal {
+            signal if let Some(front_end) = &self.front_end => {
+                front_end.exit_code(signal, self.error.is_some())
+            }
             Some(signal) => signal_code(signal),
             None if is_failed && !self.has_reached_aim => EXIT_FAILED,
             None => 0,

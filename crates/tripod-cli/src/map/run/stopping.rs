@@ -6,7 +6,17 @@ use std::time::Instant;
 use rustix::process::{Signal, getpid, kill_process};
 use tripod::Drain;
 
+use super::super::composed::Halting;
 use super::{Run, Stop};
+
+impl From<Halting> for Stop {
+    fn from(halting: Halting) -> Self {
+        match halting {
+            Halting::Soon => Self::Feeding,
+            Halting::Now => Self::Running,
+        }
+    }
+}
 
 impl Run {
     /// Ends the run early, if that was asked for and the time has come.
@@ -24,6 +34,17 @@ impl Run {
     pub(super) fn on_signal(&mut self, signal: Option<i32>) {
         if signal != Some(libc::SIGTSTP) {
             self.casualties.note_signal(Instant::now());
+        }
+        let is_first = !self.summary.interrupted && signal != Some(libc::SIGTSTP);
+        if let Some((front_end, signal)) = self.front_end.as_ref().zip(signal).filter(|_| is_first)
+        {
+            (self.summary.interrupted, self.exit_signal) = (true, Some(signal));
+            let halting = front_end.halting_for(signal);
+            if signal == libc::SIGHUP && halting == Halting::Soon {
+                self.stderr
+                    .line("tripod: SIGHUP: no more commands start; SIGTERM stops the running ones");
+            }
+            return self.stop(halting.into());
         }
         match signal {
             Some(libc::SIGINT) if !self.summary.interrupted => {

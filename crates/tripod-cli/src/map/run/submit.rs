@@ -18,7 +18,7 @@ use super::serving::STOP_GRACE;
 use super::{Ended, Run, Stop};
 use crate::printable::argument_label;
 use crate::runner::NoResult;
-use crate::runner::command::{Outcome, Spec};
+use crate::runner::command::{Outcome, Output, Spec, Stream};
 
 /// What a run keeps of a submitted job, which itself goes with its command.
 #[derive(Debug)]
@@ -85,7 +85,8 @@ impl Run {
     }
 
     fn spec(&self, job: &Job, stdin: Option<File>) -> Spec {
-        let program = self.work.program(&job.values, job.number);
+        let composed = job.composed.as_ref().map(|composed| composed.program());
+        let program = composed.unwrap_or_else(|| self.work.program(&job.values, job.number));
         let is_service = job.need.is_service;
         Spec {
             number: job.number,
@@ -109,7 +110,11 @@ impl Run {
             uses: job.options.uses,
             // That of a service is for getting ready.
             timeout: job.options.timeout.filter(|_| !is_service),
-            cancel_grace: is_service.then_some(STOP_GRACE),
+            cancel_grace: match &job.composed {
+                Some(composed) => Some(composed.stop_signals().iter().map(|(_, time)| *time).sum()),
+                None => is_service.then_some(STOP_GRACE),
+            },
+            starter: job.composed.clone().map(|composed| composed as _),
         }
     }
 
@@ -125,7 +130,10 @@ impl Run {
         let journal = self.journal.clone();
         Box::pin(async move {
             let finished = match end.await {
-                Ok(finished) => journal.keep_output(job.attempt(), finished).await,
+                Ok(mut finished) => {
+                    job.composed.iter().for_each(|composed| composed.collect(&mut finished));
+                    journal.keep_output(job.attempt(), finished).await
+                }
                 Err(vanished) => return Ended { job, result: Err(vanished) },
             };
             let finished = write_results(files, finished).await;
@@ -139,6 +147,14 @@ impl Run {
 
     /// Where its output goes.
     fn output(&self, job: &Job) -> Capture {
+        if let Some((composed, live)) = job.composed.as_ref().zip(self.live.clone()) {
+            let (tag, first_line) = composed.live_texts();
+            let output = self.new_output().printed_by(Some(Live::new(live, tag)));
+            let mut output = if self.options.no_log { output.passed_on() } else { output };
+            // It is printed even if it cannot be kept.
+            let _ = output.append(Stream::Out, &first_line);
+            return output;
+        }
         let live = self.live.clone().map(|live| live.under(self.heading(job.number)));
         let live = live.map(|live| Live::new(live, self.texts.tag(&job.values, job.number)));
         self.new_output().printed_by(live).closing(self.closing(job))

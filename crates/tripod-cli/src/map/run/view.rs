@@ -18,8 +18,8 @@ impl Run {
             used_bytes: command.used_bytes,
         });
         View {
-            total: self.read,
-            is_total_final: self.batches.is_none(),
+            total: self.total().unwrap_or(self.read),
+            is_total_final: self.total().is_some(),
             done: self.summary.commands + self.summary.skipped,
             failed: self.summary.failed,
             elapsed: self.clock.elapsed(),
@@ -33,8 +33,8 @@ impl Run {
 
     pub(super) fn state(&self) -> tripod_api::Run {
         tripod_api::Run {
-            total: self.read,
-            is_total_final: self.batches.is_none(),
+            total: self.total().unwrap_or(self.read),
+            is_total_final: self.total().is_some(),
             done: self.summary.commands + self.summary.skipped,
             failed: self.summary.failed,
             elapsed_ms: whole_ms(self.clock.elapsed()),
@@ -42,6 +42,14 @@ impl Run {
             failures: self.dashboard.iter().flat_map(Dashboard::failures).cloned().collect(),
             has_texts: true,
             exit_code: None,
+        }
+    }
+
+    /// The number of all commands, if it is known.
+    fn total(&self) -> Option<u64> {
+        match self.batches {
+            Some(_) => self.front_end.as_ref()?.total(),
+            None => Some(self.read),
         }
     }
 

@@ -24,8 +24,8 @@ const ALSO_IN_SHELLS: [&str; 7] = ["[", "echo", "kill", "printf", "pwd", "test",
 /// Where bash is, if the machine has it.
 static BASH: LazyLock<Option<Arc<OsStr>>> = LazyLock::new(|| {
     // A command may have another PATH and another directory.
-    let found = find("bash".as_ref()).filter(|path| path.is_absolute());
-    found.or_else(|| find("/bin/bash".as_ref())).map(|path| path.as_os_str().into())
+    let found = find_executable("bash".as_ref()).filter(|path| path.is_absolute());
+    found.or_else(|| find_executable("/bin/bash".as_ref())).map(|path| path.as_os_str().into())
 });
 
 /// Whether `echo` of `sh` replaces escapes such as `\t`.
@@ -47,7 +47,7 @@ impl Default for Shell {
             name.as_bytes().starts_with(b"BASH_FUNC_") && name.as_bytes().ends_with(b"%%")
         };
         let bash = OsStr::new("bash");
-        let is_fixed = env::vars_os().any(is_function) && find(bash).is_some();
+        let is_fixed = env::vars_os().any(is_function) && find_executable(bash).is_some();
         Self { name: if is_fixed { bash } else { OsStr::new(DEFAULT) }.into(), is_fixed }
     }
 }
@@ -115,7 +115,7 @@ pub(super) fn has_blank(word: &OsStr) -> bool {
 
 /// The file of a program that the system can start without a shell: it is on PATH, and says what runs it.
 pub(super) fn find_program(name: &OsStr) -> Option<PathBuf> {
-    find(name).filter(|path| {
+    find_executable(name).filter(|path| {
         let mut start = [0; 4];
         // A script without a first line `#!...` is for a shell.
         let is_read = File::open(path).and_then(|mut file| file.read_exact(&mut start));
@@ -123,7 +123,8 @@ pub(super) fn find_program(name: &OsStr) -> Option<PathBuf> {
     })
 }
 
-fn find(name: &OsStr) -> Option<PathBuf> {
+/// The executable file called `name`, on PATH unless the name has a slash.
+pub(crate) fn find_executable(name: &OsStr) -> Option<PathBuf> {
     let is_executable = |path: &PathBuf| {
         path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
     };

@@ -67,6 +67,7 @@ impl Orphans {
             match belongs_to(&origin, commands) {
                 // It may be the main process of a command that is just starting.
                 Belongs::Starting => continue,
+                Belongs::Nobody if crate::process::spares_leftovers() => continue,
                 // Processes that this misses are found again as orphans.
                 Belongs::Nobody => {
                     self.note_if_stray(pid, &origin);

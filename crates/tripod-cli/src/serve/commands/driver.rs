@@ -391,6 +391,7 @@ impl PendingCommand {
             uses: Uses::default(),
             timeout: command.timeout,
             cancel_grace: Some(grace),
+            starter: None,
         }
     }
 

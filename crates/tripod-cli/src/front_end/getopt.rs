@@ -1,0 +1,334 @@
+//! Reads options as getopt_long(3) and Perl's Getopt::Long do: letters in bundles, unique beginnings of long names,
+//! optional values, and no option after the first other word.
+//!
+//! clap reads some of those lines differently, such as `-d=` and `-i{}`. It only shows the help, from the same table.
+
+use std::collections::VecDeque;
+use std::ffi::OsString;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+
+use clap::{Arg, ArgAction, Command};
+
+use super::OWN;
+
+/// An option: its names, separated by blanks, its value and its help. The first name identifies it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Known {
+    /// One of the original program. Without help, the help does not list it.
+    Taken(&'static str, Takes, &'static str),
+    /// One of Tripod's. It cannot be abbreviated, so it takes no abbreviation from the others.
+    Own(&'static str, Takes, &'static str),
+    /// Options of the original that are missing here, and the way to do the same.
+    Lacking(&'static str, &'static str),
+}
+
+/// The value of an option, with its name for the help.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Takes {
+    Nothing,
+    Value(&'static str),
+    /// Optional, and only in the same word.
+    Attached(&'static str),
+    /// Optional; the next word unless that is an option.
+    Optional(&'static str),
+    /// Optional; the next word if that is a number.
+    OptionalNumber(&'static str),
+}
+
+/// The options of a program.
+#[derive(Debug)]
+pub(crate) struct Table {
+    pub(crate) program: &'static str,
+    pub(crate) options: &'static [Known],
+    /// Whether `--j` means `-j`.
+    pub(crate) has_long_letters: bool,
+}
+
+/// The options of a command line, in their order.
+#[derive(Debug)]
+pub(crate) struct Given {
+    table: &'static Table,
+    options: Vec<(&'static str, Option<Vec<u8>>)>,
+}
+
+impl Known {
+    fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let (Self::Taken(names, ..) | Self::Own(names, ..) | Self::Lacking(names, _)) = *self;
+        names.split(' ')
+    }
+
+    fn name(&self) -> &'static str {
+        self.names().next().unwrap_or_default()
+    }
+}
+
+impl Table {
+    /// Returns the options of `words`, and the words after them.
+    ///
+    /// # Errors
+    /// A message about an option that is unknown, ambiguous or lacking, or about its value.
+    pub(crate) fn parse(
+        &'static self,
+        words: impl IntoIterator<Item = OsString>,
+    ) -> Result<(Given, Vec<OsString>), String> {
+        let mut words: VecDeque<OsString> = words.into_iter().collect();
+        let mut given = Given { table: self, options: Vec::new() };
+        while let Some(word) = words.pop_front_if(|word| is_option(word.as_bytes())) {
+            match word.as_bytes() {
+                b"--" => break,
+                [b'-', b'-', long @ ..] => given.options.push(self.long(long, &mut words)?),
+                word => self.bundle(&word[1..], &mut words, &mut given)?,
+            }
+        }
+        Ok((given, words.into()))
+    }
+
+    fn long(
+        &self,
+        word: &[u8],
+        words: &mut VecDeque<OsString>,
+    ) -> Result<(&'static str, Option<Vec<u8>>), String> {
+        let mut parts = word.splitn(2, |byte| *byte == b'=');
+        let typed = String::from_utf8_lossy(parts.next().unwrap_or_default());
+        let known = self.find_long(&typed)?;
+        let flag = format!("--{typed}");
+        match (self.takes(known, &flag)?, parts.next()) {
+            (Takes::Nothing, Some(_)) => Err(format!("{flag} takes no value")),
+            (_, Some(value)) => Ok((known.name(), Some(value.to_vec()))),
+            (takes, None) => Ok((known.name(), next_value(takes, &flag, words)?)),
+        }
+    }
+
+    fn find_long(&self, typed: &str) -> Result<&'static Known, String> {
+        if let Some(own) = OWN.iter().find(|own| own.name() == typed) {
+            return Ok(own);
+        }
+        let typed_plain = plain(typed);
+        let names = || {
+            let all = self.options.iter().flat_map(|known| known.names().map(move |n| (n, known)));
+            all.filter(|(name, _)| name.len() > 1 || self.has_long_letters)
+        };
+        let is_whole = |name: &str| name == typed || (name.len() > 1 && plain(name) == typed_plain);
+        if let Some((_, known)) = names().find(|(name, _)| is_whole(name)) {
+            return Ok(known);
+        }
+        let mut begun: Vec<_> =
+            names().filter(|(name, _)| plain(name).starts_with(&typed_plain)).collect();
+        begun.dedup_by_key(|(_, known)| known.name());
+        match begun[..] {
+            [] => Err(self.unknown(&format!("--{typed}"))),
+            [(_, known)] => Ok(known),
+            [(one, _), (other, _), ..] => {
+                Err(format!("--{typed} can mean --{one} or --{other}; write more of the name"))
+            }
+        }
+    }
+
+    fn bundle(
+        &self,
+        mut letters: &[u8],
+        words: &mut VecDeque<OsString>,
+        given: &mut Given,
+    ) -> Result<(), String> {
+        while let [letter, rest @ ..] = letters {
+            let flag = format!("-{}", letter.escape_ascii());
+            let has_letter = |known: &&Known| known.names().any(|name| name == &flag[1..]);
+            let known = self.options.iter().find(has_letter).ok_or_else(|| self.unknown(&flag))?;
+            let (value, after) = match self.takes(known, &flag)? {
+                Takes::Nothing => (None, rest),
+                takes if rest.is_empty() => (next_value(takes, &flag, words)?, rest),
+                Takes::OptionalNumber(_) => {
+                    let len = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+                    ((len > 0).then(|| rest[..len].to_vec()), &rest[len..])
+                }
+                _ => (Some(rest.to_vec()), &[][..]),
+            };
+            given.options.push((known.name(), value));
+            letters = after;
+        }
+        Ok(())
+    }
+
+    fn takes(&self, known: &Known, flag: &str) -> Result<Takes, String> {
+        match known {
+            Known::Taken(_, takes, _) | Known::Own(_, takes, _) => Ok(*takes),
+            Known::Lacking(_, way) => Err(format!("{} has no {flag} here: {way}", self.program)),
+        }
+    }
+
+    fn unknown(&self, flag: &str) -> String {
+        let program = self.program;
+        format!("{program} has no option {flag}; `tripod {program} --help` lists them")
+    }
+
+    /// Adds the options to `verb`, for the help, the manual and completions.
+    pub(crate) fn describe(&self, verb: Command) -> Command {
+        let options = self.options.iter().chain(OWN).filter_map(describe);
+        let command = Arg::new("command").value_name("COMMAND").num_args(0..);
+        let verb = verb.disable_help_flag(true).args(options);
+        verb.arg(command.trailing_var_arg(true).help("The command and its arguments"))
+    }
+}
+
+fn describe(known: &Known) -> Option<Arg> {
+    let (takes, help, heading) = match *known {
+        Known::Taken(.., "") | Known::Lacking(..) => return None,
+        Known::Taken(_, takes, help) => (takes, help, None),
+        Known::Own(_, takes, help) => (takes, help, Some("Options of Tripod")),
+    };
+    let letter = known.names().find(|name| name.len() == 1).and_then(|name| name.chars().next());
+    let long = known.names().find(|name| name.len() > 1);
+    let arg = Arg::new(known.name()).short(letter).long(long).help(help).help_heading(heading);
+    Some(match takes {
+        Takes::Nothing => arg.action(ArgAction::SetTrue),
+        Takes::Value(name) => arg.value_name(name),
+        Takes::Attached(name) | Takes::Optional(name) | Takes::OptionalNumber(name) => {
+            arg.value_name(name).num_args(0..=1)
+        }
+    })
+}
+
+fn is_option(word: &[u8]) -> bool {
+    word.len() > 1 && word.starts_with(b"-")
+}
+
+/// A long name without what may differ: GNU parallel knows most with and without hyphens, in any letter case.
+fn plain(name: &str) -> String {
+    name.replace(['-', '_'], "").to_ascii_lowercase()
+}
+
+fn next_value(
+    takes: Takes,
+    flag: &str,
+    words: &mut VecDeque<OsString>,
+) -> Result<Option<Vec<u8>>, String> {
+    let is_number =
+        |word: &mut OsString| !word.is_empty() && word.as_bytes().iter().all(u8::is_ascii_digit);
+    let value = match takes {
+        Takes::Nothing | Takes::Attached(_) => None,
+        Takes::Optional(_) => words.pop_front_if(|word| !is_option(word.as_bytes())),
+        Takes::OptionalNumber(_) => words.pop_front_if(is_number),
+        Takes::Value(name) => {
+            Some(words.pop_front().ok_or_else(|| format!("{flag} needs a value: {flag} {name}"))?)
+        }
+    };
+    Ok(value.map(OsString::into_vec))
+}
+
+impl Given {
+    /// All options by their first names, with their values.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, Option<&[u8]>)> {
+        self.options.iter().map(|(name, value)| (*name, value.as_deref()))
+    }
+
+    /// Those of Tripod.
+    pub(super) fn own(&self) -> impl Iterator<Item = (&'static str, Option<&[u8]>)> {
+        self.iter().filter(|(name, _)| OWN.iter().any(|own| own.name() == *name))
+    }
+
+    /// The values of each use of an option; empty where it has none.
+    pub(crate) fn all(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
+        debug_assert!(self.table.options.iter().chain(OWN).any(|known| known.name() == name));
+        let uses = self.iter().filter(move |(given, _)| *given == name);
+        uses.map(|(_, value)| value.unwrap_or_default())
+    }
+
+    /// The value of its last use.
+    pub(crate) fn value(&self, name: &'static str) -> Option<&[u8]> {
+        self.all(name).last()
+    }
+
+    pub(crate) fn has(&self, name: &'static str) -> bool {
+        self.all(name).next().is_some()
+    }
+
+    /// Reads the value of its last use.
+    ///
+    /// # Errors
+    /// A message that names the option, and that it wants `what`.
+    pub(crate) fn read<T>(
+        &self,
+        name: &'static str,
+        what: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<Option<T>, String> {
+        let Some(value) = self.value(name).map(String::from_utf8_lossy) else { return Ok(None) };
+        parse(&value).map(Some).ok_or_else(|| format!("{} needs {what}, not {value:?}", flag(name)))
+    }
+
+    /// Adds options that override these.
+    pub(crate) fn extend(&mut self, later: Self) {
+        self.options.extend(later.options);
+    }
+}
+
+/// An option as it is typed.
+pub(crate) fn flag(name: &str) -> String {
+    format!("{}{name}", if name.len() == 1 { "-" } else { "--" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Known::{Lacking, Taken};
+    use super::Takes::{Attached, Nothing, Optional, OptionalNumber, Value};
+    use super::*;
+
+    static TABLE: Table = Table {
+        program: "test",
+        has_long_letters: true,
+        options: &[
+            Taken("keep-order k", Nothing, ""),
+            Taken("jobs j", Value("N"), ""),
+            Taken("joblog", Value("FILE"), ""),
+            Taken("eof e", Attached("END"), ""),
+            Taken("replace i", Optional("TEXT"), ""),
+            Taken("max-lines l", OptionalNumber("N"), ""),
+            Lacking("memory S", "use another"),
+        ],
+    };
+
+    fn read(line: &str) -> String {
+        match TABLE.parse(line.split(' ').map(OsString::from)) {
+            Err(error) => error,
+            Ok((given, rest)) => {
+                let show = |(name, value): (&str, Option<&[u8]>)| match value {
+                    Some(value) => format!("{name}={} ", value.escape_ascii()),
+                    None => format!("{name} "),
+                };
+                format!("{}{rest:?}", given.iter().map(show).collect::<String>())
+            }
+        }
+    }
+
+    #[test]
+    fn options_end_at_the_first_other_word() {
+        for (line, expected) in [
+            ("-kj2 a -k", r#"keep-order jobs=2 ["a", "-k"]"#),
+            ("-j -1 -j= -- -k", r#"jobs=-1 jobs== ["-k"]"#),
+            ("--KeepOrder --keep --j 3 - a", r#"keep-order keep-order jobs=3 ["-", "a"]"#),
+            ("-e a", r#"eof ["a"]"#),
+            ("-i a -i -ib", "replace=a replace replace=b []"),
+            (
+                "-l2k -lk -l 3 -l a",
+                r#"max-lines=2 keep-order max-lines keep-order max-lines=3 max-lines ["a"]"#,
+            ),
+            ("--mem=1G", "mem=1G []"),
+        ] {
+            assert_eq!(read(line), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_the_option() {
+        for (line, expected) in [
+            ("-kS", "test has no -S here: use another"),
+            ("--memo", "test has no --memo here: use another"),
+            ("--job 2", "--job can mean --jobs or --joblog; write more of the name"),
+            ("-z", "test has no option -z; `tripod test --help` lists them"),
+            ("--jobs", "--jobs needs a value: --jobs N"),
+            ("--keep-order=1", "--keep-order takes no value"),
+        ] {
+            assert_eq!(read(line), expected, "{line}");
+        }
+    }
+}

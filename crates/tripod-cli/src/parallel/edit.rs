@@ -1,0 +1,283 @@
+//! What a placeholder of `tripod parallel` makes of an argument.
+
+use std::io;
+
+use regex::bytes::{Captures, Regex};
+
+use super::notation::is_space;
+use super::perl::Perl;
+use super::rows::Row;
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Edit {
+    /// The argument without so many extensions, if it has as many.
+    Path(usize),
+    /// The same for its last component.
+    Base(usize),
+    /// So many of its extensions.
+    Extensions(usize),
+    /// Its directory, as by `dirname`.
+    Directory,
+    /// What is before its last slash.
+    BeforeBase,
+    /// This text if the argument is empty or `0`.
+    Fallback(Vec<u8>),
+    /// From a byte on, up to a length.
+    Slice(usize, usize),
+    Substitute(Substitution),
+    /// The argument; the command is skipped unless its arguments ascend.
+    Ascending,
+    /// The argument; the command is skipped if two of its arguments are equal.
+    Distinct,
+    Number {
+        is_padded: bool,
+    },
+    Slot {
+        is_padded: bool,
+    },
+    Total,
+    /// Text for the shell to read.
+    Code(&'static str),
+    Perl(Vec<u8>),
+}
+
+/// Changes the matches of a regular expression. Its first group, if `keeps_group`, is not a part of them.
+#[derive(Debug, Clone)]
+pub(super) struct Substitution {
+    pub(super) pattern: Regex,
+    pub(super) keeps_group: bool,
+    pub(super) change: Change,
+    /// 0 for all.
+    pub(super) count_max: usize,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Change {
+    To(Vec<u8>),
+    Upper,
+    Lower,
+}
+
+/// What `--results` of GNU parallel calls a value that `-N0` withholds.
+const WITHHELD: &[u8] = b"\0noarg";
+
+/// A command while it is composed.
+#[derive(Debug, Default)]
+pub(super) struct Call {
+    pub(super) number: u64,
+    pub(super) slot: u32,
+    /// The values of all its rows.
+    pub(super) values: Vec<Vec<u8>>,
+    /// The number of values in each row.
+    pub(super) widths: Vec<usize>,
+    /// Whether the values only count, and stand for no text: `-N0`.
+    pub(super) is_mute: bool,
+    pub(super) is_skipped: bool,
+    /// For each value, what expressions have made of it. They may have side effects, so each runs once.
+    evaluated: Vec<Vec<(Vec<u8>, Value)>>,
+}
+
+/// What replaces a placeholder.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Value {
+    /// Needs quotes.
+    Data(Vec<u8>),
+    Code(Vec<u8>),
+    /// Not even an empty word.
+    Nothing,
+}
+
+/// What edits need to know of the run.
+#[derive(Debug)]
+pub(super) struct Editor {
+    /// Whether blanks are removed on the left, and on the right.
+    pub(super) trims: (bool, bool),
+    pub(super) jobs: usize,
+    /// The number of all commands, if an edit needs it.
+    pub(super) total: u64,
+    pub(super) perl: Option<Perl>,
+}
+
+impl PartialEq for Substitution {
+    fn eq(&self, other: &Self) -> bool {
+        let key = |of: &Self| (of.pattern.as_str().to_owned(), of.change.clone(), of.count_max);
+        key(self) == key(other)
+    }
+}
+
+impl Edit {
+    pub(super) fn needs_total(&self) -> bool {
+        match self {
+            Self::Perl(code) => memchr::memmem::find(code, b"total_jobs").is_some(),
+            _ => matches!(self, Self::Total | Self::Number { is_padded: true }),
+        }
+    }
+
+    /// Whether its value depends on the moment at which the command starts.
+    pub(super) fn is_timely(&self) -> bool {
+        matches!(self, Self::Slot { .. } | Self::Perl(_))
+    }
+}
+
+impl Call {
+    pub(super) fn new(number: u64, slot: u32, is_mute: bool) -> Self {
+        Self { number, slot, is_mute, ..Self::default() }
+    }
+
+    pub(super) fn push(&mut self, row: Row) {
+        self.widths.push(row.len());
+        let kept = |value| if self.is_mute { WITHHELD.to_vec() } else { value };
+        self.values.extend(row.into_iter().map(kept));
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Row> {
+        let start = self.values.len() - self.widths.pop()?;
+        self.evaluated.truncate(start);
+        Some(self.values.split_off(start))
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = &[Vec<u8>]> {
+        self.widths.iter().scan(&self.values[..], |rest, width| rest.split_off(..*width))
+    }
+}
+
+impl Editor {
+    /// Applies `edit` to the value at `index`, which is empty if there is none.
+    ///
+    /// # Errors
+    /// If an expression of Perl fails.
+    pub(super) fn apply(
+        &mut self,
+        edit: &Edit,
+        call: &mut Call,
+        index: usize,
+    ) -> io::Result<Value> {
+        let text = call.values.get(index).filter(|_| !call.is_mute);
+        let text = self.trimmed(text.map_or(&[], Vec::as_slice));
+        let padded = |number: u64, is_padded: bool, highest: u64| {
+            let width = if is_padded { highest.to_string().len() } else { 0 };
+            format!("{number:0width$}").into_bytes()
+        };
+        let edited = match edit {
+            Edit::Path(count) => stem(text, *count).to_vec(),
+            Edit::Base(count) => stem(&base(text), *count).to_vec(),
+            Edit::Extensions(count) => extensions(text, *count).to_vec(),
+            Edit::Directory => directory(text).to_vec(),
+            Edit::BeforeBase => text[..memchr::memrchr(b'/', text).unwrap_or(0)].to_vec(),
+            Edit::Fallback(other) => if matches!(text, b"" | b"0") { other } else { text }.to_vec(),
+            Edit::Slice(start, len) => text.iter().copied().skip(*start).take(*len).collect(),
+            Edit::Substitute(substitution) => substitution.apply(text),
+            Edit::Ascending | Edit::Distinct => {
+                let (values, text) = (&call.values, text.to_vec());
+                call.is_skipped |= match edit {
+                    Edit::Ascending => !values.is_sorted_by(|one, next| one < next),
+                    _ => (1..values.len()).any(|at| values[..at].contains(&values[at])),
+                };
+                text
+            }
+            Edit::Number { is_padded } => padded(call.number, *is_padded, self.total),
+            Edit::Slot { is_padded } => {
+                let jobs =
+                    (self.jobs as u64).min(if self.total > 0 { self.total } else { u64::MAX });
+                padded(call.slot.into(), *is_padded, jobs)
+            }
+            Edit::Total => self.total.to_string().into_bytes(),
+            Edit::Code(code) => return Ok(Value::Code(code.as_bytes().to_vec())),
+            Edit::Perl(code) => {
+                let text = text.to_vec();
+                return self.evaluate(code, &text, call, index);
+            }
+        };
+        Ok(if call.is_mute && edited.is_empty() { Value::Nothing } else { Value::Data(edited) })
+    }
+
+    /// Whether Perl finds `condition` true.
+    ///
+    /// # Errors
+    /// If it is not valid Perl.
+    pub(super) fn is_true(&mut self, condition: &[u8], call: &mut Call) -> io::Result<bool> {
+        let code = b"$_ = eval($_) ? 1 : 0; die $@ if $@";
+        let perl = self.perl.as_mut().expect("it is started for filters");
+        Ok(perl.evaluate(code, condition, call, self.total)? == Value::Data(b"1".to_vec()))
+    }
+
+    fn evaluate(
+        &mut self,
+        code: &[u8],
+        text: &[u8],
+        call: &mut Call,
+        at: usize,
+    ) -> io::Result<Value> {
+        call.evaluated.resize(call.evaluated.len().max(at + 1), Vec::new());
+        if let Some((_, value)) = call.evaluated[at].iter().find(|(known, _)| known == code) {
+            return Ok(value.clone());
+        }
+        let perl = self.perl.as_mut().expect("it is started for expressions");
+        let value = match perl.evaluate(code, text, call, self.total)? {
+            Value::Data(text) if text.is_empty() && call.is_mute => Value::Nothing,
+            value => value,
+        };
+        call.evaluated[at].push((code.to_vec(), value.clone()));
+        Ok(value)
+    }
+
+    fn trimmed<'a>(&self, mut text: &'a [u8]) -> &'a [u8] {
+        while self.trims.0 && text.first().is_some_and(is_space) {
+            text = &text[1..];
+        }
+        while self.trims.1 && text.last().is_some_and(is_space) {
+            text = &text[..text.len() - 1];
+        }
+        text
+    }
+}
+
+impl Substitution {
+    fn apply(&self, text: &[u8]) -> Vec<u8> {
+        let changed = |groups: &Captures<'_>| {
+            let kept = if self.keeps_group { &groups[1] } else { &[] };
+            match &self.change {
+                Change::To(other) => [kept, other].concat(),
+                Change::Upper => groups[0].to_ascii_uppercase(),
+                Change::Lower => groups[0].to_ascii_lowercase(),
+            }
+        };
+        self.pattern.replacen(text, self.count_max, changed).into_owned()
+    }
+}
+
+/// Where the last `count` extensions of the last component begin, if it has as many.
+fn extensions_start(path: &[u8], count: usize) -> Option<usize> {
+    (0..count).try_fold(path.len(), |end, _| {
+        memchr::memrchr2(b'.', b'/', &path[..end]).filter(|at| path[*at] == b'.')
+    })
+}
+
+fn stem(path: &[u8], count: usize) -> &[u8] {
+    &path[..extensions_start(path, count).unwrap_or(path.len())]
+}
+
+fn extensions(path: &[u8], count: usize) -> &[u8] {
+    // One extension is all after the last dot, even if that is in the name of a directory.
+    let start =
+        if count == 1 { memchr::memrchr(b'.', path) } else { extensions_start(path, count) };
+    start.map_or(&[], |dot| &path[dot + 1..])
+}
+
+/// Removes the directories. Of a name with several lines, GNU parallel changes only the first that has a slash.
+fn base(path: &[u8]) -> Vec<u8> {
+    let Some(slash) = memchr::memchr(b'/', path) else { return path.to_vec() };
+    let start = memchr::memrchr(b'\n', &path[..slash]).map_or(0, |at| at + 1);
+    let end = memchr::memchr(b'\n', &path[slash..]).map_or(path.len(), |at| slash + at);
+    let last = memchr::memrchr(b'/', &path[..end]).unwrap_or(slash);
+    [&path[..start], &path[last + 1..]].concat()
+}
+
+fn directory(path: &[u8]) -> &[u8] {
+    fn without_slashes(path: &[u8]) -> &[u8] {
+        let len = path.iter().rposition(|byte| *byte != b'/').map_or(1, |at| at + 1);
+        &path[..len.min(path.len())]
+    }
+    let path = without_slashes(path);
+    memchr::memrchr(b'/', path).map_or(b".", |slash| without_slashes(&path[..=slash]))
+}

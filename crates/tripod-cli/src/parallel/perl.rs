@@ -1,0 +1,93 @@
+//! Evaluates `{= ... =}`, `--rpl` and `--filter` with the `perl` of the machine, which runs for as long as the run.
+//!
+//! A message in either direction is a count of texts, then each text after its length, all in 32 bits, big-endian.
+//! `perl.pl` is the other end.
+
+use std::io::{self, BufReader, Read, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use super::edit::{Call, Value};
+
+#[derive(Debug)]
+pub(super) struct Perl {
+    channel: BufReader<UnixStream>,
+}
+
+impl Perl {
+    /// Starts the interpreter. Call this before the runner process is forked, which owns all its children.
+    ///
+    /// # Errors
+    /// A message if there is none.
+    pub(super) fn start() -> Result<Self, String> {
+        let start = || {
+            let (ours, theirs) = UnixStream::pair()?;
+            let mut command = Command::new("perl");
+            // Ctrl-C must not end it before the run. It ends with its channel.
+            command.args(["-e", include_str!("perl.pl")]).process_group(0);
+            command.stdin(OwnedFd::from(theirs)).spawn()?;
+            Ok(Self { channel: BufReader::new(ours) })
+        };
+        start().map_err(|error: io::Error| {
+            format!("{{= ... =}}, --rpl and --filter need perl: {error}; --plus works without it")
+        })
+    }
+
+    /// Runs `code` with `text` in `$_`, and returns what it leaves there.
+    ///
+    /// # Errors
+    /// If the code is invalid or dies.
+    pub(super) fn evaluate(
+        &mut self,
+        code: &[u8],
+        text: &[u8],
+        call: &mut Call,
+        total: u64,
+    ) -> io::Result<Value> {
+        let numbers = [call.number, call.slot.into(), total].map(|number| number.to_string());
+        let mut request = vec![code, text];
+        request.extend(numbers.iter().map(String::as_bytes));
+        // A long row is sent for each of its values, so only to code that can look at it.
+        let is_curious =
+            memchr::memmem::find(code, b"arg").is_some() || code.starts_with(b"$_ = eval");
+        request.extend(call.values.iter().map(Vec::as_slice).filter(|_| is_curious));
+        let failed = |reason: &str| {
+            let code = String::from_utf8_lossy(code);
+            io::Error::other(format!("the Perl code `{}` fails: {}", code.trim(), reason.trim()))
+        };
+        let [error, skipped, unquoted, value] =
+            self.exchange(&request).map_err(|_| failed("perl has ended"))?;
+        if !error.is_empty() {
+            return Err(failed(&String::from_utf8_lossy(&error)));
+        }
+        call.is_skipped |= !skipped.is_empty();
+        Ok(if unquoted.is_empty() { Value::Data(value) } else { Value::Code(value) })
+    }
+
+    fn exchange(&mut self, request: &[&[u8]]) -> io::Result<[Vec<u8>; 4]> {
+        let number =
+            |len: usize| u32::try_from(len).map(u32::to_be_bytes).map_err(io::Error::other);
+        let mut message = number(request.len())?.to_vec();
+        for text in request {
+            message.extend(number(text.len())?);
+            message.extend(*text);
+        }
+        self.channel.get_mut().write_all(&message)?;
+        self.read_number()?;
+        Ok([self.read_text()?, self.read_text()?, self.read_text()?, self.read_text()?])
+    }
+
+    fn read_number(&mut self) -> io::Result<usize> {
+        let mut bytes = [0; 4];
+        self.channel.read_exact(&mut bytes)?;
+        Ok(u32::from_be_bytes(bytes) as usize)
+    }
+
+    fn read_text(&mut self) -> io::Result<Vec<u8>> {
+        let mut text = vec![0; self.read_number()?];
+        self.channel.read_exact(&mut text)?;
+        Ok(text)
+    }
+}

@@ -1,0 +1,231 @@
+//! A command of `tripod parallel`, or another text, with placeholders: how it is filled, and how long it will be.
+//!
+//! Unlike in `tripod map`, values become a part of the text that the shell reads, in quotes. So a placeholder that the
+//! user has put in quotes is as unsafe as in GNU parallel.
+
+use std::io;
+use std::ops::Range;
+
+use super::edit::{Call, Edit, Editor, Value};
+use super::notation::is_space;
+use super::placeholder::{Piece, Placeholder};
+use super::shell::Quoting;
+
+#[derive(Debug)]
+pub(super) struct Template {
+    /// For each word, the parts that are repeated as a whole for each value.
+    words: Vec<Vec<Vec<Piece>>>,
+    quotes: Quotes,
+}
+
+/// What is kept from the shell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Quotes {
+    None,
+    Values(Quoting),
+    Words(Quoting),
+}
+
+/// Estimates the length of a command as GNU parallel does, so that both give it the same arguments.
+#[derive(Debug)]
+pub(super) struct Meter {
+    holes: Vec<Placeholder>,
+    quotes: Quotes,
+    /// The bytes besides the values: so many with one value, and so many more for each further one.
+    first_bytes: usize,
+    further_bytes: usize,
+}
+
+pub(super) const WHOLE: Placeholder = Placeholder { position: 0, edit: Edit::Path(0) };
+
+impl Template {
+    /// With `repeats_text`, each value gets the text between the blanks around its placeholder.
+    pub(super) fn new(words: Vec<Vec<Piece>>, repeats_text: bool, quotes: Quotes) -> Self {
+        let parts = |word: Vec<Piece>| match repeats_text {
+            true => between_blanks(word),
+            false => word.into_iter().map(|piece| vec![piece]).collect(),
+        };
+        Self { words: words.into_iter().map(parts).collect(), quotes }
+    }
+
+    pub(super) fn holes(&self) -> impl Iterator<Item = &Placeholder> {
+        holes(self.words.iter().flatten().flatten())
+    }
+
+    /// # Errors
+    /// If an expression of Perl fails.
+    pub(super) fn fill(&self, editor: &mut Editor, call: &mut Call) -> io::Result<Vec<u8>> {
+        // `None` for a word of which nothing is left, not even an empty text.
+        let mut words: Vec<Option<Vec<u8>>> = Vec::new();
+        let count = call.values.len().max(1);
+        for word in &self.words {
+            words.push(None);
+            for part in word {
+                let is_repeated = holes(part).any(|hole| hole.position == 0);
+                for index in 0..if is_repeated { count } else { 1 } {
+                    words.extend((index > 0).then_some(None));
+                    for piece in part {
+                        let text = self.text_of(piece, editor, call, index)?;
+                        if let Some((text, word)) = text.zip(words.last_mut()) {
+                            word.get_or_insert_default().extend(text);
+                        }
+                    }
+                }
+            }
+        }
+        let words: Vec<Vec<u8>> = match self.quotes {
+            Quotes::Words(quoting) => {
+                words.iter().flatten().map(|word| quoting.quote(word)).collect()
+            }
+            _ => words.into_iter().map(Option::unwrap_or_default).collect(),
+        };
+        Ok(words.join(&b' '))
+    }
+
+    fn text_of(
+        &self,
+        piece: &Piece,
+        editor: &mut Editor,
+        call: &mut Call,
+        index: usize,
+    ) -> io::Result<Option<Vec<u8>>> {
+        let hole = match piece {
+            Piece::Text(text) => return Ok(Some(text.clone())),
+            Piece::Hole(hole) => hole,
+        };
+        let count = call.values.len().max(1);
+        let index = match hole.position {
+            0 => Some(index),
+            // Positions before the first begin at the last again, once.
+            position => place(position, count)
+                .or_else(|| place(position + count as i64, count).filter(|_| position < 0)),
+        };
+        match index {
+            Some(index) => Ok(self.quotes.apply(editor.apply(&hole.edit, call, index)?)),
+            None => Ok(Some(Vec::new())),
+        }
+    }
+}
+
+impl Quotes {
+    fn apply(self, value: Value) -> Option<Vec<u8>> {
+        match (value, self) {
+            (Value::Data(text), Self::Values(quoting)) => Some(quoting.quote(&text)),
+            (Value::Data(text) | Value::Code(text), _) => Some(text),
+            (Value::Nothing, _) => None,
+        }
+    }
+}
+
+impl Meter {
+    /// The placeholders of `others`, such as a tag, count too.
+    pub(super) fn new<'a>(
+        words: &[Vec<Piece>],
+        repeats_text: bool,
+        quotes: Quotes,
+        others: impl Iterator<Item = &'a Placeholder>,
+    ) -> Self {
+        let mut holes: Vec<_> = holes(words.iter().flatten()).cloned().collect();
+        for other in others {
+            if !holes.contains(other) {
+                holes.push(other.clone());
+            }
+        }
+        let (mut first_bytes, mut repeated_bytes) = (words.len().saturating_sub(1), 0);
+        for word in words {
+            // `None` for a placeholder.
+            let bytes = word.iter().flat_map(|piece| match piece {
+                Piece::Text(text) => text.iter().copied().map(Some).collect(),
+                Piece::Hole(_) => vec![None],
+            });
+            let bytes: Vec<Option<u8>> = bytes.collect();
+            first_bytes += bytes.iter().flatten().count();
+            let parts = bytes.split(|byte| byte.as_ref().is_some_and(is_space));
+            let repeated = parts.filter(|part| part.contains(&None));
+            repeated_bytes += repeated.map(|part| part.iter().flatten().count() + 1).sum::<usize>();
+        }
+        let further_bytes = if repeats_text { repeated_bytes } else { holes.len() };
+        Self { holes, quotes, first_bytes, further_bytes }
+    }
+
+    /// The bytes that the values of `row`, the last one of `call`, add.
+    ///
+    /// # Errors
+    /// If an expression of Perl fails.
+    pub(super) fn bytes_of(
+        &self,
+        row: Range<usize>,
+        editor: &mut Editor,
+        call: &mut Call,
+    ) -> io::Result<usize> {
+        let mut bytes = 0;
+        for Placeholder { position, edit } in &self.holes {
+            let indexes = match place(*position, row.len()) {
+                _ if *position == 0 => row.clone(),
+                Some(place) => row.start + place..row.start + place + 1,
+                None => continue,
+            };
+            for index in indexes {
+                let text = self.quotes.apply(editor.apply(edit, call, index)?);
+                bytes += text.map_or(0, |text| text.len());
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// The length of `call`, whose values have `values_bytes`.
+    pub(super) fn length(&self, call: &Call, values_bytes: usize) -> usize {
+        let count = call.widths.len() * call.widths.first().copied().unwrap_or(0);
+        let bytes = self.first_bytes + count.saturating_sub(1) * self.further_bytes + values_bytes;
+        // Room for the quotes.
+        if matches!(self.quotes, Quotes::Words(_)) { 3 * bytes } else { bytes }
+    }
+}
+
+pub(super) fn holes<'a>(
+    pieces: impl IntoIterator<Item = &'a Piece>,
+) -> impl Iterator<Item = &'a Placeholder> {
+    pieces.into_iter().filter_map(|piece| match piece {
+        Piece::Hole(hole) => Some(hole),
+        Piece::Text(_) => None,
+    })
+}
+
+/// Whether a placeholder is in the name of the program. The values are then code, such as whole command lines.
+pub(super) fn begins_with_hole(words: &[Vec<Piece>]) -> bool {
+    let is_in_name = |piece: &&Piece| match piece {
+        Piece::Text(text) => !text.iter().any(|byte| b" \t\n=".contains(byte)),
+        Piece::Hole(_) => true,
+    };
+    words.first().is_some_and(|word| holes(word.iter().take_while(is_in_name)).next().is_some())
+}
+
+/// The index of a position from 1, or from -1 at the end, among `count` values.
+fn place(position: i64, count: usize) -> Option<usize> {
+    let distance =
+        usize::try_from(position.unsigned_abs()).ok().filter(|d| (1..=count).contains(d))?;
+    Some(if position > 0 { distance - 1 } else { count - distance })
+}
+
+/// Divides a word at its blanks. A tab begins the part after it.
+fn between_blanks(word: Vec<Piece>) -> Vec<Vec<Piece>> {
+    let mut parts = vec![Vec::new()];
+    for piece in word {
+        let pieces = match piece {
+            Piece::Text(text) if !text.is_empty() => {
+                let is_blank = |byte: &u8| matches!(byte, b' ' | b'\t');
+                let texts = text.chunk_by(|one, next| !is_blank(one) && !is_blank(next));
+                texts.map(|text| Piece::Text(text.to_vec())).collect()
+            }
+            other => vec![other],
+        };
+        for piece in pieces {
+            match (&piece, parts.last_mut()) {
+                (Piece::Text(text), _) if text == b" " => parts.extend([vec![piece], Vec::new()]),
+                (Piece::Text(text), _) if text == b"\t" => parts.push(vec![piece]),
+                (_, part) => part.expect("there is a first part").push(piece),
+            }
+        }
+    }
+    parts
+}

@@ -1,0 +1,140 @@
+//! Makes the command lines of `tripod xargs` from its first words and the items.
+
+use std::ffi::OsString;
+use std::io::{self, BufRead};
+use std::os::unix::ffi::OsStrExt;
+
+use memchr::memmem;
+
+use super::items::{Item, Items};
+use super::options::{Grouping, Length, Options};
+
+/// A command line, and the items in it.
+#[derive(Debug)]
+pub(super) struct Batch {
+    pub(super) words: Vec<Vec<u8>>,
+    pub(super) items: Vec<Vec<u8>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Batches<R> {
+    first_words: Vec<Vec<u8>>,
+    items: Items<R>,
+    grouping: Grouping,
+    length: Length,
+    is_strict: bool,
+    /// Whether the command is to run once even without items.
+    owes_run: bool,
+    /// What did not fit into the last batch, or has ended it.
+    held: Option<io::Result<Item>>,
+}
+
+impl<R: BufRead> Batches<R> {
+    /// # Errors
+    /// If `words` alone are too long for a command line.
+    pub(super) fn new(
+        words: &[OsString],
+        items: Items<R>,
+        options: &Options,
+    ) -> Result<Self, String> {
+        let first_words: Vec<_> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
+        let is_replacing = matches!(options.grouping, Grouping::Replacing(_));
+        if !is_replacing && bytes_of(&first_words) > options.length.bytes_max {
+            return Err(too_long("the command is").to_string());
+        }
+        Ok(Self {
+            first_words,
+            items,
+            grouping: options.grouping.clone(),
+            length: options.length,
+            is_strict: options.is_strict,
+            owes_run: options.runs_without_items && !is_replacing,
+            held: None,
+        })
+    }
+
+    /// # Errors
+    /// If the input is unreadable or invalid, or a command line would be too long.
+    pub(super) fn next(&mut self) -> io::Result<Option<Batch>> {
+        if let Grouping::Replacing(text) = &self.grouping {
+            let item = self.items.next(self.length.bytes_max.saturating_sub(1))?;
+            return item.map(|item| self.replaced(text, item.text)).transpose();
+        }
+        let items = self.next_items()?;
+        if !std::mem::take(&mut self.owes_run) && items.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(Batch { words: [&self.first_words[..], &items].concat(), items }))
+    }
+
+    fn next_items(&mut self) -> io::Result<Vec<Vec<u8>>> {
+        let first_bytes = bytes_of(&self.first_words);
+        let item_bytes_max = self.length.bytes_max.saturating_sub(first_bytes + 1);
+        let (mut items, mut bytes, mut lines) = (Vec::new(), first_bytes, 0);
+        while self.grouping != Grouping::Items(items.len())
+            && self.grouping != Grouping::Lines(lines)
+        {
+            let next = self.held.take().or_else(|| self.items.next(item_bytes_max).transpose());
+            let item = match next {
+                None => break,
+                Some(Ok(item)) => item,
+                Some(Err(error)) if items.is_empty() || self.is_strict => return Err(error),
+                Some(Err(error)) => {
+                    self.held = Some(Err(error));
+                    break;
+                }
+            };
+            bytes += item.text.len() + 1;
+            if !self.fits(bytes, self.first_words.len() + items.len() + 1) {
+                if items.is_empty() || (self.is_strict && self.grouping != Grouping::Fitting) {
+                    return Err(too_long("the items of a command are"));
+                }
+                self.held = Some(Ok(item));
+                break;
+            }
+            lines += usize::from(item.ends_line);
+            items.push(up_to_nul(item.text));
+        }
+        Ok(items)
+    }
+
+    /// The command line with `item` in the place of `text`, except in the name of the program.
+    fn replaced(&self, text: &[u8], item: Vec<u8>) -> io::Result<Batch> {
+        if text.is_empty() && self.first_words.len() > 1 {
+            return Err(io::Error::other("-I needs a text to replace"));
+        }
+        let item = up_to_nul(item);
+        let mut words = self.first_words.clone();
+        for word in &mut words[1..] {
+            let (mut replaced, mut copied) = (Vec::new(), 0);
+            for start in memmem::find_iter(word, text) {
+                replaced.extend([&word[copied..start], &item].concat());
+                copied = start + text.len();
+            }
+            word.splice(..copied, replaced);
+        }
+        match self.fits(bytes_of(&words), words.len()) {
+            true => Ok(Batch { words, items: vec![item] }),
+            false => Err(too_long("the command with its item is")),
+        }
+    }
+
+    fn fits(&self, bytes: usize, words: usize) -> bool {
+        bytes <= self.length.bytes_max
+            && bytes + words * size_of::<usize>() <= self.length.system_bytes_max
+    }
+}
+
+fn bytes_of(words: &[Vec<u8>]) -> usize {
+    words.iter().map(|word| word.len() + 1).sum()
+}
+
+/// What a program receives of `text`.
+fn up_to_nul(mut text: Vec<u8>) -> Vec<u8> {
+    text.truncate(memchr::memchr(0, &text).unwrap_or(text.len()));
+    text
+}
+
+fn too_long(subject: &str) -> io::Error {
+    io::Error::other(format!("{subject} too long for a command line; -s sets the limit"))
+}

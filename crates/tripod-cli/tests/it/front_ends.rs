@@ -1,0 +1,144 @@
+//! `tripod parallel` and `tripod xargs` mean what the real programs mean, and add a memory budget.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Output, Stdio};
+
+use crate::dice::Dice;
+use crate::guides::is_installed;
+use crate::harness::{Bench, Ears, hog, run_on, send, stderr, stdout, wait, within_deadline};
+use oracle::{Case, Oracle, Verdict, hold};
+
+mod examples;
+mod grammar;
+mod oracle;
+
+/// The seeds of `TRIPOD_ORACLE_SEEDS=FIRST..END`; with `TRIPOD_ORACLE_LINES`, so many from a random one.
+fn seeds() -> std::ops::Range<u64> {
+    if let Ok(count) = std::env::var("TRIPOD_ORACLE_LINES") {
+        let first = Dice::new().below(1 << 40);
+        return first..first + count.parse::<u64>().unwrap() / 2;
+    }
+    let range = std::env::var("TRIPOD_ORACLE_SEEDS").unwrap_or_else(|_| "0..100".to_owned());
+    let (first, end) = range.split_once("..").unwrap();
+    first.parse().unwrap()..end.parse().unwrap()
+}
+
+#[test]
+fn drawn_lines_do_the_same_as_with_gnu_parallel() {
+    if is_installed("parallel") {
+        hold(&Oracle::new(10), 3, seeds().map(|seed| (seed, grammar::parallel(seed))));
+    }
+}
+
+#[test]
+fn drawn_lines_do_the_same_as_with_xargs() {
+    hold(&Oracle::new(10), 2, seeds().map(|seed| (seed, grammar::xargs(seed))));
+}
+
+/// What the grammar does not draw.
+const SCRIPTS: [&str; 17] = [
+    "seq 30000 | parallel -k -j3 -X echo pre-{}-post | cksum",
+    "seq 60000 | xargs echo | cksum",
+    "printf '%s\\0' 'a b' \"it's\" '' '$x' $'a\\nb' '#' é | xargs -0 -t true 2>&1",
+    "echo 'echo hi $1' > script; chmod +x script; echo a | xargs ./script",
+    "f() { echo \"f $1\"; }; export -f f; parallel -k f ::: 'a b' c",
+    "unset PARALLEL_SHELL; sh -c 'parallel \"echo \\${BASH_VERSION:+bash}\" ::: a; true'",
+    "echo '-k --tag' > p; PARALLEL='-j1 -v' parallel -J ./p echo ::: a b",
+    "parallel -j1 --joblog log 'echo {}; test -e {}' ::: a b; touch b; parallel -j1 --retry-failed --joblog log",
+    "parallel --results r echo ::: a; parallel -k --resume --results r 'echo new' ::: a b",
+    "parallel --joblog log --timeout 0.3 'echo a; sleep' ::: 30",
+    "seq 100 | parallel -k --pipe --tee wc ::: -l -c",
+    "seq 100 | parallel -k -N40 --cat 'wc -l < {}'; seq 9 | parallel --fifo 'wc -l < {}'",
+    "seq 20000 | parallel --pipe --block 10k -j3 --round-robin cat | sort -n | cksum",
+    "echo 'x={1}' > t; parallel -k --tmpl t={#}.t 'cat {#}.t; : {}' ::: a b",
+    "parallel -k --rpl '{%(.+?)} s/$$1$//' echo {%.gz} {%z} ::: a.gz; parallel -k --filter '{} > 1' echo ::: 1 2",
+    "printf '#!%s --shebang -k echo\\na\\nb\\n' \"$(command -v parallel)\" > s; chmod +x s; ./s; rm s",
+    "mkfifo f g; parallel '(cat f > out; echo late; echo > g) & :' ::: a; echo lives > f; cat g out; rm f g",
+];
+
+#[test]
+fn scripts_do_the_same_with_links_of_those_names() {
+    let oracle = Oracle::new(100);
+    for script in SCRIPTS.into_iter().filter(|_| is_installed("parallel")) {
+        let case =
+            Case { words: ["bash", "-c", script].map(Into::into).to_vec(), ..Case::default() };
+        assert_eq!(oracle.judge(&case), Verdict::Same);
+    }
+}
+
+fn run(bench: &Bench, line: &[&str], input: &'static [u8]) -> Output {
+    let mut command = bench.tripod(line[0]);
+    command.args(&line[1..]).env("HOME", bench.home()).env("PARALLEL_SHELL", "sh");
+    within_deadline(move || run_on(command, input))
+}
+
+#[test]
+fn a_missing_option_is_refused_by_name_with_the_way_to_do_it() {
+    let bench = Bench::new();
+    for (option, way) in [
+        ("-Shost", "no -S here: commands run on this machine"),
+        ("--semaphore", "flock"),
+        ("--timeout=200%", "such as 90"),
+    ] {
+        let output = run(&bench, &["parallel", option, "touch", ":::", "ran"], b"");
+        assert!(stderr(&output).contains(way), "{}", stderr(&output));
+        assert_eq!(output.status.code(), Some(255));
+    }
+    assert!(!bench.path().join("ran").exists());
+}
+
+#[test]
+fn there_is_no_summary_and_no_log_unless_asked_for() {
+    let bench = Bench::new();
+    // Settings of `tripod map` would change what the line means.
+    std::fs::write(bench.path().join("tripod.toml"), "retries = 5\ntag = true\nquiet = false\n")
+        .unwrap();
+    for verb in ["parallel", "xargs"] {
+        let output = run(&bench, &[verb, "sh", "-c", "false"], b"a\n");
+        assert_eq!((stdout(&output), stderr(&output)), (String::new(), String::new()));
+        assert!(!bench.path().join(".tripod").exists());
+    }
+    let output = run(&bench, &["xargs", "--summary", "--logs", "here", "echo"], b"a\n");
+    assert!(stderr(&output).contains("1 succeeded"), "{}", stderr(&output));
+    assert!(stdout(&run(&bench, &["why", "1"], b"")).contains("#1 succeeded: echo a"));
+}
+
+#[test]
+fn the_budget_holds_for_both() {
+    let (bench, hog) = (Bench::new(), hog());
+    for (verb, code) in [("parallel", 1), ("xargs", 125)] {
+        let output = run(&bench, &[verb, "--mem", "40M", hog.to_str().unwrap()], b"200\n");
+        assert!(stderr(&output).contains("raise --mem"), "{verb}: {}", stderr(&output));
+        assert_eq!(output.status.code(), Some(code));
+    }
+}
+
+#[test]
+fn a_hangup_lets_running_commands_finish_and_sigterm_stops_them() {
+    let bench = Bench::new();
+    let fifo = bench.fifo();
+    for (signal, expected, code) in [("-HUP", "a\n", 0), ("-TERM", "", 255)] {
+        let mut command = bench.tripod("parallel");
+        // The command waits until the test closes the standard input of `tripod`'s runner process.
+        command.args([
+            "-j1",
+            "exec 3> fifo; echo >&3; read go < /proc/$PPID/fd/0; echo",
+            ":::",
+            "a",
+            "b",
+        ]);
+        command.env("PARALLEL_SHELL", "sh").env("HOME", bench.home()).stdin(Stdio::piped());
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let (ears, _) = Ears::open(&fifo).lines(1);
+        send(signal, child.id());
+        let mut note = String::new();
+        BufReader::new(child.stderr.take().unwrap()).read_line(&mut note).unwrap();
+        let output = wait(child);
+        ears.until_all_are_gone();
+        assert_eq!(
+            (stdout(&output).as_str(), output.status.code()),
+            (expected, Some(code)),
+            "{note}"
+        );
+    }
+}
