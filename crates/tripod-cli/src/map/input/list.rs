@@ -134,7 +134,11 @@ impl Reading {
     fn read_item(&mut self) -> io::Result<Option<OsString>> {
         if self.line_end.is_none() {
             let is_csv = matches!(self.items, Items::Csv { .. });
-            self.line_end = Some(lines::end_of(self.reader.fill_buf()?, is_csv));
+            match self.reader.fill_buf()? {
+                // A terminal reports its end only once.
+                [] => return Ok(None),
+                start => self.line_end = Some(lines::end_of(start, is_csv)),
+            }
         }
         let end = self.separator();
         let Some(mut item) = next_item(&mut self.reader, end)? else { return Ok(None) };
