@@ -11,8 +11,9 @@ use crate::units::{Size, whole_ms};
 const RUNNING_MAX: usize = 100;
 
 impl Runner {
-    /// The running commands and what holds up the next. The caller knows the rest, and so their end.
-    pub(crate) fn workload(&self, eta: Option<Eta>) -> Workload {
+    /// The running commands and what holds up the next. The caller knows the rest, and so their end, and whether it
+    /// `has_more` to submit.
+    pub(crate) fn workload(&self, eta: Option<Eta>, has_more: bool) -> Workload {
         let running = self.monitor().running();
         let shown = running.iter().take(RUNNING_MAX).map(|command| RunningCommand {
             number: command.number,
@@ -29,16 +30,21 @@ impl Runner {
             earliest_ms: whole_ms(eta.earliest),
             latest_ms: whole_ms(eta.latest),
         });
-        Workload { running: shown.collect(), limit: self.limit(&running), left }
+        Workload { running: shown.collect(), limit: self.limit(&running, has_more), left }
     }
 
-    fn limit(&self, running: &[Running]) -> Option<String> {
-        let (needed, room) = (self.submitted.next_reservation_bytes(running)?, self.room_bytes());
+    fn limit(&self, running: &[Running], has_more: bool) -> Option<String> {
         let jobs = self.limits.jobs.get();
+        let by_jobs =
+            (running.len() >= jobs).then(|| format!("the limit is {jobs} at once (--jobs)"));
+        let Some(needed) = self.submitted.next_reservation_bytes(running) else {
+            return by_jobs.filter(|_| has_more);
+        };
+        let room = self.room_bytes();
         if let Some(reason) = self.environment.sharing.reason() {
             Some(reason)
-        } else if running.len() >= jobs {
-            Some(format!("the limit is {jobs} at once (--jobs)"))
+        } else if by_jobs.is_some() {
+            by_jobs
         } else if needed > room {
             Some(format!(
                 "it needs {}, and the budget has {} left (--mem)",

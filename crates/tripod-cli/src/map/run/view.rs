@@ -38,7 +38,7 @@ impl Run {
             done: self.summary.commands + self.summary.skipped,
             failed: self.summary.failed,
             elapsed_ms: whole_ms(self.clock.elapsed()),
-            workload: self.runner.workload(self.eta()),
+            workload: self.runner.workload(self.eta(), !self.pending.is_empty()),
             failures: self.dashboard.iter().flat_map(Dashboard::failures).cloned().collect(),
             has_texts: true,
             exit_code: None,

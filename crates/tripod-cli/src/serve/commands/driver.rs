@@ -284,7 +284,7 @@ impl Driver {
             rest.add(forecast.as_ref(), elapsed);
         }
         let eta = rest.eta(running.len() as f64).filter(|_| !self.pending.is_empty());
-        let mut workload = self.runner.workload(eta);
+        let mut workload = self.runner.workload(eta, !self.waiting.is_empty());
         for shown in &mut workload.running {
             if let Some(PendingCommand { command, .. }) = self.pending.get(&shown.number) {
                 (shown.number, shown.label) = (command.attempt.id, command.kind.to_string());
