@@ -27,7 +27,7 @@ enum Work {
     Web,
 }
 
-const STEPS: [Step; 9] = [
+const STEPS: [Step; 8] = [
     cargo("format", &["fmt", "--all", "--", "--check"]),
     Step { name: "tidy", work: Work::Tidy },
     Step { name: "web", work: Work::Web },
@@ -64,18 +64,6 @@ const STEPS: [Step; 9] = [
     // The program turns on features of the libraries, even without its own.
     cargo("library", &["clippy", "--package=tripod", "--locked", "--", "-D", "warnings"]),
     cargo("test", &["test", "--workspace", "--all-features", "--locked"]),
-    cargo(
-        "simulation",
-        &[
-            "test",
-            "--profile=simulation",
-            "--package=tripod-queue",
-            "--features=cluster",
-            "--lib",
-            "--locked",
-            "cluster::tests::simulation",
-        ],
-    ),
     Step {
         name: "doc",
         work: Work::Cargo {
@@ -218,7 +206,7 @@ mod tests {
         });
         let stopped = stopped.unwrap().expect("the test step failed");
         assert_eq!(stopped.step.name, "test");
-        assert_eq!(stopped.steps_left, 2);
+        assert_eq!(stopped.steps_left, 1);
         assert_eq!(ran, ["format", "tidy", "web", "clippy", "features", "library", "test"]);
     }
 

@@ -161,7 +161,7 @@ fn claims(ledger: &Ledger) -> Vec<Check> {
 }
 
 /// Tests that are short unless a variable says how long they go on.
-fn campaigns() -> [Check; 7] {
+fn campaigns() -> [Check; 8] {
     let campaign = |name: &str, load, package: &str, test, variable| {
         let package = format!("--package={package}");
         let build = ["test", &package, "--all-features", "--test=it", "--release", "--locked"];
@@ -177,6 +177,19 @@ fn campaigns() -> [Check; 7] {
     );
     examples.command.push("--ignored".to_owned());
     [
+        Check::new(
+            "simulated-clusters",
+            Load::Machine,
+            cargo(&[
+                "test",
+                "--profile=simulation",
+                "--package=tripod-queue",
+                "--features=cluster",
+                "--lib",
+                "--locked",
+                "cluster::tests::simulation",
+            ]),
+        ),
         examples,
         campaign(
             "drawn-lines-of-parallel",
