@@ -14,7 +14,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::net::unix::pipe;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tripod::{MemoryManager, Priority, StopReason, TaskContext};
 
 use super::STOP_GRACE;
@@ -417,9 +417,10 @@ async fn follow<O: Output>(
     finished: &mut Finished<O>,
 ) -> Outcome {
     let Started { mut child, watching, group, out, err, slot: _slot } = started;
-    let mut output_error = None;
+    let (mut output_error, has_ended) = (None, Notify::new());
     let end = {
-        let mut collected = pin!(collect(out, err, &mut finished.output, &mut output_error));
+        let mut collected =
+            pin!(collect(out, err, &mut finished.output, &mut output_error, &has_ended));
         let mut ended = pin!(async {
             let mut end = wait_or_stop(&mut child, &watching, spec, context).await?;
             finish_leftovers(&mut end, child.pid, &watching, notes, spec, context).await;
@@ -439,7 +440,8 @@ async fn follow<O: Output>(
             () = &mut collected => ended.await,
             end = &mut ended => {
                 // Completes as soon as the last process that holds the pipe has ended.
-                let _ = tokio::time::timeout(OUTPUT_GRACE, collected).await;
+                has_ended.notify_one();
+                collected.await;
                 end
             }
         }
@@ -613,17 +615,31 @@ async fn until_ended(pid: i32, exit: &mut oneshot::Receiver<Exit>, ended: &mut O
     }
 }
 
-/// Reads both streams to their end.
+/// Reads both streams to their end, or for a while after the command `has_ended`. The time for which `output` takes
+/// nothing does not count: the pipes still hold the last of what the command wrote.
 async fn collect(
     out: pipe::Receiver,
     err: pipe::Receiver,
     output: &mut impl Output,
     failure: &mut Option<io::Error>,
+    has_ended: &Notify,
 ) {
     let (mut out_open, mut err_open) = (true, true);
+    let mut deadline: Option<tokio::time::Instant> = None;
     while out_open || err_open {
+        let blocked = Instant::now();
         output.ready().await;
+        deadline = deadline.map(|deadline| deadline + blocked.elapsed());
+        let is_due = async {
+            tokio::time::sleep_until(deadline?).await;
+            Some(())
+        };
         let (stream, read) = tokio::select! {
+            () = has_ended.notified() => {
+                deadline = Some(tokio::time::Instant::now() + OUTPUT_GRACE);
+                continue;
+            }
+            Some(()) = is_due => return,
             ready = out.readable(), if out_open => {
                 (Stream::Out, ready.and_then(|()| take(&out, Stream::Out, output, failure)))
             }

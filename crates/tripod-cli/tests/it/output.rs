@@ -414,3 +414,18 @@ fn progress_lines_are_for_files_and_a_bar_for_terminals() {
     assert!(shown.contains("\u{1b}[32m"), "the bar is green: {shown:?}");
     assert!(!in_terminal("none").contains("\u{1b}[32m"), "NO_COLOR is respected");
 }
+
+#[test]
+fn a_slow_reader_gets_the_last_lines_of_a_command_that_has_ended() {
+    // A little more than waits for the reader, so that the end is still in the command's pipe.
+    let script = r"for n in 4270000 4290000 4320000; do
+        $0 map -q --no-log --lb 'head -c {} /dev/zero | tr \\0 \\n; : > ended{}' ::: $n |
+            { for _ in $(seq 60); do [ -e ended$n ] || sleep 0.05; done; sleep 1.3; [ $(wc -c) = $n ] || echo $n; } &
+    done; wait";
+    let bench = Bench::new();
+    let tripod = bench.tripod("map");
+    let mut command = std::process::Command::new("sh");
+    command.args(["-c", script]).arg(tripod.get_program()).current_dir(bench.path());
+    command.envs(tripod.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    assert_eq!(stdout(&command.output().unwrap()), "");
+}
