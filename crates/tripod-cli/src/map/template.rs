@@ -36,6 +36,9 @@ mod segment;
 mod shell;
 mod syntax;
 
+/// Begins the names of the variables that hold the parameters of a script which may change them.
+const COPY: &str = "tripod_value_";
+
 /// A parsed COMMAND.
 #[derive(Debug, Clone)]
 pub(crate) struct Template {
@@ -332,11 +335,26 @@ impl Body {
 impl Script {
     /// The program for a command with `count` values.
     fn text(&self, count: usize, number: u64) -> OsString {
+        let text = self.text_with("", count, number);
+        let total: usize = self.parameters.iter().map(|slot| slot.texts_count(count)).sum();
+        if total == 0 || !dialect::may_change_parameters(text.as_bytes()) {
+            return text;
+        }
+        // A function may be exported, and then needs the copies in another shell.
+        let export =
+            if text.as_bytes().windows(9).any(|at| at == b"export -f") { "export " } else { "" };
+        let copies = (1..=total).map(|position| format!("{COPY}{position}=\"${{{position}}}\" "));
+        let mut whole = OsString::from(format!("{export}{}; ", copies.collect::<String>()));
+        whole.push(self.text_with(COPY, count, number));
+        whole
+    }
+
+    fn text_with(&self, prefix: &str, count: usize, number: u64) -> OsString {
         let write = |placeholder: Placeholder, index, context: Context, out: &mut _| {
             let earlier = self.parameters.iter().take_while(|other| **other != placeholder);
             let first = 1 + earlier.map(|other| other.texts_count(count)).sum::<usize>();
             let range = placeholder.range(count, index);
-            context.write_references(first + range.start..first + range.end, out);
+            context.write_references(prefix, first + range.start..first + range.end, out);
         };
         Rendering { count, number, write }.text(&self.segments)
     }

@@ -234,3 +234,21 @@ fn kill_9_of_the_server_leaves_no_process() {
     send("-KILL", runner_of(server.child.id()).unwrap());
     assert_eq!(ears.until_all_are_gone(), "");
 }
+
+#[test]
+fn a_placeholder_keeps_its_value_where_the_parameters_of_the_script_change() {
+    let bench = Bench::new();
+    for script in [
+        "f() { echo out/{}; }; f other",
+        "function f { echo out/{}; }; f",
+        "set -- other; echo out/{}",
+        "shift; echo 'out/{}'",
+        "f() { echo out/{}; }; export -f f; bash -c f",
+    ] {
+        assert_eq!(
+            crate::harness::stdout(&bench.run(&["-q", script, ":::", "a b"], b"")),
+            "out/a b\n",
+            "{script}"
+        );
+    }
+}

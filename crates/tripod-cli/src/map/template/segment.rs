@@ -53,10 +53,10 @@ pub(super) enum Context {
 
 impl Context {
     /// Writes references to the parameters at `positions`, which begin at 1. Outside of quotes each
-    /// is a word.
-    pub(super) fn write_references(self, positions: Range<usize>, out: &mut Vec<u8>) {
-        let bare = |position| format!("\"${{{position}}}\"");
-        let quoted = |position| format!("${{{position}}}");
+    /// is a word. With a `prefix`, they are variables.
+    pub(super) fn write_references(self, prefix: &str, positions: Range<usize>, out: &mut Vec<u8>) {
+        let bare = |position| format!("\"${{{prefix}{position}}}\"");
+        let quoted = |position| format!("${{{prefix}{position}}}");
         let references: Vec<String> = match self {
             Self::Bare => positions.map(bare).collect(),
             _ => positions.map(quoted).collect(),
