@@ -51,10 +51,13 @@ impl Command {
         Ok(Self { vars: scope.for_script(&text), text, stops_on_error })
     }
 
-    /// The variables of the environment that it names as `$NAME` or `${NAME}`.
+    /// The variables of the environment that it names as `$NAME`, `${NAME}` or `$((NAME + 1))`.
     pub(super) fn inherited(&self) -> impl Iterator<Item = (OsString, OsString)> {
         let starts = self.text.split('$').skip(1).map(|rest| rest.trim_start_matches(['{', '#']));
-        let names = starts.map(|rest| split_name(rest).0);
+        let sums = self.text.split("((").skip(1).filter_map(|rest| rest.split("))").next());
+        let operands =
+            sums.flat_map(|sum| sum.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
+        let names = starts.map(|rest| split_name(rest).0).chain(operands);
         let is_own = |name: &str| self.vars.iter().any(|(own, _)| own == name);
         let names = names.filter(|name| is_name(name) && !SET_ANEW.contains(name) && !is_own(name));
         let names: BTreeSet<_> = names.collect();
@@ -133,4 +136,16 @@ fn shell_word(parts: &[Part<'_>], scope: Scope<'_>) -> String {
 
 fn quoted(word: &str) -> String {
     String::from_utf8_lossy(&quote(word.as_bytes())).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variable_in_arithmetic_is_named_without_a_dollar() {
+        let command = |text: &str| Command { text: text.to_owned(), ..Command::default() };
+        assert_eq!(command("echo $((1+PATH))").inherited().count(), 1);
+        assert_eq!(command("echo $((1)) PATH").inherited().count(), 0);
+    }
 }
