@@ -19,6 +19,7 @@ use crate::map::args::ProgressMode;
 use crate::map::composed::FrontEnd;
 use crate::units::JOBS_MAX;
 use composer::Composer;
+use follower::Follower;
 use setting::Printing;
 use tally::End;
 
@@ -28,6 +29,7 @@ mod blocks;
 mod composer;
 mod edit;
 mod feed;
+mod follower;
 mod job;
 mod list;
 mod notation;
@@ -107,9 +109,11 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, String> {
     let printing = composer.setting.printing;
     launch.options.output.line_buffer = printing == Printing::ByLine;
     launch.options.output.keep_order = composer.setting.keeps_order && printing != Printing::ByLine;
+    let follower = (given.has("line-buffer") && printing == Printing::AtTheEnd).then(Follower::new);
     let tally = Arc::clone(&composer.setting.tally);
-    let jobs = std::iter::from_fn(move || composer.next().transpose()).map(|job| {
+    let jobs = std::iter::from_fn(move || composer.next().transpose()).map(move |job| {
         let job = Arc::new(job?);
+        follower.iter().for_each(|follower| follower.add(&job));
         let argument = front_end::argument(job.clone(), &job.values);
         let size_bytes = Some(job.fed_bytes).filter(|bytes| *bytes > 0).or(argument.size_bytes);
         Ok(crate::map::Argument { size_bytes, ..argument })

@@ -86,7 +86,7 @@ impl Capture {
     ///
     /// # Errors
     /// If they cannot be read.
-    pub(crate) fn adopt(&mut self, files: [File; 2]) -> io::Result<()> {
+    pub(crate) fn adopt(&mut self, files: [&File; 2]) -> io::Result<()> {
         for (stored, file) in [&mut self.out, &mut self.err].into_iter().zip(files) {
             // Few results can wait in files.
             match usize::try_from(file.metadata()?.len()) {
@@ -95,7 +95,7 @@ impl Capture {
                     file.read_exact_at(&mut bytes, 0)?;
                     stored.append(&self.memory, &bytes)?;
                 }
-                _ => stored.file = Some(file),
+                _ => stored.file = Some(file.try_clone()?),
             }
         }
         Ok(())

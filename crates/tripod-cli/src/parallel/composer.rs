@@ -6,7 +6,7 @@ use std::io;
 use std::num::NonZeroUsize;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use super::batches::Batches;
 use super::edit::{Call, Editor};
@@ -146,6 +146,7 @@ impl Composer {
                 .filter(|it| !matches!(it, Feed::Part { .. }))
                 .map(Feed::len)
                 .sum(),
+            followed: Mutex::default(),
             held: Held::new(place, feed),
             problem: Arc::default(),
         })

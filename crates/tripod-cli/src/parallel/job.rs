@@ -16,6 +16,7 @@ use rustix::process::Signal;
 use tempfile::{TempDir, TempPath};
 
 use super::feed::Feed;
+use super::follower::Followed;
 use super::records::Entry;
 use super::setting::{Delivery, Printing, Setting};
 use super::tally::End;
@@ -50,6 +51,8 @@ pub(super) struct Job {
     pub(super) fed_bytes: u64,
     pub(super) sent_bytes: u64,
     pub(super) held: Mutex<Held>,
+    /// What was printed of its two streams while it ran. Locked before `held`.
+    pub(super) followed: Mutex<[Followed; 2]>,
     /// An error outside of the command, which ends the run.
     pub(super) problem: Arc<OnceLock<String>>,
 }
@@ -60,10 +63,11 @@ pub(super) struct Held {
     pub(super) place: Option<Slot>,
     pub(super) feed: Option<Feed>,
     delivered: Option<Delivered>,
-    streams: Option<[File; 2]>,
+    streams: Option<[Arc<File>; 2]>,
     /// The file of `--files`, which is removed unless its name is printed.
     saved: Option<TempPath>,
     saved_bytes: u64,
+    is_late: bool,
 }
 
 /// The file of `--cat` or `--fifo`, in a directory of its own.
@@ -94,7 +98,22 @@ impl Job {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn followed(&self) -> MutexGuard<'_, [Followed; 2]> {
+        self.followed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Prints new lines of the running command, and returns whether there were any.
+    ///
+    /// # Errors
+    /// If they cannot be read or written.
+    pub(super) fn follow(&self) -> io::Result<bool> {
+        let [followed_out, followed_err] = &mut *self.followed();
+        let Some([out, err]) = self.held().streams.clone() else { return Ok(false) };
+        Ok(followed_out.advance(&out, io::stdout())? | followed_err.advance(&err, io::stderr())?)
+    }
+
     fn prepare(&self, command: &mut Command) -> io::Result<()> {
+        *self.followed() = [(); 2].map(|()| Followed::new(self.tag.clone()));
         let (setting, held) = (&self.setting, &mut *self.held());
         command.envs(setting.variables.iter().map(|(name, value)| (name, value)));
         command.env("PARALLEL_SEQ", self.number.to_string()).env_remove("PARALLEL_ENV");
@@ -178,7 +197,7 @@ impl Job {
         };
         out.write_all(&self.first_line())?;
         command.stdout(out.try_clone()?).stderr(err.try_clone()?);
-        held.streams = Some([out, err]);
+        held.streams = Some([out, err].map(Arc::new));
         Ok(())
     }
 
@@ -227,8 +246,9 @@ impl Job {
         }
         match setting.printing {
             Printing::AtTheEnd => {
-                console.write_output(|to| self.copy(finished, Stream::Out, to))?;
-                console.write(|to| self.copy(finished, Stream::Err, to));
+                let [out, err] = &*self.followed();
+                console.write_output(|to| self.copy(finished, Stream::Out, &mut out.rest(to)))?;
+                console.write(|to| self.copy(finished, Stream::Err, &mut err.rest(to)));
                 Ok(())
             }
             Printing::Saved { names_files: true } => {
@@ -330,7 +350,7 @@ impl Composed for Job {
         }
         if self.setting.printing != Printing::AtTheEnd {
             held.saved_bytes = out.metadata().map_or(0, |file| file.len());
-        } else if let Err(error) = finished.output.adopt([out, err]) {
+        } else if let Err(error) = finished.output.adopt([&out, &err]) {
             self.problem.get_or_init(|| format!("its output cannot be read: {error}"));
         }
     }
@@ -346,7 +366,8 @@ impl Composed for Job {
             // The command may have removed it.
             let _ = fs::remove_file(path);
         }
-        let halting = self.setting.tally.count(self.end(outcome)?);
+        held.is_late = self.setting.tally.is_cut();
+        let halting = self.setting.tally.count(self.end(outcome).filter(|_| !held.is_late)?);
         if self.problem.get().is_some() { Some(self.setting.tally.give_up()) } else { halting }
     }
 
@@ -356,7 +377,10 @@ impl Composed for Job {
         budget_bytes: u64,
         console: &ConsoleWriter,
     ) -> io::Result<()> {
-        let Some(end) = self.end(&finished.outcome) else { return Ok(()) };
+        let Setting { tally, keeps_order, joblog, .. } = &*self.setting;
+        let end = self.end(&finished.outcome).filter(|_| !self.held().is_late);
+        let is_behind_gap = *keeps_order && tally.has_gap(end.is_none());
+        let Some(end) = end else { return Ok(()) };
         let entry = Entry {
             number: self.number,
             started_ms: unix_ms(finished.started),
@@ -366,8 +390,12 @@ impl Composed for Job {
             end,
             command: self.text.as_bytes(),
         };
-        self.print_output(finished, &entry, console)?;
-        if end.code == -1 || self.setting.tally.halts_at(end) {
+        if !is_behind_gap {
+            self.print_output(finished, &entry, console)?;
+            // After the output: `--resume` does not print it again.
+            joblog.as_ref().map_or(Ok(()), |mut log| log.write_all(&entry.line()))?;
+        }
+        if end.code == -1 || tally.halts_at(end) {
             let reason =
                 self.problem.get().cloned().unwrap_or_else(|| finished.reason(budget_bytes));
             let (number, command) = (self.number, label(&self.text, 400));
@@ -376,8 +404,7 @@ impl Composed for Job {
                 one_line(reason)
             ));
         }
-        // After the output: `--resume` does not print it again.
-        self.setting.joblog.as_ref().map_or(Ok(()), |mut log| log.write_all(&entry.line()))
+        Ok(())
     }
 }
 

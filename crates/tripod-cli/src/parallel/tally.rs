@@ -30,6 +30,11 @@ struct Counts {
     failed: u64,
     /// The exit code, once it is decided.
     halted: Option<u8>,
+    /// Whether `--halt now` has taken effect.
+    is_cut: bool,
+    /// Whether a result was dropped because of that.
+    has_gap: bool,
+    has_lost_reader: bool,
 }
 
 impl End {
@@ -50,6 +55,18 @@ impl Tally {
     /// Counts a command that an earlier run has done.
     pub(super) fn count_resumed(&self) {
         self.counts().ended += 1;
+    }
+
+    /// Whether results come too late: after `--halt now`, they are neither printed nor logged.
+    pub(super) fn is_cut(&self) -> bool {
+        self.counts().is_cut
+    }
+
+    /// Notes whether the next result in the order `is_dropped`, and returns whether any was so far.
+    pub(super) fn has_gap(&self, is_dropped: bool) -> bool {
+        let mut counts = self.counts();
+        counts.has_gap |= is_dropped;
+        counts.has_gap
     }
 
     /// Counts a final result, and says whether it ends the run.
@@ -84,6 +101,7 @@ impl Tally {
             _ => self.code_for(counts.failed, total),
         };
         counts.halted.get_or_insert(code);
+        counts.is_cut |= halt.kills;
         Some(if halt.kills { Halting::Now } else { Halting::Soon })
     }
 
@@ -96,6 +114,11 @@ impl Tally {
     pub(super) fn give_up(&self) -> Halting {
         self.counts().halted = Some(EXIT_ERROR);
         Halting::Soon
+    }
+
+    /// Notes that nobody reads the output any more.
+    pub(super) fn lose_reader(&self) {
+        self.counts().has_lost_reader = true;
     }
 
     /// The number of failures, or their share if `--halt` is about one.
@@ -122,6 +145,7 @@ impl FrontEnd for Tally {
 
     fn exit_code(&self, signal: Option<i32>, has_error: bool) -> u8 {
         let counts = self.counts();
+        let signal = if counts.has_lost_reader { Some(libc::SIGPIPE) } else { signal };
         match (signal.filter(|signal| *signal != libc::SIGHUP), counts.halted) {
             (Some(libc::SIGINT | libc::SIGTERM), _) => EXIT_ERROR,
             (Some(signal), _) => 128 + signal as u8,

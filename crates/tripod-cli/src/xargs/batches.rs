@@ -1,7 +1,7 @@
 //! Makes the command lines of `tripod xargs` from its first words and the items.
 
 use std::ffi::OsString;
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, Seek};
 use std::os::unix::ffi::OsStrExt;
 
 use memchr::memmem;
@@ -29,7 +29,7 @@ pub(super) struct Batches<R> {
     held: Option<io::Result<Item>>,
 }
 
-impl<R: BufRead> Batches<R> {
+impl<R: BufRead + Seek> Batches<R> {
     /// # Errors
     /// If `words` alone are too long for a command line.
     pub(super) fn new(

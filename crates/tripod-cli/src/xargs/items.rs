@@ -1,6 +1,6 @@
 //! Reads the items of `tripod xargs`: words with quotes and backslashes, or everything up to a delimiter.
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, Read, Seek, SeekFrom};
 
 use crate::console::say;
 
@@ -32,7 +32,7 @@ pub(super) struct Items<R> {
     has_warned: bool,
 }
 
-impl<R: BufRead> Items<R> {
+impl<R: BufRead + Seek> Items<R> {
     pub(super) fn new(input: R, syntax: Syntax) -> Self {
         Self { input, syntax, is_over: false, is_in_line: false, has_warned: false }
     }
@@ -47,7 +47,11 @@ impl<R: BufRead> Items<R> {
             Syntax::Delimited(delimiter) => self.delimited(delimiter, bytes_max)?,
             Syntax::Words { splits_at_blanks, .. } => self.word(splits_at_blanks, bytes_max)?,
         };
-        self.is_over |= item.is_none();
+        if item.is_none() && !std::mem::replace(&mut self.is_over, true) {
+            // What follows the end marker in a file is for its next reader. A pipe cannot go back.
+            let _ =
+                self.input.stream_position().and_then(|at| self.input.seek(SeekFrom::Start(at)));
+        }
         if item.as_ref().is_some_and(|item| item.text.contains(&0)) && !self.has_warned {
             self.has_warned = true;
             say("an item has a NUL byte, and ends there; -0 reads items that end with NUL");

@@ -36,7 +36,7 @@ fn drawn_lines_do_the_same_as_with_xargs() {
 }
 
 /// What the grammar does not draw.
-const SCRIPTS: [&str; 17] = [
+const SCRIPTS: [&str; 21] = [
     "seq 30000 | parallel -k -j3 -X echo pre-{}-post | cksum",
     "seq 60000 | xargs echo | cksum",
     "printf '%s\\0' 'a b' \"it's\" '' '$x' $'a\\nb' '#' é | xargs -0 -t true 2>&1",
@@ -47,6 +47,10 @@ const SCRIPTS: [&str; 17] = [
     "parallel -j1 --joblog log 'echo {}; test -e {}' ::: a b; touch b; parallel -j1 --retry-failed --joblog log",
     "parallel --results r echo ::: a; parallel -k --resume --results r 'echo new' ::: a b",
     "parallel --joblog log --timeout 0.3 'echo a; sleep' ::: 30",
+    "parallel -k -j2 --halt now,fail=1 'echo {}; sleep {}; exit 3' ::: 60 0",
+    "printf 'a\\nEND\\nrest\\n' > f; { xargs -E END echo; cat; } < f",
+    "mkfifo f; parallel -k -j2 --lb --tag 'echo {}; test {} = b || cat f; echo end' ::: a b | { read -r first; echo $first; echo go > f; cat; }; rm f",
+    "parallel -k -j2 --lb 'while sleep 0.05; do echo {}; done' ::: a b | head -n 1",
     "seq 100 | parallel -k --pipe --tee wc ::: -l -c",
     "seq 100 | parallel -k -N40 --cat 'wc -l < {}'; seq 9 | parallel --fifo 'wc -l < {}'",
     "seq 20000 | parallel --pipe --block 10k -j3 --round-robin cat | sort -n | cksum",
