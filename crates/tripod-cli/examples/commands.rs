@@ -28,10 +28,13 @@ use tripod::MetricsCollector;
 use process::supervisor::{self, Role, Signals};
 use runner::Limits;
 use serve::commands::{Attempt, CommandEnd, CommandTask, Commands, Program, Settings};
-use source::{ledger, machine, printable, private, process, runner, text_file, units, user_dirs};
+use source::{
+    byte_lock, ledger, machine, printable, private, process, runner, text_file, units, user_dirs,
+};
 
 #[path = "../src"]
 mod source {
+    pub(crate) mod byte_lock;
     #[allow(unused_imports, reason = "the binary uses more of it")]
     pub(crate) mod ledger;
     pub(crate) mod machine;
