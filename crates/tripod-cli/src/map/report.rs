@@ -334,6 +334,7 @@ mod tests {
             system_time: Duration::from_millis(50),
             memory_peak_bytes: Some(4096),
             memory_reserved_bytes: 8192,
+            has_cut_work: false,
         };
         CommandReport {
             composed: None,

@@ -261,6 +261,8 @@ pub(crate) struct Finished<O> {
     /// `None` for a command that was too small and too short to measure.
     pub(crate) memory_peak_bytes: Option<u64>,
     pub(crate) memory_reserved_bytes: u64,
+    /// Whether work that it had left in the background was stopped.
+    pub(crate) has_cut_work: bool,
 }
 
 impl<O> Finished<O> {
@@ -275,6 +277,7 @@ impl<O> Finished<O> {
             system_time: Duration::ZERO,
             memory_peak_bytes: None,
             memory_reserved_bytes: 0,
+            has_cut_work: false,
         }
     }
 
@@ -446,10 +449,11 @@ async fn follow<O: Output>(
             }
         }
     };
-    let End { exit, reason, problem, is_cut, .. } = match end {
+    let End { exit, reason, problem, is_cut, has_cut_work, .. } = match end {
         Ok(end) => end,
         Err(problem) => return Outcome::Error(problem.to_owned()),
     };
+    finished.has_cut_work = has_cut_work;
     finished.user_time = exit.user_time;
     finished.system_time = exit.system_time;
     finished.memory_peak_bytes = peak_bytes(&exit, &watching);
@@ -483,6 +487,7 @@ struct End {
     has_leftovers: bool,
     /// Whether it was killed for memory when only leftovers ran.
     is_cut: bool,
+    has_cut_work: bool,
     /// Why its result may be incomplete.
     problem: Option<String>,
 }
@@ -492,7 +497,7 @@ impl End {
         let are_spared = reason.is_none() && !exit.wanted_terminal && spares_leftovers();
         exit.leaves_group &= !are_spared;
         let has_leftovers = !are_spared && (exit.leaves_group || tree::may_have_adopted());
-        Self { exit, reason, has_leftovers, is_cut: false, problem: None }
+        Self { exit, reason, has_leftovers, is_cut: false, has_cut_work: false, problem: None }
     }
 }
 
@@ -511,7 +516,7 @@ async fn finish_leftovers(
     let had_work = !watching.leftovers(pid).is_empty();
     tokio::select! {
         biased;
-        result = leftovers::finish(pid, watching, notes) => end.problem = result.err(),
+        result = leftovers::finish(pid, watching, notes) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
         () = context.cancelled() => end.reason = context.stop_reason(),
     }
     if let Some(grace) = end.reason.and_then(|reason| spec.grace(reason)) {

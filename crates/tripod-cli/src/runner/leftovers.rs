@@ -106,6 +106,8 @@ struct Watch {
     unread_bytes: u64,
     /// A reader that was stopped although the command relies on it.
     abandoned: Option<String>,
+    /// Whether a process was stopped that may have had work to do.
+    has_cut_work: bool,
 }
 
 impl Watch {
@@ -167,6 +169,7 @@ impl Watch {
             self.abandoned = Some(name);
         } else if !leftover.is_ending() {
             notes.stopped(&name);
+            self.has_cut_work |= !leftover.is_daemon();
         }
         // Processes that this misses are found again as orphans.
         let _ = tree::signal_child_tree(leftover.root, Signal::KILL);
@@ -176,6 +179,7 @@ impl Watch {
 }
 
 /// Waits until the processes that the reaped process `pid` has left behind have ended or were stopped. Cancel-safe.
+/// Returns whether one was stopped that is not a daemon.
 ///
 /// # Errors
 /// A phrase, if the result of the command may be incomplete.
@@ -183,7 +187,7 @@ pub(super) async fn finish(
     pid: i32,
     watching: &MonitorHandle,
     notes: &Notes,
-) -> Result<(), String> {
+) -> Result<bool, String> {
     let (mut watch, mut interval, mut inherited) = (Watch::default(), Duration::ZERO, None);
     while !watching.was_stopped() {
         let mut roots = watching.leftovers(pid);
@@ -209,9 +213,9 @@ pub(super) async fn finish(
         interval = (2 * interval).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX);
         tokio::time::sleep(interval).await;
     }
-    watch.abandoned.map_or(Ok(()), |name| {
+    watch.abandoned.map_or(Ok(watch.has_cut_work), |name| {
         Err(format!(
-            "`{name}` still read from its pipe, did nothing for {} s, and was stopped; end the command with `wait $!`",
+            "`{name}` still read from its pipe, did nothing for {} s, and was stopped; start it with `&` on a named pipe, and `wait` for it",
             PATIENCE.as_secs()
         ))
     })

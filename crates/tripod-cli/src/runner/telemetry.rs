@@ -143,6 +143,7 @@ mod tests {
                 wall_time: Duration::from_secs(3),
                 memory_peak_bytes: Some(100),
                 memory_reserved_bytes: 400,
+                has_cut_work: false,
                 ..Finished::without_a_run((), outcome)
             };
             telemetry.record(&finished, expected.as_ref());

@@ -225,6 +225,7 @@ impl PreviousRun {
             system_time: Duration::from_millis(ended.system_ms),
             memory_peak_bytes: ended.memory_peak_bytes,
             memory_reserved_bytes: ended.memory_reserved_bytes,
+            has_cut_work: false,
         })
     }
 }

@@ -137,7 +137,8 @@ impl Run {
                 Err(vanished) => return Ended { job, result: Err(vanished) },
             };
             let finished = write_results(files, finished).await;
-            let claim = job.claim.take_if(|_| finished.outcome.is_success());
+            let claim =
+                job.claim.take_if(|_| finished.outcome.is_success() && !finished.has_cut_work);
             if let Some((recorder, claim)) = recorder.zip(claim) {
                 recorder.remember(*claim).await;
             }
