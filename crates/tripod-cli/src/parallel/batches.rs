@@ -50,13 +50,18 @@ impl Grouping {
         let spreads = given.has("X") || given.has("m");
         let counts_with_text = given.has("L") && !given.has("xargs") && !given.has("m");
         let bytes_max = read("max-chars")?.filter(|bytes| *bytes > 0).unwrap_or(usize::MAX);
+        // The room that GNU parallel leaves for `--shell-quote`.
+        let growth = given
+            .all("shell-quote")
+            .fold(None, |room, _| Some(room.unwrap_or(5_usize).saturating_mul(3)))
+            .unwrap_or(1);
         Ok(Self {
             rows: read("max-replace-args")?.or(args.filter(|n| *n > 0 || lines.is_none())),
             lines,
             fills: spreads || given.has("xargs"),
             spreads,
             repeats_text: given.has("X") || given.has("max-replace-args") || counts_with_text,
-            bytes_max: bytes_max.min(LINE_BYTES_MAX),
+            bytes_max: bytes_max.min(LINE_BYTES_MAX).div_ceil(growth),
         })
     }
 

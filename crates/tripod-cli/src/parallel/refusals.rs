@@ -3,11 +3,16 @@
 use crate::front_end::getopt::{Given, flag};
 
 /// Options, those that they cannot be combined with, and the way out.
-const CONFLICTS: [(&[&str], &[&str], &str); 10] = [
+const CONFLICTS: [(&[&str], &[&str], &str); 11] = [
     (&["group"], &["ungroup", "line-buffer"], "choose one"),
     (&["ungroup"], &["line-buffer"], "choose one"),
+    (&["L"], &["max-lines"], "choose one"),
     (&["cat"], &["fifo"], "choose one"),
-    (&["pipe-part"], &["L", "max-lines", "max-replace-args", "remove-rec-sep"], "use --pipe"),
+    (
+        &["pipe-part"],
+        &["L", "max-lines", "max-args", "max-replace-args", "remove-rec-sep"],
+        "use --pipe",
+    ),
     (
         &["round-robin"],
         &["retries", "resume", "resume-failed", "cat", "fifo", "tee"],

@@ -8,6 +8,8 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::process::{self, Child, Stdio};
 use std::sync::{Arc, OnceLock};
 
+use rustix::fs::FileType;
+
 use super::EXIT_ERROR;
 use super::options::Options;
 use crate::front_end::open_terminal;
@@ -39,6 +41,7 @@ pub(super) struct Command {
     text: OsString,
     slot: Slot,
     not_found: OnceLock<()>,
+    has_started: OnceLock<()>,
     shared: Arc<Shared>,
 }
 
@@ -50,8 +53,8 @@ impl Shared {
 
 impl FrontEnd for Shared {
     fn halting_for(&self, signal: i32) -> Halting {
-        // Ctrl-C has reached the commands too, which may want to clean up.
-        if signal == libc::SIGINT { Halting::Soon } else { Halting::Now }
+        // A terminal sends these to the commands too, which may want to clean up.
+        if matches!(signal, libc::SIGINT | libc::SIGHUP) { Halting::Soon } else { Halting::Now }
     }
 
     fn exit_code(&self, signal: Option<i32>, has_error: bool) -> u8 {
@@ -70,7 +73,14 @@ impl Command {
     pub(super) fn new(words: Vec<Vec<u8>>, slot: Slot, shared: Arc<Shared>) -> Self {
         let text = words.iter().map(|word| shown(word)).collect::<Vec<_>>().join(&b' ');
         let words = words.into_iter().map(OsString::from_vec).collect();
-        Self { words, text: OsString::from_vec(text), slot, not_found: OnceLock::new(), shared }
+        Self {
+            words,
+            text: OsString::from_vec(text),
+            slot,
+            not_found: OnceLock::new(),
+            has_started: OnceLock::new(),
+            shared,
+        }
     }
 
     /// What `-p` asks.
@@ -83,13 +93,18 @@ impl Command {
         command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
         command.stdin(match (options.opens_terminal, &options.file) {
             (true, _) => open_terminal()?.into(),
+            (false, Some(_)) if self.has_started.get().is_some() && has_data_on_stdin() => {
+                return Err(io::Error::other(
+                    "it may have used up its standard input; raise --mem, or add </dev/null",
+                ));
+            }
             (false, Some(_)) => Stdio::inherit(),
             (false, None) => Stdio::null(),
         });
         if let Some(name) = &options.slot_variable {
             command.env(OsStr::from_bytes(name), (self.slot.number() - 1).to_string());
         }
-        command.spawn()
+        command.spawn().inspect(|_| *self.has_started.get_or_init(|| ()))
     }
 
     /// The exit code with which its end stops the run, if it does.
@@ -167,6 +182,12 @@ impl Composed for Command {
         }
         Ok(())
     }
+}
+
+/// Whether standard input is something else than a terminal or `/dev/null`.
+fn has_data_on_stdin() -> bool {
+    let kind = rustix::fs::fstat(io::stdin()).map(|file| FileType::from_raw_mode(file.st_mode));
+    kind.is_ok_and(|kind| kind != FileType::CharacterDevice)
 }
 
 /// A word as `xargs -t` shows it: in quotes if a shell needs them, with escapes for control characters.

@@ -118,6 +118,17 @@ fn the_budget_holds_for_both() {
 }
 
 #[test]
+fn a_command_that_shares_standard_input_is_not_run_again_without_it() {
+    let bench = Bench::new();
+    std::fs::write(bench.path().join("list"), "200\n").unwrap();
+    let line =
+        ["xargs", "--mem", "40M", "-a", "list", "-P2", hog().to_str().unwrap()].map(str::to_owned);
+    let output = run(&bench, &line.each_ref().map(String::as_str), b"data\n");
+    assert!(stderr(&output).contains("used up its standard input"), "{}", stderr(&output));
+    assert_eq!(output.status.code(), Some(126));
+}
+
+#[test]
 fn a_hangup_lets_running_commands_finish_and_sigterm_stops_them() {
     let bench = Bench::new();
     let fifo = bench.fifo();

@@ -162,7 +162,7 @@ const INPUT_OPTIONS: &[&str] = &[
     "-I{x}",
     "--er~{a}",
     "--tag",
-    "--tagstring~{#}:{/}",
+    "--tagstring~{2}:{/}",
     "--dry-run",
     "-v",
     "--results~res",
@@ -189,7 +189,7 @@ const SERIAL_OPTIONS: &[&str] = &[
     "--halt~soon,fail=50%",
     "--lb",
     "-u",
-    "--tagstring~{%}",
+    "--tagstring~{%}-{.}",
     "--resume~--joblog~old",
     "--resume-failed~--joblog~old",
 ];
