@@ -17,7 +17,7 @@ use crate::map::composed::{Composed, FrontEnd, Halting};
 use crate::map::{ConsoleWriter, Finished};
 use crate::printable::one_line;
 use crate::process::reaper::ExitStatus;
-use crate::runner::command::{Outcome, Program, Starter};
+use crate::runner::command::{Outcome, Program, SLOT, Starter};
 use crate::runner::slots::Slot;
 
 const EXIT_FAILED: u8 = 123;
@@ -101,6 +101,11 @@ impl Command {
             (false, Some(_)) => Stdio::inherit(),
             (false, None) => Stdio::null(),
         });
+        // It belongs to a `parallel` around this program, if there is one.
+        match std::env::var_os(SLOT) {
+            Some(slot) => command.env(SLOT, slot),
+            None => command.env_remove(SLOT),
+        };
         if let Some(name) = &options.slot_variable {
             command.env(OsStr::from_bytes(name), (self.slot.number() - 1).to_string());
         }

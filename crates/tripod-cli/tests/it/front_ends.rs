@@ -36,8 +36,9 @@ fn drawn_lines_do_the_same_as_with_xargs() {
 }
 
 /// What the grammar does not draw.
-const SCRIPTS: [&str; 21] = [
+const SCRIPTS: [&str; 22] = [
     "seq 30000 | parallel -k -j3 -X echo pre-{}-post | cksum",
+    "echo a | PARALLEL_JOBSLOT=7 xargs sh -c 'echo $PARALLEL_JOBSLOT'",
     "seq 60000 | xargs echo | cksum",
     "printf '%s\\0' 'a b' \"it's\" '' '$x' $'a\\nb' '#' é | xargs -0 -t true 2>&1",
     "echo 'echo hi $1' > script; chmod +x script; echo a | xargs ./script",
