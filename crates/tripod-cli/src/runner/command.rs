@@ -40,6 +40,8 @@ const WANTED_TERMINAL: &str = "it asked for something on the terminal; --tty let
 pub(crate) const TERMINATE_GRACE: Duration = Duration::from_secs(1);
 /// How long to wait for the output of an ended command if another process still holds its pipe.
 const OUTPUT_GRACE: Duration = Duration::from_secs(1);
+/// How many reads empty the largest pipe, of 1 MiB.
+const LAST_READS_MAX: usize = 16;
 /// How often, and for how long, to check whether the background processes of a command have ended.
 const GROUP_GRACE: Duration = Duration::from_secs(5);
 const GROUP_LOOK_EVERY: Duration = Duration::from_millis(1);
@@ -644,7 +646,14 @@ async fn collect(
                 deadline = Some(tokio::time::Instant::now() + OUTPUT_GRACE);
                 continue;
             }
-            Some(()) = is_due => return,
+            Some(()) = is_due => {
+                // This thread may have stalled, with output still in the pipes.
+                for (pipe, stream) in [(&out, Stream::Out), (&err, Stream::Err)] {
+                    let mut has_more = || take(pipe, stream, output, failure).is_ok_and(|len| len > 0);
+                    let _ = (0..LAST_READS_MAX).all(|_| has_more());
+                }
+                return;
+            }
             ready = out.readable(), if out_open => {
                 (Stream::Out, ready.and_then(|()| take(&out, Stream::Out, output, failure)))
             }
