@@ -103,7 +103,6 @@ impl<R: BufRead + Seek> Batches<R> {
         if text.is_empty() && self.first_words.len() > 1 {
             return Err(io::Error::other("-I needs a text to replace"));
         }
-        let item = up_to_nul(item);
         let mut words = self.first_words.clone();
         for word in &mut words[1..] {
             let (mut replaced, mut copied) = (Vec::new(), 0);
@@ -114,7 +113,9 @@ impl<R: BufRead + Seek> Batches<R> {
             word.splice(..copied, replaced);
         }
         match self.fits(bytes_of(&words), words.len()) {
-            true => Ok(Batch { words, items: vec![item] }),
+            true => {
+                Ok(Batch { words: words.into_iter().map(up_to_nul).collect(), items: vec![item] })
+            }
             false => Err(too_long("the command with its item is")),
         }
     }
