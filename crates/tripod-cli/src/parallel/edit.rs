@@ -58,7 +58,7 @@ pub(super) enum Change {
     Lower,
 }
 
-/// What `--results` of GNU parallel calls a value that `-N0` withholds.
+/// What `--results` and Perl code of GNU parallel see of a value that `-N0` withholds.
 const WITHHELD: &[u8] = b"\0noarg";
 
 /// A command while it is composed.
@@ -184,7 +184,7 @@ impl Editor {
             Edit::Total => self.total.to_string().into_bytes(),
             Edit::Code(code) => return Ok(Value::Code(code.as_bytes().to_vec())),
             Edit::Perl(code) => {
-                let text = text.to_vec();
+                let text = if call.is_mute { WITHHELD } else { text }.to_vec();
                 return self.evaluate(code, &text, call, index);
             }
         };
@@ -214,7 +214,7 @@ impl Editor {
         }
         let perl = self.perl.as_mut().expect("it is started for expressions");
         let value = match perl.evaluate(code, text, call, self.total)? {
-            Value::Data(text) if text.is_empty() && call.is_mute => Value::Nothing,
+            Value::Data(text) if text == WITHHELD => Value::Nothing,
             value => value,
         };
         call.evaluated[at].push((code.to_vec(), value.clone()));
