@@ -35,8 +35,8 @@ pub(crate) struct Capture {
     pub(crate) is_logged: bool,
     /// Prints it while the command runs.
     live: Option<Live>,
-    /// If it is only printed, and not kept: the bytes of standard output so far.
-    passed_bytes: Option<u64>,
+    /// If it is only printed, and not kept: the bytes of each stream so far.
+    passed_bytes: Option<[u64; 2]>,
     /// What this command may close by its end.
     closing: Option<Closing>,
     /// Waits for the text that says that a service is ready.
@@ -79,7 +79,7 @@ impl Capture {
 
     /// Keeps nothing, because it is printed while the command runs.
     pub(crate) fn passed_on(self) -> Self {
-        Self { passed_bytes: Some(0), ..self }
+        Self { passed_bytes: Some([0; 2]), ..self }
     }
 
     /// Takes the `files` to which the command has written its two streams.
@@ -101,9 +101,9 @@ impl Capture {
         Ok(())
     }
 
-    /// The length of its standard output, whether or not that was kept.
-    pub(crate) fn written_bytes(&self) -> u64 {
-        self.passed_bytes.unwrap_or_else(|| self.out.len())
+    /// The length of a stream, whether or not that was kept.
+    pub(crate) fn written_bytes(&self, stream: Stream) -> u64 {
+        self.passed_bytes.map_or_else(|| self.stream(stream).len(), |bytes| bytes[stream as usize])
     }
 
     pub(crate) fn closing(self, closing: Option<Closing>) -> Self {
@@ -165,7 +165,7 @@ impl Output for Capture {
             lookout.read(stream, bytes);
         }
         if let Some(passed_bytes) = &mut self.passed_bytes {
-            *passed_bytes += if stream == Stream::Out { bytes.len() as u64 } else { 0 };
+            passed_bytes[stream as usize] += bytes.len() as u64;
             return Ok(());
         }
         stored.append(&self.memory, bytes)

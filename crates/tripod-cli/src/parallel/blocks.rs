@@ -229,10 +229,11 @@ impl<R: Read> Blocks<R> {
         while self.ready.is_empty() && !self.is_over {
             self.read()?;
         }
-        Ok(self.ready.pop_front().map(|mut block| {
+        Ok(self.ready.pop_front().map(|block| {
+            let mut block = self.records.passed(block);
             let header = self.header.iter().flatten().filter(|_| is_first_of_command);
             block.splice(..0, header.copied());
-            self.records.passed(block)
+            block
         }))
     }
 

@@ -58,7 +58,7 @@ pub(super) enum Change {
     Lower,
 }
 
-/// What `--results` and Perl code of GNU parallel see of a value that `-N0` withholds.
+/// What GNU parallel has in place of a value that `-N0` withholds. It vanishes from a command unless an edit changes it.
 const WITHHELD: &[u8] = b"\0noarg";
 
 /// A command while it is composed.
@@ -152,8 +152,8 @@ impl Editor {
         call: &mut Call,
         index: usize,
     ) -> io::Result<Value> {
-        let text = call.values.get(index).filter(|_| !call.is_mute);
-        let text = self.trimmed(text.map_or(&[], Vec::as_slice));
+        let text = call.values.get(index).map_or(&[][..], Vec::as_slice);
+        let text = if call.is_mute { WITHHELD } else { self.trimmed(text) };
         let padded = |number: u64, is_padded: bool, highest: u64| {
             let width = if is_padded { highest.to_string().len() } else { 0 };
             format!("{number:0width$}").into_bytes()
@@ -184,11 +184,11 @@ impl Editor {
             Edit::Total => self.total.to_string().into_bytes(),
             Edit::Code(code) => return Ok(Value::Code(code.as_bytes().to_vec())),
             Edit::Perl(code) => {
-                let text = if call.is_mute { WITHHELD } else { text }.to_vec();
+                let text = text.to_vec();
                 return self.evaluate(code, &text, call, index);
             }
         };
-        Ok(if call.is_mute && edited.is_empty() { Value::Nothing } else { Value::Data(edited) })
+        Ok(if edited == WITHHELD { Value::Nothing } else { Value::Data(edited) })
     }
 
     /// Whether Perl finds `condition` true.

@@ -377,7 +377,7 @@ impl Composed for Job {
         budget_bytes: u64,
         console: &ConsoleWriter,
     ) -> io::Result<()> {
-        let Setting { tally, keeps_order, joblog, .. } = &*self.setting;
+        let Setting { tally, keeps_order, joblog, received, .. } = &*self.setting;
         let end = self.end(&finished.outcome).filter(|_| !self.held().is_late);
         let is_behind_gap = *keeps_order && tally.has_gap(end.is_none());
         let Some(end) = end else { return Ok(()) };
@@ -386,7 +386,8 @@ impl Composed for Job {
             started_ms: unix_ms(finished.started),
             seconds: finished.wall_time.as_secs_f64(),
             sent_bytes: self.sent_bytes,
-            received_bytes: self.held().saved_bytes + finished.output.written_bytes(),
+            received_bytes: self.held().saved_bytes
+                + received.iter().map(|stream| finished.output.written_bytes(*stream)).sum::<u64>(),
             end,
             command: self.text.as_bytes(),
         };

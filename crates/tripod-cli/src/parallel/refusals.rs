@@ -38,6 +38,9 @@ pub(super) fn check(given: &Given) -> Result<(), String> {
     let pipes = given.has("pipe") || given.has("pipe-part");
     let refusal = match () {
         () if ends_with("timeout", b"%") => "--timeout needs a time here, such as 90 or 5m",
+        () if given.has("resume") && ends_with("results", b".json") => {
+            "--resume cannot add to a .json table; use --results DIR"
+        }
         () if ends_with("delay", b"auto") => "--delay needs a fixed time here; leave out `auto`",
         () if given.value("workdir") == Some(b"...") => {
             "--workdir ... is missing here; begin the command with cd \"$(mktemp -d)\""

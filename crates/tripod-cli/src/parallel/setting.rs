@@ -15,6 +15,7 @@ use super::rows::Names;
 use super::shell::Shell;
 use super::tally::Tally;
 use crate::front_end::getopt::Given;
+use crate::runner::command::Stream;
 
 /// When output is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +53,8 @@ pub(super) struct Setting {
     pub(super) delivery: Delivery,
     pub(super) printing: Printing,
     pub(super) keeps_order: bool,
+    /// The streams that the job log counts as received.
+    pub(super) received: &'static [Stream],
     /// `-v`, `-t` and `--cleanup`.
     pub(super) prints_commands: bool,
     pub(super) announces: bool,
@@ -122,6 +125,11 @@ impl Setting {
             },
             printing,
             keeps_order: order,
+            received: if given.has("line-buffer") {
+                &[Stream::Out, Stream::Err]
+            } else {
+                &[Stream::Out]
+            },
             prints_commands: given.has("v") && !given.has("silent"),
             announces: given.has("verbose") && !given.has("interactive"),
             removes_copies: given.has("cleanup"),

@@ -36,9 +36,12 @@ fn drawn_lines_do_the_same_as_with_xargs() {
 }
 
 /// What the grammar does not draw.
-const SCRIPTS: [&str; 22] = [
+const SCRIPTS: [&str; 25] = [
     "seq 30000 | parallel -k -j3 -X echo pre-{}-post | cksum",
     "echo a | PARALLEL_JOBSLOT=7 xargs sh -c 'echo $PARALLEL_JOBSLOT'",
+    "seq 4 | parallel --pipe --header : --rrs cat",
+    "parallel --lb --joblog log 'echo a; echo >&2' ::: b",
+    "parallel --plus -N0 -v echo {+.} {} ::: a.b",
     "seq 60000 | xargs echo | cksum",
     "printf '%s\\0' 'a b' \"it's\" '' '$x' $'a\\nb' '#' é | xargs -0 -t true 2>&1",
     "echo 'echo hi $1' > script; chmod +x script; echo a | xargs ./script",

@@ -85,9 +85,16 @@ impl Oracle {
         // Remarks on the input come with any result, and explain no difference.
         let explains = |line: &str| {
             line.starts_with("tripod: ")
-                && !["CR;", "NUL", "exclude each", " failed (", "no more commands"]
-                    .iter()
-                    .any(|remark| line.contains(remark))
+                && ![
+                    "CR;",
+                    "; -0 reads",
+                    "exclude each",
+                    " failed (exit",
+                    " failed (killed",
+                    "no more commands",
+                ]
+                .iter()
+                .any(|remark| line.contains(remark))
         };
         match () {
             () if seen == expected => Verdict::Same,
