@@ -14,6 +14,7 @@ use std::time::Duration;
 pub(crate) mod cgroup;
 pub(crate) mod descriptors;
 pub(crate) mod ending;
+pub(crate) mod groups;
 pub(crate) mod pipes;
 pub(crate) mod reaper;
 pub(crate) mod supervisor;

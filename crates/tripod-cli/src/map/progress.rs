@@ -8,8 +8,6 @@ use std::time::Duration;
 use console::truncate_str;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rustix::fs::FileType;
-use rustix::process::getpgrp;
-use rustix::termios::tcgetpgrp;
 
 use super::args::ProgressMode;
 use super::console_writer::ConsoleWriter;
@@ -159,7 +157,7 @@ fn has_terminal_for_itself() -> bool {
 
 /// Whether the shell has not moved this program to the background.
 fn is_in_foreground() -> bool {
-    tcgetpgrp(std::io::stderr()).map_or(true, |foreground| foreground == getpgrp())
+    crate::process::groups::is_in_front(std::io::stderr()).unwrap_or(true)
 }
 
 impl Bar {

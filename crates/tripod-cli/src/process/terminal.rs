@@ -11,8 +11,10 @@ use std::process::Command;
 use std::ptr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rustix::process::{Pid, getpgrp, getpid};
+use rustix::process::{Pid, getpid};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr};
+
+use super::groups::{is_in_front, own_group};
 
 /// The terminal of this process, to be given to its commands one after the other.
 #[derive(Debug)]
@@ -55,7 +57,9 @@ impl Terminal {
 
     /// Takes the terminal back.
     pub(crate) fn take_back(&self) {
-        set_reader(self.file.as_raw_fd(), getpgrp());
+        if let Some(own) = own_group() {
+            set_reader(self.file.as_raw_fd(), own);
+        }
     }
 
     /// Undoes the settings of a command that has failed, which may have asked for a password.
@@ -68,14 +72,14 @@ impl Terminal {
 
     /// Takes it back from a command that is suspended.
     pub(crate) fn suspend(&self) {
-        let reader = tcgetpgrp(&self.file).ok().filter(|reader| *reader != getpgrp());
+        let reader = tcgetpgrp(&self.file).ok().filter(|reader| Some(*reader) != own_group());
         *self.lock() = reader;
         self.take_back();
     }
 
     /// Gives it to the command that was suspended, unless the run goes on in the background.
     pub(crate) fn resume(&self) {
-        let is_ours = tcgetpgrp(&self.file) == Ok(getpgrp());
+        let is_ours = is_in_front(&self.file) == Some(true);
         if let Some(reader) = self.lock().take().filter(|_| is_ours) {
             set_reader(self.file.as_raw_fd(), reader);
         }

@@ -9,7 +9,7 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, getpgid, kill_process, kill_process_group, waitid,
+    Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
 };
 
 use super::is_shortage;
@@ -214,7 +214,7 @@ pub(crate) fn signal_child_tree(child: i32, signal: Signal) -> io::Result<()> {
     // List the children before the signal: orphaned processes are no longer below it.
     let mut tree = TreeUsage::default();
     let read = tree.add_child_tree(child);
-    let is_of_group = |pid: Pid| getpgid(Some(pid)).is_ok_and(|group| group == root);
+    let is_of_group = |pid: Pid| super::groups::group_of(pid) == Some(root);
     let elsewhere: Vec<Pid> = tree
         .pids
         .into_iter()

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, getpid, getsid};
+use rustix::process::{Signal, getpid};
 
 use super::monitor::MonitorHandle;
 use crate::process::pipes::{Ends, Pipe};
-use crate::process::supervisor;
 use crate::process::tree::{self, TreeUsage};
+use crate::process::{groups, supervisor};
 
 const LOOK_EVERY_MIN: Duration = Duration::from_millis(1);
 const LOOK_EVERY_MAX: Duration = Duration::from_millis(50);
@@ -79,7 +79,7 @@ impl Leftover {
     }
 
     fn is_daemon(&self) -> bool {
-        getsid(Pid::from_raw(self.root)).is_ok_and(|session| Ok(session) != getsid(None))
+        groups::has_left_session(self.root)
     }
 
     /// Whether it was started with `&`; `None` if all processes look like that.

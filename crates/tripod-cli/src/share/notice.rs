@@ -161,9 +161,7 @@ fn write_record(event: &str, fields: Value) {
 /// Whether standard error is a terminal that can redraw a line, and this job is in its foreground.
 fn is_on_screen() -> bool {
     let is_dumb = std::env::var_os("TERM").is_none_or(|name| name == "dumb");
-    let is_in_front = || {
-        rustix::termios::tcgetpgrp(io::stderr())
-            .is_ok_and(|group| group == rustix::process::getpgrp())
-    };
-    !is_dumb && io::stderr().is_terminal() && is_in_front()
+    !is_dumb
+        && io::stderr().is_terminal()
+        && crate::process::groups::is_in_front(io::stderr()) == Some(true)
 }

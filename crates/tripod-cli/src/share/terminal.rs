@@ -3,8 +3,10 @@
 use std::fs::File;
 use std::io::{self, IsTerminal};
 
-use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group};
 use rustix::termios::{LocalModes, tcgetattr, tcgetpgrp, tcsetpgrp};
+
+use crate::process::groups::{group_of, is_in_front, own_group};
 
 #[derive(Debug)]
 pub(super) struct Terminal {
@@ -28,13 +30,13 @@ impl Terminal {
             tcgetattr(&self.file).is_ok_and(|modes| !modes.local_modes.contains(LocalModes::ICANON))
         };
         // A shell among its processes would take a pause for Ctrl-Z.
-        pids.contains(&front.as_raw_pid()) || (front == getpgrp() && is_raw())
+        pids.contains(&front.as_raw_pid()) || (Some(front) == own_group() && is_raw())
     }
 
     /// Gives it to a `command` that has made a process group of its own, as `timeout` does. Without us, that would have
     /// been the group of the job already. Returns whether it was lent.
     pub(super) fn lend(&mut self, command: Pid) -> bool {
-        let may = getpgid(Some(command)) == Ok(command) && tcgetpgrp(&self.file) == Ok(getpgrp());
+        let may = group_of(command) == Some(command) && is_in_front(&self.file) == Some(true);
         let is_lent = may && tcsetpgrp(&self.file, command).is_ok();
         if is_lent {
             self.lent = Some(command);
@@ -47,7 +49,7 @@ impl Terminal {
 impl Drop for Terminal {
     fn drop(&mut self) {
         if self.lent.is_some() && tcgetpgrp(&self.file).ok() == self.lent {
-            let _ = tcsetpgrp(&self.file, getpgrp());
+            let _ = own_group().map(|own| tcsetpgrp(&self.file, own));
         }
     }
 }

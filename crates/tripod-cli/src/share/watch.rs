@@ -9,9 +9,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{
-    Pid, Signal, WaitOptions, getpgid, getpgrp, getpid, set_child_subreaper, wait,
-};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, set_child_subreaper, wait};
 
 use super::attempt::Attempt;
 use super::jobserver::{self, Jobserver};
@@ -20,6 +18,7 @@ use super::terminal::Terminal;
 use super::usage::signal_all;
 use super::{COMMAND, Plan, cannot_start};
 use crate::ledger::{self, Entry, Ledger, Member, State};
+use crate::process::groups::{group_of, own_group};
 use crate::process::reaper::{self, ExitStatus};
 use crate::process::{supervisor, tree};
 
@@ -163,9 +162,9 @@ impl Watcher {
         let Some(attempt) = &mut self.attempt else {
             return ENDING.contains(&signal).then_some(ExitStatus::Signal(signal));
         };
-        match getpgid(Some(attempt.pid)) {
+        match group_of(attempt.pid) {
             _ if !was_to_group => signals::send(attempt.pid.as_raw_pid(), signal),
-            Ok(group) if group != getpgrp() => signals::send(-group.as_raw_pid(), signal),
+            Some(group) if Some(group) != own_group() => signals::send(-group.as_raw_pid(), signal),
             _ => {}
         }
         match signal {

@@ -297,6 +297,23 @@ fn other_leftovers_are_stopped_and_that_is_said_once() {
 }
 
 #[test]
+fn a_session_and_a_group_that_are_outside_the_namespace_do_no_harm() {
+    let inside = "unshare --user --map-root-user --pid --fork --mount-proc";
+    let bench = Bench::new();
+    if !crate::seal::shell(&bench, &format!("{inside} true")).status.success() {
+        return eprintln!("skipped: there are no namespaces of processes");
+    }
+    for line in ["map -q ': {}; sleep 1000 &' ::: a", "share -- sh -c 'kill -USR1 $PPID; :'"] {
+        let output = crate::seal::shell(
+            &bench,
+            &format!("{inside} sh -c \"tripod {}; :\"", line.replace('$', "\\$")),
+        );
+        assert!(!stderr(&output).contains("panicked"), "{line}: {output:?}");
+        assert_eq!(stderr(&output).contains("left in the background"), line.starts_with("map"));
+    }
+}
+
+#[test]
 fn the_wait_for_a_reader_ends_at_the_timeout() {
     let (code, said) =
         with_leftovers(&Bench::new(), &["--timeout", "0.2s"], "echo {} > >(sleep 1000)");
