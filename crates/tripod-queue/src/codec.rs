@@ -57,22 +57,47 @@ macro_rules! record {
     };
 }
 
-/// Encodes and decodes an enum: the number of the variant, then its fields.
+/// An enum as the number of its variant, then the fields.
+pub(crate) trait Variants: Sized {
+    fn encode_variant(&self, out: &mut Vec<u8>);
+    fn decode_variant(input: &mut &[u8]) -> Result<Self, DecodeError>;
+}
+
+/// Encodes and decodes an enum as its [`Variants`].
+///
+/// With `only`, the type implements `Encode` and `Decode` itself. It may then have a variant without
+/// a number, which is written as the value `inside` it.
 macro_rules! variants {
-    ($type:ident { $($tag:literal => $variant:ident { $($field:ident),* }),* $(,)? }) => {
+    ($type:ident $numbers:tt) => {
+        $crate::codec::variants!(only $type $numbers);
         impl $crate::codec::Encode for $type {
             fn encode(&self, out: &mut Vec<u8>) {
-                match self {
-                    $(Self::$variant { $($field),* } => {
-                        out.push($tag);
-                        $($field.encode(out);)*
-                    })*
-                }
+                $crate::codec::Variants::encode_variant(self, out);
             }
         }
         impl $crate::codec::Decode for $type {
             fn decode(input: &mut &[u8]) -> Result<Self, $crate::codec::DecodeError> {
-                Ok(match u8::decode(input)? {
+                $crate::codec::Variants::decode_variant(input)
+            }
+        }
+    };
+    (
+        only $type:ident { $($tag:literal => $variant:ident { $($field:ident),* }),* $(,)? }
+        $(inside $wrapper:ident)?
+    ) => {
+        impl $crate::codec::Variants for $type {
+            fn encode_variant(&self, out: &mut Vec<u8>) {
+                match self {
+                    $(Self::$variant { $($field),* } => {
+                        out.push($tag);
+                        $($crate::codec::Encode::encode($field, out);)*
+                    })*
+                    $(Self::$wrapper(inner) => inner.encode_variant(out),)?
+                }
+            }
+
+            fn decode_variant(input: &mut &[u8]) -> Result<Self, $crate::codec::DecodeError> {
+                Ok(match <u8 as $crate::codec::Decode>::decode(input)? {
                     $($tag => Self::$variant { $($field: $crate::codec::Decode::decode(input)?),* },)*
                     _ => return Err($crate::codec::DecodeError::Invalid(stringify!($type))),
                 })

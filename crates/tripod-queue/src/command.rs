@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::codec::{record, variants};
+use crate::codec::{Decode, DecodeError, Encode, Variants, record, variants};
 use crate::task::{NewTask, TaskId, whole_ms};
 use crate::time::Timestamp;
 
@@ -125,7 +125,8 @@ pub(crate) enum Action {
         at: Timestamp,
         next: Timestamp,
     },
-    /// Removes tasks that succeeded or were cancelled, to free their memory.
+    /// Removes tasks that succeeded or were cancelled, to free their memory. They are chosen among
+    /// those that no other task needs.
     Shed {
         tasks: Vec<TaskId>,
     },
@@ -133,9 +134,61 @@ pub(crate) enum Action {
         name: Arc<str>,
         paused: bool,
     },
+    /// An action of level 2, by the rules of level 1. Only [`Action::lowered`] makes one.
+    Lowered(Box<Action>),
 }
 
-variants!(Action {
+/// The byte before the number of an action of level 2. No action has this number.
+const LEVEL_2: u8 = 25;
+
+impl Action {
+    /// The rules that a table must know for this action.
+    ///
+    /// A log must always give the same table, so the rules of a level never change. Level 2 keeps
+    /// the tasks that others need, and retries none whose dependency is lost. It concerns all
+    /// actions that can end a task, since each end applies the retention.
+    pub(crate) const fn level(&self) -> u8 {
+        match self {
+            Self::Complete { .. }
+            | Self::Fail { .. }
+            | Self::Release { .. }
+            | Self::Cancel { .. }
+            | Self::Retry { .. }
+            | Self::Prune { .. }
+            | Self::Tick {}
+            | Self::EndLeases {}
+            | Self::Abandon { .. } => 2,
+            _ => 1,
+        }
+    }
+
+    /// The same request at level 1, which every version can read.
+    pub(crate) fn lowered(self) -> Self {
+        if self.level() == 1 { self } else { Self::Lowered(Box::new(self)) }
+    }
+}
+
+impl Encode for Action {
+    fn encode(&self, out: &mut Vec<u8>) {
+        if self.level() == 2 {
+            out.push(LEVEL_2);
+        }
+        self.encode_variant(out);
+    }
+}
+
+impl Decode for Action {
+    fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
+        let Some(rest) = input.strip_prefix(&[LEVEL_2]) else {
+            return Self::decode_variant(input).map(Self::lowered);
+        };
+        *input = rest;
+        let action = Some(Self::decode_variant(input)?).filter(|action| action.level() == 2);
+        action.ok_or(DecodeError::Invalid("Action"))
+    }
+}
+
+variants!(only Action {
     0 => Enqueue { tasks },
     1 => Lease { queues, worker, tasks_max, duration_ms },
     2 => Heartbeat { held, duration_ms },
@@ -161,7 +214,7 @@ variants!(Action {
     22 => RemoveQueue { queue },
     23 => Shed { tasks },
     24 => PauseSchedule { name, paused },
-});
+} inside Lowered);
 
 /// What happens to a task after a failed attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -210,6 +263,9 @@ impl Rate {
 }
 
 /// How long ended tasks are kept: at most `tasks_max` of them, and none longer than its `age`.
+///
+/// A task stays, and is not counted, while an unfinished or dead one comes
+/// [after](crate::NewTask::after) it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// The maximum number of tasks; the oldest are removed first.

@@ -9,7 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::command::Action;
 use crate::error::QueueError;
 use crate::table::{TASK_BYTES, Table};
-use crate::task::NewTask;
+use crate::task::{NewTask, TaskId};
+
+/// A result of up to this size is always stored.
+const RESULT_BYTES_MAX_IF_FULL: usize = 1 << 10;
 
 /// The memory of all tasks, and its limit.
 #[derive(Debug)]
@@ -49,7 +52,24 @@ impl Memory {
         }
     }
 
-    /// Returns the action that frees memory, if it is short: forgetting the oldest tasks that succeeded or were cancelled.
+    /// Refuses a long result that another task needs, once the tasks that cannot be forgotten exceed the limit by a
+    /// quarter. Nothing else bounds such results.
+    pub(crate) fn admit_result(
+        &self,
+        table: &Table,
+        task: TaskId,
+        result: &[u8],
+    ) -> Result<(), QueueError> {
+        let (bytes, bytes_max) = (table.bytes(), self.bytes_max);
+        let is_far_over = bytes - table.history_bytes() > bytes_max.saturating_add(bytes_max / 4);
+        match is_far_over && result.len() > RESULT_BYTES_MAX_IF_FULL && table.is_needed(task) {
+            true => Err(QueueError::MemoryFull { bytes, bytes_max }),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the action that frees memory, if it is short: forgetting the oldest tasks that succeeded or were cancelled,
+    /// and that no other needs.
     ///
     /// That keeps an eighth of the limit free for new tasks. But it never leaves less than an eighth of the limit to ended
     /// tasks, so that clients have time to fetch results.
@@ -127,6 +147,34 @@ mod tests {
         assert!(queue.task(claims[2 * share].task).is_none(), "the oldest result was not removed");
         assert!(queue.task(claims[share].task).is_some(), "a dead task is gone");
         queue.enqueue(task()).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn results_that_a_task_needs_stay_and_cannot_grow_without_bound() {
+        let directory = tempfile::tempdir().unwrap();
+        let builder = DurableQueue::builder(directory.path()).memory_bytes_max(MEMORY_BYTES_MAX);
+        let queue = builder.open().unwrap();
+        let small = NewTask::new("default", "");
+        let mut tasks = vec![small.clone(); 70];
+        tasks.push((0..60).fold(small, NewTask::after_earlier));
+        queue.enqueue_all(tasks).await.unwrap();
+        let request = LeaseRequest::new(["default"], "w", Duration::from_secs(600)).tasks_max(70);
+        let leases = queue.lease(&request).await.unwrap();
+        let (long, mut stored) = ("x".repeat(PAYLOAD_BYTES), Vec::new());
+        for lease in &leases[..60] {
+            match queue.complete(lease.claim, &long).await {
+                Ok(_) => stored.push(lease.claim.task),
+                Err(error) => assert!(matches!(error, QueueError::MemoryFull { .. }), "{error}"),
+            }
+        }
+        assert_eq!(stored.len(), 52, "a quarter more than the limit");
+        queue.complete(leases[59].claim, "short").await.unwrap();
+        for lease in &leases[60..] {
+            queue.complete(lease.claim, &long).await.unwrap();
+        }
+        assert!(queue.task(leases[60].claim.task).is_none(), "nothing was removed");
+        assert!(queue.task(leases[67].claim.task).is_some(), "other results have no room");
+        assert!(stored.iter().all(|id| queue.task(*id).is_some()));
     }
 
     #[tokio::test]

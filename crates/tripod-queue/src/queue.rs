@@ -453,21 +453,23 @@ impl DurableQueue {
     /// Ends a task as succeeded. Repeating the call has no effect and returns the same result.
     ///
     /// # Errors
-    /// [`QueueError::Refused`] if the lease is no longer valid; [`QueueError::TooLarge`]; and the
-    /// errors of every call.
+    /// [`QueueError::Refused`] if the lease is no longer valid; [`QueueError::TooLarge`];
+    /// [`QueueError::MemoryFull`] for a result above 1 KiB that another task needs, if tasks exceed
+    /// their memory by a quarter; and the errors of every call.
     pub async fn complete(
         &self,
         claim: Claim,
         result: impl AsRef<[u8]>,
     ) -> Result<TaskState, QueueError> {
-        let result = self.bounded("result", result.as_ref())?;
+        let result = self.checked_result(claim, result.as_ref())?;
         self.one(Action::Complete { held: vec![(claim, result)] }).await
     }
 
     /// Ends several tasks as succeeded; returns a result for each.
     ///
     /// # Errors
-    /// As [`heartbeat`](Self::heartbeat), and [`QueueError::TooLarge`].
+    /// As [`heartbeat`](Self::heartbeat), and [`QueueError::TooLarge`] and
+    /// [`QueueError::MemoryFull`] as [`complete`](Self::complete).
     pub async fn complete_all(
         &self,
         results: Vec<(Claim, Vec<u8>)>,
@@ -475,7 +477,7 @@ impl DurableQueue {
         let len = results.len();
         let held: Result<Vec<_>, QueueError> = results
             .into_iter()
-            .map(|(claim, result)| Ok((claim, self.bounded("result", &result)?)))
+            .map(|(claim, result)| Ok((claim, self.checked_result(claim, &result)?)))
             .collect();
         self.each(Action::Complete { held: held? }, len).await
     }
@@ -528,6 +530,9 @@ impl DurableQueue {
 
     /// Requeues dead and cancelled tasks with a fresh set of attempts; returns a result for each.
     ///
+    /// Each waits again for its dependencies. It is refused if one of them had not succeeded and is
+    /// no longer kept.
+    ///
     /// # Errors
     /// As [`heartbeat`](Self::heartbeat).
     pub async fn retry(&self, tasks: &[TaskId]) -> Result<Answers, QueueError> {
@@ -548,6 +553,9 @@ impl DurableQueue {
     }
 
     /// Removes ended tasks before their retention ends; returns a result for each.
+    ///
+    /// One that has succeeded is refused while an unfinished task depends on it. Tasks that wait
+    /// for any other are cancelled.
     ///
     /// # Errors
     /// As [`heartbeat`](Self::heartbeat).
@@ -839,6 +847,14 @@ impl DurableQueue {
         }
         limit("batch", all_bytes, BATCH_BYTES_MAX)?;
         self.inner.engine.memory.admit(tasks, all_bytes)
+    }
+
+    fn checked_result(&self, claim: Claim, result: &[u8]) -> Result<Arc<[u8]>, QueueError> {
+        let (bounded, memory) = (self.bounded("result", result)?, &self.inner.engine.memory);
+        if memory.is_over() {
+            self.look(|table| memory.admit_result(table, claim.task, result))?;
+        }
+        Ok(bounded)
     }
 
     pub(crate) fn bounded(

@@ -11,6 +11,7 @@ mod finish;
 mod image;
 mod lease;
 mod manage;
+mod needs;
 mod query;
 mod queue;
 mod rate_limiter;
@@ -18,6 +19,7 @@ mod ready_queue;
 mod record;
 mod search;
 mod set_back;
+mod shelf;
 mod summary;
 mod tasks;
 #[cfg(test)]
@@ -41,8 +43,10 @@ use crate::command::{Action, Command, QueueSettings, Schedule};
 use crate::effect::{Effect, Refusal};
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
+use needs::NeedIndex;
 use queue::Queue;
 use record::Task;
+use shelf::Needs;
 use tasks::Tasks;
 
 /// The queue that always exists.
@@ -68,7 +72,10 @@ pub struct Table {
     leases: BTreeSet<(Timestamp, TaskId)>,
     /// Ended tasks that are kept only for their unique key, by the end of its window.
     stubs: BTreeSet<(Timestamp, TaskId)>,
-    /// When the retention of the oldest ended task may end.
+    need_index: NeedIndex,
+    /// The rules of the current command. Not part of the state.
+    needs: Needs,
+    /// When the retention of the oldest ended task that no other needs may end.
     prune_at: Timestamp,
     schedules: BTreeMap<Arc<str>, Schedule>,
     paused_schedules: BTreeSet<Arc<str>>,
@@ -101,6 +108,8 @@ impl Table {
             names: BTreeMap::new(),
             leases: BTreeSet::new(),
             stubs: BTreeSet::new(),
+            need_index: NeedIndex::default(),
+            needs: Needs::Kept,
             prune_at: Timestamp::MAX,
             schedules: BTreeMap::new(),
             paused_schedules: BTreeSet::new(),
@@ -118,8 +127,9 @@ impl Table {
     /// than the previous one counts as simultaneous.
     pub fn apply(&mut self, index: u64, command: Command) -> Vec<Effect> {
         self.now = self.now.max(command.now);
+        self.needs = if command.action.level() == 1 { Needs::Ignored } else { Needs::Kept };
         let effects = self.carry_out(index, command.action);
-        self.tasks.weigh();
+        self.tasks.weigh(&self.need_index);
         effects
     }
 
@@ -171,6 +181,7 @@ impl Table {
             Action::Abandon { worker } => self.abandon(&worker),
             Action::Fire { name, at, next } => self.fire(&name, at, next),
             Action::Shed { tasks } => self.shed(&tasks),
+            Action::Lowered(action) => self.carry_out(index, *action),
         }
     }
 

@@ -49,6 +49,8 @@ pub(crate) struct RescheduleArgs {
 }
 
 /// Delete ended tasks; tasks that wait for them are cancelled.
+///
+/// A task that has succeeded stays while an unfinished one comes after it.
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct PruneArgs {

@@ -367,7 +367,10 @@ fn refused(refusal: &Refusal) -> Problem {
         Refusal::QueueInUse { .. } => ProblemKind::QueueInUse,
         Refusal::UnknownTask { .. } => ProblemKind::UnknownTask,
         Refusal::LeaseLost { .. } => ProblemKind::LeaseLost,
-        Refusal::NeedsCancelled { .. } | Refusal::WrongState { .. } => ProblemKind::WrongState,
+        Refusal::NeedsCancelled { .. }
+        | Refusal::NeedsLost { .. }
+        | Refusal::StillNeeded { .. }
+        | Refusal::WrongState { .. } => ProblemKind::WrongState,
         Refusal::Cluster { .. } => ProblemKind::Membership,
         Refusal::UnknownSchedule { .. } => ProblemKind::UnknownSchedule,
         _ => ProblemKind::Invalid,

@@ -122,7 +122,7 @@ impl Front {
             }
         };
         self.next.push_back(Caller {
-            operation: Operation::Act { action },
+            operation: Operation::Act { action: action.lowered() },
             reply,
             waits,
             since: Instant::now(),

@@ -136,8 +136,9 @@ impl Office {
         }
         let adjustments =
             adjustments.into_iter().map(|action| Command { now: adjusted_at, action });
-        let duties =
-            adjustments.chain(actions.into_iter().map(|action| Command { now, action })).collect();
+        let duties = adjustments
+            .chain(actions.into_iter().map(|action| Command { now, action: action.lowered() }))
+            .collect();
         Round { level: LEVEL, checksum, now, duties, proposals }
     }
 

@@ -149,6 +149,7 @@ impl Table {
             After::Earlier { place } => earlier[place as usize],
         });
         let after: Vec<_> = after.collect();
+        self.begin_needs(id, &after);
         Some(Box::new(ColdFields {
             key: new.key.clone(),
             unique: new.unique.clone(),
@@ -160,7 +161,7 @@ impl Table {
     }
 
     /// Registers `id` with each dependency in `after` that has not succeeded yet; returns these.
-    /// One that is no longer kept counts as succeeded.
+    /// One that is no longer kept counts as succeeded, so callers check that first.
     pub(super) fn wait_for(&mut self, id: TaskId, after: &[TaskId]) -> BTreeSet<TaskId> {
         let mut waits_for = BTreeSet::new();
         for needed in after {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::queue::Queue;
+use super::shelf::{Needs, Shelf};
 use super::{TICK_TASKS_MAX, Table};
 use crate::command::Retention;
 use crate::effect::Effect;
@@ -31,20 +32,20 @@ impl Table {
         end: EndInfo,
         consequences: &mut Vec<Effect>,
     ) {
-        let at = end.at;
+        let (at, needs) = (end.at, self.needs);
         let (task, queue) = self.task_mut(id).expect("the ending task exists");
         Self::set_state(queue, task, state);
         task.end = Some(Box::new(end));
-        let (kept, retention) = shelf(queue, state);
-        kept.insert((at, id));
-        let prune_at = at.plus_ms(retention.age_ms);
         let needed_by = task.cold.as_mut().map(|cold| match state {
             // Dependent tasks keep waiting, since it may be retried.
             TaskState::Dead => Default::default(),
+            // They are cancelled too, but must learn if it is retried and succeeds.
+            TaskState::Cancelled if needs == Needs::Kept => cold.needed_by.clone(),
             _ => std::mem::take(&mut cold.needed_by),
         });
+        let unneeded = if task.has_needs() { Vec::new() } else { task.after().to_vec() };
         let queue = task.queue;
-        self.prune_at = self.prune_at.min(prune_at);
+        self.shelve(id, queue, state, at);
         for waiting in needed_by.into_iter().flatten() {
             if state == TaskState::Succeeded {
                 self.unblock(waiting, id, consequences);
@@ -52,7 +53,18 @@ impl Table {
                 self.doomed.push_back((waiting, id));
             }
         }
+        self.end_needs(id, &unneeded, consequences);
         self.keep_at_most(queue, state, consequences);
+    }
+
+    /// Begins the retention of a task that has ended `at` this time.
+    pub(super) fn shelve(&mut self, id: TaskId, queue: u32, state: TaskState, at: Timestamp) {
+        let is_needed = self.is_needed(id);
+        let (kept, retention) = shelf(&mut self.queues[queue as usize], state);
+        kept.insert((at, id), is_needed);
+        if !is_needed {
+            self.prune_at = self.prune_at.min(at.plus_ms(retention.age_ms));
+        }
     }
 
     /// Tells a blocked task that its dependency `needed` has succeeded.
@@ -90,13 +102,14 @@ impl Table {
     }
 
     /// Removes the oldest tasks that ended in the same state, until the limit of the queue is met.
-    fn keep_at_most(&mut self, queue: u32, state: TaskState, effects: &mut Vec<Effect>) {
+    pub(super) fn keep_at_most(&mut self, queue: u32, state: TaskState, effects: &mut Vec<Effect>) {
         loop {
             let (kept, retention) = shelf(&mut self.queues[queue as usize], state);
-            if kept.len() <= retention.tasks_max as usize {
+            if kept.len(self.needs) <= retention.tasks_max as usize {
                 return;
             }
-            let Some((_, id)) = kept.pop_first() else { return };
+            let Some((at, id)) = kept.first(self.needs) else { return };
+            kept.remove((at, id));
             self.let_go(id, effects);
         }
     }
@@ -122,7 +135,9 @@ impl Table {
             let waiting = std::mem::take(&mut cold.needed_by);
             self.doomed.extend(waiting.into_iter().map(|waiting| (waiting, id)));
         }
+        let after = task.after().to_vec();
         self.stubs.insert((until, id));
+        self.end_needs(id, &after, effects);
     }
 
     /// Removes an ended task that is no longer in a retention list, and cancels the tasks that can
@@ -142,9 +157,10 @@ impl Table {
             queue.unique.remove(&unique.key);
         }
         effects.push(Effect::Forgotten(id));
-        // Only dead tasks still have waiting dependents, and this one can no longer be retried.
-        let waiting = task.cold.into_iter().flat_map(|cold| cold.needed_by);
-        self.doomed.extend(waiting.map(|waiting| (waiting, id)));
+        let Some(cold) = task.cold else { return };
+        // Tasks that still wait for this one would do so for ever, since it cannot be retried.
+        self.doomed.extend(cold.needed_by.into_iter().map(|waiting| (waiting, id)));
+        self.end_needs(id, &cold.after, effects);
     }
 
     pub(super) fn tick(&mut self) -> Vec<Effect> {
@@ -158,7 +174,8 @@ impl Table {
             self.stubs.pop_first();
             self.forget(id, &mut effects);
         }
-        if self.prune_at <= self.now {
+        // `prune_at` says nothing of the tasks that others need.
+        if self.prune_at <= self.now || self.needs == Needs::Ignored {
             self.forget_old(&mut effects);
         }
         effects
@@ -172,13 +189,13 @@ impl Table {
             for state in [TaskState::Succeeded, TaskState::Dead] {
                 loop {
                     let (kept, retention) = shelf(&mut self.queues[place], state);
-                    let Some((at, id)) = kept.first().copied() else { break };
+                    let Some((at, id)) = kept.first(self.needs) else { break };
                     let until = at.plus_ms(retention.age_ms);
                     if until > now || room == 0 {
                         self.prune_at = self.prune_at.min(until);
                         break;
                     }
-                    kept.pop_first();
+                    kept.remove((at, id));
                     room -= 1;
                     self.let_go(id, effects);
                     self.cancel_doomed(effects);
@@ -195,7 +212,7 @@ impl Table {
             [(&queue.history, history), (&queue.dead, dead)]
         });
         let ends = shelves.filter_map(|(kept, retention)| {
-            kept.first().map(|(at, _)| at.plus_ms(retention.age_ms))
+            kept.first(Needs::Kept).map(|(at, _)| at.plus_ms(retention.age_ms))
         });
         let stubs = self.stubs.first().map(|(until, _)| *until);
         ends.chain(stubs).min().map_or(Duration::ZERO, |until| self.now.since(until))
@@ -217,10 +234,7 @@ impl Table {
 }
 
 /// The retention list and retention settings for tasks that ended in this state.
-pub(super) fn shelf(
-    queue: &mut Queue,
-    state: TaskState,
-) -> (&mut std::collections::BTreeSet<(Timestamp, TaskId)>, Retention) {
+pub(super) fn shelf(queue: &mut Queue, state: TaskState) -> (&mut Shelf, Retention) {
     match state {
         TaskState::Dead => (&mut queue.dead, queue.settings.dead),
         _ => (&mut queue.history, queue.settings.history),

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use super::Table;
-use super::finish::shelf;
 use super::queue::Queue;
 use super::rate_limiter::RateLimiter;
 use super::record::Task;
@@ -134,11 +133,15 @@ impl Table {
             self.find_place(id, &task);
             self.tasks.insert(id, task);
         }
+        self.tasks.weigh(&self.need_index);
         Ok(())
     }
 
     /// Adds a task to the indexes for its state.
     fn find_place(&mut self, id: TaskId, task: &Task) {
+        if task.has_needs() {
+            self.begin_needs(id, task.after());
+        }
         let now = self.now;
         let queue = &mut self.queues[task.queue as usize];
         queue.add(task.state);
@@ -155,9 +158,7 @@ impl Table {
                 self.stubs.insert((task.unique_until(), id));
             }
             (state, None, Some(end)) if state.is_final() => {
-                let (shelf, retention) = shelf(queue, state);
-                shelf.insert((end.at, id));
-                self.prune_at = self.prune_at.min(end.at.plus_ms(retention.age_ms));
+                self.shelve(id, task.queue, state, end.at);
             }
             _ => {}
         }

@@ -43,6 +43,7 @@ impl Table {
         let now = self.now;
         let (task, _) = self.task_mut(id)?;
         let (state, queue, unique) = (task.state, task.queue, task.unique().cloned());
+        let is_stub = task.is_stub();
         if !matches!(state, TaskState::Dead | TaskState::Cancelled) {
             return Err(Refusal::WrongState { task: id, state });
         }
@@ -50,17 +51,20 @@ impl Table {
         if let Some(task) = holder.filter(|holder| *holder != id) {
             return Err(Refusal::KeyTaken { task });
         }
-        let (task, queue) = self.task_mut(id)?;
-        if !take_from_shelf(queue, state, task.end.as_ref().map(|end| end.at), id) {
+        if is_stub {
             // Its payload is no longer kept.
             return Err(Refusal::UnknownTask { task: id });
         }
+        self.may_retry(id)?;
+        let (task, queue) = self.task_mut(id)?;
+        take_from_shelf(queue, state, task.end.as_ref().map(|end| end.at), id);
         if let Some(unique) = unique {
             queue.unique.insert(unique.key, id);
         }
         task.attempts = 0;
         task.due = now;
-        let after = task.cold.as_ref().map(|cold| cold.after.clone()).unwrap_or_default();
+        let after = task.after().to_vec();
+        self.begin_needs(id, &after);
         let waits_for = self.wait_for(id, &after);
         let is_blocked = !waits_for.is_empty();
         let (task, queue) = self.task_mut(id)?;
@@ -102,6 +106,7 @@ impl Table {
         id: TaskId,
         consequences: &mut Vec<Effect>,
     ) -> Result<TaskState, Refusal> {
+        self.may_prune(id)?;
         let (task, queue) = self.task_mut(id)?;
         let state = task.state;
         if !state.is_final() {
@@ -187,5 +192,5 @@ fn take_from_shelf(
     id: TaskId,
 ) -> bool {
     let (kept, _) = shelf(queue, state);
-    ended_at.is_some_and(|at| kept.remove(&(at, id)))
+    ended_at.is_some_and(|at| kept.remove((at, id)))
 }

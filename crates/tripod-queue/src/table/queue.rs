@@ -11,6 +11,7 @@ use tripod_scheduler::Priority;
 
 use super::rate_limiter::RateLimiter;
 use super::ready_queue::{Place, ReadyQueue};
+use super::shelf::Shelf;
 use super::why::Reason;
 use crate::command::{QueueSettings, Rate};
 use crate::task::{TaskId, TaskState};
@@ -30,9 +31,9 @@ pub(super) struct Queue {
     /// The task with each unique key, which may no longer be in effect.
     pub(super) unique: BTreeMap<Arc<str>, TaskId>,
     counts: [u32; TaskState::ALL.len()],
-    /// Tasks that succeeded or were cancelled, by time.
-    pub(super) history: BTreeSet<(Timestamp, TaskId)>,
-    pub(super) dead: BTreeSet<(Timestamp, TaskId)>,
+    /// Tasks that succeeded or were cancelled.
+    pub(super) history: Shelf,
+    pub(super) dead: Shelf,
 }
 
 /// The tasks of a queue with the same key.
@@ -68,8 +69,8 @@ impl Queue {
             wakes: [BTreeSet::new(), BTreeSet::new()],
             unique: BTreeMap::new(),
             counts: [0; TaskState::ALL.len()],
-            history: BTreeSet::new(),
-            dead: BTreeSet::new(),
+            history: Shelf::default(),
+            dead: Shelf::default(),
         }
     }
 

@@ -93,7 +93,7 @@ impl Table {
             queue.remove(now, task.priority, (task.due, id), task.key());
         }
         let was_kept = match &task.end {
-            Some(end) if stamps.is_final => shelf(queue, task.state).0.remove(&(end.at, id)),
+            Some(end) if stamps.is_final => shelf(queue, task.state).0.remove((end.at, id)),
             _ => false,
         };
         let was_stub = self.stubs.remove(&(task.unique_until(), id));
@@ -112,7 +112,7 @@ impl Table {
             queue.insert(now, task.priority, (task.due, id), task.key());
         }
         if let Some(end) = task.end.as_ref().filter(|_| was_kept) {
-            shelf(queue, task.state).0.insert((end.at, id));
+            shelf(queue, task.state).0.insert((end.at, id), self.need_index.has(id));
         }
         if was_stub {
             self.stubs.insert((task.unique_until(), id));

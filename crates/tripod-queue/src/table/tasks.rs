@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use super::needs::NeedIndex;
 use super::record::Task;
 use super::weight::{Weight, Weights};
 use crate::codec::Encode;
@@ -56,11 +57,16 @@ impl Tasks {
 
     pub(super) fn get_mut(&mut self, id: TaskId) -> Option<&mut Task> {
         self.keep(id);
+        self.touch(id);
+        let (page, slot) = place(id);
+        self.pages.get_mut(&page)?.tasks[slot].as_deref_mut()
+    }
+
+    /// Notes that the weight of a task may have changed.
+    pub(super) fn touch(&mut self, id: TaskId) {
         if self.changed.last() != Some(&id) {
             self.changed.push(id);
         }
-        let (page, slot) = place(id);
-        self.pages.get_mut(&page)?.tasks[slot].as_deref_mut()
     }
 
     /// Adds a task with a new ID.
@@ -71,7 +77,7 @@ impl Tasks {
             Box::new(Page { tasks, weights: [Weight::default(); PAGE_LEN as usize], len: 0 })
         });
         debug_assert!(page.tasks[slot].is_none(), "task {id} already exists");
-        page.weights[slot] = Weight::of(&task);
+        page.weights[slot] = Weight::of(&task, false);
         self.weights.replace(Weight::default(), page.weights[slot]);
         page.tasks[slot] = Some(Box::new(task));
         page.len += 1;
@@ -102,12 +108,12 @@ impl Tasks {
     }
 
     /// Updates the weights of the tasks that have changed since the last call.
-    pub(super) fn weigh(&mut self) {
+    pub(super) fn weigh(&mut self, need_index: &NeedIndex) {
         for id in self.changed.drain(..) {
             let (page, slot) = place(id);
             let Some(page) = self.pages.get_mut(&page) else { continue };
             let Some(task) = &page.tasks[slot] else { continue };
-            let weight = Weight::of(task);
+            let weight = Weight::of(task, need_index.has(id));
             self.weights.replace(std::mem::replace(&mut page.weights[slot], weight), weight);
         }
     }

@@ -1,6 +1,7 @@
 mod inspection;
 mod interleavings;
 mod model;
+mod needs;
 mod random;
 mod replay;
 
@@ -624,7 +625,9 @@ fn a_dead_task_of_which_only_the_key_is_kept_is_never_run_again() {
     let waiting = fixture.add(task().after(id));
     let claim = fixture.lease().expect("it is ready");
     fixture.fail(claim);
-    assert_eq!(fixture.state(waiting), TaskState::Cancelled);
+    fixture.apply(Action::Cancel { tasks: vec![waiting] });
+    let lost = Refusal::NeedsLost { task: waiting, needed: id };
+    assert_eq!(fixture.apply(Action::Retry { tasks: vec![waiting] }), [Effect::Refused(lost)]);
     let refused = [Effect::Refused(Refusal::UnknownTask { task: id })];
     assert_eq!(fixture.apply(Action::Cancel { tasks: vec![id] }), refused);
     assert_eq!(fixture.apply(Action::Retry { tasks: vec![id] }), refused);

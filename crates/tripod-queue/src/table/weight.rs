@@ -16,7 +16,8 @@ const FAILURE_BYTES: usize = 160;
 /// The overhead of a text.
 const TEXT_BYTES: usize = 24;
 
-/// The memory of a task, and whether it belongs to the history: the tasks that succeeded or were cancelled.
+/// The memory of a task, and whether it belongs to the history: the tasks that succeeded or were cancelled,
+/// and that no other needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Weight {
     pub(super) bytes: u32,
@@ -24,7 +25,7 @@ pub(super) struct Weight {
 }
 
 impl Weight {
-    pub(super) fn of(task: &Task) -> Self {
+    pub(super) fn of(task: &Task, is_needed: bool) -> Self {
         let lease = task.lease.iter().map(|lease| lease.worker.len() + lease.progress.len());
         let end = task.end.iter().map(|end| end.result.len() + end.error.len());
         let cold = task.cold.iter().map(|cold| {
@@ -43,7 +44,7 @@ impl Weight {
         let bytes = task.payload.len() + task.kind.len() + rest;
         let bytes = u32::try_from(bytes as u64 + TASK_BYTES).unwrap_or(u32::MAX);
         let is_history = matches!(task.state, TaskState::Succeeded | TaskState::Cancelled);
-        Self { bytes, is_history: is_history && !task.is_stub() }
+        Self { bytes, is_history: is_history && !task.is_stub() && !is_needed }
     }
 }
 
@@ -71,7 +72,7 @@ impl Table {
         self.tasks.weights().all_bytes + scheduled.map(|bytes| bytes + TASK_BYTES).sum::<u64>()
     }
 
-    /// The memory of the tasks that succeeded or were cancelled.
+    /// The memory of the tasks that succeeded or were cancelled, and that no other needs.
     pub(crate) fn history_bytes(&self) -> u64 {
         self.tasks.weights().history_bytes
     }
@@ -82,7 +83,8 @@ impl Table {
         if bytes == 0 {
             return ids;
         }
-        let mut shelves: Vec<_> = self.queues.iter().map(|queue| queue.history.iter()).collect();
+        let mut shelves: Vec<_> =
+            self.queues.iter().map(|queue| queue.history.spare().iter()).collect();
         let firsts = shelves.iter_mut().enumerate();
         let firsts = firsts.filter_map(|(place, shelf)| Some((*shelf.next()?, place)));
         let mut firsts: BTreeSet<_> = firsts.collect();
@@ -102,7 +104,7 @@ impl Table {
         for id in ids {
             let Ok((task, queue)) = self.task_mut(*id) else { continue };
             let ended_at = task.end.as_ref().map(|end| end.at);
-            if ended_at.is_some_and(|at| queue.history.remove(&(at, *id))) {
+            if ended_at.is_some_and(|at| queue.history.remove((at, *id))) {
                 self.let_go(*id, &mut effects);
                 self.cancel_doomed(&mut effects);
             }

@@ -18,7 +18,17 @@ pub(super) struct Entry {
     /// When the window of its unique key ends, if the task has ended.
     unique_until: Timestamp,
     waits_for: Vec<TaskId>,
+    /// Those of them that were cancelled at level 1; it does not learn if they succeed later.
+    unheard: Vec<TaskId>,
     is_stub: bool,
+}
+
+impl Entry {
+    /// The tasks that stay for this one.
+    fn needs(&self) -> &[TaskId] {
+        let is_over = matches!(self.info.state, TaskState::Succeeded | TaskState::Cancelled);
+        if is_over || self.is_stub { &[] } else { &self.info.after }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -37,6 +47,8 @@ type More = Vec<Effect>;
 #[derive(Clone, Debug)]
 pub(super) struct Model {
     pub(super) now: Timestamp,
+    /// The level of the current command.
+    level: u8,
     last_id: u64,
     pub(super) tasks: Vec<Entry>,
     pub(super) queues: Vec<QueueEntry>,
@@ -60,6 +72,7 @@ impl Model {
     pub(super) fn new() -> Self {
         let mut model = Self {
             now: Timestamp::default(),
+            level: 1,
             last_id: 0,
             tasks: Vec::new(),
             queues: Vec::new(),
@@ -72,8 +85,14 @@ impl Model {
 
     pub(super) fn apply(&mut self, index: u64, command: Command) -> Vec<Effect> {
         self.now = self.now.max(command.now);
+        self.level = command.action.level();
+        self.carry_out(index, command.action)
+    }
+
+    fn carry_out(&mut self, index: u64, action: Action) -> Vec<Effect> {
         let mut more = More::new();
-        let mut effects: Vec<Effect> = match command.action {
+        let mut effects: Vec<Effect> = match action {
+            Action::Lowered(action) => self.carry_out(index, *action),
             Action::Enqueue { tasks } => self.enqueue(&tasks),
             Action::Lease { queues, worker, tasks_max, duration_ms } => {
                 self.lease(index, &queues, &worker, tasks_max, duration_ms)
@@ -415,6 +434,7 @@ impl Model {
                 rule: new.attempts,
                 unique_until: unique_until.unwrap_or_default(),
                 waits_for,
+                unheard: Vec::new(),
                 is_stub: false,
             });
             ids.push(id);
@@ -670,9 +690,18 @@ impl Model {
             return Err(Refusal::UnknownTask { task: id });
         }
         let (now, waits_for) = (self.now, self.open_of(&task.info.after));
+        for needed in task.info.after.iter().copied().filter(|_| self.level > 1) {
+            let has_succeeded = match self.tasks.iter().find(|other| other.info.id == needed) {
+                Some(other) => other.info.state == TaskState::Succeeded,
+                None => !task.waits_for.contains(&needed),
+            };
+            if !has_succeeded && !waits_for.contains(&needed) {
+                return Err(Refusal::NeedsLost { task: id, needed });
+            }
+        }
         let state = if waits_for.is_empty() { TaskState::Queued } else { TaskState::Blocked };
         let task = self.there(id);
-        task.waits_for = waits_for;
+        (task.waits_for, task.unheard) = (waits_for, Vec::new());
         (task.info.state, task.info.attempts, task.info.run_at) = (state, 0, now);
         Ok(state)
     }
@@ -692,6 +721,12 @@ impl Model {
         let state = self.task(id)?.info.state;
         if !state.is_final() {
             return Err(Refusal::WrongState { task: id, state });
+        }
+        let has_result = state == TaskState::Succeeded && !self.there(id).is_stub;
+        let mut others = self.tasks.iter().map(|task| &task.info);
+        let by = others.find(|other| other.after.contains(&id) && !other.state.is_final());
+        if let Some(by) = by.filter(|_| has_result && self.level > 1) {
+            return Err(Refusal::StillNeeded { task: id, by: by.id });
         }
         self.forget(id, more);
         self.cancel_waiting([id].into(), more);
@@ -716,11 +751,15 @@ impl Model {
         end: EndInfo,
         more: &mut More,
     ) -> VecDeque<TaskId> {
+        let needed = self.needs_of(id);
         let info = &mut self.there(id).info;
         (info.state, info.lease, info.end) = (state, None, Some(end));
         let queue = Arc::clone(&info.queue);
-        if state == TaskState::Succeeded {
-            for task in self.tasks.iter_mut().filter(|task| task.waits_for.contains(&id)) {
+        for task in self.tasks.iter_mut().filter(|task| task.waits_for.contains(&id)) {
+            if state == TaskState::Cancelled && self.level == 1 {
+                task.unheard.push(id);
+            }
+            if state == TaskState::Succeeded && !task.unheard.contains(&id) {
                 task.waits_for.retain(|needed| *needed != id);
                 if task.info.state == TaskState::Blocked && task.waits_for.is_empty() {
                     task.info.state = TaskState::Queued;
@@ -730,19 +769,51 @@ impl Model {
         }
         let mut gone = VecDeque::new();
         gone.extend((state == TaskState::Cancelled).then_some(id));
-        let is_dead = state == TaskState::Dead;
-        let settings = self.queue(&queue).expect("the queue of a task is there").settings;
+        self.trim_beside(&needed, more);
+        gone.extend(self.trim(&queue, state == TaskState::Dead, more));
+        gone
+    }
+
+    /// Removes the tasks beyond the number that a queue keeps, and returns them.
+    fn trim(&mut self, queue: &Arc<str>, is_dead: bool, more: &mut More) -> Vec<TaskId> {
+        let settings = self.queue(queue).expect("the queue of a task is there").settings;
         let kept_max = if is_dead { settings.dead } else { settings.history }.tasks_max;
-        while self.shelf(&queue, is_dead).len() > kept_max as usize {
-            let (_, oldest) = self.shelf(&queue, is_dead)[0];
+        let mut gone = Vec::new();
+        while self.shelf(queue, is_dead).len() > kept_max as usize {
+            let (_, oldest) = self.shelf(queue, is_dead)[0];
             self.let_go(oldest, more);
-            gone.push_back(oldest);
+            gone.push(oldest);
         }
         gone
     }
 
-    /// The ended tasks that a queue keeps, oldest first.
+    /// Trims the shelves of those tasks that were `needed`, and no longer are.
+    fn trim_beside(&mut self, needed: &[TaskId], more: &mut More) {
+        let tasks = needed.iter().filter(|id| self.level > 1 && !self.is_needed(**id));
+        let tasks = tasks.filter_map(|id| self.tasks.iter().find(|task| task.info.id == *id));
+        let tasks = tasks.filter(|task| task.info.state.is_final() && !task.is_stub);
+        for task in tasks.map(|task| task.info.clone()).collect::<Vec<_>>() {
+            self.trim(&task.queue, task.state == TaskState::Dead, more);
+        }
+    }
+
+    fn needs_of(&mut self, id: TaskId) -> Vec<TaskId> {
+        self.there(id).needs().to_vec()
+    }
+
+    fn is_needed(&self, id: TaskId) -> bool {
+        self.tasks.iter().any(|task| task.needs().contains(&id))
+    }
+
+    /// The ended tasks that the current command may remove from a queue, oldest first.
     fn shelf(&self, queue: &Arc<str>, is_dead: bool) -> Vec<(Timestamp, TaskId)> {
+        let mut kept = self.ended(queue, is_dead);
+        kept.retain(|(_, id)| self.level == 1 || !self.is_needed(*id));
+        kept
+    }
+
+    /// The ended tasks that a queue keeps, oldest first.
+    fn ended(&self, queue: &Arc<str>, is_dead: bool) -> Vec<(Timestamp, TaskId)> {
         let kept = self.tasks.iter().filter(|task| {
             task.info.queue == *queue
                 && task.info.state.is_final()
@@ -756,7 +827,7 @@ impl Model {
     }
 
     fn let_go(&mut self, id: TaskId, more: &mut More) {
-        let now = self.now;
+        let (now, needed) = (self.now, self.needs_of(id));
         let task = self.there(id);
         if task.unique_until <= now {
             return self.forget(id, more);
@@ -765,11 +836,14 @@ impl Model {
         task.info.payload = [].into();
         let end = task.info.end.as_mut().expect("it has ended");
         (end.result, end.error) = ([].into(), "".into());
+        self.trim_beside(&needed, more);
     }
 
     fn forget(&mut self, id: TaskId, more: &mut More) {
+        let needed = self.needs_of(id);
         self.tasks.retain(|task| task.info.id != id);
         more.push(Effect::Forgotten(id));
+        self.trim_beside(&needed, more);
     }
 
     fn cancel_waiting(&mut self, mut gone: VecDeque<TaskId>, more: &mut More) {
@@ -829,7 +903,8 @@ impl Model {
         let stubs = self.tasks.iter().filter(|task| task.is_stub).map(|task| task.unique_until);
         let kept = self.queues.iter().flat_map(|queue| {
             [(false, queue.settings.history), (true, queue.settings.dead)].map(|(is_dead, kept)| {
-                let (at, _) = self.shelf(&queue.name, is_dead).first().copied()?;
+                let mut ended = self.ended(&queue.name, is_dead).into_iter();
+                let (at, _) = ended.find(|(_, id)| !self.is_needed(*id))?;
                 Some(at.plus_ms(kept.age_ms))
             })
         });

@@ -14,6 +14,7 @@ use crate::task::{After, Attempts, Unique};
 pub(super) struct Step {
     pass_ms: u64,
     action: Action,
+    is_lowered: bool,
 }
 
 /// The IDs and tokens returned so far.
@@ -57,6 +58,7 @@ impl History {
         if let Action::Reschedule { run_at, .. } = &mut action {
             *run_at = self.now.plus_ms(run_at.as_ms());
         }
+        let action = if step.is_lowered { action.lowered() } else { action };
         (self.index, Command { now: self.now, action })
     }
 
@@ -215,10 +217,44 @@ fn action() -> impl Strategy<Value = Action> {
     prop_oneof![10 => often, 3 => of_workers, 3 => of_people, 2 => of_queues, 1 => of_schedules]
 }
 
+/// Actions on tasks that depend on each other, in queues that keep few.
+fn action_of_chains() -> impl Strategy<Value = Action> {
+    let earlier = (0..5u64).prop_map(|id| After::Task { id: TaskId::new(id) });
+    let task = (new_task(), prop::collection::vec(earlier, 0..3)).boxed();
+    let queues = || vec![DEFAULT_QUEUE.into(), "b".into()];
+    let recent = || prop::collection::vec((0..5u64).prop_map(TaskId::new), 1..3);
+    prop_oneof![
+        5 => task.prop_map(|(task, after)| Action::Enqueue { tasks: vec![NewTask { after, ..task }] }),
+        4 => Just(Action::Lease { queues: queues(), worker: "w".into(), tasks_max: 2, duration_ms: 30 }),
+        3 => claim().prop_map(|held| Action::Complete { held: vec![(held, [1].into())] }),
+        2 => claim().prop_map(|held| Action::Fail { held, error: "no".into(), retry: AfterFailure::Never }),
+        2 => recent().prop_map(|tasks| Action::Cancel { tasks }),
+        3 => recent().prop_map(|tasks| Action::Retry { tasks }),
+        2 => recent().prop_map(|tasks| Action::Prune { tasks }),
+        1 => Just(Action::Tick {}),
+        1 => action().boxed(),
+    ]
+}
+
+/// Steps of either level, as a cluster has them during an upgrade.
 pub(super) fn steps(most: usize) -> impl Strategy<Value = Vec<Step>> {
-    let pass_ms = prop_oneof![4 => Just(0), 4 => 1..5u64, 1 => 5..80u64];
-    let step = (pass_ms, action()).prop_map(|(pass_ms, action)| Step { pass_ms, action });
-    prop::collection::vec(step, 1..most)
+    let of = |action: BoxedStrategy<Action>| {
+        let pass_ms = prop_oneof![4 => Just(0), 4 => 1..5u64, 1 => 5..80u64];
+        let step = (pass_ms, action, prop::bool::weighted(0.25))
+            .prop_map(|(pass_ms, action, is_lowered)| Step { pass_ms, action, is_lowered });
+        prop::collection::vec(step, 1..most)
+    };
+    let chains = (settings(), settings(), of(action_of_chains().boxed()));
+    let chains = chains.prop_map(|(first, second, steps)| {
+        let queues = [(DEFAULT_QUEUE, first), ("b", second)].map(|(queue, drawn)| {
+            let QueueSettings { history, dead, .. } = drawn;
+            let settings = Box::new(QueueSettings { history, dead, ..QueueSettings::default() });
+            let action = Action::Configure { queue: queue.into(), settings };
+            Step { pass_ms: 0, action, is_lowered: false }
+        });
+        queues.into_iter().chain(steps).collect()
+    });
+    prop_oneof![of(action().boxed()).boxed(), chains.boxed()]
 }
 
 /// Compares everything observable of a table with the model.
@@ -253,7 +289,7 @@ fn compare(table: &Table, model: &Model) -> Result<(), TestCaseError> {
 /// A small number of cases, or `PROPTEST_CASES`.
 fn config() -> ProptestConfig {
     let default = ProptestConfig::default();
-    let cases = if std::env::var_os("PROPTEST_CASES").is_some() { default.cases } else { 60 };
+    let cases = if std::env::var_os("PROPTEST_CASES").is_some() { default.cases } else { 100 };
     // A failure prints its commands; add them as a separate test.
     ProptestConfig { cases, failure_persistence: None, ..default }
 }

@@ -1,0 +1,105 @@
+//! Keeps the tasks that others need.
+//!
+//! A task needs all that it comes after, since it may read their results. That lasts while it is
+//! unfinished, and while it is dead and can be retried. The index follows from the tasks alone, so
+//! snapshots do not contain it, and it is maintained under commands of every level.
+
+use std::collections::BTreeSet;
+
+use super::Table;
+use super::finish::shelf;
+use super::record::Task;
+use super::shelf::Needs;
+use crate::effect::{Effect, Refusal};
+use crate::task::{TaskId, TaskState};
+
+/// Pairs of a task and one that needs it.
+#[derive(Debug, Default)]
+pub(super) struct NeedIndex(BTreeSet<(TaskId, TaskId)>);
+
+impl NeedIndex {
+    /// The tasks that need this one.
+    fn of(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
+        self.0.range((id, TaskId::new(0))..=(id, TaskId::new(u64::MAX))).map(|(_, by)| *by)
+    }
+
+    pub(super) fn has(&self, id: TaskId) -> bool {
+        self.of(id).next().is_some()
+    }
+}
+
+impl Task {
+    pub(super) fn after(&self) -> &[TaskId] {
+        self.cold.as_ref().map_or(&[], |cold| &cold.after)
+    }
+
+    /// Whether it needs the tasks that it comes after.
+    pub(super) fn has_needs(&self) -> bool {
+        !self.state.is_final() || (self.state == TaskState::Dead && !self.is_stub())
+    }
+}
+
+impl Table {
+    /// Whether another task needs this one.
+    pub(crate) fn is_needed(&self, id: TaskId) -> bool {
+        self.need_index.has(id)
+    }
+
+    /// Notes that task `by` needs those in `after`.
+    pub(super) fn begin_needs(&mut self, by: TaskId, after: &[TaskId]) {
+        for id in after {
+            self.need_index.0.insert((*id, by));
+            self.reshelve(*id);
+        }
+    }
+
+    /// Notes that task `by` no longer needs those in `after`, and applies their retention.
+    pub(super) fn end_needs(&mut self, by: TaskId, after: &[TaskId], effects: &mut Vec<Effect>) {
+        let mut shelves = Vec::new();
+        for id in after {
+            if self.need_index.0.remove(&(*id, by)) && !self.is_needed(*id) {
+                shelves.extend(self.reshelve(*id));
+            }
+        }
+        if self.needs == Needs::Kept {
+            for (queue, state) in shelves {
+                self.keep_at_most(queue, state, effects);
+            }
+        }
+    }
+
+    /// Puts a task where it belongs on its shelf, if it is on one; returns its queue and state then.
+    fn reshelve(&mut self, id: TaskId) -> Option<(u32, TaskState)> {
+        let task = self.tasks.get(id).filter(|task| task.state.is_final())?;
+        let (queue, state, at) = (task.queue, task.state, task.end.as_ref()?.at);
+        shelf(&mut self.queues[queue as usize], state).0.remove((at, id)).then(|| {
+            self.shelve(id, queue, state, at);
+            self.tasks.touch(id);
+            (queue, state)
+        })
+    }
+
+    /// Refuses to remove a result that an unfinished task may still read.
+    pub(super) fn may_prune(&self, id: TaskId) -> Result<(), Refusal> {
+        let has_result = |task: &Task| task.state == TaskState::Succeeded && !task.is_stub();
+        if self.needs == Needs::Ignored || !self.tasks.get(id).is_some_and(has_result) {
+            return Ok(());
+        }
+        let is_unfinished =
+            |by: &TaskId| self.tasks.get(*by).is_some_and(|task| !task.state.is_final());
+        let by = self.need_index.of(id).find(is_unfinished);
+        by.map_or(Ok(()), |by| Err(Refusal::StillNeeded { task: id, by }))
+    }
+
+    /// Refuses to retry a task that comes after one that can never succeed.
+    pub(super) fn may_retry(&self, id: TaskId) -> Result<(), Refusal> {
+        let cold = self.tasks.get(id).and_then(|task| task.cold.as_deref());
+        let Some(cold) = cold.filter(|_| self.needs == Needs::Kept) else { return Ok(()) };
+        let is_lost = |needed: &&TaskId| match self.tasks.get(**needed) {
+            Some(task) => task.is_lost(),
+            None => cold.waits_for.contains(needed),
+        };
+        let lost = cold.after.iter().find(is_lost);
+        lost.map_or(Ok(()), |needed| Err(Refusal::NeedsLost { task: id, needed: *needed }))
+    }
+}

@@ -1,0 +1,51 @@
+//! The ended tasks that a queue keeps under one retention, oldest first.
+
+use std::collections::BTreeSet;
+
+use crate::task::TaskId;
+use crate::time::Timestamp;
+
+/// When a task has ended, and the task.
+pub(super) type Ended = (Timestamp, TaskId);
+
+/// What a command does about tasks that [others need](super::needs).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Needs {
+    /// Level 1: they are removed like all others.
+    Ignored,
+    /// Level 2: they stay, and do not count against the retention.
+    Kept,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Shelf {
+    spare: BTreeSet<Ended>,
+    needed: BTreeSet<Ended>,
+}
+
+impl Shelf {
+    pub(super) fn insert(&mut self, ended: Ended, is_needed: bool) {
+        if is_needed { &mut self.needed } else { &mut self.spare }.insert(ended);
+    }
+
+    /// Returns whether the task was there.
+    pub(super) fn remove(&mut self, ended: Ended) -> bool {
+        self.spare.remove(&ended) || self.needed.remove(&ended)
+    }
+
+    /// The tasks that no other needs.
+    pub(super) fn spare(&self) -> &BTreeSet<Ended> {
+        &self.spare
+    }
+
+    /// The number of tasks that the retention applies to.
+    pub(super) fn len(&self, needs: Needs) -> usize {
+        self.spare.len() + if needs == Needs::Ignored { self.needed.len() } else { 0 }
+    }
+
+    /// The oldest of them.
+    pub(super) fn first(&self, needs: Needs) -> Option<Ended> {
+        let needed = self.needed.first().filter(|_| needs == Needs::Ignored);
+        self.spare.first().into_iter().chain(needed).min().copied()
+    }
+}
