@@ -2,7 +2,7 @@
 //!
 //! Raft is in `tripod::queue::cluster`. The modules here bring what that asks of a program: keys and a network.
 
-use std::io::{self, IsTerminal};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -20,6 +20,7 @@ use identity::{Identity, parse_address, parse_name};
 pub(crate) mod identity;
 pub(crate) mod invitation;
 pub(crate) mod link;
+mod recovery;
 mod tls;
 
 const AFTER_HELP: &str = "\
@@ -69,7 +70,8 @@ enum Verb {
     /// Begin a new cluster from a stopped member, after a majority is lost for good
     ///
     /// Changes that only the lost members had are gone, so tasks may be missing or run again. If several members are
-    /// left, choose the one with the highest last change; this shows it before it asks.
+    /// left, choose the one with the highest term, and of those the one with the highest entry; this shows both before
+    /// it asks. It takes what is intact of damaged files, says what is lost, and keeps the files.
     /// The others join anew, with empty directories. Make sure that
     /// the lost members stay off: together they would go on as a second cluster. If this is interrupted, run it again.
     Recover {
@@ -78,6 +80,9 @@ enum Verb {
         /// Its new address [default: the old one]
         #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_address)]
         address: Option<String>,
+        /// Its new name [default: the old one]
+        #[arg(long, value_parser = parse_name)]
+        name: Option<String>,
         /// Do not ask
         #[arg(long)]
         yes: bool,
@@ -101,16 +106,22 @@ pub(crate) enum MemberError {
     Tokens(#[from] TokenError),
     #[error("cannot use {}: {error}", path.display())]
     File { path: PathBuf, error: io::Error },
+    #[error(
+        "{} is {how}, and with it the key of this member; remove the member with `tripod cluster remove`, and add a \
+         new one with an empty directory. If no majority is left, use `tripod cluster recover`",
+        path.display()
+    )]
+    Nameless { path: PathBuf, how: &'static str },
     #[error("{0}")]
     Refused(String),
 }
 
 impl MemberError {
-    fn at(path: &Path) -> impl Fn(io::Error) -> Self {
+    pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Self {
         |error| Self::File { path: path.to_owned(), error }
     }
 
-    fn of(directory: &Path, what: &str) -> Self {
+    pub(crate) fn of(directory: &Path, what: &str) -> Self {
         Self::Refused(format!("{} {what}", directory.display()))
     }
 }
@@ -123,8 +134,8 @@ pub(crate) fn main(args: &ClusterArgs) -> ExitCode {
         Some(Verb::Remove(Named { name, server })) => return members::remove(server, name),
         Some(Verb::Lead(Named { name, server })) => return members::lead(server, name),
         Some(Verb::New { directory, address, name }) => new(directory, address, name.as_deref()),
-        Some(Verb::Recover { directory, address, yes }) => {
-            recover(directory, address.as_deref(), *yes)
+        Some(Verb::Recover { directory, address, name, yes }) => {
+            recovery::recover(directory, address.as_deref(), name.as_deref(), *yes)
         }
     };
     done.inspect_err(|error| say(error)).map_or(ExitCode::from(EXIT_USAGE), |()| ExitCode::SUCCESS)
@@ -134,7 +145,8 @@ fn new(directory: &Path, address: &str, name: Option<&str>) -> Result<(), Member
     if is_member(directory) {
         return Err(MemberError::of(directory, "is a member of a cluster already"));
     }
-    let (identity, mut seed) = (Identity::new(name, address)?, read_own(directory)?);
+    check_own(directory)?;
+    let (identity, mut seed) = (Identity::new(name, address)?, Seed::read(directory)?);
     seed.rename_queue(COMMAND_QUEUE, &command_queue_of(&identity.own.name));
     seed.set_settings(&tokens::export(directory)?);
     found(directory, seed, &identity)?;
@@ -143,36 +155,8 @@ fn new(directory: &Path, address: &str, name: Option<&str>) -> Result<(), Member
     Ok(())
 }
 
-fn recover(directory: &Path, address: Option<&str>, is_sure: bool) -> Result<(), MemberError> {
-    if !is_member(directory) {
-        return Err(MemberError::of(directory, "is not a member of a cluster"));
-    }
-    let (seed, old) = (read_own(directory)?, Identity::read(directory)?.own);
-    let (index, time) = (seed.index(), tripod_api::Time::from_ms(seed.table().now().as_ms()));
-    say(format_args!(
-        "the last change that {} has is number {index}, of {time}; later ones will be lost",
-        old.name
-    ));
-    if !is_sure && !agrees() {
-        return Err(MemberError::of(directory, "is unchanged; --yes recovers it without asking"));
-    }
-    // With a new key, so that the old members and this one ignore each other.
-    found(directory, seed, &Identity::new(Some(&old.name), address.unwrap_or(&old.address))?)
-}
-
-fn agrees() -> bool {
-    if !io::stdin().is_terminal() {
-        return false;
-    }
-    say("begin a new cluster from this copy? Type yes");
-    io::stdin()
-        .lines()
-        .next()
-        .is_some_and(|line| line.is_ok_and(|line| line.trim().eq_ignore_ascii_case("yes")))
-}
-
 /// Refuses the directory of another user, whose server could not read the new files.
-fn read_own(directory: &Path) -> Result<Seed, MemberError> {
+pub(crate) fn check_own(directory: &Path) -> Result<(), MemberError> {
     if private::is_planted(directory)
         || directory.metadata().is_ok_and(|metadata| !private::is_own(&metadata))
     {
@@ -181,7 +165,7 @@ fn read_own(directory: &Path) -> Result<Seed, MemberError> {
     if crate::data::is_in_use(directory) {
         return Err(MemberError::of(directory, "is in use; stop its server first"));
     }
-    Ok(Seed::read(directory)?)
+    Ok(())
 }
 
 fn found(directory: &Path, seed: Seed, identity: &Identity) -> Result<(), MemberError> {

@@ -7,11 +7,12 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use tripod::queue::cluster::{FOLDER, is_member};
 use tripod::queue::log::{self, Damage, LogError, Report};
 
 use crate::console::{EXIT_USAGE, say};
 use crate::printable::one_line;
+
+mod member;
 
 /// The exit code for a damaged log.
 const EXIT_DAMAGED: u8 = 1;
@@ -28,7 +29,7 @@ pub(crate) struct DataArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Read the whole log and report damage; changes nothing
+    /// Read the whole log, or all files of a member of a cluster, and report damage; changes nothing
     Check {
         /// Data directory of the server
         directory: PathBuf,
@@ -36,7 +37,7 @@ enum Verb {
         #[arg(long)]
         json: bool,
     },
-    /// Make a damaged log usable again
+    /// Make the damaged log of a single server usable again
     Repair {
         /// Data directory of the server
         directory: PathBuf,
@@ -58,22 +59,28 @@ pub(crate) fn main(args: &DataArgs) -> ExitCode {
 }
 
 fn check(directory: &Path, json: bool) -> Result<ExitCode, LogError> {
-    let folder = if is_member(directory) { &directory.join(FOLDER) } else { existing(directory)? };
-    let report = log::check(folder)?;
+    let member = member::examine(existing(directory)?)?;
+    let report = match &member {
+        Some(member) => log::check(&member.log)?,
+        None => log::check(directory)?,
+    };
+    let problems = member.as_ref().map_or(&[][..], |member| &member.problems);
     let is_used = is_in_use(directory);
     let mut out = io::stdout().lock();
     if json {
-        serde_json::to_writer(&mut out, &Record::from(&report)).map_err(io::Error::from)?;
+        let record = Record { problems, ..Record::from(&report) };
+        serde_json::to_writer(&mut out, &record).map_err(io::Error::from)?;
         writeln!(out)?;
     } else {
-        print(&report, &mut out)?;
+        print(&report, member.as_ref(), &mut out)?;
     }
     if is_used {
         say("a server is using the log, so this report may be incomplete; stop the server and \
              check again");
         return Ok(ExitCode::from(EXIT_USAGE));
     }
-    Ok(ExitCode::from(if report.damage.is_some() { EXIT_DAMAGED } else { 0 }))
+    let is_intact = report.damage.is_none() && problems.is_empty();
+    Ok(ExitCode::from(if is_intact { 0 } else { EXIT_DAMAGED }))
 }
 
 pub(crate) fn is_in_use(directory: &Path) -> bool {
@@ -82,10 +89,11 @@ pub(crate) fn is_in_use(directory: &Path) -> bool {
 }
 
 fn repair(directory: &Path) -> Result<ExitCode, LogError> {
-    if is_member(directory) {
-        say(
-            "a member must not give up entries that it has confirmed; remove it with `tripod cluster remove`, and add a new one",
-        );
+    if member::directory_of(directory).is_some() {
+        say(format_args!(
+            "a member must not give up entries that it has confirmed; {}",
+            member::ADVICE
+        ));
         return Ok(ExitCode::from(EXIT_USAGE));
     }
     let Some(repaired) = log::repair_truncate(existing(directory)?)? else {
@@ -111,7 +119,11 @@ fn existing(directory: &Path) -> io::Result<&Path> {
     Err(io::Error::new(io::ErrorKind::NotFound, text))
 }
 
-fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
+fn print(
+    report: &Report,
+    member: Option<&member::Examined>,
+    out: &mut impl Write,
+) -> io::Result<()> {
     let Report { segments, bytes, first, next, .. } = report;
     writeln!(
         out,
@@ -127,6 +139,10 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
             one_line(&torn.file)
         )?;
     }
+    if let Some(member) = member.filter(|member| !member.problems.is_empty()) {
+        member.problems.iter().try_for_each(|problem| writeln!(out, "{}", one_line(problem)))?;
+        return writeln!(out, "{}", one_line(&member.advice));
+    }
     match &report.damage {
         Some(damage) => writeln!(out, "{}", one_line(damage.to_string())),
         None => writeln!(out, "the log is intact"),
@@ -139,7 +155,7 @@ fn println_out(line: std::fmt::Arguments<'_>) -> io::Result<()> {
 
 /// What `--json` prints.
 #[derive(Serialize)]
-struct Record {
+struct Record<'a> {
     v: u32,
     r#type: &'static str,
     segments: usize,
@@ -148,6 +164,8 @@ struct Record {
     entries: u64,
     is_torn: bool,
     damage: Option<DamageRecord>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    problems: &'a [String],
 }
 
 #[derive(Serialize)]
@@ -158,7 +176,7 @@ struct DamageRecord {
     intact_after: u64,
 }
 
-impl From<&Report> for Record {
+impl From<&Report> for Record<'_> {
     fn from(report: &Report) -> Self {
         let damage = report.damage.as_ref().map(|damage| DamageRecord {
             file: damage.file.display().to_string(),
@@ -175,6 +193,7 @@ impl From<&Report> for Record {
             entries: report.entries(),
             is_torn: report.torn.is_some(),
             damage,
+            problems: &[],
         }
     }
 }

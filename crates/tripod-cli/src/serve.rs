@@ -159,6 +159,10 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "SIZE", value_parser = parse_memory, help_heading = LIMITS)]
     queue_mem: Option<u64>,
 
+    /// Refuse to start unless DIRECTORY has this already, in case its volume is not mounted
+    #[arg(long, value_name = "WHAT", value_enum)]
+    require: Option<directory::Requirement>,
+
     /// Format of the log on standard error; TRIPOD_LOG sets its level, such as `debug`
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
     pub(crate) log_format: LogFormat,
@@ -224,6 +228,7 @@ fn run(args: &ServeArgs, signals: OwnedFd) -> Result<(), ServeError> {
     if private::is_planted(&args.directory) {
         return Err(ServeError::Planted { directory: args.directory.clone() });
     }
+    directory::check(&args.directory, args.require, args.member.joins())?;
     let closed = directory::close(&args.directory);
     let note = DirectoryNote { directory: &args.directory, closed };
     let last = leftovers::last_server(&args.directory);

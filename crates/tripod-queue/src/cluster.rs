@@ -20,8 +20,10 @@ mod network;
 mod node;
 mod raft;
 mod reads;
+mod remnants;
 mod replica;
 mod roster;
+mod standing;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -41,10 +43,13 @@ use crate::command::Action;
 use crate::disk::RealDisk;
 use crate::{DurableQueue, DurableQueueBuilder, OpenError, QueueError, log, queue};
 pub use contacts::{MemberStatus, Status};
-pub use directory::{FOLDER, Seed, is_member};
+pub use directory::{Seed, restore_mark};
 use host::Host;
 use machine::Operation;
 use node::Node;
+pub use remnants::Findings;
+pub(crate) use standing::keep_out;
+pub use standing::{FOLDER, IDENTITY, Standing, is_in_member, is_member};
 
 /// A server of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -21,6 +21,8 @@ pub mod fuzz;
 mod preallocated;
 mod record;
 mod repair;
+#[cfg(feature = "cluster")]
+mod salvage;
 mod scan;
 mod segment;
 mod segmented;
@@ -34,6 +36,7 @@ pub use segmented::{LogOptions, SegmentLog};
 pub use syncing::Syncing;
 #[cfg(feature = "cluster")]
 pub(crate) use {
+    salvage::{salvage, salvage_file},
     segment::member_mark,
     segmented::{is_full, lock},
 };

@@ -130,6 +130,8 @@ impl DurableQueueBuilder {
     }
 
     fn open_at(self, watch: Box<dyn Watch>) -> Result<DurableQueue, OpenError> {
+        #[cfg(feature = "cluster")]
+        crate::cluster::keep_out(&self.directory)?;
         let log = SegmentLog::open(&self.directory, self.log.clone())?;
         self.start(Box::new(log), watch)
     }

@@ -344,6 +344,32 @@ impl SnapshotReader {
     }
 }
 
+/// Reads the blocks of a damaged snapshot. `None` stands for one that is damaged, or for the rest of the file.
+#[cfg(feature = "cluster")]
+pub(crate) fn salvage(disk: &dyn Disk, path: &Path) -> Vec<Option<Vec<u8>>> {
+    let Ok(file) = disk.open_to_read(path) else { return vec![None] };
+    let read = |offset: u64, len: usize| {
+        let mut bytes = (offset + len as u64 <= file.len().ok()?).then(|| vec![0; len])?;
+        (file.read_at(&mut bytes, offset).ok()? == len).then_some(bytes)
+    };
+    let (mut blocks, mut offset) = (Vec::new(), format::FILE_HEADER_BYTES as u64);
+    // After two in a row, the damage was probably in a length.
+    while !blocks.ends_with(&[None, None]) {
+        let header = read(offset, BLOCK_HEADER_BYTES).and_then(|bytes| bytes.try_into().ok());
+        let (header, number) = (header.map(BlockHeader::decode), blocks.len() as u64);
+        if header.is_some_and(|header| header.is_end(number)) {
+            return blocks;
+        }
+        offset += BLOCK_HEADER_BYTES as u64;
+        blocks.push(header.and_then(|header| {
+            read(offset, header.length as usize).filter(|block| header.fits(block, number))
+        }));
+        offset += header.map_or(0, |header| u64::from(header.length));
+    }
+    blocks.pop();
+    blocks
+}
+
 /// The result of reading a block.
 enum Read {
     Block,
@@ -354,7 +380,7 @@ enum Read {
 /// The file extension of an unfinished snapshot.
 const UNFINISHED: &str = "tmp";
 
-fn path(directory: &Path, index: u64) -> PathBuf {
+pub(crate) fn path(directory: &Path, index: u64) -> PathBuf {
     directory.join(format!("snapshot-{index:020}.tqs"))
 }
 
@@ -363,7 +389,7 @@ fn is_unfinished(name: &str) -> bool {
 }
 
 /// The snapshots of a directory, newest first.
-fn indices(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<u64>> {
+pub(crate) fn indices(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<u64>> {
     let names = disk.list(directory)?;
     let digits = names.iter().filter_map(|n| n.strip_prefix("snapshot-")?.strip_suffix(".tqs"));
     let digits = digits.filter(|digits| digits.len() == 20);

@@ -8,7 +8,7 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
-use tripod::queue::cluster::{FOLDER, Member};
+use tripod::queue::cluster::{FOLDER, IDENTITY, Member};
 use tripod_api::ANY_MEMBER;
 
 use super::MemberError;
@@ -23,6 +23,12 @@ pub(crate) struct Identity {
     pub(super) private_key: Key,
     /// The members at the time it joined.
     pub(crate) peers: Vec<Card>,
+    /// Whether the key has never been that of a running member. Only such a key may ask to join: any other would get
+    /// its vote back, without what it has confirmed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_applying: bool,
+    /// Of the name and the address, in all but the oldest files.
+    checksum: Option<u32>,
 }
 
 /// What others know of a member.
@@ -67,6 +73,10 @@ impl Card {
         }
     }
 
+    fn checksum(&self) -> u32 {
+        crc32c::crc32c(format!("{} {}", self.name, self.address).as_bytes())
+    }
+
     pub(crate) fn member(&self) -> Member {
         Member {
             name: self.name[..].into(),
@@ -84,22 +94,32 @@ impl Identity {
             .map_err(|_| MemberError::Refused("give the member a name with --name".to_owned()))?;
         let failed = |_| MemberError::Refused("cannot create a key".to_owned());
         let pair = Ed25519KeyPair::generate().map_err(failed)?;
+        let key = Key(pair.public_key().as_ref().to_vec());
+        let own = Card { name, address: address.to_owned(), key };
         Ok(Self {
-            own: Card {
-                name,
-                address: address.to_owned(),
-                key: Key(pair.public_key().as_ref().to_vec()),
-            },
+            checksum: Some(own.checksum()),
+            own,
             private_key: Key(pair.to_pkcs8v1().map_err(failed)?.as_ref().to_vec()),
             peers: Vec::new(),
+            is_applying: false,
         })
     }
 
     pub(crate) fn read(directory: &Path) -> Result<Self, MemberError> {
         let path = path(directory);
-        let file = private::open_own(&path, fs::OpenOptions::new().read(true));
-        file.and_then(|file| Ok(serde_json::from_reader(io::BufReader::new(file))?))
-            .map_err(MemberError::at(&path))
+        let lost = |how| MemberError::Nameless { path: path.clone(), how };
+        let file = match private::open_own(&path, fs::OpenOptions::new().read(true)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(lost("gone")),
+            file => file.map_err(MemberError::at(&path))?,
+        };
+        let identity = serde_json::from_reader(io::BufReader::new(file));
+        identity.ok().filter(Self::is_whole).ok_or_else(|| lost("damaged"))
+    }
+
+    fn is_whole(&self) -> bool {
+        let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&self.private_key.0);
+        pair.is_ok_and(|pair| *pair.public_key().as_ref() == *self.own.key.0)
+            && self.checksum.is_none_or(|checksum| checksum == self.own.checksum())
     }
 
     pub(super) fn write(&self, directory: &Path) -> Result<(), MemberError> {
@@ -111,7 +131,7 @@ impl Identity {
 }
 
 fn path(directory: &Path) -> PathBuf {
-    directory.join(FOLDER).join("member.json")
+    directory.join(FOLDER).join(IDENTITY)
 }
 
 fn is_plain(text: &str, len_max: usize) -> bool {

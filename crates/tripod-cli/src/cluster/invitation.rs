@@ -59,6 +59,29 @@ pub(crate) async fn admit(cluster: &Cluster, key: &[u8], request: &[u8]) -> io::
     Ok(serde_json::to_vec(&Vec::from_iter(all.iter().map(Card::of)))?)
 }
 
+/// Refuses a directory that would lose something by joining.
+pub(super) fn check_empty(directory: &Path, seed: &Seed) -> Result<(), MemberError> {
+    let is_empty = seed.table().is_empty()
+        && seed.table().schedules().next().is_none()
+        && !directory.join(tokens::FILE).exists();
+    let what = "has tasks, schedules or tokens, which it would lose; join with an empty directory";
+    if is_empty { Ok(()) } else { Err(MemberError::of(directory, what)) }
+}
+
+/// Makes the directory a member, after the cluster has admitted its key.
+pub(super) fn enter(
+    directory: &Path,
+    seed: Seed,
+    mut identity: Identity,
+) -> Result<(), MemberError> {
+    identity.write(directory)?;
+    seed.join().map_err(MemberError::at(directory))?;
+    identity.is_applying = false;
+    identity.write(directory)?;
+    tracing::info!("joined as {}; waiting for the tasks", identity.own.name);
+    Ok(())
+}
+
 impl Invitation {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let parse = || {
@@ -98,21 +121,14 @@ impl Invitation {
         address: &str,
     ) -> Result<(), MemberError> {
         let seed = Seed::read(directory)?;
-        if !seed.table().is_empty()
-            || seed.table().schedules().next().is_some()
-            || directory.join(tokens::FILE).exists()
-        {
-            return Err(MemberError::of(
-                directory,
-                "has tasks, schedules or tokens, which it would lose; join with an empty directory",
-            ));
-        }
+        check_empty(directory, &seed)?;
         let new = Identity::new(name, address)?;
         // An earlier attempt may have been admitted without hearing of it.
-        let earlier = Identity::read(directory)
-            .ok()
-            .filter(|old| old.own.name == new.own.name && old.own.address == address);
+        let earlier = Identity::read(directory).ok().filter(|old| {
+            old.is_applying && old.own.name == new.own.name && old.own.address == address
+        });
         let mut identity = earlier.unwrap_or(new);
+        identity.is_applying = true;
         identity.write(directory)?;
         let refused = |error| {
             MemberError::Refused(format!(
@@ -121,10 +137,7 @@ impl Invitation {
             ))
         };
         identity.peers = self.ask(&identity).map_err(refused)?;
-        identity.write(directory)?;
-        seed.join().map_err(MemberError::at(directory))?;
-        tracing::info!("joined as {}; waiting for the tasks", identity.own.name);
-        Ok(())
+        enter(directory, seed, identity)
     }
 
     fn ask(&self, identity: &Identity) -> io::Result<Vec<Card>> {

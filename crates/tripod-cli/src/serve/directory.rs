@@ -1,4 +1,4 @@
-//! Makes the directory of a server private: it contains payloads, values and hashes of tokens.
+//! Checks that the directory of a server is the one that is meant, and makes it private: it contains payloads, values and hashes of tokens.
 //!
 //! New files are created private. This file handles directories that other users can still access,
 //! such as copies, or those of older versions.
@@ -7,12 +7,53 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
+use clap::ValueEnum;
 use rustix::fs::{Mode, OFlags, openat};
-use tripod::queue::cluster::{FOLDER, is_member};
+use tripod::queue::cluster::{FOLDER, Standing, is_member, restore_mark};
 
 use super::commands::output_log;
 use super::{OUTPUT, tokens};
+use crate::cluster::MemberError;
+use crate::cluster::identity::Identity;
 use crate::private;
+
+/// What a directory must have before its server starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Requirement {
+    /// The tasks of a single server or of a member
+    Data,
+    /// A member of a cluster
+    Member,
+}
+
+/// Refuses a directory that lacks what is required, or a member that would otherwise start as something else.
+pub(super) fn check(
+    directory: &Path,
+    required: Option<Requirement>,
+    joins: bool,
+) -> Result<(), MemberError> {
+    let refuse = |what| Err(MemberError::of(directory, what));
+    match (Standing::of(directory), required) {
+        (Standing::Member, _) | (Standing::Single, Some(Requirement::Data)) => Ok(()),
+        (Standing::Unmarked, _) => {
+            Identity::read(directory)?;
+            if joins || required == Some(Requirement::Member) {
+                return Ok(restore_mark(directory)?);
+            }
+            refuse(
+                "belongs to a member of a cluster, but the file that marks it as one is damaged or gone; start it \
+                 with `--require member`, which restores that file",
+            )
+        }
+        (_, Some(Requirement::Member)) => {
+            refuse("is not a member of a cluster, which --require asks for; is its volume mounted?")
+        }
+        (_, Some(Requirement::Data)) => {
+            refuse("has no data of a server, which --require asks for; is its volume mounted?")
+        }
+        (_, None) => Ok(()),
+    }
+}
 
 /// The previous access of other users to the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

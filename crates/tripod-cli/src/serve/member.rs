@@ -47,6 +47,11 @@ pub(super) struct MemberArgs {
 }
 
 impl MemberArgs {
+    /// Whether the options say that this server is a member, or is to become one.
+    pub(super) fn joins(&self) -> bool {
+        self.join.is_some()
+    }
+
     /// Joins a cluster, if that is asked for and not done yet.
     pub(super) fn join(
         &self,

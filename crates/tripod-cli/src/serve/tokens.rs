@@ -32,6 +32,9 @@ mod shared;
 /// The file, in the directory of a server.
 pub(crate) const FILE: &str = "tokens.json";
 
+/// Its text when there is no token, and requests need one.
+pub(crate) const NONE: &str = r#"{"tokens":[]}"#;
+
 /// The role of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -194,6 +197,11 @@ pub(crate) fn allow_without_token(directory: &Path) -> Result<(), TokenError> {
         stored.is_open = true;
         Ok(())
     })
+}
+
+/// Whether a text as that of the file has a token.
+pub(crate) fn has_any(text: &[u8]) -> bool {
+    serde_json::from_slice(text).is_ok_and(|stored: Stored| !stored.tokens.is_empty())
 }
 
 /// Changes the file, unless `change` fails.

@@ -1,5 +1,6 @@
 //! Tests a cluster of real processes, as people use it.
 
+mod directory;
 mod faults;
 mod lab;
 

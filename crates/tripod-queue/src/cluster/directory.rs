@@ -1,43 +1,32 @@
 //! Makes a directory a member: the first one of a cluster, a further one, or the first one after a disaster.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fmt, fs};
+use std::{fmt, fs, io};
 
-use openraft::LogIdOptionExt;
-
+use super::Member;
 use super::host::Host;
 use super::image::Image;
 use super::machine::Machine;
 use super::marks::{Marks, MarksFile};
-use super::raft::{LogId, Membership, SnapshotMeta, StoredMembership, Vote, parse};
-use super::{Member, store};
-use crate::applier::Applier;
+use super::raft::{LogId, Membership, SnapshotMeta, StoredMembership, Vote};
+use super::remnants::{Findings, Remnants};
+use super::standing::{self, FOLDER, Standing, is_member};
 use crate::disk::{Disk, RealDisk};
-use crate::engine::Engine;
-use crate::log::{self, Log, LogOptions, SegmentLog};
-use crate::{OpenError, Table, open};
-
-/// The folder with the files of a member, in its directory.
-pub const FOLDER: &str = "cluster";
+use crate::log::{self, LogOptions, SegmentLog};
+use crate::{OpenError, Table, open, snapshot};
 
 /// The lost members may have granted leases that this copy lacks. No later lease may get one of their tokens.
 const TOKENS_SKIPPED: u64 = 1 << 32;
-
-/// Returns whether a directory belongs to a member of a cluster.
-#[must_use]
-pub fn is_member(directory: &Path) -> bool {
-    let (path, mark) = log::member_mark(directory);
-    let mut found = vec![0; mark.len()];
-    fs::File::open(path).and_then(|mut file| file.read_exact(&mut found)).is_ok() && found == mark
-}
 
 /// The contents of a directory that is about to become a member. It is locked meanwhile.
 pub struct Seed {
     directory: PathBuf,
     image: Image,
+    findings: Findings,
+    /// The last entry that the files of a member speak of; `None` if the image is not from them.
+    end: Option<u64>,
     _lock: Box<dyn Send>,
 }
 
@@ -46,21 +35,58 @@ impl Seed {
     /// the others may have committed those that it does not know to be.
     ///
     /// # Errors
-    /// [`OpenError`], for example if another process uses the directory.
+    /// [`OpenError`], for example if another process uses the directory, or damage has cost a part of it.
     pub fn read(directory: &Path) -> Result<Self, OpenError> {
+        match Standing::of(directory) {
+            Standing::Member | Standing::Unmarked => return Self::salvage(directory)?.if_whole(),
+            // They are kept, but they are not its contents.
+            Standing::Remains => {
+                let lock = log::lock(&RealDisk, directory)?;
+                return Ok(Self::new(directory, Image::default(), Box::new(lock)));
+            }
+            Standing::Empty | Standing::Single => standing::keep_out(directory)?,
+        }
         // Nothing is appended, so no large file is needed.
-        let open = |folder: &Path| {
-            SegmentLog::open_on(Arc::new(RealDisk), folder, LogOptions::default(), false)
+        let mut log =
+            SegmentLog::open_on(Arc::new(RealDisk), directory, LogOptions::default(), false)?;
+        let open::Restored { table, applied } = open::restore(directory, &mut log)?;
+        let image = Image { table, commands: applied, ..Image::default() };
+        Ok(Self::new(directory, image, Box::new(log)))
+    }
+
+    /// Reads whatever is intact in the directory of a member. [`findings`](Self::findings) has the rest.
+    ///
+    /// # Errors
+    /// [`OpenError`], for example if another process uses the directory, or it has nothing of a member's tasks.
+    pub fn salvage(directory: &Path) -> Result<Self, OpenError> {
+        let lock = log::lock(&RealDisk, directory)?;
+        let Remnants { image, findings, end, .. } =
+            Remnants::read(&Host::real(directory)).map_err(OpenError::Member)?;
+        if image.machine.meta.last_log_id.is_none() {
+            let text = "this member has neither a log nor a snapshot; it has lost both, or never received the tasks";
+            return Err(OpenError::Member(io::Error::other(text)));
+        }
+        Ok(Self { findings, end: Some(end), ..Self::new(directory, image, Box::new(lock)) })
+    }
+
+    fn new(directory: &Path, image: Image, lock: Box<dyn Send>) -> Self {
+        let (directory, findings) = (directory.to_owned(), Findings::default());
+        Self { directory, image, findings, end: None, _lock: lock }
+    }
+
+    fn if_whole(self) -> Result<Self, OpenError> {
+        let (Some(damage), Some(loss)) =
+            (self.findings.damage.first(), self.findings.losses.first())
+        else {
+            return Ok(self);
         };
-        let (image, lock): (_, Box<dyn Send>) = if is_member(directory) {
-            let (lock, host) = (log::lock(&RealDisk, directory)?, Host::real(directory));
-            (replay(&host, &mut open(&host.folder)?).map_err(OpenError::Member)?, Box::new(lock))
-        } else {
-            let mut log = open(directory)?;
-            let open::Restored { table, applied } = open::restore(directory, &mut log)?;
-            (Image { table, commands: applied, ..Image::default() }, Box::new(log))
-        };
-        Ok(Self { directory: directory.to_owned(), image, _lock: lock })
+        Err(OpenError::Member(io::Error::other(format!("{damage}, which costs {loss}"))))
+    }
+
+    /// Returns what is wrong with the files of a member.
+    #[must_use]
+    pub fn findings(&self) -> &Findings {
+        &self.findings
     }
 
     /// Returns its tasks.
@@ -69,10 +95,24 @@ impl Seed {
         &self.image.table
     }
 
-    /// Returns the number of its last command. Of several copies, the one with the highest knows most.
+    /// Returns the number of its last command.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.image.commands
+    }
+
+    /// Returns the term and the index of a member's last entry. Of several copies, the one with the highest term knows
+    /// most, and of those the one with the highest index: a longer log of an older term ends in entries that were
+    /// never acknowledged.
+    #[must_use]
+    pub fn rank(&self) -> (u64, u64) {
+        self.image.machine.meta.last_log_id.map_or((0, 0), |id| (id.leader_id.term, id.index))
+    }
+
+    /// Returns the [settings](super::Cluster::settings) of a member; none if they are lost.
+    #[must_use]
+    pub fn settings(&self) -> &[u8] {
+        &self.image.machine.settings
     }
 
     /// Sets the first [settings](super::Cluster::settings).
@@ -85,12 +125,45 @@ impl Seed {
         self.image.table.rename_queue(old, new);
     }
 
+    /// Returns the folder in which [`found`](Self::found) and [`join`](Self::join) keep the present files of a member,
+    /// if these may have more than was read.
+    #[must_use]
+    pub fn keeps_files_in(&self) -> Option<PathBuf> {
+        let folder = self.directory.join(FOLDER);
+        let has = |is_it: fn(&str) -> bool| {
+            RealDisk.list(&folder).is_ok_and(|all| all.iter().any(|name| is_it(name)))
+        };
+        let has_more = match self.end {
+            Some(_) => {
+                !self.findings.is_empty()
+                    || has(|name| standing::is_data(name) && !standing::is_live_data(name))
+            }
+            None => has(standing::is_data),
+        };
+        let mut names = (1..).map(|number| folder.join(format!("damaged-{number}")));
+        names.find(|name| !name.exists()).filter(|_| has_more)
+    }
+
     /// Makes the directory the only member of a new cluster, with all its tasks. One that was a member needs a new key.
     ///
     /// # Errors
     /// If it cannot be written. No task is lost then, and it can be tried again.
     pub fn found(mut self, member: &Member) -> io::Result<()> {
-        found(&Host::real(&self.directory), &mut self.image, member)?;
+        let host = Host::real(&self.directory);
+        self.keep_files(&host.folder)?;
+        match (self.end, &mut self.image.machine.meta.last_log_id) {
+            // The new snapshot must be the newest, and no old entry may follow it.
+            (Some(end), Some(last)) => last.index = last.index.max(end),
+            _ => clear(&host)?,
+        }
+        forget_promises(&host)?;
+        found(&host, &mut self.image, member)?;
+        let snapshot = self.image.machine.meta.last_log_id.map_or(0, |id| id.index);
+        remove_data(
+            &host.folder,
+            standing::is_data,
+            Some(&snapshot::path(&host.folder, snapshot)),
+        )?;
         mark(&self.directory)
     }
 
@@ -103,11 +176,48 @@ impl Seed {
             return Err(io::Error::other("it is a member already"));
         }
         let host = Host::real(&self.directory);
+        self.keep_files(&host.folder)?;
+        clear(&host)?;
+        forget_promises(&host)?;
         prepare(&host)?;
-        // An interrupted `found` may have left a snapshot.
-        remove_data(&host.folder, None)?;
         mark(&self.directory)
     }
+
+    /// The files stay where they are, too, until a snapshot has taken their place.
+    fn keep_files(&self, folder: &Path) -> io::Result<()> {
+        let Some(kept) = self.keeps_files_in() else { return Ok(()) };
+        RealDisk.create_dir(&kept)?;
+        let is_wanted =
+            |name: &String| standing::is_data(name) || standing::PROMISES.contains(&&**name);
+        for name in RealDisk.list(folder)?.into_iter().filter(is_wanted) {
+            let (from, to) = (folder.join(&name), kept.join(&name));
+            if fs::hard_link(&from, &to).is_err() {
+                fs::copy(&from, &to)?;
+                fs::File::open(&to)?.sync_all()?;
+            }
+        }
+        RealDisk.sync_dir(&kept)?;
+        RealDisk.sync_dir(folder)
+    }
+}
+
+/// Gives a member that is [unmarked](Standing::Unmarked) its mark again. The mark has no contents, so nothing is lost.
+///
+/// # Errors
+/// If the directory is in use or cannot be written, or if a single queue has used it meanwhile.
+pub fn restore_mark(directory: &Path) -> Result<(), OpenError> {
+    if Standing::of(directory) != Standing::Unmarked {
+        return Ok(());
+    }
+    let _lock = log::lock(&RealDisk, directory)?;
+    if standing::has_single_queue(directory) {
+        return Err(OpenError::Member(io::Error::other(format!(
+            "{} has the files of a member in its folder `{FOLDER}`, and those of a single server beside it (log-*, \
+             snapshot-*); move those away that are not meant",
+            directory.display()
+        ))));
+    }
+    mark(directory).map_err(OpenError::Member)
 }
 
 impl fmt::Debug for Seed {
@@ -116,28 +226,16 @@ impl fmt::Debug for Seed {
     }
 }
 
-/// The state after the whole log of a member.
-fn replay(host: &Host, log: &mut SegmentLog) -> io::Result<Image> {
-    let first = MarksFile::open(host)?.1.purged.next_index();
-    let Image { mut machine, commands, table, .. } = Image::newest(host, first)?;
-    let last = machine
-        .meta
-        .last_log_id
-        .ok_or_else(|| io::Error::other("this member has never received the tasks"))?;
-    let mut applier =
-        Applier { engine: Arc::new(Engine::new(table, commands, u64::MAX)), telemetry: None };
-    let read = log.read(last.index + 2, &mut |_, entry| {
-        machine.apply(parse("an entry of the log", entry)?, &mut applier, host.session)?;
-        Ok(())
-    });
-    read.map_err(store::plain)?;
-    let mut state = applier.engine.state();
-    Ok(Image {
-        machine,
-        commands: state.applied,
-        table: std::mem::take(&mut state.table),
-        ..Image::default()
-    })
+/// Removes what an interrupted attempt or an earlier member has left.
+fn clear(host: &Host) -> io::Result<()> {
+    host.disk.create_dir(&host.folder)?;
+    remove_data(&host.folder, standing::is_data, None)
+}
+
+/// They were made with another key.
+fn forget_promises(host: &Host) -> io::Result<()> {
+    let paths = standing::PROMISES.map(|name| host.folder.join(name));
+    paths.iter().filter(|path| path.exists()).try_for_each(fs::remove_file)
 }
 
 pub(super) fn prepare(host: &Host) -> io::Result<()> {
@@ -174,16 +272,13 @@ fn mark(directory: &Path) -> io::Result<()> {
     file.sync_data()?;
     fs::rename(unfinished, &path)?;
     RealDisk.sync_dir(directory)?;
-    remove_data(directory, Some(&path))
+    remove_data(directory, standing::is_live_data, Some(&path))
 }
 
-fn remove_data(folder: &Path, kept: Option<&Path>) -> io::Result<()> {
-    let is_data = |name: &String| {
-        [("log-", ".tql"), ("spare-", ".tql"), ("snapshot-", ".tqs")]
-            .iter()
-            .any(|(start, end)| name.starts_with(start) && name.ends_with(end))
-    };
-    let paths = RealDisk.list(folder)?.into_iter().filter(is_data).map(|name| folder.join(name));
+fn remove_data(folder: &Path, is_data: fn(&str) -> bool, kept: Option<&Path>) -> io::Result<()> {
+    let is_old =
+        |name: &String| is_data(name) || (name.starts_with("spare-") && name.ends_with(".tql"));
+    let paths = RealDisk.list(folder)?.into_iter().filter(is_old).map(|name| folder.join(name));
     paths.filter(|path| Some(&**path) != kept).try_for_each(fs::remove_file)?;
     RealDisk.sync_dir(folder)
 }

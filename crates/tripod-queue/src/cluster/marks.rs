@@ -56,6 +56,13 @@ impl MarksFile {
         Ok((file, marks))
     }
 
+    /// Reads the last entry that the file knows of, without writing to it; `None` if it is damaged or gone.
+    pub(super) fn peek(host: &Host) -> Option<Option<LogId>> {
+        let file = Self(host.disk.open_to_read(&host.folder.join(NAME)).ok()?.into());
+        let marks: Marks = COPIES.into_iter().find_map(|page| file.read(page))?;
+        Some(marks.purged.max(file.committed()))
+    }
+
     pub(super) fn save(&self, marks: Marks) -> io::Result<()> {
         COPIES
             .into_iter()

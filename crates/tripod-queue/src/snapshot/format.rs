@@ -10,7 +10,7 @@ const MAGIC: &[u8; 8] = b"TRPDSNAP";
 pub(super) const VERSION: u16 = 2;
 
 /// The length of the file header.
-const FILE_HEADER_BYTES: usize = 24;
+pub(super) const FILE_HEADER_BYTES: usize = 24;
 
 /// The maximum length of a file header in any version.
 const FILE_HEADER_BYTES_MAX: usize = 4096;

@@ -137,6 +137,18 @@ impl Table {
         Ok(())
     }
 
+    /// The ID that was given last.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn last_id(&self) -> u64 {
+        self.last_id
+    }
+
+    /// The highest ID of a task that is there; 0 without any.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn highest_id(&self) -> u64 {
+        self.tasks.down_from(self.last_id).next().map_or(0, |(id, _)| id.get())
+    }
+
     /// Adds a task to the indexes for its state.
     fn find_place(&mut self, id: TaskId, task: &Task) {
         if task.has_needs() {

@@ -1,0 +1,145 @@
+//! Tells whose a directory is, even if some of its files are gone. It only looks.
+//!
+//! The mark keeps single queues out of the directory of a member. Without it they would find an empty directory, so the
+//! folder of the member counts as well.
+
+use std::fs;
+use std::io::{self, Read};
+use std::path::Path;
+
+use crate::OpenError;
+use crate::log::{self, LogError};
+
+/// The folder with the files of a member, in its directory.
+pub const FOLDER: &str = "cluster";
+
+/// The file in that folder in which a program may keep the key of the member.
+pub const IDENTITY: &str = "member.json";
+
+const MARKS: &str = "marks";
+
+/// The files with what a member has promised to the others.
+pub(super) const PROMISES: [&str; 2] = [MARKS, "confirmed"];
+
+/// Whose a directory is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Standing {
+    /// It has no tasks, or does not exist.
+    Empty,
+    /// That of a single queue.
+    Single,
+    /// That of a member.
+    Member,
+    /// That of a member whose mark is damaged or gone; [`restore_mark`](super::restore_mark) mends it.
+    Unmarked,
+    /// Too little of a member to start it: it has lost most of its files, or has not finished joining.
+    Remains,
+}
+
+impl Standing {
+    /// Looks at a directory.
+    #[must_use]
+    pub fn of(directory: &Path) -> Self {
+        let (path, mark) = log::member_mark(directory);
+        if start_of(&path).starts_with(&mark) {
+            return Self::Member;
+        }
+        let (folder, is_single) = (directory.join(FOLDER), has_single_queue(directory));
+        let names = names(&folder);
+        let has = |name: &str| names.iter().any(|own| own == name);
+        let has_run = has("log.lock") || names.iter().any(|name| name.starts_with("log-"));
+        // A link that leads nowhere, or a mount point, stands for the folder.
+        let is_hollow = names.is_empty() && (folder.is_dir() || folder.is_symlink());
+        let standing = if has_run && (has(MARKS) || has(IDENTITY)) {
+            Self::Unmarked
+        } else if is_single {
+            return Self::Single;
+        } else if has(MARKS) {
+            Self::Unmarked
+        } else if is_hollow || has_run || has(IDENTITY) || names.iter().any(|name| is_data(name)) {
+            Self::Remains
+        } else {
+            // A log that is damaged beyond recognition is still refused as a log.
+            return if path.exists() { Self::Single } else { Self::Empty };
+        };
+        // The same holds for the mark of a later version.
+        let is_newer = !is_single && matches!(log::check(directory), Err(LogError::Newer { .. }));
+        if is_newer { Self::Single } else { standing }
+    }
+}
+
+/// Returns whether a directory belongs to a member of a cluster.
+#[must_use]
+pub fn is_member(directory: &Path) -> bool {
+    matches!(Standing::of(directory), Standing::Member | Standing::Unmarked)
+}
+
+/// Returns whether a path leads to the folder of a member, into it, or to a copy of it.
+#[must_use]
+pub fn is_in_member(path: &Path) -> bool {
+    let is_folder = |folder: &Path| {
+        let is_of_member = |parent| folder.ends_with(FOLDER) && is_member(parent);
+        let has_pages = |len: u64| len > 0 && len.is_multiple_of(4096);
+        folder.parent().is_some_and(is_of_member)
+            || start_of(&folder.join(IDENTITY)).starts_with(b"{\n  \"own\"")
+            || folder.join(MARKS).metadata().is_ok_and(|own| own.is_file() && has_pages(own.len()))
+    };
+    let Ok(path) = path.canonicalize() else { return false };
+    path.ancestors().take(2).any(is_folder)
+}
+
+/// Refuses a single queue the files of a member that no mark protects.
+pub(crate) fn keep_out(directory: &Path) -> Result<(), OpenError> {
+    let (shown, folder) = (directory.display(), directory.join(FOLDER));
+    let text = match Standing::of(directory) {
+        Standing::Unmarked => format!("{shown} belongs to a member of a cluster"),
+        Standing::Remains => format!(
+            "{shown} has only the remains of a member of a cluster; let a new member join in its place, or delete {} \
+             to begin as an empty single server",
+            folder.display()
+        ),
+        _ if is_in_member(directory) => format!(
+            "{shown} is a part of a member of a cluster; name the directory that has the folder `{FOLDER}`"
+        ),
+        _ => return Ok(()),
+    };
+    Err(OpenError::Member(io::Error::other(text)))
+}
+
+/// Whether the directory itself has a log or a snapshot. The mark is only a header.
+pub(super) fn has_single_queue(directory: &Path) -> bool {
+    let (mark, header) = log::member_mark(directory);
+    let paths = names(directory).into_iter().filter(|name| is_live_data(name));
+    paths.map(|name| directory.join(name)).any(|path| {
+        let start = start_of(&path);
+        path != mark || (start.len() > header.len() && start.starts_with(&header[..8]))
+    })
+}
+
+/// Whether a name is that of a segment or a snapshot, even of one that was set aside.
+pub(super) fn is_data(name: &str) -> bool {
+    [("log-", ".tql"), ("snapshot-", ".tqs")]
+        .iter()
+        .any(|(start, end)| name.starts_with(start) && name.contains(end))
+}
+
+pub(super) fn is_live_data(name: &str) -> bool {
+    is_data(name) && (name.ends_with(".tql") || name.ends_with(".tqs"))
+}
+
+fn names(folder: &Path) -> Vec<String> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    names.filter(|name| name != "lost+found").collect()
+}
+
+/// The first bytes of a file; none if it cannot be read.
+fn start_of(path: &Path) -> Vec<u8> {
+    let mut start = Vec::new();
+    // Opening a pipe would wait.
+    if path.is_file() {
+        let _ = fs::File::open(path).and_then(|file| file.take(64).read_to_end(&mut start));
+    }
+    start
+}
