@@ -20,6 +20,7 @@ mod add;
 mod address;
 mod change;
 mod dashboard;
+mod endpoint;
 mod events;
 mod list;
 mod log;
@@ -70,6 +71,10 @@ pub(crate) enum ClientError {
     NoServer(Address),
     #[error("cannot reach the server at {address}: {problem}")]
     Unreachable { address: Address, problem: String },
+    #[error("no member answers: {}", Vec::from_iter(.0.iter().map(Self::cause)).join("; "))]
+    NoMember(Vec<Self>),
+    #[error("{0}; the change may have been made, so it was not sent to another member")]
+    Doubtful(Box<Self>),
     #[error("unexpected response from the server at {address}: {problem}")]
     Strange { address: Address, problem: String },
     #[error(
@@ -94,11 +99,24 @@ impl ClientError {
             self,
             Self::NoServer(_)
                 | Self::Unreachable { .. }
+                | Self::NoMember(_)
+                | Self::Doubtful(_)
                 | Self::Refused(Problem {
                     kind: ProblemKind::NoMajority | ProblemKind::Unconfirmed,
                     ..
                 })
         )
+    }
+
+    /// The error of one member among others.
+    fn cause(&self) -> String {
+        match self {
+            Self::NoServer(address) => format!("{address}: no server"),
+            Self::Unreachable { address, problem } | Self::Strange { address, problem } => {
+                format!("{address}: {problem}")
+            }
+            other => other.to_string(),
+        }
     }
 
     /// Tells the user, and returns the exit code.

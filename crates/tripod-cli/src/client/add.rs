@@ -16,7 +16,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use tripod_api::limits::BODY_BYTES_MAX;
 use tripod_api::{
     ANY_MEMBER, Access, Added, AddedTasks, COMMAND_QUEUE, Cluster, Command, NewSchedule, NewTask,
-    Priority, ProblemKind, RawValue, ScheduleState, Time, Unique, Word, command_queue_of,
+    Priority, ProblemKind, Queues, RawValue, ScheduleState, Time, Unique, Word, command_queue_of,
 };
 
 use super::address::{Address, ServerArgs};
@@ -178,6 +178,10 @@ fn priorities() -> impl TypedValueParser<Value = Priority> {
 /// Runs `tripod add`.
 pub(super) async fn run(args: &AddArgs) -> Done {
     let server = Server::find(&args.server)?;
+    // The task depends on who takes it, and this finds a member with a majority.
+    if server.has_several() {
+        server.get::<Queues>("/v1/queues").await?;
+    }
     let task = new_task(args, server.address()).map_err(ClientError::Usage)?;
     if let Some(name) = &args.on {
         let Cluster { members, .. } = server.get("/v1/cluster").await?;
@@ -210,22 +214,25 @@ pub(super) async fn run(args: &AddArgs) -> Done {
 
 /// Adds a task. A cluster may leave that unconfirmed, so there the task gets a unique name and is sent again.
 async fn submit(server: &Server, mut task: NewTask) -> Result<AddedTasks, ClientError> {
-    let is_member = async || {
-        server.get::<Access>("/v1/access").await.is_ok_and(|access| access.member.is_some())
-    };
-    if task.unique.is_some() || !is_member().await {
+    let access = async || server.get::<Access>("/v1/access").await.ok()?.member;
+    let Some(member) = (if task.unique.is_some() { None } else { access().await }) else {
         return server.post("/v1/tasks", &task).await;
+    };
+    // A name is unique in its queue, and on the next member this one would stand for another.
+    let mut place = String::new();
+    if task.queue == COMMAND_QUEUE {
+        (task.queue, place) = (command_queue_of(&member), format!("--on {member} "));
     }
     let key = format!("add-{:016x}", RandomState::new().hash_one(()));
     task.unique = Some(Unique { key: key.clone(), window_ms: RESEND_WINDOW_MS });
     match server.post("/v1/tasks", &task).await {
-        Err(ClientError::Unreachable { .. }) => {}
+        Err(ClientError::Unreachable { .. } | ClientError::Doubtful(_)) => {}
         Err(ClientError::Refused(problem)) if problem.kind == ProblemKind::Unconfirmed => {}
         answer => return answer,
     }
     let doubt = |_: &_| {
         say(format_args!(
-            "the task may have been added; within an hour, `--unique {key}` adds it only if not"
+            "the task may have been added; within an hour, `{place}--unique {key}` adds it only if not"
         ))
     };
     server.post("/v1/tasks", &task).await.inspect_err(doubt)

@@ -20,7 +20,7 @@ const HEADING: &str = "Server";
 /// The options that select a server, for all client verbs.
 #[derive(Debug, Args)]
 pub(crate) struct ServerArgs {
-    /// Server to use: http://HOST:PORT, https://HOST or unix:PATH [default: $TRIPOD_URL, or the socket of your own server]
+    /// Server to use: http://HOST:PORT, https://HOST or unix:PATH; comma-separated for members of a cluster [default: $TRIPOD_URL, or the socket of your own server]
     #[arg(long, value_name = "URL", help_heading = HEADING)]
     server: Option<String>,
 
@@ -63,13 +63,13 @@ pub(crate) enum Address {
 }
 
 impl ServerArgs {
-    /// Finds the address.
-    pub(super) fn address(&self) -> Result<Address, AddressError> {
+    /// Finds the address, or those of several members; at least one.
+    pub(super) fn addresses(&self) -> Result<Vec<Address>, AddressError> {
         let from_environment =
             || variable("TRIPOD_URL").map(|url| url.to_string_lossy().into_owned());
         match self.server.clone().or_else(from_environment) {
-            Some(text) => parse(&text).ok_or(AddressError::Unreadable { text }),
-            None => Ok(Address::Socket(socket::default_path())),
+            Some(text) => parse_list(&text),
+            None => Ok(vec![Address::Socket(socket::default_path())]),
         }
     }
 
@@ -97,6 +97,29 @@ fn variable(name: &str) -> Option<OsString> {
     env::var_os(name).filter(|value| !value.is_empty())
 }
 
+/// A path may have commas too, so only those before a scheme part two addresses.
+fn parse_list(text: &str) -> Result<Vec<Address>, AddressError> {
+    if let Some(Address::Socket(path)) = parse(text)
+        && path.exists()
+    {
+        return Ok(vec![Address::Socket(path)]);
+    }
+    let begins_address = |rest: &str| {
+        let rest = rest.trim_start().to_ascii_lowercase();
+        ["http://", "https://", "unix:"].iter().any(|scheme| rest.starts_with(scheme))
+    };
+    let commas = text.match_indices(',').map(|(at, _)| at);
+    let mut starts = vec![0];
+    starts.extend(commas.filter(|at| begins_address(&text[at + 1..])));
+    let parts = starts.iter().enumerate().map(|(place, start)| {
+        let part = &text[*start..starts.get(place + 1).copied().unwrap_or(text.len())];
+        let is_padding = |own: char| own == ',' || own == '\u{feff}' || own.is_whitespace();
+        if starts.len() > 1 { part.trim_matches(is_padding) } else { part }
+    });
+    let unreadable = |part: &str| AddressError::Unreadable { text: part.to_owned() };
+    parts.map(|part| parse(part).ok_or_else(|| unreadable(part))).collect()
+}
+
 fn parse(text: &str) -> Option<Address> {
     if let Some(path) = text.strip_prefix("unix:") {
         // `unix:///run/...` is valid as well.
@@ -112,7 +135,9 @@ fn parse(text: &str) -> Option<Address> {
     let host = uri.host()?.trim_matches(['[', ']']).to_owned();
     let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
     let prefix = uri.path().trim_end_matches('/').to_owned();
-    (!host.is_empty() && uri.query().is_none()).then_some(Address::Network {
+    // Each address of a list needs its scheme.
+    let is_one = !uri.authority()?.as_str().contains(',');
+    (!host.is_empty() && is_one && uri.query().is_none()).then_some(Address::Network {
         is_tls,
         host,
         port,
@@ -171,6 +196,21 @@ mod tests {
             ("unix:///run/x.sock", "/run/x.sock"),
         ] {
             assert_eq!(parse(text).map(|address| address.to_string()).as_deref(), Some(shown));
+        }
+    }
+
+    #[test]
+    fn only_a_comma_before_a_scheme_parts_a_list() {
+        let shown =
+            |text| parse_list(text).map(|all| Vec::from_iter(all.iter().map(Address::to_string)));
+        assert_eq!(shown("unix:/run/a,b, c.sock").unwrap(), ["/run/a,b, c.sock"]);
+        assert_eq!(shown("http://a/x,y").unwrap(), ["http://a:80/x,y"]);
+        assert_eq!(
+            shown("http://a:1, HTTPS://b,unix:/c,d,,http://e,\r\n").unwrap(),
+            ["http://a:1", "https://b:443", "/c,d", "http://e:80"]
+        );
+        for text in ["http://a,b", "http://a:1,b:2", "http://a,http://"] {
+            assert!(shown(text).is_err(), "{text}");
         }
     }
 

@@ -1,73 +1,96 @@
-//! Sends requests to the server: over its socket, TCP, or TLS, with a new connection for each.
+//! The requests of the verbs, to one server or to any of several members.
+//!
+//! A member is given up if it refuses the connection, reaches no majority, or stops answering. A change then goes to the
+//! next one only if it is certain to have had no effect, so none is made twice.
 
-use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use std::{env, io};
 
 use axum::body::{Body, Bytes};
-use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use axum::http::{Method, Request, Response, StatusCode};
-use futures_util::{Stream, StreamExt, TryStreamExt};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore};
+use axum::http::{Method, Response};
+use futures_util::{Stream, StreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tripod_api::{Problem, ProblemKind, Search, Task, TaskPage};
+use tripod_api::{ProblemKind, Search, Task, TaskPage};
 
 use super::ClientError;
 use super::address::{Address, ServerArgs};
-use crate::pem::{self, PemError};
-use crate::socket;
+use super::endpoint::{Endpoint, tls_config};
 
-/// How long connecting may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a member that keeps a request waiting is asked whether it is alive.
+const PROBE_EVERY: Duration = Duration::from_secs(1);
 
-/// The certificates that the system trusts: Debian and Alpine, Fedora, SUSE.
-const TRUSTED: [&str; 3] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-];
-
-/// A server to send requests to.
+/// A server to send requests to, or the members of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
-    address: Address,
-    token: Option<String>,
-    /// For an address with `https`.
-    tls: Option<Arc<ClientConfig>>,
-    reads_stale: bool,
+    /// At least one.
+    endpoints: Arc<[Endpoint]>,
+    /// The one to ask first.
+    current: Arc<AtomicUsize>,
+}
+
+/// Why a member has not answered a request.
+enum Miss {
+    /// The request has had no effect.
+    Clean(ClientError),
+    /// It may have had one.
+    Doubtful(ClientError),
+    /// Any other member would say the same.
+    Final(ClientError),
+}
+
+impl Miss {
+    fn of(error: ClientError) -> Self {
+        match &error {
+            ClientError::NoServer(_) => Self::Clean(error),
+            ClientError::Unreachable { .. } | ClientError::Strange { .. } => Self::Doubtful(error),
+            ClientError::Refused(problem) => match problem.kind {
+                ProblemKind::NoMajority | ProblemKind::DiskFull => Self::Clean(error),
+                ProblemKind::Unconfirmed | ProblemKind::Unavailable => Self::Doubtful(error),
+                _ => Self::Final(error),
+            },
+            _ => Self::Final(error),
+        }
+    }
 }
 
 impl Server {
-    /// Finds the address and the token. The first request shows whether the server is running.
+    /// Finds the addresses and the token. The first request shows whether a server is running.
     pub(crate) fn find(args: &ServerArgs) -> Result<Self, ClientError> {
-        let (address, token) = (args.address()?, args.token()?);
-        let tls = match &address {
-            Address::Network { is_tls: true, .. } => Some(Arc::new(tls_config(&address)?)),
-            _ => None,
-        };
-        Ok(Self { address, token, tls, reads_stale: args.stale })
+        let (addresses, token) = (args.addresses()?, args.token()?);
+        let is_tls = |address: &Address| matches!(address, Address::Network { is_tls: true, .. });
+        let tls =
+            addresses.iter().find(|own| is_tls(own)).map(tls_config).transpose()?.map(Arc::new);
+        let endpoints = addresses.into_iter().map(|address| Endpoint {
+            tls: tls.clone().filter(|_| is_tls(&address)),
+            address,
+            token: token.clone(),
+            reads_stale: args.stale,
+        });
+        Ok(Self { endpoints: endpoints.collect(), current: Arc::default() })
     }
 
-    pub(super) const fn at(socket: PathBuf) -> Self {
-        Self { address: Address::Socket(socket), token: None, tls: None, reads_stale: false }
+    pub(super) fn at(socket: PathBuf) -> Self {
+        let address = Address::Socket(socket);
+        let endpoint = Endpoint { address, token: None, tls: None, reads_stale: false };
+        Self { endpoints: Arc::new([endpoint]), current: Arc::default() }
     }
 
-    pub(super) const fn address(&self) -> &Address {
-        &self.address
+    /// The address that has answered last, or the one to try next.
+    pub(super) fn address(&self) -> &Address {
+        &self.endpoints[self.current.load(Ordering::Relaxed)].address
+    }
+
+    /// Whether there is another member to try.
+    pub(super) fn has_several(&self) -> bool {
+        self.endpoints.len() > 1
     }
 
     /// Sends a GET request; `path` includes the query.
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        self.read(self.ask(Method::GET, path, Body::empty()).await?).await
+        self.exchange(Method::GET, path, Bytes::new()).await
     }
 
     /// Sends a POST request, and returns the response.
@@ -76,7 +99,7 @@ impl Server {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
-        self.read(self.ask(Method::POST, path, json(body)?).await?).await
+        self.exchange(Method::POST, path, json(body)?).await
     }
 
     /// As [`get`](Self::get); `None` if the server is too old to have the route.
@@ -96,17 +119,17 @@ impl Server {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
-        self.read(self.ask(Method::PUT, path, json(body)?).await?).await
+        self.exchange(Method::PUT, path, json(body)?).await
     }
 
     /// Sends a POST request that has no body, and whose response has none.
     pub(super) async fn trigger(&self, path: &str) -> Result<(), ClientError> {
-        self.ask(Method::POST, path, Body::empty()).await.map(drop)
+        self.begin(Method::POST, path).await.map(drop)
     }
 
     /// Sends a DELETE request.
     pub(super) async fn delete(&self, path: &str) -> Result<(), ClientError> {
-        self.ask(Method::DELETE, path, Body::empty()).await.map(drop)
+        self.begin(Method::DELETE, path).await.map(drop)
     }
 
     /// Sends a GET request, and returns the response as a stream.
@@ -115,12 +138,22 @@ impl Server {
         path: &str,
     ) -> Result<impl Stream<Item = Result<Bytes, ClientError>> + Unpin + Send + use<>, ClientError>
     {
-        let answer = self.ask(Method::GET, path, Body::empty()).await?;
-        let server = self.clone();
-        Ok(answer
-            .into_body()
-            .into_data_stream()
-            .map_err(move |error| server.connection_lost(&error)))
+        let (place, answer) = self.begin(Method::GET, path).await?;
+        let open = Some((self.clone(), answer.into_body().into_data_stream()));
+        Ok(Box::pin(stream::unfold(open, move |open| async move {
+            let (server, mut parts) = open?;
+            let endpoint = &server.endpoints[place];
+            let part = tokio::select! {
+                biased;
+                part = parts.next() => part?.map_err(|error| endpoint.connection_lost(&error)),
+                error = server.silence(endpoint) => Err(error),
+            };
+            if part.is_err() {
+                server.give_up(place);
+                return Some((part, None));
+            }
+            Some((part, Some((server, parts))))
+        })))
     }
 
     /// Returns all details of a task.
@@ -133,118 +166,96 @@ impl Server {
         self.get(&format!("/v1/tasks?{}", search.to_query())).await
     }
 
-    /// Sends a request; a problem in the response is an error.
-    async fn ask(
+    async fn exchange<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
-        body: Body,
-    ) -> Result<Response<Body>, ClientError> {
-        let stale = match (self.reads_stale && method == Method::GET, path.contains('?')) {
-            (false, _) => "",
-            (true, false) => "?stale=true",
-            (true, true) => "&stale=true",
+        body: Bytes,
+    ) -> Result<T, ClientError> {
+        let ask = |place: usize| {
+            let (endpoint, method, body) = (&self.endpoints[place], method.clone(), body.clone());
+            async move { endpoint.read(endpoint.ask(method, path, body).await?).await }
         };
-        let request = Request::builder()
-            .method(method)
-            .uri(format!("{}{path}{stale}", self.address.prefix()))
-            .header(HOST, self.address.authority())
-            .header(CONTENT_TYPE, "application/json");
-        let request = match &self.token {
-            Some(token) => request.header(AUTHORIZATION, format!("Bearer {token}")),
-            None => request,
+        self.in_turn(method != Method::GET, ask).await
+    }
+
+    /// Sends a request without a body, and returns the head of the response with the place of its sender.
+    async fn begin(
+        &self,
+        method: Method,
+        path: &str,
+    ) -> Result<(usize, Response<Body>), ClientError> {
+        let ask = |place: usize| {
+            let answer = self.endpoints[place].ask(method.clone(), path, Bytes::new());
+            async move { Ok((place, answer.await?)) }
         };
-        let request = request.body(body).map_err(|error| ClientError::Usage(error.to_string()))?;
-        let answer = self.send(request).await?;
-        match answer.status() {
-            status if status.is_success() => Ok(answer),
-            status => Err(self.refusal(status, answer.into_body()).await),
+        self.in_turn(method != Method::GET, ask).await
+    }
+
+    /// Asks one member after the other, each at most once.
+    async fn in_turn<T, F: Future<Output = Result<T, ClientError>>>(
+        &self,
+        is_change: bool,
+        ask: impl Fn(usize) -> F,
+    ) -> Result<T, ClientError> {
+        if !self.has_several() {
+            return ask(0).await;
         }
-    }
-
-    async fn send(&self, request: Request<Body>) -> Result<Response<Body>, ClientError> {
-        let connect = tokio::time::timeout(CONNECT_TIMEOUT, self.connect());
-        let connected = connect.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        let stream = connected.map_err(|error| self.unreachable_server(&error))?;
-        let (mut requests, connection) = http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| self.connection_lost(&error))?;
-        // This task ends after the response.
-        tokio::spawn(connection);
-        let answer =
-            requests.send_request(request).await.map_err(|error| self.connection_lost(&error))?;
-        Ok(answer.map(Body::new))
-    }
-
-    async fn connect(&self) -> io::Result<Box<dyn Duplex>> {
-        let (host, port) = match &self.address {
-            Address::Socket(path) => return Ok(Box::new(socket::connect(path).await?)),
-            Address::Network { host, port, .. } => (host, *port),
-        };
-        let stream = TcpStream::connect((host.as_str(), port)).await?;
-        stream.set_nodelay(true)?;
-        let Some(config) = &self.tls else { return Ok(Box::new(stream)) };
-        let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
-        Ok(Box::new(TlsConnector::from(Arc::clone(config)).connect(name, stream).await?))
-    }
-
-    async fn read<T: DeserializeOwned>(&self, answer: Response<Body>) -> Result<T, ClientError> {
-        let body = self.collect(answer.into_body()).await?;
-        serde_json::from_slice(&body).map_err(|error| self.unexpected(error.to_string()))
-    }
-
-    async fn collect(&self, body: Body) -> Result<Vec<u8>, ClientError> {
-        let mut parts = body.into_data_stream();
-        let mut all = Vec::new();
-        while let Some(part) = parts.next().await {
-            all.extend_from_slice(&part.map_err(|error| self.connection_lost(&error))?);
-        }
-        Ok(all)
-    }
-
-    async fn refusal(&self, status: StatusCode, body: Body) -> ClientError {
-        let body = self.collect(body).await.unwrap_or_default();
-        match serde_json::from_slice::<Problem>(&body) {
-            Ok(problem) if problem.kind == ProblemKind::Unauthorized && self.token.is_none() => {
-                ClientError::NoToken
+        let (first, mut errors) = (self.current.load(Ordering::Relaxed), Vec::new());
+        for place in (first..self.endpoints.len()).chain(0..first) {
+            self.current.store(place, Ordering::Relaxed);
+            match self.attempt(&self.endpoints[place], is_change, ask(place)).await {
+                Ok(answer) => return Ok(answer),
+                Err(Miss::Final(error)) => return Err(error),
+                Err(Miss::Doubtful(error)) if is_change => {
+                    self.give_up(place);
+                    return Err(ClientError::Doubtful(Box::new(error)));
+                }
+                Err(Miss::Clean(error) | Miss::Doubtful(error)) => errors.push(error),
             }
-            Ok(problem) => ClientError::Refused(problem),
-            // The response may come from a proxy.
-            Err(_) => self.unexpected(status.to_string()),
+        }
+        // A member that has answered knows more, such as who is missing.
+        match errors.iter().position(|error| matches!(error, ClientError::Refused(_))) {
+            Some(place) => Err(errors.swap_remove(place)),
+            None => Err(ClientError::NoMember(errors)),
         }
     }
 
-    fn unreachable_server(&self, error: &io::Error) -> ClientError {
-        let address = self.address.clone();
-        match error.kind() {
-            io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
-                ClientError::NoServer(address)
+    async fn attempt<T>(
+        &self,
+        endpoint: &Endpoint,
+        is_change: bool,
+        answer: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, Miss> {
+        // A member that hangs would take the request, and carry it out when it wakes.
+        if is_change {
+            endpoint.probe().await.map_err(Miss::Clean)?;
+        }
+        tokio::select! {
+            biased;
+            answer = answer => answer.map_err(Miss::of),
+            error = self.silence(endpoint) => Err(Miss::Doubtful(error)),
+        }
+    }
+
+    /// Completes when a member shows no more sign of life, if there is another.
+    async fn silence(&self, endpoint: &Endpoint) -> ClientError {
+        while self.has_several() {
+            tokio::time::sleep(PROBE_EVERY).await;
+            if let Err(error) = endpoint.probe().await {
+                return error;
             }
-            // rustls reports certificate errors with this kind.
-            io::ErrorKind::InvalidData => {
-                let problem = format!("{error}; set SSL_CERT_FILE to the certificates to trust");
-                ClientError::Unreachable { address, problem }
-            }
-            _ => ClientError::Unreachable { address, problem: error.to_string() },
         }
+        std::future::pending().await
     }
 
-    /// An error of an established connection.
-    fn connection_lost(&self, error: &dyn std::error::Error) -> ClientError {
-        let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-        ClientError::Unreachable {
-            address: self.address.clone(),
-            problem: format!("{error}{cause}"),
-        }
-    }
-
-    fn unexpected(&self, problem: String) -> ClientError {
-        ClientError::Strange { address: self.address.clone(), problem }
+    fn give_up(&self, place: usize) {
+        self.current.store((place + 1) % self.endpoints.len(), Ordering::Relaxed);
     }
 }
 
-fn json(body: &impl Serialize) -> Result<Body, ClientError> {
-    serde_json::to_vec(body).map(Body::from).map_err(|error| ClientError::Usage(error.to_string()))
+fn json(body: &impl Serialize) -> Result<Bytes, ClientError> {
+    serde_json::to_vec(body).map(Bytes::from).map_err(|error| ClientError::Usage(error.to_string()))
 }
 
 /// Escapes a name as a path segment (RFC 3986, 2.1).
@@ -258,42 +269,6 @@ pub(super) fn segment(name: &str) -> String {
         }
     }
     segment
-}
-
-trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
-
-/// Trusts the certificates of the system, or those in `SSL_CERT_FILE`.
-fn tls_config(address: &Address) -> Result<ClientConfig, ClientError> {
-    let asked = env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()).map(PathBuf::from);
-    let usual = || TRUSTED.map(PathBuf::from).into_iter().find(|path| path.exists());
-    let path = asked.or_else(usual).ok_or_else(|| {
-        ClientError::Usage(
-            "this system has no trusted certificates; install ca-certificates, or set \
-             SSL_CERT_FILE"
-                .to_owned(),
-        )
-    })?;
-    let trusted = File::open(&path).map_err(PemError::from).and_then(pem::certificates);
-    let trusted = trusted.map_err(|error| match error {
-        // Without certificates, no server can be trusted.
-        PemError::NoCertificate => {
-            let problem = format!("{}: {error}; set SSL_CERT_FILE to another file", path.display());
-            ClientError::Unreachable { address: address.clone(), problem }
-        }
-        error => {
-            ClientError::Usage(format!("cannot read certificates from {}: {error}", path.display()))
-        }
-    })?;
-    let mut roots = RootCertStore::empty();
-    // Some certificates of the system may be too old to parse; skip them.
-    roots.add_parsable_certificates(trusted);
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(|error| ClientError::Usage(error.to_string()))?;
-    Ok(config.with_root_certificates(roots).with_no_client_auth())
 }
 
 #[cfg(test)]

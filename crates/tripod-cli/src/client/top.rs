@@ -7,8 +7,9 @@
 use std::io::{self, IsTerminal};
 use std::pin::pin;
 
+use axum::body::Bytes;
 use clap::Args;
-use futures_util::StreamExt;
+use futures_util::{Stream, StreamExt};
 use ratatui::Terminal;
 use ratatui::backend::TermionBackend;
 use ratatui::termion::event::Key;
@@ -77,8 +78,25 @@ pub(super) async fn run(args: &TopArgs) -> Done {
     show(server, first).await
 }
 
+/// With several members, it goes on with the next when a stream ends.
 async fn print_events(server: &Server) -> Done {
-    let (mut parts, mut decoder) = (server.stream("/v1/events").await?, Decoder::default());
+    let mut parts = server.stream("/v1/events").await?;
+    loop {
+        match print_stream(parts).await {
+            Err(error) if !error.is_outage() => return Err(error),
+            ended if !server.has_several() => return ended.map(|()| true),
+            _ => {}
+        }
+        parts = super::wait::patiently(|| server.stream("/v1/events")).await?;
+        // Nobody knows how many.
+        print_json(&tripod_api::Missed { missed: 0 })?;
+    }
+}
+
+async fn print_stream(
+    mut parts: impl Stream<Item = Result<Bytes, ClientError>> + Unpin,
+) -> Result<(), ClientError> {
+    let mut decoder = Decoder::default();
     while let Some(part) = parts.next().await {
         for event in decoder.push(&part?) {
             match event {
@@ -87,7 +105,7 @@ async fn print_events(server: &Server) -> Done {
             }
         }
     }
-    Ok(true)
+    Ok(())
 }
 
 /// Shows the server until the user quits.

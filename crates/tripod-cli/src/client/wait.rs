@@ -60,18 +60,31 @@ pub(super) async fn wait(server: &Server, ids: &[u64], is_json: bool) -> Done {
 
 /// Waits for a task, even across a server restart.
 async fn until_ended(server: &Server, id: u64) -> Result<Task, ClientError> {
+    // A member that is cut off from the others says so only to a new request.
+    let timeout_ms = if server.has_several() { 5_000 } else { 60_000 };
+    let path = format!("/v1/tasks/{id}/wait?timeout_ms={timeout_ms}");
+    loop {
+        let task = patiently(|| server.get::<Task>(&path)).await?;
+        if task.state.is_final() {
+            return Ok(task);
+        }
+    }
+}
+
+/// Repeats a request while the server is away.
+pub(super) async fn patiently<T, F: Future<Output = Result<T, ClientError>>>(
+    ask: impl Fn() -> F,
+) -> Result<T, ClientError> {
     let mut away_since = None;
     loop {
-        match server.get::<Task>(&format!("/v1/tasks/{id}/wait?timeout_ms=60000")).await {
-            Ok(task) if task.state.is_final() => return Ok(task),
-            Ok(_) => away_since = None,
+        match ask().await {
             Err(error) if error.is_outage() => {
                 if away_since.get_or_insert_with(Instant::now).elapsed() > OUTAGE_MAX {
                     return Err(error);
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            Err(error) => return Err(error),
+            answer => return answer,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Tests a cluster of real processes, as people use it.
 
 mod directory;
+mod failover;
 mod faults;
 mod lab;
 
