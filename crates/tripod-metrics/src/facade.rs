@@ -194,14 +194,17 @@ impl FacadeRecorderBuilder {
             )
             .labels(["reason"])
             .register()?;
-        Ok(FacadeRecorder {
+        let recorder = FacadeRecorder {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             collector,
             options,
             refused,
             registry: Mutex::default(),
             raising: Arc::default(),
-        })
+        };
+        // A counter that first appears with a count shows no increase.
+        Refusal::ALL.into_iter().for_each(|refusal| recorder.count(refusal, 0));
+        Ok(recorder)
     }
 }
 
@@ -274,7 +277,7 @@ impl FacadeRecorder {
         match found {
             Ok((held, cell)) => Handle::new(held, cell, &self.raising),
             Err(refusal) => {
-                self.count(refusal);
+                self.count(refusal, 1);
                 Handle::Refused(kind)
             }
         }
@@ -282,11 +285,11 @@ impl FacadeRecorder {
 
     fn describe(&self, kind: Kind, name: KeyName, unit: Option<Unit>, text: &str) {
         let described = lock(&self.registry).describe(kind, name, unit, text);
-        described.unwrap_or_else(|refusal| self.count(refusal));
+        described.unwrap_or_else(|refusal| self.count(refusal, 1));
     }
 
-    fn count(&self, refusal: Refusal) {
-        let counted = self.refused.inc(&[refusal.as_str()]);
+    fn count(&self, refusal: Refusal, times: u64) {
+        let counted = self.refused.add(&[refusal.as_str()], times);
         debug_assert!(counted.is_ok(), "{counted:?}");
     }
 }

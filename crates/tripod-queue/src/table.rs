@@ -53,7 +53,7 @@ use tasks::Tasks;
 pub const DEFAULT_QUEUE: &str = "default";
 
 /// The maximum number of queues.
-const QUEUES_MAX: usize = 10_000;
+pub(crate) const QUEUES_MAX: usize = 10_000;
 
 /// The maximum number of tasks that one tick ends or removes, to limit its duration.
 const TICK_TASKS_MAX: usize = 1_000;
@@ -82,6 +82,9 @@ pub struct Table {
     /// Blocked tasks to cancel, each with the dependency that will never succeed. Empty between
     /// commands.
     doomed: VecDeque<(TaskId, TaskId)>,
+    /// The tasks that the last command has both ended and removed, each with its queue and whether
+    /// an attempt has ended with it. For the metrics; not part of the state.
+    unkept: BTreeMap<TaskId, (u32, bool)>,
     /// Interned kinds of tasks, so that each text is in memory once. Not part of the state.
     kinds: BTreeSet<Arc<str>>,
     kinds_max: usize,
@@ -114,6 +117,7 @@ impl Table {
             schedules: BTreeMap::new(),
             paused_schedules: BTreeSet::new(),
             doomed: VecDeque::new(),
+            unkept: BTreeMap::new(),
             kinds: BTreeSet::new(),
             kinds_max: 1024,
             no_text: "".into(),
@@ -127,6 +131,7 @@ impl Table {
     /// than the previous one counts as simultaneous.
     pub fn apply(&mut self, index: u64, command: Command) -> Vec<Effect> {
         self.now = self.now.max(command.now);
+        self.unkept.clear();
         self.needs = if command.action.level() == 1 { Needs::Ignored } else { Needs::Kept };
         let effects = self.carry_out(index, command.action);
         self.tasks.weigh(&self.need_index);

@@ -14,7 +14,7 @@ use tripod_metrics::{
 use crate::command::Action;
 use crate::effect::Effect;
 use crate::engine::Engine;
-use crate::table::{QueueInfo, Table};
+use crate::table::{QUEUES_MAX, QueueInfo, Table};
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
@@ -54,13 +54,16 @@ impl Telemetry {
         metrics: &MetricsCollector,
         engine: &Arc<Engine>,
     ) -> Result<Self, TelemetryError> {
-        let count = |name: &str, help: &str| metrics.counter(name, help).labels(["queue"]);
+        let count = |name: &str, help: &str| {
+            metrics.counter(name, help).labels(["queue"]).max_series(QUEUES_MAX)
+        };
         let sync_seconds = "Time that the disk took to make what was written durable.";
         let mut telemetry = Self {
             added: count("tripod_queue_tasks_added_total", "Tasks added.").register()?,
             finished: metrics
                 .counter("tripod_queue_tasks_finished_total", "Tasks ended, by how.")
                 .labels(["queue", "outcome"])
+                .max_series(outcomes().count() * QUEUES_MAX)
                 .register()?,
             failed: count("tripod_queue_attempts_failed_total", "Attempts that failed.")
                 .register()?,
@@ -126,6 +129,10 @@ impl Telemetry {
         if !self.shown.insert(Arc::clone(name)) {
             return Ok(());
         }
+        // A counter that first appears with a count shows no increase.
+        self.added.add(&[name], 0)?;
+        self.failed.add(&[name], 0)?;
+        outcomes().try_for_each(|state| self.finished.add(&[name, state.as_str()], 0))?;
         for state in TaskState::ALL {
             let read = self.reading(name, move |queue, _| queue.count(state).into());
             self.tasks.observe(&[name, state.as_str()], read)?;
@@ -171,14 +178,19 @@ impl Telemetry {
 
     /// Counts the end of an attempt or task, unless the call was repeated.
     fn count_end(&self, table: &Table, id: TaskId, state: TaskState) {
-        let Some((queue, has_failed)) = table.ended_now(id) else { return };
-        if has_failed && matches!(state, TaskState::Queued | TaskState::Dead) {
+        let Some((queue, is_attempt)) = table.ended_now(id) else { return };
+        if is_attempt && matches!(state, TaskState::Queued | TaskState::Dead) {
             note(self.failed.inc(&[queue]));
         }
         if state.is_final() {
             note(self.finished.inc(&[queue, state.as_str()]));
         }
     }
+}
+
+/// The states in which tasks end.
+fn outcomes() -> impl Iterator<Item = TaskState> {
+    TaskState::ALL.into_iter().filter(|state| state.is_final())
 }
 
 /// Only wrong labels cause errors here, which any test would find.

@@ -222,15 +222,19 @@ impl Outcome {
         matches!(self, Self::OutOfMemory | Self::Starved(_))
     }
 
-    /// The name in records, logs and metrics.
+    /// All names in records, logs and metrics.
+    pub(crate) const NAMES: [&'static str; 6] =
+        ["succeeded", "failed", "timed_out", "out_of_memory", "killed", "error"];
+
     pub(crate) fn name(&self) -> &'static str {
+        let [succeeded, failed, timed_out, out_of_memory, killed, error] = Self::NAMES;
         match self {
-            Self::Exited(ExitStatus::Code(0)) => "succeeded",
-            Self::Exited(_) => "failed",
-            Self::TimedOut => "timed_out",
-            Self::OutOfMemory => "out_of_memory",
-            Self::Killed => "killed",
-            Self::Starved(_) | Self::Error(_) => "error",
+            Self::Exited(ExitStatus::Code(0)) => succeeded,
+            Self::Exited(_) => failed,
+            Self::TimedOut => timed_out,
+            Self::OutOfMemory => out_of_memory,
+            Self::Killed => killed,
+            Self::Starved(_) | Self::Error(_) => error,
         }
     }
 

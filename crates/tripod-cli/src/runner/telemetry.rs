@@ -67,6 +67,10 @@ impl Telemetry {
             .labels(["outcome"])
             .register()
             .map_err(|error| text(&error))?;
+        // A counter that first appears with a count shows no increase.
+        for outcome in Outcome::NAMES {
+            attempts.add(&[outcome], 0).map_err(|error| text(&error))?;
+        }
         let histogram = |name: &str, help: &str, bounds: &[f64]| {
             let family = metrics.histogram(full(name), help).buckets(bounds).register();
             family.map(|family| family.plain()).map_err(|error| text(&error))
@@ -155,6 +159,7 @@ mod tests {
             "tripod_map_memory_reserved_byte_seconds_total 2400\n",
             "tripod_map_memory_peak_byte_seconds_total 600\n",
             "tripod_map_attempts_total{outcome=\"out_of_memory\"} 1\n",
+            "tripod_map_attempts_total{outcome=\"timed_out\"} 0\n",
         ] {
             assert!(page.contains(line), "{line}{page}");
         }

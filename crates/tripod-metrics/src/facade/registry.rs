@@ -38,6 +38,9 @@ pub(super) enum Refusal {
 }
 
 impl Refusal {
+    pub(super) const ALL: [Self; 5] =
+        [Self::Name, Self::Kind, Self::Taken, Self::Labels, Self::Description];
+
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Name => "name",

@@ -62,7 +62,8 @@ fn every_macro_lands_in_the_collector() {
     assert_eq!(lines(&page, "rpc_seconds_count"), ["rpc_seconds_count 3"]);
     assert_eq!(lines(&page, "rpc_seconds_sum"), ["rpc_seconds_sum 6.75"]);
     assert!(collector.encode_openmetrics().contains("# UNIT rpc_seconds seconds\n"));
-    assert!(lines(&page, REFUSED).is_empty(), "{page}");
+    let refused = lines(&page, REFUSED);
+    assert!(refused.len() == 5 && refused.iter().all(|line| line.ends_with(" 0")), "{page}");
 }
 
 #[test]

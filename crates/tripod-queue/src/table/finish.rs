@@ -122,6 +122,7 @@ impl Table {
         let Some(task) = self.tasks.get_mut(id) else { return };
         let until = task.unique_until();
         if until <= now {
+            self.unkept.extend(task.ended_at(now).map(|ended| (id, ended)));
             self.forget_alone(id, effects);
             return;
         }

@@ -259,11 +259,13 @@ impl Table {
         !self.leases.is_empty()
     }
 
-    /// The queue of a task whose last attempt ended at the current time, and whether it failed.
+    /// The queue of a task that has ended now, or whose attempt has, and whether that was an attempt.
     pub(crate) fn ended_now(&self, id: TaskId) -> Option<(&Arc<str>, bool)> {
-        let task = self.tasks.get(id)?;
-        let end = task.end.as_ref().filter(|end| end.at == self.now)?;
-        Some((&self.queues[task.queue as usize].name, !end.error.is_empty()))
+        let (queue, is_attempt) = match self.tasks.get(id) {
+            Some(task) => task.ended_at(self.now)?,
+            None => *self.unkept.get(&id)?,
+        };
+        Some((&self.queues[queue as usize].name, is_attempt))
     }
 
     /// When the next schedule adds a task.

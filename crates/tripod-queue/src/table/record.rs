@@ -137,6 +137,12 @@ impl Task {
         self.is_stub() && self.state != TaskState::Succeeded
     }
 
+    /// Its queue if it or an attempt has ended at this time, and whether that was an attempt.
+    pub(super) fn ended_at(&self, at: Timestamp) -> Option<(u32, bool)> {
+        let end = self.end.as_ref().filter(|end| end.at == at)?;
+        Some((self.queue, end.token > 0))
+    }
+
     /// Whether `token` belongs to its lease.
     pub(super) fn is_held_by(&self, token: u64) -> bool {
         self.lease.as_ref().is_some_and(|lease| lease.token == token)

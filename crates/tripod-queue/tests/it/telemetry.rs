@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use tripod_metrics::MetricsCollector;
-use tripod_queue::{AfterFailure, DurableQueue, LeaseRequest, NewTask, OpenError, QueueSettings};
+use tripod_queue::{
+    AfterFailure, DurableQueue, LeaseRequest, NewTask, OpenError, QueueSettings, Retention,
+};
 
 #[track_caller]
 fn assert_shown(metrics: &MetricsCollector, lines: &[&str]) {
@@ -27,7 +29,7 @@ async fn the_page_shows_what_is_there_and_what_was() {
     let leases = queue.lease(&request).await.unwrap();
     let later = AfterFailure::After { delay_ms: 3_600_000 };
     queue.fail(leases[0].claim, "no such user", later).await.unwrap();
-    queue.fail(leases[1].claim, "busy", later).await.unwrap();
+    queue.fail(leases[1].claim, "", later).await.unwrap();
     queue.complete(leases[2].claim, "").await.unwrap();
     queue.configure("other", QueueSettings::default()).await.unwrap();
     assert_shown(
@@ -37,6 +39,10 @@ async fn the_page_shows_what_is_there_and_what_was() {
             r#"tripod_queue_tasks{queue="mail",state="dead"} 1"#,
             r#"tripod_queue_tasks{queue="other",state="queued"} 0"#,
             r#"tripod_queue_oldest_ready_seconds{queue="other"} 0"#,
+            r#"tripod_queue_tasks_added_total{queue="other"} 0"#,
+            r#"tripod_queue_attempts_failed_total{queue="other"} 0"#,
+            r#"tripod_queue_tasks_finished_total{queue="other",outcome="dead"} 0"#,
+            r#"tripod_queue_tasks_finished_total{queue="default",outcome="cancelled"} 0"#,
             r#"tripod_queue_tasks_added_total{queue="mail"} 4"#,
             r#"tripod_queue_attempts_failed_total{queue="mail"} 2"#,
             r#"tripod_queue_tasks_finished_total{queue="mail",outcome="succeeded"} 1"#,
@@ -46,6 +52,26 @@ async fn the_page_shows_what_is_there_and_what_was() {
     let page = metrics.encode_text();
     assert!(!page.contains("tripod_queue_sync_seconds_count 0\n"));
     assert!(page.contains("tripod_queue_memory_bytes ") && !page.contains("memory_bytes 0\n"));
+}
+
+#[tokio::test]
+async fn a_queue_that_keeps_no_dead_task_still_counts_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let metrics = MetricsCollector::new();
+    let queue = DurableQueue::builder(directory.path()).metrics(&metrics).open().unwrap();
+    let dead = Retention { tasks_max: 0, age_ms: 0 };
+    queue.configure("mail", QueueSettings { dead, ..QueueSettings::default() }).await.unwrap();
+    queue.enqueue(NewTask::new("mail", "")).await.unwrap();
+    let request = LeaseRequest::new(["mail"], "worker", Duration::from_secs(60));
+    let claim = queue.lease(&request).await.unwrap()[0].claim;
+    queue.fail(claim, "no such user", AfterFailure::Never).await.unwrap();
+    assert_shown(
+        &metrics,
+        &[
+            r#"tripod_queue_attempts_failed_total{queue="mail"} 1"#,
+            r#"tripod_queue_tasks_finished_total{queue="mail",outcome="dead"} 1"#,
+        ],
+    );
 }
 
 #[tokio::test]
