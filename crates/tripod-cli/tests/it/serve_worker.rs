@@ -25,13 +25,12 @@ fn until(server: &Server, id: u64, is_it: impl Fn(&Value) -> bool) -> Value {
     }
 }
 
-/// Changes the worker so that its work lasts until the test writes to a pipe, and its lease is
-/// short.
-fn patient(worker: &str) -> String {
-    let changes = [
-        ("LEASE_MS = 30_000", "LEASE_MS = 1_000"),
-        ("return sum(payload)", "return sum(payload) + len(open('fifo').read())"),
-    ];
+/// Work that lasts until the test writes to a pipe.
+const PATIENT: &str = "return sum(payload) + len(open('fifo').read())";
+
+/// Changes the worker so that it does this `work`, and its lease is short.
+fn changed(worker: &str, work: &str) -> String {
+    let changes = [("LEASE_MS = 30_000", "LEASE_MS = 1_000"), ("return sum(payload)", work)];
     changes.iter().fold(worker.to_owned(), |text, (from, to)| {
         assert!(text.contains(from), "the worker has no `{from}`");
         text.replace(from, to)
@@ -40,7 +39,7 @@ fn patient(worker: &str) -> String {
 
 /// Starts the worker with the tasks of `server`. If Python is not installed, prints a note and
 /// returns `None`.
-fn start(bench: &Bench, server: &Server, token: &str) -> Option<Child> {
+fn start(bench: &Bench, server: &Server, token: &str, work: &str) -> Option<Child> {
     if Command::new("python3").arg("--version").output().is_err() {
         assert!(std::env::var_os("CI").is_none(), "python3 is not installed");
         eprintln!("skipped: python3 is not installed");
@@ -48,7 +47,7 @@ fn start(bench: &Bench, server: &Server, token: &str) -> Option<Child> {
     }
     let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/worker.py");
     let worker = fs::read_to_string(guide).unwrap();
-    fs::write(bench.path().join("worker.py"), patient(&worker)).unwrap();
+    fs::write(bench.path().join("worker.py"), changed(&worker, work)).unwrap();
     let mut python = Command::new("python3");
     python.arg("worker.py").arg(format!("http://{}", server.address)).current_dir(bench.path());
     python.env("no_proxy", "*").env("TRIPOD_TOKEN", token).stderr(Stdio::piped());
@@ -64,7 +63,7 @@ fn the_worker_renews_its_lease_and_stops_after_its_task() {
         assert_eq!(server.post("/v1/tasks", &json!({ "payload": payload })).status, 201);
     }
 
-    let Some(python) = start(&bench, &server, "") else { return };
+    let Some(python) = start(&bench, &server, "", PATIENT) else { return };
     let first = until(&server, 1, |task| task["end"].is_object());
     assert!(first["end"]["error"].as_str().unwrap().starts_with("TypeError"), "{first}");
     let held = until(&server, 2, |task| task["state"] == "running");
@@ -91,7 +90,7 @@ fn the_worker_stops_a_cancelled_task_and_leases_the_next() {
         assert_eq!(server.post_at_socket("/v1/tasks", &json!({ "payload": payload })).status, 201);
     }
 
-    let Some(python) = start(&bench, &server, stdout(&token).trim()) else { return };
+    let Some(python) = start(&bench, &server, stdout(&token).trim(), PATIENT) else { return };
     until(&server, 1, |task| task["state"] == "running");
     let cancelled = server.post_at_socket("/v1/tasks/cancel", &json!({ "tasks": [1] }));
     assert_eq!(cancelled.body["answers"][0]["state"], "stopping", "{cancelled:?}");
@@ -103,4 +102,32 @@ fn the_worker_stops_a_cancelled_task_and_leases_the_next() {
     let ended = wait(python);
     assert_eq!((ended.status.code(), &*stderr(&ended)), (Some(0), ""));
     until(&server, 2, |task| task["end"]["result"] == 6);
+}
+
+#[test]
+fn the_worker_fails_a_task_whose_result_cannot_be_sent_and_goes_on() {
+    let cases = [
+        ("{1, 2}", "cannot send the result: Object of type set"),
+        ("float('nan')", "cannot send the result: Out of range float"),
+        ("'x' * 20_000_000", "cannot send the result: it has 20000002 bytes"),
+        ("{}['x' * 20_000_000]", "KeyError('xxx"),
+    ];
+    let bench = Bench::new();
+    let server = Server::start(&bench, &[]);
+    for (result, _) in cases {
+        let task = json!({ "payload": result, "attempts": 1 });
+        assert_eq!(server.post("/v1/tasks", &task).status, 201);
+    }
+
+    let Some(python) = start(&bench, &server, "", "return eval(payload)") else { return };
+    for (id, (_, reason)) in (1..).zip(cases) {
+        let task = until(&server, id, |task| task["state"] == "dead");
+        let error = task["end"]["error"].as_str().unwrap();
+        assert!(error.starts_with(reason), "{error:.200}");
+    }
+    // The task asks the worker to stop.
+    let last = json!({ "payload": "stop()" });
+    assert_eq!(server.post("/v1/tasks", &last).status, 201);
+    let ended = wait(python);
+    assert_eq!((ended.status.code(), &*stderr(&ended)), (Some(0), ""));
 }
