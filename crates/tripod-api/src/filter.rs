@@ -226,7 +226,7 @@ impl Search {
 /// A filter without states selects the tasks that the request can change ([`BulkAction::states`]).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(extend("oneOf" = one_of_two())))]
+#[cfg_attr(feature = "schema", schemars(transform = one_of_two))]
 #[serde(default, deny_unknown_fields)]
 pub struct Selection {
     /// The IDs of the tasks, at most 10,000.
@@ -290,25 +290,21 @@ impl BulkAction {
     }
 }
 
-/// The part of a schema that requires either `tasks` or `filter`.
+/// Makes a schema require either `tasks` or `filter`. With `oneOf`, generators of clients would make
+/// a type of each alternative, without the other fields.
 #[cfg(feature = "schema")]
-fn one_of_two() -> serde_json::Value {
-    serde_json::json!([
-        {
-            "required": ["tasks"],
-            "properties": { "tasks": { "type": "array", "maxItems": limits::TASKS_MAX }, "filter": { "type": "null" } },
-        },
-        {
-            "required": ["filter"],
-            "properties": { "tasks": { "type": "null" }, "filter": { "type": "object" } },
-        },
-    ])
+fn one_of_two(schema: &mut schemars::Schema) {
+    use serde_json::json;
+    let has = |name: &str| json!({ "required": [name], "properties": { name: { "not": { "type": "null" } } } });
+    schema.insert("if".to_owned(), has("tasks"));
+    schema.insert("then".to_owned(), json!({ "properties": { "filter": { "type": "null" } } }));
+    schema.insert("else".to_owned(), has("filter"));
 }
 
 /// Changes the earliest start of tasks that have not started: `POST /v1/tasks/reschedule`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(extend("oneOf" = one_of_two())))]
+#[cfg_attr(feature = "schema", schemars(transform = one_of_two))]
 #[serde(default, deny_unknown_fields)]
 pub struct Rescheduling {
     /// The IDs of the tasks, at most 10,000.

@@ -194,6 +194,7 @@ pub struct Failure {
 /// Whether and when to retry a task: `"backoff"`, `"never"` or `{"after_ms": 5000}`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(inline))]
 #[serde(rename_all = "snake_case")]
 pub enum Retry {
     /// Retry after its backoff, if it has attempts left; the default.

@@ -129,6 +129,12 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         packages(),
         install(),
         released_library(),
+        generated_client(
+            "python",
+            "python3 -m ensurepip --version",
+            "apt-get install python3-venv",
+        ),
+        generated_client("typescript", "npm --version", "apt-get install npm"),
         on_arm(),
     ]);
     Ok(checks)
@@ -361,6 +367,17 @@ fn released_library() -> Check {
             Load::Machine,
             cargo(&baseline.into_iter().chain(packages).collect::<Vec<_>>()),
         )
+    }
+}
+
+/// A client that is generated from the OpenAPI document. The test installs the generator below `target`.
+fn generated_client(language: &str, probe: &str, remedy: &'static str) -> Check {
+    let test = format!("serve_clients::{language}");
+    let build = ["test", "--workspace", "--all-features", "--locked", "--test=it"];
+    let command = cargo(&[&build[..], &[&test, "--", "--ignored"]].concat());
+    Check {
+        tool: Some(Tool { probe: words(probe), remedy }),
+        ..Check::new(&format!("generated-client-{language}"), Load::Machine, command)
     }
 }
 

@@ -77,7 +77,30 @@ fn generator() -> SchemaGenerator {
             schema.insert("maximum".to_owned(), most.into());
         }
     });
-    settings.with_transform(bounded).into_generator()
+    settings.with_transform(bounded).with_transform(RecursiveTransform(enumerate)).into_generator()
+}
+
+/// States the names in a `oneOf` as `enum`, since clients of `openapi-python-client` accept only the
+/// first of several `const`. If there are only names, they become one list, and their descriptions
+/// part of its own.
+fn enumerate(schema: &mut Schema) {
+    let Some(Value::Array(forms)) = schema.get_mut("oneOf") else { return };
+    let names: Option<Vec<_>> = forms.iter().map(|form| form.get("const").cloned()).collect();
+    let Some(names) = names else {
+        for form in forms.iter_mut().filter(|form| form.get("const").is_some()) {
+            form["enum"] = json!([form["const"]]);
+        }
+        return;
+    };
+    let lines = forms.iter().filter_map(|form| {
+        Some(format!("\n- `{}`: {}", form["const"].as_str()?, form["description"].as_str()?))
+    });
+    let lines: String = lines.collect();
+    let about = schema.get("description").and_then(Value::as_str).unwrap_or_default();
+    schema.insert("description".to_owned(), format!("{about}\n{lines}").trim().into());
+    schema.insert("type".to_owned(), "string".into());
+    schema.insert("enum".to_owned(), names.into());
+    schema.remove("oneOf");
 }
 
 fn operation(route: &Route, problem: &Value, generator: &mut SchemaGenerator) -> Value {
@@ -120,7 +143,10 @@ fn responses(route: &Route, problem: &Value, generator: &mut SchemaGenerator) ->
     let mut content = json!({});
     if route.response.status != axum::http::StatusCode::NO_CONTENT {
         let schema = route.response.schema.map(|schema| schema(generator).to_value());
-        let schema = schema.unwrap_or_else(|| json!({ "type": "string" }));
+        let schema = schema.unwrap_or_else(|| match route.response.content_type {
+            "application/octet-stream" => json!({ "type": "string", "format": "binary" }),
+            _ => json!({ "type": "string" }),
+        });
         content[route.response.content_type] = json!({ "schema": schema });
     }
     let done = json!({ "description": "Success.", "content": content });

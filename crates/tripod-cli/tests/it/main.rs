@@ -38,6 +38,7 @@ mod seal;
 mod serve;
 mod serve_abuse;
 mod serve_access;
+mod serve_clients;
 mod serve_commands;
 mod serve_faults;
 mod serve_kill;
