@@ -18,6 +18,7 @@ use address::{Address, AddressError};
 
 mod add;
 mod address;
+pub(crate) mod backup;
 mod change;
 mod dashboard;
 mod endpoint;

@@ -147,11 +147,28 @@ fn new(directory: &Path, address: &str, name: Option<&str>) -> Result<(), Member
     }
     check_own(directory)?;
     let (identity, mut seed) = (Identity::new(name, address)?, Seed::read(directory)?);
-    seed.rename_queue(COMMAND_QUEUE, &command_queue_of(&identity.own.name));
+    adopt(&mut seed, &identity.own.name)?;
     seed.set_settings(&tokens::export(directory)?);
     found(directory, seed, &identity)?;
     // Nothing reads it any more.
     let _ = std::fs::remove_file(directory.join(tokens::FILE));
+    Ok(())
+}
+
+/// Makes the commands of a single server those of the first member.
+fn adopt(seed: &mut Seed, name: &str) -> Result<(), MemberError> {
+    let (table, own) = (seed.table(), command_queue_of(name));
+    let counts = table.queue(COMMAND_QUEUE).into_iter().flat_map(|queue| queue.counts);
+    let has_work = counts.into_iter().any(|(state, count)| count > 0 && !state.is_final())
+        || table.schedules().any(|schedule| *schedule.queue == *COMMAND_QUEUE);
+    // After a restore, a single server has the queues of members too.
+    if has_work && table.queue(&own).is_some() {
+        return Err(MemberError::Refused(format!(
+            "the queues {COMMAND_QUEUE} and {own} cannot become one; let the commands of the first end and remove its \
+             schedules, or choose another --name"
+        )));
+    }
+    seed.rename_queue(COMMAND_QUEUE, &own);
     Ok(())
 }
 

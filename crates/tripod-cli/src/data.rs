@@ -1,4 +1,4 @@
-//! `tripod data`: checks and repairs the data directory of a stopped server.
+//! `tripod data`: checks and repairs the data directory of a stopped server, and makes and restores backups.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, Write};
@@ -12,15 +12,16 @@ use tripod::queue::log::{self, Damage, LogError, Report};
 use crate::console::{EXIT_USAGE, say};
 use crate::printable::one_line;
 
+mod backup;
 mod member;
 
 /// The exit code for a damaged log.
 const EXIT_DAMAGED: u8 = 1;
 
-/// Check or repair the data directory of a stopped server.
+/// Back up, restore, check or repair the data of a server.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exit codes: 0 the log is intact or repaired, 1 it is damaged, 2 it is in use or cannot be read."
+    after_help = "Exit codes: 0 done or intact, 1 the log or the backup is damaged, 2 it is in use or cannot be read, 3 server unreachable."
 )]
 pub(crate) struct DataArgs {
     #[command(subcommand)]
@@ -29,6 +30,13 @@ pub(crate) struct DataArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
+    /// Save the tasks, queues, schedules and tokens of a running server or cluster in one file
+    ///
+    /// The file has the state of one moment, with every change that was acknowledged before. It lacks the output of
+    /// commands, the history of metrics, and the members of a cluster with their keys. It is not encrypted.
+    Backup(backup::BackupArgs),
+    /// Make a new data directory from a backup, for a single server or the first member of a new cluster
+    Restore(backup::RestoreArgs),
     /// Read the whole log, or all files of a member of a cluster, and report damage; changes nothing
     Check {
         /// Data directory of the server
@@ -48,7 +56,12 @@ enum Verb {
 }
 
 pub(crate) fn main(args: &DataArgs) -> ExitCode {
+    let report = |done: Result<(), backup::Failure>| {
+        done.map_or_else(|failure| failure.report(), |()| ExitCode::SUCCESS)
+    };
     let done = match &args.verb {
+        Verb::Backup(args) => return report(backup::backup(args)),
+        Verb::Restore(args) => return report(backup::restore(args)),
         Verb::Check { directory, json } => check(directory, *json),
         Verb::Repair { directory, .. } => repair(directory),
     };

@@ -50,6 +50,7 @@ use tokens::{TokenError, Tokens};
 
 mod access;
 mod answer;
+pub(crate) mod backup;
 mod body;
 mod command_queue;
 pub(crate) mod commands;
@@ -491,7 +492,7 @@ fn routes() -> Vec<Arc<Route>> {
     ];
     all.into_iter()
         .flatten()
-        .chain([output::route(), demand::route()])
+        .chain([output::route(), demand::route(), backup::route()])
         .map(Route::allowing_stale)
         .map(Arc::new)
         .collect()

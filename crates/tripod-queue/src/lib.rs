@@ -1,6 +1,7 @@
 //! Durable tasks: a deterministic state machine over a log.
 
 mod applier;
+pub mod backup;
 mod clock;
 #[cfg(feature = "cluster")]
 pub mod cluster;

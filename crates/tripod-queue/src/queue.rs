@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::sync::{broadcast, oneshot};
 use tripod_metrics::MetricsCollector;
 
+use crate::backup::Backup;
 use crate::clock::{SystemWatch, Watch};
 use crate::command::{Action, AfterFailure, Claim, QueueSettings, Schedule};
 use crate::effect::{Effect, Refusal};
@@ -773,6 +774,13 @@ impl DurableQueue {
         // Whatever ended the wait, return the current state.
         let _ = ended.await;
         self.task(id)
+    }
+
+    /// Begins a backup with every change that was acknowledged so far, while the queue goes on. A member of a cluster
+    /// should catch up first. `notes` are bytes of the program's choice, which the backup keeps.
+    #[must_use]
+    pub fn backup(&self, notes: &[u8]) -> Backup {
+        Backup::begin(Arc::clone(&self.inner.engine), notes)
     }
 
     /// Returns the changes of all tasks from now on, in order, once they are durable; without

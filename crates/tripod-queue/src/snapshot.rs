@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, DiskFile, RealDisk};
 
-mod format;
+pub(crate) mod format;
 #[cfg(test)]
 mod tests;
 

@@ -204,6 +204,16 @@ pub(crate) fn has_any(text: &[u8]) -> bool {
     serde_json::from_slice(text).is_ok_and(|stored: Stored| !stored.tokens.is_empty())
 }
 
+/// Gives the directory of a single server the tokens of a backup.
+///
+/// # Errors
+/// [`TokenError`], if the text is not that of tokens, or the file cannot be written.
+pub(crate) fn import(directory: &Path, text: &[u8]) -> Result<(), TokenError> {
+    let stored: Stored = serde_json::from_slice(text)?;
+    private::write_json(directory, &path(directory), &stored)
+        .map_err(|error| TokenError::File { path: path(directory), error })
+}
+
 /// Changes the file, unless `change` fails.
 fn change<T>(
     directory: &Path,

@@ -1,6 +1,7 @@
 //! `tripod map` as its users meet it: the real binary, real commands.
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing there")]
 
+mod backup;
 // How the queue is held to what it said, whoever stands between.
 #[path = "../../../tripod-queue/tests/it/book.rs"]
 mod book;

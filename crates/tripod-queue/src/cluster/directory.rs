@@ -13,12 +13,11 @@ use super::marks::{Marks, MarksFile};
 use super::raft::{LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 use super::remnants::{Findings, Remnants};
 use super::standing::{self, FOLDER, Standing, is_member};
+use crate::backup::{Backup, TOKENS_SKIPPED};
 use crate::disk::{Disk, RealDisk};
+use crate::engine::Engine;
 use crate::log::{self, LogOptions, SegmentLog};
 use crate::{OpenError, Table, open, snapshot};
-
-/// The lost members may have granted leases that this copy lacks. No later lease may get one of their tokens.
-const TOKENS_SKIPPED: u64 = 1 << 32;
 
 /// The contents of a directory that is about to become a member. It is locked meanwhile.
 pub struct Seed {
@@ -115,14 +114,23 @@ impl Seed {
         &self.image.machine.settings
     }
 
+    /// Makes a backup of it instead, as [`DurableQueue::backup`](crate::DurableQueue::backup) does.
+    #[must_use]
+    pub fn into_backup(self, notes: &[u8]) -> Backup {
+        let Image { table, commands, .. } = self.image;
+        Backup::begin(Arc::new(Engine::new(table, commands, u64::MAX)), notes)
+    }
+
     /// Sets the first [settings](super::Cluster::settings).
     pub fn set_settings(&mut self, settings: &[u8]) {
         self.image.machine.settings = settings.into();
     }
 
-    /// Gives a queue a [reserved](super::Cluster::reserve_queue) name, if it exists.
+    /// Gives a queue a [reserved](super::Cluster::reserve_queue) name, if it exists and no other has that name.
     pub fn rename_queue(&mut self, old: &str, new: &str) {
-        self.image.table.rename_queue(old, new);
+        if self.image.table.queue(new).is_none() {
+            self.image.table.rename_queue(old, new);
+        }
     }
 
     /// Returns the folder in which [`found`](Self::found) and [`join`](Self::join) keep the present files of a member,

@@ -1,4 +1,4 @@
-//! The headers in a snapshot file.
+//! The headers in a snapshot file, and in a backup.
 
 use std::io;
 
@@ -7,39 +7,43 @@ use crate::disk::DiskFile;
 const MAGIC: &[u8; 8] = b"TRPDSNAP";
 
 /// The format version that is written, and the newest that is supported.
-pub(super) const VERSION: u16 = 2;
+pub(crate) const VERSION: u16 = 2;
 
 /// The length of the file header.
-pub(super) const FILE_HEADER_BYTES: usize = 24;
+pub(crate) const FILE_HEADER_BYTES: usize = 24;
 
 /// The maximum length of a file header in any version.
 const FILE_HEADER_BYTES_MAX: usize = 4096;
 
 /// The length of a block header.
-pub(super) const BLOCK_HEADER_BYTES: usize = 8;
+pub(crate) const BLOCK_HEADER_BYTES: usize = 8;
 
 /// The value of the length field that marks the end of a snapshot.
 const END: u32 = u32::MAX;
 
 /// The header of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FileHeader {
+pub(crate) struct FileHeader {
     /// The index of the last log entry that the state contains.
-    pub(super) index: u64,
+    pub(crate) index: u64,
 }
 
 /// Why a header could not be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum NoHeader {
+pub(crate) enum NoHeader {
     /// It has this newer version.
     Newer(u16),
     Damaged,
 }
 
 impl FileHeader {
-    pub(super) fn encode(self) -> [u8; FILE_HEADER_BYTES] {
+    pub(crate) fn encode(self) -> [u8; FILE_HEADER_BYTES] {
+        self.encode_as(MAGIC)
+    }
+
+    pub(crate) fn encode_as(self, magic: &[u8; 8]) -> [u8; FILE_HEADER_BYTES] {
         let mut bytes = [0; FILE_HEADER_BYTES];
-        bytes[..8].copy_from_slice(MAGIC);
+        bytes[..8].copy_from_slice(magic);
         bytes[8..10].copy_from_slice(&VERSION.to_le_bytes());
         bytes[10..12].copy_from_slice(&(FILE_HEADER_BYTES as u16).to_le_bytes());
         bytes[16..24].copy_from_slice(&self.index.to_le_bytes());
@@ -49,14 +53,14 @@ impl FileHeader {
     }
 
     /// Reads the header of a file, and returns the offset of the first block.
-    pub(super) fn read(file: &dyn DiskFile) -> io::Result<Result<(Self, u64), NoHeader>> {
+    pub(crate) fn read(file: &dyn DiskFile) -> io::Result<Result<(Self, u64), NoHeader>> {
         let mut bytes = [0; FILE_HEADER_BYTES_MAX];
         let read = file.read_at(&mut bytes, 0)?;
-        Ok(Self::decode(&bytes[..read]))
+        Ok(Self::decode(MAGIC, &bytes[..read]))
     }
 
-    fn decode(bytes: &[u8]) -> Result<(Self, u64), NoHeader> {
-        if bytes.len() < FILE_HEADER_BYTES || !bytes.starts_with(MAGIC) {
+    pub(crate) fn decode(magic: &[u8; 8], bytes: &[u8]) -> Result<(Self, u64), NoHeader> {
+        if bytes.len() < FILE_HEADER_BYTES || !bytes.starts_with(magic) {
             return Err(NoHeader::Damaged);
         }
         let version = u16::from_le_bytes([bytes[8], bytes[9]]);
@@ -82,8 +86,8 @@ fn checksum(header: &[u8]) -> [u8; 4] {
 
 /// The header before each block, and at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct BlockHeader {
-    pub(super) length: u32,
+pub(crate) struct BlockHeader {
+    pub(crate) length: u32,
     /// Covers the block and its number, so that missing and swapped blocks are detected.
     crc: u32,
 }
@@ -93,29 +97,29 @@ impl BlockHeader {
     ///
     /// # Panics
     /// If the block has 4 GiB or more.
-    pub(super) fn of(block: &[u8], number: u64) -> Self {
+    pub(crate) fn of(block: &[u8], number: u64) -> Self {
         let length = u32::try_from(block.len()).ok().filter(|length| *length != END);
         Self { length: length.expect("a block has less than 4 GiB"), crc: crc(block, number) }
     }
 
     /// Creates the end mark after `blocks` blocks.
-    pub(super) fn end(blocks: u64) -> Self {
+    pub(crate) fn end(blocks: u64) -> Self {
         Self { length: END, crc: crc(&[], blocks) }
     }
 
-    pub(super) fn is_end(self, blocks: u64) -> bool {
+    pub(crate) fn is_end(self, blocks: u64) -> bool {
         self.length == END && self.fits(&[], blocks)
     }
 
-    pub(super) fn fits(self, block: &[u8], number: u64) -> bool {
+    pub(crate) fn fits(self, block: &[u8], number: u64) -> bool {
         cfg!(fuzzing) || self.crc == crc(block, number)
     }
 
-    pub(super) fn encode(self) -> [u8; BLOCK_HEADER_BYTES] {
+    pub(crate) fn encode(self) -> [u8; BLOCK_HEADER_BYTES] {
         (u64::from(self.length) | u64::from(self.crc) << 32).to_le_bytes()
     }
 
-    pub(super) fn decode(bytes: [u8; BLOCK_HEADER_BYTES]) -> Self {
+    pub(crate) fn decode(bytes: [u8; BLOCK_HEADER_BYTES]) -> Self {
         let both = u64::from_le_bytes(bytes);
         Self { length: both as u32, crc: (both >> 32) as u32 }
     }

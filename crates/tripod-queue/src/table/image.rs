@@ -18,6 +18,9 @@ use crate::time::Timestamp;
 /// The maximum task ID in a snapshot, so that there are always IDs left.
 const LAST_ID_MAX: u64 = u64::MAX >> 1;
 
+/// The reader of the snapshots in a directory. Each backup has another number.
+const SNAPSHOT: u64 = 0;
+
 /// Everything except the tasks.
 struct Frame {
     now: Timestamp,
@@ -45,7 +48,12 @@ impl Table {
     /// The time it takes depends only on the number of queues. [`next_block`](Self::next_block)
     /// returns the tasks, while the table can change.
     pub(crate) fn freeze(&mut self) -> Vec<u8> {
-        self.tasks.freeze(self.last_id);
+        self.freeze_for(SNAPSHOT)
+    }
+
+    /// The same for one of several readers.
+    pub(crate) fn freeze_for(&mut self, reader: u64) -> Vec<u8> {
+        self.tasks.freeze(reader, self.last_id);
         let queues = self.queues.iter().map(|queue| {
             let now = self.now;
             let paces = queue.keys.iter().filter(|(_, key)| key.rate_limiter.idle_at() > now);
@@ -78,14 +86,27 @@ impl Table {
     /// The next tasks of the current snapshot, at least `enough` bytes if there are that many;
     /// `None` after the last.
     pub(crate) fn next_block(&mut self, enough: usize) -> Option<Vec<u8>> {
+        self.next_block_for(SNAPSHOT, enough)
+    }
+
+    pub(crate) fn next_block_for(&mut self, reader: u64, enough: usize) -> Option<Vec<u8>> {
         let mut out = Vec::with_capacity(enough + enough / 8);
-        self.tasks.thaw(&mut out, enough);
+        self.tasks.thaw(reader, &mut out, enough);
         (!out.is_empty()).then_some(out)
     }
 
     /// Cancels the current snapshot.
     pub(crate) fn melt(&mut self) {
-        self.tasks.melt();
+        self.melt_for(SNAPSHOT);
+    }
+
+    pub(crate) fn melt_for(&mut self, reader: u64) {
+        self.tasks.melt(reader);
+    }
+
+    /// Whether a reader has yet to reach the end.
+    pub(crate) fn is_frozen_for(&self, reader: u64) -> bool {
+        self.tasks.is_frozen(reader)
     }
 
     /// Creates a table from the first block of a snapshot; [`load`](Self::load) adds the tasks.

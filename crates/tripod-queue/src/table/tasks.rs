@@ -22,7 +22,8 @@ pub(super) struct Tasks {
     weights: Weights,
     /// Tasks whose weight may have changed.
     changed: Vec<TaskId>,
-    frozen: Option<Frozen>,
+    /// By reader: a backup may be under way beside a snapshot.
+    frozen: BTreeMap<u64, Frozen>,
 }
 
 #[derive(Debug)]
@@ -141,16 +142,16 @@ impl Tasks {
     }
 
     /// Starts a snapshot of the current tasks up to ID `last`.
-    pub(super) fn freeze(&mut self, last: u64) {
-        self.frozen = Some(Frozen { next: 0, last, kept: BTreeMap::new() });
+    pub(super) fn freeze(&mut self, reader: u64, last: u64) {
+        self.frozen.insert(reader, Frozen { next: 0, last, kept: BTreeMap::new() });
     }
 
     /// Appends the next tasks of the snapshot until `out` has `enough` bytes; returns whether there
     /// are more.
     ///
     /// Each task is preceded by its ID.
-    pub(super) fn thaw(&mut self, out: &mut Vec<u8>, enough: usize) -> bool {
-        let Some(mut frozen) = self.frozen.take() else { return false };
+    pub(super) fn thaw(&mut self, reader: u64, out: &mut Vec<u8>, enough: usize) -> bool {
+        let Some(mut frozen) = self.frozen.remove(&reader) else { return false };
         let mut kept = std::mem::take(&mut frozen.kept).into_iter().peekable();
         let mut live = self.from(frozen.next).take_while(|(id, _)| id.get() <= frozen.last);
         let mut next_live = live.next();
@@ -178,29 +179,31 @@ impl Tasks {
         if !is_over {
             frozen.kept = kept.collect();
             drop(live);
-            self.frozen = Some(frozen);
+            self.frozen.insert(reader, frozen);
         }
         !is_over
     }
 
     /// Cancels the snapshot.
-    pub(super) fn melt(&mut self) {
-        self.frozen = None;
+    pub(super) fn melt(&mut self, reader: u64) {
+        self.frozen.remove(&reader);
+    }
+
+    pub(super) fn is_frozen(&self, reader: u64) -> bool {
+        self.frozen.contains_key(&reader)
     }
 
     /// Saves the current bytes of a task that the snapshot has not read yet.
     fn keep(&mut self, id: TaskId) {
-        let Some(frozen) = &self.frozen else { return };
-        let number = id.get();
-        let is_ahead = (frozen.next..=frozen.last).contains(&number);
-        if !is_ahead || frozen.kept.contains_key(&number) {
-            return;
-        }
-        let mut bytes = Vec::new();
-        let Some(task) = self.get(id) else { return };
-        task.encode(&mut bytes);
-        if let Some(frozen) = &mut self.frozen {
-            frozen.kept.insert(number, bytes);
+        let (number, (page, slot)) = (id.get(), place(id));
+        for frozen in self.frozen.values_mut() {
+            let is_ahead = (frozen.next..=frozen.last).contains(&number);
+            if !is_ahead || frozen.kept.contains_key(&number) {
+                continue;
+            }
+            let task = self.pages.get(&page).and_then(|page| page.tasks[slot].as_deref());
+            let Some(task) = task else { return };
+            task.encode(frozen.kept.entry(number).or_default());
         }
     }
 }

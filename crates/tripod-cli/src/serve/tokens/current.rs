@@ -102,6 +102,14 @@ impl Tokens {
         }
     }
 
+    /// Their latest state, as in the file.
+    pub(in crate::serve) fn export(&self) -> Vec<u8> {
+        self.reload();
+        let known = self.read_lock();
+        let tokens = known.tokens.iter().map(|token| Token::clone(token)).collect();
+        serde_json::to_vec(&Stored { tokens, is_open: known.is_open }).expect("its keys are texts")
+    }
+
     /// Whether there are no tokens.
     pub(in crate::serve) fn is_empty(&self) -> bool {
         self.known().tokens.is_empty()

@@ -136,3 +136,23 @@ fn a_last_survivor_recovers_what_is_intact() {
         lab.take("a").stop();
     }
 }
+
+#[test]
+fn the_backup_of_any_member_begins_a_cluster_of_its_own() {
+    let Some(mut lab) = Lab::new() else { return };
+    lab.found();
+    lab.sh("a", "tripod token add a/tasks ci --role read; tripod add --delay 1h -- true");
+    lab.sh("c", "tripod data backup running");
+    lab.take("a").stop();
+    lab.sh("a", "tripod data backup stopped --directory a/tasks");
+    for file in ["running", "stopped"] {
+        lab.sh("a", &format!("rm -r a/tasks; tripod data restore {file} a/tasks"));
+        lab.sh("a", "tripod cluster new a/tasks --name a --address 10.0.0.1");
+        lab.start("a");
+        assert_eq!(lab.sh("a", "tripod add --json-payload 1"), "2", "{file}");
+        assert!(lab.sh("a", "tripod token ls a/tasks").starts_with("ci\t"), "{file}");
+        assert!(lab.sh("b", "tripod cluster").contains("another key"));
+        assert_eq!(lab.sh("b", "tripod ls --json | wc -l"), "1");
+        lab.take("a").stop();
+    }
+}

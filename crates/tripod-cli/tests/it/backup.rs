@@ -1,0 +1,84 @@
+//! Tests `tripod data backup` and `restore` with a single server.
+
+use std::os::unix::fs::MetadataExt;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use serde_json::json;
+
+use crate::harness::{Bench, stderr, stdout};
+use crate::seal::shell;
+use crate::serve::Server;
+
+#[track_caller]
+fn sh(bench: &Bench, line: &str) -> String {
+    let output = shell(bench, &format!("set -e; export TRIPOD_URL=unix:socket; {line}"));
+    assert!(output.status.success(), "{line}: {output:?}");
+    stdout(&output).trim().to_owned()
+}
+
+#[track_caller]
+fn refuses(bench: &Bench, line: &str, code: i32, text: &str) {
+    let output = shell(bench, &format!("export TRIPOD_URL=unix:socket; {line}"));
+    assert!(
+        output.status.code() == Some(code) && stderr(&output).contains(text),
+        "{line}: {output:?}"
+    );
+}
+
+/// All that a backup has, as clients see it.
+const STATE: &str = "tripod show --json 1; tripod schedules --json; tripod token ls tasks
+    tripod queues --json | grep -oP '\"settings\":.*?}|\"is_paused\":\\w+'";
+
+#[test]
+fn a_backup_under_load_has_all_that_was_acknowledged() {
+    let bench = Bench::new();
+    let server = Server::start(&bench, &[]);
+    assert_eq!(server.get("/v1/backup").status, 403);
+    sh(&bench, "tripod queues --add mail; tripod pause mail; tripod add --wait -- true
+        tripod add --schedule s --cron '0 0 29 2 *' --json-payload 1; tripod token add tasks ci --role read");
+    let (acknowledged, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let add = || {
+        let added = server.post_at_socket("/v1/tasks", &json!({ "payload": "x".repeat(40_000) }));
+        acknowledged.store(added.body["tasks"][0]["id"].as_u64().unwrap(), Ordering::SeqCst);
+    };
+    (0..20).for_each(|_| add());
+    let (state, before) = std::thread::scope(|scope| {
+        scope
+            .spawn(|| (0..200).take_while(|_| !is_over.load(Ordering::SeqCst)).for_each(|_| add()));
+        let known = (sh(&bench, STATE), acknowledged.load(Ordering::SeqCst));
+        sh(&bench, "echo old > running; chmod 644 running; tripod data backup running");
+        is_over.store(true, Ordering::SeqCst);
+        known
+    });
+    assert_eq!(bench.path().join("running").metadata().unwrap().mode() & 0o777, 0o600);
+    refuses(&bench, "tripod data backup x --directory tasks", 2, "is in use");
+    server.kill();
+    refuses(&bench, "tripod data backup running", 3, "no server");
+    refuses(&bench, "tripod data backup x --directory none", 2, "has no data");
+    refuses(&bench, "tripod data restore running tasks", 2, "is not empty");
+    refuses(&bench, "head -c -1 running | tripod data restore - none", 1, "incomplete");
+    refuses(&bench, "tripod data restore tasks/tokens.json none", 2, "does not begin as a backup");
+    sh(&bench, "test ! -e none; test ! -e x; tripod data backup - --directory tasks > stopped");
+
+    for (file, last) in [("running", before), ("stopped", acknowledged.into_inner())] {
+        sh(&bench, &format!("rm -r tasks; tripod data restore {file} tasks"));
+        let server = Server::start(&bench, &["--require", "data"]);
+        let count: u64 = sh(&bench, "tripod ls --json --limit 1000 | wc -l").parse().unwrap();
+        assert!(count >= last, "{file} has {count} tasks of {last}");
+        assert_eq!(sh(&bench, "tripod add --json-payload 1"), (count + 1).to_string());
+        assert_eq!(sh(&bench, STATE), state);
+        assert_eq!(server.get("/v1/queues").status, 401);
+        server.stop();
+    }
+}
+
+#[test]
+fn a_backup_of_version_2_is_restored() {
+    let bench = Bench::new();
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/backup-2");
+    sh(&bench, &format!("tripod data restore '{file}' tasks"));
+    let server = Server::start(&bench, &[]);
+    assert_eq!(server.ask_at_socket("GET", "/v1/tasks/1").body["payload"], "kept");
+    assert!(sh(&bench, "tripod token ls tasks").starts_with("ci\tread\t"));
+    assert!(sh(&bench, "tripod schedules").contains("0 0 29 2 *"));
+}
