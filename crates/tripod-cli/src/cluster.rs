@@ -17,9 +17,12 @@ use crate::private;
 use crate::serve::tokens::{self, TokenError};
 use identity::{Identity, parse_address, parse_name};
 
+pub(crate) mod formation;
+pub(crate) mod greeting;
 pub(crate) mod identity;
 pub(crate) mod invitation;
 pub(crate) mod link;
+pub(crate) mod peers;
 mod recovery;
 mod tls;
 
@@ -31,7 +34,8 @@ Exit codes: 0 done, 1 refused, 2 bad usage, 3 server unreachable or without a ma
 Examples:
   tripod cluster new ~/tasks --address a.example
   tripod cluster invite
-  tripod serve ~/tasks --address b.example --join INVITATION";
+  tripod serve ~/tasks --address b.example --join INVITATION
+  tripod serve ~/tasks --peers a.example,b.example,c.example --secret-file secret";
 
 /// Keep the tasks of a server on three or five machines.
 #[derive(Debug, Args)]
@@ -147,9 +151,17 @@ fn new(directory: &Path, address: &str, name: Option<&str>) -> Result<(), Member
     }
     check_own(directory)?;
     let (identity, mut seed) = (Identity::new(name, address)?, Seed::read(directory)?);
-    adopt(&mut seed, &identity.own.name)?;
     seed.set_settings(&tokens::export(directory)?);
-    found(directory, seed, &identity)?;
+    let tasks = seed.table().len();
+    convert(directory, seed, &identity)?;
+    announce(directory, &identity, tasks);
+    Ok(())
+}
+
+/// Makes a single server, or an empty directory, the first member.
+fn convert(directory: &Path, mut seed: Seed, identity: &Identity) -> Result<(), MemberError> {
+    adopt(&mut seed, &identity.own.name)?;
+    found(directory, seed, identity)?;
     // Nothing reads it any more.
     let _ = std::fs::remove_file(directory.join(tokens::FILE));
     Ok(())
@@ -186,12 +198,14 @@ pub(crate) fn check_own(directory: &Path) -> Result<(), MemberError> {
 }
 
 fn found(directory: &Path, seed: Seed, identity: &Identity) -> Result<(), MemberError> {
-    let (tasks, name) = (crate::client::Tasks(seed.table().len()), &identity.own.name);
     identity.write(directory)?;
-    seed.found(&identity.own.member()).map_err(MemberError::at(directory))?;
+    seed.found(&identity.own.member()).map_err(MemberError::at(directory))
+}
+
+fn announce(directory: &Path, identity: &Identity, tasks: usize) {
+    let (tasks, name) = (crate::client::Tasks(tasks), &identity.own.name);
     say(format_args!(
         "{name} is the first member, with {tasks}; start it with `tripod serve {}`, then add others with `tripod cluster invite`",
         directory.display()
     ));
-    Ok(())
 }

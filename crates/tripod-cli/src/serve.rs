@@ -29,6 +29,7 @@ use tripod::queue::log::LogError;
 use tripod::queue::{DurableQueue, OpenError, QueueError};
 
 use crate::cluster::MemberError;
+use crate::cluster::greeting::Secret;
 use crate::console::{EXIT_USAGE, LogFormat, say};
 use crate::ledger;
 use crate::printable::one_line;
@@ -235,7 +236,14 @@ fn run(args: &ServeArgs, signals: OwnedFd) -> Result<(), ServeError> {
     let last = leftovers::last_server(&args.directory);
     // Before the address is bound, so that a second server on the same directory reports that
     // conflict first.
-    args.member.join(&args.directory, || rehearse(args))?;
+    args.member.join(&args.directory, || rehearse(args, true))?;
+    let secret = args.member.secret()?;
+    if !args
+        .member
+        .form(&args.directory, secret.as_ref(), &signals, |has_tokens| rehearse(args, has_tokens))?
+    {
+        return Ok(());
+    }
     let opened = open_queue(args)?;
     monitor::kill_leftovers_of(last);
     // Leave one processor to the writer thread, which clients that add tasks wait for.
@@ -245,7 +253,7 @@ fn run(args: &ServeArgs, signals: OwnedFd) -> Result<(), ServeError> {
     runtime.block_on(async {
         let signals = Signals::listen(signals)?;
         let queue = opened.membership.as_ref().map(|_| opened.queue.clone());
-        let served = serve(args, opened, signals, note).await;
+        let served = serve(args, opened, secret, signals, note).await;
         // Even if it has not come to serve, since its own thread has a handle too.
         if let Some(queue) = queue {
             queue.close().await;
@@ -254,11 +262,13 @@ fn run(args: &ServeArgs, signals: OwnedFd) -> Result<(), ServeError> {
     })
 }
 
-/// Tries the options, as far as that needs no tasks and tokens.
-fn rehearse(args: &ServeArgs) -> Result<(), ServeError> {
+/// Tries the options, as far as that needs no tasks.
+fn rehearse(args: &ServeArgs, has_tokens: bool) -> Result<(), ServeError> {
     limits(args)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(Listeners::open(args, true)).map(|listeners| listeners.socket.name.remove())
+    runtime
+        .block_on(Listeners::open(args, has_tokens))
+        .map(|listeners| listeners.socket.name.remove())
 }
 
 struct Opened {
@@ -292,6 +302,7 @@ fn open_queue(args: &ServeArgs) -> Result<Opened, ServeError> {
 async fn serve(
     args: &ServeArgs,
     opened: Opened,
+    secret: Option<Secret>,
     mut signals: Signals,
     note: DirectoryNote<'_>,
 ) -> Result<(), ServeError> {
@@ -301,7 +312,7 @@ async fn serve(
     if let Some(membership) = &server.membership {
         members::report(&server.metrics, &membership.cluster);
         tokio::select! {
-            started = membership.start(&server, &args.member) => started?,
+            started = membership.start(&server, &args.member, secret) => started?,
             _ = wait_for_end(&mut signals) => return Ok(()),
         }
         // The first token may be newer than its copy.

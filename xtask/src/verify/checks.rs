@@ -136,6 +136,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         ),
         generated_client("typescript", "npm --version", "apt-get install npm"),
         on_arm(),
+        kubernetes(),
     ]);
     Ok(checks)
 }
@@ -396,6 +397,17 @@ fn on_arm() -> Check {
             remedy: "see the head of xtask/verify/arm.sh",
         }),
         ..Check::new("arm", Load::Machine, words("xtask/verify/arm.sh"))
+    }
+}
+
+/// The manifest of the cluster guide, with a real API server.
+fn kubernetes() -> Check {
+    Check {
+        tool: Some(Tool {
+            probe: words("kube-apiserver --version"),
+            remedy: "see the head of xtask/verify/kubernetes.sh",
+        }),
+        ..Check::new("kubernetes", Load::Processor, words("xtask/verify/kubernetes.sh"))
     }
 }
 

@@ -89,8 +89,7 @@ impl Card {
 impl Identity {
     /// Creates a key.
     pub(super) fn new(name: Option<&str>, address: &str) -> Result<Self, MemberError> {
-        let machine = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let name = parse_name(name.unwrap_or(machine.trim()))
+        let name = parse_name(name.unwrap_or(&machine_name()))
             .map_err(|_| MemberError::Refused("give the member a name with --name".to_owned()))?;
         let failed = |_| MemberError::Refused("cannot create a key".to_owned());
         let pair = Ed25519KeyPair::generate().map_err(failed)?;
@@ -128,6 +127,10 @@ impl Identity {
             .and_then(|()| private::write_json(&folder, &path, self))
             .map_err(MemberError::at(&path))
     }
+}
+
+pub(super) fn machine_name() -> String {
+    fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
 }
 
 fn path(directory: &Path) -> PathBuf {

@@ -95,16 +95,25 @@ impl Links {
         self.exchange(to, Box::pin(self.connect(to)).await?, topic, question).await?
     }
 
+    /// Finds out whose key is at an address. The caller limits the time.
+    pub(crate) async fn meet(&self, address: &str) -> io::Result<Member> {
+        let key = tls::key_of(self.shake_hands(address).await?.get_ref().1)?.into();
+        Ok(Member { address: address.into(), key, ..Member::default() })
+    }
+
     async fn connect(&self, to: &Member) -> io::Result<TlsStream<TcpStream>> {
-        let stream = TcpStream::connect(&*to.address).await?;
-        stream.set_nodelay(true)?;
-        let stream = TlsConnector::from(Arc::clone(&self.client))
-            .connect(stream.peer_addr()?.ip().into(), stream)
-            .await?;
+        let stream = self.shake_hands(&to.address).await?;
         if *tls::key_of(stream.get_ref().1)? != *to.key {
             return Err(io::Error::other("a server with another key is at its address"));
         }
         Ok(stream)
+    }
+
+    async fn shake_hands(&self, address: &str) -> io::Result<TlsStream<TcpStream>> {
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        let name = stream.peer_addr()?.ip().into();
+        TlsConnector::from(Arc::clone(&self.client)).connect(name, stream).await
     }
 
     /// The inner result is that of the other member.

@@ -6,7 +6,7 @@ use std::path::Path;
 use tripod::queue::cluster::{Seed, Standing};
 
 use super::identity::Identity;
-use super::{MemberError, check_own, found};
+use super::{MemberError, announce, check_own, found};
 use crate::console::say;
 use crate::printable::one_line;
 use crate::serve::tokens;
@@ -53,7 +53,10 @@ pub(super) fn recover(
     if let Some(folder) = seed.keeps_files_in() {
         say(format_args!("the present files are kept in {}", one_line(&folder)));
     }
-    found(directory, seed, &identity)
+    let tasks = seed.table().len();
+    found(directory, seed, &identity)?;
+    announce(directory, &identity, tasks);
+    Ok(())
 }
 
 fn describe(seed: &Seed, name: &str) {

@@ -2,12 +2,13 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
-use std::path::Path;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tripod::queue::cluster::{Call, Cluster, Member, Transport, is_member};
@@ -16,9 +17,13 @@ use tripod::queue::{DurableQueue, DurableQueueBuilder};
 use super::server::Server;
 use super::{ServeError, output};
 use crate::cluster::MemberError;
+use crate::cluster::formation::{FirstToken, Formation};
+use crate::cluster::greeting::{Reception, Secret};
 use crate::cluster::identity::{Card, Identity, parse_address, parse_name};
 use crate::cluster::invitation::{self, Invitation};
 use crate::cluster::link::{Answerer, Links, REMOVED, Topic};
+use crate::cluster::peers::Peers;
+use crate::process::supervisor::Signals;
 
 const HEADING: &str = "Cluster";
 
@@ -28,17 +33,30 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("entry").args(["join", "peers"]))]
 pub(super) struct MemberArgs {
+    /// Form a cluster with these servers, or rejoin it; the same comma-separated list on all, with this one in it
+    #[arg(long, value_name = "HOST[:PORT],...", value_parser = Peers::parse, requires = "secret_file", help_heading = HEADING)]
+    peers: Option<Peers>,
+
+    /// File with the secret of --peers, 32 or more random characters; whoever knows it can become a member
+    #[arg(long, value_name = "FILE", requires = "peers", help_heading = HEADING)]
+    secret_file: Option<PathBuf>,
+
+    /// Give a cluster that --peers begins the token in FILE, with this role and name; repeatable
+    #[arg(long, value_name = "ROLE=FILE", value_parser = FirstToken::parse, requires = "peers", help_heading = HEADING)]
+    first_token: Vec<FirstToken>,
+
     /// Join a cluster, with the text from `tripod cluster invite`; can stay for later starts
     #[arg(long, value_name = "INVITATION", value_parser = Invitation::parse, requires = "address", help_heading = HEADING)]
     join: Option<Invitation>,
 
-    /// Where the other members reach the new one; the default port is 8748
-    #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_address, requires = "join", help_heading = HEADING)]
+    /// Where the other members reach the new one; the default port is 8748 [default with --peers: its entry]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_address, requires = "entry", help_heading = HEADING)]
     address: Option<String>,
 
-    /// Name of the new member [default: that of this machine]
-    #[arg(long, value_parser = parse_name, requires = "join", help_heading = HEADING)]
+    /// Name of the new member [default: that of this machine, or from its entry in --peers]
+    #[arg(long, value_parser = parse_name, requires = "entry", help_heading = HEADING)]
     name: Option<String>,
 
     /// Listen for members here, as behind NAT [default: at its address; on all interfaces if that is a name]
@@ -49,7 +67,56 @@ pub(super) struct MemberArgs {
 impl MemberArgs {
     /// Whether the options say that this server is a member, or is to become one.
     pub(super) fn joins(&self) -> bool {
-        self.join.is_some()
+        self.join.is_some() || self.peers.is_some()
+    }
+
+    pub(super) fn secret(&self) -> Result<Option<Secret>, MemberError> {
+        self.secret_file.as_deref().map(Secret::read).transpose()
+    }
+
+    /// Forms a cluster with the peers, if that is asked for and not done yet. Returns false if a signal came first.
+    pub(super) fn form(
+        &self,
+        directory: &Path,
+        secret: Option<&Secret>,
+        signals: &OwnedFd,
+        rehearse: impl Fn(bool) -> Result<(), ServeError>,
+    ) -> Result<bool, ServeError> {
+        let wanted = self.peers.as_ref().zip(secret).filter(|_| !is_member(directory));
+        let Some((peers, secret)) = wanted else { return Ok(true) };
+        rehearse(true)?;
+        let formation = Formation {
+            directory,
+            peers,
+            secret,
+            address: self.address.as_deref(),
+            name: self.name.as_deref(),
+            tokens: &self.first_token,
+            needs_tokens: match rehearse(false) {
+                Err(error @ ServeError::Insecure { .. }) => Some(error.to_string()),
+                _ => None,
+            },
+            bind: &|address| self.bind(address),
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let formed = runtime.block_on(async {
+            let mut signals = Signals::listen(signals.try_clone()?)?;
+            tokio::select! {
+                formed = formation.run() => Ok(formed.map(|()| true)?),
+                _ = super::wait_for_end(&mut signals) => Ok(false),
+            }
+        });
+        // This closes the port, but does not wait for a name server.
+        runtime.shutdown_background();
+        formed
+    }
+
+    /// Whether a majority of the peers votes. Before that, the loss of one disk could lead to a new cluster.
+    fn is_formed(&self, cluster: &Cluster) -> bool {
+        self.peers.as_ref().is_none_or(|peers| {
+            2 * cluster.status().members.iter().filter(|member| member.votes).count()
+                > peers.0.len()
+        })
     }
 
     /// Joins a cluster, if that is asked for and not done yet.
@@ -136,13 +203,19 @@ impl Membership {
         &self,
         server: &Arc<Server>,
         args: &MemberArgs,
+        secret: Option<Secret>,
     ) -> Result<(), ServeError> {
         let (cluster, address) = (&self.cluster, &self.cluster.own().address);
         let listener = args.bind(address)?;
         listener.set_nonblocking(true)?;
         {
             let _runtime = cluster.runtime().enter();
-            let answers = Answers { server: Arc::clone(server), cluster: cluster.clone() };
+            let answers = Answers {
+                server: Arc::clone(server),
+                cluster: cluster.clone(),
+                network: Arc::clone(&self.network),
+                reception: secret.map(|secret| Arc::new(Reception::new(secret))),
+            };
             tokio::spawn(self.links.listen(listener.try_into()?, answers));
         }
         self.network.is_up.send_replace(true);
@@ -152,6 +225,12 @@ impl Membership {
                     tracing::warn!(
                         "still waiting for the tasks; the other members must be able to reach {address}"
                     );
+                }
+                sleep(CHECK_EVERY).await;
+            }
+            for turn in (0_u64..).take_while(|_| !args.is_formed(cluster)) {
+                if turn % 600 == 30 {
+                    tracing::warn!("serving no clients until a majority of --peers has joined");
                 }
                 sleep(CHECK_EVERY).await;
             }
@@ -193,6 +272,23 @@ impl Membership {
 struct Answers {
     server: Arc<Server>,
     cluster: Cluster,
+    network: Arc<Network>,
+    reception: Option<Arc<Reception>>,
+}
+
+impl Answers {
+    /// Answers a server that has the secret, or an invitation.
+    async fn receive(&self, key: &[u8], question: &[u8]) -> io::Result<Vec<u8>> {
+        match (serde_json::from_slice(question), &self.reception) {
+            (Ok(signed), Some(reception)) => {
+                reception.answer(&self.cluster, &self.network.links, key, &signed).await
+            }
+            (Ok(_), None) => {
+                Err(io::Error::other("it is a member that runs without --secret-file"))
+            }
+            (Err(_), _) => invitation::admit(&self.cluster, key, question).await,
+        }
+    }
 }
 
 impl Answerer for Answers {
@@ -207,7 +303,7 @@ impl Answerer for Answers {
     async fn answer(&self, key: &[u8], topic: Topic, question: &[u8]) -> io::Result<Vec<u8>> {
         match topic {
             Topic::Raft => self.cluster.answer(key, question).await,
-            Topic::Join => invitation::admit(&self.cluster, key, question).await,
+            Topic::Join => self.receive(key, question).await,
             Topic::Output => output::answer(&self.server, question).await,
             Topic::Workers => Ok(serde_json::to_vec(&self.server.demands.list())?),
         }

@@ -23,7 +23,7 @@ use tripod_api::Time;
 use crate::printable::one_line;
 use crate::private;
 pub(super) use current::{AGE_MAX, Tokens};
-pub(crate) use shared::{ROUTE, Replacement, export, link_socket};
+pub(crate) use shared::{ROUTE, Replacement, export, export_with, link_socket};
 
 mod current;
 pub(super) mod sessions;

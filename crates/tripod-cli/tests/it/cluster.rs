@@ -3,6 +3,7 @@
 mod directory;
 mod failover;
 mod faults;
+mod formation;
 mod lab;
 
 use serde_json::json;

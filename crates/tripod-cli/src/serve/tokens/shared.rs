@@ -1,6 +1,7 @@
 //! The tokens of a cluster, which are its settings. `tripod token` changes them through the socket of a member.
 
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 use std::{fs, io};
 
 use schemars::JsonSchema;
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tripod::queue::cluster::FOLDER;
 use tripod_api::ProblemKind;
 
-use super::{Stored, TokenError, path, read};
+use super::{Role, Stored, Token, TokenError, hash, path, read};
 use crate::client::{ClientError, members};
 
 pub(crate) const ROUTE: &str = "/v1/cluster/tokens";
@@ -36,7 +37,22 @@ impl Replacement {
 
 /// The tokens of a single server, for its cluster.
 pub(crate) fn export(directory: &Path) -> Result<Vec<u8>, TokenError> {
-    Ok(serde_json::to_vec(&read(&path(directory))?.unwrap_or(Stored::NEVER))?)
+    export_with(directory, &[])
+}
+
+/// The same with more tokens, which are named for their roles.
+pub(crate) fn export_with(
+    directory: &Path,
+    more: &[(Role, String)],
+) -> Result<Vec<u8>, TokenError> {
+    let mut stored = read(&path(directory))?.unwrap_or(Stored::NEVER);
+    for (role, text) in more {
+        let (name, added_at) = (role.as_str().to_owned(), SystemTime::now().into());
+        stored.tokens.retain(|token| token.name != name);
+        stored.tokens.push(Token { name, roles: vec![*role], added_at, sha256: hash(text) });
+        stored.is_open = false;
+    }
+    Ok(serde_json::to_vec(&stored)?)
 }
 
 /// Notes in the directory of a member where its socket is.
