@@ -38,10 +38,10 @@ pub use command::{AfterFailure, Claim, Command, QueueSettings, Rate, Retention};
 pub use effect::{Effect, Refusal};
 pub use engine::{Change, Durability, Lease};
 pub use error::{OpenError, QueueError};
-pub use queue::{Answers, DurableQueue, DurableQueueBuilder, Enqueued, LeaseRequest};
+pub use queue::{Answers, DurableQueue, DurableQueueBuilder, Enqueued, LeaseRequest, Reach};
 pub use table::{
     ErrorCount, FailedAttempt, Filter, Obstacle, Page, QueueInfo, Reason, ScheduleInfo, Search,
-    Summary, Table,
+    Summary, Table, Trouble, headline,
 };
 pub use task::{EndInfo, LeaseInfo, NewTask, TaskId, TaskInfo, TaskState};
 pub use task_queue::{Attempt, Failure, Registration, Shutdown, TaskQueue};

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::command::Action;
 use crate::error::QueueError;
-use crate::table::{TASK_BYTES, Table};
+use crate::table::{TASK_BYTES, Table, Trouble};
 use crate::task::{NewTask, TaskId};
 
 /// A result of up to this size is always stored.
@@ -20,16 +20,35 @@ pub(crate) struct Memory {
     bytes_max: u64,
     /// Written by the writer alone. It orders no other memory: all accesses are Relaxed.
     bytes: AtomicU64,
+    /// The size of the last tasks that were refused, until there is room for them. Relaxed as well.
+    refused_bytes: AtomicU64,
 }
 
 impl Memory {
     pub(crate) fn new(bytes_max: u64, table: &Table) -> Self {
-        Self { bytes_max, bytes: AtomicU64::new(table.bytes()) }
+        Self { bytes_max, bytes: AtomicU64::new(table.bytes()), refused_bytes: AtomicU64::new(0) }
     }
 
     /// Publishes the memory of the tasks in `table`.
     pub(crate) fn weigh(&self, table: &Table) {
         self.bytes.store(table.bytes(), Ordering::Relaxed);
+        let refused_bytes = self.refused_bytes.load(Ordering::Relaxed);
+        if refused_bytes > 0 && self.has_room(refused_bytes) {
+            self.refused_bytes.store(0, Ordering::Relaxed);
+        }
+    }
+
+    fn has_room(&self, new_bytes: u64) -> bool {
+        self.bytes().saturating_add(new_bytes) <= self.bytes_max
+    }
+
+    /// Reports that less than a sixteenth is free, or too little for tasks that were refused.
+    pub(crate) fn trouble(&self) -> Option<Trouble> {
+        let (bytes, bytes_max) = (self.bytes(), self.bytes_max);
+        // A request for more than half of it is too large, however much is free.
+        let refused_bytes = self.refused_bytes.load(Ordering::Relaxed).min(bytes_max / 2);
+        let is_full = !self.has_room(refused_bytes.max(bytes_max / 16));
+        is_full.then_some(Trouble::MemoryFull { bytes, bytes_max })
     }
 
     /// Returns the memory of all tasks.
@@ -44,12 +63,12 @@ impl Memory {
 
     /// Refuses new tasks, with `text_bytes` of payloads and names, that would exceed the limit.
     pub(crate) fn admit(&self, tasks: &[NewTask], text_bytes: usize) -> Result<(), QueueError> {
-        let (bytes, bytes_max) = (self.bytes(), self.bytes_max);
         let new_bytes = text_bytes as u64 + TASK_BYTES * tasks.len() as u64;
-        match bytes.saturating_add(new_bytes) > bytes_max {
-            true => Err(QueueError::MemoryFull { bytes, bytes_max }),
-            false => Ok(()),
+        if self.has_room(new_bytes) {
+            return Ok(());
         }
+        self.refused_bytes.store(new_bytes, Ordering::Relaxed);
+        Err(QueueError::MemoryFull { bytes: self.bytes(), bytes_max: self.bytes_max })
     }
 
     /// Refuses a long result that another task needs, once the tasks that cannot be forgotten exceed the limit by a
@@ -175,6 +194,24 @@ mod tests {
         assert!(queue.task(leases[60].claim.task).is_none(), "nothing was removed");
         assert!(queue.task(leases[67].claim.task).is_some(), "other results have no room");
         assert!(stored.iter().all(|id| queue.task(*id).is_some()));
+    }
+
+    #[tokio::test]
+    async fn memory_is_full_until_there_is_room_for_what_was_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let queue =
+            DurableQueue::builder(directory.path()).memory_bytes_max(1 << 20).open().unwrap();
+        let added = queue.enqueue_all(vec![task(); 4]).await.unwrap();
+        assert_eq!(queue.troubles(), []);
+        queue.enqueue_all(vec![task(); 2]).await.unwrap_err();
+        assert_eq!(
+            queue.troubles(),
+            [Trouble::MemoryFull { bytes: bytes(&queue), bytes_max: 1 << 20 }]
+        );
+        queue.cancel(&[added[0].id]).await.unwrap();
+        queue.prune(&[added[0].id]).await.unwrap();
+        queue.enqueue(task()).await.unwrap();
+        assert_eq!(queue.troubles(), []);
     }
 
     #[tokio::test]

@@ -1,5 +1,6 @@
 //! The handle to a directory of durable tasks.
 
+mod inspect;
 #[cfg(test)]
 mod tests;
 
@@ -26,12 +27,13 @@ use crate::snapshot::SnapshotError;
 use crate::snapshots;
 use crate::syncer;
 use crate::table::{
-    Filter, Page, QueueInfo, ScheduleInfo, Search, Summarizer, Summary, Table, next_time,
+    Filter, LEFT_OUT, Page, QueueInfo, ScheduleInfo, Search, Summarizer, Summary, Table, next_time,
 };
 use crate::task::{NewTask, TaskId, TaskInfo, TaskState, whole_ms};
 use crate::telemetry::Telemetry;
 use crate::time::Timestamp;
 use crate::writer::Writer;
+pub use inspect::Reach;
 
 /// The maximum size of one call's tasks in bytes.
 const BATCH_BYTES_MAX: usize = 64 << 20;
@@ -487,7 +489,7 @@ impl DurableQueue {
 
     /// Ends an attempt as failed; returns the new state of the task.
     ///
-    /// An `error` longer than 64 KiB is cut, with a note at its end.
+    /// An `error` longer than 64 KiB loses its middle, and gets a note at its end.
     ///
     /// # Errors
     /// [`QueueError::Refused`] if the lease is no longer valid, and the errors of every call.
@@ -498,8 +500,8 @@ impl DurableQueue {
         retry: AfterFailure,
     ) -> Result<TaskState, QueueError> {
         let error = match self.inner.engine.memory.is_over() {
-            true => beginning(error, ERROR_BYTES_MAX_IF_FULL),
-            false => beginning(error, ERROR_BYTES_MAX),
+            true => shortened(error, ERROR_BYTES_MAX_IF_FULL),
+            false => shortened(error, ERROR_BYTES_MAX),
         };
         self.one(Action::Fail { held: claim, error, retry }).await
     }
@@ -884,14 +886,19 @@ fn limit(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), Queue
     if bytes > bytes_max { Err(QueueError::TooLarge { what, bytes, bytes_max }) } else { Ok(()) }
 }
 
-/// Cuts a text that is too long, and adds a note at its end.
-fn beginning(text: &str, bytes_max: usize) -> Arc<str> {
+/// Cuts the middle out of a text that is too long, and adds a note at its end. Some tracebacks tell their error first,
+/// and others last.
+fn shortened(text: &str, bytes_max: usize) -> Arc<str> {
     if text.len() <= bytes_max {
         return text.into();
     }
     let note = format!("\n[cut: it had {} bytes]", text.len());
-    let end = text.floor_char_boundary(bytes_max - note.len());
-    (text[..end].to_owned() + &note).into()
+    let half = (bytes_max - note.len() - LEFT_OUT.len() - 2) / 2;
+    let head = &text[..text.floor_char_boundary(half)];
+    let tail = &text[text.ceil_char_boundary(text.len() - half)..];
+    // A part of a line could pass for the error.
+    let tail = tail.trim_end().split_once('\n').map_or(tail, |(_, lines)| lines);
+    format!("{head}\n{LEFT_OUT}\n{tail}{note}").into()
 }
 
 /// The result for one task.

@@ -8,10 +8,13 @@
 mod enqueue;
 mod failures;
 mod finish;
+mod headline;
 mod image;
 mod lease;
 mod manage;
+mod needle;
 mod needs;
+mod pattern;
 mod query;
 mod queue;
 mod rate_limiter;
@@ -24,6 +27,7 @@ mod summary;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod trouble;
 mod weight;
 mod why;
 
@@ -31,11 +35,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 pub use failures::FailedAttempt;
+pub(crate) use headline::LEFT_OUT;
+pub use headline::headline;
 pub(crate) use query::next_time;
 pub use query::{Filter, Page, QueueInfo, ScheduleInfo};
 pub use search::Search;
 pub(crate) use summary::Summarizer;
 pub use summary::{ErrorCount, Summary};
+pub(crate) use trouble::Survey;
+pub use trouble::Trouble;
 pub(crate) use weight::TASK_BYTES;
 pub use why::{Obstacle, Reason};
 

@@ -30,7 +30,7 @@ impl Table {
     }
 
     /// Checks everything that could prevent a task from being added.
-    fn may_enqueue(&self, tasks: &[NewTask]) -> Result<(), Refusal> {
+    pub(super) fn may_enqueue(&self, tasks: &[NewTask]) -> Result<(), Refusal> {
         let (mut last, mut checked) = (None, BTreeSet::new());
         for (place, task) in tasks.iter().enumerate() {
             if last != Some(&task.queue) && checked.insert(&task.queue) {

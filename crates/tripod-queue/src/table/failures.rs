@@ -33,6 +33,11 @@ pub struct FailedAttempt {
 record!(FailedAttempt { attempt, worker, at, duration_ms, error });
 
 impl Task {
+    /// The error of its last attempt, or why it was cancelled.
+    pub(super) fn error(&self) -> Option<&str> {
+        self.end.as_ref().map(|end| &*end.error).filter(|error| !error.is_empty())
+    }
+
     pub(super) fn failures(&self) -> &[FailedAttempt] {
         self.cold.as_ref().map_or(&[], |cold| &cold.failures)
     }

@@ -1,8 +1,11 @@
-//! Finds tasks by a filter and by a text in them, in portions that each hold the table for a moment.
+//! Finds tasks by a filter, a text and an error, in portions that each hold the table for a moment.
 
 use std::ops::ControlFlow;
 
 use super::Table;
+use super::headline::{CAUSED_BY, headline};
+use super::needle::Needle;
+use super::pattern::{MASK, pattern};
 use super::query::Filter;
 use super::record::Task;
 use crate::effect::Refusal;
@@ -11,21 +14,28 @@ use crate::task::{TaskId, TaskState};
 /// Searching this many bytes takes about as long as looking at a task.
 const BYTES_PER_LOOK: usize = 128;
 
-/// Selects the tasks that match a filter and contain a text.
+/// Tells queues by their names.
+type IsQueue = fn(&str) -> bool;
+
+/// Turns a payload into the text that people see.
+type Show = fn(&[u8]) -> String;
+
+/// Selects the tasks that match a filter, contain a text, and have failed with an error.
 ///
 /// # Examples
 /// ```
 /// use tripod_queue::{Filter, Search, TaskState};
 ///
 /// let dead = Filter { states: vec![TaskState::Dead], ..Filter::default() };
-/// let search = Search::from(dead).containing("connection refused");
+/// let search = Search::from(dead).containing("customer=acme").failed_with("order 17 not found");
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Search {
     filter: Filter,
-    /// In lower case.
-    text: Vec<u8>,
-    secret_queues: Option<fn(&str) -> bool>,
+    text: String,
+    pattern: Option<String>,
+    secret_queues: Option<IsQueue>,
+    shown_payloads: Option<(IsQueue, Show)>,
 }
 
 impl From<Filter> for Search {
@@ -35,10 +45,19 @@ impl From<Filter> for Search {
 }
 
 impl Search {
-    /// Requires a text in the kind, a key, a label, the payload or the last error. ASCII letters match in either case.
+    /// Requires a text in the kind, a key, a label (also as `name=value`), the payload, the progress, the result, or
+    /// the worker or error of an attempt. Letter case and the escapes and spacing of JSON do not matter.
     #[must_use]
     pub fn containing(self, text: &str) -> Self {
-        Self { text: text.as_bytes().to_ascii_lowercase(), ..self }
+        Self { text: text.to_owned(), ..self }
+    }
+
+    /// Requires a last error of the same group as `error`, which is any of them or an
+    /// [`ErrorCount::error`](super::ErrorCount::error).
+    #[must_use]
+    pub fn failed_with(self, error: &str) -> Self {
+        let is_pattern = error.contains(MASK) && !error.contains('\n');
+        Self { pattern: Some(if is_pattern { error.to_owned() } else { pattern(error) }), ..self }
     }
 
     /// Does not look into the payloads of the queues whose names match. A caller who may not read them could otherwise guess them letter by
@@ -47,16 +66,93 @@ impl Search {
     pub fn except_payloads_of(self, is_secret: fn(&str) -> bool) -> Self {
         Self { secret_queues: Some(is_secret), ..self }
     }
+
+    /// Also looks into the text that `show` makes of a payload in the queues whose names match, even of a secret one.
+    #[must_use]
+    pub fn showing_payloads_of(
+        self,
+        is_queue: fn(&str) -> bool,
+        show: fn(&[u8]) -> String,
+    ) -> Self {
+        Self { shown_payloads: Some((is_queue, show)), ..self }
+    }
 }
 
-/// The texts of a task that a search looks into.
-fn texts(task: &Task, has_secret_payload: bool) -> impl Iterator<Item = &[u8]> {
-    let labels =
-        task.cold.iter().flat_map(|cold| &cold.labels).flat_map(|(name, value)| [name, value]);
-    let error = task.end.as_ref().map(|end| &end.error);
-    let others = [Some(&task.kind), error, task.key(), task.unique().map(|unique| &unique.key)];
-    let texts = others.into_iter().flatten().chain(labels).map(|text| text.as_bytes());
-    texts.chain((!has_secret_payload).then_some(&*task.payload))
+/// A search, prepared for a table.
+struct Matcher<'a> {
+    table: &'a Table,
+    search: &'a Search,
+    queue: Option<u32>,
+    needle: Needle,
+    /// Whether the text may be from a summary of errors, and not from an error itself.
+    is_summary: bool,
+    looks: usize,
+}
+
+impl<'a> Matcher<'a> {
+    fn new(table: &'a Table, search: &'a Search) -> Result<Self, Refusal> {
+        let Search { filter, text, .. } = search;
+        let queue = filter.queue.as_ref().map(|name| table.queue_id(name)).transpose()?;
+        let is_summary = text.contains(MASK) || text.contains(CAUSED_BY.trim_matches([';', ' ']));
+        Ok(Self { table, search, queue, needle: Needle::new(text), is_summary, looks: 0 })
+    }
+
+    /// The work so far; long texts count as several tasks.
+    fn looks(&self) -> usize {
+        self.looks + self.needle.bytes / BYTES_PER_LOOK
+    }
+
+    fn matches(&mut self, task: &Task) -> bool {
+        self.looks += 1;
+        self.search.filter.fits(task, self.queue)
+            && self.search.pattern.as_ref().is_none_or(|wanted| self.has_failed_with(task, wanted))
+            && (self.search.text.is_empty() || self.is_in(task))
+    }
+
+    fn has_failed_with(&mut self, task: &Task, wanted: &str) -> bool {
+        self.looks += task.error().map_or(0, looks_of_error);
+        task.error().is_some_and(|error| pattern(error) == wanted)
+    }
+
+    fn is_in(&mut self, task: &Task) -> bool {
+        let lease = task.lease.as_deref();
+        let attempts = task.failures().iter().flat_map(|failure| [&failure.worker, &failure.error]);
+        let unique = task.unique().map(|unique| &unique.key);
+        let names = [Some(&task.kind), task.key(), unique, lease.map(|lease| &lease.worker)];
+        let texts = names.into_iter().flatten().chain(attempts).map(|text| text.as_bytes());
+        let json = [lease.map(|lease| &*lease.progress), task.end.as_ref().map(|end| &*end.result)];
+        texts.chain(json.into_iter().flatten()).any(|text| self.needle.is_in(text))
+            || task.error().is_some_and(|error| self.is_in_error(error))
+            || self.is_in_labels(task)
+            || self.is_in_payload(task)
+    }
+
+    fn is_in_error(&mut self, error: &str) -> bool {
+        self.needle.is_in(error)
+            || self.is_summary
+                && (self.needle.is_in(&*headline(error)) || self.needle.is_in(pattern(error)))
+    }
+
+    fn is_in_labels(&mut self, task: &Task) -> bool {
+        let labels = task.cold.as_ref().map_or(&[][..], |cold| &cold.labels);
+        let written = |sign: &str| -> String {
+            labels.iter().flat_map(|(name, value)| [&**name, sign, value, " "]).collect()
+        };
+        !labels.is_empty() && ["=", ": "].into_iter().any(|sign| self.needle.is_in(written(sign)))
+    }
+
+    fn is_in_payload(&mut self, task: &Task) -> bool {
+        let queue = &self.table.queues[task.queue as usize].name;
+        let is_secret = self.search.secret_queues.is_some_and(|is_secret| is_secret(queue));
+        let shown = self.search.shown_payloads.filter(|(is_queue, _)| is_queue(queue));
+        !is_secret && self.needle.is_in(&task.payload)
+            || shown.is_some_and(|(_, show)| self.needle.is_in(show(&task.payload)))
+    }
+}
+
+/// How many tasks one can look at in the time that it takes to find the group of an error.
+pub(super) fn looks_of_error(error: &str) -> usize {
+    4 + error.len() / 16
 }
 
 impl Table {
@@ -69,36 +165,49 @@ impl Table {
         looks_max: usize,
         mut visit: impl FnMut(TaskId, &Task) -> ControlFlow<()>,
     ) -> Result<Option<TaskId>, Refusal> {
-        let Search { filter, text, secret_queues } = search;
-        let queue = filter.queue.as_ref().map(|name| self.queue_id(name)).transpose()?;
-        if below.is_none() && !self.has_any(queue, &filter.states) {
+        let mut matcher = Matcher::new(self, search)?;
+        if below.is_none() && !self.has_any(matcher.queue, &search.filter.states) {
             return Ok(None);
         }
-        let is_secret = secret_queues.filter(|_| !text.is_empty()).into_iter();
-        let secret = is_secret
-            .flat_map(|is_secret| self.names.iter().filter(move |(name, _)| is_secret(name)));
-        let secret: Vec<_> = secret.map(|(_, id)| *id).collect();
-        let (finder, mut lowered) = (memchr::memmem::Finder::new(text), Vec::new());
         let top = below.map_or(self.last_id, |below| below.get().saturating_sub(1));
-        let mut looks_left = looks_max;
+        let mut is_over = false;
         for (id, task) in self.tasks.down_from(top) {
-            if looks_left == 0 {
+            if is_over || matcher.looks() >= looks_max {
                 return Ok(Some(TaskId::new(id.get() + 1)));
             }
-            looks_left -= 1;
-            let contains = |own: &[u8]| {
-                looks_left = looks_left.saturating_sub(own.len() / BYTES_PER_LOOK);
-                lowered.clear();
-                lowered.extend(own.iter().map(u8::to_ascii_lowercase));
-                finder.find(&lowered).is_some()
-            };
-            let matches = filter.fits(task, queue)
-                && (text.is_empty() || texts(task, secret.contains(&task.queue)).any(contains));
-            if matches && visit(id, task).is_break() {
-                looks_left = 0;
-            }
+            is_over = matcher.matches(task) && visit(id, task).is_break();
         }
         Ok(None)
+    }
+
+    /// Adds the IDs of matching tasks to `found`, as [`visit`](Self::visit) finds them.
+    pub(crate) fn find_ids(
+        &self,
+        search: &Search,
+        below: Option<TaskId>,
+        looks_max: usize,
+        found: &mut Vec<TaskId>,
+    ) -> Result<Option<TaskId>, Refusal> {
+        self.visit(search, below, looks_max, |id, _| {
+            found.push(id);
+            ControlFlow::Continue(())
+        })
+    }
+
+    /// Adds those of `ids` to `found` that match, until `looks_max` tasks were checked. Returns the others.
+    pub(crate) fn match_ids<'a>(
+        &self,
+        search: &Search,
+        mut ids: &'a [TaskId],
+        looks_max: usize,
+        found: &mut Vec<TaskId>,
+    ) -> Result<&'a [TaskId], Refusal> {
+        let mut matcher = Matcher::new(self, search)?;
+        while let Some((id, rest)) = ids.split_first().filter(|_| matcher.looks() < looks_max) {
+            found.extend(self.tasks.get(*id).filter(|task| matcher.matches(task)).map(|_| *id));
+            ids = rest;
+        }
+        Ok(ids)
     }
 
     /// Whether a queue, or any, has a task in one of the states, or in any.

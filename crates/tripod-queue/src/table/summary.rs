@@ -5,7 +5,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::Table;
-use super::search::Search;
+use super::headline::headline;
+use super::pattern::{CHARS_MAX, MASK, pattern};
+use super::search::{Search, looks_of_error};
 use super::why::Obstacle;
 use crate::effect::Refusal;
 use crate::task::{TaskId, TaskState};
@@ -14,27 +16,25 @@ use crate::time::Timestamp;
 /// The maximum number of different errors to tell apart.
 const ERRORS_MAX: usize = 10_000;
 
-/// The maximum length of an error in a summary, in characters.
-const ERROR_CHARS_MAX: usize = 200;
-
 /// How many tasks match a filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Summary {
     /// The number of tasks in each state.
     pub counts: [(TaskState, u32); TaskState::ALL.len()],
-    /// The errors of their last attempts, the most frequent first. Of an error with several lines, only the first
-    /// counts.
+    /// The errors of their last attempts, the most frequent first.
     pub errors: Vec<ErrorCount>,
     /// How many of them wait for what. Each waiting task counts once.
     pub obstacles: Vec<(Obstacle, u32)>,
 }
 
-/// How many tasks have failed with the same error.
+/// How many tasks have failed with the same error: with the same [headline](super::headline()), apart from numbers and
+/// IDs. Exit codes, signals and statuses tell errors apart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ErrorCount {
-    /// The first line of the error, truncated after 200 characters.
+    /// The headline, in at most 200 characters; `…` stands for numbers and IDs if they differ.
+    /// [`Search::failed_with`] finds the tasks by it.
     pub error: Arc<str>,
     /// The number of tasks.
     pub tasks: u32,
@@ -48,7 +48,8 @@ pub struct ErrorCount {
 #[derive(Debug, Default)]
 pub(crate) struct Summarizer {
     counts: [u32; TaskState::ALL.len()],
-    errors: HashMap<Arc<str>, ErrorCount>,
+    /// By pattern.
+    errors: HashMap<String, ErrorCount>,
     obstacles: [u32; Obstacle::ALL.len()],
 }
 
@@ -57,18 +58,19 @@ impl Summarizer {
         self.counts[state as usize] += 1;
     }
 
-    fn add_error(&mut self, error: &Arc<str>, id: TaskId, at: Timestamp) {
-        let line = first_line(error);
-        if let Some(known) = self.errors.get_mut(line) {
+    pub(super) fn add_error(&mut self, error: &str, id: TaskId, at: Timestamp) {
+        let pattern = pattern(error);
+        if let Some(known) = self.errors.get_mut(&pattern) {
             known.tasks += 1;
             if at > known.latest_at {
                 (known.latest, known.latest_at) = (id, at);
             }
+            if *known.error != pattern && *known.error != headline(error) {
+                known.error = pattern.into();
+            }
         } else if self.errors.len() < ERRORS_MAX {
-            let is_whole = line.len() == error.len();
-            let error: Arc<str> = if is_whole { Arc::clone(error) } else { line.into() };
-            let key = Arc::clone(&error);
-            self.errors.insert(key, ErrorCount { error, tasks: 1, latest: id, latest_at: at });
+            let error = label(error).into();
+            self.errors.insert(pattern, ErrorCount { error, tasks: 1, latest: id, latest_at: at });
         }
     }
 
@@ -86,10 +88,12 @@ impl Summarizer {
     }
 }
 
-fn first_line(error: &str) -> &str {
-    let line = error.trim_start().lines().next().unwrap_or_default();
-    let end = line.char_indices().nth(ERROR_CHARS_MAX).map_or(line.len(), |(end, _)| end);
-    &line[..end]
+/// The headline of an error if a search finds its group by that, or else its pattern.
+pub(super) fn label(error: &str) -> String {
+    let (line, own) = (headline(error), pattern(error));
+    let fits =
+        line.chars().nth(CHARS_MAX).is_none() && !line.contains(MASK) && pattern(&line) == own;
+    if fits { line.into_owned() } else { own }
 }
 
 impl Summary {
@@ -114,16 +118,17 @@ impl Table {
         looks_max: usize,
         summary: &mut Summarizer,
     ) -> Result<Option<TaskId>, Refusal> {
-        let (now, mut reasons) = (now.max(self.now), Vec::new());
+        let (now, mut reasons, mut looks) = (now.max(self.now), Vec::new(), 0);
         self.visit(search, below, looks_max, |id, task| {
             if let Some(obstacle) = self.obstacle(now, task, &mut reasons) {
                 summary.obstacles[obstacle as usize] += 1;
             }
             summary.add(task.state);
-            if let Some(end) = task.end.as_ref().filter(|end| !end.error.is_empty()) {
-                summary.add_error(&end.error, id, end.at);
+            if let Some((error, end)) = task.error().zip(task.end.as_ref()) {
+                summary.add_error(error, id, end.at);
+                looks += looks_of_error(error);
             }
-            ControlFlow::Continue(())
+            if looks < looks_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })
     }
 }
@@ -133,35 +138,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_are_counted_by_their_first_line() {
+    fn errors_are_counted_by_their_headline_and_show_the_numbers_that_they_share() {
         let mut summary = Summarizer::default();
-        let long = "ä".repeat(ERROR_CHARS_MAX);
+        let long = "ä".repeat(CHARS_MAX);
         let errors = [
-            "refused\nby 10.0.0.1",
+            "refused by 10.0.0.1\nat 9:00",
+            "order 17 not found",
+            "refused by 10.0.0.1\nat 9:01",
+            "order 18 not found",
             "no route",
-            "refused\nby 10.0.0.2",
-            &long,
+            &format!("{long}a"),
             &format!("{long}b"),
         ];
         for (number, error) in (1..).zip(errors) {
             summary.add(TaskState::Dead);
-            summary.add_error(&error.into(), TaskId::new(number), Timestamp::from_ms(10 - number));
+            summary.add_error(error, TaskId::new(number), Timestamp::from_ms(10 - number));
         }
-        let summary = summary.finish(2);
-        assert_eq!(summary.count(TaskState::Dead), 5);
+        let summary = summary.finish(3);
+        assert_eq!(summary.count(TaskState::Dead), 7);
         let seen: Vec<_> = summary
             .errors
             .iter()
             .map(|count| (&*count.error, count.tasks, count.latest.get()))
             .collect();
-        assert_eq!(seen, [("refused", 2, 1), (&*long, 2, 4)]);
+        let cut = long.replacen('ä', "", 1) + "…";
+        assert_eq!(
+            seen,
+            [("refused by 10.0.0.1", 2, 1), ("order … not found", 2, 2), (&*cut, 2, 6)]
+        );
     }
 
     #[test]
     fn more_errors_than_can_be_told_apart_take_no_more_memory() {
         let mut summary = Summarizer::default();
         for number in 0..ERRORS_MAX as u64 + 5 {
-            let error = format!("error {number}").into();
+            let error = format!("exit code {number}");
             summary.add_error(&error, TaskId::new(number), Timestamp::from_ms(1));
         }
         assert_eq!(summary.errors.len(), ERRORS_MAX);

@@ -4,6 +4,7 @@ mod model;
 mod needs;
 mod random;
 mod replay;
+mod troubles;
 
 use std::time::Duration;
 

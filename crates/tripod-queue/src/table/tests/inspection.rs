@@ -48,6 +48,66 @@ fn a_search_looks_into_every_text_but_secret_payloads() {
     assert_eq!(found(&search.except_payloads_of(|name| name == DEFAULT_QUEUE)), [5, 4, 3, 1]);
 }
 
+fn ids(table: &Table, search: &Search) -> Vec<u64> {
+    let page = table.search(search, None, 100, usize::MAX).unwrap();
+    page.tasks.iter().map(|task| task.id.get()).collect()
+}
+
+#[test]
+fn a_search_finds_labels_results_and_earlier_attempts_as_they_are_shown() {
+    let mut fixture = Fixture::new();
+    fixture.add(task().label("customer", "acme").label("team", "a"));
+    fail_with(&mut fixture, "first try");
+    let held = fixture.lease().unwrap();
+    fixture.apply(Action::Complete { held: vec![(held, br#"{"sent":7}"#[..].into())] });
+    fixture.add(task().label("customer", "other").label("acme", "x"));
+    fail_with(&mut fixture, "Error: order 17\n  at f\nCaused by: refused");
+    let found = |text| ids(&fixture.table, &Search::default().containing(text));
+    for text in [
+        "customer=acme",
+        "customer: acme",
+        "customer:acme",
+        "acme team=a",
+        "first try",
+        "\"sent\": 7",
+    ] {
+        assert_eq!(found(text), [1], "{text}");
+    }
+    for text in ["order 17; caused by refused", "order …"] {
+        assert_eq!(found(text), [2], "{text}");
+    }
+    let shown = Search::default().containing("7 bytes").except_payloads_of(|_| true);
+    let shown = shown.showing_payloads_of(|_| true, |payload| format!("{} bytes", payload.len()));
+    assert_eq!(ids(&fixture.table, &shown), [2, 1]);
+}
+
+#[test]
+fn each_error_of_a_summary_finds_exactly_its_tasks() {
+    let mut fixture = Fixture::new();
+    let long = "7 ".repeat(300);
+    let own =
+        ["exit code 1", "exit code 137", "order 1 lost", "order 2 lost", "wait… 5", " ", &long];
+    let printed = include_str!("../../../tests/errors/printed.txt").split("\n=== ").skip(1);
+    let errors: Vec<_> = printed.map(|case| case.split_once('\n').unwrap().1).chain(own).collect();
+    for error in &errors {
+        fixture.add(NewTask::new(DEFAULT_QUEUE, "exit code 1").attempts(1));
+        fail_with(&mut fixture, error);
+    }
+    let (table, mut summary) = (&fixture.table, Summarizer::default());
+    table.summarize(table.now(), &Search::default(), None, usize::MAX, &mut summary).unwrap();
+    let mut all = Vec::new();
+    for count in summary.finish(100).errors {
+        let found = ids(table, &Search::default().failed_with(&count.error));
+        assert!(
+            found.len() == count.tasks as usize && found.contains(&count.latest.get()),
+            "{count:?}"
+        );
+        all.extend(found);
+    }
+    all.sort_unstable();
+    assert!(all.into_iter().eq(1..=errors.len() as u64));
+}
+
 #[test]
 fn a_search_lets_go_of_the_table_after_a_long_payload() {
     let mut fixture = Fixture::new();

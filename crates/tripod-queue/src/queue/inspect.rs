@@ -1,0 +1,90 @@
+//! Questions about many tasks at once: which ones a change would touch, and what is going wrong.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use super::{DurableQueue, LOOKS_MAX};
+use crate::error::QueueError;
+use crate::table::{Search, Survey, Trouble};
+use crate::task::{TaskId, TaskState};
+
+/// What it means to cancel or delete tasks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Reach {
+    /// The number of other tasks that wait for them, directly or not, and would be cancelled.
+    pub dependents: u32,
+    /// The number of tasks and dependents in each queue.
+    pub queues: BTreeMap<Arc<str>, u32>,
+}
+
+impl DurableQueue {
+    /// Returns the IDs of the newest `tasks_max` tasks that match.
+    ///
+    /// # Errors
+    /// [`QueueError::Refused`] if the filter names a queue that does not exist.
+    pub fn ids(&self, search: &Search, tasks_max: usize) -> Result<Vec<TaskId>, QueueError> {
+        let (mut found, mut below) = (Vec::new(), None);
+        loop {
+            below = self.look(|table| table.find_ids(search, below, LOOKS_MAX, &mut found))?;
+            if below.is_none() || found.len() >= tasks_max {
+                found.truncate(tasks_max);
+                return Ok(found);
+            }
+        }
+    }
+
+    /// Returns those of `tasks` that exist and match, in their order.
+    ///
+    /// # Errors
+    /// [`QueueError::Refused`] if the filter names a queue that does not exist.
+    pub fn matching(
+        &self,
+        search: &Search,
+        mut tasks: &[TaskId],
+    ) -> Result<Vec<TaskId>, QueueError> {
+        let mut found = Vec::new();
+        while !tasks.is_empty() {
+            tasks = self.look(|table| table.match_ids(search, tasks, LOOKS_MAX, &mut found))?;
+        }
+        Ok(found)
+    }
+
+    /// Returns what else it would change to cancel or delete `tasks`.
+    #[must_use]
+    pub fn reach(&self, tasks: &[TaskId]) -> Reach {
+        let mut open = tasks.to_vec();
+        open.sort_unstable();
+        open.dedup();
+        let (own, mut dependents, mut queues) = (open.clone(), BTreeSet::new(), BTreeMap::new());
+        while !open.is_empty() {
+            let part = open.split_off(open.len().saturating_sub(LOOKS_MAX));
+            self.look(|table| {
+                let is_blocked = |id| matches!(table.state_of(id), Some((_, TaskState::Blocked)));
+                for id in part {
+                    let Some((queue, state)) = table.state_of(id) else { continue };
+                    *queues.entry(Arc::clone(queue)).or_default() += 1;
+                    if state != TaskState::Succeeded {
+                        open.extend(table.needed_by(id, usize::MAX).into_iter().filter(|id| {
+                            is_blocked(*id)
+                                && own.binary_search(id).is_err()
+                                && dependents.insert(*id)
+                        }));
+                    }
+                }
+            });
+        }
+        Reach { dependents: dependents.len() as u32, queues }
+    }
+
+    /// Returns what is going wrong with queues, schedules and memory. A paused queue neither fails nor falls behind.
+    ///
+    /// Checks all tasks up to twice. Other calls can use the table in between.
+    #[must_use]
+    pub fn troubles(&self) -> Vec<Trouble> {
+        let mut survey = self.look(|table| Survey::new(SystemTime::now().into(), table));
+        while self.look(|table| survey.advance(table, LOOKS_MAX)) {}
+        self.inner.engine.memory.trouble().into_iter().chain(survey.finish()).collect()
+    }
+}

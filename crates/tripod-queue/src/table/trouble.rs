@@ -1,0 +1,313 @@
+//! Finds the queues and schedules that somebody should look at.
+//!
+//! It judges by the stored tasks alone, so all members of a cluster agree, and a restart forgets nothing. The first
+//! round over the tasks finds the periods to compare, and the second counts within them.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Table;
+use super::queue::Queue;
+use super::record::Task;
+use super::search::{Search, looks_of_error};
+use super::summary::{Summarizer, label};
+use crate::effect::Refusal;
+use crate::task::{NewTask, TaskId, TaskState};
+use crate::time::Timestamp;
+
+/// Fewer failed attempts are no trouble.
+const FAILURES_MIN: u32 = 3;
+
+/// This many failures without a success are trouble at once; fewer are after [`PERIOD`].
+const STREAK_MIN: u32 = 20;
+
+/// Failures are compared with the successes of this period, which ends with the last one.
+const PERIOD: Duration = Duration::from_secs(60);
+
+/// A queue has a backlog if a task has been due for this long.
+const BACKLOG_AGE: Duration = Duration::from_secs(30);
+
+/// A shorter history may hide the successes of a queue.
+const HISTORY_TASKS_MIN: u32 = 100;
+
+/// Something that will not go well by itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Trouble {
+    /// All or most of the attempts of a queue fail, though its tasks have attempts left.
+    Failing {
+        /// The queue.
+        queue: Arc<str>,
+        /// The number of unfinished tasks that have failed.
+        tasks: u32,
+        /// When a task has last succeeded, if one is stored.
+        succeeded_at: Option<Timestamp>,
+        /// Their most frequent error, as in [`ErrorCount`](super::ErrorCount).
+        error: Option<Arc<str>>,
+    },
+    /// Tasks wait long, and more of them become due than start.
+    Growing {
+        /// The queue.
+        queue: Arc<str>,
+        /// The number of tasks that are due.
+        tasks: u32,
+        /// Since when the oldest is due.
+        due_at: Timestamp,
+    },
+    /// A queue has as many unfinished tasks as it may, and refuses more.
+    QueueFull {
+        /// The queue.
+        queue: Arc<str>,
+        /// Its limit.
+        tasks_max: u32,
+    },
+    /// The memory for tasks is nearly used up, or has no room for tasks that it has refused.
+    MemoryFull {
+        /// The memory of all tasks.
+        bytes: u64,
+        /// Its limit.
+        bytes_max: u64,
+    },
+    /// The task of a schedule would be refused.
+    ScheduleRefused {
+        /// The schedule.
+        schedule: Arc<str>,
+        /// Why.
+        refusal: Refusal,
+    },
+    /// The last task of a schedule that has run is dead, or has failed more than once.
+    ScheduleFails {
+        /// The schedule.
+        schedule: Arc<str>,
+        /// The task.
+        task: TaskId,
+        /// Its error, as in [`ErrorCount`](super::ErrorCount).
+        error: Option<Arc<str>>,
+    },
+}
+
+/// A search for troubles, in portions that each hold the table for a moment.
+#[derive(Debug)]
+pub(crate) struct Survey {
+    now: Timestamp,
+    /// By the index of their queue; `None` for those that are paused or idle.
+    tallies: Vec<Option<Tally>>,
+    /// The schedules whose last task was not seen yet, sorted by [`likeness`].
+    schedules: Vec<(Arc<str>, NewTask)>,
+    troubles: Vec<Trouble>,
+    is_second_round: bool,
+    below: Option<TaskId>,
+}
+
+/// What is known of a queue.
+#[derive(Debug, Default)]
+struct Tally {
+    name: Arc<str>,
+    /// Tasks that have ended before this time may have been removed.
+    known_from: Timestamp,
+    has_short_history: bool,
+
+    // The first round.
+    succeeded_at: Option<Timestamp>,
+    retrying: u32,
+    due: u32,
+    due_at: Option<Timestamp>,
+
+    // The second round, in the period before the last success and since.
+    successes: u32,
+    failures: u32,
+    streak: u32,
+    failed_at: Timestamp,
+    failures_of_one: u32,
+    errors: Summarizer,
+    // The second round, in the later half of the time that the oldest task has waited.
+    arrived: u64,
+    departed: u64,
+}
+
+/// Tasks do not name their schedule, so they are told by what it gives them.
+fn likeness(task: &NewTask) -> (&str, &str, &[u8]) {
+    (&task.queue, &task.kind, &task.payload)
+}
+
+/// The number of attempts that an unfinished task has failed since it was added or retried by hand.
+fn failed_attempts(task: &Task) -> u32 {
+    match task.state {
+        TaskState::Queued => task.attempts,
+        TaskState::Running => task.attempts.saturating_sub(1),
+        _ => 0,
+    }
+}
+
+impl Survey {
+    pub(crate) fn new(now: Timestamp, table: &Table) -> Self {
+        let now = now.max(table.now);
+        let full = table
+            .queues
+            .iter()
+            .filter(|queue| !queue.closed && queue.unfinished() >= queue.settings.tasks_max.max(1));
+        let full = full.map(|queue| Trouble::QueueFull {
+            queue: Arc::clone(&queue.name),
+            tasks_max: queue.settings.tasks_max,
+        });
+        let (mut troubles, mut schedules): (Vec<_>, _) = (full.collect(), Vec::new());
+        let active =
+            table.schedules.iter().filter(|(name, _)| !table.paused_schedules.contains(*name));
+        for (name, schedule) in active {
+            let name = Arc::clone(name);
+            match table.may_enqueue(std::slice::from_ref(&schedule.task)) {
+                Ok(()) => schedules.push((name, schedule.task.clone())),
+                Err(refusal) => troubles.push(Trouble::ScheduleRefused { schedule: name, refusal }),
+            }
+        }
+        schedules.sort_by(|one, other| likeness(&one.1).cmp(&likeness(&other.1)));
+        let tallies = table.queues.iter().map(|queue| Tally::new(now, queue)).collect();
+        Self { now, tallies, schedules, troubles, is_second_round: false, below: None }
+    }
+
+    /// Looks at about `looks_max` more tasks; returns whether there are more.
+    pub(crate) fn advance(&mut self, table: &Table, looks_max: usize) -> bool {
+        if self.schedules.is_empty() && self.tallies.iter().all(Option::is_none) {
+            return false;
+        }
+        let mut looks = 0;
+        let below = table.visit(&Search::default(), self.below, looks_max, |id, task| {
+            looks += self.look(&table.queues[task.queue as usize].name, id, task);
+            if looks < looks_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        self.below = below.expect("the search names no queue");
+        if self.below.is_some() {
+            return true;
+        }
+        self.schedules.clear();
+        for tally in &mut self.tallies {
+            tally.take_if(|tally| tally.retrying == 0 && tally.backlog_at(self.now).is_none());
+        }
+        !std::mem::replace(&mut self.is_second_round, true)
+    }
+
+    /// Returns how many looks that was worth, besides the first.
+    fn look(&mut self, queue: &str, id: TaskId, task: &Task) -> usize {
+        self.note_schedule(queue, id, task);
+        // The index of a queue changes if another one is removed meanwhile.
+        let tally = self.tallies.get_mut(task.queue as usize).and_then(Option::as_mut);
+        let Some(tally) = tally.filter(|tally| *tally.name == *queue) else { return 0 };
+        if !self.is_second_round {
+            tally.note_times(self.now, task);
+            return 0;
+        }
+        tally.count_flow(self.now, task);
+        tally.count_attempts(id, task)
+    }
+
+    /// The newest task of a schedule that has a result decides.
+    fn note_schedule(&mut self, queue: &str, id: TaskId, task: &Task) {
+        let has_failed = task.state == TaskState::Dead || failed_attempts(task) > 1;
+        if !has_failed && task.state != TaskState::Succeeded {
+            return;
+        }
+        let own = (queue, &*task.kind, &*task.payload);
+        let found = |all: &[(_, NewTask)]| all.binary_search_by(|(_, new)| likeness(new).cmp(&own));
+        while let Ok(place) = found(&self.schedules) {
+            let (schedule, _) = self.schedules.remove(place);
+            if has_failed {
+                let error = task.error().map(|error| label(error).into());
+                self.troubles.push(Trouble::ScheduleFails { schedule, task: id, error });
+            }
+        }
+    }
+
+    pub(crate) fn finish(mut self) -> Vec<Trouble> {
+        for tally in self.tallies.into_iter().flatten() {
+            let queue = || Arc::clone(&tally.name);
+            if let Some(due_at) = tally.backlog_at(self.now).filter(|_| tally.is_growing()) {
+                self.troubles.push(Trouble::Growing { queue: queue(), tasks: tally.due, due_at });
+            }
+            if tally.is_failing() {
+                let (queue, tasks, succeeded_at) = (queue(), tally.retrying, tally.succeeded_at);
+                let error = tally.errors.finish(1).errors.pop().map(|count| count.error);
+                self.troubles.push(Trouble::Failing { queue, tasks, succeeded_at, error });
+            }
+        }
+        self.troubles
+    }
+}
+
+impl Tally {
+    fn new(now: Timestamp, queue: &Queue) -> Option<Self> {
+        if queue.paused || queue.unfinished() == 0 {
+            return None;
+        }
+        let history = queue.settings.history;
+        let oldest = queue.history.spare().first().map_or(now, |(at, _)| *at);
+        let is_full = queue.history.spare().len() >= history.tasks_max as usize;
+        let by_age = now.minus_ms(history.age_ms);
+        Some(Self {
+            name: Arc::clone(&queue.name),
+            known_from: if is_full { oldest.max(by_age) } else { by_age },
+            has_short_history: history.tasks_max < HISTORY_TASKS_MIN
+                || Duration::from_millis(history.age_ms) < PERIOD,
+            ..Self::default()
+        })
+    }
+
+    fn note_times(&mut self, now: Timestamp, task: &Task) {
+        self.retrying += u32::from(failed_attempts(task) > 0);
+        if task.state == TaskState::Succeeded {
+            self.succeeded_at = self.succeeded_at.max(task.end.as_ref().map(|end| end.at));
+        } else if task.state == TaskState::Queued && task.due <= now {
+            self.due += 1;
+            self.due_at = Some(self.due_at.map_or(task.due, |at| at.min(task.due)));
+        }
+    }
+
+    /// Since when the oldest task is due, if that is long ago.
+    fn backlog_at(&self, now: Timestamp) -> Option<Timestamp> {
+        self.due_at.filter(|at| now.since(*at) >= BACKLOG_AGE)
+    }
+
+    /// Counts the tasks that have joined the backlog of late, and those that have left it.
+    fn count_flow(&mut self, now: Timestamp, task: &Task) {
+        let Some(due_at) = self.backlog_at(now) else { return };
+        let from = (due_at + now.since(due_at) / 2).max(self.known_from);
+        let started_at = task.lease.as_ref().map(|lease| lease.started_at);
+        let left_at = started_at.or(task.end.as_ref().map(|end| end.at));
+        if task.state == TaskState::Queued {
+            // A task that has failed comes back, and was never gone.
+            self.arrived += u64::from(task.attempts == 0 && from < task.due && task.due <= now);
+        } else {
+            self.departed += u64::from(task.due <= from && left_at.is_some_and(|at| at > from));
+        }
+    }
+
+    /// Whether the difference is more than chance explains: three standard deviations of two Poisson processes.
+    fn is_growing(&self) -> bool {
+        self.arrived.saturating_sub(self.departed).pow(2) > 9 * (self.arrived + self.departed)
+    }
+
+    /// Returns how many looks that was worth.
+    fn count_attempts(&mut self, id: TaskId, task: &Task) -> usize {
+        let succeeded_at = self.succeeded_at.unwrap_or_default();
+        let is_recent = |at: Timestamp| succeeded_at.since(at) <= PERIOD;
+        let Some(end) = &task.end else { return 0 };
+        self.successes += u32::from(task.state == TaskState::Succeeded && is_recent(end.at));
+        let failed = failed_attempts(task);
+        for failure in task.failures().iter().rev().take(failed as usize) {
+            self.failures += u32::from(is_recent(failure.at));
+            self.streak += u32::from(failure.at > succeeded_at);
+            self.failed_at = self.failed_at.max(failure.at);
+        }
+        self.failures_of_one = self.failures_of_one.max(failed);
+        let Some(error) = task.error().filter(|_| failed > 0) else { return 0 };
+        self.errors.add_error(error, id, end.at);
+        looks_of_error(error)
+    }
+
+    fn is_failing(&self) -> bool {
+        let has_lasted = self.failed_at.since(self.succeeded_at.unwrap_or_default()) > PERIOD;
+        let fail_all = self.streak >= if has_lasted { FAILURES_MIN } else { STREAK_MIN };
+        let fail_most = self.failures >= FAILURES_MIN.max(2 * self.successes);
+        (fail_all || fail_most) && (!self.has_short_history || self.failures_of_one >= FAILURES_MIN)
+    }
+}
