@@ -67,6 +67,32 @@ pub struct Command {
     pub splits_output: bool,
 }
 
+impl Command {
+    /// Returns the script and the words as one would type them, for people to read.
+    ///
+    /// # Examples
+    /// ```
+    /// use tripod_api::{Command, Word};
+    ///
+    /// let argv = ["gzip", "-k", "my file", "it's", ""].map(Word::from).to_vec();
+    /// let command = Command { argv, ..Command::default() };
+    /// assert_eq!(command.line(), r"gzip -k 'my file' 'it'\''s' ''");
+    /// ```
+    #[must_use]
+    pub fn line(&self) -> String {
+        let is_plain = |letter: char| letter.is_alphanumeric() || "-_./=:,@%+".contains(letter);
+        let show = |word: &Word, is_script: bool| match word {
+            Word::Text(text) if is_script || !text.is_empty() && text.chars().all(is_plain) => {
+                text.clone()
+            }
+            Word::Text(text) => format!("'{}'", text.replace('\'', "'\\''")),
+            Word::Bytes { base64 } => format!("(bytes {base64})"),
+        };
+        let script = self.script.iter().map(|script| show(script, true));
+        script.chain(self.argv.iter().map(|word| show(word, false))).collect::<Vec<_>>().join(" ")
+    }
+}
+
 /// A word of a command line: text, or `{"base64": "..."}` for bytes that are not UTF-8.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

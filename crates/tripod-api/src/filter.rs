@@ -10,7 +10,7 @@ use crate::limits;
 use crate::{TaskState, Time};
 
 const PARAMETERS: &str =
-    "queue, state, kind, label, added_from, added_before, limit, cursor, search";
+    "queue, state, kind, label, added_from, added_before, limit, cursor, search, error";
 
 /// Selects tasks, the newest first. A task must match every field that is set.
 ///
@@ -123,17 +123,17 @@ impl Filter {
     /// # Errors
     /// [`QueryError`] for the first parameter that is unknown or has an invalid value.
     pub fn from_query(query: &str) -> Result<Self, QueryError> {
-        Self::parse(query, None)
+        Self::parse(query, PARAMETERS.trim_end_matches(", search, error"), &mut |_, _| false)
     }
 
-    /// Parses a query string, which may have a `search` if there is a place for it.
-    fn parse(query: &str, mut search: Option<&mut String>) -> Result<Self, QueryError> {
+    /// Parses a query string. `take` gets all other parameters, and returns whether it knows them.
+    fn parse(
+        query: &str,
+        known: &'static str,
+        take: &mut dyn FnMut(&str, &str) -> bool,
+    ) -> Result<Self, QueryError> {
         let mut filter = Self::default();
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
-            if let Some(search) = search.as_deref_mut().filter(|_| name == "search") {
-                *search = value.into_owned();
-                continue;
-            }
             let wrong = |problem: &dyn Display| QueryError::invalid(&name, &value, problem);
             match &*name {
                 "queue" => filter.queue = Some(value.into_owned()),
@@ -161,52 +161,53 @@ impl Filter {
                     filter.cursor =
                         Some(cursor.map_err(|_| wrong(&"write the `next` of a response"))?);
                 }
-                _ => {
-                    let known = if search.is_some() {
-                        PARAMETERS
-                    } else {
-                        PARAMETERS.trim_end_matches(", search")
-                    };
-                    return Err(QueryError::Unknown { name: name.into_owned(), known });
-                }
+                _ if take(&name, &value) => {}
+                _ => return Err(QueryError::Unknown { name: name.into_owned(), known }),
             }
         }
         Ok(filter)
     }
 }
 
-/// A filter and a text: the query of `GET /v1/tasks` and `GET /v1/tasks/summary`.
+/// A filter, a text and an error: the query of `GET /v1/tasks`, of its `summary` and `preview`, and of changes.
 ///
 /// # Examples
 /// ```
-/// use tripod_api::Search;
+/// use tripod_api::TaskQuery;
 ///
-/// let search = Search::from_query("queue=mail&search=no+route")?;
-/// assert_eq!(search.text, "no route");
-/// assert_eq!(search.to_query(), "queue=mail&search=no+route");
+/// let query = TaskQuery::from_query("queue=mail&search=no+route&error=exit+code+1")?;
+/// assert_eq!((&*query.text, query.error.as_deref()), ("no route", Some("exit code 1")));
+/// assert_eq!(query.to_query(), "queue=mail&search=no+route&error=exit+code+1");
 /// # Ok::<(), tripod_api::QueryError>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Search {
+#[non_exhaustive]
+pub struct TaskQuery {
     /// The filter.
     pub filter: Filter,
-    /// Only tasks with this text in their kind, keys, labels, payload or last error. ASCII letters match in either case.
+    /// Only tasks with this text in their kind, keys, labels, command, payload, progress, result, or the worker or error
+    /// of an attempt. Letter case and the escapes and spacing of JSON do not matter.
     pub text: String,
+    /// Only tasks whose last error is of the same group as this one; see [`ErrorCount`](crate::ErrorCount).
+    pub error: Option<String>,
 }
 
-impl From<Filter> for Search {
+impl From<Filter> for TaskQuery {
     fn from(filter: Filter) -> Self {
-        Self { filter, text: String::new() }
+        Self { filter, ..Self::default() }
     }
 }
 
-impl Search {
+impl TaskQuery {
     /// Returns the query string, without a question mark.
     #[must_use]
     pub fn to_query(&self) -> String {
         let mut query = form_urlencoded::Serializer::for_suffix(self.filter.to_query(), 0);
         if !self.text.is_empty() {
             query.append_pair("search", &self.text);
+        }
+        if let Some(error) = &self.error {
+            query.append_pair("error", error);
         }
         query.finish()
     }
@@ -216,8 +217,59 @@ impl Search {
     /// # Errors
     /// As [`Filter::from_query`].
     pub fn from_query(query: &str) -> Result<Self, QueryError> {
-        let mut text = String::new();
-        Ok(Self { filter: Filter::parse(query, Some(&mut text))?, text })
+        let (mut text, mut error) = (String::new(), None);
+        let filter = Filter::parse(query, PARAMETERS, &mut |name, value| {
+            match name {
+                "search" => value.clone_into(&mut text),
+                "error" => error = Some(value.to_owned()),
+                _ => return false,
+            }
+            true
+        })?;
+        Ok(Self { filter, text, error })
+    }
+}
+
+#[expect(deprecated, reason = "the type stays for released programs")]
+pub(crate) mod replaced {
+    use super::{Filter, PARAMETERS, QueryError, TaskQuery};
+
+    /// A filter and a text.
+    #[deprecated(note = "use `TaskQuery`, which can also select an error")]
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct Search {
+        /// The filter.
+        pub filter: Filter,
+        /// As [`TaskQuery::text`].
+        pub text: String,
+    }
+
+    impl From<Filter> for Search {
+        fn from(filter: Filter) -> Self {
+            Self { filter, text: String::new() }
+        }
+    }
+
+    impl Search {
+        /// Returns the query string, without a question mark.
+        #[must_use]
+        pub fn to_query(&self) -> String {
+            TaskQuery { text: self.text.clone(), ..self.filter.clone().into() }.to_query()
+        }
+
+        /// Parses a query string.
+        ///
+        /// # Errors
+        /// As [`Filter::from_query`].
+        pub fn from_query(query: &str) -> Result<Self, QueryError> {
+            match TaskQuery::from_query(query)? {
+                TaskQuery { filter, text, error: None } => Ok(Self { filter, text }),
+                _ => {
+                    let known = PARAMETERS.trim_end_matches(", error");
+                    Err(QueryError::Unknown { name: "error".to_owned(), known })
+                }
+            }
+        }
     }
 }
 

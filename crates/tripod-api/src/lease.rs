@@ -182,7 +182,7 @@ pub struct Failure {
     pub task: u64,
     /// The token of the lease.
     pub token: u64,
-    /// Why the attempt failed. A text longer than 64 KiB is truncated, with a note at its end.
+    /// Why the attempt failed. A text longer than 64 KiB loses its middle, and gets a note at its end.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schemars(length(max = limits::BODY_BYTES_MAX)))]
     pub error: String,

@@ -36,9 +36,11 @@ mod cluster;
 mod command;
 mod event;
 mod filter;
+mod incident;
 mod lease;
 pub mod limits;
 mod named_enum;
+mod preview;
 mod problem;
 mod queue;
 mod rate;
@@ -58,11 +60,15 @@ pub use command::{
     is_command_queue,
 };
 pub use event::{EventFilter, Missed, TaskEvent};
-pub use filter::{BulkAction, Filter, QueryError, Rescheduling, Search, Selection};
+#[expect(deprecated, reason = "it stays for released programs")]
+pub use filter::replaced::Search;
+pub use filter::{BulkAction, Filter, QueryError, Rescheduling, Selection, TaskQuery};
+pub use incident::{Incident, IncidentKind, Incidents};
 pub use lease::{
     Claim, Completion, Completions, Failure, Failures, Heartbeat, Heartbeats, Lease, LeaseRequest,
     Leases, Releases, Retry,
 };
+pub use preview::{Overflow, Preview, PreviewRequest};
 pub use problem::{Problem, ProblemKind};
 pub use queue::{
     NewSchedule, Queue, QueueSettings, Queues, Rate, Retention, Schedule, ScheduleState,

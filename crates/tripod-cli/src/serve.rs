@@ -63,6 +63,7 @@ mod freshness;
 mod head;
 mod health;
 mod history;
+mod incidents;
 mod leases;
 mod leftovers;
 mod limits;
@@ -77,6 +78,7 @@ mod origin;
 mod orphans;
 mod output;
 mod parse;
+mod preview;
 mod queues;
 mod route;
 mod server;
@@ -504,6 +506,7 @@ fn routes() -> Vec<Arc<Route>> {
     all.into_iter()
         .flatten()
         .chain([output::route(), demand::route(), backup::route()])
+        .chain([preview::route(), incidents::route()])
         .map(Route::allowing_stale)
         .map(Arc::new)
         .collect()

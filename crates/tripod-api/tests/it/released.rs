@@ -29,6 +29,15 @@ fn a_client_writes_tasks_and_reads_answers() {
     assert!(QueryError::invalid("limit", "x", "no number").to_string().contains("limit"));
 }
 
+#[test]
+#[expect(deprecated, reason = "released programs use it")]
+fn a_search_is_still_written_and_read() {
+    let search = Search { filter: Filter::default(), text: "no route".to_owned() };
+    assert_eq!(search.to_query(), "search=no+route");
+    assert_eq!(Search::from_query("search=no+route"), Ok(search));
+    assert!(Search::from_query("error=x").is_err());
+}
+
 structs! {
     Command {
         argv: Vec<Word>, script: Option<Word>, directory: Option<Word>,

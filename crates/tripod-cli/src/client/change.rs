@@ -5,7 +5,10 @@ use std::io::{self, IsTerminal, Write};
 
 use clap::Args;
 use tripod_api::limits::TASKS_MAX;
-use tripod_api::{BulkAction, Queue, Rescheduling, Selection, TaskAnswers, TaskState, Time};
+use tripod_api::{
+    BulkAction, Preview, PreviewRequest, Queue, Rescheduling, Selection, TaskAnswers, TaskQuery,
+    TaskState, Time,
+};
 
 use super::address::ServerArgs;
 use super::list::{Pages, TaskFilterArgs};
@@ -16,7 +19,7 @@ use crate::units::time::parse_time;
 
 const AFTER_HELP: &str = "\
 Filter options instead of IDs select all tasks that match every filter. You are asked to confirm their number, \
-unless you pass --yes.
+unless you pass --yes. Tasks that come or stop matching meanwhile are left alone.
 
 Exit codes: 0 done, 1 a task failed or was not found, 2 bad usage, 3 server unreachable.";
 
@@ -78,7 +81,7 @@ pub(crate) struct ResumeArgs {
 #[derive(Debug, Args)]
 struct TaskArgs {
     /// IDs of the tasks
-    #[arg(value_name = "ID", conflicts_with_all = ["queue", "states", "kind", "labels", "since", "search"])]
+    #[arg(value_name = "ID", conflicts_with_all = ["queue", "states", "kind", "labels", "since", "search", "error"])]
     ids: Vec<u64>,
 
     #[command(flatten)]
@@ -109,13 +112,15 @@ struct QueueArgs {
     server: ServerArgs,
 }
 
-/// Applies an action to at most [`TASKS_MAX`] tasks; errors are in the response.
+/// Applies an action to those of at most [`TASKS_MAX`] tasks that match; errors are in the response.
 pub(super) async fn apply(
     action: BulkAction,
     server: &Server,
     ids: &[u64],
+    search: &TaskQuery,
 ) -> Result<TaskAnswers, ClientError> {
-    let (path, tasks) = (format!("/v1/tasks/{}", action.name()), Some(ids.to_vec()));
+    let (path, tasks) =
+        (format!("/v1/tasks/{}?{}", action.name(), search.to_query()), Some(ids.to_vec()));
     match action {
         BulkAction::Reschedule(run_at) => {
             server.post(&path, &Rescheduling { tasks, filter: None, run_at }).await
@@ -146,20 +151,31 @@ pub(super) async fn prune(args: &PruneArgs) -> Done {
 
 async fn change(tasks: &TaskArgs, action: BulkAction) -> Done {
     let server = Server::find(&tasks.server)?;
+    let mut search = tasks.filter.to_search();
     let ids = match tasks.ids.is_empty() {
         false => tasks.ids.clone(),
         true if tasks.filter.is_all() => {
             let problem = "no tasks selected; give their IDs, or filter options such as --queue";
             return Err(ClientError::Usage(problem.to_owned()));
         }
-        true => find(&server, &tasks.filter, action).await?,
+        true => {
+            if search.filter.states.is_empty() {
+                search.filter.states = action.states();
+            }
+            let ids = find(&server, &search).await?;
+            if !tasks.yes
+                && !ids.is_empty()
+                && !confirm(&server, action, &search, ids.len()).await?
+            {
+                return Ok(false);
+            }
+            ids
+        }
     };
-    if tasks.ids.is_empty() && !tasks.yes && !ids.is_empty() && !confirm(action, ids.len())? {
-        return Ok(false);
-    }
-    let (mut states, mut failures) = (BTreeMap::new(), 0);
+    let (mut states, mut failures, mut left) = (BTreeMap::new(), 0, ids.len());
     for ids in ids.chunks(TASKS_MAX) {
-        for answer in apply(action, &server, ids).await?.answers {
+        for answer in apply(action, &server, ids, &search).await?.answers {
+            left = left.saturating_sub(1);
             if tasks.json {
                 print_json(&answer)?;
             }
@@ -172,6 +188,9 @@ async fn change(tasks: &TaskArgs, action: BulkAction) -> Done {
             }
         }
     }
+    if left > 0 {
+        say(format_args!("{} changed meanwhile, and left alone", Tasks(left)));
+    }
     let is_summary = !tasks.json && (!states.is_empty() || failures == 0);
     if is_summary && action == BulkAction::Prune {
         print(|out| writeln!(out, "{} deleted", Tasks(states.values().sum())))?;
@@ -181,28 +200,30 @@ async fn change(tasks: &TaskArgs, action: BulkAction) -> Done {
     Ok(failures == 0)
 }
 
-/// Finds the selected tasks that the action applies to. They are then changed by ID, so that only
-/// counted tasks are affected.
-async fn find(
-    server: &Server,
-    filter: &TaskFilterArgs,
-    action: BulkAction,
-) -> Result<Vec<u64>, ClientError> {
-    let mut search = filter.to_search();
-    if search.filter.states.is_empty() {
-        search.filter.states = action.states();
-    }
-    let (mut pages, mut ids) = (Pages::new(server, search, None), Vec::new());
+/// Finds the tasks that match. They are then changed by ID, so that only counted tasks are affected.
+async fn find(server: &Server, search: &TaskQuery) -> Result<Vec<u64>, ClientError> {
+    let (mut pages, mut ids) = (Pages::new(server, search.clone(), None), Vec::new());
     while let Some(tasks) = pages.next().await? {
         ids.extend(tasks.iter().map(|task| task.id));
     }
     Ok(ids)
 }
 
-fn confirm(action: BulkAction, count: usize) -> Result<bool, ClientError> {
+async fn confirm(
+    server: &Server,
+    action: BulkAction,
+    search: &TaskQuery,
+    count: usize,
+) -> Result<bool, ClientError> {
     let (name, tasks) = (action.name(), Tasks(count));
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Err(ClientError::Usage(format!("this would {name} {tasks}; confirm with --yes")));
+    }
+    // An older server has no preview, so only the general warning is given.
+    let path = format!("/v1/tasks/preview?{}", search.to_query());
+    let preview: Preview = server.post(&path, &PreviewRequest::default()).await.unwrap_or_default();
+    for warning in preview.warnings(action, |count| Tasks(count as usize).to_string()) {
+        writeln!(io::stderr(), "{warning}")?;
     }
     write!(io::stderr(), "{name} {tasks}? [y/N] ")?;
     let mut answer = String::new();

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use clap::Args;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
-use tripod_api::{Filter, Search, Summary, Task, TaskState, Time};
+use tripod_api::{Filter, Summary, Task, TaskQuery, TaskState, Time};
 
 use super::address::ServerArgs;
 use super::server::Server;
@@ -63,18 +63,22 @@ pub(super) struct TaskFilterArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_time_or_age)]
     since: Option<Time>,
 
-    /// Only tasks with this text in their kind, keys, labels, payload or last error
+    /// Only tasks with this text in their kind, keys, labels, command, payload, result or errors
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     search: Option<String>,
+
+    /// Only tasks that have last failed with this error, apart from numbers and IDs; `tripod ls --count` lists them
+    #[arg(long, value_name = "ERROR", value_parser = NonEmptyStringValueParser::new())]
+    error: Option<String>,
 }
 
 impl TaskFilterArgs {
     /// Whether no filter is given, so that all tasks match.
     pub(super) fn is_all(&self) -> bool {
-        self.to_search() == Search::default()
+        self.to_search() == TaskQuery::default()
     }
 
-    pub(super) fn to_search(&self) -> Search {
+    pub(super) fn to_search(&self) -> TaskQuery {
         let filter = Filter {
             queue: self.queue.clone(),
             states: self.states.clone(),
@@ -83,7 +87,9 @@ impl TaskFilterArgs {
             added_from: self.since,
             ..Filter::default()
         };
-        Search { filter, text: self.search.clone().unwrap_or_default() }
+        let mut search = TaskQuery::from(filter);
+        (search.text, search.error) = (self.search.clone().unwrap_or_default(), self.error.clone());
+        search
     }
 }
 
@@ -137,14 +143,14 @@ pub(super) async fn tasks(args: &LsArgs) -> Done {
 #[derive(Debug)]
 pub(super) struct Pages<'a> {
     server: &'a Server,
-    search: Search,
+    search: TaskQuery,
     /// How many more tasks to return.
     left: usize,
     is_over: bool,
 }
 
 impl<'a> Pages<'a> {
-    pub(super) fn new(server: &'a Server, search: Search, limit: Option<usize>) -> Self {
+    pub(super) fn new(server: &'a Server, search: TaskQuery, limit: Option<usize>) -> Self {
         Self { server, search, left: limit.unwrap_or(usize::MAX), is_over: false }
     }
 

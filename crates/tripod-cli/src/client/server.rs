@@ -13,7 +13,7 @@ use axum::http::{Method, Response};
 use futures_util::{Stream, StreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tripod_api::{ProblemKind, Search, Task, TaskPage};
+use tripod_api::{ProblemKind, Task, TaskPage, TaskQuery};
 
 use super::ClientError;
 use super::address::{Address, ServerArgs};
@@ -162,7 +162,7 @@ impl Server {
     }
 
     /// Returns a page of the tasks that match.
-    pub(super) async fn tasks(&self, search: &Search) -> Result<TaskPage, ClientError> {
+    pub(super) async fn tasks(&self, search: &TaskQuery) -> Result<TaskPage, ClientError> {
         self.get(&format!("/v1/tasks?{}", search.to_query())).await
     }
 

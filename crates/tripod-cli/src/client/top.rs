@@ -16,7 +16,7 @@ use ratatui::termion::event::Key;
 use ratatui::termion::input::TermRead;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tripod_api::BulkAction;
+use tripod_api::{BulkAction, Filter, Incident, TaskState};
 
 use super::address::ServerArgs;
 use super::change;
@@ -59,6 +59,7 @@ enum UiEvent {
     Snapshot(Box<Snapshot>),
     /// An error, or the result of an action.
     Note(String),
+    Incidents(Vec<Incident>),
     /// The terminal is gone.
     Hangup,
 }
@@ -114,6 +115,7 @@ async fn show(server: Server, first: Snapshot) -> Done {
     let mut resized = signal(SignalKind::window_change())?;
     let (sender, mut events) = unbounded_channel();
     tokio::spawn(watch::watch(server.clone(), sender.clone()));
+    tokio::spawn(watch::watch_incidents(server.clone(), sender.clone()));
     let keys = sender.clone();
     std::thread::spawn(move || read_keys(&keys));
 
@@ -136,6 +138,7 @@ async fn show(server: Server, first: Snapshot) -> Done {
                 None => {}
             },
             Some(UiEvent::Snapshot(snapshot)) => top.update(*snapshot),
+            Some(UiEvent::Incidents(incidents)) => top.incidents = incidents,
             Some(UiEvent::Note(note)) => top.note = note,
             Some(UiEvent::Hangup) | None => return Ok(true),
         }
@@ -166,13 +169,21 @@ fn read_keys(events: &UnboundedSender<UiEvent>) {
 }
 
 async fn carry_out(server: Server, action: Action, events: UnboundedSender<UiEvent>) {
-    let done = match &action {
-        Action::Cancel(id) => change::apply(BulkAction::Cancel, &server, &[*id]).await.map(drop),
-        Action::Retry(id) => change::apply(BulkAction::Retry, &server, &[*id]).await.map(drop),
-        Action::Pause(queue) => change::switch(&server, queue, "pause").await.map(drop),
-        Action::Resume(queue) => change::switch(&server, queue, "resume").await.map(drop),
-        Action::Quit => Ok(()),
+    let change = async |change, id: u64, states: Vec<TaskState>| {
+        let search = Filter { states, ..Filter::default() }.into();
+        let answers = change::apply(change, &server, &[id], &search).await?.answers;
+        let left = || format!("task {id} has changed meanwhile, and is left alone");
+        Ok(if answers.is_empty() { left() } else { action.done() })
     };
-    let note = done.map_or_else(|error| error.to_string(), |()| action.done());
+    let switch =
+        async |queue, verb| change::switch(&server, queue, verb).await.map(|_| action.done());
+    let done = match &action {
+        Action::Cancel(id) => change(BulkAction::Cancel, *id, BulkAction::Cancel.states()).await,
+        Action::Retry(id) => change(BulkAction::Retry, *id, vec![TaskState::Dead]).await,
+        Action::Pause(queue) => switch(queue, "pause").await,
+        Action::Resume(queue) => switch(queue, "resume").await,
+        Action::Quit => return,
+    };
+    let note = done.unwrap_or_else(|error| error.to_string());
     let _ = events.send(UiEvent::Note(note));
 }

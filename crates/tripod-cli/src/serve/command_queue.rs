@@ -34,6 +34,15 @@ pub(super) fn stored_command(task: &TaskInfo) -> Option<StoredCommand> {
     is_command.then(|| serde_json::from_slice(&task.payload).ok()).flatten()
 }
 
+/// The command in a payload as everybody may see it: as a line, and as its words without quotes.
+pub(super) fn shown(payload: &[u8]) -> String {
+    let Ok(StoredCommand { command, .. }) = serde_json::from_slice(payload) else {
+        return String::new();
+    };
+    let words = command.argv.iter().filter_map(decode).map(|word| word.display().to_string());
+    std::iter::once(command.line()).chain(words).collect::<Vec<_>>().join(" ")
+}
+
 /// Refuses to change the queue `commands`, its tasks and its schedules unless `caller` may add commands: retrying or
 /// cancelling a command also decides what the server runs.
 pub(super) fn allow_change(caller: &Caller, queue: &str) -> Result<(), Problem> {

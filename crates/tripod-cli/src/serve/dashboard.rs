@@ -13,13 +13,14 @@ use futures_util::StreamExt;
 use tripod::metrics::http::{self, SUBSCRIBERS_MAX};
 use tripod::queue::{self, Summary as Found};
 use tripod_api::{
-    Access, ErrorCount, Problem, ProblemKind, ReasonCount, Search, Session, SignIn, SignInCode,
+    Access, ErrorCount, Problem, ProblemKind, ReasonCount, Session, SignIn, SignInCode,
     StateCounts, Summary, Workload,
 };
 use tripod_dashboard::Host;
 
 use super::route::{AuthorizedRequest, Route};
 use super::server::Server;
+use super::tasks::aside;
 use super::tokens::sessions::SESSION_AGE;
 use super::tokens::{Role, TokenError};
 use super::{tasks, why, wire};
@@ -98,17 +99,6 @@ fn unavailable(error: &TokenError) -> Problem {
     Problem::new(ProblemKind::Unavailable, error)
 }
 
-/// Runs a search, which would block the other requests of this thread.
-async fn aside<T: Send + 'static>(
-    call: &AuthorizedRequest,
-    search: impl FnOnce(&queue::DurableQueue) -> Result<T, queue::QueueError> + Send + 'static,
-) -> Result<T, Problem> {
-    let queue = call.server.queue.clone();
-    let found = tokio::task::spawn_blocking(move || search(&queue)).await;
-    let found = found.map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
-    found.map_err(|error| wire::problem(&error))
-}
-
 async fn commands(call: AuthorizedRequest) -> Result<Workload, Problem> {
     let own = call.server.command_queue();
     let states = vec![queue::TaskState::Queued, queue::TaskState::Blocked];
@@ -125,8 +115,7 @@ async fn commands(call: AuthorizedRequest) -> Result<Workload, Problem> {
 }
 
 async fn summary(call: AuthorizedRequest) -> Result<Summary, Problem> {
-    let search = Search::from_query(call.query()).map_err(|error| tasks::malformed(&error))?;
-    let search = tasks::permitted(&call, &search);
+    let search = tasks::permitted(&call, &tasks::query(&call)?);
     Ok(to_api(&aside(&call, move |queue| queue.summary(&search, ERRORS_MAX)).await?))
 }
 

@@ -10,6 +10,7 @@ use tripod::queue::DurableQueue;
 use tripod_api::{Demand, LeaseRequest, Problem, Time, Workers};
 
 use super::route::{AuthorizedRequest, Route};
+use super::server::Server;
 use super::tokens::Role;
 use crate::cluster::link::Topic;
 use crate::units::unix_ms;
@@ -36,8 +37,13 @@ pub(super) fn route() -> Route {
 }
 
 async fn list(call: AuthorizedRequest) -> Result<Workers, Problem> {
-    let mut all = call.server.demands.list();
-    let Some(membership) = &call.server.membership else { return Ok(all) };
+    Ok(all(&call.server).await)
+}
+
+/// The requests to this server and to the other members of its cluster.
+pub(super) async fn all(server: &Server) -> Workers {
+    let mut all = server.demands.list();
+    let Some(membership) = &server.membership else { return all };
     let mut others = membership.cluster.status().members;
     others.retain(|other| other.trouble.is_none() && other.member != *membership.cluster.own());
     let answers =
@@ -61,7 +67,7 @@ async fn list(call: AuthorizedRequest) -> Result<Workers, Problem> {
         }
         is_same
     });
-    Ok(all)
+    all
 }
 
 impl Demands {

@@ -68,19 +68,19 @@ async fn ready(call: AuthorizedRequest) -> Result<Response, Problem> {
             None => Ok(text(TEXT, "ready\n")),
         };
     }
+    let asked = check_disk(&call.server).await.and(check_writer(&call.server.queue).await);
+    asked.map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
+    Ok(text(TEXT, "ready\n"))
+}
+
+/// Checks whether the disk of a single server is still full. Members report theirs with their status.
+pub(super) async fn check_disk(server: &Server) -> Result<(), QueueError> {
     // A test write adds an entry to the log, so only do it after the disk was full.
-    let is_disk_full = &call.server.is_disk_full;
-    let asked = match is_disk_full.load(Ordering::Relaxed) {
-        true => test_write(&call.server.queue).await,
-        false => check_writer(&call.server.queue).await,
-    };
-    match asked {
-        Ok(()) => {
-            is_disk_full.store(false, Ordering::Relaxed);
-            Ok(text(TEXT, "ready\n"))
-        }
-        Err(error) => Err(Problem::new(ProblemKind::Unavailable, error)),
+    if server.cluster().is_none() && server.is_disk_full.load(Ordering::Relaxed) {
+        test_write(&server.queue).await?;
+        server.is_disk_full.store(false, Ordering::Relaxed);
     }
+    Ok(())
 }
 
 /// Checks whether the disk has space for a small task.

@@ -8,7 +8,7 @@ use serde_json::json;
 use tripod::queue::{self, Answers, DurableQueue, QueueError, Table, TaskId, TaskInfo, Timestamp};
 use tripod_api::{
     Added, AddedTasks, BulkAction, COMMAND_QUEUE, NewTask, Problem, ProblemKind, QueryError,
-    Rescheduling, Search, Selection, Submission, Task, TaskAnswer, TaskAnswers, TaskPage,
+    Rescheduling, Selection, Submission, Task, TaskAnswer, TaskAnswers, TaskPage, TaskQuery,
     is_command_queue, limits,
 };
 
@@ -81,7 +81,9 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .errors(&[ProblemKind::UnknownTask]);
     let batch = |path, answer: fn(AuthorizedRequest, Selection) -> _, about| {
-        Route::with_body(Method::POST, path, Role::Submit, answer).about(about).errors(SELECTED)
+        matching(Route::with_body(Method::POST, path, Role::Submit, answer))
+            .about(about)
+            .errors(SELECTED)
     };
     vec![
         add,
@@ -103,7 +105,7 @@ pub(super) fn routes() -> Vec<Route> {
             |call, all| change(call, all, BulkAction::Prune),
             "Delete ended tasks before their retention ends.",
         ),
-        Route::with_body(Method::POST, "/v1/tasks/reschedule", Role::Submit, reschedule)
+        matching(Route::with_body(Method::POST, "/v1/tasks/reschedule", Role::Submit, reschedule))
             .about("Change the earliest start time of tasks that have not started.")
             .errors(SELECTED),
     ]
@@ -118,7 +120,7 @@ pub(super) fn numbered(route: Route) -> Route {
     route.parameter("path", "id", "The ID of the task.", schema)
 }
 
-/// The parameters of [`Search::from_query`] for a page of tasks.
+/// The parameters of [`TaskQuery::from_query`] for a page of tasks.
 fn filtered(route: Route) -> Route {
     let limit = json!({ "type": "integer", "minimum": 1, "maximum": LIMIT_MAX });
     let cursor = json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX });
@@ -127,7 +129,7 @@ fn filtered(route: Route) -> Route {
         .parameter("query", "cursor", "The `next` of the previous page.", cursor)
 }
 
-/// The parameters of [`Search::from_query`] that select tasks.
+/// The parameters of [`TaskQuery::from_query`] that select tasks.
 pub(super) fn matching(route: Route) -> Route {
     let text = |chars_max| json!({ "type": "string", "maxLength": chars_max });
     let time =
@@ -151,8 +153,14 @@ pub(super) fn matching(route: Route) -> Route {
         .parameter(
             "query",
             "search",
-            "Only tasks with this text in their kind, keys, labels, payload or last error. ASCII \
-             letters match in either case.",
+            "Only tasks with this text in their kind, keys, labels, command, payload, progress, result, or \
+             the worker or error of an attempt. Letter case and the escapes and spacing of JSON do not matter.",
+            text(limits::NAME_CHARS_MAX),
+        )
+        .parameter(
+            "query",
+            "error",
+            "Only tasks whose last error is of the same group as this one, as in the summary.",
             text(limits::NAME_CHARS_MAX),
         )
         .parameter("query", "added_from", "Only tasks added at this time or later.", time())
@@ -235,8 +243,7 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
 }
 
 async fn list(call: AuthorizedRequest) -> Result<TaskPage, Problem> {
-    let search = Search::from_query(call.query()).map_err(|error| malformed(&error))?;
-    let (mut tasks, mut next) = find(&call, &search).await?;
+    let (mut tasks, mut next) = find(&call, &query(&call)?).await?;
     if !split_off_rest(&mut tasks, wire::outline_bytes).is_empty() {
         next = tasks.last().map(|task| task.id.get());
     }
@@ -248,29 +255,40 @@ async fn list(call: AuthorizedRequest) -> Result<TaskPage, Problem> {
 /// A page of the tasks that match a filter, and the cursor of the next page.
 async fn find(
     call: &AuthorizedRequest,
-    search: &Search,
+    search: &TaskQuery,
 ) -> Result<(Vec<TaskInfo>, Option<u64>), Problem> {
     let limit = search.filter.limit.unwrap_or(LIMIT);
     if !(1..=LIMIT_MAX).contains(&limit) {
         let error = QueryError::invalid("limit", &limit.to_string(), "it must be from 1 to 1000");
         return Err(malformed(&error));
     }
-    let (queue, below) = (call.server.queue.clone(), search.filter.cursor.map(TaskId::new));
-    let search = permitted(call, search);
-    // A search through a million tasks takes about 30 ms, and would block other requests on this
-    // thread.
-    let search = move || queue.search(&search, below, limit as usize);
-    let found = tokio::task::spawn_blocking(search).await;
-    let found = found.map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
-    let page = found.map_err(|error| wire::problem(&error))?;
+    let (below, search) = (search.filter.cursor.map(TaskId::new), permitted(call, search));
+    let page = aside(call, move |queue| queue.search(&search, below, limit as usize)).await?;
     Ok((page.tasks, page.next.map(TaskId::get)))
 }
 
+/// Runs a search, which takes about 30 ms for a million tasks and would block the other requests of this thread.
+pub(super) async fn aside<T: Send + 'static>(
+    call: &AuthorizedRequest,
+    search: impl FnOnce(&DurableQueue) -> Result<T, QueueError> + Send + 'static,
+) -> Result<T, Problem> {
+    let queue = call.server.queue.clone();
+    let found = tokio::task::spawn_blocking(move || search(&queue)).await;
+    let found = found.map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
+    found.map_err(|error| wire::problem(&error))
+}
+
+pub(super) fn query(call: &AuthorizedRequest) -> Result<TaskQuery, Problem> {
+    TaskQuery::from_query(call.query()).map_err(|error| malformed(&error))
+}
+
 /// The search as far as the caller may make it: the payload of a command has the values of its variables.
-pub(super) fn permitted(call: &AuthorizedRequest, search: &Search) -> queue::Search {
+pub(super) fn permitted(call: &AuthorizedRequest, search: &TaskQuery) -> queue::Search {
     let mut filter = search.filter.clone();
     filter.queue.iter_mut().for_each(|queue| call.server.resolve(queue));
-    let search = queue::Search::from(wire::filter(&filter)).containing(&search.text);
+    let found = queue::Search::from(wire::filter(&filter)).containing(&search.text);
+    let search = search.error.iter().fold(found, |found, error| found.failed_with(error));
+    let search = search.showing_payloads_of(is_command_queue, command_queue::shown);
     if call.caller.may_run_commands() {
         search
     } else {
@@ -390,6 +408,7 @@ async fn change(
             return Err(Problem::new(ProblemKind::Invalid, detail));
         }
     };
+    let ids = still_matching(&call, ids).await?;
     let refused = refused(&call, &ids);
     let allowed = ids.iter().zip(&refused).filter(|(_, problem)| problem.is_none());
     let allowed: Vec<_> = allowed.map(|(id, _)| *id).collect();
@@ -403,6 +422,23 @@ async fn change(
         problem => Some(TaskAnswer { task: id.get(), state: None, problem }),
     });
     Ok(TaskAnswers { next, ..combine(answers.collect())? })
+}
+
+/// Leaves out the tasks that do not match the query, if there is one: they have changed since somebody chose them.
+async fn still_matching(
+    call: &AuthorizedRequest,
+    ids: Vec<TaskId>,
+) -> Result<Vec<TaskId>, Problem> {
+    // Released clients may send any other parameter.
+    let is_known =
+        |pair: &&str| !matches!(TaskQuery::from_query(pair), Err(QueryError::Unknown { .. }));
+    let known = call.query().split('&').filter(is_known).collect::<Vec<_>>().join("&");
+    if known.is_empty() {
+        return Ok(ids);
+    }
+    let search =
+        permitted(call, &TaskQuery::from_query(&known).map_err(|error| malformed(&error))?);
+    aside(call, move |queue| queue.matching(&search, &ids)).await
 }
 
 /// For each task, the reason why the caller may not change it.

@@ -3,9 +3,10 @@
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Style, Stylize};
-use ratatui::text::{Line, Span};
+use ratatui::text::{Line, Span, Text};
 use ratatui::widgets::{Row, Sparkline, Table, TableState};
-use tripod_api::{Queue, Task, TaskState, Time};
+use tripod::queue::headline;
+use tripod_api::{Incident, Queue, Task, TaskState, Time};
 
 use super::state::{List, Top};
 use crate::client::queues::queue_note;
@@ -24,8 +25,9 @@ const KEYS: &str = "Tab list  \u{2191}\u{2193} line  c cancel  r retry  p pause 
 /// Draws everything; `now` is the estimated time of the server.
 pub(super) fn draw(frame: &mut Frame<'_>, top: &Top, now: Time) {
     let lines = |len: usize| Constraint::Length(len.clamp(1, LINES_MAX) as u16 + 1);
-    let [title, queues, plot, running, dead, foot] = Layout::vertical([
+    let [title, incidents, queues, plot, running, dead, foot] = Layout::vertical([
         Constraint::Length(1),
+        Constraint::Length(top.incidents.len().min(LINES_MAX) as u16),
         lines(top.snapshot.queues.len()),
         Constraint::Length(PLOT_LINES),
         Constraint::Min(3),
@@ -37,6 +39,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, top: &Top, now: Time) {
         Line::from(vec!["tripod top  ".bold(), one_line(&top.address).into()]),
         title,
     );
+    draw_incidents(frame, incidents, &top.incidents);
     draw_queues(frame, queues, top, now);
     draw_plot(frame, plot, top);
     draw_running(frame, running, top, now);
@@ -53,6 +56,15 @@ fn foot_line(top: &Top) -> Line<'_> {
         None if top.note.is_empty() => Line::from(KEYS).dim(),
         None => Line::from(one_line(&top.note)).yellow(),
     }
+}
+
+fn draw_incidents(frame: &mut Frame<'_>, area: Rect, incidents: &[Incident]) {
+    let mut lines: Vec<_> =
+        incidents.iter().map(|own| format!("! {}", one_line(own.to_string()))).collect();
+    if lines.len() > LINES_MAX {
+        lines[LINES_MAX - 1] = format!("! and {} more", lines.len() - LINES_MAX + 1);
+    }
+    frame.render_widget(Text::from_iter(lines).red(), area);
 }
 
 fn draw_queues(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
@@ -133,7 +145,8 @@ fn draw_dead(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
     let row = |task: &Task| {
         let end = task.end.as_ref();
         let ago = end.map(|end| between(end.at, now).to_string()).unwrap_or_default();
-        let error = end.and_then(|end| end.error.as_deref()).map(one_line).unwrap_or_default();
+        let error =
+            one_line(&*headline(end.and_then(|end| end.error.as_deref()).unwrap_or_default()));
         Row::new([task.id.to_string(), description(task), ago, error])
     };
     let widths =

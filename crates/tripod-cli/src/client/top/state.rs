@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ratatui::termion::event::Key;
-use tripod_api::{Queue, Task};
+use tripod_api::{Incident, Queue, Task};
 
 /// The maximum length of the plot, in seconds.
 const HISTORY: usize = 600;
@@ -59,6 +59,7 @@ pub(super) struct Top {
     /// The address of the server.
     pub(super) address: String,
     pub(super) snapshot: Snapshot,
+    pub(super) incidents: Vec<Incident>,
     /// The list that reacts to keys.
     pub(super) list: List,
     /// The selected line of each list.

@@ -38,7 +38,7 @@ fn snapshot(running: &[u64]) -> Snapshot {
         });
         task(*id, json!({ "lease": lease }))
     });
-    let end = json!({ "at": Time::from_ms(0), "error": "out of\nink \u{1b}[2J" });
+    let end = json!({ "at": Time::from_ms(0), "error": "  File \"a.py\"\nout of ink \u{1b}[2J" });
     Snapshot {
         queues: vec![queue("mail", 12_345, false), queue("images", 0, true)],
         running: running.collect(),
@@ -96,6 +96,17 @@ DEAD     WHAT                 SINCE    ERROR
 3        letter               4.2 s    out of ink \\u{1b}[2J
 Tab list  ↑↓ line  c cancel  r retry  p pause  q quit";
     assert_eq!(screen(&top(), 80, 24).join("\n"), expected);
+}
+
+#[test]
+fn incidents_stand_above_the_queues() {
+    let incident =
+        json!({ "type": "failing", "name": "mail", "detail": "is failing", "error": "\u{1b}" });
+    let mut top = top();
+    top.incidents = vec![serde_json::from_value(incident).unwrap(); 7];
+    let lines = screen(&top, 80, 24);
+    assert_eq!([&lines[1], &lines[5]], ["! mail is failing: \\u{1b}", "! and 3 more"]);
+    assert!(lines[6].starts_with("QUEUE"));
 }
 
 #[test]

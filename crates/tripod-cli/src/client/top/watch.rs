@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
-use tripod_api::{Filter, Queues, TaskState};
+use tripod_api::{Filter, Incidents, Queues, TaskState};
 
 use super::UiEvent;
 use super::state::Snapshot;
@@ -35,6 +35,21 @@ pub(super) async fn watch(server: Server, events: UnboundedSender<UiEvent>) {
         if events.send(heard).is_err() {
             return;
         }
+    }
+}
+
+/// Polls for incidents until the receiver is gone; less often if that takes the server long.
+pub(super) async fn watch_incidents(server: Server, events: UnboundedSender<UiEvent>) {
+    loop {
+        let begin = Instant::now();
+        // The other poll reports a server that does not answer.
+        if let Ok(Incidents { incidents }) = server.get("/v1/incidents").await
+            && events.send(UiEvent::Incidents(incidents)).is_err()
+        {
+            return;
+        }
+        tokio::time::sleep((100 * begin.elapsed()).clamp(2 * POLL_INTERVAL, 30 * POLL_INTERVAL))
+            .await;
     }
 }
 

@@ -86,6 +86,8 @@ fn try_row(row: &str, client: &Client<'_>, holder: &Client<'_>) -> bool {
                 get("/v1/access"),
                 get("/v1/tasks/1/failures"),
                 get("/v1/workers"),
+                get("/v1/incidents"),
+                ("POST", "/v1/tasks/preview", json!({})),
                 get("/v1/commands"),
                 get("/v1/tasks/1/wait"),
                 get("/v1/tasks/1/output"),
@@ -103,6 +105,8 @@ fn try_row(row: &str, client: &Client<'_>, holder: &Client<'_>) -> bool {
             let found = client.send("GET", "/v1/tasks?search=hunter", &nothing()).body;
             let counted = client.send("GET", "/v1/tasks/summary?search=hunter", &nothing()).body;
             assert_eq!([found["tasks"][0]["id"] == 1, counted["counts"]["dead"] == 1], [may; 2]);
+            let listed = client.send("POST", "/v1/tasks/preview?search=hunter", &json!({})).body;
+            assert_eq!(listed["tasks"][0] == 1, may);
             may
         }
         "add tasks for workers; cancel, retry, reschedule and prune them" => {

@@ -1,0 +1,69 @@
+//! What needs attention on a server.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// What needs attention, besides dead tasks and members of a cluster: `GET /v1/incidents`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Incidents {
+    /// The incidents, those of the whole server first.
+    pub incidents: Vec<Incident>,
+}
+
+/// Something that will not go well by itself. `Display` writes it as one sentence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Incident {
+    /// The type, for programs.
+    #[serde(rename = "type")]
+    pub kind: IncidentKind,
+    /// The name of the queue or schedule; omitted if it concerns the server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// A description for people, which follows the name.
+    pub detail: String,
+    /// The error of its tasks, as in a summary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// The ID of the task that shows it, if it is a single one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<u64>,
+}
+
+/// The type of an [`Incident`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum IncidentKind {
+    /// The disk takes no more changes.
+    DiskFull,
+    /// The memory for tasks is full, or nearly so.
+    MemoryFull,
+    /// A queue refuses tasks, since it has as many as it may.
+    QueueFull,
+    /// All or most of the attempts of a queue fail.
+    Failing,
+    /// Tasks of a queue are due, and nothing runs them.
+    Stalled,
+    /// The backlog of a queue grows.
+    Growing,
+    /// A schedule cannot add its task, or its last one has failed.
+    Schedule,
+    /// A type that this version does not know.
+    #[serde(other)]
+    Other,
+}
+
+impl fmt::Display for Incident {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.kind == IncidentKind::Schedule {
+            f.write_str("schedule ")?;
+        }
+        self.name.iter().try_for_each(|name| write!(f, "{name} "))?;
+        f.write_str(&self.detail)?;
+        self.error.iter().try_for_each(|error| write!(f, ": {error}"))
+    }
+}
