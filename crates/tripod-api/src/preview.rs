@@ -80,11 +80,11 @@ impl Preview {
 impl Overflow {
     fn warning(&self, count: fn(u32) -> String) -> String {
         let removed = match (self.earlier, self.cancelled) {
-            (0, own) => format!("{} of these", count(own)),
+            (0, own) => format!("{} that you cancel now", count(own)),
             (earlier, 0) => format!("{} that ended earlier, results included", count(earlier)),
             (earlier, own) => {
                 format!(
-                    "{} that ended earlier, results included, and {} of these",
+                    "{} that ended earlier, results included, and {} that you cancel now",
                     count(earlier),
                     count(own)
                 )

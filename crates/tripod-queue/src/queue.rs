@@ -720,8 +720,8 @@ impl DurableQueue {
     /// Returns how many tasks match, by state and by what they wait for, and the `errors_max` most frequent errors of
     /// their last attempts.
     ///
-    /// Checks all tasks, which takes about 30 ms per million. Other calls can use the table in between, so tasks that
-    /// change meanwhile may be counted in either state.
+    /// Checks all tasks, which takes about 30 ms per million, and longer for those with errors. Other calls can use the
+    /// table in between, so tasks that change meanwhile may be counted in either state.
     ///
     /// # Errors
     /// [`QueueError::Refused`] if the filter names a queue that does not exist.

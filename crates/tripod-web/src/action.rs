@@ -1,6 +1,6 @@
 //! What the user can do.
 
-use tripod_api::{BulkAction, TaskState};
+use tripod_api::{BulkAction, TaskQuery, TaskState};
 
 /// What a click, a key or an input means.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,8 +70,8 @@ pub(crate) enum Change {
 pub(crate) enum Target {
     One(u64),
     Selected,
-    /// All that match a filter, as a query string, and how many those are.
-    Matching(String, u64),
+    /// All that match a query, and how many the page shows.
+    Matching(Box<TaskQuery>, u64),
 }
 
 impl Change {
@@ -119,6 +119,13 @@ impl Change {
             Self::Retry => vec![TaskState::Dead],
             _ => self.of_api().states(),
         }
+    }
+
+    /// The states that tasks must still have when they are changed, if they were `shown` in these. A task that waits may
+    /// start and still be cancelled, but a dead one that has succeeded meanwhile is not the one to delete.
+    pub(crate) fn required_states(self, shown: &[TaskState]) -> Vec<TaskState> {
+        let is_any = matches!(self, Self::Cancel | Self::StartNow);
+        self.of_api().states().into_iter().filter(|state| is_any || shown.contains(state)).collect()
     }
 
     pub(crate) fn applies_to(self, state: TaskState) -> bool {

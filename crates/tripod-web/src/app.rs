@@ -11,7 +11,7 @@ use serde::Serialize;
 use tripod_api::{Access, Session, SignIn};
 
 use crate::bulk::Bulk;
-use crate::dialog::Dialog;
+use crate::dialog::{Dialog, Intent};
 use crate::fetch::{Answer, Fetched};
 use crate::format::Zone;
 use crate::json::to_json;
@@ -120,6 +120,8 @@ pub struct App {
     pub(crate) data: Data,
     pub(crate) token: TokenForm,
     pub(crate) selected: Vec<u64>,
+    /// The change whose tasks a request finds, before its dialog opens.
+    pub(crate) intent: Option<(u32, Intent)>,
     pub(crate) dialog: Option<Dialog>,
     pub(crate) bulk: Option<Bulk>,
     /// A short message, and when it was made.
@@ -154,6 +156,7 @@ impl App {
             data: Data::default(),
             token: TokenForm::default(),
             selected: Vec::new(),
+            intent: None,
             dialog: None,
             bulk: None,
             notice: None,
@@ -320,7 +323,7 @@ impl App {
             question.query.clone_into(&mut self.draft);
             self.stop_query();
         }
-        self.place = place;
+        (self.place, self.intent) = (place, None);
         let title = format!("{} · Tripod", self.place.title());
         self.outbox.effects.push(Effect::Title { title });
     }
@@ -431,6 +434,7 @@ impl App {
             };
         }
         self.data.take(answer);
+        self.take_preview(answer);
         if let Some(host) = self.data.host.value() {
             self.own_page.get_or_insert_with(|| host.page.clone());
         }
@@ -489,7 +493,7 @@ impl App {
         self.follow_output();
         let next = self.outbox.last_request + 1;
         if let Some((path, body)) = self.bulk.as_mut().and_then(|bulk| bulk.next_request(next)) {
-            self.outbox.send(if body.is_some() { "POST" } else { "GET" }, &path, body);
+            self.outbox.send("POST", &path, Some(body));
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Questions before something that cannot be undone, or that concerns many tasks.
 
-use tripod_api::{Filter, Queue, QueueSettings, Search};
+use tripod_api::{Filter, Preview, Queue, QueueSettings, TaskQuery};
 
 use crate::action::{Change, Target};
+use crate::bulk::Bulk;
 use crate::format::{count, many};
 use crate::rules;
 
@@ -30,50 +31,61 @@ pub(crate) struct Field {
 /// What a dialog asks for.
 #[derive(Debug)]
 pub(crate) enum Order {
-    /// With the number of tasks.
-    Change(Change, Target, u64),
+    Change(Bulk),
     /// With the rules so far.
     EditRules(String, Box<QueueSettings>),
     RemoveSchedule(String),
 }
 
+/// A change that the user has chosen, while the server finds its tasks.
+#[derive(Debug)]
+pub(crate) struct Intent {
+    pub(crate) change: Change,
+    pub(crate) target: Target,
+    /// What the tasks have to match.
+    pub(crate) query: TaskQuery,
+    /// The number of tasks on the button.
+    pub(crate) shown: u64,
+}
+
 impl Dialog {
-    /// `selected` is the number of selected tasks.
-    pub(crate) fn change(change: Change, target: Target, selected: u64) -> Self {
-        let (total, which) = match &target {
-            Target::One(id) => (1, format!("Task {id}")),
-            Target::Selected => (selected, "The tasks that you have selected".to_owned()),
-            Target::Matching(query, total) => {
-                let filter = Search::from_query(query).map(|filter| in_words(&filter));
-                (*total, format!("All tasks that match: {}", filter.unwrap_or_default()))
+    /// Asks about the tasks of `preview`, and no others.
+    pub(crate) fn change(
+        Intent { change, target, query, shown }: Intent,
+        preview: Preview,
+    ) -> Self {
+        let total = preview.tasks.len() as u64;
+        let mut lines = vec![match target {
+            Target::One(id) => format!("Task {id}"),
+            Target::Selected => "The tasks that you have selected".to_owned(),
+            Target::Matching(..) if preview.has_more => {
+                format!("The newest tasks that match: {}", in_words(&query))
             }
-        };
-        let effect = match change {
-            Change::Cancel => {
-                "Workers that run them are asked to stop. Tasks that need them are cancelled too."
-            }
-            Change::Retry => "Each gets a fresh set of attempts.",
-            Change::StartNow => "They start as soon as their queue allows.",
-            Change::Delete => {
-                "Their results and errors are gone for good. Tasks that wait for them are cancelled."
-            }
-        };
+            Target::Matching(..) => format!("All tasks that match now: {}", in_words(&query)),
+        }];
+        if total != shown && !preview.has_more {
+            lines.push(format!(
+                "The page showed {}; tasks have come or changed since.",
+                count(shown)
+            ));
+        }
+        lines.extend(preview.warnings(change.of_api(), |tasks| many(tasks.into(), "task")));
         let tasks = many(total, "task");
         let label = format!("Type {} to go on", count(total));
         let is_typed = change == Change::Delete && total >= TYPED_FROM;
         Self {
             title: change.label(&tasks) + "?",
-            lines: vec![which, effect.to_owned()],
+            lines,
             button: change.label(&tasks),
             fields: if is_typed { vec![Field { label, typed: String::new() }] } else { Vec::new() },
-            order: Order::Change(change, target, total),
+            order: Order::Change(Bulk::new(change, preview.tasks, &query)),
         }
     }
 
     pub(crate) fn remove_schedule(name: String) -> Self {
         Self {
             title: format!("Remove the schedule {name}?"),
-            lines: vec!["Tasks that it has added stay.".to_owned()],
+            lines: vec!["That cannot be undone. Tasks that it has added stay.".to_owned()],
             button: "Remove".to_owned(),
             fields: Vec::new(),
             order: Order::RemoveSchedule(name),
@@ -99,8 +111,8 @@ impl Dialog {
     /// Whether the user may agree.
     pub(crate) fn is_ready(&self) -> bool {
         match (&self.order, self.fields.first()) {
-            (Order::Change(.., total), Some(field)) => {
-                field.typed.bytes().filter(u8::is_ascii_digit).eq(total.to_string().bytes())
+            (Order::Change(bulk), Some(field)) => {
+                field.typed.bytes().filter(u8::is_ascii_digit).eq(bulk.total().to_string().bytes())
             }
             _ => self.mistake().is_none(),
         }
@@ -114,44 +126,58 @@ impl Dialog {
 }
 
 /// A filter as a phrase.
-fn in_words(Search { filter, text }: &Search) -> String {
+fn in_words(TaskQuery { filter, text, error, .. }: &TaskQuery) -> String {
     let Filter { queue, states, kind, labels, added_from, added_before, limit: _, cursor: _ } =
         filter;
     let mut words: Vec<String> = states.iter().map(|state| state.as_str().to_owned()).collect();
     words.extend(queue.iter().map(|queue| format!("in the queue {queue}")));
     words.extend(kind.iter().map(|kind| format!("of the kind {kind}")));
-    words.extend(labels.iter().map(|(name, value)| format!("with the label {name}:{value}")));
+    words.extend(labels.iter().map(|(name, value)| format!("with the label {name}={value}")));
     words.extend(added_from.iter().map(|time| format!("added since {time}")));
     words.extend(added_before.iter().map(|time| format!("added before {time}")));
     if !text.is_empty() {
         words.push(format!("with the text “{text}”"));
     }
+    words.extend(error.iter().map(|error| format!("with an error like “{error}”")));
     if words.is_empty() { "every task".to_owned() } else { words.join(", ") }
 }
 
 #[cfg(test)]
 mod tests {
-    use tripod_api::TaskState;
+    use tripod_api::Overflow;
 
     use super::*;
 
+    fn dialog(change: Change, query: &str, shown: u64, preview: Preview) -> Dialog {
+        let query = TaskQuery::from_query(query).unwrap();
+        let target = Target::Matching(Box::new(query.clone()), shown);
+        Dialog::change(Intent { change, target, query, shown }, preview)
+    }
+
     #[test]
-    fn a_dialog_says_what_will_happen_to_how_many() {
-        let filter = Filter {
-            queue: Some("mail".into()),
-            states: vec![TaskState::Dead],
-            ..Filter::default()
-        };
-        let dialog = Dialog::change(Change::Retry, Target::Matching(filter.to_query(), 47), 0);
-        assert_eq!(dialog.title, "Retry 47 tasks?");
-        assert_eq!(dialog.lines[0], "All tasks that match: dead, in the queue mail");
+    fn a_dialog_says_what_will_happen_to_how_many_and_what_is_lost() {
+        let overflow = Overflow { queue: "mail".into(), tasks_max: 40, earlier: 3, cancelled: 9 };
+        let (tasks, overflows) = (vec![1; 47], vec![overflow]);
+        let preview = Preview { tasks, has_more: false, dependents: 2, overflows };
+        let dialog = dialog(Change::Cancel, "queue=mail&state=queued&error=x", 45, preview);
+        assert_eq!(dialog.title, "Cancel 47 tasks?");
+        let [which, shown, _, dependents, lost] = &dialog.lines[..] else { panic!("{dialog:?}") };
+        assert_eq!(
+            which,
+            "All tasks that match now: queued, in the queue mail, with an error like “x”"
+        );
+        assert_eq!(shown, "The page showed 45; tasks have come or changed since.");
+        assert_eq!(dependents, "This also cancels 2 tasks waiting for them.");
+        assert!(
+            lost.contains("3 tasks that ended earlier, results included, and 9 tasks that you")
+        );
         assert!(dialog.is_ready());
     }
 
     #[test]
     fn the_number_of_many_tasks_is_typed_before_they_are_deleted() {
-        let target = Target::Matching(String::new(), 1_204);
-        let mut dialog = Dialog::change(Change::Delete, target, 0);
+        let preview = Preview { tasks: vec![1; 1_204], ..Preview::default() };
+        let mut dialog = dialog(Change::Delete, "", 1_204, preview);
         for (typed, is_ready) in [("", false), ("120", false), ("1204", true), ("1,204", true)] {
             dialog.type_into(0, typed.to_owned());
             assert_eq!(dialog.is_ready(), is_ready, "{typed}");

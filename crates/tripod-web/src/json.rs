@@ -9,15 +9,25 @@ pub(crate) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("requests and changes are plain data")
 }
 
-/// Gives each value a line of its own. The text has to be JSON; its numbers and strings stay as they were written.
+/// Gives each value a line of its own. The text has to be JSON; its numbers and strings stay as they were written,
+/// but for escapes of letters that can be seen.
 pub(crate) fn indented(json: &str) -> String {
     let mut text = String::new();
     let (mut depth, mut is_quoted, mut is_escaped) = (0_usize, false, false);
-    let mut letters = json.chars().peekable();
+    let mut letters = json.chars();
     while let Some(letter) = letters.next() {
         if text.len() > BYTES_MAX {
             text.push('…');
             break;
+        }
+        if is_quoted
+            && !is_escaped
+            && letter == '\\'
+            && let Some((letter, rest)) = visible(letters.as_str())
+        {
+            text.push(letter);
+            letters = rest.chars();
+            continue;
         }
         if is_quoted {
             text.push(letter);
@@ -29,13 +39,12 @@ pub(crate) fn indented(json: &str) -> String {
             letter if letter.is_ascii_whitespace() => {}
             '{' | '[' => {
                 text.push(letter);
-                while letters.next_if(char::is_ascii_whitespace).is_some() {}
-                match letters.next_if(|next| matches!(next, '}' | ']')) {
-                    Some(end) => text.push(end),
-                    None => {
-                        depth += 1;
-                        begin_line(&mut text, depth);
-                    }
+                letters = letters.as_str().trim_ascii_start().chars();
+                if letters.as_str().starts_with(['}', ']']) {
+                    text.extend(letters.next());
+                } else {
+                    depth += 1;
+                    begin_line(&mut text, depth);
                 }
             }
             '}' | ']' => {
@@ -55,6 +64,17 @@ pub(crate) fn indented(json: &str) -> String {
         }
     }
     text
+}
+
+/// Reads an escape such as `u00fc` if it stands for a letter that can be seen; returns that, and the text behind it.
+fn visible(text: &str) -> Option<(char, &str)> {
+    let unit =
+        |from: usize| u16::from_str_radix(text.get(from..from + 5)?.strip_prefix('u')?, 16).ok();
+    let letter = char::decode_utf16([unit(0)?, unit(6).unwrap_or_default()]).next()?.ok()?;
+    let is_hidden = letter.is_control()
+        || letter.is_whitespace()
+        || matches!(letter, '"' | '\\' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}');
+    Some((letter, text.get(6 * letter.len_utf16() - 1..)?)).filter(|_| !is_hidden)
 }
 
 fn begin_line(text: &mut String, depth: usize) {
@@ -83,6 +103,13 @@ mod tests {
             "}",
         ];
         assert_eq!(indented(json), expected.join("\n"));
+    }
+
+    #[test]
+    fn escaped_letters_are_shown_unless_they_would_hide() {
+        let hidden = r"\u202e \u0022 \\u00fc \ud83d \n";
+        let json = format!(r#""M\u00fcller \ud83d\ude00 {hidden}""#);
+        assert_eq!(indented(&json), format!("\"Müller 😀 {hidden}\""));
     }
 
     #[test]

@@ -32,6 +32,11 @@ mod metrics {
     pub(crate) mod frames;
 }
 
+/// The source of the queue, so that a row shows the line that its error is grouped by.
+#[allow(dead_code, unreachable_pub, reason = "the page only needs the line")]
+#[path = "../../tripod-queue/src/table/headline.rs"]
+mod headline;
+
 use metrics::frames;
 
 pub use app::App;

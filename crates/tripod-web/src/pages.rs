@@ -1,5 +1,6 @@
 //! What the user sees: a frame with the place that is shown.
 
+mod incidents;
 mod members;
 mod metrics;
 mod overview;
@@ -19,7 +20,7 @@ use crate::format::duration;
 use crate::place::{Place, Question};
 use crate::view::{Element, Node, block, element, text};
 use parts::{button, meter};
-use tripod_api::Search;
+use tripod_api::TaskQuery;
 
 /// The whole page.
 pub(crate) fn page(app: &App) -> Vec<Node> {
@@ -65,6 +66,13 @@ pub(crate) fn page(app: &App) -> Vec<Node> {
             .with(button("Close", Action::CloseNotice))
             .into()
     }));
+    page.extend(app.intent.as_ref().map(|_| {
+        block("section", "toast")
+            .key("intent")
+            .set("role", "status")
+            .text("Counting the tasks…")
+            .into()
+    }));
     page.extend(app.dialog.as_ref().map(|question| dialog(question).into()));
     page
 }
@@ -86,6 +94,7 @@ fn place(app: &App) -> Vec<Node> {
             vec![text("p", "This process has no tasks of a server; see Metrics.").into()]
         }
         Place::Tasks(filter) => tasks::page(app, filter),
+        Place::Unreadable { problem, .. } => tasks::unreadable(problem),
         Place::Task(id) => task::page(app, *id),
         Place::Queues => queues::page(app),
         Place::Queue(name) => queue::page(app, name),
@@ -96,7 +105,7 @@ fn place(app: &App) -> Vec<Node> {
 fn header(app: &App) -> Element {
     let all = [
         Place::Overview,
-        Place::Tasks(Search::default()),
+        Place::Tasks(TaskQuery::default()),
         Place::Queues,
         Place::Schedules,
         Place::Metrics(Question::default()),
@@ -107,7 +116,8 @@ fn header(app: &App) -> Element {
             let is_here = place.is_like(&app.place)
                 || matches!(
                     (&place, &app.place),
-                    (Place::Tasks(_), Place::Task(_)) | (Place::Queues, Place::Queue(_))
+                    (Place::Tasks(_), Place::Task(_) | Place::Unreadable { .. })
+                        | (Place::Queues, Place::Queue(_))
                 );
             if is_here { link.set("aria-current", "page") } else { link }
         });

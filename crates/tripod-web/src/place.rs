@@ -2,14 +2,19 @@
 //!
 //! Filters, queries and ranges are in it, so that an address can be sent to somebody else.
 
-use tripod_api::{Filter, Search, TaskState};
+use tripod_api::{Filter, TaskQuery, TaskState};
 
 /// A page with what it shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Place {
     #[default]
     Overview,
-    Tasks(Search),
+    Tasks(TaskQuery),
+    /// A link to tasks that cannot be read. It must not lead to all tasks, whose buttons would change them all.
+    Unreadable {
+        address: String,
+        problem: String,
+    },
     Task(u64),
     Queues,
     Queue(String),
@@ -42,9 +47,13 @@ impl Place {
     pub(crate) fn parse(address: &str) -> Self {
         let address = address.trim_start_matches('#').trim_start_matches('/');
         let (path, query) = address.split_once('?').unwrap_or((address, ""));
+        let unreadable = |problem| Self::Unreadable { address: format!("#/{address}"), problem };
         match path.split_once('/').unwrap_or((path, "")) {
-            ("tasks", "") => Self::Tasks(Search::from_query(query).unwrap_or_default()),
-            ("tasks", id) => id.parse().map_or(Self::Tasks(Search::default()), Self::Task),
+            ("tasks", "") => TaskQuery::from_query(query)
+                .map_or_else(|error| unreadable(error.to_string()), Self::Tasks),
+            ("tasks", id) => id
+                .parse()
+                .map_or_else(|_| unreadable(format!("`{id}` is no ID of a task")), Self::Task),
             ("queues", "") => Self::Queues,
             ("queues", name) => Self::Queue(name.to_owned()),
             ("schedules", _) => Self::Schedules,
@@ -61,6 +70,7 @@ impl Place {
         match self {
             Self::Overview => "#/".to_owned(),
             Self::Tasks(filter) => with("#/tasks", filter.to_query()),
+            Self::Unreadable { address, .. } => address.clone(),
             Self::Task(id) => format!("#/tasks/{id}"),
             Self::Queues => "#/queues".to_owned(),
             Self::Queue(name) => format!("#/queues/{name}"),
@@ -73,7 +83,7 @@ impl Place {
     pub(crate) fn title(&self) -> String {
         match self {
             Self::Overview => "Overview".to_owned(),
-            Self::Tasks(_) => "Tasks".to_owned(),
+            Self::Tasks(_) | Self::Unreadable { .. } => "Tasks".to_owned(),
             Self::Task(id) => format!("Task {id}"),
             Self::Queues => "Queues".to_owned(),
             Self::Queue(name) => format!("Queue {name}"),
@@ -97,14 +107,14 @@ impl Place {
 }
 
 /// A filter for all tasks that match, and not only a page of them.
-pub(crate) fn all_of(search: &Search) -> Search {
+pub(crate) fn all_of(search: &TaskQuery) -> TaskQuery {
     let mut all = search.clone();
     (all.filter.limit, all.filter.cursor) = (None, None);
     all
 }
 
 /// The tasks of a queue in these states, or in any.
-pub(crate) fn in_queue(queue: &str, states: &[TaskState]) -> Search {
+pub(crate) fn in_queue(queue: &str, states: &[TaskState]) -> TaskQuery {
     Filter { queue: Some(queue.to_owned()), states: states.to_vec(), ..Filter::default() }.into()
 }
 
@@ -148,11 +158,13 @@ mod tests {
             kind: Some("a b&c".to_owned()),
             ..Filter::default()
         };
+        let mut search = TaskQuery::from(filter);
+        (search.text, search.error) = ("100 %".to_owned(), Some("order … lost".to_owned()));
         let query = "sum(rate(x_total[1m])) by (queue)".to_owned();
         for place in [
             Place::Overview,
-            Place::Tasks(Search::default()),
-            Place::Tasks(Search { filter, text: "100 %".to_owned() }),
+            Place::Tasks(TaskQuery::default()),
+            Place::Tasks(search),
             Place::Queue("mail".to_owned()),
             Place::Task(17),
             Place::Queues,
@@ -168,8 +180,6 @@ mod tests {
         for (address, place) in [
             ("", Place::Overview),
             ("#/gone", Place::Overview),
-            ("#/tasks/x", Place::Tasks(Search::default())),
-            ("#/tasks?state=lost", Place::Tasks(Search::default())),
             (
                 "#/metrics?minutes=0&x=1",
                 Place::Metrics(Question { minutes: 1, ..Question::default() }),

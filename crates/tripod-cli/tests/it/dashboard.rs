@@ -1,6 +1,8 @@
 //! Tests the dashboard in a browser, with real servers.
 
+mod changes;
 mod connection;
+mod incidents;
 mod looks;
 mod metrics;
 mod run;

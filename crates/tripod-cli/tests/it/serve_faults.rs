@@ -114,11 +114,14 @@ fn a_server_with_a_full_disk_continues_when_there_is_space() {
 
     fill_log(&server);
     assert_eq!(server.get("/readyz").status, 503);
+    let first_incident = || server.get("/v1/incidents").body["incidents"][0]["type"].clone();
+    assert_eq!(first_incident(), "disk_full");
     let listed = server.get("/v1/queues/default").body;
     let is_done = server.post("/v1/leases/complete", &claims).status;
     assert!([200, 507].contains(&is_done), "{is_done}");
 
     remove_filler(&bench, &server);
+    assert_ne!(first_incident(), "disk_full");
     assert_eq!(server.get("/readyz").body, "ready\n");
     assert_eq!(server.post("/v1/leases/complete", &claims).status, 200);
     assert_eq!(add(&server, "last").status, 201);

@@ -24,7 +24,7 @@ impl Needle {
         let finder = |text: &str| Finder::new(text).into_owned();
         let [plain, decoded] = [fold(text.chars()), fold(unescaped(text))];
         let decoded = if decoded.trim().is_empty() { plain.clone() } else { decoded };
-        let words = decoded.split(|letter: char| !letter.is_ascii_alphanumeric());
+        let words = decoded.split(|letter: char| letter.is_ascii() && !letter.is_alphanumeric());
         Self {
             exact: finder(&text.to_ascii_lowercase()),
             word: finder(words.max_by_key(|word| word.len()).unwrap_or_default()),

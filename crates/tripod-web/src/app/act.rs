@@ -1,14 +1,15 @@
 //! What the user does.
 
-use tripod_api::{Search, TaskState};
+use tripod_api::{Preview, PreviewRequest, Task, TaskQuery, TaskState};
 
 use super::ask::{ROWS_MAX, rows_max};
 use super::{App, Effect, METRICS};
 use crate::action::{Action, Change, Target};
 use crate::bulk::Bulk;
-use crate::dialog::{Dialog, Order};
+use crate::dialog::{Dialog, Intent, Order};
+use crate::fetch::Answer;
 use crate::json::to_json;
-use crate::place::{Place, Question};
+use crate::place::{Place, Question, all_of};
 use crate::rules;
 
 impl App {
@@ -85,7 +86,7 @@ impl App {
         self.send("POST", &format!("v1/{what}/{}/{verb}", segment(name)), None, String::new());
     }
 
-    fn search(&mut self, change: impl FnOnce(&mut Search)) {
+    fn search(&mut self, change: impl FnOnce(&mut TaskQuery)) {
         if let Place::Tasks(search) = &self.place {
             let mut search = search.clone();
             change(&mut search);
@@ -117,7 +118,7 @@ impl App {
     }
 
     /// The selected tasks that a change applies to, as far as they are shown.
-    pub(crate) fn selected_for(&self, change: Change) -> Vec<u64> {
+    pub(crate) fn selected_for(&self, change: Change) -> Vec<&Task> {
         let shown = self
             .data
             .list
@@ -125,28 +126,74 @@ impl App {
             .unwrap_or_default()
             .iter()
             .filter(|row| !row.is_gone && change.applies_to(row.task.state));
-        shown.map(|row| row.task.id).filter(|id| self.selected.contains(id)).collect()
+        shown.map(|row| &row.task).filter(|task| self.selected.contains(&task.id)).collect()
     }
 
-    /// Changes tasks at once, or asks first.
+    /// Changes a task at once, or has the server find the tasks to ask about.
     fn ask_to_change(&mut self, change: Change, target: Target) {
-        let dialog = Dialog::change(change, target.clone(), self.selected_for(change).len() as u64);
-        match target {
-            Target::One(id) if self.is_harmless(change, id) => self.begin(dialog),
-            _ => self.dialog = Some(dialog),
+        if self.bulk.as_ref().is_some_and(|bulk| !bulk.is_over()) {
+            return self.notify("Another change is still under way; stop it, or wait for its end");
+        }
+        self.intent = None;
+        let (mut query, tasks) = self.tasks_of(change, &target);
+        let shown = match target {
+            Target::One(id) if self.is_harmless(change, id) => {
+                // It would not be harmless to stop a task that has just started.
+                query.filter.states.retain(|state| *state != TaskState::Running);
+                self.bulk = Some(Bulk::new(change, vec![id], &query));
+                return;
+            }
+            Target::Matching(_, shown) => shown,
+            _ => tasks.as_ref().map_or(0, Vec::len) as u64,
+        };
+        let path = format!("v1/tasks/preview?{}", query.to_query());
+        let request = self.outbox.send("POST", &path, Some(to_json(&PreviewRequest { tasks })));
+        self.intent = Some((request, Intent { change, target, query, shown }));
+    }
+
+    /// What the tasks of a target have to match, and their IDs if the user has chosen them one by one.
+    fn tasks_of(&self, change: Change, target: &Target) -> (TaskQuery, Option<Vec<u64>>) {
+        let (mut query, tasks) = match (target, &self.place) {
+            (Target::Matching(query, _), _) => return (TaskQuery::clone(query), None),
+            (Target::One(id), _) => (TaskQuery::default(), Vec::from_iter(self.data.task(*id))),
+            (Target::Selected, Place::Tasks(query)) => (all_of(query), self.selected_for(change)),
+            (Target::Selected, _) => (TaskQuery::default(), Vec::new()),
+        };
+        let shown: Vec<_> = tasks.iter().map(|task| task.state).collect();
+        let listed = std::mem::replace(&mut query.filter.states, change.required_states(&shown));
+        query.filter.states.retain(|state| listed.is_empty() || listed.contains(state));
+        (query, Some(tasks.iter().map(|task| task.id).collect()))
+    }
+
+    /// Asks the user, if this is the answer with the tasks of a change.
+    pub(super) fn take_preview(&mut self, answer: &Answer) {
+        let Some((_, intent)) = self.intent.take_if(|(request, _)| *request == answer.request)
+        else {
+            return;
+        };
+        match answer.read::<Preview>() {
+            Ok(preview) if preview.tasks.is_empty() => {
+                self.notify("Nothing is left to change; the tasks have changed meanwhile");
+                self.data.expire();
+            }
+            Ok(preview) => self.dialog = Some(Dialog::change(intent, preview)),
+            Err(problem) => self.notify(problem.detail),
         }
     }
 
-    /// Whether a change of one task affects nothing else, and can be undone.
+    /// Whether a change of one task is small enough to need no question.
     fn is_harmless(&self, change: Change, id: u64) -> bool {
         match change {
             Change::Retry | Change::StartNow => true,
             Change::Cancel => {
-                let is_waiting =
-                    self.data.task(id).is_some_and(|task| task.state == TaskState::Queued);
+                let waiting = self.data.task(id).filter(|task| task.state == TaskState::Queued);
+                let queue = waiting.and_then(|task| self.data.queue(&task.queue));
+                let history = queue.map(|queue| queue.settings.history);
+                // So it can be retried.
+                let is_kept = history.is_some_and(|kept| kept.tasks_max > 0 && kept.age_ms > 0);
                 // Those are cancelled with it.
                 let is_alone = self.data.dependents(id).is_some_and(|found| found.tasks.is_empty());
-                is_waiting && is_alone
+                is_kept && is_alone
             }
             Change::Delete => false,
         }
@@ -154,45 +201,24 @@ impl App {
 
     /// Does what a dialog has asked for.
     fn begin(&mut self, dialog: Dialog) {
-        let (change, target) = match dialog.order {
-            Order::Change(change, target, _) => (change, target),
+        match dialog.order {
+            Order::Change(bulk) => {
+                self.selected.clear();
+                self.bulk = Some(bulk);
+            }
             Order::EditRules(name, old) => {
                 let Ok(new) = rules::read(&old, &dialog.fields) else { return };
-                let done = format!("The limits of {name} are saved");
-                return self.send(
-                    "PUT",
-                    &format!("v1/queues/{}", segment(&name)),
-                    Some(to_json(&new)),
-                    done,
+                let (path, done) = (
+                    format!("v1/queues/{}", segment(&name)),
+                    format!("The limits of {name} are saved"),
                 );
+                self.send("PUT", &path, Some(to_json(&new)), done);
             }
             Order::RemoveSchedule(name) => {
-                let done = format!("{name} is removed");
-                return self.send(
-                    "DELETE",
-                    &format!("v1/schedules/{}", segment(&name)),
-                    None,
-                    done,
-                );
+                let path = format!("v1/schedules/{}", segment(&name));
+                self.send("DELETE", &path, None, format!("{name} is removed"));
             }
-        };
-        if self.bulk.as_ref().is_some_and(|bulk| !bulk.is_over()) {
-            return self.notify("Another change is still under way; stop it, or wait for its end");
         }
-        let bulk = match target {
-            Target::One(id) => Bulk::of_tasks(change, vec![id]),
-            Target::Selected => {
-                let tasks = self.selected_for(change);
-                self.selected.clear();
-                Bulk::of_tasks(change, tasks)
-            }
-            Target::Matching(query, total) => {
-                // Without its filter, it would be a change of every task.
-                let Ok(filter) = Search::from_query(&query) else { return };
-                Bulk::of_matching(change, filter, total)
-            }
-        };
-        self.bulk = Some(bulk);
     }
 
     /// Sends a request for the user, who hears that it was refused, or what it has `done`.

@@ -3,8 +3,8 @@
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tripod_api::{
-    Access, Cluster, Dependents, FailedAttempts, Queue, Queues, Run, ScheduleStates, Search,
-    Summary, Task, TaskPage, Why, Workers, Workload,
+    Access, Cluster, Dependents, FailedAttempts, Incidents, Queue, Queues, Run, ScheduleStates,
+    Summary, Task, TaskPage, TaskQuery, Why, Workers, Workload,
 };
 
 use super::{App, Effect};
@@ -37,6 +37,7 @@ pub(crate) struct Data {
     pub(crate) access: Fetched<Access>,
     pub(crate) cluster: Fetched<Cluster>,
     pub(crate) queues: Fetched<Queues>,
+    pub(crate) incidents: Fetched<Incidents>,
     /// The dead tasks of all queues.
     pub(crate) dead: Fetched<Summary>,
     /// The tasks of the list, on their way to it.
@@ -69,6 +70,7 @@ impl Data {
             || self.newest.take(answer)
             || self.failures.take(answer)
             || self.queues.take(answer)
+            || self.incidents.take(answer)
             || self.dead.take(answer)
             || self.tasks.take(answer)
             || self.summary.take(answer)
@@ -82,6 +84,7 @@ impl Data {
     /// Makes everything that a change of tasks or queues may affect due now.
     pub(super) fn expire(&mut self) {
         self.queues.expire();
+        self.incidents.expire();
         self.dead.expire();
         self.tasks.expire();
         self.newest.expire();
@@ -120,7 +123,7 @@ impl Data {
     }
 
     /// The numbers of the tasks that match this very filter.
-    pub(crate) fn summary(&self, filter: &Search) -> Option<&Summary> {
+    pub(crate) fn summary(&self, filter: &TaskQuery) -> Option<&Summary> {
         self.summary.answer_to(&summary_path(filter))
     }
 
@@ -137,7 +140,7 @@ fn task_path(id: u64) -> String {
     format!("v1/tasks/{id}")
 }
 
-fn summary_path(filter: &Search) -> String {
+fn summary_path(filter: &TaskQuery) -> String {
     format!("v1/tasks/summary?{}", all_of(filter).to_query())
 }
 
@@ -200,6 +203,9 @@ impl Asker<'_> {
     /// Asks for what a page of a task server shows.
     fn ask_server(&mut self, data: &mut Data, place: &Place, has_commands: bool) {
         self.once(&mut data.access, "v1/access");
+        if matches!(place, Place::Overview | Place::Queue(_)) {
+            self.every(5_000.0, &mut data.incidents, "v1/incidents");
+        }
         match place {
             Place::Overview => {
                 self.ask(&mut data.dead, "v1/tasks/summary?state=dead");
@@ -219,7 +225,7 @@ impl Asker<'_> {
                 self.ask(&mut data.failures, &format!("{path}/failures"));
             }
             Place::Schedules => return self.every(5_000.0, &mut data.schedules, "v1/schedules"),
-            Place::Metrics(_) => return,
+            Place::Metrics(_) | Place::Unreadable { .. } => return,
         }
         self.ask(&mut data.queues, "v1/queues");
         self.every(5_000.0, &mut data.workers, "v1/workers");
@@ -229,7 +235,7 @@ impl Asker<'_> {
         }
     }
 
-    fn ask_list(&mut self, data: &mut Data, search: &Search) {
+    fn ask_list(&mut self, data: &mut Data, search: &TaskQuery) {
         let path = |limit, cursor| {
             let mut page = search.clone();
             (page.filter.limit, page.filter.cursor) = (Some(limit), cursor);
@@ -252,7 +258,7 @@ impl Asker<'_> {
     }
 }
 
-pub(super) fn rows_max(search: &Search) -> u32 {
+pub(super) fn rows_max(search: &TaskQuery) -> u32 {
     search.filter.limit.unwrap_or(ROWS).clamp(1, ROWS_MAX)
 }
 

@@ -55,6 +55,16 @@ impl Page {
         self.turn();
     }
 
+    /// The paths and bodies of the changes that were sent.
+    fn changes(&self) -> Vec<(&str, &str)> {
+        let posts = self.sent.iter().filter(|request| request["method"] == "POST");
+        posts.map(|post| (post["path"].as_str().unwrap(), post["body"].as_str().unwrap())).collect()
+    }
+
+    fn says(&self, text: &str) -> bool {
+        format!("{:?}", pages::page(&self.app)).contains(text)
+    }
+
     fn buttons(&self) -> String {
         let page = format!("{:?}", pages::page(&self.app));
         page.split("action: Some")
@@ -68,11 +78,21 @@ fn host(page: &str) -> Value {
     json!({ "page": page, "has_tasks": true, "has_run": false, "has_queries": false })
 }
 
-pub(crate) fn task(id: u64, state: &str) -> Value {
+fn task(id: u64, state: &str) -> Value {
     json!({
         "id": id, "queue": "mail", "kind": "letter", "state": state, "priority": "normal", "attempts": 1,
         "attempts_max": 1, "added_at": "2026-01-01T00:00:00Z", "run_at": "2026-01-01T00:00:00Z"
     })
+}
+
+fn preview(tasks: &[u64]) -> Value {
+    json!({ "tasks": tasks, "has_more": false, "dependents": 0, "overflows": [] })
+}
+
+fn queues(queued: u32, is_paused: bool) -> Value {
+    let counts = tripod_api::StateCounts { queued, ..Default::default() };
+    let mail = json!({ "name": "mail", "settings": {}, "is_paused": is_paused, "is_closed": false, "counts": counts });
+    json!({ "queues": [mail] })
 }
 
 fn summary(dead: u32) -> Value {
@@ -87,7 +107,7 @@ fn a_button_for_many_tasks_waits_until_those_of_this_filter_are_counted() {
     let mut page = Page::open("#/tasks?queue=a");
     page.answer("v1/tasks?queue=a", &json!({ "tasks": [task(1, "dead")] }));
     page.answer("v1/tasks/summary?queue=a", &summary(3));
-    assert!(page.buttons().contains("queue=a&state=dead"), "{}", page.buttons());
+    assert!(page.buttons().contains(r#"queue: Some("a"), states: [Dead]"#), "{}", page.buttons());
     page.app.go_to("#/tasks?queue=b");
     page.turn();
     page.answer("v1/tasks?queue=b", &json!({ "tasks": [task(2, "dead")] }));
@@ -119,9 +139,12 @@ fn a_task_that_others_wait_for_is_not_cancelled_without_a_question() {
         let mut page = Page::open("#/tasks/3");
         page.answer("v1/tasks/3", &task(3, "queued"));
         page.answer("v1/tasks/3/dependents", &json!({ "tasks": dependents }));
+        page.answer("v1/queues", &queues(0, false));
         page.act(&cancel);
-        assert_eq!(page.app.dialog.is_some(), is_asked);
-        assert_eq!(page.sent.iter().any(|request| request["path"] == "v1/tasks/cancel"), !is_asked);
+        if is_asked {
+            page.answer("v1/tasks/preview", &preview(&[3]));
+        }
+        assert_eq!((page.app.dialog.is_some(), page.changes().is_empty()), (is_asked, is_asked));
     }
 }
 
@@ -138,16 +161,72 @@ fn a_selection_ends_with_its_filter() {
 #[test]
 fn one_change_of_many_tasks_at_a_time() {
     let mut page = Page::open("#/tasks");
-    let retry =
-        |total| Action::Change(Change::Retry, Target::Matching("state=dead".to_owned(), total));
-    page.act(&retry(5_000));
+    let retry = Action::Change(Change::Retry, Target::Matching(Box::default(), 2));
+    page.act(&retry);
+    page.answer("v1/tasks/preview", &preview(&[2, 1]));
     page.act(&Action::Confirm);
-    page.act(&retry(2));
+    page.act(&retry);
+    assert!(page.says("Another change"));
+    assert_eq!(page.changes().len(), 1);
+}
+
+#[test]
+fn selected_tasks_are_fixed_with_the_question_and_must_keep_their_state() {
+    let mut page = Page::open("#/tasks?queue=mail");
+    let rows = |states: [&str; 3]| json!({ "tasks": [task(3, states[0]), task(2, states[1]), task(1, states[2])] });
+    page.answer("v1/tasks?", &rows(["dead", "running", "dead"]));
+    page.act(&Action::SelectAll);
+    page.act(&Action::Change(Change::Delete, Target::Selected));
+    assert_eq!(page.changes(), [("v1/tasks/preview?queue=mail&state=dead", r#"{"tasks":[3,1]}"#)]);
+    page.answer("v1/tasks/preview", &preview(&[3, 1]));
+    page.app.data.tasks.expire();
+    page.act(&Action::CloseNotice);
+    page.answer("v1/tasks?queue=mail&limit=100&cursor", &rows(["dead", "dead", "succeeded"]));
     page.act(&Action::Confirm);
-    assert!(page.app.notice.as_ref().is_some_and(|(text, _)| text.starts_with("Another change")));
-    let parts =
-        page.sent.iter().filter(|request| request["path"].to_string().contains("state=dead"));
-    assert_eq!(parts.count(), 1);
+    assert_eq!(page.changes(), [("v1/tasks/prune?queue=mail&state=dead", r#"{"tasks":[3,1]}"#)]);
+}
+
+#[test]
+fn a_link_that_cannot_be_read_shows_no_tasks_and_one_that_can_shows_all_its_filters() {
+    for rest in ["?queue=a&state=lost", "?Queue=a", "?queue=a&x=1", "?label=a=b", "/x?queue=a"] {
+        let page = Page::open(&format!("#/tasks{rest}"));
+        assert!(page.says("cannot be read") && page.sent.is_empty(), "{rest}: {:?}", page.sent);
+    }
+    let page = Page::open(
+        "#/tasks?label=a:b&added_from=2026-01-01T00:00:00Z&added_before=2027-01-01T00:00:00Z&error=x",
+    );
+    for shown in ["label a=b", "added since 2026", "added before 2027", "error like “x”"] {
+        assert!(page.says(shown), "{shown}");
+    }
+}
+
+#[test]
+fn the_overview_is_calm_only_if_the_server_knows_of_no_incident() {
+    let mut page = Page::open("#/");
+    page.answer("v1/queues", &queues(5, true));
+    assert!(!page.says("Nothing needs"));
+    page.answer("v1/incidents", &json!({ "incidents": [] }));
+    assert!(page.says("Nothing needs") && page.says("is paused, with 5 waiting tasks"));
+    for kind in [
+        "disk_full",
+        "memory_full",
+        "queue_full",
+        "failing",
+        "stalled",
+        "growing",
+        "schedule",
+        "new",
+    ] {
+        let mut page = Page::open("#/");
+        page.answer("v1/queues", &queues(0, false));
+        let incident =
+            json!({ "type": kind, "name": "mail", "detail": "is unwell", "error": "refused" });
+        page.answer("v1/incidents", &json!({ "incidents": [incident] }));
+        assert!(
+            page.says("Needs attention") && page.says("is unwell") && page.says("refused"),
+            "{kind}"
+        );
+    }
 }
 
 #[test]

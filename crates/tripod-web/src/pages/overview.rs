@@ -1,19 +1,16 @@
 //! What needs attention, and what goes on.
 
-use tripod_api::{Queue, Search, TaskState, is_command_queue};
+use tripod_api::{Queue, TaskQuery, TaskState, is_command_queue};
 
 use super::parts::{button, command, figure, link, loading, problem};
-use super::{members, queues, run, tasks, workload};
+use super::{incidents, members, queues, run, tasks, workload};
 use crate::action::{Action, Change, Target};
 use crate::app::App;
-use crate::format::{bytes, count, distance, duration, many, number, roughly};
+use crate::format::{bytes, count, distance, many, number, roughly};
 use crate::live::{Memory, rates};
 use crate::place::{Place, in_queue};
 use crate::plot::{Line, plot};
 use crate::view::{Element, Node, block, element, text};
-
-/// How long tasks may wait for a worker before somebody should look.
-const PATIENCE_MS: u64 = 60_000;
 
 /// How many queues to list.
 const QUEUES_MAX: usize = 20;
@@ -27,7 +24,7 @@ pub(super) fn page(app: &App) -> Vec<Node> {
     }
     let mut page = vec![text("h1", "Overview").into()];
     if app.has_tasks() {
-        page.extend(attention(app).map(Into::into));
+        page.extend(attention(app).into_iter().chain(paused(app)).map(Into::into));
     }
     if app.live.is_empty() && app.live.time_ms() == 0 {
         page.push(loading().into());
@@ -46,21 +43,28 @@ pub(super) fn page(app: &App) -> Vec<Node> {
 }
 
 fn attention(app: &App) -> Option<Element> {
-    let Some(queues) = app.data.queues.value() else {
-        return app.data.queues.problem().map(problem);
-    };
+    // Whoever does not know is not calm.
+    if let Some(error) = app.data.queues.problem().or(app.data.incidents.problem()) {
+        return Some(problem(error));
+    }
+    let (queues, incidents) =
+        (&app.data.queues.value()?.queues, &app.data.incidents.value()?.incidents);
     let mut troubles: Vec<Element> =
         app.data.cluster.value().into_iter().flat_map(members::troubles).collect();
-    if troubles.is_empty() && queues.queues.iter().all(|queue| total(queue) == 0) {
-        return Some(first_steps());
-    }
-    troubles
-        .extend(queues.queues.iter().flat_map(|queue| self::troubles(app, queue)).take(QUEUES_MAX));
+    let dead = queues.iter().filter(|queue| queue.counts.dead > 0);
+    let more = (incidents.len() + dead.clone().count()).saturating_sub(QUEUES_MAX);
+    let lines =
+        incidents.iter().map(incidents::line).chain(dead.map(|queue| dead_tasks(app, queue)));
+    troubles.extend(lines.take(QUEUES_MAX));
+    troubles.extend((more > 0).then(|| text("li", format!("and {} more", count(more as u64)))));
     if troubles.is_empty() {
-        return Some(block("p", "well").text("✓ Nothing needs attention."));
+        return Some(match queues.iter().all(|queue| total(queue) == 0) {
+            true => first_steps(),
+            false => block("p", "well").text("✓ Nothing needs attention."),
+        });
     }
     let errors = app.data.dead.value().map(|dead| &dead.errors[..]).unwrap_or_default();
-    let mut dead = Search::default();
+    let mut dead = TaskQuery::default();
     dead.filter.states.push(TaskState::Dead);
     let errors = errors.iter().take(3).map(|error| {
         element("li")
@@ -87,49 +91,31 @@ fn total(queue: &Queue) -> u64 {
     TaskState::ALL.into_iter().map(|state| u64::from(queue.counts.of(state))).sum()
 }
 
-/// What is wrong with a queue.
-fn troubles(app: &App, queue: &Queue) -> Vec<Element> {
-    let name = || element("b").with(queues::queue_link(&queue.name));
-    let mut troubles = Vec::new();
-    let dead = u64::from(queue.counts.dead);
-    if dead > 0 {
-        let filter = in_queue(&queue.name, &[TaskState::Dead]);
-        let look = link("Look", &Place::Tasks(filter.clone())).set("class", "button");
-        let retry = button(
-            &format!("Retry {}…", count(dead)),
-            Action::Change(Change::Retry, Target::Matching(filter.to_query(), dead)),
-        );
-        let trouble = element("li").key(format!("dead {}", queue.name));
-        let trouble =
-            trouble.with(name()).text(format!(" has {} ", many(dead, "dead task"))).with(look);
-        troubles.push(if may_change(app, queue) { trouble.with(retry) } else { trouble });
-    }
-    let waiting = u64::from(queue.counts.queued);
-    if queue.is_paused && waiting > 0 {
-        let trouble = element("li").key(format!("paused {}", queue.name));
-        let text = format!(" is paused, with {} ", many(waiting, "waiting task"));
-        let trouble = trouble.with(name()).text(text);
-        troubles.push(
-            trouble.all(queues::may_manage(app, &queue.name).then(|| queues::pause_button(queue))),
-        );
-    } else if let Some(neglect) = neglect(app, queue) {
-        let trouble = element("li").key(format!("idle {}", queue.name)).with(name());
-        troubles.push(trouble.text(format!(" has {}, {neglect}", many(waiting, "waiting task"))));
-    }
-    troubles
+fn dead_tasks(app: &App, queue: &Queue) -> Element {
+    let (dead, filter) = (u64::from(queue.counts.dead), in_queue(&queue.name, &[TaskState::Dead]));
+    let look = link("Look", &Place::Tasks(filter.clone())).set("class", "button");
+    let retry = Action::Change(Change::Retry, Target::Matching(Box::new(filter), dead));
+    named(queue)
+        .text(format!(" has {} ", many(dead, "dead task")))
+        .with(look)
+        .all(may_change(app, queue).then(|| button(&format!("Retry {}…", count(dead)), retry)))
 }
 
-/// Says that tasks could start, but nothing works on them.
-fn neglect(app: &App, queue: &Queue) -> Option<String> {
-    let oldest_ms = queues::oldest_ready_ms(app, queue).filter(|_| queue.counts.running == 0)?;
-    let is_unheard = app.data.workers.value()?.of(&queue.name).is_none();
-    match queues::silence(app, &queue.name) {
-        Some(ms) if is_unheard || ms >= PATIENCE_MS => {
-            Some(format!("and no worker has asked for {}", duration(ms)))
-        }
-        _ => (oldest_ms >= PATIENCE_MS)
-            .then(|| format!("the oldest ready to start for {}", duration(oldest_ms))),
-    }
+fn named(queue: &Queue) -> Element {
+    element("li").key(&queue.name).with(element("b").with(queues::queue_link(&queue.name)))
+}
+
+/// A reminder of the paused queues that hold tasks back. Somebody has wanted that, so it is no alarm.
+fn paused(app: &App) -> Option<Element> {
+    let held =
+        app.data.all_queues().iter().filter(|queue| queue.is_paused && queue.counts.queued > 0);
+    let lines = held.take(QUEUES_MAX).map(|queue| {
+        named(queue)
+            .text(format!(" is paused, with {} ", many(queue.counts.queued.into(), "waiting task")))
+            .all(queues::may_manage(app, &queue.name).then(|| queues::pause_button(queue)))
+    });
+    let lines: Vec<_> = lines.collect();
+    (!lines.is_empty()).then(|| block("ul", "paused").key("paused").all(lines))
 }
 
 /// Whether the user may change the tasks of a queue.

@@ -4,7 +4,7 @@ use tripod_api::{COMMAND_QUEUE, Queue, Retention, Summary, command_queue_of, is_
 
 use super::parts::{button, link, loading, problem};
 use super::queues::{limits, may_manage, note, pause_button, silence};
-use super::{tasks, workload};
+use super::{incidents, tasks, workload};
 use crate::action::Action;
 use crate::app::App;
 use crate::format::{count, distance, duration, many};
@@ -28,6 +28,7 @@ pub(super) fn page(app: &App, name: &str) -> Vec<Node> {
     };
     let page = element("div")
         .with(actions(app, queue))
+        .all(attention(app, name))
         .with(tasks::states(&all, Some(&queue.counts)))
         .all(summary.and_then(reasons))
         .all(workers)
@@ -54,6 +55,15 @@ fn actions(app: &App, queue: &Queue) -> Element {
         link("Chart", &Place::Metrics(Question { query, ..Question::default() }))
             .set("class", "button"),
     )
+}
+
+fn attention(app: &App, queue: &str) -> Option<Element> {
+    let all = app.data.incidents.value()?.incidents.iter();
+    let lines: Vec<_> =
+        all.filter(|own| incidents::queue(own) == Some(queue)).map(incidents::line).collect();
+    let section =
+        block("section", "attention").key("incidents").with(text("h2", "Needs attention"));
+    (!lines.is_empty()).then(|| section.with(element("ul").all(lines)))
 }
 
 fn reasons(summary: &Summary) -> Option<Element> {

@@ -72,7 +72,7 @@ pub(super) fn pause_button(queue: &Queue) -> Element {
 }
 
 /// For how long the oldest task has been ready to start.
-pub(super) fn oldest_ready_ms(app: &App, queue: &Queue) -> Option<u64> {
+fn oldest_ready_ms(app: &App, queue: &Queue) -> Option<u64> {
     app.server_ms().checked_sub(queue.ready_at?.as_ms())
 }
 

@@ -1,6 +1,6 @@
 //! A task: why it waits, what it is, what came of it.
 
-use tripod_api::{Command, End, ReasonKind, Task, Word};
+use tripod_api::{End, ReasonKind, Task};
 
 use super::parts::{
     button, command, loading, number, problem, state, table, task_link, time, verbatim, wide,
@@ -39,7 +39,7 @@ pub(super) fn page(app: &App, id: u64) -> Vec<Node> {
     page.extend(reasons(app, task).map(Into::into));
     page.extend(task.end.as_ref().and_then(error).map(Into::into));
     page.push(facts(app, task).into());
-    page.extend(task.command.as_ref().map(|command| section("Command", line(command)).into()));
+    page.extend(task.command.as_ref().map(|command| section("Command", command.line()).into()));
     page.extend(app.output.as_ref().map(|output| shown_output(&output.text).into()));
     page.extend(failures(app, id).map(Into::into));
     // The progress of a command is among its facts.
@@ -172,27 +172,6 @@ fn facts(app: &App, task: &Task) -> Element {
     facts
 }
 
-/// The command as one would type it.
-fn line(command: &Command) -> String {
-    let word = |word: &Word| match word {
-        Word::Text(text) => quoted(text),
-        Word::Bytes { base64 } => format!("(bytes {base64})"),
-    };
-    let script = command.script.iter().map(|script| match script {
-        Word::Text(text) => text.clone(),
-        Word::Bytes { base64 } => format!("(bytes {base64})"),
-    });
-    script.chain(command.argv.iter().map(word)).collect::<Vec<_>>().join(" ")
-}
-
-fn quoted(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "-_./=:,@%+".contains(letter);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
-    }
-}
-
 fn shown_output(output: &OutputText) -> Element {
     let name = if output.is_over() { "Output" } else { "Output, live" };
     let content = match output.text() {
@@ -207,16 +186,4 @@ fn shown_output(output: &OutputText) -> Element {
         .with(text("h2", name))
         .all(cut)
         .with(verbatim(content).set("data-follow", ""))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_command_is_shown_as_it_would_be_typed() {
-        let argv = ["gzip", "-k", "my file", "it's", ""].map(Word::from).to_vec();
-        let command = Command { argv, ..Command::default() };
-        assert_eq!(line(&command), r"gzip -k 'my file' 'it'\''s' ''");
-    }
 }

@@ -1,21 +1,25 @@
 //! The tasks that match a filter, and what can be done with them.
 
-use tripod_api::{Search, StateCounts, Summary, Task, TaskState, WAITS_IN_LINE, is_command_queue};
+use tripod_api::{
+    StateCounts, Summary, Task, TaskQuery, TaskState, WAITS_IN_LINE, is_command_queue,
+};
 
 use super::parts::{button, link, loading, number, problem, state, table, task_link, time, wide};
 use crate::action::{Action, Change, Target};
 use crate::app::App;
 use crate::app::ask::{ROWS, ROWS_MAX};
 use crate::format::{count, many};
+use crate::headline::headline;
 use crate::list::Row;
 use crate::place::{Place, all_of};
 use crate::view::{Element, Node, block, element, text};
 
-pub(super) fn page(app: &App, search: &Search) -> Vec<Node> {
+pub(super) fn page(app: &App, search: &TaskQuery) -> Vec<Node> {
     let summary = app.data.summary(search);
     let number = search.text.trim_start_matches('#').parse().ok();
     let mut page = element("div")
         .with(fields(app, search))
+        .all(other_filters(app, search))
         .with(states(search, summary.map(|summary| &summary.counts)))
         .all(number.map(|id| text("p", "Go to task ").key("number").with(task_link(id))))
         .all(app.data.tasks.problem().map(|error| problem(error).key("problem")));
@@ -33,6 +37,15 @@ pub(super) fn page(app: &App, search: &Search) -> Vec<Node> {
         text("h1", "Tasks").into(),
         page.all(summary.and_then(|summary| errors(app, search, summary))).into(),
     ]
+}
+
+/// Says why a link shows no tasks.
+pub(super) fn unreadable(problem: &str) -> Vec<Node> {
+    let says = block("p", "problem")
+        .set("role", "alert")
+        .text(format!("This link cannot be read: {problem}"));
+    let all = element("p").with(link("Show all tasks", &Place::Tasks(TaskQuery::default())));
+    vec![text("h1", "Tasks").into(), says.into(), all.into()]
 }
 
 fn list(app: &App, rows: &[Row]) -> Element {
@@ -60,7 +73,7 @@ fn list(app: &App, rows: &[Row]) -> Element {
 }
 
 /// What to type and choose.
-fn fields(app: &App, Search { filter, text: wanted }: &Search) -> Element {
+fn fields(app: &App, TaskQuery { filter, text: wanted, .. }: &TaskQuery) -> Element {
     let field = |label: &str, input: Element, action| {
         element("label").text(label).with(input.on("data-change", action))
     };
@@ -94,8 +107,39 @@ fn fields(app: &App, Search { filter, text: wanted }: &Search) -> Element {
         .with(element("datalist").set("id", "kinds").all(kinds))
 }
 
+/// The filters of a link that have no field. A click removes one.
+fn other_filters(app: &App, search: &TaskQuery) -> Option<Element> {
+    let chip = |says: String, remove: &dyn Fn(&mut TaskQuery)| {
+        let mut rest = search.clone();
+        remove(&mut rest);
+        link(&format!("{says} ✕"), &Place::Tasks(rest)).set("title", "Remove this filter")
+    };
+    let (filter, mut chips) = (&search.filter, Vec::new());
+    for (name, value) in &filter.labels {
+        chips.push(chip(format!("label {name}={value}"), &|rest| {
+            drop(rest.filter.labels.remove(name))
+        }));
+    }
+    if let Some(time) = filter.added_from {
+        chips.push(chip(format!("added since {}", app.zone.exact(time.as_ms())), &|rest| {
+            rest.filter.added_from = None
+        }));
+    }
+    if let Some(time) = filter.added_before {
+        chips.push(chip(format!("added before {}", app.zone.exact(time.as_ms())), &|rest| {
+            rest.filter.added_before = None
+        }));
+    }
+    if let Some(error) = &search.error {
+        chips.push(chip(format!("error like “{error}”"), &|rest| rest.error = None));
+    }
+    (!chips.is_empty()).then(|| {
+        block("nav", "states filters").key("filters").set("aria-label", "Filters").all(chips)
+    })
+}
+
 /// The number of tasks in each state, which also choose it.
-pub(super) fn states(search: &Search, counts: Option<&StateCounts>) -> Element {
+pub(super) fn states(search: &TaskQuery, counts: Option<&StateCounts>) -> Element {
     let chosen = &search.filter.states;
     let chip = |name: &str, states: &[TaskState], is_chosen: bool| {
         let mut target = search.clone();
@@ -116,7 +160,7 @@ pub(super) fn states(search: &Search, counts: Option<&StateCounts>) -> Element {
 }
 
 /// Buttons for the selected tasks, or for all that match.
-fn actions(app: &App, search: &Search, summary: &Summary) -> Element {
+fn actions(app: &App, search: &TaskQuery, summary: &Summary) -> Element {
     let filter = &search.filter;
     let selected = app.selected.len() as u64;
     let buttons = Change::ALL.into_iter().filter_map(|change| {
@@ -133,7 +177,7 @@ fn actions(app: &App, search: &Search, summary: &Summary) -> Element {
                 let total = states.iter().map(|state| u64::from(summary.counts.of(*state))).sum();
                 let mut matching = all_of(search);
                 matching.filter.states = states;
-                (total, Target::Matching(matching.to_query(), total))
+                (total, Target::Matching(Box::new(matching), total))
             }
             _ => (app.selected_for(change).len() as u64, Target::Selected),
         };
@@ -173,9 +217,8 @@ fn row(app: &App, Row { task, is_gone }: &Row) -> Element {
 
 /// Its error, or else its labels.
 fn note(task: &Task) -> Element {
-    let error = task.end.as_ref().and_then(|end| end.error.as_deref()).unwrap_or_default();
-    match error.lines().next() {
-        Some(error) => element("td").set("class", "error").with(text("code", error)),
+    match task.end.as_ref().and_then(|end| end.error.as_deref()) {
+        Some(error) => element("td").set("class", "error").with(text("code", headline(error))),
         None => {
             let labels = task.labels.iter().map(|(name, value)| format!("{name}={value} "));
             text("td", labels.collect::<String>())
@@ -191,7 +234,7 @@ pub(super) fn shown_state(task: &Task) -> TaskState {
 }
 
 /// What the tasks have failed with, the most frequent first.
-pub(super) fn errors(app: &App, search: &Search, summary: &Summary) -> Option<Element> {
+pub(super) fn errors(app: &App, search: &TaskQuery, summary: &Summary) -> Option<Element> {
     if summary.errors.is_empty() {
         return None;
     }
@@ -208,9 +251,11 @@ pub(super) fn errors(app: &App, search: &Search, summary: &Summary) -> Option<El
 }
 
 /// Leads to the tasks of a search that have this error.
-pub(super) fn error_link(search: &Search, error: &str) -> Element {
-    let place = Place::Tasks(Search { text: error.to_owned(), ..all_of(search) });
-    link("", &place).with(text("code", if error.is_empty() { "(blank)" } else { error }))
+pub(super) fn error_link(search: &TaskQuery, error: &str) -> Element {
+    let mut search = all_of(search);
+    search.error = Some(error.to_owned());
+    link("", &Place::Tasks(search))
+        .with(text("code", if error.is_empty() { "(blank)" } else { error }))
 }
 
 /// Whether the user may change a task.

@@ -76,6 +76,7 @@ fn every_page_fits_a_phone_and_has_no_barriers() {
         ("schedules", "schedules", "backup"),
         ("metrics", "metrics?query=tripod_memory_bytes&search=memory_b", "Last value"),
         ("queue", "queues/mail", "Why its tasks wait"),
+        ("filters", "tasks?error=connection+refused&added_from=2020-01-01T00:00:00Z", "Retry 2…"),
         ("tasks", "tasks", "Retry 3…"),
     ] {
         scene.open(&format!("/#/{place}"));
