@@ -1,6 +1,6 @@
 //! Backups: the whole state of a queue at one moment, as one stream of bytes with checksums.
 //!
-//! A backup has the blocks of a [snapshot](crate::snapshot) and one more in front, under another magic. So its version is
+//! A backup has the blocks of a [snapshot] and one more in front, under another magic. So its version is
 //! that of snapshots.
 //!
 //! # Examples
