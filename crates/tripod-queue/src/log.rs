@@ -32,13 +32,14 @@ mod tests;
 
 pub use repair::{Repaired, Report, check, repair_truncate};
 pub use scan::TornTail;
+pub(crate) use segmented::lock;
 pub use segmented::{LogOptions, SegmentLog};
 pub use syncing::Syncing;
 #[cfg(feature = "cluster")]
 pub(crate) use {
     salvage::{salvage, salvage_file},
     segment::member_mark,
-    segmented::{is_full, lock},
+    segmented::is_full,
 };
 
 /// The maximum index and epoch, so that sums of them cannot overflow.
