@@ -19,7 +19,7 @@ ip link set lo up
 
 eventually() {
     until "$@" >last.log 2>&1; do
-        if ((SECONDS > 300)); then
+        if ((SECONDS > 150)); then
             tail ./*.log
             echo "kubernetes.sh: in vain: $*" >&2
             exit 1
@@ -39,7 +39,7 @@ etcd --unsafe-no-fsync >etcd.log 2>&1 &
 kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --advertise-address 10.0.0.1 \
     --endpoint-reconciler-type none --service-cluster-ip-range 10.1.0.0/24 --client-ca-file certificate \
     --tls-cert-file certificate --tls-private-key-file key --service-account-issuer verify \
-    --service-account-key-file key --service-account-signing-key-file key >api.log 2>&1 &
+    --service-account-key-file certificate --service-account-signing-key-file key >api.log 2>&1 &
 eventually kubectl get --raw /readyz
 kube-controller-manager --kubeconfig config --controllers statefulset,serviceaccount --leader-elect=false \
     --secure-port 0 >controller.log 2>&1 &
