@@ -40,7 +40,7 @@ pub(super) fn recover(
     let mut seed = Seed::salvage(directory)?;
     describe(&seed, &identity.own.name);
     // The first token may be among the losses, and the server must not be open for that.
-    let is_in_doubt = seed.settings().is_empty() || !seed.findings().losses.is_empty();
+    let is_in_doubt = seed.settings().is_empty() || !seed.findings().is_empty();
     if is_in_doubt && !tokens::has_any(seed.settings()) {
         say(
             "no token is left; only the socket accepts requests until `tripod token add` or `tripod token open`",

@@ -79,8 +79,10 @@ impl Remnants {
 
     fn read_marks(&mut self, host: &Host) {
         let Some(known) = MarksFile::peek(host) else {
-            let text =
-                format!("the file of the vote in {} is damaged or gone", host.folder.display());
+            let text = format!(
+                "the file of the vote in {} is damaged or gone, so nothing shows whether the log has lost its end",
+                host.folder.display()
+            );
             return self.findings.damage.push(text);
         };
         self.end = known.map_or(0, |id| id.index);
