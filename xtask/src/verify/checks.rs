@@ -136,6 +136,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         ),
         generated_client("typescript", "npm --version", "apt-get install npm"),
         on_arm(),
+        operated_clusters(),
         kubernetes(),
     ]);
     Ok(checks)
@@ -398,6 +399,14 @@ fn on_arm() -> Check {
         }),
         ..Check::new("arm", Load::Machine, words("xtask/verify/arm.sh"))
     }
+}
+
+/// Real members that are set up, recovered and restored, and clients that go from one to the next.
+fn operated_clusters() -> Check {
+    let build =
+        ["test", "--workspace", "--all-features", "--locked", "--test=it", "--", "--ignored"];
+    let tests = ["cluster::directory::", "cluster::failover::", "cluster::formation::"];
+    Check::new("operated-clusters", Load::Machine, cargo(&[&build[..], &tests].concat()))
 }
 
 /// The manifest of the cluster guide, with a real API server.

@@ -99,6 +99,7 @@ fn the_log_of_a_member_is_never_repaired() {
 }
 
 #[test]
+#[ignore = "starts many servers; `cargo xtask verify operated-clusters` runs it"]
 fn a_last_survivor_recovers_what_is_intact() {
     let Some(mut lab) = member() else { return };
     for (line, ids, lost) in [
@@ -138,6 +139,7 @@ fn a_last_survivor_recovers_what_is_intact() {
 }
 
 #[test]
+#[ignore = "starts many servers; `cargo xtask verify operated-clusters` runs it"]
 fn the_backup_of_any_member_begins_a_cluster_of_its_own() {
     let Some(mut lab) = Lab::new() else { return };
     lab.found();

@@ -31,6 +31,7 @@ fn losing_answers(socket: &Path) -> String {
 }
 
 #[test]
+#[ignore = "starts many servers; `cargo xtask verify operated-clusters` runs it"]
 fn a_client_tries_the_next_member_and_doubles_no_change() {
     let Some(mut lab) = Lab::new() else { return };
     lab.found();

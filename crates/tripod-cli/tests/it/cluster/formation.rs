@@ -47,6 +47,7 @@ fn until_formed(lab: &Lab) -> String {
 }
 
 #[test]
+#[ignore = "starts many servers; `cargo xtask verify operated-clusters` runs it"]
 fn the_pods_of_the_guide_form_one_cluster_and_outlive_an_empty_disk() {
     let Some(lab) = Lab::new() else { return };
     let manifest = include_str!("../../../../../docs/guide/tripod-cluster.yaml");
