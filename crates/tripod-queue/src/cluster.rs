@@ -7,8 +7,11 @@
 //! The program brings the network, as a [`Transport`], and with it the keys by which members know each other.
 //! `docs/design/cluster.md` explains the rest.
 
+mod confirmed;
 mod contacts;
 mod directory;
+mod doubt;
+mod election;
 mod front;
 mod host;
 mod image;
@@ -18,11 +21,14 @@ mod marks;
 mod message;
 mod network;
 mod node;
+mod pace;
+mod progress;
 mod raft;
 mod reads;
 mod remnants;
 mod replica;
 mod roster;
+mod salvage;
 mod standing;
 mod store;
 #[cfg(test)]
@@ -50,6 +56,9 @@ use node::Node;
 pub use remnants::Findings;
 pub(crate) use standing::keep_out;
 pub use standing::{FOLDER, IDENTITY, Standing, is_in_member, is_member};
+
+/// The default of [`DurableQueueBuilder::election_timeout`].
+pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A server of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,6 +92,12 @@ pub trait Transport: Debug + Send + Sync + 'static {
     /// Passes `message` to [`Cluster::answer`] of the owner of the member's key, and returns the result. The future is
     /// dropped if that takes too long.
     fn call<'a>(&'a self, to: &'a Member, message: Vec<u8>) -> Call<'a>;
+
+    /// Returns the time since a part of a long message has last moved to or from a member. Calls are not dropped while
+    /// bytes flow. Without this method, a line must carry 1 MB/s.
+    fn since_flow(&self, _member: &Member) -> Option<Duration> {
+        None
+    }
 }
 
 /// The cluster, as one member sees it. Cheap to clone; the member runs until its queue is closed or dropped.
@@ -93,6 +108,13 @@ pub struct Cluster {
 }
 
 impl DurableQueueBuilder {
+    /// Sets how long a member waits for a silent leader, from 200 ms to a minute; default: 1 s. Other timeouts grow with
+    /// it, and all grow with the time that syncs and messages take.
+    pub fn election_timeout(mut self, timeout: Duration) -> Self {
+        self.election_timeout = timeout.clamp(Duration::from_millis(200), Duration::from_secs(60));
+        self
+    }
+
     /// Opens a directory that a [`Seed`] has prepared, as the member `own`.
     ///
     /// A new member accepts messages from `peers`, which [`Cluster::admit`] has returned, until it has caught up.
@@ -171,6 +193,21 @@ impl Cluster {
     #[must_use]
     pub fn staleness(&self) -> Option<Duration> {
         self.node.reads.staleness()
+    }
+
+    /// Waits until this member has been out of touch with the majority for 5 s, and returns why. It then hears of no
+    /// changes, so whoever waits for one should ask another member.
+    pub async fn cut_off(&self) -> QueueError {
+        self.node.reads.cut_off().await;
+        contacts::outage(&self.node)
+    }
+
+    /// Checks that this member is up to date and healthy, and that changes reach a majority.
+    ///
+    /// # Errors
+    /// [`QueueError::NoMajority`], which says what is wrong.
+    pub fn check(&self) -> Result<(), QueueError> {
+        contacts::check(&self.node)
     }
 
     /// Returns the number of the last command that this member has applied.

@@ -65,6 +65,12 @@ pub(crate) trait DiskFile: Debug + Send + Sync {
 
     /// Drops cached pages, so that the next reads come from the medium.
     fn forget(&self) -> io::Result<()>;
+
+    /// A number that a copy of the file does not share: the time of its creation, if the file system has it.
+    #[cfg(feature = "cluster")]
+    fn born(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// A lock on a file, released on drop or when the process ends.
@@ -169,6 +175,12 @@ impl Disk for RealDisk {
 }
 
 impl DiskFile for File {
+    #[cfg(feature = "cluster")]
+    fn born(&self) -> Option<u64> {
+        let time = self.metadata().ok()?.created().ok()?.duration_since(std::time::UNIX_EPOCH);
+        time.ok()?.as_nanos().try_into().ok()
+    }
+
     fn len(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
     }

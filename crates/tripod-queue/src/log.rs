@@ -37,6 +37,7 @@ pub use segmented::{LogOptions, SegmentLog};
 pub use syncing::Syncing;
 #[cfg(feature = "cluster")]
 pub(crate) use {
+    repair::repair_truncate_on,
     salvage::{salvage, salvage_file},
     segment::member_mark,
     segmented::is_full,

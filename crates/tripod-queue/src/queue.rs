@@ -60,6 +60,8 @@ pub struct DurableQueueBuilder {
     payload_bytes_max: usize,
     pub(crate) memory_bytes_max: u64,
     pub(crate) metrics: Option<MetricsCollector>,
+    #[cfg(feature = "cluster")]
+    pub(crate) election_timeout: Duration,
 }
 
 impl DurableQueueBuilder {
@@ -346,6 +348,8 @@ impl DurableQueue {
             payload_bytes_max: 1 << 20,
             memory_bytes_max: u64::MAX,
             metrics: None,
+            #[cfg(feature = "cluster")]
+            election_timeout: crate::cluster::ELECTION_TIMEOUT,
         }
     }
 

@@ -1,4 +1,5 @@
-//! How the other members are, for people: each is asked every second. Raft does not depend on it.
+//! How the members are: each is asked every second, and the leader says which it gets no entries to. Raft does not
+//! depend on it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -10,9 +11,11 @@ use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
+use super::machine::LEVEL;
 use super::message::Message;
-use super::node::Node;
-use super::{Member, locked};
+use super::node::{Node, STALE};
+use super::progress::Progress;
+use super::{Member, doubt, locked, roster};
 use crate::codec::record;
 use crate::error::QueueError;
 use crate::time::Timestamp;
@@ -27,6 +30,8 @@ pub struct Status {
     pub term: u64,
     /// All members, by name.
     pub members: Vec<MemberStatus>,
+    /// Whether any member is up to date, which takes a leader that works.
+    is_led: bool,
 }
 
 /// How a member is.
@@ -50,11 +55,11 @@ pub struct MemberStatus {
 }
 
 impl Status {
-    /// Returns how many more members may fail; `None` if no majority works.
+    /// Returns how many more members may fail; `None` if no majority works, or it has no leader.
     #[must_use]
     pub fn spare(&self) -> Option<usize> {
         let (working, voters) = self.voters();
-        working.checked_sub(voters / 2 + 1)
+        working.checked_sub(voters / 2 + 1).filter(|_| self.is_led)
     }
 
     /// The number of voters that work, and of all.
@@ -64,7 +69,7 @@ impl Status {
     }
 }
 
-/// What a member says of itself.
+/// What a member of any level says of itself.
 #[derive(Debug, Default)]
 pub(super) struct Report {
     commands: u64,
@@ -75,26 +80,57 @@ pub(super) struct Report {
 
 record!(Report { commands, clock, is_full, version });
 
+/// What a member says of itself and, if it leads, of the others.
 #[derive(Debug, Default)]
-pub(super) struct Contact {
+pub(super) struct Health {
     report: Report,
+    /// The level of the rules that it knows, and the one that it knows all to know.
+    levels: (u8, u8),
+    trouble: Option<Arc<str>>,
+    /// Whether it has not been up to date for too long.
+    is_stale: bool,
+    /// See [`Progress::stalled`].
+    stalled: Vec<(u64, u64)>,
+}
+
+record!(Health { report, levels, trouble, is_stale, stalled });
+
+#[derive(Debug, Default)]
+struct Contact {
+    health: Health,
     clock_ahead_ms: i64,
     /// Since when it does not answer, and why.
     silence: Option<(Instant, String)>,
 }
 
-pub(super) type Contacts = Mutex<BTreeMap<u64, Contact>>;
+#[derive(Debug, Default)]
+pub(super) struct Contacts {
+    all: Mutex<BTreeMap<u64, Contact>>,
+    progress: Mutex<Progress>,
+}
 
 pub(super) async fn run(node: Arc<Node>) {
-    let mut leader = None;
+    let (mut leader, mut stalled) = (None, Vec::new());
     loop {
         probe(&node).await;
-        if let Some(new) = status(&node).members.into_iter().find(|own| own.leads)
+        let Status { members, is_led, .. } = status(&node);
+        if let Some(new) = members.iter().find(|own| own.leads)
             && leader.replace(new.member.id()) != Some(new.member.id())
         {
             tracing::info!("{} leads the cluster", new.member.name);
         }
-        tokio::time::sleep(PROBE_EVERY).await;
+        let now = Vec::from_iter(health(&node).stalled.into_iter().map(|(id, _)| id));
+        let is_new = |id| now.contains(&id) && !stalled.contains(&id);
+        for MemberStatus { member, .. } in members.iter().filter(|own| is_new(own.member.id())) {
+            tracing::warn!("{} saves no changes", member.name);
+        }
+        stalled = now;
+        // The others can commit without its disk only until it needs a new file.
+        if stalled.contains(&node.own.id()) {
+            roster::hand_over(&node).await;
+        }
+        // The end of an outage should show soon.
+        tokio::time::sleep(if is_led { PROBE_EVERY } else { PROBE_EVERY / 4 }).await;
     }
 }
 
@@ -107,29 +143,58 @@ pub(super) fn report(node: &Node) -> Report {
     }
 }
 
+pub(super) fn health(node: &Node) -> Health {
+    Health {
+        report: report(node),
+        levels: (LEVEL, node.level()),
+        trouble: doubt::trouble(node).map(Arc::from),
+        is_stale: is_stale(node),
+        stalled: locked(&node.contacts.progress).stalled(node),
+    }
+}
+
+fn is_stale(node: &Node) -> bool {
+    node.reads.staleness().is_none_or(|age| age >= node.pace.stretch(STALE))
+}
+
 pub(super) async fn probe(node: &Node) {
-    let members = node.membership();
+    let members = node.members();
     let probes: Vec<_> = members.nodes().map(|(_, member)| probe_one(node, member)).collect();
     join_all(probes).await;
-    locked(&node.contacts).retain(|id, _| members.get_node(id).is_some());
+    let mut contacts = locked(&node.contacts.all);
+    contacts.retain(|id, _| members.get_node(id).is_some());
+    let levels = || contacts.values().map(|contact| contact.health.levels);
+    let common = levels().map(|(known, _)| known).min().filter(|_| node.has_all_members());
+    let level = levels().map(|(_, agreed)| agreed).chain(common).max().unwrap_or(0).min(LEVEL);
+    // The next write to that file reports an error.
+    let _ = node.store.confirmed.change(|promises| promises.level = promises.level.max(level));
+}
+
+async fn ask(node: &Node, member: &Member) -> io::Result<Health> {
+    match node.ask(member, Message::Health {}).await {
+        Err(error) if error.to_string().ends_with("newer version of tripod") => {
+            let report = node.ask(member, Message::Report {}).await?;
+            Ok(Health { report, levels: (1, 1), ..Health::default() })
+        }
+        answer => answer,
+    }
 }
 
 async fn probe_one(node: &Node, member: &Member) {
     let (begin, clock) = (Instant::now(), node.replica.host.watch.read().wall);
-    let answer: io::Result<Report> = node.ask(member, Message::Report {}).await;
-    let mut contacts = locked(&node.contacts);
+    let answer = ask(node, member).await;
+    let mut contacts = locked(&node.contacts.all);
     let contact = contacts.entry(member.id()).or_default();
     match answer {
-        Ok(report) => {
-            let clock_ahead_ms = report
-                .clock
-                .as_ms()
-                .wrapping_sub((clock + begin.elapsed() / 2).as_ms())
-                .cast_signed();
-            if contact.silence.is_some() {
-                tracing::info!("{} answers", member.name);
+        Ok(health) => {
+            let halfway = clock + begin.elapsed() / 2;
+            let clock_ahead_ms =
+                health.report.clock.as_ms().wrapping_sub(halfway.as_ms()).cast_signed();
+            match contact.silence {
+                Some(_) => tracing::info!("{} answers", member.name),
+                None => node.pace.delays.add(begin.elapsed() / 2),
             }
-            *contact = Contact { report, clock_ahead_ms, silence: None };
+            *contact = Contact { health, clock_ahead_ms, silence: None };
         }
         Err(error) => {
             let why = if error.raw_os_error().is_some() {
@@ -145,32 +210,73 @@ async fn probe_one(node: &Node, member: &Member) {
     }
 }
 
+impl Contact {
+    /// Why the member is of no use, given for how many seconds the leader has seen it stall.
+    fn trouble(&self, stalled: Option<u64>, is_led: bool) -> Option<String> {
+        if let Some((since, why)) = &self.silence {
+            return Some(format!("no answer for {} ({why})", span(since.elapsed())));
+        }
+        let Health { report, trouble, is_stale, .. } = &self.health;
+        let stall =
+            |seconds| format!("it has saved no changes for {}", span(Duration::from_secs(seconds)));
+        (trouble.as_deref().map(str::to_owned))
+            .or_else(|| report.is_full.then(|| "its disk is full".to_owned()))
+            .or_else(|| stalled.map(stall))
+            .or_else(|| {
+                (*is_stale && is_led)
+                    .then(|| "it is behind, or does not reach the leader".to_owned())
+            })
+    }
+}
+
+/// The members that the leader gets no entries to, by its last answer.
+fn stalled(node: &Node, contacts: &BTreeMap<u64, Contact>) -> BTreeMap<u64, u64> {
+    let leader = node.leader().and_then(|id| contacts.get(&id));
+    let leader = leader.filter(|contact| contact.silence.is_none());
+    leader.iter().flat_map(|contact| contact.health.stalled.iter().copied()).collect()
+}
+
 pub(super) fn status(node: &Node) -> Status {
     let (all, term) =
-        (node.membership(), node.raft.server_metrics().borrow_watched().vote.leader_id.term);
+        (node.members(), node.raft.server_metrics().borrow_watched().vote.leader_id.term);
     // Without a majority, Raft remembers a leader that is none.
-    let leader =
-        node.leader().filter(|_| node.reads.staleness().is_some_and(|age| age < 3 * PROBE_EVERY));
-    let (contacts, unknown) = (locked(&node.contacts), Contact::default());
-    let newest = contacts.values().map(|contact| contact.report.commands).max().unwrap_or(0);
+    let leader = node.leader().filter(|_| !is_stale(node));
+    let own = Contact { health: health(node), ..Contact::default() };
+    let (mut contacts, unknown) = (locked(&node.contacts.all), Contact::default());
+    contacts.insert(node.own.id(), own);
+    let stalled = stalled(node, &contacts);
+    let is_led = contacts.values().any(|contact| {
+        contact.silence.is_none() && contact.health.levels.0 > 1 && !contact.health.is_stale
+    });
+    let newest = contacts.values().map(|contact| contact.health.report.commands).max().unwrap_or(0);
     let members = all.nodes().map(|(id, member)| {
-        let Contact { report, clock_ahead_ms, silence } = contacts.get(id).unwrap_or(&unknown);
-        let silence = silence
-            .as_ref()
-            .map(|(since, why)| format!("no answer for {} ({why})", span(since.elapsed())));
+        let contact = contacts.get(id).unwrap_or(&unknown);
         MemberStatus {
             member: member.clone(),
             votes: all.voter_ids().any(|voter| voter == *id),
-            leads: leader == Some(*id) && silence.is_none(),
-            behind: newest - report.commands,
-            clock_ahead_ms: *clock_ahead_ms,
-            version: Arc::clone(&report.version),
-            trouble: silence.or_else(|| report.is_full.then(|| "its disk is full".to_owned())),
+            leads: leader == Some(*id) && contact.silence.is_none(),
+            behind: newest - contact.health.report.commands,
+            clock_ahead_ms: contact.clock_ahead_ms,
+            version: Arc::clone(&contact.health.report.version),
+            trouble: contact.trouble(stalled.get(id).copied(), is_led),
         }
     });
     let mut members: Vec<_> = members.collect();
     members.sort_by(|one, other| one.member.name.cmp(&other.member.name));
-    Status { term, members }
+    Status { term, members, is_led }
+}
+
+pub(super) fn check(node: &Node) -> Result<(), QueueError> {
+    let status = status(node);
+    let stalled = stalled(node, &locked(&node.contacts.all));
+    let voters = status.members.iter().filter(|own| own.votes);
+    let saving = voters.clone().filter(|own| !stalled.contains_key(&own.member.id())).count();
+    let is_well = status.members.iter().any(|own| own.member == node.own && own.trouble.is_none());
+    if is_well && !is_stale(node) && 2 * saving > voters.count() {
+        Ok(())
+    } else {
+        Err(outage(node))
+    }
 }
 
 fn span(time: Duration) -> String {
@@ -184,12 +290,22 @@ fn span(time: Duration) -> String {
 /// Says why this member cannot go on, with a line for each member in trouble.
 pub(super) fn outage(node: &Node) -> QueueError {
     let status = status(node);
-    let mut text = match (status.spare(), status.voters()) {
-        (None, (working, all)) => format!(
-            "nothing can be added or changed: this server reaches {working} of {all} members"
-        ),
-        _ => "this server is behind its cluster, or does not reach the leader; ask another member"
-            .to_owned(),
+    let (working, all) = status.voters();
+    let answering = locked(&node.contacts.all).values().filter(|own| own.silence.is_none()).count();
+    let mut text = match (2 * working > all, status.is_led) {
+        (true, true) => {
+            "this server is behind its cluster, or does not reach the leader; ask another member"
+                .to_owned()
+        }
+        (true, false) => "nothing can be added or changed: the members have no leader".to_owned(),
+        (false, _) if answering <= working => {
+            format!(
+                "nothing can be added or changed: this server reaches {working} of {all} members"
+            )
+        }
+        (false, _) => {
+            format!("nothing can be added or changed: only {working} of {all} members work")
+        }
     };
     for MemberStatus { member, trouble, .. } in &status.members {
         trouble.iter().for_each(|trouble| _ = write!(text, "\n  {}  {trouble}", member.name));

@@ -14,7 +14,7 @@ use tripod_metrics::Histogram;
 
 use super::leader::Verdict;
 use super::machine::{Operation, Proposal, Ticket};
-use super::message::{Message, time_to_send};
+use super::message::Message;
 use super::node::{Node, PATIENCE};
 use super::{contacts, locked};
 use crate::codec::Encode;
@@ -122,7 +122,7 @@ impl Front {
             }
         };
         self.next.push_back(Caller {
-            operation: Operation::Act { action: action.lowered() },
+            operation: Operation::Act { action: self.node.fit(action) },
             reply,
             waits,
             since: Instant::now(),
@@ -206,7 +206,8 @@ impl Front {
         let ticket = Ticket { session: replica.host.session, number: self.last_number };
         let last = || locked(&replica.machine).ticket_of(member);
         let (mut applied, mut may_be_logged) = (replica.applied.subscribe(), false);
-        let patience = PATIENCE + 2 * time_to_send(operations.len());
+        // To the leader, and from there to the others.
+        let effort = (PATIENCE, 2 * operations.len());
         let attempts = async {
             // Another proposal may come first: one that was given up, or one of an earlier process.
             while last() != ticket {
@@ -226,10 +227,10 @@ impl Front {
                 .map(|(_, answers)| answers)
                 .ok_or(QueueError::Unconfirmed)
         };
-        match timeout(patience, attempts).await {
-            Ok(answers) => answers,
-            Err(_) if may_be_logged => Err(QueueError::Unconfirmed),
-            Err(_) => Err(contacts::outage(node)),
+        match node.patiently(effort, attempts).await {
+            Some(answers) => answers,
+            None if may_be_logged => Err(QueueError::Unconfirmed),
+            None => Err(contacts::outage(node)),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::host::Host;
 use super::machine::Machine;
 use super::raft::{bytes_of, foreign, parse};
-use crate::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::snapshots::BLOCK_BYTES;
 use crate::table::Table;
 
@@ -38,12 +38,6 @@ pub(super) struct Written {
 }
 
 impl Image {
-    /// Reads the newest snapshot that a log from entry `first` on continues; a new member has none.
-    pub(super) fn newest(host: &Host, first: u64) -> io::Result<Self> {
-        let reader = snapshot::newest_on(&*host.disk, &host.folder, first).map_err(plain)?;
-        reader.map_or_else(|| Ok(Self::default()), Self::read)
-    }
-
     pub(super) fn read(mut reader: SnapshotReader) -> io::Result<Self> {
         let mut image = Self::default();
         while let Some(block) = reader.next_block().map_err(plain)? {
@@ -107,12 +101,13 @@ pub(super) async fn open(host: &Host, index: u64) -> io::Result<SnapshotReader> 
 pub(super) fn plain(error: SnapshotError) -> io::Error {
     match &error {
         SnapshotError::Io { source, .. } => io::Error::new(source.kind(), error),
-        // An old copy of the directory would lack entries that this member has confirmed.
-        SnapshotError::Damaged { file: path, .. }
-        | SnapshotError::Missing { directory: path, .. } => io::Error::other(format!(
-            "{} has no intact snapshot; remove this member, and add a new one",
-            path.display()
-        )),
+        // The advice of a single queue, an old copy, would lack entries that this member has confirmed.
+        SnapshotError::Damaged { file, .. } => {
+            io::Error::other(format!("{} is damaged", file.display()))
+        }
+        SnapshotError::Missing { directory, .. } => {
+            io::Error::other(format!("{} has no intact snapshot", directory.display()))
+        }
         SnapshotError::Newer { .. } => io::Error::other(error),
     }
 }

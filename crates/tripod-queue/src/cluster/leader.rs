@@ -8,13 +8,12 @@ use std::time::Duration;
 
 use openraft::impls::ProgressResponder;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::machine::{LEVEL, Proposal, Round};
-use super::message::time_to_send;
+use super::machine::{Proposal, Round};
 use super::node::Node;
 use super::raft::{ENTRY_BYTES, Encoded, LogId, bytes_of};
-use super::{locked, roster};
+use super::{election, locked, roster};
 use crate::clock::JUMP_MIN;
 use crate::codec::variants;
 use crate::command::{Action, Command};
@@ -67,7 +66,7 @@ pub(super) async fn run(node: Arc<Node>, mut proposed: mpsc::UnboundedReceiver<W
         let (proposals, replies): (Vec<_>, Vec<_>) = waiting.into_iter().unzip();
         let verdict = match lead(&node, office.take(), proposals).await {
             Ok(kept) => {
-                office = Some(kept);
+                office = kept;
                 Verdict::Committed {}
             }
             Err(Verdict::Full {}) if roster::hand_over(&node).await => Verdict::Declined {},
@@ -77,22 +76,27 @@ pub(super) async fn run(node: Arc<Node>, mut proposed: mpsc::UnboundedReceiver<W
     }
 }
 
-/// Commits a round, if there is anything to do.
+/// Commits a round, if there is anything to do. Returns the office, unless the round took as long as an outage.
 async fn lead(
     node: &Node,
     office: Option<Office>,
-    proposals: Vec<Proposal>,
-) -> Result<Office, Verdict> {
-    if !node.raft.is_leader() {
+    mut proposals: Vec<Proposal>,
+) -> Result<Option<Office>, Verdict> {
+    if !election::has_majority(node) {
         return Err(Verdict::Declined {});
     }
     let mut office = match office {
         Some(office) => office,
         None => Office::begin(node).await?,
     };
-    let round = office.plan(node, proposals);
+    // One that was sent again while its round was under way need not cross the network a second time.
+    proposals.retain(|proposal| locked(&node.replica.machine).is_next(proposal));
+    let (round, begin) = (office.plan(node, proposals), Instant::now());
     if !round.duties.is_empty() || !round.proposals.is_empty() {
         office.commit(node, &round).await?;
+    }
+    if begin.elapsed() >= node.pace.stretch(COMMIT_TIMEOUT) {
+        return Ok(None);
     }
     let replica = &node.replica;
     let state = replica.engine.state();
@@ -100,14 +104,15 @@ async fn lead(
     let next = replica.engine.memory.relief(&state.table).map_or(next, |_| Some(round.now));
     office.patience =
         next.map_or(PULSE, |at| at.since(round.now)).clamp(Duration::from_millis(1), PULSE);
-    Ok(office)
+    Ok(Some(office))
 }
 
 impl Office {
     /// Commits an empty entry, after which no earlier round is still under way.
     async fn begin(node: &Node) -> Result<Self, Verdict> {
         node.store.make_room(ENTRY_BYTES).await.map_err(|_| Verdict::Full {})?;
-        let Ok(Ok(written)) = timeout(COMMIT_TIMEOUT, node.raft.write_blank()).await else {
+        let Some(Ok(written)) = node.patiently((COMMIT_TIMEOUT, 0), node.raft.write_blank()).await
+        else {
             return Err(Verdict::Declined {});
         };
         let timekeeper = Timekeeper::new(
@@ -136,22 +141,21 @@ impl Office {
         }
         let adjustments =
             adjustments.into_iter().map(|action| Command { now: adjusted_at, action });
-        let duties = adjustments
-            .chain(actions.into_iter().map(|action| Command { now, action: action.lowered() }))
-            .collect();
-        Round { level: LEVEL, checksum, now, duties, proposals }
+        let actions = actions.into_iter().map(|action| Command { now, action: node.fit(action) });
+        let duties = adjustments.chain(actions).collect();
+        Round { level: node.level(), checksum, now, duties, proposals }
     }
 
     async fn commit(&self, node: &Node, round: &Round) -> Result<(), Verdict> {
         let bytes = bytes_of(round);
         node.store.make_room(ENTRY_BYTES + bytes.len()).await.map_err(|_| Verdict::Full {})?;
-        let patience = COMMIT_TIMEOUT + time_to_send(bytes.len());
+        let effort = (COMMIT_TIMEOUT, bytes.len());
         let (responder, result) = ProgressResponder::complete_only();
         let write = node.raft.write(Encoded(bytes.into())).with_leader(self.first.leader_id);
         let write = async {
             write.responder(responder).await.ok()?;
             result.await.ok()?.ok()
         };
-        timeout(patience, write).await.ok().flatten().map(drop).ok_or(Verdict::Unknown {})
+        node.patiently(effort, write).await.flatten().map(drop).ok_or(Verdict::Unknown {})
     }
 }

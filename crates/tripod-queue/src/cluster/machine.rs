@@ -17,8 +17,12 @@ use crate::engine::Answer;
 use crate::syncer::Group;
 use crate::time::Timestamp;
 
-/// The rules by which rounds are applied. A version whose table gives other results needs another level.
-pub(super) const LEVEL: u8 = 1;
+/// The highest level of the rules that this version knows. A request that an earlier version does not know, or applies
+/// otherwise, needs a new level, and is only proposed once all members have reported that.
+pub(super) const LEVEL: u8 = 2;
+
+/// Why a removal must be thought over.
+pub(super) const OVERTAKEN: &str = "another member was removed meanwhile";
 
 const INVITATION_MS: u64 = 3_600_000;
 const MEMBERS_MAX: usize = 9;
@@ -64,11 +68,28 @@ record!(Ticket { session, number });
 
 #[derive(Debug)]
 pub(super) enum Operation {
-    Act { action: Action },
-    Settle { old: Arc<[u8]>, new: Arc<[u8]> },
-    Invite { secret: Arc<[u8]> },
-    Admit { secret: Arc<[u8]>, member: Member },
-    Remove { member: u64 },
+    Act {
+        action: Action,
+    },
+    Settle {
+        old: Arc<[u8]>,
+        new: Arc<[u8]>,
+    },
+    Invite {
+        secret: Arc<[u8]>,
+    },
+    Admit {
+        secret: Arc<[u8]>,
+        member: Member,
+    },
+    Remove {
+        member: u64,
+    },
+    /// Of level 2: removes a member, unless the number of removals so far has changed.
+    RemoveAfter {
+        member: u64,
+        removals: u64,
+    },
 }
 
 variants!(Operation {
@@ -77,6 +98,7 @@ variants!(Operation {
     2 => Invite { secret },
     3 => Admit { secret, member },
     4 => Remove { member },
+    5 => RemoveAfter { member, removals },
 });
 
 #[derive(Clone, Debug, Default)]
@@ -155,7 +177,8 @@ impl Machine {
         }
         if round.checksum != self.checksum {
             return Err(io::Error::other(
-                "the tasks of this member differ from the leader's; remove it, and add a new one",
+                "the tasks of this member differ from the leader's. Keep its directory until you know which is right; \
+                 if the others are, remove this member and add a new one",
             ));
         }
         Ok(round)
@@ -169,8 +192,12 @@ impl Machine {
             .unwrap_or_default()
     }
 
+    pub(super) fn is_next(&self, proposal: &Proposal) -> bool {
+        self.ticket_of(proposal.member) == proposal.after
+    }
+
     fn accept(&mut self, proposal: &Proposal) -> bool {
-        let is_next = self.ticket_of(proposal.member) == proposal.after;
+        let is_next = self.is_next(proposal);
         if is_next {
             self.tickets.retain(|(member, _)| *member != proposal.member);
             self.tickets.push((proposal.member, proposal.ticket));
@@ -201,7 +228,14 @@ impl Machine {
                     Ok(())
                 }
                 Operation::Admit { secret, member } => self.admit(now, &secret, member),
-                Operation::Remove { member } => self.remove(member),
+                Operation::RemoveAfter { removals, .. }
+                    if removals != self.removed.len() as u64 =>
+                {
+                    Err(refusal(OVERTAKEN))
+                }
+                Operation::Remove { member } | Operation::RemoveAfter { member, .. } => {
+                    self.remove(member)
+                }
             };
             answers.extend(act(std::mem::take(&mut actions)));
             answers.push(Answer {

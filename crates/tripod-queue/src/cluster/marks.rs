@@ -12,14 +12,36 @@ use crate::codec::{Decode, Encode, record};
 use crate::disk::DiskFile;
 
 const NAME: &str = "marks";
-const PAGE_BYTES: u64 = 4096;
-/// A checksum, and a value that is padded with zeros.
-const SLOT_BYTES: usize = 64;
-const COPIES: [u64; 2] = [0, 1];
-const COMMITTED: u64 = 2;
+const FILE_BYTES: usize = 3 * 4096;
+const COPIES: [Slot; 2] = [Slot { offset: 0, bytes: 64 }, Slot { offset: 4096, bytes: 64 }];
+const COMMITTED: Slot = Slot { offset: 8192, bytes: 64 };
+/// Whether the directory must have the file `confirmed`.
+const HAS_CONFIRMED: Slot = Slot { offset: 8192 + 512, bytes: 64 };
+
+/// A place in a file, with a checksum and a value that is padded with zeros.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slot {
+    pub(super) offset: u64,
+    pub(super) bytes: usize,
+}
+
+impl Slot {
+    pub(super) fn write(self, file: &dyn DiskFile, value: &impl Encode) -> io::Result<()> {
+        let mut bytes = bytes_of(value);
+        bytes.resize(self.bytes - 4, 0);
+        file.write_at(&[&crc32c::crc32c(&bytes).to_le_bytes()[..], &bytes].concat(), self.offset)
+    }
+
+    pub(super) fn read<T: Decode>(self, file: &dyn DiskFile) -> Option<T> {
+        let mut slot = vec![0; self.bytes];
+        file.read_at(&mut slot, self.offset).ok()?;
+        let (checksum, mut bytes) = slot.split_first_chunk()?;
+        (crc32c::crc32c(bytes).to_le_bytes() == *checksum).then(|| T::decode(&mut bytes).ok())?
+    }
+}
 
 /// What a member must not forget.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Marks {
     pub(super) vote: Option<Vote>,
     /// The entries up to this one are no longer part of the log.
@@ -36,7 +58,7 @@ impl MarksFile {
     pub(super) fn create(host: &Host, marks: Marks) -> io::Result<()> {
         let unfinished = host.folder.join("marks.tmp");
         let file = Self(host.disk.create(&unfinished)?.into());
-        file.0.write_at(&[0; 3 * PAGE_BYTES as usize], 0)?;
+        file.0.write_at(&[0; FILE_BYTES], 0)?;
         file.save(marks)?;
         host.disk.rename(&unfinished, &host.folder.join(NAME))?;
         host.disk.sync_dir(&host.folder)
@@ -44,13 +66,13 @@ impl MarksFile {
 
     pub(super) fn open(host: &Host) -> io::Result<(Self, Marks)> {
         let path = host.folder.join(NAME);
-        let lost = |why: &dyn std::fmt::Display| {
-            io::Error::other(format!("cannot read {}: {why}", path.display()))
+        let lost = |error: io::Error| {
+            io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display()))
         };
-        let file = Self(host.disk.open_to_write(&path).map_err(|error| lost(&error))?.into());
-        let marks = COPIES.into_iter().find_map(|page| file.read(page));
-        let marks =
-            marks.ok_or_else(|| lost(&"it is damaged; remove this member, and add a new one"))?;
+        let file = Self(host.disk.open_to_write(&path).map_err(lost)?.into());
+        let marks = COPIES.into_iter().find_map(|slot| slot.read(&*file.0));
+        let marks = marks
+            .ok_or_else(|| lost(io::Error::new(io::ErrorKind::InvalidData, "it is damaged")))?;
         // The last process may have ended between the copies.
         file.save(marks)?;
         Ok((file, marks))
@@ -59,38 +81,38 @@ impl MarksFile {
     /// Reads the last entry that the file knows of, without writing to it; `None` if it is damaged or gone.
     pub(super) fn peek(host: &Host) -> Option<Option<LogId>> {
         let file = Self(host.disk.open_to_read(&host.folder.join(NAME)).ok()?.into());
-        let marks: Marks = COPIES.into_iter().find_map(|page| file.read(page))?;
+        let marks: Marks = COPIES.into_iter().find_map(|slot| slot.read(&*file.0))?;
         Some(marks.purged.max(file.committed()))
     }
 
     pub(super) fn save(&self, marks: Marks) -> io::Result<()> {
         COPIES
             .into_iter()
-            .try_for_each(|page| self.write(page, &marks).and_then(|()| self.0.sync_data()))
+            .try_for_each(|slot| slot.write(&*self.0, &marks).and_then(|()| self.sync()))
     }
 
-    /// Not synced: after a power failure, the leader tells it again.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    /// Not synced at once: after a power failure, the leader tells it again.
     pub(super) fn note_committed(&self, committed: Option<LogId>) -> io::Result<()> {
-        self.write(COMMITTED, &committed)
+        COMMITTED.write(&*self.0, &committed)
     }
 
     pub(super) fn committed(&self) -> Option<LogId> {
-        self.read(COMMITTED)?
+        COMMITTED.read(&*self.0)?
     }
 
-    fn write(&self, page: u64, value: &impl Encode) -> io::Result<()> {
-        let mut bytes = bytes_of(value);
-        bytes.resize(SLOT_BYTES - 4, 0);
-        self.0.write_at(
-            &[&crc32c::crc32c(&bytes).to_le_bytes()[..], &bytes].concat(),
-            page * PAGE_BYTES,
-        )
+    pub(super) fn has_confirmed(&self) -> bool {
+        HAS_CONFIRMED.read(&*self.0).unwrap_or(false)
     }
 
-    fn read<T: Decode>(&self, page: u64) -> Option<T> {
-        let mut slot = [0; SLOT_BYTES];
-        self.0.read_at(&mut slot, page * PAGE_BYTES).ok()?;
-        let (checksum, mut bytes) = slot.split_first_chunk()?;
-        (crc32c::crc32c(bytes).to_le_bytes() == *checksum).then(|| T::decode(&mut bytes).ok())?
+    /// From now on, a missing file `confirmed` is damage.
+    pub(super) fn expect_confirmed(&self) -> io::Result<()> {
+        if self.has_confirmed() {
+            return Ok(());
+        }
+        HAS_CONFIRMED.write(&*self.0, &true).and_then(|()| self.sync())
     }
 }

@@ -8,16 +8,14 @@ use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest};
 
 use super::image::{Image, Source};
 use super::machine::Proposal;
-use super::node::Node;
+use super::node::{Node, STALE};
+use super::pace::Pace;
 use super::raft::{AppendRequest, LogId, Snapshot, Vote, VoteRequest, bytes_of, parse, weight};
-use super::{Member, Transport, contacts, leader, locked, reads};
+use super::{Member, contacts, doubt, election, leader, locked, reads};
 use crate::codec::{Decode, Encode, variants};
 
 /// The first byte of a message.
 const VERSION: u8 = 1;
-
-/// The slowest line that is waited for.
-const BYTES_PER_MS: usize = 1_000;
 
 #[derive(Debug)]
 pub(super) enum Message {
@@ -58,6 +56,9 @@ pub(super) enum Message {
     HandOver {
         to: u64,
     },
+    /// Members of level 1 do not know the rest.
+    Health {},
+    Account {},
 }
 
 variants!(Message {
@@ -72,6 +73,8 @@ variants!(Message {
     8 => ReadIndex {},
     9 => Report {},
     10 => HandOver { to },
+    11 => Health {},
+    12 => Account {},
 });
 
 /// The answer to [`Message::Append`].
@@ -88,12 +91,15 @@ variants!(Appended { 0 => All {}, 1 => Conflict {}, 2 => HigherVote { vote } });
 pub(super) type Incoming = Option<((u64, u64), Image)>;
 
 impl Message {
-    /// How long its answer may take, besides the time to send it.
+    /// How long its answer may take, if disks and network are fast.
     fn patience(&self) -> Duration {
         Duration::from_millis(match self {
             Self::Install { blocks, .. } => 5_000 + 100 * blocks,
             Self::Propose { .. } | Self::Block { .. } => 2_000,
             Self::Append { request } if !request.entries.is_empty() => 2_000,
+            Self::Append { .. } => 500,
+            // It takes two syncs, of which this member knows nothing.
+            Self::Vote { .. } => 30_000,
             _ => 1_000,
         })
     }
@@ -111,20 +117,12 @@ impl Message {
         }
     }
 
-    pub(super) async fn send<T: Decode>(
-        &self,
-        transport: &dyn Transport,
-        to: &Member,
-    ) -> io::Result<T> {
+    pub(super) async fn send<T: Decode>(&self, pace: &Pace, to: &Member) -> io::Result<T> {
         let mut bytes = vec![VERSION];
         self.encode(&mut bytes);
-        let patience = self.patience() + time_to_send(bytes.len());
-        parse("the answer", &tokio::time::timeout(patience, transport.call(to, bytes)).await??)
+        let (effort, call) = ((self.patience(), bytes.len()), pace.transport.call(to, bytes));
+        parse("the answer", &pace.wait(effort, || pace.since_flow([to]), call).await??)
     }
-}
-
-pub(super) fn time_to_send(bytes: usize) -> Duration {
-    Duration::from_millis((bytes / BYTES_PER_MS) as u64)
 }
 
 pub(super) async fn answer(node: &Node, key: &[u8], bytes: &[u8]) -> io::Result<Vec<u8>> {
@@ -145,10 +143,8 @@ pub(super) async fn handle(node: &Node, sender: u64, message: Message) -> io::Re
     let raft = &node.raft;
     Ok(match message {
         Message::Append { request } => bytes_of(&append(node, request).await?),
-        Message::Vote { request } => bytes_of(&raft.vote(request).await.map_err(io::Error::other)?),
-        Message::PreVote { request } => {
-            bytes_of(&raft.pre_vote(request).await.map_err(io::Error::other)?)
-        }
+        Message::Vote { request } => bytes_of(&election::vote(node, request).await?),
+        Message::PreVote { request } => bytes_of(&election::pre_vote(node, request).await?),
         Message::Offer { index } => {
             *locked(&node.incoming) = Some(((sender, index), Image::default()));
             bytes_of(&true)
@@ -160,24 +156,22 @@ pub(super) async fn handle(node: &Node, sender: u64, message: Message) -> io::Re
             bytes_of(&true)
         }
         Message::Install { index, blocks, vote } => {
-            let image = incoming(node, (sender, index), blocks)?;
-            let snapshot = Snapshot {
-                meta: image.machine.meta.clone(),
-                snapshot: Source::Received(Box::new(image)),
-            };
-            bytes_of(
-                &raft.install_full_snapshot(vote, snapshot).await.map_err(io::Error::other)?.vote,
-            )
+            bytes_of(&install(node, vote, incoming(node, (sender, index), blocks)?).await?)
         }
         Message::Transfer { vote, to, last } => {
-            let done =
-                raft.handle_transfer_leader(TransferLeaderRequest::new(vote, to, last)).await;
+            if let Some(trouble) = doubt::trouble(node) {
+                return Err(io::Error::other(trouble));
+            }
+            let transfer = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, to, last));
+            let done = node.patiently((STALE, 0), transfer).await.ok_or(io::ErrorKind::TimedOut)?;
             done.map_err(io::Error::other)?.map_err(io::Error::other)?;
             bytes_of(&true)
         }
         Message::Propose { proposal } => bytes_of(&leader::propose(node, proposal).await),
         Message::ReadIndex {} => bytes_of(&reads::read_index(node).await?),
         Message::Report {} => bytes_of(&contacts::report(node)),
+        Message::Health {} => bytes_of(&contacts::health(node)),
+        Message::Account {} => bytes_of(&doubt::account(node).await?),
         Message::HandOver { to } => bytes_of(&raft.trigger().transfer_leader(to).await.is_ok()),
     })
 }
@@ -191,12 +185,28 @@ fn incoming(node: &Node, whose: (u64, u64), blocks: u64) -> io::Result<Image> {
         .ok_or_else(|| io::Error::other("it expects another part of a snapshot"))
 }
 
+async fn install(node: &Node, vote: Vote, image: Image) -> io::Result<Vote> {
+    let meta = image.machine.meta.clone();
+    doubt::check_leader(node, &vote, meta.last_log_id.into_iter())?;
+    let snapshot = Snapshot { meta, snapshot: Source::Received(Box::new(image)) };
+    let answer = node.raft.install_full_snapshot(vote, snapshot).await.map_err(io::Error::other)?;
+    node.store.confirmed.reach(node.replica.snapshot_last())?;
+    Ok(answer.vote)
+}
+
 async fn append(node: &Node, request: AppendRequest) -> io::Result<Appended> {
+    let vote = request.vote;
+    let ids = request.entries.iter().map(|entry| entry.log_id);
+    doubt::check_leader(node, &vote, request.prev_log_id.into_iter().chain(ids))?;
+    election::heard(node, vote);
     // With a full disk, this member refuses entries, but still votes and hears the leader.
     if !request.entries.is_empty() {
         node.store.make_room(request.entries.iter().map(weight).sum()).await?;
     }
-    Ok(match node.raft.append_entries(request).await.map_err(io::Error::other)? {
+    let answer = node.raft.append_entries(request).await.map_err(io::Error::other)?;
+    // The leader has waited for the answer.
+    election::heard(node, vote);
+    Ok(match answer {
         AppendEntriesResponse::Success => Appended::All {},
         AppendEntriesResponse::PartialSuccess(_) => unreachable!("only a network splits requests"),
         AppendEntriesResponse::Conflict => Appended::Conflict {},

@@ -1,25 +1,30 @@
 //! A running member: its parts, and the tasks that work on them.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
+use openraft::type_config::alias::JoinHandleOf;
 use tokio::sync::{mpsc, oneshot};
 
+use super::confirmed::Doubt;
 use super::contacts::{self, Contacts};
+use super::election::{self, Elections};
 use super::host::Host;
-use super::image::Image;
 use super::machine::Operation;
 use super::message::{self, Incoming, Message};
 use super::network::Network;
-use super::raft::{self, Raft, StoredMembership, Types, parse};
+use super::pace::Pace;
+use super::raft::{self, LogId, Membership, Raft, StoredMembership, Types, parse};
 use super::reads::{self, Reads};
 use super::replica::Replica;
 use super::store::Store;
-use super::{Member, Transport, front, leader, locked, roster};
+use super::{Member, Transport, doubt, front, leader, locked, roster, salvage};
 use crate::codec::Decode;
+use crate::command::Action;
 use crate::effect::Effect;
 use crate::engine::{PANICKED, Reply};
 use crate::telemetry::Telemetry;
@@ -28,17 +33,25 @@ use crate::{DurableQueueBuilder, OpenError, QueueError};
 /// How long a request waits for a majority. That covers a few elections.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
+/// A member that has not been up to date for this long is of no use.
+pub(super) const STALE: Duration = Duration::from_secs(3);
+
 /// The pause before the same leader is asked again.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// How often to look after snapshots and members.
 pub(super) const UPKEEP: Duration = Duration::from_millis(200);
 
+/// Why a member does not start.
+pub(super) const LOST: &str = "this member has lost changes, and knows no other member that could have them; \
+    `tripod cluster recover` goes on with the rest";
+
 pub(super) struct Node {
     pub(super) own: Member,
-    /// The members at the time of its admission.
-    peers: Vec<Member>,
-    transport: Arc<dyn Transport>,
+    /// The members while its own log cannot tell: as of its admission, its last run, or the word of another.
+    remembered: Mutex<Arc<StoredMembership>>,
+    pub(super) pace: Arc<Pace>,
+    pub(super) elections: Elections,
     pub(super) raft: Raft,
     pub(super) store: Arc<Store>,
     pub(super) replica: Arc<Replica>,
@@ -58,10 +71,12 @@ impl Node {
         peers: Vec<Member>,
         transport: Arc<dyn Transport>,
     ) -> Result<(Arc<Self>, impl Future<Output = ()> + use<>), OpenError> {
-        let store = Store::open(&host, &settings.log).map_err(OpenError::Member)?;
-        let image = Image::newest(&host, store.first()).map_err(OpenError::Member)?;
+        let salvage::Opened { store, image, members } =
+            salvage::open(&host, &settings.log, own.id()).map_err(OpenError::Member)?;
+        let (election_timeout, delays) = (settings.election_timeout, Arc::clone(&store.delays));
+        let pace = Arc::new(Pace { transport, election_timeout, delays });
         let replica = Arc::new(Replica::new(host, image, settings.memory_bytes_max));
-        let network = Network::new(Arc::clone(&transport));
+        let network = Network { pace: Arc::clone(&pace), replica: Arc::clone(&replica) };
         let raft = Raft::new(
             own.id(),
             Arc::new(raft::config()),
@@ -84,8 +99,9 @@ impl Node {
         let (contacts, incoming) = (Contacts::default(), Mutex::default());
         let node = Arc::new(Self {
             own,
-            peers,
-            transport,
+            remembered: Mutex::new(Arc::new(members.unwrap_or_else(|| list_of(peers)))),
+            pace,
+            elections: Elections::default(),
             raft,
             store,
             replica,
@@ -95,28 +111,40 @@ impl Node {
             proposals,
             operations,
         });
-        let (own, snapshot_after_bytes) = (Arc::clone(&node), settings.snapshot_after_bytes);
-        let work = async move {
-            let mut tasks = [
-                Types::spawn(front::run(Arc::clone(&own), operated, seconds)),
-                Types::spawn(leader::run(Arc::clone(&own), proposed)),
-                Types::spawn(reads::run(Arc::clone(&own), readers)),
-                Types::spawn(contacts::run(Arc::clone(&own))),
-                Types::spawn(roster::run(Arc::clone(&own))),
-                Types::spawn(Arc::clone(&own).compact(snapshot_after_bytes)),
-            ];
-            if futures_util::future::select_all(&mut tasks).await.0.is_err() {
-                own.replica.engine.fail(PANICKED.to_owned());
-            }
-            roster::hand_over(&own).await;
-            tasks.iter().for_each(|task| task.abort());
-            own.replica.engine.leave();
-            // It does not end while it waits for room on the disk.
-            // As a task, since its other calls panic if this one is dropped.
-            let shutdown = Types::spawn(async move { own.raft.shutdown().await });
-            let _ = tokio::time::timeout(Duration::from_secs(1), shutdown).await;
-        };
-        Ok((node, work))
+        if matches!(node.store.doubt(), Some(Doubt::Lacks(_))) && node.knows_no_other() {
+            let _ = node.raft.shutdown().await;
+            return Err(OpenError::Member(io::Error::other(LOST)));
+        }
+        let own = || Arc::clone(&node);
+        let tasks = vec![
+            Types::spawn(front::run(own(), operated, seconds)),
+            Types::spawn(leader::run(own(), proposed)),
+            Types::spawn(reads::run(own(), readers)),
+            Types::spawn(election::run(own())),
+            Types::spawn(election::beat(own())),
+            Types::spawn(doubt::run(own())),
+            Types::spawn(contacts::run(own())),
+            Types::spawn(roster::run(own())),
+            Types::spawn(own().compact(settings.snapshot_after_bytes)),
+        ];
+        Ok((own(), own().work(tasks)))
+    }
+
+    /// Waits until one of the tasks ends, and then ends the member.
+    async fn work(self: Arc<Self>, mut tasks: Vec<JoinHandleOf<Types, ()>>) {
+        if futures_util::future::select_all(&mut tasks).await.0.is_err() {
+            self.replica.engine.fail(PANICKED.to_owned());
+        }
+        roster::hand_over(&self).await;
+        tasks.iter().for_each(|task| task.abort());
+        self.replica.engine.leave();
+        // It does not end while it waits for room on the disk.
+        // As a task, since its other calls panic if this one is dropped.
+        let shutdown = Types::spawn(async move {
+            let _ = self.raft.shutdown().await;
+            self.store.sync_notes().await
+        });
+        let _ = tokio::time::timeout(Duration::from_secs(1), shutdown).await;
     }
 
     /// Keeps the log short, and ends if Raft does.
@@ -142,15 +170,83 @@ impl Node {
         Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config)
     }
 
+    /// Whether the log cannot tell who the members are: it is from before the admission, or has lost its end.
+    fn relies_on_memory(&self) -> bool {
+        let committed = self.raft.server_metrics();
+        let committed = &committed.borrow_watched().committed_membership_config;
+        committed.get_node(&self.own.id()).is_none() || self.store.doubt().is_some()
+    }
+
+    /// The newest list of members that this one has heard of.
+    pub(super) fn members(&self) -> Arc<StoredMembership> {
+        let (logged, remembered) = (self.membership(), Arc::clone(&locked(&self.remembered)));
+        let is_newer =
+            logged.get_node(&self.own.id()).is_none() || remembered.log_id() > logged.log_id();
+        if self.relies_on_memory() && is_newer { remembered } else { logged }
+    }
+
+    /// Takes the word of another member for who the members are.
+    pub(super) fn learn(&self, members: StoredMembership) {
+        *locked(&self.remembered) = Arc::new(members);
+    }
+
+    /// Whether its list of members was complete when it was last up to date, and is not that of a new one.
+    pub(super) fn has_all_members(&self) -> bool {
+        !self.relies_on_memory() && self.reads.staleness().is_some()
+    }
+
+    fn knows_no_other(&self) -> bool {
+        self.members().nodes().all(|(id, _)| *id == self.own.id())
+    }
+
+    /// Whether this member is the majority.
+    pub(super) fn is_alone(&self) -> bool {
+        self.membership().voter_ids().eq([self.own.id()])
+    }
+
+    /// Its term, and the last entry that it has.
+    pub(super) async fn position(&self) -> io::Result<(u64, Option<LogId>)> {
+        let position = self.raft.with_raft_state(|state| {
+            (state.vote_ref().leader_id.term, state.log_ids.last().copied())
+        });
+        position.await.map_err(io::Error::other)
+    }
+
+    /// The time since a long message has last moved between this member and one that its requests depend on.
+    pub(super) fn since_flow(&self) -> Option<Duration> {
+        let (members, leader) = (self.membership(), self.leader()?);
+        let needed = members.voter_ids().filter(|id| leader == self.own.id() || leader == *id);
+        self.pace.since_flow(needed.filter_map(|id| members.get_node(&id)))
+    }
+
+    /// Gives `work`, which moves so many bytes, some time; more if the members are slow or busy.
+    pub(super) async fn patiently<T>(
+        &self,
+        (time, bytes): (Duration, usize),
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        self.pace.wait((time, bytes), || self.since_flow(), work).await.ok()
+    }
+
+    /// The level of the rules that all members know.
+    pub(super) fn level(&self) -> u8 {
+        self.store.confirmed.promises().level.max(1)
+    }
+
+    /// The same request by those rules.
+    pub(super) fn fit(&self, action: Action) -> Action {
+        if action.level() > self.level() { action.lowered() } else { action }
+    }
+
     /// Finds a member. One that is being removed counts until that is committed, since it may be the leader.
     fn find(&self, is_it: impl Fn(&Member) -> bool) -> Option<Member> {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        if metrics.committed_membership_config.get_node(&self.own.id()).is_none()
-            && let Some(peer) = self.peers.iter().find(|peer| is_it(peer))
+        if self.relies_on_memory()
+            && let Some((_, peer)) = locked(&self.remembered).nodes().find(|(_, peer)| is_it(peer))
         {
             return Some(peer.clone());
         }
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
         // A new member passes through lists from before its time, whose members may be gone.
         let lists = [&metrics.membership_config, &metrics.committed_membership_config].into_iter();
         let lists = lists.filter(|list| list.get_node(&self.own.id()).is_some());
@@ -182,7 +278,7 @@ impl Node {
     pub(super) async fn ask<T: Decode>(&self, to: &Member, message: Message) -> io::Result<T> {
         match to.id() == self.own.id() {
             true => parse("the answer", &message::handle(self, to.id(), message).await?),
-            false => message.send(&*self.transport, to).await,
+            false => message.send(&self.pace, to).await,
         }
     }
 
@@ -211,6 +307,11 @@ impl Node {
             _ => Ok(()),
         }
     }
+}
+
+fn list_of(peers: Vec<Member>) -> StoredMembership {
+    let peers = BTreeMap::from_iter(peers.into_iter().map(|peer| (peer.id(), peer)));
+    StoredMembership::new(None, Membership::from(peers))
 }
 
 impl fmt::Debug for Node {

@@ -34,15 +34,19 @@ pub(super) type AppendRequest = openraft::raft::AppendEntriesRequest<Types>;
 pub(super) type VoteRequest = openraft::raft::VoteRequest<Types>;
 pub(super) type VoteResponse = openraft::raft::VoteResponse<Types>;
 
+/// The number of no member.
+pub(super) const NOBODY: u64 = u64::MAX;
+
 pub(super) fn config() -> Config {
     Config {
-        heartbeat_interval: 100,
-        election_timeout_min: 400,
-        election_timeout_max: 800,
-        // A member that returns must not depose a leader that works.
-        enable_pre_vote: Some(true),
-        // A leader that is heard but cannot hear must fall silent, or the others never elect.
-        quorum_loss_probe_interval: Some(2_500),
+        // `election` has the timers. These times only limit calls, which `pace` ends sooner.
+        enable_elect: false,
+        enable_heartbeat: false,
+        heartbeat_interval: 60_000,
+        election_timeout_min: 600_000,
+        election_timeout_max: 600_001,
+        // A member that has lost entries gets them again; `doubt` keeps that safe.
+        allow_log_reversion: Some(true),
         max_payload_entries: 4_096,
         backoff: "50ms 100ms ...400ms".to_owned(),
         // A leader may have sent entries that a power failure has taken from it, so it must be elected again.

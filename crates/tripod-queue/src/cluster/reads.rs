@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use openraft::ReadPolicy;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use super::message::Message;
 use super::node::{Node, PATIENCE};
-use super::{contacts, locked};
+use super::{contacts, election, locked};
 use crate::error::QueueError;
 
-/// How often to check without a reader, and how long one check may take.
+/// How often to check without a reader, and how long each step of a check may take.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 type Reader = oneshot::Sender<Result<(), QueueError>>;
@@ -26,18 +26,26 @@ pub(super) struct Reads {
     readers: mpsc::UnboundedSender<Reader>,
     /// When this member was last known to be up to date.
     confirmed: Mutex<Option<Instant>>,
+    is_cut_off: watch::Sender<bool>,
 }
 
 impl Reads {
     pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<Reader>) {
         let (readers, receiver) = mpsc::unbounded_channel();
-        (Self { readers, confirmed: Mutex::default() }, receiver)
+        (
+            Self { readers, confirmed: Mutex::default(), is_cut_off: watch::Sender::new(false) },
+            receiver,
+        )
     }
 
     pub(super) async fn catch_up(&self, node: &Node) -> Result<(), QueueError> {
         let (reader, answer) = oneshot::channel();
         let _ = self.readers.send(reader);
         answer.await.map_err(|_| node.replica.engine.stopped())?
+    }
+
+    pub(super) async fn cut_off(&self) {
+        let _ = self.is_cut_off.subscribe().wait_for(|is_cut_off| *is_cut_off).await;
     }
 
     pub(super) fn staleness(&self) -> Option<Duration> {
@@ -50,13 +58,15 @@ pub(super) async fn run(node: Arc<Node>, mut asked: mpsc::UnboundedReceiver<Read
     loop {
         readers.extend(std::iter::from_fn(|| asked.try_recv().ok()));
         let (begin, leader) = (Instant::now(), node.leader());
-        if timeout(CHECK_EVERY, check(&node)).await == Ok(Some(())) {
+        if check(&node).await.is_some() {
+            node.reads.is_cut_off.send_if_modified(std::mem::take);
             (*locked(&node.reads.confirmed), failing_since) = (Some(begin), None);
             readers.drain(..).for_each(|reader| drop(reader.send(Ok(()))));
             readers.extend(timeout(CHECK_EVERY, asked.recv()).await.ok().flatten());
             continue;
         }
-        if failing_since.get_or_insert(begin).elapsed() >= PATIENCE && !readers.is_empty() {
+        if failing_since.get_or_insert(begin).elapsed() >= node.pace.stretch(PATIENCE) {
+            node.reads.is_cut_off.send_replace(true);
             let outage = contacts::outage(&node);
             readers.drain(..).for_each(|reader| drop(reader.send(Err(outage.clone()))));
         }
@@ -66,11 +76,16 @@ pub(super) async fn run(node: Arc<Node>, mut asked: mpsc::UnboundedReceiver<Read
 
 async fn check(node: &Node) -> Option<()> {
     let index: u64 = node.ask_leader(Message::ReadIndex {}).await?.ok()?;
-    node.replica.applied.subscribe().wait_for(|applied| *applied >= index).await.ok().map(drop)
+    election::served(node);
+    let mut applied = node.replica.applied.subscribe();
+    let caught_up = applied.wait_for(|applied| *applied >= index);
+    timeout(node.pace.stretch(CHECK_EVERY), caught_up).await.ok()?.ok().map(drop)
 }
 
 /// The leader's part.
 pub(super) async fn read_index(node: &Node) -> io::Result<u64> {
-    let linearizer = node.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
+    let linearizer = node.raft.get_read_linearizer(ReadPolicy::ReadIndex);
+    let linearizer =
+        node.patiently((CHECK_EVERY, 0), linearizer).await.ok_or(io::ErrorKind::TimedOut)?;
     Ok(linearizer.map_err(io::Error::other)?.read_log_id().index())
 }

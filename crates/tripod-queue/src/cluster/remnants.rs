@@ -15,7 +15,7 @@ use super::image::{self, Image};
 use super::machine::{Machine, Operation, Round};
 use super::marks::MarksFile;
 use super::raft::{Entry, LogId, parse};
-use super::{standing, store};
+use super::{confirmed, standing, store};
 use crate::applier::Applier;
 use crate::codec::Decode;
 use crate::engine::Engine;
@@ -78,6 +78,7 @@ impl Remnants {
     }
 
     fn read_marks(&mut self, host: &Host) {
+        self.end = confirmed::peek(host).map_or(0, |id| id.index);
         let Some(known) = MarksFile::peek(host) else {
             let text = format!(
                 "the file of the vote in {} is damaged or gone, so nothing shows whether the log has lost its end",
@@ -85,7 +86,7 @@ impl Remnants {
             );
             return self.findings.damage.push(text);
         };
-        self.end = known.map_or(0, |id| id.index);
+        self.end = self.end.max(known.map_or(0, |id| id.index));
     }
 
     fn read_log(&mut self, host: &Host) -> io::Result<Entries> {

@@ -25,6 +25,9 @@ use crate::time::Timestamp;
 /// After applying this much, a member that catches up answers messages.
 const TURN_BYTES: usize = 256 << 10;
 
+/// More bytes than any log has between two snapshots.
+const OVERDUE: u64 = u64::MAX / 2;
+
 #[derive(Debug)]
 pub(super) struct Replica {
     pub(super) host: Host,
@@ -79,6 +82,20 @@ impl Replica {
     pub(super) fn needs_snapshot(&self, bytes_min: u64) -> bool {
         self.logged_bytes.load(Ordering::Relaxed)
             >= bytes_min.max(2 * locked(&self.snapshot).1.bytes)
+    }
+
+    /// The last entry of the newest snapshot.
+    pub(super) fn snapshot_last(&self) -> Option<LogId> {
+        locked(&self.snapshot).0.last_log_id
+    }
+
+    /// Asks for a new snapshot, if the newest is the one that cannot be read.
+    pub(super) fn distrust_snapshot(&self, index: u64, error: &io::Error) {
+        if self.snapshot_last().is_some_and(|last| last.index == index)
+            && self.logged_bytes.swap(OVERDUE, Ordering::Relaxed) < OVERDUE
+        {
+            tracing::warn!(%error, "cannot read the snapshot for another member; writing a new one");
+        }
     }
 
     /// The last entry that neither of the snapshots on disk needs.

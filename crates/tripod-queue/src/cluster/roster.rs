@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, RaftMetrics};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::contacts::{self, MemberStatus, Status};
-use super::machine::{Machine, Operation, refusal};
+use super::machine::{Machine, OVERTAKEN, Operation, refusal};
 use super::message::Message;
 use super::node::{Node, PATIENCE, UPKEEP};
 use super::raft::Types;
@@ -27,7 +27,7 @@ pub(super) async fn run(node: Arc<Node>) {
             next_change(&node.raft.metrics().borrow_watched(), &locked(&node.replica.machine));
         if let Some(change) = change {
             // What fails is due again at the next turn.
-            let _ = timeout(PATIENCE, node.raft.change_membership(change, false)).await;
+            let _ = node.patiently((PATIENCE, 0), node.raft.change_membership(change, false)).await;
         }
     }
 }
@@ -92,23 +92,40 @@ async fn single_out(node: &Node, name: &str) -> Result<(MemberStatus, Status), Q
     Ok((status.members.remove(place), status))
 }
 
-pub(super) async fn remove(node: &Node, name: &str) -> Result<(), QueueError> {
-    let (leaving, rest) = single_out(node, name).await?;
+/// Takes a member off the list of the wanted ones, if a majority of the rest works.
+async fn strike(node: &Node, name: &str) -> Result<u64, QueueError> {
+    let (leaving, mut rest) = single_out(node, name).await?;
+    // Raft may not have followed an earlier removal yet.
+    let removed = locked(&node.replica.machine).removed.clone();
+    rest.members.retain(|own| !removed.contains(&own.member.id()));
     if rest.spare().is_none() {
         return Err(refusal(format!("no majority would be left without {name}")).into());
     }
-    let member = leaving.member.id();
-    node.operate(Operation::Remove { member }).await?;
+    let (member, removals) = (leaving.member.id(), removed.len() as u64);
+    let operation = match node.level() {
+        1 => Operation::Remove { member },
+        _ => Operation::RemoveAfter { member, removals },
+    };
+    node.operate(operation).await.map(|()| member)
+}
+
+pub(super) async fn remove(node: &Node, name: &str) -> Result<(), QueueError> {
+    let member = loop {
+        match strike(node, name).await {
+            Err(QueueError::Refused(why)) if why == refusal(OVERTAKEN) => {}
+            struck => break struck?,
+        }
+    };
     // The one that leaves may not hear of the last step.
     let is_done = |_: &u64| {
         member == node.own.id()
             || locked(&node.replica.machine).meta.last_membership.get_node(&member).is_none()
     };
     let mut applied = node.replica.applied.subscribe();
-    timeout(PATIENCE, applied.wait_for(is_done))
+    node.patiently((PATIENCE, 0), applied.wait_for(is_done))
         .await
         .map(drop)
-        .map_err(|_| QueueError::Unconfirmed)
+        .ok_or(QueueError::Unconfirmed)
 }
 
 pub(super) async fn lead(node: &Node, name: &str) -> Result<(), QueueError> {
@@ -144,5 +161,5 @@ async fn transfer(node: &Node, to: u64, patience: Duration) -> bool {
             node.pause(node.leader()).await;
         }
     };
-    timeout(patience, transfer).await.is_ok()
+    node.patiently((patience, 0), transfer).await.is_some()
 }

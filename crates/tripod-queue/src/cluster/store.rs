@@ -8,16 +8,20 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::{LogIdOptionExt, LogState, RaftLogReader};
 use tokio::sync::{Mutex as AsyncMutex, mpsc};
+use tokio::time::Instant;
 
+use super::confirmed::{Confirmed, Doubt, Promises};
 use super::host::{FULL_PAUSE, Host};
 use super::locked;
 use super::marks::{Marks, MarksFile};
-use super::raft::{Entry, LogId, Types, Vote, parse, weight};
+use super::pace::Delays;
+use super::raft::{Entry, LogId, StoredMembership, Types, Vote, parse, weight};
 use crate::codec::Encode;
 use crate::log::{self, Batch, Log, LogError, LogOptions, SegmentLog, Syncing};
 
@@ -30,14 +34,21 @@ pub(super) struct Store {
     log: Arc<AsyncMutex<SegmentLog>>,
     file: MarksFile,
     marks: Mutex<Marks>,
+    pub(super) confirmed: Arc<Confirmed>,
+    /// What `marks` and `confirmed` had at their last sync.
+    synced: Mutex<Option<(Option<LogId>, Promises)>>,
+    pub(super) delays: Arc<Delays>,
     /// The newest entries, and those that were read from the disk last.
     recent: Mutex<Window>,
     older: Mutex<Window>,
     /// The size of each. A read scans a segment from its start, so it is a part of that.
     window_bytes: usize,
-    syncs: mpsc::UnboundedSender<(Syncing, IOFlushed<Types>)>,
+    syncs: mpsc::UnboundedSender<Flush>,
     is_full: AtomicBool,
 }
+
+/// A sync, the last entry that it makes durable, and whom to tell.
+type Flush = (Syncing, Option<LogId>, IOFlushed<Types>);
 
 /// Consecutive entries in memory.
 #[derive(Debug, Default)]
@@ -76,27 +87,54 @@ impl Window {
 }
 
 impl Store {
-    pub(super) fn open(host: &Host, options: &LogOptions) -> io::Result<Arc<Self>> {
-        let (file, marks) = MarksFile::open(host)?;
-        let log = SegmentLog::open_on(
-            Arc::clone(&host.disk),
-            &host.folder,
-            options.clone(),
-            host.latency.is_none(),
-        );
+    pub(super) fn new(
+        host: &Host,
+        options: &LogOptions,
+        log: SegmentLog,
+        (file, marks): (MarksFile, Marks),
+        confirmed: Confirmed,
+    ) -> Arc<Self> {
+        let (confirmed, delays) = (Arc::new(confirmed), Arc::default());
         let (syncs, asked) = mpsc::unbounded_channel();
-        Types::spawn(sync_all(host.clone(), asked));
-        Ok(Arc::new(Self {
+        Types::spawn(sync_all(host.clone(), Arc::clone(&confirmed), Arc::clone(&delays), asked));
+        Arc::new(Self {
             host: host.clone(),
-            log: Arc::new(AsyncMutex::new(log.map_err(plain)?)),
+            log: Arc::new(AsyncMutex::new(log)),
             file,
             marks: Mutex::new(marks),
+            confirmed,
+            synced: Mutex::default(),
+            delays,
             recent: Mutex::default(),
             older: Mutex::default(),
             window_bytes: usize::try_from(options.segment_bytes / 4).unwrap_or(usize::MAX),
             syncs,
             is_full: AtomicBool::new(false),
-        }))
+        })
+    }
+
+    /// The last vote that is durable.
+    pub(super) fn vote(&self) -> Option<Vote> {
+        locked(&self.marks).vote
+    }
+
+    pub(super) fn doubt(&self) -> Option<Doubt> {
+        self.confirmed.doubt()
+    }
+
+    pub(super) fn note_members(&self, members: &StoredMembership) -> io::Result<()> {
+        *locked(&self.synced) = None;
+        self.confirmed.note_members(members)
+    }
+
+    /// Makes durable what was noted without a sync, and returns how long that took.
+    pub(super) async fn sync_notes(&self) -> io::Result<Duration> {
+        let (begin, notes) = (Instant::now(), (self.file.committed(), self.confirmed.promises()));
+        if locked(&self.synced).replace(notes) != Some(notes) {
+            let (confirmed, file) = (Arc::clone(&self.confirmed), self.file.clone());
+            self.host.slowly(move || confirmed.sync().and_then(|()| file.sync())).await?;
+        }
+        Ok(begin.elapsed())
     }
 
     /// The index of the first entry that was not purged.
@@ -152,12 +190,12 @@ impl Store {
     /// Waits for the syncs under way.
     async fn settle(&self) -> io::Result<()> {
         let (tell, told) = Types::oneshot();
-        self.sync_soon(Syncing::default(), IOFlushed::signal(tell))?;
+        self.sync_soon((Syncing::default(), None, IOFlushed::signal(tell)))?;
         told.await.map_err(io::Error::other)?
     }
 
-    fn sync_soon(&self, sync: Syncing, callback: IOFlushed<Types>) -> io::Result<()> {
-        self.syncs.send((sync, callback)).map_err(|_| io::Error::other("the log has failed"))
+    fn sync_soon(&self, flush: Flush) -> io::Result<()> {
+        self.syncs.send(flush).map_err(|_| io::Error::other("the log has failed"))
     }
 
     async fn mark(&self, change: impl FnOnce(&mut Marks)) -> io::Result<()> {
@@ -165,9 +203,11 @@ impl Store {
         self.settle().await?;
         let (file, mut marks) = (self.file.clone(), *locked(&self.marks));
         change(&mut marks);
+        let begin = Instant::now();
         self.host.slowly(move || file.save(marks)).await?;
+        self.delays.add(begin.elapsed());
         *locked(&self.marks) = marks;
-        Ok(())
+        self.confirmed.change(|promises| promises.vote = marks.vote)
     }
 
     /// The entries of a range that the log has, up to about `bytes_max`.
@@ -203,9 +243,17 @@ impl Store {
 }
 
 /// Completes the syncs in their order, until one fails.
-async fn sync_all(host: Host, mut asked: mpsc::UnboundedReceiver<(Syncing, IOFlushed<Types>)>) {
-    while let Some((sync, callback)) = asked.recv().await {
+async fn sync_all(
+    host: Host,
+    confirmed: Arc<Confirmed>,
+    delays: Arc<Delays>,
+    mut asked: mpsc::UnboundedReceiver<Flush>,
+) {
+    while let Some((sync, last, callback)) = asked.recv().await {
+        let begin = Instant::now();
         let synced = host.slowly(move || sync.finish().map_err(plain)).await;
+        delays.add(begin.elapsed());
+        let synced = synced.and_then(|()| confirmed.reach(last));
         let has_failed = synced.is_err();
         callback.io_completed(synced);
         if has_failed {
@@ -214,12 +262,20 @@ async fn sync_all(host: Host, mut asked: mpsc::UnboundedReceiver<(Syncing, IOFlu
     }
 }
 
+/// The ID of an entry, if the log has it.
+pub(super) fn id_in(log: &mut SegmentLog, index: u64) -> io::Result<Option<LogId>> {
+    if !(log.first()..log.next()).contains(&(index + 1)) {
+        return Ok(None);
+    }
+    Ok(Window::read(log, index, 1).map_err(plain)?.get(index).map(|entry| entry.log_id))
+}
+
 pub(super) fn plain(error: LogError) -> io::Error {
     match error {
         LogError::Full(error) | LogError::Io(error) => error,
-        // A repair would give up entries that this member has confirmed to the others.
+        // The advice of a single queue would give up entries that this member has confirmed.
         LogError::Damaged(damage) => io::Error::other(format!(
-            "{} is damaged at byte {}; remove this member, and add a new one",
+            "{} is damaged at byte {}; start this member again, and it gets the rest from the others",
             damage.file.display(),
             damage.offset
         )),
@@ -250,7 +306,7 @@ impl RaftLogReader<Types> for Arc<Store> {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(locked(&self.marks).vote)
+        Ok(self.vote())
     }
 }
 
@@ -277,8 +333,7 @@ impl RaftLogStorage<Types> for Arc<Store> {
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let Some(committed) = self.file.committed() else { return Ok(None) };
-        // The others may have committed an entry that a power failure has taken from this member.
-        // Earlier ones of the same term are committed too.
+        // The log may end before it, and the member is then in doubt. Earlier entries of the same term are committed too.
         let last = self.get_log_state().await?.last_log_id.map_or(0, |id| id.index);
         Ok(self
             .id_at(committed.index.min(last))
@@ -308,19 +363,25 @@ impl RaftLogStorage<Types> for Arc<Store> {
             self.wait_for_room().await;
         };
         self.is_full.store(false, Ordering::Relaxed);
-        let mut recent = locked(&self.recent);
+        let (last, mut recent) = (entries.last().map(|entry| entry.log_id), locked(&self.recent));
         entries.into_iter().for_each(|entry| recent.push(entry));
         recent.shrink_to(self.window_bytes);
         drop(recent);
-        self.sync_soon(sync, callback)
+        self.sync_soon((sync, last, callback))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        // First, or a crash would look like a loss.
+        self.settle().await?;
+        self.confirmed.withdraw(last)?;
+        let confirmed = Arc::clone(&self.confirmed);
+        self.host.slowly(move || confirmed.sync()).await?;
         self.cut(move |log| log.truncate(last.next_index() + 1)).await
     }
 
     async fn purge(&mut self, last: LogId) -> io::Result<()> {
         self.mark(|marks| marks.purged = Some(last)).await?;
+        self.confirmed.reach(Some(last))?;
         self.with_log(move |log| log.release(last.index + 2)).await
     }
 }

@@ -4,7 +4,9 @@
 #[path = "../../tests/it/book.rs"]
 mod book;
 mod clients;
+mod damage;
 mod scenes;
 mod simulation;
+mod slowness;
 mod store;
 mod world;

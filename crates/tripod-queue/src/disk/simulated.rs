@@ -202,6 +202,13 @@ impl SimulatedDisk {
         state.names.insert(path.to_path_buf(), number);
     }
 
+    /// Makes the names durable, whatever the faults are.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn settle_names(&self) {
+        let mut state = self.state();
+        (state.names_on_medium, state.renamed) = (state.names.clone(), Vec::new());
+    }
+
     /// Counts a call that changes something, and fails if the power is off.
     fn changing(&self) -> io::Result<MutexGuard<'_, State>> {
         let mut state = self.state();
@@ -323,6 +330,11 @@ impl SimulatedFile {
 }
 
 impl DiskFile for SimulatedFile {
+    #[cfg(feature = "cluster")]
+    fn born(&self) -> Option<u64> {
+        Some(self.number as u64)
+    }
+
     fn len(&self) -> io::Result<u64> {
         Ok(self.disk.state().files[self.number].now.len() as u64)
     }

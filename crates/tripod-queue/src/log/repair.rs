@@ -85,7 +85,7 @@ pub fn repair_truncate(directory: impl AsRef<Path>) -> Result<Option<Repaired>, 
     repair_truncate_on(Arc::new(RealDisk), directory.as_ref(), LogOptions::default())
 }
 
-pub(super) fn repair_truncate_on(
+pub(crate) fn repair_truncate_on(
     disk: Arc<dyn Disk>,
     directory: &Path,
     options: LogOptions,

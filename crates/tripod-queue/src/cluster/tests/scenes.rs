@@ -8,10 +8,10 @@ use tokio::time::{Instant, sleep};
 use super::clients::all_tasks;
 use super::world::{World, ms, simulate, until};
 use crate::disk::simulated::Faults;
-use crate::{LeaseRequest, NewTask, QueueError, TaskId};
+use crate::{LeaseRequest, NewTask, QueueError, QueueSettings, TaskId};
 
-fn with_three(test: impl AsyncFn(&World)) {
-    for seed in 0..3 {
+pub(super) fn with_three(test: impl AsyncFn(&World)) {
+    for seed in 0..if cfg!(debug_assertions) { 1 } else { 20 } {
         simulate(seed, async {
             let world = World::of(3, seed).await;
             test(&world).await;
@@ -20,7 +20,7 @@ fn with_three(test: impl AsyncFn(&World)) {
     }
 }
 
-async fn add(world: &World, at: usize) -> Result<TaskId, QueueError> {
+pub(super) async fn add(world: &World, at: usize) -> Result<TaskId, QueueError> {
     Ok(world.process(at).queue.enqueue(NewTask::new("default", [0; 500])).await?.id)
 }
 
@@ -216,5 +216,24 @@ fn a_worker_hears_that_its_queue_does_not_exist() {
         let leased =
             world.process(1).queue.lease(&LeaseRequest::new(["none"], "w", ms(1_000))).await;
         assert!(matches!(leased, Err(QueueError::Refused(_))), "{leased:?}");
+    });
+}
+
+#[test]
+fn members_agree_on_the_newest_rules_and_remember_them() {
+    with_three(async |world| {
+        world.kill(2);
+        world.kill(1);
+        world.start(1).await;
+        let queue = world.process(1).queue;
+        let mut settings = QueueSettings::default();
+        settings.history.tasks_max = 0;
+        queue.configure("default", settings).await.unwrap();
+        let first = add(world, 1).await.unwrap();
+        queue.enqueue(NewTask::new("default", "").after(first)).await.unwrap();
+        let leases = queue.lease(&LeaseRequest::new(["default"], "w", ms(9_000))).await.unwrap();
+        queue.complete(leases[0].claim, "").await.unwrap();
+        sleep(ms(3_000)).await;
+        assert!(queue.task(first).is_some(), "a result that a task needs is gone");
     });
 }

@@ -1,4 +1,5 @@
-//! Random faults under load. Afterwards everything is repaired, and all tasks must end.
+//! Random faults under load. Afterwards everything is repaired, and all tasks must end. With odd seeds, the files of a
+//! minority are harmed too.
 //!
 //! `TRIPOD_CLUSTER_SEEDS=0..5000` chooses the seeds. The default is 300 with `--profile simulation`, and 6 without.
 
@@ -11,8 +12,9 @@ use futures_util::future::{join, join_all};
 use tokio::time::sleep;
 
 use super::clients::{Clients, all_tasks};
+use super::damage::{CONFIRMED, HARMS, Harm, files};
 use super::world::{World, ms, simulate, until};
-use crate::disk::simulated::Faults;
+use crate::disk::simulated::{Faults, SimulatedDisk};
 use crate::{QueueError, QueueSettings};
 
 /// The faults and repairs of a run, about one a second.
@@ -22,6 +24,8 @@ struct Run {
     world: World,
     /// Members without power.
     dark: RefCell<Vec<usize>>,
+    /// The minority whose files are harmed, with earlier copies of their disks.
+    victims: RefCell<Vec<(usize, Vec<SimulatedDisk>)>>,
 }
 
 impl Run {
@@ -86,9 +90,70 @@ impl Run {
         }
     }
 
+    /// Harms a file of a victim, whether it runs or not.
+    fn harm_file(&self, victim: usize) {
+        let (world, (at, copies)) = (&self.world, &self.victims.borrow()[victim]);
+        let (files, harm) = (files(world, *at), HARMS[world.below(HARMS.len())]);
+        let logs = files.iter().rfind(|path| path.extension().is_some_and(|end| end == "tql"));
+        let any = files.get(world.below(files.len().max(1)));
+        let Some(path) = logs.filter(|_| world.below(3) == 0).or(any) else { return };
+        // With another harm, that is a disk that is set back as a whole. `damage` has a test for each.
+        let harm = if harm == Harm::Overwrite && path == CONFIRMED { Harm::Replace } else { harm };
+        let (old, dice) = (&copies[world.below(copies.len())], world.below(usize::MAX));
+        world.disk(*at).set_faults(Faults::default());
+        let place =
+            |all: &[u8]| all.len() - 1 - dice / 2 % all.len().min([usize::MAX, 200][dice % 2]);
+        harm.apply(world, *at, (path, old), place);
+    }
+
+    /// The worst moment for that: only the leader and the victims have the last changes, and the leader is gone.
+    async fn ambush(&self) {
+        self.repair().await;
+        sleep(ms(2_000)).await;
+        let victims = Vec::from_iter(self.victims.borrow().iter().map(|(at, _)| *at));
+        let Some(leader) = self.world.leader().filter(|at| !victims.contains(at)) else { return };
+        let others = self.world.running().into_iter().filter(|at| *at != leader);
+        others.filter(|at| !victims.contains(at)).for_each(|at| self.kill(at));
+        sleep(ms(1_500)).await;
+        victims.iter().for_each(|at| self.world.state().servers[*at].is_harmed = true);
+        self.world.running().into_iter().for_each(|at| self.kill(at));
+        (0..victims.len()).for_each(|victim| self.harm_file(victim));
+        self.dark.borrow_mut().retain(|at| *at != leader);
+        self.repair().await;
+        self.dark.borrow_mut().push(leader);
+        sleep(ms(2_500)).await;
+    }
+
+    async fn harm_victims(&self) {
+        let count = self.victims.borrow().len();
+        for (at, copies) in &mut *self.victims.borrow_mut() {
+            copies.push(self.world.disk(*at).copy());
+        }
+        match self.world.below(8) {
+            _ if count == 0 => {}
+            0 => self.ambush().await,
+            1 | 2 => self.harm_file(self.world.below(count)),
+            _ => {}
+        }
+    }
+
+    /// Starts the members again that have stopped at a harmed file, as systemd would.
+    async fn supervise(&self) {
+        self.world.check();
+        for at in self.world.running() {
+            if self.world.running().contains(&at)
+                && self.world.process(at).cluster.failure().is_some()
+            {
+                self.world.kill(at);
+                self.world.start(at).await;
+            }
+        }
+    }
+
     async fn storm(&self) {
         for _ in 0..STEPS {
             sleep(ms(self.world.below(2_000))).await;
+            self.harm_victims().await;
             self.harm().await;
         }
         self.repair().await;
@@ -115,10 +180,12 @@ impl Run {
 
 /// Returns the numbers of acknowledged tasks, of leaders, and of snapshots that were sent.
 async fn run(seed: u64) -> [usize; 3] {
-    let run = Run {
-        world: World::of(if seed % 5 == 4 { 5 } else { 3 }, seed).await,
-        dark: RefCell::default(),
-    };
+    let members = if seed % 5 == 4 { 5 } else { 3 };
+    let world = World::of(members, seed).await;
+    let first = world.below(members);
+    let victims =
+        (0..members / 2 * (seed as usize % 2)).map(|n| ((first + n) % members, Vec::new()));
+    let run = Run { world, dark: RefCell::default(), victims: RefCell::new(victims.collect()) };
     let (world, clients) = (&run.world, Clients::default());
     let mut settings = QueueSettings::default();
     settings.history.age_ms = u64::MAX;
@@ -150,7 +217,7 @@ async fn run(seed: u64) -> [usize; 3] {
     let watch = async {
         loop {
             sleep(ms(100)).await;
-            world.check();
+            run.supervise().await;
         }
     };
     tokio::select! {

@@ -8,14 +8,16 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, RaftLogReader, StorageError};
 
 use super::world::{World, simulate};
+use crate::cluster::confirmed::Doubt;
 use crate::cluster::image::Image;
 use crate::cluster::raft::{Entry, LogId, Types, Vote};
 use crate::cluster::replica::Replica;
+use crate::cluster::salvage;
 use crate::cluster::store::Store;
 use crate::log::LogOptions;
 
 fn open(world: &World, at: usize) -> Arc<Store> {
-    Store::open(&world.host(at), &LogOptions { segment_bytes: 8 << 10 }).unwrap()
+    salvage::open(&world.host(at), &LogOptions { segment_bytes: 8 << 10 }, 0).unwrap().store
 }
 
 fn entries(count: u64) -> impl Iterator<Item = Entry> {
@@ -52,7 +54,7 @@ fn survives(count: usize, vote: Option<Vote>, write: impl AsyncFn(&mut Arc<Store
                 count,
                 "other entries after a power cut"
             );
-            assert_eq!(store.read_vote().await.unwrap(), vote, "it has forgotten its vote");
+            assert!(store.read_vote().await.unwrap() >= vote, "it has forgotten its vote");
         });
     }
 }
@@ -75,5 +77,25 @@ fn a_truncated_tail_does_not_come_back() {
     survives(2, None, async |store| {
         store.append(entries(5), IOFlushed::noop()).await.unwrap();
         store.truncate_after(Some(LogId::new_term_index(1, 1))).await.unwrap();
+    });
+}
+
+/// The bytes of `docs/formats/cluster.md`, which later versions must read.
+#[test]
+fn released_promises_are_read() {
+    simulate(0, async {
+        let world = World::new(0);
+        let host = world.host(world.buy());
+        // Member 0, no time of birth, a committed vote for 7 in term 2, entry 300 of term 2, nothing forgotten, level 2.
+        let mut bytes = vec![0, 0, 1, 2, 7, 1, 1, 2, 0xac, 2, 0, 2];
+        bytes.resize(124, 0);
+        let slot = [&crc32c::crc32c(&bytes).to_le_bytes()[..], &bytes].concat();
+        host.disk.create(&host.folder.join("confirmed")).unwrap().write_at(&slot, 0).unwrap();
+        let store = open(&world, 0);
+        assert_eq!(store.doubt(), Some(Doubt::Lacks(LogId::new_term_index(2, 300))));
+        assert_eq!(
+            (store.vote(), store.confirmed.promises().level),
+            (Some(Vote::new_committed(2, 7)), 2)
+        );
     });
 }

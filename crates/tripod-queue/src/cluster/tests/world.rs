@@ -10,16 +10,18 @@ use openraft::type_config::TypeConfigExt;
 use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::damage::CONFIRMED;
 use crate::clock::{Reading, Watch};
+use crate::cluster::confirmed::{self, Doubt};
 use crate::cluster::host::Host;
 use crate::cluster::image::Image;
-use crate::cluster::marks::MarksFile;
 use crate::cluster::message::Message;
 use crate::cluster::node::Node;
 use crate::cluster::raft::{Runtime, Types, VoteResponse, parse};
 use crate::cluster::{Call, Cluster, Member, Transport, directory, locked};
+use crate::disk::Disk;
 use crate::disk::simulated::{Faults, Random, SimulatedDisk};
-use crate::{DurableQueue, QueueError, Timestamp};
+use crate::{DurableQueue, OpenError, QueueError, Timestamp};
 
 /// Runs a test on a clock that jumps to the next timer.
 pub(super) fn simulate<T>(seed: u64, test: impl Future<Output = T>) -> T {
@@ -53,6 +55,11 @@ pub(super) struct State {
     pub(super) passes_answers: bool,
     /// How many of 100 messages are lost; as many are late, and come twice.
     pub(super) noise: usize,
+    /// The speed of long messages, and when a part has last passed between two servers.
+    pub(super) bytes_per_ms: Option<usize>,
+    flows: BTreeMap<[usize; 2], Instant>,
+    /// Longer messages are lost.
+    pub(super) message_bytes_max: Option<usize>,
     pub(super) snapshots_sent: usize,
     pub(super) leaders: BTreeMap<u64, BTreeSet<usize>>,
     /// The checksum, the number of commands and the time after each entry.
@@ -68,6 +75,9 @@ pub(super) struct Server {
     pub(super) disk: SimulatedDisk,
     pub(super) hardware: Arc<Hardware>,
     pub(super) process: Option<Process>,
+    /// Whether its files were harmed, so that it may stop.
+    pub(super) is_harmed: bool,
+    was_in_doubt: bool,
     /// Zero while it does not run.
     session: u64,
     /// The last term in which it has told another of its vote.
@@ -84,6 +94,8 @@ pub(super) struct Process {
 pub(super) struct Hardware {
     begin: Instant,
     pub(super) clock_ahead_ms: AtomicI64,
+    /// Slow work takes the least time, and a random part of the other.
+    pub(super) latency_ms_min: AtomicUsize,
     pub(super) latency_ms: AtomicUsize,
 }
 
@@ -104,6 +116,9 @@ impl World {
             cuts: BTreeSet::new(),
             passes_answers: false,
             noise: 0,
+            bytes_per_ms: None,
+            flows: BTreeMap::new(),
+            message_bytes_max: None,
             snapshots_sent: 0,
             leaders: BTreeMap::new(),
             states: BTreeMap::new(),
@@ -135,6 +150,10 @@ impl World {
 
     pub(super) fn member(&self, at: usize) -> Member {
         self.state().servers[at].member.clone()
+    }
+
+    pub(super) fn disk(&self, at: usize) -> SimulatedDisk {
+        self.state().servers[at].disk.clone()
     }
 
     pub(super) fn process(&self, at: usize) -> Process {
@@ -174,6 +193,7 @@ impl World {
         let hardware = Hardware {
             begin: state.begin,
             clock_ahead_ms: (state.random.below(3_000) as i64).into(),
+            latency_ms_min: 0.into(),
             latency_ms: 4.into(),
         };
         state.servers.push(Server {
@@ -182,6 +202,8 @@ impl World {
             disk: SimulatedDisk::default(),
             hardware: Arc::new(hardware),
             process: None,
+            is_harmed: false,
+            was_in_doubt: false,
             session: 0,
             voted_term: 0,
         });
@@ -213,28 +235,44 @@ impl World {
             watch: Arc::<Hardware>::clone(&hardware),
             session,
             latency: Some(Arc::new(move || {
-                ms(locked(&random).below(hardware.latency_ms.load(Relaxed)))
+                let extra = locked(&random).below(hardware.latency_ms.load(Relaxed));
+                ms(hardware.latency_ms_min.load(Relaxed) + extra)
             })),
         }
     }
 
     pub(super) async fn start(&self, at: usize) {
+        self.try_start(at).await.unwrap();
+    }
+
+    pub(super) async fn try_start(&self, at: usize) -> Result<(), OpenError> {
         let host = self.host(at);
         let peers = {
             let server = &mut self.state().servers[at];
-            let term = MarksFile::open(&host).unwrap().1.vote.map_or(0, |vote| vote.leader_id.term);
-            assert!(term >= server.voted_term, "{at} has forgotten its vote");
             server.session = host.session;
             server.peers.clone()
         };
         let wire = Arc::new(Wire { world: self.clone(), from: at, session: host.session });
         let builder =
             DurableQueue::builder("/").segment_bytes(8 << 10).snapshot_after_bytes(2 << 10);
-        let (node, work) = Node::start(host, &builder, self.member(at), peers, wire).await.unwrap();
+        let (confirmed, was_in_doubt) =
+            (confirmed::peek(&host), self.state().servers[at].was_in_doubt);
+        let (node, work) = Node::start(host, &builder, self.member(at), peers, wire).await?;
+        let term = node.store.vote().map_or(0, |vote| vote.leader_id.term);
+        let knows_its_vote = term >= self.state().servers[at].voted_term;
+        assert!(
+            knows_its_vote || node.store.doubt() == Some(Doubt::Forgotten),
+            "{at} has forgotten its vote"
+        );
+        // A power failure may take entries that the others have committed, but none that this member has confirmed.
+        let has_all = node.position().await.unwrap().1 >= confirmed || was_in_doubt;
+        assert!(has_all || self.state().servers[at].is_harmed, "a whole member is in doubt");
+        self.state().servers[at].was_in_doubt = node.store.doubt().is_some();
         Types::spawn(work);
         let queue = builder.over(Arc::clone(&node.replica.engine), Vec::new());
         self.state().servers[at].process =
             Some(Process { queue, cluster: Cluster { node, runtime: Handle::current() } });
+        Ok(())
     }
 
     /// Cuts the power of a machine.
@@ -242,6 +280,10 @@ impl World {
         self.check();
         let State { servers, random, .. } = &mut *self.state();
         let server = &mut servers[at];
+        // Damage to what was confirmed in the last moment before a power failure cannot be told.
+        if server.is_harmed {
+            let _ = server.disk.open_to_write(CONFIRMED.as_ref()).and_then(|file| file.sync_data());
+        }
         let left = server.disk.after_power_cut(random);
         std::mem::replace(&mut server.disk, left)
             .set_faults(Faults { power_lasts_calls: Some(0), ..Faults::default() });
@@ -276,10 +318,12 @@ impl World {
     pub(super) fn check(&self) {
         let State { servers, states, leaders, .. } = &mut *self.state();
         assert!(leaders.values().all(|of_term| of_term.len() == 1), "two leaders in a term");
-        for Process { queue, cluster } in
-            servers.iter().filter_map(|server| server.process.as_ref())
-        {
-            assert!(cluster.failure().is_none(), "a member has stopped: {:?}", cluster.failure());
+        for server in servers.iter() {
+            let Some(Process { queue, cluster }) = &server.process else { continue };
+            if let Some(failure) = cluster.failure().map(|failure| failure.to_string()) {
+                let is_of_a_file = !failure.contains("the leader");
+                assert!(server.is_harmed && is_of_a_file, "a member has stopped: {failure}");
+            }
             let machine = locked(&cluster.node.replica.machine);
             let own = (machine.checksum, cluster.index(), queue.look(crate::Table::now));
             let index = machine.meta.last_log_id.map_or(0, |id| id.index);
@@ -302,6 +346,20 @@ impl World {
         let is_spared = is_answer && self.state().passes_answers;
         if (is_cut && !is_spared) || self.is_noisy() {
             std::future::pending().await
+        }
+    }
+
+    /// Takes the time of a long message on a slow line.
+    async fn carry(&self, ends: [usize; 2], bytes: usize) {
+        let State { bytes_per_ms, message_bytes_max, .. } = *self.state();
+        if message_bytes_max.is_some_and(|max| bytes > max) {
+            return std::future::pending().await;
+        }
+        for _ in 0..bytes_per_ms.map_or(0, |speed| bytes / speed / 500) {
+            sleep(ms(500)).await;
+            self.state()
+                .flows
+                .extend([ends, [ends[1], ends[0]]].map(|ends| (ends, Instant::now())));
         }
     }
 
@@ -346,6 +404,7 @@ impl Transport for Wire {
             if !self.world.lives(self.from, self.session) {
                 return Err(io::ErrorKind::NetworkDown.into());
             }
+            self.world.carry([self.from, to.id() as usize], message.len()).await;
             // A message arrives even if its sender has given up.
             let send = || {
                 Types::spawn(self.world.clone().deliver(
@@ -359,5 +418,9 @@ impl Transport for Wire {
             }
             send().await?
         })
+    }
+
+    fn since_flow(&self, member: &Member) -> Option<Duration> {
+        self.world.state().flows.get(&[self.from, member.id() as usize]).map(Instant::elapsed)
     }
 }

@@ -1,0 +1,158 @@
+//! The file `confirmed`: what a member has promised to the others, apart from the files that should have it. It shows
+//! when those have lost something.
+//!
+//! It is written before the others are told, and synced soon after: a second sync in each round would double its time.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use super::host::Host;
+use super::locked;
+use super::marks::Slot;
+use super::raft::{LogId, StoredMembership, Vote};
+use crate::codec::record;
+use crate::disk::DiskFile;
+
+const NAME: &str = "confirmed";
+/// Within one sector, which a power failure leaves whole.
+const PROMISES: Slot = Slot { offset: 0, bytes: 128 };
+const MEMBERS: Slot = Slot { offset: 4096, bytes: 8192 };
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Promises {
+    pub(super) member: u64,
+    /// When the file was created. A copy has another time.
+    pub(super) born: Option<u64>,
+    pub(super) vote: Option<Vote>,
+    /// The last entry that the others may count on.
+    pub(super) last: Option<LogId>,
+    /// Whether the member may have promised more than this.
+    pub(super) has_forgotten: bool,
+    /// The level of the rules that all members have known at some time.
+    pub(super) level: u8,
+}
+
+record!(Promises { member, born, vote, last, has_forgotten, level });
+
+/// Why a member cannot vote as others do.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Doubt {
+    /// It lacks entries up to this one, and votes only for a member that has it.
+    Lacks(LogId),
+    /// It takes no part until the others have told it what it may have promised.
+    Forgotten,
+}
+
+#[derive(Debug)]
+pub(super) struct Confirmed {
+    file: Arc<dyn DiskFile>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    promises: Promises,
+    /// The last entry that the log or the snapshot really has.
+    durable: Option<LogId>,
+}
+
+/// What a directory has of the file.
+#[derive(Debug, Default)]
+pub(super) struct Found {
+    pub(super) exists: bool,
+    pub(super) promises: Option<Promises>,
+    pub(super) members: Option<StoredMembership>,
+    pub(super) is_copy: bool,
+}
+
+/// Reads the last entry that a stopped member has confirmed, if the file tells.
+pub(super) fn peek(host: &Host) -> Option<LogId> {
+    PROMISES.read::<Promises>(&*host.disk.open_to_read(&host.folder.join(NAME)).ok()?)?.last
+}
+
+impl Found {
+    pub(super) fn read(host: &Host, member: u64) -> io::Result<Self> {
+        let file = match host.disk.open_to_read(&host.folder.join(NAME)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
+            file => file?,
+        };
+        let promises: Option<Promises> = PROMISES.read(&*file);
+        // A directory that was recovered has a new key, and has promised nothing.
+        if promises.is_some_and(|promises| promises.member != member) {
+            return Ok(Self::default());
+        }
+        let times = promises.and_then(|promises| promises.born).zip(file.born());
+        let is_copy = times.is_some_and(|(noted, real)| noted != real);
+        Ok(Self { exists: true, promises, members: MEMBERS.read(&*file), is_copy })
+    }
+}
+
+impl Confirmed {
+    /// Makes `promises` durable, in the file that was `found` if there is one.
+    pub(super) fn open(host: &Host, found: &Found, promises: Promises) -> io::Result<Self> {
+        let (path, unfinished) = (host.folder.join(NAME), host.folder.join("confirmed.tmp"));
+        let file = match found.exists {
+            true => host.disk.open_to_write(&path)?,
+            false => host.disk.create(&unfinished)?,
+        };
+        if found.members.is_none() {
+            file.write_at(&vec![0; MEMBERS.bytes], MEMBERS.offset)?;
+        }
+        let promises = Promises { born: file.born(), ..promises };
+        PROMISES.write(&*file, &promises)?;
+        file.sync_data()?;
+        if !found.exists {
+            host.disk.rename(&unfinished, &path)?;
+            host.disk.sync_dir(&host.folder)?;
+        }
+        Ok(Self { file: file.into(), state: Mutex::new(State { promises, durable: None }) })
+    }
+
+    pub(super) fn promises(&self) -> Promises {
+        locked(&self.state).promises
+    }
+
+    pub(super) fn doubt(&self) -> Option<Doubt> {
+        let State { promises, durable } = *locked(&self.state);
+        match promises.has_forgotten {
+            true => Some(Doubt::Forgotten),
+            false => promises.last.filter(|last| Some(*last) > durable).map(Doubt::Lacks),
+        }
+    }
+
+    pub(super) fn change(&self, change: impl FnOnce(&mut Promises)) -> io::Result<()> {
+        let promises = &mut locked(&self.state).promises;
+        let before = *promises;
+        change(promises);
+        if *promises == before { Ok(()) } else { PROMISES.write(&*self.file, promises) }
+    }
+
+    /// Notes that the entries up to `last` are durable.
+    pub(super) fn reach(&self, last: Option<LogId>) -> io::Result<()> {
+        let mut state = locked(&self.state);
+        state.durable = state.durable.max(last);
+        drop(state);
+        self.change(|promises| promises.last = promises.last.max(last))
+    }
+
+    /// Notes that a leader replaces the entries after `last`. Entries that were lost before stay owed.
+    pub(super) fn withdraw(&self, last: Option<LogId>) -> io::Result<()> {
+        let is_whole = self.doubt().is_none();
+        let mut state = locked(&self.state);
+        state.durable = state.durable.min(last);
+        drop(state);
+        if !is_whole {
+            return Ok(());
+        }
+        self.change(|promises| promises.last = promises.last.min(last))
+    }
+
+    /// A member that loses its snapshot must still know the keys of the others.
+    pub(super) fn note_members(&self, members: &StoredMembership) -> io::Result<()> {
+        MEMBERS.write(&*self.file, members)
+    }
+
+    pub(super) fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+}

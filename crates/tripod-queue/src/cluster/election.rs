@@ -1,0 +1,197 @@
+//! When to look for another leader, and whom to support. `openraft` counts the votes; its own timers are fixed at the
+//! start, so they are off.
+//!
+//! A member stands only if a majority says that it would vote for it (a pre-vote; Ongaro, "Consensus: Bridging Theory and
+//! Practice", 9.6). Members refuse while their leader works: it is heard, and answers their questions.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::{Instant, sleep};
+
+use super::message::Message;
+use super::node::{Node, STALE};
+use super::raft::{Vote, VoteRequest, VoteResponse, bytes_of};
+use super::{ELECTION_TIMEOUT, doubt, locked};
+
+const HEARTBEAT_MAX: Duration = Duration::from_millis(100);
+
+/// Each election that fails doubles the time for the next, up to this often.
+const DOUBLINGS_MAX: u32 = 4;
+
+pub(super) type Elections = Mutex<Signs>;
+
+#[derive(Debug, Default)]
+pub(super) struct Signs {
+    /// The vote of the leader, and when it was last heard.
+    heard: Option<(Vote, Instant)>,
+    /// When it has last answered a question, or was first heard.
+    served: Option<Instant>,
+    /// When this member has last voted, for itself or another.
+    voted: Option<Instant>,
+    /// When it has first promised its vote, since it last stood.
+    yielded: Option<Instant>,
+    /// How often it has voted since it last had a leader.
+    attempts: u32,
+}
+
+impl Signs {
+    fn note_vote(&mut self) {
+        (self.voted, self.attempts) = (Some(Instant::now()), self.attempts + 1);
+    }
+}
+
+/// Notes a message from the leader with `vote`.
+pub(super) fn heard(node: &Node, vote: Vote) {
+    if node.store.vote().is_some_and(|own| own > vote) {
+        return;
+    }
+    let (mut signs, now) = (locked(&node.elections), Instant::now());
+    let served = signs.served.filter(|_| signs.heard.is_some_and(|(own, _)| own == vote));
+    *signs = Signs { heard: Some((vote, now)), served: served.or(Some(now)), ..Signs::default() };
+}
+
+/// Notes that the leader has answered a question that needs a majority.
+pub(super) fn served(node: &Node) {
+    let mut signs = locked(&node.elections);
+    *signs = Signs { heard: signs.heard, served: Some(Instant::now()), ..Signs::default() };
+}
+
+/// Whether this member leads, and a majority has answered of late.
+pub(super) fn has_majority(node: &Node) -> bool {
+    let acked = node.raft.data_metrics().borrow_watched().last_quorum_acked;
+    let signs =
+        acked.map(|time| openraft::Instant::elapsed(&*time)).into_iter().chain(node.since_flow());
+    node.raft.is_leader()
+        && (node.is_alone() || signs.min().is_some_and(|age| age < node.pace.silence()))
+}
+
+fn has_leader(node: &Node) -> bool {
+    if node.raft.is_leader() {
+        return has_majority(node);
+    }
+    let Signs { heard: Some((_, heard)), served: Some(served), .. } = *locked(&node.elections)
+    else {
+        return false;
+    };
+    let is_busy = node.since_flow().is_some_and(|age| age < node.pace.silence());
+    match is_busy {
+        // Short messages suffer on a full line.
+        true => served.elapsed() < 5 * node.pace.stretch(STALE),
+        false => {
+            heard.elapsed() < node.pace.silence() && served.elapsed() < node.pace.stretch(STALE)
+        }
+    }
+}
+
+/// Whether an election that began at `since` may still succeed.
+fn is_under_way(node: &Node, since: impl Fn(&Signs) -> Option<Instant>) -> bool {
+    let signs = locked(&node.elections);
+    let doublings = signs.attempts.saturating_sub(1).min(DOUBLINGS_MAX);
+    let time = node.pace.stretch(ELECTION_TIMEOUT) * (1 << doublings);
+    since(&signs).is_some_and(|begin| begin.elapsed() < time)
+}
+
+fn is_content(node: &Node) -> bool {
+    has_leader(node) || is_under_way(node, |signs| signs.voted)
+}
+
+/// Keeps the others from electing, while this member leads.
+pub(super) async fn beat(node: Arc<Node>) {
+    loop {
+        sleep(HEARTBEAT_MAX.min(node.pace.election_timeout / 10)).await;
+        if node.raft.is_leader() {
+            let _ = node.raft.trigger().heartbeat().await;
+        }
+    }
+}
+
+/// Stands for election whenever a leader is missing.
+pub(super) async fn run(node: Arc<Node>) {
+    let is_due = || {
+        !node.raft.is_leader()
+            && !is_content(&node)
+            && !is_under_way(&node, |signs| signs.yielded)
+            && node.store.doubt().is_none()
+    };
+    for turn in 0_u64.. {
+        if !is_due() {
+            sleep(HEARTBEAT_MAX / 2).await;
+            continue;
+        }
+        // Members that miss their leader at the same time should not split the vote.
+        let dice = crc32c::crc32c(&bytes_of(&(node.replica.host.session, turn))) % 256;
+        let spread = if node.is_alone() { HEARTBEAT_MAX / 10 } else { node.pace.silence() / 2 };
+        sleep(spread * (dice + 16) / 272).await;
+        if !is_due() {
+            continue;
+        }
+        locked(&node.elections).yielded = None;
+        if would_win(&node).await && is_due() {
+            locked(&node.elections).note_vote();
+            let _ = node.raft.trigger().elect(false).await;
+        }
+    }
+}
+
+async fn would_win(node: &Node) -> bool {
+    let (members, own) = (node.membership(), node.own.id());
+    let Ok((_, last_log_id)) = node.position().await else { return false };
+    // No member keeps this vote. With any lower term, one of the first release could refuse it.
+    let vote = Vote::new(u64::MAX, own);
+    let ask = async |id: u64| {
+        let request = VoteRequest { vote, last_log_id, leadership_transfer: false };
+        let answer = node.ask(members.get_node(&id)?, Message::PreVote { request }).await;
+        answer.is_ok_and(|answer: VoteResponse| answer.vote_granted).then_some(id)
+    };
+    // One that is being removed may have the only copy of its removal.
+    let committed =
+        Arc::clone(&node.raft.server_metrics().borrow_watched().committed_membership_config);
+    if !members.voter_ids().chain(committed.voter_ids()).any(|id| id == own) {
+        return false;
+    }
+    let others = Vec::from_iter(members.voter_ids().filter(|id| *id != own));
+    let mut answers: FuturesUnordered<_> = others.into_iter().map(ask).collect();
+    let mut support = BTreeSet::from([own]);
+    let is_won = |support: &BTreeSet<u64>| {
+        let mut lists = members.membership().get_joint_config().iter();
+        lists.all(|voters| 2 * voters.intersection(support).count() > voters.len())
+    };
+    while !is_won(&support) {
+        let Some(answer) = answers.next().await else { return false };
+        support.extend(answer);
+    }
+    true
+}
+
+pub(super) async fn pre_vote(node: &Node, request: VoteRequest) -> io::Result<VoteResponse> {
+    let (_, last) = node.position().await?;
+    let is_granted = !is_content(node)
+        && request.last_log_id >= last
+        && doubt::may_support(node, request.last_log_id);
+    if is_granted {
+        // Only once, since that member may never win.
+        locked(&node.elections).yielded.get_or_insert_with(Instant::now);
+    }
+    Ok(VoteResponse::new(node.store.vote().unwrap_or(Vote::new(0, 0)), last, is_granted))
+}
+
+pub(super) async fn vote(node: &Node, request: VoteRequest) -> io::Result<VoteResponse> {
+    if (has_leader(node) && !request.leadership_transfer)
+        || !doubt::may_support(node, request.last_log_id)
+    {
+        return Err(io::Error::other("it does not vote now"));
+    }
+    // That lifts the lease of `openraft`, whose place `has_leader` has taken.
+    let answer = node.raft.vote(VoteRequest { leadership_transfer: true, ..request }).await;
+    let answer = answer.map_err(io::Error::other)?;
+    if answer.vote_granted {
+        locked(&node.elections).note_vote();
+    }
+    Ok(answer)
+}
