@@ -17,6 +17,7 @@ use crate::private;
 use crate::serve::tokens::{self, TokenError};
 use identity::{Identity, parse_address, parse_name};
 
+mod addresses;
 pub(crate) mod formation;
 pub(crate) mod greeting;
 pub(crate) mod identity;

@@ -288,6 +288,7 @@ fn open_queue(args: &ServeArgs) -> Result<Opened, ServeError> {
     loop {
         let metrics = MetricsCollector::new();
         let queue = DurableQueue::builder(directory).metrics(&metrics);
+        let queue = queue.election_timeout(args.member.election_timeout);
         match Membership::open(directory, queue.memory_bytes_max(memory_bytes_max)) {
             Err(ServeError::Open(OpenError::Log(LogError::InUse { .. })))
                 if leftovers::is_ending(directory) && start.elapsed() < LOCK_PATIENCE =>

@@ -138,6 +138,8 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         on_arm(),
         operated_clusters(),
         kubernetes(),
+        Check::new("rolling-upgrade", Load::Machine, words("xtask/verify/upgrade.sh")),
+        Check::new("slow-line", Load::Machine, ignored_test("crosses_a_slow_line")),
     ]);
     Ok(checks)
 }
@@ -195,7 +197,7 @@ fn campaigns() -> [Check; 8] {
                 "--features=cluster",
                 "--lib",
                 "--locked",
-                "cluster::tests::simulation",
+                "cluster::tests::",
             ]),
         ),
         examples,
@@ -372,11 +374,22 @@ fn released_library() -> Check {
     }
 }
 
+fn ignored_test(name: &str) -> Vec<String> {
+    cargo(&[
+        "test",
+        "--workspace",
+        "--all-features",
+        "--locked",
+        "--test=it",
+        name,
+        "--",
+        "--ignored",
+    ])
+}
+
 /// A client that is generated from the OpenAPI document. The test installs the generator below `target`.
 fn generated_client(language: &str, probe: &str, remedy: &'static str) -> Check {
-    let test = format!("serve_clients::{language}");
-    let build = ["test", "--workspace", "--all-features", "--locked", "--test=it"];
-    let command = cargo(&[&build[..], &[&test, "--", "--ignored"]].concat());
+    let command = ignored_test(&format!("serve_clients::{language}"));
     Check {
         tool: Some(Tool { probe: words(probe), remedy }),
         ..Check::new(&format!("generated-client-{language}"), Load::Machine, command)

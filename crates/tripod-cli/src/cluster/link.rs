@@ -4,9 +4,14 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use futures_util::StreamExt;
+use futures_util::future::select_ok;
+use futures_util::stream::FuturesUnordered;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -16,6 +21,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tripod::queue::cluster::Member;
 
+use super::addresses::Addresses;
 use super::identity::Identity;
 use super::tls;
 
@@ -38,6 +44,8 @@ const FAILED: u8 = 1;
 /// The error for a member that was removed, by which that one learns of it.
 pub(crate) const REMOVED: &str = "it has removed this server";
 
+const NO_ADDRESS: &str = "its name has no address";
+
 /// What a connection gets until it has shown the key of a member.
 const STRANGERS_MAX: usize = 128;
 const STRANGER_BYTES_MAX: u32 = 4 << 10;
@@ -45,7 +53,10 @@ const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How many unused connections to keep to a member, and for how long.
 const IDLE_MAX: usize = 8;
-const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// A longer message is sent in such parts, and its flow is noted.
+const PART_BYTES: usize = 16 << 10;
 
 /// The side of a member that answers.
 pub(crate) trait Answerer: Clone + Send + Sync + 'static {
@@ -63,18 +74,60 @@ pub(crate) trait Answerer: Clone + Send + Sync + 'static {
 
 type Idle = HashMap<Arc<[u8]>, Vec<TlsStream<TcpStream>>>;
 
+/// When a part of a long message of Raft has last moved to or from each member.
+#[derive(Debug, Default)]
+struct Flows(Mutex<HashMap<Vec<u8>, Instant>>);
+
+impl Flows {
+    fn all(&self) -> MutexGuard<'_, HashMap<Vec<u8>, Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns what to call with the tag and the length of a frame, whenever a part of it has moved.
+    fn of(&self, key: &[u8]) -> impl Fn(u8, usize) {
+        move |tag, len| {
+            if tag == Topic::Raft as u8 && len > PART_BYTES {
+                self.all().insert(key.to_vec(), Instant::now());
+            }
+        }
+    }
+}
+
 /// The connections of one runtime.
 #[derive(Debug)]
 pub(crate) struct Links {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
     idle: Mutex<Idle>,
+    addresses: Arc<Addresses>,
+    flows: Arc<Flows>,
 }
 
 impl Links {
     pub(crate) fn new(identity: &Identity) -> io::Result<Self> {
         let (client, server) = tls::configs(identity).map_err(io::Error::other)?;
-        Ok(Self { client: client.into(), server: server.into(), idle: Mutex::default() })
+        let (idle, addresses, flows) = Default::default();
+        Ok(Self { client: client.into(), server: server.into(), idle, addresses, flows })
+    }
+
+    /// Keeps the addresses that have worked in a file.
+    pub(crate) fn remembering(self, file: PathBuf) -> Self {
+        Self { addresses: Arc::new(Addresses::in_file(file)), ..self }
+    }
+
+    /// The same for another runtime.
+    pub(crate) fn twin(&self) -> Self {
+        Self {
+            client: Arc::clone(&self.client),
+            server: Arc::clone(&self.server),
+            idle: Mutex::default(),
+            addresses: Arc::clone(&self.addresses),
+            flows: Arc::clone(&self.flows),
+        }
+    }
+
+    pub(crate) fn since_flow(&self, member: &Member) -> Option<Duration> {
+        self.flows.all().get(&*member.key).map(Instant::elapsed)
     }
 
     /// Asks the owner of a member's key, perhaps twice. The caller limits the time.
@@ -97,23 +150,63 @@ impl Links {
 
     /// Finds out whose key is at an address. The caller limits the time.
     pub(crate) async fn meet(&self, address: &str) -> io::Result<Member> {
-        let key = tls::key_of(self.shake_hands(address).await?.get_ref().1)?.into();
+        // Not where it was earlier: another server may be there now.
+        let found = self.addresses.look_up(address).await?;
+        let attempts = Vec::from_iter(found.into_iter().map(|own| Box::pin(self.shake_hands(own))));
+        if attempts.is_empty() {
+            return Err(io::Error::other(NO_ADDRESS));
+        }
+        let key = tls::key_of(select_ok(attempts).await?.0.get_ref().1)?.into();
         Ok(Member { address: address.into(), key, ..Member::default() })
     }
 
+    /// Tries the addresses that are known and those that a look-up brings, all at once. The key tells which is right.
     async fn connect(&self, to: &Member) -> io::Result<TlsStream<TcpStream>> {
-        let stream = self.shake_hands(&to.address).await?;
+        let known = self.addresses.known(&to.address);
+        let attempt = async |address| (address, self.connect_at(to, address).await);
+        let mut attempts: FuturesUnordered<_> = known.iter().copied().map(attempt).collect();
+        let mut look_up = std::pin::pin!(self.addresses.look_up(&to.address));
+        let (mut is_looking, mut failure) = (true, None);
+        loop {
+            tokio::select! {
+                found = &mut look_up, if is_looking => {
+                    is_looking = false;
+                    match found {
+                        Ok(found) => attempts.extend(found.into_iter().filter(|new| !known.contains(new)).map(attempt)),
+                        Err(error) => failure = failure.or(Some(error)),
+                    }
+                }
+                Some((address, connected)) = attempts.next() => match connected {
+                    Ok(stream) => {
+                        self.addresses.note_worked(&to.address, address);
+                        return Ok(stream);
+                    }
+                    Err(error) => failure = Some(error),
+                },
+                else => return Err(failure.unwrap_or_else(|| io::Error::other(NO_ADDRESS))),
+            }
+        }
+    }
+
+    async fn connect_at(
+        &self,
+        to: &Member,
+        address: SocketAddr,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let stream = self.shake_hands(address).await?;
         if *tls::key_of(stream.get_ref().1)? != *to.key {
             return Err(io::Error::other("a server with another key is at its address"));
         }
         Ok(stream)
     }
 
-    async fn shake_hands(&self, address: &str) -> io::Result<TlsStream<TcpStream>> {
+    async fn shake_hands(&self, address: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let name = stream.peer_addr()?.ip().into();
-        TlsConnector::from(Arc::clone(&self.client)).connect(name, stream).await
+        // Otherwise the system takes megabytes at once, and nobody sees whether they move.
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(4 * PART_BYTES as u32);
+        TlsConnector::from(Arc::clone(&self.client)).connect(address.ip().into(), stream).await
     }
 
     /// The inner result is that of the other member.
@@ -124,8 +217,8 @@ impl Links {
         topic: Topic,
         question: &[u8],
     ) -> io::Result<io::Result<Vec<u8>>> {
-        write(&mut stream, topic as u8, question).await?;
-        let (tag, answer) = read(&mut stream, u32::MAX).await?;
+        write(&mut stream, topic as u8, question, self.flows.of(&to.key)).await?;
+        let (tag, answer) = read(&mut stream, u32::MAX, |_, _| ()).await?;
         let mut idle = self.idle();
         let idle = idle.entry(Arc::clone(&to.key)).or_default();
         idle.truncate(IDLE_MAX - 1);
@@ -149,11 +242,13 @@ impl Links {
     ) -> impl Future<Output = ()> + use<A> {
         let (tls, strangers) =
             (TlsAcceptor::from(Arc::clone(&self.server)), Arc::new(Semaphore::new(STRANGERS_MAX)));
+        let flows = Arc::clone(&self.flows);
         async move {
             while let Ok(permit) = Arc::clone(&strangers).acquire_owned().await {
                 match listener.accept().await {
                     Ok((stream, _)) => {
-                        drop(tokio::spawn(serve(tls.clone(), stream, answerer.clone(), permit)))
+                        let sides = (answerer.clone(), Arc::clone(&flows));
+                        tokio::spawn(serve(tls.clone(), stream, sides, permit));
                     }
                     Err(error) => crate::serve::wait_on_shortage(&error).await,
                 }
@@ -165,7 +260,7 @@ impl Links {
 async fn serve(
     tls: TlsAcceptor,
     stream: TcpStream,
-    answerer: impl Answerer,
+    (answerer, flows): (impl Answerer, Arc<Flows>),
     permit: OwnedSemaphorePermit,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
@@ -178,7 +273,8 @@ async fn serve(
         (IDLE_TIMEOUT, u32::MAX)
     };
     loop {
-        let (tag, question) = timeout(patience, read(&mut stream, bytes_max)).await??;
+        let (tag, question) =
+            timeout(patience, read(&mut stream, bytes_max, flows.of(&key))).await??;
         // It may have been removed since it connected.
         let is_member = answerer.knows(&key);
         let answer = match TOPICS.get(usize::from(tag)) {
@@ -191,20 +287,32 @@ async fn serve(
         };
         let (tag, answer) =
             answer.map_or_else(|error| (FAILED, error.to_string().into()), |answer| (DONE, answer));
-        timeout(patience, write(&mut stream, tag, &answer)).await??;
+        timeout(patience, write(&mut stream, tag, &answer, |_, _| ())).await??;
         if stranger.is_some() || !is_member {
             return Ok(());
         }
     }
 }
 
-async fn write(stream: &mut (impl AsyncWrite + Unpin), tag: u8, bytes: &[u8]) -> io::Result<()> {
+async fn write(
+    stream: &mut (impl AsyncWrite + Unpin),
+    tag: u8,
+    bytes: &[u8],
+    moved: impl Fn(u8, usize),
+) -> io::Result<()> {
     let len = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-    stream.write_all(&[&[tag][..], &len.to_le_bytes(), bytes].concat()).await?;
+    for part in [&[tag][..], &len.to_le_bytes(), bytes].concat().chunks(PART_BYTES) {
+        stream.write_all(part).await?;
+        moved(tag, bytes.len());
+    }
     stream.flush().await
 }
 
-async fn read(stream: &mut (impl AsyncRead + Unpin), bytes_max: u32) -> io::Result<(u8, Vec<u8>)> {
+async fn read(
+    stream: &mut (impl AsyncRead + Unpin),
+    bytes_max: u32,
+    moved: impl Fn(u8, usize),
+) -> io::Result<(u8, Vec<u8>)> {
     // The text of rustls is for programmers.
     let tag = stream.read_u8().await.map_err(|error| error.kind())?;
     let len = stream.read_u32_le().await?;
@@ -212,7 +320,10 @@ async fn read(stream: &mut (impl AsyncRead + Unpin), bytes_max: u32) -> io::Resu
         return Err(io::ErrorKind::InvalidData.into());
     }
     let mut bytes = vec![0; len as usize];
-    stream.read_exact(&mut bytes).await?;
+    for part in bytes.chunks_mut(PART_BYTES) {
+        stream.read_exact(part).await?;
+        moved(tag, len as usize);
+    }
     Ok((tag, bytes))
 }
 
@@ -259,5 +370,28 @@ mod tests {
         assert!(ask(&stranger, &host, Topic::Join, 5_000).await.is_err());
         stranger.own.key = friend.own.key;
         assert!(ask(&stranger, &host, Topic::Raft, 1).await.is_err(), "it only shows the key");
+    }
+
+    #[tokio::test]
+    async fn a_member_is_reached_where_it_was_while_its_name_does_not_resolve() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let name = format!("localhost:{}", listener.local_addr().unwrap().port());
+        let [host, friend] = ["a", "b"].map(|own| Identity::new(Some(own), &name).unwrap());
+        tokio::spawn(Links::new(&host).unwrap().listen(listener, Echo(friend.own.member())));
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("addresses.json");
+        let start = || Links::new(&friend).unwrap().remembering(file.clone());
+        let (links, mut member) = (start(), host.own.member());
+        links.ask(&member, Topic::Raft, &[7; PART_BYTES]).await.unwrap();
+        assert!(links.since_flow(&member).is_none());
+        links.ask(&member, Topic::Raft, &[7; 3 * PART_BYTES]).await.unwrap();
+        assert!(links.since_flow(&member).is_some());
+
+        // The system refuses this name without asking a server.
+        member.address = name.replace("localhost", "no..name").into();
+        assert!(start().ask(&member, Topic::Raft, b"").await.is_err());
+        let text = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(&file, text.replace("localhost", "no..name")).unwrap();
+        start().ask(&member, Topic::Raft, b"").await.unwrap();
     }
 }

@@ -99,15 +99,15 @@ struct Listener {
 
 impl Listener {
     /// Waits for the next event, or a comment that keeps the connection alive; `None` if the server
-    /// stops.
+    /// stops or is cut off.
     async fn next(&mut self) -> Option<Bytes> {
-        let mut silence = std::pin::pin!(self.server.sleep(SILENCE_MAX));
+        let mut silence = std::pin::pin!(self.server.sleep_in_touch(SILENCE_MAX));
         loop {
             let change = tokio::select! {
                 change = self.changes.recv() => change,
                 Ok(()) = self.gaps.changed() => Err(RecvError::Lagged(0)),
-                () = &mut silence => {
-                    let is_over = self.server.is_stopping();
+                slept = &mut silence => {
+                    let is_over = slept.is_err() || self.server.is_stopping();
                     return (!is_over).then(|| Bytes::from_static(b":\n\n"));
                 }
             };

@@ -22,9 +22,6 @@ const JSON: &str = "application/json";
 /// How often to check whether the disk has failed. Requests that write notice it immediately.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// A member is ready if it was up to date this recently.
-const STALENESS_MAX: Duration = Duration::from_secs(3);
-
 /// The size of the test write: larger than most tasks in the log.
 const SMALL_TASK_BYTES: usize = 1024;
 
@@ -57,15 +54,18 @@ async fn ready(call: AuthorizedRequest) -> Result<Response, Problem> {
         return Err(Problem::new(ProblemKind::Unavailable, "the server is stopping"));
     }
     if let Some(cluster) = call.server.cluster() {
-        if cluster.staleness().is_none_or(|age| age >= STALENESS_MAX) {
-            return Err(Problem::new(
-                ProblemKind::NoMajority,
-                "this member reaches no majority, or is behind",
-            ));
-        }
-        return match own_status(cluster).and_then(|own| own.trouble) {
-            Some(trouble) => Err(Problem::new(ProblemKind::Unavailable, trouble)),
-            None => Ok(text(TEXT, "ready\n")),
+        return match cluster.check() {
+            Ok(()) => Ok(text(TEXT, "ready\n")),
+            // The route needs no token, so it does not name the others.
+            Err(_) => Err(match own_status(cluster).and_then(|own| own.trouble) {
+                Some(trouble) if cluster.status().spare().is_some() => {
+                    Problem::new(ProblemKind::Unavailable, trouble)
+                }
+                _ => Problem::new(
+                    ProblemKind::NoMajority,
+                    "this member reaches no majority, or is behind",
+                ),
+            }),
         };
     }
     let asked = check_disk(&call.server).await.and(check_writer(&call.server.queue).await);

@@ -87,9 +87,11 @@ async fn lease(call: AuthorizedRequest, request: LeaseRequest) -> Result<Leases,
         at_once
     } else {
         let leased = std::pin::pin!(queue.lease(&wanted));
-        match select(leased, std::pin::pin!(call.server.sleep(wait.min(WAIT_LONGEST)))).await {
+        match select(leased, std::pin::pin!(call.server.sleep_in_touch(wait.min(WAIT_LONGEST))))
+            .await
+        {
             Either::Left((leases, _)) => leases,
-            Either::Right(_) => Ok(Vec::new()),
+            Either::Right((slept, _)) => slept.map(|()| Ok(Vec::new()))?,
         }
     };
     let leases = leases.map_err(|error| wire::problem(&error))?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tripod::queue::cluster::{Call, Cluster, Member, Transport, is_member};
+use tripod::queue::cluster::{Call, Cluster, FOLDER, Member, Transport, is_member};
 use tripod::queue::{DurableQueue, DurableQueueBuilder};
 
 use super::server::Server;
@@ -24,8 +24,12 @@ use crate::cluster::invitation::{self, Invitation};
 use crate::cluster::link::{Answerer, Links, REMOVED, Topic};
 use crate::cluster::peers::Peers;
 use crate::process::supervisor::Signals;
+use crate::units::parse_duration;
 
 const HEADING: &str = "Cluster";
+
+/// The file with the addresses that have worked.
+const ADDRESSES: &str = "addresses.json";
 
 /// How long another member may take for what a client waits for.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -62,6 +66,16 @@ pub(super) struct MemberArgs {
     /// Listen for members here, as behind NAT [default: at its address; on all interfaces if that is a name]
     #[arg(long, value_name = "ADDRESS", help_heading = HEADING)]
     cluster_listen: Option<SocketAddr>,
+
+    /// How long a silent leader stays, from 200ms to 1m; slow disks and networks add to it
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_election_timeout, help_heading = HEADING)]
+    pub(super) election_timeout: Duration,
+}
+
+fn parse_election_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = parse_duration(text)?;
+    let is_usable = (Duration::from_millis(200)..=Duration::from_secs(60)).contains(&timeout);
+    is_usable.then_some(timeout).ok_or_else(|| "it must be from 200ms to 1m".to_owned())
 }
 
 impl MemberArgs {
@@ -175,6 +189,10 @@ impl Transport for Network {
             })
         })
     }
+
+    fn since_flow(&self, member: &Member) -> Option<Duration> {
+        self.links.since_flow(member)
+    }
 }
 
 impl Membership {
@@ -188,14 +206,14 @@ impl Membership {
         }
         let identity = Identity::read(directory)?;
         let network = Arc::new(Network {
-            links: Links::new(&identity)?,
+            links: Links::new(&identity)?.remembering(directory.join(FOLDER).join(ADDRESSES)),
             is_up: watch::Sender::new(false),
             is_removed: false.into(),
         });
         let peers = identity.peers.iter().map(Card::member).collect();
         let (queue, cluster) =
             queue.open_member(identity.own.member(), peers, Arc::<Network>::clone(&network))?;
-        Ok((queue, Some(Self { cluster, network, links: Links::new(&identity)? })))
+        Ok((queue, Some(Self { cluster, links: network.links.twin(), network })))
     }
 
     /// Begins to talk to the others. A new member waits for their state, which includes the tokens.

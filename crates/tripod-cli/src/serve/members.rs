@@ -1,5 +1,9 @@
 //! The routes and metrics of a cluster.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
 use axum::http::{Method, StatusCode};
 use serde_json::json;
 use tripod::MetricsCollector;
@@ -149,4 +153,33 @@ pub(super) fn report(metrics: &MetricsCollector, cluster: &Cluster) {
     gauge("tripod_cluster_changes_behind", "Changes that this member has yet to apply.", |own| {
         Some(own_status(own)?.behind as f64)
     });
+    cluster.runtime().spawn(report_members(metrics.clone(), cluster.clone()));
+}
+
+/// Adds the series of each member that appears. Those of a removed one are omitted.
+async fn report_members(metrics: MetricsCollector, cluster: Cluster) {
+    let family = |name, help| metrics.gauge(name, help).labels(["member"]).register();
+    let behind =
+        family("tripod_cluster_member_changes_behind", "Changes that a member has yet to apply.");
+    let healthy =
+        family("tripod_cluster_member_healthy", "1 if a member answers and saves changes, else 0.");
+    let (Ok(behind), Ok(healthy)) = (behind, healthy) else {
+        return tracing::warn!("cannot report the members");
+    };
+    let reads: [fn(MemberStatus) -> f64; 2] =
+        [|own| own.behind as f64, |own| own.trouble.is_none().into()];
+    let mut known = BTreeSet::new();
+    loop {
+        let names = cluster.status().members.into_iter().map(|own| own.member.name);
+        for name in names.filter(|name| known.insert(Arc::clone(name))) {
+            for (family, read) in [&behind, &healthy].into_iter().zip(reads) {
+                let (cluster, own) = (cluster.clone(), Arc::clone(&name));
+                let find =
+                    move || cluster.status().members.into_iter().find(|it| it.member.name == own);
+                // The collector counts a series that it has no room for.
+                let _ = family.observe(&[&name], move || find().map(read));
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
 }

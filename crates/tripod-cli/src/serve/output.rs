@@ -160,7 +160,8 @@ impl Reader {
             if !self.follows || !self.may_continue(task.as_ref()) || self.server.is_stopping() {
                 return Ok(None);
             }
-            self.server.sleep(CHECK_EVERY).await;
+            let slept = self.server.sleep_in_touch(CHECK_EVERY).await;
+            slept.map_err(|problem| io::Error::other(problem.detail))?;
         }
     }
 

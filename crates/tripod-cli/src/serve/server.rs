@@ -10,7 +10,7 @@ use tripod::MetricsCollector;
 use tripod::metrics::Sampler;
 use tripod::queue::DurableQueue;
 use tripod::queue::cluster::Cluster;
-use tripod_api::{COMMAND_QUEUE, command_queue_of};
+use tripod_api::{COMMAND_QUEUE, Problem, command_queue_of};
 
 use super::commands::Commands;
 use super::demand::Demands;
@@ -74,6 +74,21 @@ impl Server {
     pub(super) async fn stopping(&self) {
         // An error would mean that the sender is gone, but `self` holds it.
         let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
+    }
+
+    /// Sleeps for a client that waits for a change.
+    ///
+    /// # Errors
+    /// As soon as this member is cut off, and would not hear of it.
+    pub(super) async fn sleep_in_touch(&self, duration: Duration) -> Result<(), Problem> {
+        let Some(cluster) = self.cluster() else {
+            self.sleep(duration).await;
+            return Ok(());
+        };
+        tokio::select! {
+            () = self.sleep(duration) => Ok(()),
+            outage = cluster.cut_off() => Err(super::wire::problem(&outage)),
+        }
     }
 
     /// Waits for `duration`, or until the server begins to stop.

@@ -3,7 +3,6 @@
 use std::time::{Duration, SystemTime};
 
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
-use futures_util::future::select;
 use serde_json::json;
 use tripod::queue::{self, Answers, DurableQueue, QueueError, Table, TaskId, TaskInfo, Timestamp};
 use tripod_api::{
@@ -343,8 +342,12 @@ async fn show(call: AuthorizedRequest) -> Result<Task, Problem> {
 async fn wait(call: AuthorizedRequest) -> Result<Task, Problem> {
     let id = number(&call)?;
     let timeout = timeout(call.query()).map_err(|error| malformed(&error))?;
-    let ended = std::pin::pin!(call.server.queue.wait(id));
-    select(ended, std::pin::pin!(call.server.sleep(timeout.min(WAIT_LONGEST)))).await;
+    let ended = call.server.queue.wait(id);
+    tokio::select! {
+        biased;
+        _ = ended => {}
+        slept = call.server.sleep_in_touch(timeout.min(WAIT_LONGEST)) => slept?,
+    }
     look_up(&call, id)
 }
 

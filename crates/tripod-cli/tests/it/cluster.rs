@@ -89,7 +89,12 @@ fn any_member_answers_any_request() {
     assert_eq!(a.post("/v1/tasks", &json!({ "queue": "commands@any" })).status, 422);
     assert_eq!(a.post("/v1/leases", &json!({ "queues": ["commands@b"] })).status, 422);
     assert_eq!(a.ask("POST", "/v1/cluster/invitations", "", "").status, 403);
-    assert!(c.get("/metrics").body.as_str().unwrap().contains("\ntripod_cluster_members 3"));
+    let page = c.get("/metrics").body;
+    for line in
+        ["members 3", "member_changes_behind{member=\"c\"} 0", "member_healthy{member=\"b\"} 1"]
+    {
+        assert!(page.as_str().unwrap().contains(&format!("\ntripod_cluster_{line}")), "{line}");
+    }
 
     a.post("/v1/tasks", &json!({ "payload": 4 }));
     assert_eq!(c.post("/v1/leases", &json!({ "wait_ms": 1 })).body["leases"][0]["payload"], 4);
@@ -129,7 +134,21 @@ fn without_a_majority_each_verb_says_what_to_do() {
     lab.found();
     lab.sh("c", "tripod add --json-payload 7");
     let token = lab.servers["c"].post("/v1/leases", &json!({ "duration_ms": 600_000 })).body["leases"][0]["token"].clone();
-    ["a", "b"].into_iter().for_each(|name| lab.take(name).kill());
+    let events = lab.stream("c", "/v1/events");
+    let [a, b] = ["a", "b"].map(|name| lab.take(name));
+    std::thread::scope(|scope| {
+        let c = &lab.servers["c"];
+        let worker = scope.spawn(|| c.post("/v1/leases", &json!({ "wait_ms": 50_000 })).status);
+        until(|| (c.get("/v1/workers").body["queues"][0]["waiting"] == 1).then_some(()));
+        // A lease that is asked for later would be refused in any case.
+        c.post("/v1/tasks", &json!({ "run_at": "2100-01-01T00:00:00Z" }));
+        [a, b].into_iter().for_each(|server| server.kill());
+        assert_eq!(c.get("/v1/tasks/1/wait").status, 503);
+        assert_eq!(worker.join().unwrap(), 503, "a worker waits at a member that is cut off");
+    });
+    assert!(events.filter(|line| line == ":").nth(1).is_none(), "the events stay open and silent");
+    let page = lab.servers["c"].get("/metrics?stale=true").body;
+    assert!(page.as_str().unwrap().contains("tripod_cluster_member_healthy{member=\"a\"} 0"));
     let verbs = [
         "ls",
         "add -- true",
@@ -153,7 +172,7 @@ fn without_a_majority_each_verb_says_what_to_do() {
             "(connection refused)\nAll acknowledged tasks are safe",
         );
     }
-    assert_eq!(lab.sh("c", "tripod ls --json --stale | wc -l"), "1");
+    assert_eq!(lab.sh("c", "tripod ls --json --stale | wc -l"), "2");
     assert!(lab.servers["c"].get("/v1/tasks/1?stale=true").head.contains("tripod-stale-ms"));
     assert_eq!(["/healthz", "/readyz"].map(|path| lab.servers["c"].get(path).status), [200, 503]);
 

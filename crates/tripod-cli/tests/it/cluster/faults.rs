@@ -178,3 +178,41 @@ fn a_member_with_a_full_disk_says_so_and_catches_up_later() {
     );
     lab.sh("a", "umount --lazy a/tasks");
 }
+
+#[test]
+#[ignore = "takes a minute; `cargo xtask verify slow-line` runs it"]
+fn a_large_request_crosses_a_slow_line() {
+    let Some(mut lab) = Lab::new() else { return };
+    lab.found();
+    let (leader, term) =
+        (lab.leader(), || lab.servers["a"].get("/v1/cluster").body["term"].clone());
+    let before = term();
+    let limit = "tc qdisc add dev eth0 root tbf rate 5mbit burst 16k latency 20ms";
+    lab.sh(
+        "a",
+        &format!("PATH=$PATH:/usr/sbin:/sbin; for name in a b c; do on $name {limit}; done"),
+    );
+    let large = json!({ "tasks": vec![json!({ "payload": "y".repeat(1_000_000) }); 4] });
+    for name in THREE.into_iter().filter(|name| *name == leader || *name == "c") {
+        assert_eq!(lab.servers[name].post("/v1/tasks", &large).status, 201);
+        assert_eq!(lab.servers["b"].post("/v1/tasks", &json!({})).status, 201);
+    }
+    assert_eq!(term(), before);
+}
+
+#[test]
+fn a_member_whose_log_was_cut_elects_nobody_who_lacks_its_tasks() {
+    let Some(mut lab) = Lab::new() else { return };
+    lab.found();
+    lab.take("c").kill();
+    lab.sh("a", "tripod add --json-payload 1; tripod add --json-payload '\"the last task\"'");
+    ["a", "b"].into_iter().for_each(|name| lab.take(name).kill());
+    let cut =
+        "found=$(grep -abo 'the last task' b/tasks/cluster/log-*.tql /dev/null | cut -d: -f1,2)";
+    lab.sh("b", &format!("{cut}; truncate -s ${{found#*:}} ${{found%:*}}"));
+    ["b", "c"].into_iter().for_each(|name| lab.start(name));
+    lab.refuses("c", "tripod ls", 3, "b  it has lost changes");
+    lab.start("a");
+    lab.leader();
+    assert_eq!(lab.sh("b", "tripod ls --json | wc -l"), "2");
+}
