@@ -1,5 +1,8 @@
 //! Durable tasks: a deterministic state machine over a log.
 
+// The futures of the simulated cluster are nested deeply.
+#![cfg_attr(test, recursion_limit = "256")]
+
 mod applier;
 pub mod backup;
 mod clock;

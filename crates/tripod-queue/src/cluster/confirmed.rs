@@ -120,6 +120,12 @@ impl Confirmed {
         }
     }
 
+    /// Whether it is known to have lost entries, or has none at all.
+    pub(super) fn is_incomplete(&self) -> bool {
+        let State { promises, durable } = *locked(&self.state);
+        durable.is_none() || promises.last > durable
+    }
+
     pub(super) fn change(&self, change: impl FnOnce(&mut Promises)) -> io::Result<()> {
         let promises = &mut locked(&self.state).promises;
         let before = *promises;

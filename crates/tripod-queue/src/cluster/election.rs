@@ -79,13 +79,13 @@ fn has_leader(node: &Node) -> bool {
     else {
         return false;
     };
-    let is_busy = node.since_flow().is_some_and(|age| age < node.pace.silence());
-    match is_busy {
+    // The leader is not to blame while it waits for this member's disk.
+    let unserved = served.elapsed().saturating_sub(node.pace.delays.current());
+    let (silence, patience) = (node.pace.silence(), node.pace.stretch(STALE));
+    match node.since_flow().is_some_and(|age| age < silence) {
         // Short messages suffer on a full line.
-        true => served.elapsed() < 5 * node.pace.stretch(STALE),
-        false => {
-            heard.elapsed() < node.pace.silence() && served.elapsed() < node.pace.stretch(STALE)
-        }
+        true => unserved < 5 * patience,
+        false => heard.elapsed() < silence && unserved < patience,
     }
 }
 

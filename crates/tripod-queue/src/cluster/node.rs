@@ -10,7 +10,6 @@ use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::JoinHandleOf;
 use tokio::sync::{mpsc, oneshot};
 
-use super::confirmed::Doubt;
 use super::contacts::{self, Contacts};
 use super::election::{self, Elections};
 use super::host::Host;
@@ -43,8 +42,8 @@ const RETRY: Duration = Duration::from_millis(100);
 pub(super) const UPKEEP: Duration = Duration::from_millis(200);
 
 /// Why a member does not start.
-pub(super) const LOST: &str = "this member has lost changes, and knows no other member that could have them; \
-    `tripod cluster recover` goes on with the rest";
+pub(super) const LOST: &str = "this member has lost changes, and knows no other member that could have them. \
+    If there are others, remove it and add a new one; if not, `tripod cluster recover` goes on with the rest";
 
 pub(super) struct Node {
     pub(super) own: Member,
@@ -111,7 +110,7 @@ impl Node {
             proposals,
             operations,
         });
-        if matches!(node.store.doubt(), Some(Doubt::Lacks(_))) && node.knows_no_other() {
+        if node.store.confirmed.is_incomplete() && node.knows_no_other() {
             let _ = node.raft.shutdown().await;
             return Err(OpenError::Member(io::Error::other(LOST)));
         }

@@ -22,17 +22,34 @@ pub(super) const CROWDED_MAX: Duration = Duration::from_secs(60);
 
 /// The longest of recent delays.
 #[derive(Debug, Default)]
-pub(super) struct Delays(Mutex<Option<(Duration, Instant)>>);
+pub(super) struct Delays {
+    longest: Mutex<Option<(Duration, Instant)>>,
+    syncing_since: Mutex<Option<Instant>>,
+}
 
 impl Delays {
     pub(super) fn add(&self, delay: Duration) {
         if delay >= self.longest() {
-            *locked(&self.0) = Some((delay.min(DELAY_MAX), Instant::now()));
+            *locked(&self.longest) = Some((delay.min(DELAY_MAX), Instant::now()));
         }
     }
 
+    /// Measures work of the disk that the leader may be waiting for.
+    pub(super) async fn measure<T>(&self, sync: impl Future<Output = T>) -> T {
+        let begin = *locked(&self.syncing_since).insert(Instant::now());
+        let done = sync.await;
+        *locked(&self.syncing_since) = None;
+        self.add(begin.elapsed());
+        done
+    }
+
+    /// How long the sync under way has taken so far.
+    pub(super) fn current(&self) -> Duration {
+        locked(&self.syncing_since).map_or(Duration::ZERO, |begin| begin.elapsed())
+    }
+
     fn longest(&self) -> Duration {
-        let recent = locked(&self.0).filter(|(_, at)| at.elapsed() < MEMORY);
+        let recent = locked(&self.longest).filter(|(_, at)| at.elapsed() < MEMORY);
         recent.map_or(Duration::ZERO, |(delay, _)| delay)
     }
 }

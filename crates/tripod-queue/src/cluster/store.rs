@@ -203,9 +203,7 @@ impl Store {
         self.settle().await?;
         let (file, mut marks) = (self.file.clone(), *locked(&self.marks));
         change(&mut marks);
-        let begin = Instant::now();
-        self.host.slowly(move || file.save(marks)).await?;
-        self.delays.add(begin.elapsed());
+        self.delays.measure(self.host.slowly(move || file.save(marks))).await?;
         *locked(&self.marks) = marks;
         self.confirmed.change(|promises| promises.vote = marks.vote)
     }
@@ -250,9 +248,7 @@ async fn sync_all(
     mut asked: mpsc::UnboundedReceiver<Flush>,
 ) {
     while let Some((sync, last, callback)) = asked.recv().await {
-        let begin = Instant::now();
-        let synced = host.slowly(move || sync.finish().map_err(plain)).await;
-        delays.add(begin.elapsed());
+        let synced = delays.measure(host.slowly(move || sync.finish().map_err(plain))).await;
         let synced = synced.and_then(|()| confirmed.reach(last));
         let has_failed = synced.is_err();
         callback.io_completed(synced);

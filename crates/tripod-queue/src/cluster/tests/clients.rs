@@ -1,7 +1,7 @@
 //! Producers, workers and readers that use any member, and hold the cluster to its answers.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::{Instant, sleep, timeout};
 
@@ -16,8 +16,8 @@ pub(super) struct Clients {
     book: RefCell<Book>,
     /// Each request has its own kind.
     requests: Cell<u32>,
-    /// The kinds of which a member has said that they were not saved.
-    refused: RefCell<BTreeSet<String>>,
+    /// The kinds of which a member has said that they were not saved, and why.
+    refused: RefCell<BTreeMap<String, String>>,
     /// The last task that was acknowledged, and the last command that was read.
     newest: Cell<Option<TaskId>>,
     index: Cell<u64>,
@@ -43,8 +43,8 @@ impl Clients {
                     self.hear(Event::Added { task: added.id.get() });
                     self.newest.set(self.newest.get().max(Some(added.id)));
                 }
-                Err(QueueError::Unconfirmed) => {}
-                Err(_) => _ = self.refused.borrow_mut().insert(kind),
+                Err(QueueError::Unconfirmed | QueueError::Broken(_)) => {}
+                Err(error) => _ = self.refused.borrow_mut().insert(kind, error.to_string()),
             }
         }
     }
@@ -98,7 +98,7 @@ impl Clients {
     pub(super) fn check(&self, queue: &DurableQueue) -> usize {
         let mut kinds = BTreeSet::new();
         for task in all_tasks(queue) {
-            assert!(!self.refused.borrow().contains(&*task.kind), "a refused task was saved");
+            assert_eq!(self.refused.borrow().get(&*task.kind), None, "a refused task was saved");
             assert!(kinds.insert(task.kind), "a request has taken effect twice");
         }
         let seen = |task: TaskInfo| Seen {

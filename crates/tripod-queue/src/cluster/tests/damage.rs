@@ -180,13 +180,15 @@ fn a_loss_on_all_who_had_it_stops_the_cluster_with_the_reason() {
     with_three(async |world| {
         let old = acknowledge_by_two(world, 2).await;
         for at in [0, 1] {
-            Harm::Cut.apply(world, at, (&newest(world, at, "log"), &old), in_last);
+            for path in files(world, at).iter().filter(|path| path.extension().is_some()) {
+                Harm::Remove.apply(world, at, (path, &old), in_last);
+            }
         }
         for at in 0..3 {
             world.start(at).await;
         }
         sleep(ms(10_000)).await;
-        let outage = add(world, 2).await.unwrap_err().to_string();
+        let outage = world.process(2).cluster.catch_up().await.unwrap_err().to_string();
         assert!(outage.contains("0  it has lost changes"), "{outage}");
     });
 }

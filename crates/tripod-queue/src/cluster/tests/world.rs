@@ -16,7 +16,7 @@ use crate::cluster::confirmed::{self, Doubt};
 use crate::cluster::host::Host;
 use crate::cluster::image::Image;
 use crate::cluster::message::Message;
-use crate::cluster::node::Node;
+use crate::cluster::node::{LOST, Node};
 use crate::cluster::raft::{Runtime, Types, VoteResponse, parse};
 use crate::cluster::{Call, Cluster, Member, Transport, directory, locked};
 use crate::disk::Disk;
@@ -242,6 +242,12 @@ impl World {
     }
 
     pub(super) async fn start(&self, at: usize) {
+        let Err(error) = self.try_start(at).await else { return };
+        // The first member has no list from its admission, so it may lose all it had. This stands for its replacement.
+        let has_lost_all = at == 0 && self.state().servers[at].is_harmed;
+        assert!(has_lost_all && error.to_string().contains(LOST), "{error}");
+        let peers = self.state().servers.iter().map(|server| server.member.clone()).collect();
+        self.state().servers[at].peers = peers;
         self.try_start(at).await.unwrap();
     }
 
