@@ -304,8 +304,16 @@ impl Cluster {
     /// # Errors
     /// [`QueueError::Refused`] if there is none of this name, or no majority would be left; and those of every change.
     pub async fn remove(&self, name: &str) -> Result<(), QueueError> {
-        let (node, name) = (Arc::clone(&self.node), name.to_owned());
-        self.at_home(async move { roster::remove(&node, &name).await }).await?
+        self.remove_member(roster::named(&self.node, name).await?).await
+    }
+
+    /// Removes the member with this key, and never a later one of its name.
+    ///
+    /// # Errors
+    /// As [`remove`](Self::remove).
+    pub async fn remove_member(&self, member: Member) -> Result<(), QueueError> {
+        let node = Arc::clone(&self.node);
+        self.at_home(async move { roster::remove(&node, &member).await }).await?
     }
 
     /// Makes a member the leader.

@@ -9,7 +9,6 @@ use std::path::Path;
 use aws_lc_rs::hmac;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
 use tripod::queue::cluster::{Cluster, Member};
 
 use super::MemberError;
@@ -154,13 +153,11 @@ impl Ends<'_> {
 #[derive(Debug)]
 pub(crate) struct Reception {
     secret: Secret,
-    /// A member is removed by its name, which its successor must not have by then.
-    turn: Mutex<()>,
 }
 
 impl Reception {
     pub(crate) fn new(secret: Secret) -> Self {
-        Self { secret, turn: Mutex::default() }
+        Self { secret }
     }
 
     /// Answers the owner of `key`.
@@ -175,7 +172,6 @@ impl Reception {
             let Question::Join { name, address } = question else { return Ok(Answer::Member) };
             let name = parse_name(&name).map_err(io::Error::other)?.into();
             let address = parse_address(&address).map_err(io::Error::other)?.into();
-            let _turn = self.turn.lock().await;
             let members = admit(cluster, links, Member { name, address, key: key.into() }).await?;
             Ok(Answer::Admitted { members: members.iter().map(Card::of).collect() })
         };
@@ -207,7 +203,7 @@ async fn admit(cluster: &Cluster, links: &Links, new: Member) -> io::Result<Vec<
     }
     let mut members = cluster.status().members.into_iter().map(|status| status.member);
     if let Some(old) = members.find(|old| old.address == new.address && old.key != new.key) {
-        cluster.remove(&old.name).await.map_err(io::Error::other)?;
+        cluster.remove_member(old.clone()).await.map_err(io::Error::other)?;
         tracing::warn!("{} has come back without its data, and joins as a new member", old.name);
     }
     // An invitation that never leaves this process.

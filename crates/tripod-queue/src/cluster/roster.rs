@@ -15,6 +15,7 @@ use super::message::Message;
 use super::node::{Node, PATIENCE, UPKEEP};
 use super::raft::Types;
 use super::{Member, locked};
+use crate::effect::Refusal;
 use crate::error::QueueError;
 
 /// A member that lacks no more entries than this has caught up.
@@ -82,40 +83,52 @@ pub(super) async fn admit(
     Ok(locked(&node.replica.machine).roster.clone())
 }
 
-/// A member as it is now, and all the others.
-async fn single_out(node: &Node, name: &str) -> Result<(MemberStatus, Status), QueueError> {
+/// The member that has this name now.
+pub(super) async fn named(node: &Node, name: &str) -> Result<Member, QueueError> {
+    node.reads.catch_up(node).await?;
+    let members = node.members();
+    let found = members.nodes().map(|(_, own)| own).find(|own| *own.name == *name);
+    Ok(found.ok_or_else(|| unknown(name))?.clone())
+}
+
+fn unknown(name: &str) -> Refusal {
+    refusal(format!("there is no member {name:?}"))
+}
+
+/// How a member is now, and all the others.
+async fn single_out(node: &Node, member: &Member) -> Result<(MemberStatus, Status), QueueError> {
     node.reads.catch_up(node).await?;
     contacts::probe(node).await;
     let mut status = contacts::status(node);
-    let place = status.members.iter().position(|own| *own.member.name == *name);
-    let place = place.ok_or_else(|| refusal(format!("there is no member {name:?}")))?;
-    Ok((status.members.remove(place), status))
+    let place = status.members.iter().position(|own| own.member == *member);
+    Ok((status.members.remove(place.ok_or_else(|| unknown(&member.name))?), status))
 }
 
 /// Takes a member off the list of the wanted ones, if a majority of the rest works.
-async fn strike(node: &Node, name: &str) -> Result<u64, QueueError> {
-    let (leaving, mut rest) = single_out(node, name).await?;
+async fn strike(node: &Node, leaving: &Member) -> Result<(), QueueError> {
+    let (_, mut rest) = single_out(node, leaving).await?;
     // Raft may not have followed an earlier removal yet.
     let removed = locked(&node.replica.machine).removed.clone();
     rest.members.retain(|own| !removed.contains(&own.member.id()));
     if rest.spare().is_none() {
-        return Err(refusal(format!("no majority would be left without {name}")).into());
+        return Err(refusal(format!("no majority would be left without {}", leaving.name)).into());
     }
-    let (member, removals) = (leaving.member.id(), removed.len() as u64);
+    let (member, removals) = (leaving.id(), removed.len() as u64);
     let operation = match node.level() {
         1 => Operation::Remove { member },
         _ => Operation::RemoveAfter { member, removals },
     };
-    node.operate(operation).await.map(|()| member)
+    node.operate(operation).await
 }
 
-pub(super) async fn remove(node: &Node, name: &str) -> Result<(), QueueError> {
-    let member = loop {
-        match strike(node, name).await {
+pub(super) async fn remove(node: &Node, leaving: &Member) -> Result<(), QueueError> {
+    let member = leaving.id();
+    loop {
+        match strike(node, leaving).await {
             Err(QueueError::Refused(why)) if why == refusal(OVERTAKEN) => {}
             struck => break struck?,
         }
-    };
+    }
     // The one that leaves may not hear of the last step.
     let is_done = |_: &u64| {
         member == node.own.id()
@@ -129,7 +142,8 @@ pub(super) async fn remove(node: &Node, name: &str) -> Result<(), QueueError> {
 }
 
 pub(super) async fn lead(node: &Node, name: &str) -> Result<(), QueueError> {
-    let (MemberStatus { member, votes, trouble, .. }, _) = single_out(node, name).await?;
+    let (MemberStatus { member, votes, trouble, .. }, _) =
+        single_out(node, &named(node, name).await?).await?;
     if let Some(trouble) = trouble.or_else(|| (!votes).then(|| "it does not vote yet".to_owned())) {
         return Err(refusal(format!("{name} cannot lead: {trouble}")).into());
     }

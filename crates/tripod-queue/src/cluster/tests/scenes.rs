@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::clients::all_tasks;
 use super::world::{World, ms, simulate, until};
+use crate::cluster::Member;
 use crate::disk::simulated::Faults;
 use crate::{LeaseRequest, NewTask, QueueError, QueueSettings, TaskId};
 
@@ -165,7 +166,10 @@ fn only_an_invited_key_joins_and_a_removed_one_never_again() {
         assert!(cluster.answer(&[0], &[1, 9]).await.is_err());
         cluster.invite(b"secret").await.unwrap();
         cluster.admit(b"secret", world.member(0)).await.expect_err("a number was used again");
-        cluster.admit(b"secret", new).await.unwrap();
+        let heir = Member { name: "0".into(), ..new };
+        cluster.admit(b"secret", heir).await.unwrap();
+        sleep(ms(1_000)).await;
+        cluster.remove_member(world.member(0)).await.expect_err("its heir was removed");
         assert!(cluster.admit(b"secret", world.member(world.buy())).await.is_err());
     });
 }
