@@ -95,12 +95,12 @@ pub enum Refusal {
         /// Its dependency.
         needed: TaskId,
     },
-    /// The task cannot be removed, because an unfinished one may still read its result.
+    /// The task cannot be removed, because an unfinished or dead one may still read its result.
     #[error("task {task} is kept for task {by}, which comes after it; let that end, or cancel it")]
     StillNeeded {
         /// The task.
         task: TaskId,
-        /// The first unfinished task that depends on it.
+        /// The first such task.
         by: TaskId,
     },
     /// The task depends on one that does not precede it in the batch.

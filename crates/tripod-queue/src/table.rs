@@ -161,7 +161,9 @@ impl Table {
             Action::Reschedule { tasks, run_at } => {
                 self.each(&tasks, |table, id, _| table.reschedule(id, run_at))
             }
-            Action::Prune { tasks } => self.each(&tasks, Self::prune),
+            Action::Prune { tasks } => {
+                self.each(&tasks, |table, id, more| table.prune(id, &tasks, more))
+            }
             Action::Configure { queue, settings } => answer(self.configure(queue, *settings)),
             Action::Pause { queue, paused } => {
                 answer(self.queue_mut(&queue).map(|queue| queue.paused = paused))

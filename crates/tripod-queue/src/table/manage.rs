@@ -104,9 +104,10 @@ impl Table {
     pub(super) fn prune(
         &mut self,
         id: TaskId,
+        all: &[TaskId],
         consequences: &mut Vec<Effect>,
     ) -> Result<TaskState, Refusal> {
-        self.may_prune(id)?;
+        self.may_prune(id, all)?;
         let (task, queue) = self.task_mut(id)?;
         let state = task.state;
         if !state.is_final() {

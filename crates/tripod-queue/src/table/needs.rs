@@ -79,15 +79,16 @@ impl Table {
         })
     }
 
-    /// Refuses to remove a result that an unfinished task may still read.
-    pub(super) fn may_prune(&self, id: TaskId) -> Result<(), Refusal> {
+    /// Refuses to remove a result that a task may still read, unless that is dead and among `all` that are removed.
+    pub(super) fn may_prune(&self, id: TaskId, all: &[TaskId]) -> Result<(), Refusal> {
         let has_result = |task: &Task| task.state == TaskState::Succeeded && !task.is_stub();
         if self.needs == Needs::Ignored || !self.tasks.get(id).is_some_and(has_result) {
             return Ok(());
         }
-        let is_unfinished =
-            |by: &TaskId| self.tasks.get(*by).is_some_and(|task| !task.state.is_final());
-        let by = self.need_index.of(id).find(is_unfinished);
+        let stays = |by: &TaskId| {
+            self.tasks.get(*by).is_some_and(|task| !task.state.is_final() || !all.contains(by))
+        };
+        let by = self.need_index.of(id).find(stays);
         by.map_or(Ok(()), |by| Err(Refusal::StillNeeded { task: id, by }))
     }
 

@@ -119,7 +119,7 @@ impl Model {
                 tasks.iter().map(|id| done(*id, self.reschedule(*id, run_at))).collect()
             }
             Action::Prune { tasks } => {
-                tasks.iter().map(|id| done(*id, self.prune(*id, &mut more))).collect()
+                tasks.iter().map(|id| done(*id, self.prune(*id, &tasks, &mut more))).collect()
             }
             Action::Configure { queue, settings } => {
                 self.configure(queue, *settings);
@@ -717,14 +717,18 @@ impl Model {
         Ok(state)
     }
 
-    fn prune(&mut self, id: TaskId, more: &mut More) -> Result<TaskState, Refusal> {
+    fn prune(&mut self, id: TaskId, all: &[TaskId], more: &mut More) -> Result<TaskState, Refusal> {
         let state = self.task(id)?.info.state;
         if !state.is_final() {
             return Err(Refusal::WrongState { task: id, state });
         }
         let has_result = state == TaskState::Succeeded && !self.there(id).is_stub;
-        let mut others = self.tasks.iter().map(|task| &task.info);
-        let by = others.find(|other| other.after.contains(&id) && !other.state.is_final());
+        let stays = |task: &&Entry| {
+            let is_dead = task.info.state == TaskState::Dead && !task.is_stub;
+            !task.info.state.is_final() || (is_dead && !all.contains(&task.info.id))
+        };
+        let mut others = self.tasks.iter().filter(stays).map(|task| &task.info);
+        let by = others.find(|other| other.after.contains(&id));
         if let Some(by) = by.filter(|_| has_result && self.level > 1) {
             return Err(Refusal::StillNeeded { task: id, by: by.id });
         }

@@ -78,6 +78,18 @@ fn a_dead_task_keeps_its_inputs_for_a_retry() {
 }
 
 #[test]
+fn a_result_that_a_dead_task_needs_is_deleted_only_with_it() {
+    let FanIn { mut fixture, page, slow, merge } = fan_in(QueueSettings::default().history);
+    fixture.complete(slow);
+    let claim = fixture.lease().unwrap();
+    fixture.fail(claim);
+    let refused = [Effect::Refused(Refusal::StillNeeded { task: page, by: merge })];
+    assert_eq!(fixture.apply(Action::Prune { tasks: vec![page] }), refused);
+    fixture.apply(Action::Prune { tasks: vec![page, merge] });
+    assert!(!fixture.has(page) && !fixture.has(merge));
+}
+
+#[test]
 fn a_result_is_deleted_only_while_no_unfinished_task_comes_after_it() {
     let FanIn { mut fixture, page, merge, .. } = fan_in(QueueSettings::default().history);
     let prune = || Action::Prune { tasks: vec![page] };
