@@ -234,6 +234,18 @@ impl Cluster {
         locked(&self.node.replica.machine).roster.contains(self.own())
     }
 
+    /// Returns whether the cluster has only grown so far: no member was removed, and it was not just recovered.
+    #[must_use]
+    pub fn has_only_grown(&self) -> bool {
+        let machine = locked(&self.node.replica.machine);
+        let is_first_list = machine
+            .meta
+            .last_membership
+            .log_id()
+            .is_some_and(|id| id.index == directory::FIRST_INDEX);
+        machine.removed.is_empty() && (is_first_list || machine.roster.len() > 1)
+    }
+
     /// Returns whether a key belongs to a member that was removed.
     #[must_use]
     pub fn has_removed(&self, key: &[u8]) -> bool {

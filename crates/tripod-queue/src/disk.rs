@@ -43,6 +43,12 @@ pub(crate) trait Disk: Debug + Send + Sync {
 
     /// Locks a file against other processes, and creates it if necessary.
     fn lock(&self, path: &Path) -> Result<Lock, LockError>;
+
+    /// A number that a copy of a file does not share, if the file system can tell. A symbolic link may be made at `link`.
+    #[cfg(feature = "cluster")]
+    fn born(&self, _file: &Path, _link: &Path) -> Option<u64> {
+        None
+    }
 }
 
 /// An open file.
@@ -65,12 +71,6 @@ pub(crate) trait DiskFile: Debug + Send + Sync {
 
     /// Drops cached pages, so that the next reads come from the medium.
     fn forget(&self) -> io::Result<()>;
-
-    /// A number that a copy of the file does not share: the time of its creation, if the file system has it.
-    #[cfg(feature = "cluster")]
-    fn born(&self) -> Option<u64> {
-        None
-    }
 }
 
 /// A lock on a file, released on drop or when the process ends.
@@ -108,6 +108,18 @@ pub(crate) enum LockError {
 pub(crate) struct RealDisk;
 
 impl Disk for RealDisk {
+    /// `cp` writes into a file that exists, but it makes a symbolic link anew. So their times of creation both count.
+    #[cfg(feature = "cluster")]
+    fn born(&self, file: &Path, link: &Path) -> Option<u64> {
+        let time = |path: &Path| {
+            let time = path.symlink_metadata().ok()?.created().ok()?;
+            u64::try_from(time.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos()).ok()
+        };
+        // It exists, or the file system has no links.
+        let _ = std::os::unix::fs::symlink(file.file_stem()?, link);
+        Some(time(file)?.wrapping_add(time(link).unwrap_or(0)))
+    }
+
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         if path.as_os_str().is_empty() || path.is_dir() {
             return Ok(());
@@ -175,12 +187,6 @@ impl Disk for RealDisk {
 }
 
 impl DiskFile for File {
-    #[cfg(feature = "cluster")]
-    fn born(&self) -> Option<u64> {
-        let time = self.metadata().ok()?.created().ok()?.duration_since(std::time::UNIX_EPOCH);
-        time.ok()?.as_nanos().try_into().ok()
-    }
-
     fn len(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
     }

@@ -125,9 +125,10 @@ impl MemberArgs {
         formed
     }
 
-    /// Whether a majority of the peers votes. Before that, the loss of one disk could lead to a new cluster.
+    /// Whether a majority of the peers votes. Before that, the loss of one disk could lead to a new cluster. One that was
+    /// recovered or has shrunk is small on purpose.
     fn is_formed(&self, cluster: &Cluster) -> bool {
-        self.peers.as_ref().is_none_or(|peers| {
+        self.peers.as_ref().filter(|_| cluster.has_only_grown()).is_none_or(|peers| {
             2 * cluster.status().members.iter().filter(|member| member.votes).count()
                 > peers.0.len()
         })

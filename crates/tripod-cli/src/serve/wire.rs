@@ -22,8 +22,8 @@ use super::command_queue::stored_command;
 use crate::units::whole_ms;
 
 const WITHOUT_MAJORITY: &str = "\
-All acknowledged tasks are safe. Work goes on by itself when a majority is back.
-Old data can be read with --stale, or ?stale=true. If the members are lost for good: tripod cluster recover --help";
+All acknowledged tasks are safe as long as a majority has its disks, and work goes on when that is back.
+Old data can be read with --stale, or ?stale=true. If those members or their disks are lost: tripod cluster recover --help";
 
 /// Converts a task that [`accept_at`](super::command_queue::accept_at) has checked.
 pub(super) fn new_task(task: &NewTask) -> queue::NewTask {

@@ -4,6 +4,7 @@
 //! It is written before the others are told, and synced soon after: a second sync in each round would double its time.
 
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use super::host::Host;
@@ -14,6 +15,7 @@ use crate::codec::record;
 use crate::disk::DiskFile;
 
 const NAME: &str = "confirmed";
+const LINK: &str = "confirmed.link";
 /// Within one sector, which a power failure leaves whole.
 const PROMISES: Slot = Slot { offset: 0, bytes: 128 };
 const MEMBERS: Slot = Slot { offset: 4096, bytes: 8192 };
@@ -21,7 +23,7 @@ const MEMBERS: Slot = Slot { offset: 4096, bytes: 8192 };
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Promises {
     pub(super) member: u64,
-    /// When the file was created. A copy has another time.
+    /// When the file was created, as a number that differs in a copy.
     pub(super) born: Option<u64>,
     pub(super) vote: Option<Vote>,
     /// The last entry that the others may count on.
@@ -70,6 +72,10 @@ pub(super) fn peek(host: &Host) -> Option<LogId> {
     PROMISES.read::<Promises>(&*host.disk.open_to_read(&host.folder.join(NAME)).ok()?)?.last
 }
 
+fn born(host: &Host, file: &Path) -> Option<u64> {
+    host.disk.born(file, &host.folder.join(LINK))
+}
+
 impl Found {
     pub(super) fn read(host: &Host, member: u64) -> io::Result<Self> {
         let file = match host.disk.open_to_read(&host.folder.join(NAME)) {
@@ -81,7 +87,8 @@ impl Found {
         if promises.is_some_and(|promises| promises.member != member) {
             return Ok(Self::default());
         }
-        let times = promises.and_then(|promises| promises.born).zip(file.born());
+        let times =
+            promises.and_then(|promises| promises.born).zip(born(host, &host.folder.join(NAME)));
         let is_copy = times.is_some_and(|(noted, real)| noted != real);
         Ok(Self { exists: true, promises, members: MEMBERS.read(&*file), is_copy })
     }
@@ -98,7 +105,10 @@ impl Confirmed {
         if found.members.is_none() {
             file.write_at(&vec![0; MEMBERS.bytes], MEMBERS.offset)?;
         }
-        let promises = Promises { born: file.born(), ..promises };
+        let promises = Promises {
+            born: born(host, if found.exists { &path } else { &unfinished }),
+            ..promises
+        };
         PROMISES.write(&*file, &promises)?;
         file.sync_data()?;
         if !found.exists {

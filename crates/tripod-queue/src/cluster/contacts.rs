@@ -110,10 +110,16 @@ pub(super) struct Contacts {
 }
 
 pub(super) async fn run(node: Arc<Node>) {
-    let (mut leader, mut stalled) = (None, Vec::new());
+    let (mut leader, mut stalled, mut was_full) = (None, Vec::new(), false);
     loop {
         probe(&node).await;
-        let Status { members, is_led, .. } = status(&node);
+        let status = status(&node);
+        let (works, members) = (status.spare().is_some(), status.members);
+        if !std::mem::replace(&mut was_full, node.store.is_full()) && was_full {
+            tracing::warn!(
+                "the disk of this member is full; it saves no changes until there is room"
+            );
+        }
         if let Some(new) = members.iter().find(|own| own.leads)
             && leader.replace(new.member.id()) != Some(new.member.id())
         {
@@ -130,7 +136,7 @@ pub(super) async fn run(node: Arc<Node>) {
             roster::hand_over(&node).await;
         }
         // The end of an outage should show soon.
-        tokio::time::sleep(if is_led { PROBE_EVERY } else { PROBE_EVERY / 4 }).await;
+        tokio::time::sleep(if works { PROBE_EVERY } else { PROBE_EVERY / 4 }).await;
     }
 }
 
@@ -268,11 +274,18 @@ pub(super) fn status(node: &Node) -> Status {
 
 pub(super) fn check(node: &Node) -> Result<(), QueueError> {
     let status = status(node);
-    let stalled = stalled(node, &locked(&node.contacts.all));
+    let is_removed = locked(&node.replica.machine).removed.contains(&node.own.id());
+    let contacts = locked(&node.contacts.all);
+    let stalled = stalled(node, &contacts);
+    // Not by their troubles: the end of a wait for a leader shows there only at the next probe.
+    let saves = |id| {
+        !stalled.contains_key(&id) && contacts.get(&id).is_none_or(|own| own.silence.is_none())
+    };
     let voters = status.members.iter().filter(|own| own.votes);
-    let saving = voters.clone().filter(|own| !stalled.contains_key(&own.member.id())).count();
+    let saving = voters.clone().filter(|own| saves(own.member.id())).count();
+    drop(contacts);
     let is_well = status.members.iter().any(|own| own.member == node.own && own.trouble.is_none());
-    if is_well && !is_stale(node) && 2 * saving > voters.count() {
+    if is_well && !is_removed && !is_stale(node) && 2 * saving > voters.count() {
         Ok(())
     } else {
         Err(outage(node))

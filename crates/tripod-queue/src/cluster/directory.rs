@@ -62,7 +62,8 @@ impl Seed {
         let Remnants { image, findings, end, .. } =
             Remnants::read(&Host::real(directory)).map_err(OpenError::Member)?;
         if image.machine.meta.last_log_id.is_none() {
-            let text = "this member has neither a log nor a snapshot; it has lost both, or never received the tasks";
+            let text = "this member has neither a log nor a snapshot; it has lost both, or never received the tasks. \
+                If that holds for all members, begin anew with empty directories";
             return Err(OpenError::Member(io::Error::other(text)));
         }
         Ok(Self { findings, end: Some(end), ..Self::new(directory, image, Box::new(lock)) })
@@ -251,10 +252,14 @@ pub(super) fn prepare(host: &Host) -> io::Result<()> {
     MarksFile::create(host, Marks::default())
 }
 
+/// The entry with which a cluster begins, unless it is recovered.
+pub(super) const FIRST_INDEX: u64 = 2;
+
 /// Writes a snapshot with one member, beyond all entries so far.
 pub(super) fn found(host: &Host, image: &mut Image, member: &Member) -> io::Result<()> {
     let last = image.machine.meta.last_log_id;
-    let (term, index) = last.map_or((1, 2), |last| (last.leader_id.term + 1, last.index + 1));
+    let (term, index) =
+        last.map_or((1, FIRST_INDEX), |last| (last.leader_id.term + 1, last.index + 1));
     let (id, first) = (member.id(), Some(LogId::new_term_index(term, index)));
     let members = Membership::from(BTreeMap::from([(id, member.clone())]));
     image.commands += last.map_or(0, |_| TOKENS_SKIPPED);

@@ -247,6 +247,11 @@ impl State {
 }
 
 impl Disk for SimulatedDisk {
+    #[cfg(feature = "cluster")]
+    fn born(&self, file: &Path, _link: &Path) -> Option<u64> {
+        self.state().names.get(file).map(|number| *number as u64)
+    }
+
     fn create_dir(&self, _path: &Path) -> io::Result<()> {
         self.changing().map(drop)
     }
@@ -330,11 +335,6 @@ impl SimulatedFile {
 }
 
 impl DiskFile for SimulatedFile {
-    #[cfg(feature = "cluster")]
-    fn born(&self) -> Option<u64> {
-        Some(self.number as u64)
-    }
-
     fn len(&self) -> io::Result<u64> {
         Ok(self.disk.state().files[self.number].now.len() as u64)
     }

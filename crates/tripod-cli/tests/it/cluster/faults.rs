@@ -216,3 +216,19 @@ fn a_member_whose_log_was_cut_elects_nobody_who_lacks_its_tasks() {
     lab.leader();
     assert_eq!(lab.sh("b", "tripod ls --json | wc -l"), "2");
 }
+
+#[test]
+fn an_old_copy_that_is_written_over_a_member_is_noticed() {
+    let Some(lab) = Lab::new() else { return };
+    lab.sh("a", "tripod cluster new a/tasks --name a --address 10.0.0.1");
+    let start = |line: &str| {
+        lab.sh("a", line);
+        let serve = "nsenter --net=/run/netns/a tripod serve a/tasks --socket a/socket --listen 127.0.0.1:0";
+        let until = "until tripod ls 2>/dev/null; do kill -0 $!; done; kill $!; wait";
+        lab.sh("a", &format!("{serve} 2> log & {until}; cat log"))
+    };
+    assert!(!start("true").contains("is a copy"));
+    assert!(!start("cp -a a/tasks old; chown -R $(id -u) a/tasks").contains("is a copy"));
+    let has_times = !["0", "-"].contains(&&*lab.sh("a", "stat -c %W old"));
+    assert_eq!(start("cp -a old/. a/tasks").contains("is a copy"), has_times);
+}

@@ -135,4 +135,9 @@ fn three_on_one_machine_form_one_cluster_in_spite_of_kills() {
     assert_eq!(until_formed(&lab), "127.0.0.1-7001 127.0.0.1-7002 127.0.0.1-7003");
     assert_eq!(THREE.map(|name| lab.sh(name, "tripod add --json-payload 1")), ["1", "2", "3"]);
     [a, b, c].into_iter().for_each(kill);
+    // It is alone on purpose, and does not wait for its peers.
+    lab.sh("c", "tripod cluster recover c/tasks --yes");
+    let c = start("c");
+    until(|| lab.try_sh("c", "tripod show 3").status.success().then_some(()));
+    kill(c);
 }
