@@ -119,24 +119,25 @@ async fn until_all_have(world: &World, tasks: usize) {
 
 #[test]
 fn a_member_that_has_lost_something_elects_nobody_who_lacks_it() {
-    let cases =
-        ["log", "snapshot", "marks", "confirmed"].map(|kind| HARMS.map(|harm| (kind, harm)));
-    for (seed, (kind, harm)) in (0..).zip(cases.into_iter().flatten()) {
+    // With one task lost, its log is as short as that of 2, which stands. With one of two, it could stand itself.
+    let cases = [("log", 1), ("log", 2), ("snapshot", 2), ("marks", 2), ("confirmed", 2)]
+        .map(|(kind, tasks)| HARMS.map(|harm| (kind, tasks, harm)));
+    for (seed, (kind, tasks, harm)) in (0..).zip(cases.into_iter().flatten()) {
         if harm == Harm::Restore && kind != "log" {
             continue;
         }
         simulate(seed, async {
             let world = &World::of(3, seed).await;
-            let old = acknowledge_by_two(world, 2).await;
+            let old = acknowledge_by_two(world, tasks).await;
             harm.apply(world, 1, (&newest(world, 1, kind), &old), in_last);
             for at in [1, 2] {
                 world.start(at).await;
             }
             sleep(ms(2_000)).await;
-            let has_all = world.leader().is_none_or(|leader| count(world, leader) == 2);
+            let has_all = world.leader().is_none_or(|leader| count(world, leader) == tasks);
             assert!(has_all, "acknowledged tasks are lost: {harm:?} of {kind}");
             world.start(0).await;
-            until_all_have(world, 2).await;
+            until_all_have(world, tasks).await;
             // It counts again.
             world.kill(0);
             add(world, 1).await.unwrap();

@@ -15,6 +15,7 @@ use crate::clock::{Reading, Watch};
 use crate::cluster::confirmed::{self, Doubt};
 use crate::cluster::host::Host;
 use crate::cluster::image::Image;
+use crate::cluster::marks::MarksFile;
 use crate::cluster::message::Message;
 use crate::cluster::node::{LOST, Node};
 use crate::cluster::raft::{Runtime, Types, VoteResponse, parse};
@@ -263,6 +264,7 @@ impl World {
             DurableQueue::builder("/").segment_bytes(8 << 10).snapshot_after_bytes(2 << 10);
         let (confirmed, was_in_doubt) =
             (confirmed::peek(&host), self.state().servers[at].was_in_doubt);
+        let purged = MarksFile::open(&host).ok().and_then(|(_, marks)| marks.purged);
         let (node, work) = Node::start(host, &builder, self.member(at), peers, wire).await?;
         let term = node.store.vote().map_or(0, |vote| vote.leader_id.term);
         let knows_its_vote = term >= self.state().servers[at].voted_term;
@@ -272,7 +274,11 @@ impl World {
         );
         // A power failure may take entries that the others have committed, but none that this member has confirmed.
         let has_all = node.position().await.unwrap().1 >= confirmed || was_in_doubt;
-        assert!(has_all || self.state().servers[at].is_harmed, "a whole member is in doubt");
+        let has_all = has_all && purged <= node.replica.snapshot_last();
+        assert!(
+            has_all || self.state().servers[at].is_harmed,
+            "a member without damage lacks entries"
+        );
         self.state().servers[at].was_in_doubt = node.store.doubt().is_some();
         Types::spawn(work);
         let queue = builder.over(Arc::clone(&node.replica.engine), Vec::new());
