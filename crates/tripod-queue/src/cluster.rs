@@ -108,8 +108,8 @@ pub struct Cluster {
 }
 
 impl DurableQueueBuilder {
-    /// Sets how long a member waits for a silent leader, from 200 ms to a minute; default: 1 s. Other timeouts grow with
-    /// it, and all grow with the time that syncs and messages take.
+    /// Sets how long a member waits for a silent leader, from 200 ms to a minute; default: 1 s. Requests wait longer with
+    /// it, and all timeouts grow with the time that syncs and messages take.
     pub fn election_timeout(mut self, timeout: Duration) -> Self {
         self.election_timeout = timeout.clamp(Duration::from_millis(200), Duration::from_secs(60));
         self

@@ -67,9 +67,9 @@ pub(super) struct Found {
     pub(super) is_copy: bool,
 }
 
-/// Reads the last entry that a stopped member has confirmed, if the file tells.
-pub(super) fn peek(host: &Host) -> Option<LogId> {
-    PROMISES.read::<Promises>(&*host.disk.open_to_read(&host.folder.join(NAME)).ok()?)?.last
+/// Reads the promises of a stopped member; `None` if the file is damaged or gone.
+pub(super) fn peek(host: &Host) -> Option<Promises> {
+    PROMISES.read(&*host.disk.open_to_read(&host.folder.join(NAME)).ok()?)
 }
 
 fn born(host: &Host, file: &Path) -> Option<u64> {

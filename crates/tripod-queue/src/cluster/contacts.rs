@@ -22,6 +22,8 @@ use crate::time::Timestamp;
 
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 
+const SOUND_PATIENCE: Duration = Duration::from_secs(10);
+
 /// A cluster as one member sees it.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -140,6 +142,28 @@ pub(super) async fn run(node: Arc<Node>) {
     }
 }
 
+/// Gives silent members more time than a probe does. On a long line, every timeout would run out before it is measured.
+pub(super) async fn sound(node: Arc<Node>) {
+    let sound_one = async |member: &Member| {
+        let ask = async || {
+            Message::Report {}.send_within::<Report>(SOUND_PATIENCE, &node.pace, member).await
+        };
+        // The first question also waits for a connection, and for the end of an outage.
+        ask().await.ok()?;
+        let begin = Instant::now();
+        ask().await.ok().map(|_| node.pace.delays.add(begin.elapsed()))
+    };
+    loop {
+        tokio::time::sleep(PROBE_EVERY).await;
+        let members = node.members();
+        let is_silent =
+            |id| locked(&node.contacts.all).get(id).is_some_and(|own| own.silence.is_some());
+        let silent = members.nodes().filter(|(id, _)| is_silent(*id));
+        let soundings = Vec::from_iter(silent.map(|(_, member)| sound_one(member)));
+        join_all(soundings).await;
+    }
+}
+
 pub(super) fn report(node: &Node) -> Report {
     Report {
         commands: node.replica.engine.state().applied,
@@ -198,7 +222,7 @@ async fn probe_one(node: &Node, member: &Member) {
                 health.report.clock.as_ms().wrapping_sub(halfway.as_ms()).cast_signed();
             match contact.silence {
                 Some(_) => tracing::info!("{} answers", member.name),
-                None => node.pace.delays.add(begin.elapsed() / 2),
+                None => node.pace.delays.add(begin.elapsed()),
             }
             *contact = Contact { health, clock_ahead_ms, silence: None };
         }

@@ -81,7 +81,8 @@ fn has_leader(node: &Node) -> bool {
     };
     // The leader is not to blame while it waits for this member's disk.
     let unserved = served.elapsed().saturating_sub(node.pace.delays.current());
-    let (silence, patience) = (node.pace.silence(), node.pace.stretch(STALE));
+    let (silence, patience) =
+        (node.pace.silence(), node.pace.stretch(node.pace.with_election(STALE)));
     match node.since_flow().is_some_and(|age| age < silence) {
         // Short messages suffer on a full line.
         true => unserved < 5 * patience,
@@ -93,7 +94,8 @@ fn has_leader(node: &Node) -> bool {
 fn is_under_way(node: &Node, since: impl Fn(&Signs) -> Option<Instant>) -> bool {
     let signs = locked(&node.elections);
     let doublings = signs.attempts.saturating_sub(1).min(DOUBLINGS_MAX);
-    let time = node.pace.stretch(ELECTION_TIMEOUT) * (1 << doublings);
+    let time =
+        node.pace.stretch(node.pace.election_timeout.max(ELECTION_TIMEOUT)) * (1 << doublings);
     since(&signs).is_some_and(|begin| begin.elapsed() < time)
 }
 

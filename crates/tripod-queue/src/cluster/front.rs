@@ -207,7 +207,7 @@ impl Front {
         let last = || locked(&replica.machine).ticket_of(member);
         let (mut applied, mut may_be_logged) = (replica.applied.subscribe(), false);
         // To the leader, and from there to the others.
-        let effort = (PATIENCE, 2 * operations.len());
+        let effort = (node.pace.with_election(PATIENCE), 2 * operations.len());
         let attempts = async {
             // Another proposal may come first: one that was given up, or one of an earlier process.
             while last() != ticket {

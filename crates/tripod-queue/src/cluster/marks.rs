@@ -78,11 +78,12 @@ impl MarksFile {
         Ok((file, marks))
     }
 
-    /// Reads the last entry that the file knows of, without writing to it; `None` if it is damaged or gone.
-    pub(super) fn peek(host: &Host) -> Option<Option<LogId>> {
+    /// Reads the last entry that the file knows of and [`has_confirmed`](Self::has_confirmed), without writing to it;
+    /// `None` if it is damaged or gone.
+    pub(super) fn peek(host: &Host) -> Option<(Option<LogId>, bool)> {
         let file = Self(host.disk.open_to_read(&host.folder.join(NAME)).ok()?.into());
         let marks: Marks = COPIES.into_iter().find_map(|slot| slot.read(&*file.0))?;
-        Some(marks.purged.max(file.committed()))
+        Some((marks.purged.max(file.committed()), file.has_confirmed()))
     }
 
     pub(super) fn save(&self, marks: Marks) -> io::Result<()> {

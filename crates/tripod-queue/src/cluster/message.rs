@@ -118,9 +118,18 @@ impl Message {
     }
 
     pub(super) async fn send<T: Decode>(&self, pace: &Pace, to: &Member) -> io::Result<T> {
+        self.send_within(self.patience(), pace, to).await
+    }
+
+    pub(super) async fn send_within<T: Decode>(
+        &self,
+        time: Duration,
+        pace: &Pace,
+        to: &Member,
+    ) -> io::Result<T> {
         let mut bytes = vec![VERSION];
         self.encode(&mut bytes);
-        let (effort, call) = ((self.patience(), bytes.len()), pace.transport.call(to, bytes));
+        let (effort, call) = ((time, bytes.len()), pace.transport.call(to, bytes));
         parse("the answer", &pace.wait(effort, || pace.since_flow([to]), call).await??)
     }
 }

@@ -123,6 +123,7 @@ impl Node {
             Types::spawn(election::beat(own())),
             Types::spawn(doubt::run(own())),
             Types::spawn(contacts::run(own())),
+            Types::spawn(contacts::sound(own())),
             Types::spawn(roster::run(own())),
             Types::spawn(own().compact(settings.snapshot_after_bytes)),
         ];

@@ -1,4 +1,4 @@
-//! How long to wait. A timeout grows with the setting and with what disk and network have taken of late, and does not
+//! How long to wait. A timeout grows with what disk and network have taken of late, and does not
 //! run out while bytes flow.
 
 use std::io;
@@ -68,10 +68,14 @@ impl Pace {
         self.election_timeout + 2 * self.delays.longest()
     }
 
-    /// Adapts a time that is enough with the default setting, fast disks and a fast network.
+    /// Adapts a time that is enough with fast disks and a fast network.
     pub(super) fn stretch(&self, time: Duration) -> Duration {
-        let factor = self.election_timeout.div_duration_f64(ELECTION_TIMEOUT).max(1.0);
-        time.mul_f64(factor) + 4 * self.delays.longest()
+        time + 4 * self.delays.longest()
+    }
+
+    /// Adapts a time that outlasts an election with the default setting. Reports of health do not wait for that.
+    pub(super) fn with_election(&self, time: Duration) -> Duration {
+        time + 2 * self.election_timeout.saturating_sub(ELECTION_TIMEOUT)
     }
 
     /// The time since a long message to or from one of `members` has last moved.

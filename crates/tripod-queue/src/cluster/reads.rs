@@ -65,7 +65,9 @@ pub(super) async fn run(node: Arc<Node>, mut asked: mpsc::UnboundedReceiver<Read
             readers.extend(timeout(CHECK_EVERY, asked.recv()).await.ok().flatten());
             continue;
         }
-        if failing_since.get_or_insert(begin).elapsed() >= node.pace.stretch(PATIENCE) {
+        if failing_since.get_or_insert(begin).elapsed()
+            >= node.pace.stretch(node.pace.with_election(PATIENCE))
+        {
             node.reads.is_cut_off.send_replace(true);
             let outage = contacts::outage(&node);
             readers.drain(..).for_each(|reader| drop(reader.send(Err(outage.clone()))));

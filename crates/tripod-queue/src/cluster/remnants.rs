@@ -78,14 +78,19 @@ impl Remnants {
     }
 
     fn read_marks(&mut self, host: &Host) {
-        self.end = confirmed::peek(host).map_or(0, |id| id.index);
-        let Some(known) = MarksFile::peek(host) else {
+        let promises = confirmed::peek(host);
+        self.end = promises.and_then(|promises| promises.last).map_or(0, |id| id.index);
+        let Some((known, has_confirmed)) = MarksFile::peek(host) else {
             let text = format!(
                 "the file of the vote in {} is damaged or gone, so nothing shows whether the log has lost its end",
                 host.folder.display()
             );
             return self.findings.damage.push(text);
         };
+        if has_confirmed && promises.is_none() {
+            let file = host.folder.join("confirmed");
+            self.findings.damage.push(format!("{} is damaged or gone", file.display()));
+        }
         self.end = self.end.max(known.map_or(0, |id| id.index));
     }
 

@@ -231,4 +231,8 @@ fn an_old_copy_that_is_written_over_a_member_is_noticed() {
     assert!(!start("cp -a a/tasks old; chown -R $(id -u) a/tasks").contains("is a copy"));
     let has_times = !["0", "-"].contains(&&*lab.sh("a", "stat -c %W old"));
     assert_eq!(start("cp -a old/. a/tasks").contains("is a copy"), has_times);
+    let check = lab.try_sh("a", "rm a/tasks/cluster/confirmed; tripod data check a/tasks");
+    assert!(
+        !check.status.success() && format!("{check:?}").contains("confirmed is damaged or gone")
+    );
 }

@@ -55,6 +55,33 @@ fn members_with_slow_disks_keep_their_leader_and_elect_the_next() {
 }
 
 #[test]
+fn members_find_each_other_on_a_line_that_is_longer_than_their_timeouts() {
+    with_three(async |world| {
+        (0..3).for_each(|at| world.kill(at));
+        world.state().distance_ms = 900;
+        join_all((0..3).map(|at| world.start(at))).await;
+        until("a task is added", async || add(world, 1).await.is_ok()).await;
+    });
+}
+
+#[test]
+fn a_long_election_timeout_keeps_a_leader_but_does_not_delay_the_truth() {
+    with_three(async |world| {
+        (0..3).for_each(|at| world.kill(at));
+        world.state().election_timeout = ms(15_000);
+        join_all((0..3).map(|at| world.start(at))).await;
+        until("a task is added", async || add(world, 1).await.is_ok()).await;
+        let (leader, before) = (world.leader().unwrap(), term(world));
+        world.isolate(leader);
+        sleep(ms(5_000)).await;
+        let cluster = world.process(leader).cluster;
+        assert!(cluster.check().is_err() && cluster.status().spare().is_none());
+        assert_eq!(term(world), before);
+        add(world, (leader + 1) % 3).await.unwrap();
+    });
+}
+
+#[test]
 fn a_leader_that_nobody_can_connect_to_is_replaced() {
     with_three(async |world| {
         world.state().passes_answers = true;

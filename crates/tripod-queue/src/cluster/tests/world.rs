@@ -59,6 +59,9 @@ pub(super) struct State {
     /// The speed of long messages, and when a part has last passed between two servers.
     pub(super) bytes_per_ms: Option<usize>,
     flows: BTreeMap<[usize; 2], Instant>,
+    pub(super) election_timeout: Duration,
+    /// What each message takes besides.
+    pub(super) distance_ms: usize,
     /// Longer messages are lost.
     pub(super) message_bytes_max: Option<usize>,
     pub(super) snapshots_sent: usize,
@@ -119,6 +122,8 @@ impl World {
             noise: 0,
             bytes_per_ms: None,
             flows: BTreeMap::new(),
+            election_timeout: crate::cluster::ELECTION_TIMEOUT,
+            distance_ms: 0,
             message_bytes_max: None,
             snapshots_sent: 0,
             leaders: BTreeMap::new(),
@@ -262,8 +267,11 @@ impl World {
         let wire = Arc::new(Wire { world: self.clone(), from: at, session: host.session });
         let builder =
             DurableQueue::builder("/").segment_bytes(8 << 10).snapshot_after_bytes(2 << 10);
-        let (confirmed, was_in_doubt) =
-            (confirmed::peek(&host), self.state().servers[at].was_in_doubt);
+        let (confirmed, was_in_doubt) = (
+            confirmed::peek(&host).and_then(|promises| promises.last),
+            self.state().servers[at].was_in_doubt,
+        );
+        let builder = builder.election_timeout(self.state().election_timeout);
         let purged = MarksFile::open(&host).ok().and_then(|(_, marks)| marks.purged);
         let (node, work) = Node::start(host, &builder, self.member(at), peers, wire).await?;
         let term = node.store.vote().map_or(0, |vote| vote.leader_id.term);
@@ -353,7 +361,8 @@ impl World {
 
     /// Takes the time of a message, which is forever if it is lost.
     async fn travel(&self, from: usize, to: usize, is_answer: bool) {
-        sleep(ms(self.below(if self.is_noisy() { 1_500 } else { 3 }))).await;
+        let distance_ms = self.state().distance_ms;
+        sleep(ms(distance_ms + self.below(if self.is_noisy() { 1_500 } else { 3 }))).await;
         let is_cut = self.state().cuts.contains(&(from, to));
         let is_spared = is_answer && self.state().passes_answers;
         if (is_cut && !is_spared) || self.is_noisy() {
