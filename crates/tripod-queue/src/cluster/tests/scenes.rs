@@ -12,7 +12,7 @@ use crate::disk::simulated::Faults;
 use crate::{LeaseRequest, NewTask, QueueError, QueueSettings, TaskId};
 
 pub(super) fn with_three(test: impl AsyncFn(&World)) {
-    for seed in 0..if cfg!(debug_assertions) { 1 } else { 20 } {
+    for seed in 0..if cfg!(debug_assertions) { 3 } else { 20 } {
         simulate(seed, async {
             let world = World::of(3, seed).await;
             test(&world).await;

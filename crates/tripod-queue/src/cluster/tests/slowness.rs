@@ -90,7 +90,11 @@ fn a_leader_that_nobody_can_connect_to_is_replaced() {
         let elected = term(world);
         sleep(ms(8_000)).await;
         assert_eq!((term(world), world.process(1).cluster.status().spare()), (elected, Some(0)));
-        assert_ne!(trouble(world, 0, 0), "");
+        let own = trouble(world, 0, 0);
+        assert!(
+            own.contains("does not reach the leader") || own.contains("saved no changes"),
+            "{own}"
+        );
     });
 }
 

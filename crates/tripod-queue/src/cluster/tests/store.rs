@@ -10,7 +10,7 @@ use openraft::{EntryPayload, RaftLogReader, StorageError};
 use super::world::{World, simulate};
 use crate::cluster::confirmed::Doubt;
 use crate::cluster::image::Image;
-use crate::cluster::raft::{Entry, LogId, Types, Vote};
+use crate::cluster::raft::{Entry, LogId, NOBODY, Types, Vote};
 use crate::cluster::replica::Replica;
 use crate::cluster::salvage;
 use crate::cluster::store::Store;
@@ -39,8 +39,13 @@ fn passes_the_suite_of_openraft() {
     simulate(0, async { Suite::test_all(World::new(0)).await.unwrap() });
 }
 
+/// What a start makes of entries of term 1 without a vote.
+fn no_vote() -> Vote {
+    Vote::new(1, NOBODY)
+}
+
 /// Cuts the power after `write`, and expects so many entries and this vote.
-fn survives(count: usize, vote: Option<Vote>, write: impl AsyncFn(&mut Arc<Store>)) {
+fn survives(count: usize, vote: Vote, write: impl AsyncFn(&mut Arc<Store>)) {
     for seed in 0..30 {
         simulate(seed, async {
             let world = World::new(seed);
@@ -54,19 +59,19 @@ fn survives(count: usize, vote: Option<Vote>, write: impl AsyncFn(&mut Arc<Store
                 count,
                 "other entries after a power cut"
             );
-            assert!(store.read_vote().await.unwrap() >= vote, "it has forgotten its vote");
+            assert_eq!(store.read_vote().await.unwrap(), Some(vote), "it has forgotten its vote");
         });
     }
 }
 
 #[test]
 fn confirmed_entries_survive_a_power_cut() {
-    survives(5, None, async |store| store.blocking_append(entries(5)).await.unwrap());
+    survives(5, no_vote(), async |store| store.blocking_append(entries(5)).await.unwrap());
 }
 
 #[test]
 fn a_vote_and_the_entries_before_it_survive_a_power_cut() {
-    survives(5, Some(Vote::new(2, 7)), async |store| {
+    survives(5, Vote::new(2, 7), async |store| {
         store.append(entries(5), IOFlushed::noop()).await.unwrap();
         store.save_vote(&Vote::new(2, 7)).await.unwrap();
     });
@@ -74,7 +79,7 @@ fn a_vote_and_the_entries_before_it_survive_a_power_cut() {
 
 #[test]
 fn a_truncated_tail_does_not_come_back() {
-    survives(2, None, async |store| {
+    survives(2, no_vote(), async |store| {
         store.append(entries(5), IOFlushed::noop()).await.unwrap();
         store.truncate_after(Some(LogId::new_term_index(1, 1))).await.unwrap();
     });
