@@ -1,33 +1,69 @@
-//! Relative links of the pages lead to files that exist.
+//! Relative links of the pages lead to files and headings that exist.
 //!
-//! Reads inline links, images and reference definitions; leaves code, addresses and bare anchors
-//! alone. Whether an anchor exists in its page is not checked.
+//! Reads inline links, images and reference definitions; leaves code and addresses alone. Headings
+//! are lines that begin with `#`, and have the anchors that GitHub gives them.
+
+use std::collections::HashSet;
 
 use super::Finding;
 use super::tree::Tree;
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
-    let pages = tree.texts().filter(|(path, _)| path.ends_with(".md"));
-    pages
-        .flat_map(|(page, text)| {
-            let links = link_targets(text).into_iter();
-            links.filter(|(_, target)| is_broken(tree, page, target)).map(move |(line, target)| {
-                Finding::new(
-                    format!("{page}:{line}"),
-                    format!("the link to `{target}` leads nowhere"),
-                    "mend the path (from the page's own folder), or remove the link",
-                )
-            })
-        })
-        .collect()
+    let mut findings = Vec::new();
+    for (page, text) in tree.texts().filter(|(path, _)| path.ends_with(".md")) {
+        for (line, target) in link_targets(text) {
+            if let Some(remedy) = remedy_if_broken(tree, page, &target) {
+                let problem = format!("the link to `{target}` leads nowhere");
+                findings.push(Finding::new(format!("{page}:{line}"), problem, remedy));
+            }
+        }
+    }
+    findings
 }
 
-fn is_broken(tree: &Tree, page: &str, target: &str) -> bool {
-    let path = target.split(['#', '?']).next().unwrap_or_default();
-    if path.is_empty() || has_scheme(path) {
-        return false;
+fn remedy_if_broken(tree: &Tree, page: &str, target: &str) -> Option<String> {
+    let (address, anchor) = target.split_once('#').unwrap_or((target, ""));
+    let path = address.split('?').next().unwrap_or_default();
+    if has_scheme(path) {
+        return None;
     }
-    !resolve(page, path).is_some_and(|path| tree.holds(&path))
+    let file = if path.is_empty() { Some(page.to_owned()) } else { resolve(page, path) };
+    let Some(file) = file.filter(|file| tree.holds(file)) else {
+        return Some("mend the path (from the page's own folder), or remove the link".to_owned());
+    };
+    // In other files than pages, an anchor names a line.
+    let text = tree.text(&file).filter(|_| file.ends_with(".md") && !anchor.is_empty())?;
+    (!anchors(text).contains(anchor)).then(|| format!("name a heading that {file} has"))
+}
+
+/// The anchors of all headings of a page. A repeated one gets the suffix `-1`, `-2` and so on.
+fn anchors(text: &str) -> HashSet<String> {
+    let mut anchors = HashSet::new();
+    for slug in prose_lines(text).filter_map(|(_, line)| heading(line)).map(slug) {
+        let mut anchor = slug.clone();
+        let mut repeats = 0;
+        while !anchors.insert(anchor) {
+            repeats += 1;
+            anchor = format!("{slug}-{repeats}");
+        }
+    }
+    anchors
+}
+
+/// The title of a line that is a heading.
+fn heading(line: &str) -> Option<&str> {
+    let title = line.trim_start().strip_prefix('#')?.trim_start_matches('#');
+    title.starts_with([' ', '\t']).then(|| title.trim())
+}
+
+/// A title in lower case, with hyphens for spaces, and without punctuation and the targets of links.
+fn slug(title: &str) -> String {
+    let mut text = title.to_owned();
+    for (start, _) in title.match_indices("](") {
+        text = text.replace(&format!("]({})", in_parentheses(&title[start + 2..])), "");
+    }
+    let text = text.to_lowercase().replace(' ', "-");
+    text.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
 }
 
 /// True for `https:`, `mailto:` and the like.
@@ -56,25 +92,26 @@ fn resolve(page: &str, target: &str) -> Option<String> {
 }
 
 /// Every link's target with its line, counted from 1.
-fn link_targets(text: &str) -> Vec<(usize, String)> {
-    let mut targets = Vec::new();
+fn link_targets(text: &str) -> impl Iterator<Item = (usize, String)> {
+    prose_lines(text).flat_map(|(number, line)| {
+        targets_in_line(&without_code(line)).into_iter().map(move |target| (number, target))
+    })
+}
+
+/// The lines outside of code blocks, each with its number, counted from 1.
+fn prose_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut fence: Option<&str> = None;
-    for (line, number) in text.lines().zip(1..) {
-        let trimmed = line.trim_start();
-        let mark = fence_mark(trimmed);
-        match (fence, mark) {
+    (1..).zip(text.lines()).filter(move |&(_, line)| {
+        match (fence, fence_mark(line.trim_start())) {
+            (None, None) => return true,
             (None, Some(mark)) => fence = Some(mark),
-            (Some(open), Some(mark)) if mark.starts_with(open) && trimmed.trim_end() == mark => {
+            (Some(open), Some(mark)) if mark.starts_with(open) && line.trim() == mark => {
                 fence = None;
             }
             (Some(_), _) => {}
-            (None, None) => {
-                let found = targets_in_line(&without_code(line));
-                targets.extend(found.into_iter().map(|target| (number, target)));
-            }
         }
-    }
-    targets
+        false
+    })
 }
 
 /// The run of three or more backticks or tildes that a line starts with.
@@ -146,7 +183,8 @@ mod tests {
     fn assert_page(text: &str, places: &[&str]) {
         let files = [
             ("docs/guide/page.md", text),
-            ("docs/guide/other.md", ""),
+            ("docs/guide/other.md", "# Part\n```sh\n# comment\n```\n#hashtag\n"),
+            ("src/lib.rs", ""),
             ("docs/with (pairs).md", ""),
             ("README.md", ""),
         ];
@@ -175,15 +213,43 @@ mod tests {
     fn links_that_lead_somewhere_and_other_brackets_are_fine() {
         for link in [
             "[a](other.md) [b](./other.md#part) [c](../../README.md) [d](..) [e](../guide/)",
-            "[a](/README.md) [b](#part) [c](https://example.org/x) [d](mailto:a@example.org)",
+            "[a](/README.md) [b](#) [c](https://example.org/x#y) [d](mailto:a@example.org)",
             "[a](<../with (pairs).md>) [b](other.md 'title')",
             "[a]: other.md \"title\"",
+            "[a](/src/lib.rs#L7)",
             "`[a](gone.md)` and ``[b](gone.md) ` ``",
             "```rust\nlet x = y[i](gone);\n[a](gone.md)\n```",
             "~~~~\n```\n[a](gone.md)\n~~~\n[a](gone.md)\n~~~~",
             "[^1]: a footnote",
         ] {
             assert_page(link, &[]);
+        }
+    }
+
+    #[test]
+    fn a_link_to_a_missing_heading_is_found() {
+        for target in ["#part", "#page-1", "other.md#page", "other.md#comment", "other.md#hashtag"]
+        {
+            assert_page(&format!("# Page\n\n[a]({target})\n"), &["docs/guide/page.md:3"]);
+        }
+    }
+
+    #[test]
+    fn headings_have_the_anchors_that_github_gives_them() {
+        for (headings, anchor) in [
+            (
+                "## Records of `tripod map --json`, version 1",
+                "records-of-tripod-map---json-version-1",
+            ),
+            ("### `tokens.json`", "tokensjson"),
+            ("# `skipped` & `not_run`?", "skipped--not_run"),
+            ("# Größe in **µs**", "größe-in-µs"),
+            ("# See [the other](other.md) page", "see-the-other-page"),
+            ("# Windows \r", "windows"),
+            ("# Limits\n## Limits\n## Limits", "limits-2"),
+            ("# Step\n# Step 1\n# Step", "step-2"),
+        ] {
+            assert_page(&format!("{headings}\n[a](#{anchor}) [b](page.md#{anchor})"), &[]);
         }
     }
 
