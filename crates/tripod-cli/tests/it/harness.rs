@@ -245,3 +245,14 @@ pub(crate) fn example(name: &str) -> PathBuf {
     assert!(example.exists(), "build it first: cargo build -p tripod-cli --example {name}");
     example
 }
+
+/// Repeats a read that a signal has interrupted. The kernel never restarts one on a socket with a
+/// timeout (signal(7)), and the end of another test's child is enough to interrupt it.
+pub(crate) fn uninterrupted<T>(mut read: impl FnMut() -> std::io::Result<T>) -> std::io::Result<T> {
+    loop {
+        match read() {
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::harness::{Bench, run_on, stdout};
+use crate::harness::{Bench, run_on, stdout, uninterrupted};
 use crate::serve::{JSON, Reply, Server, read};
 
 /// Less than the 15 s between two keep-alive comments, which could push an event through a buffer.
@@ -123,7 +123,7 @@ fn long_waits_and_events_work_behind_nginx() {
     let (mut seen, mut part) = (Vec::new(), [0; 4096]);
     // Each frame begins so, and they come each second.
     while seen.windows(3).filter(|bytes| bytes == b"TS\x01").count() < 3 {
-        let length = stream.read(&mut part).expect("it comes at once");
+        let length = uninterrupted(|| stream.read(&mut part)).expect("it comes at once");
         assert!(length > 0, "the stream has ended");
         seen.extend_from_slice(&part[..length]);
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Bench, runner_of, send, stderr, wait, within_deadline};
+use crate::harness::{Bench, runner_of, send, stderr, uninterrupted, wait, within_deadline};
 
 /// Longer than the maximum wait of a request.
 const DEADLINE: Duration = Duration::from_secs(100);
@@ -411,7 +411,7 @@ fn a_stop_ends_waiting_requests_and_notifies_systemd() {
     command.args(["tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]);
     let server = Server::of(command.env("NOTIFY_SOCKET", &notices), &bench);
     let mut notice = [0; 16];
-    let len = systemd.recv(&mut notice).unwrap();
+    let len = uninterrupted(|| systemd.recv(&mut notice)).unwrap();
     assert_eq!(&notice[..len], b"READY=1");
 
     // The server requests the body when it starts to handle the request.
@@ -432,7 +432,7 @@ fn a_stop_ends_waiting_requests_and_notifies_systemd() {
     poll.get_mut().write_all(body.as_bytes()).unwrap();
 
     assert_eq!(server.stop().0, Some(0));
-    let len = systemd.recv(&mut notice).unwrap();
+    let len = uninterrupted(|| systemd.recv(&mut notice)).unwrap();
     assert_eq!(&notice[..len], b"STOPPING=1");
     let reply = within_deadline(move || read(poll));
     // The status depends on whether the request was already waiting when the server began to stop.
