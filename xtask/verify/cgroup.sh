@@ -3,7 +3,7 @@
 #
 # A group for each command needs version 2 with the `memory` controller and the right to make
 # groups. Few containers and build machines have both, so `cargo test` can only see the fallback to
-# /proc. Run this by hand after a change to crates/tripod-cli/src/process/cgroup.rs or its callers:
+# /proc. Run this by hand after a change to crates/tripod-os/src/process/cgroup.rs or its callers:
 #
 #     xtask/verify/cgroup.sh
 #

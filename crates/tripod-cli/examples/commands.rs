@@ -22,29 +22,23 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use serve::commands::{Attempt, CommandEnd, CommandTask, Commands, Program, Settings};
+use source::{ledger, printable, runner, text_file, units};
 use tokio::sync::mpsc;
 use tripod::MetricsCollector;
+use tripod_os::process::supervisor::{self, Role};
 
-use process::supervisor::{self, Role, Signals};
 use runner::Limits;
-use serve::commands::{Attempt, CommandEnd, CommandTask, Commands, Program, Settings};
-use source::{
-    byte_lock, ledger, machine, printable, private, process, runner, text_file, units, user_dirs,
-};
+use runner::signals::Signals;
 
 #[path = "../src"]
 mod source {
-    pub(crate) mod byte_lock;
     #[allow(unused_imports, reason = "the binary uses more of it")]
     pub(crate) mod ledger;
-    pub(crate) mod machine;
     pub(crate) mod printable;
-    pub(crate) mod private;
-    pub(crate) mod process;
     pub(crate) mod runner;
     pub(crate) mod text_file;
     pub(crate) mod units;
-    pub(crate) mod user_dirs;
 }
 
 #[path = "../src/serve"]

@@ -10,10 +10,10 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use tripod::memory::sealed::{Key, KeyFileError, Keyring, Password, PasswordError};
+use tripod_os::secret;
 
 use self::file::{KeyFile, NewKeyFile};
 use crate::console::{EXIT_USAGE, say};
-use crate::secret;
 
 mod file;
 mod prompt;

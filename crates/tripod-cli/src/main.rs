@@ -21,7 +21,6 @@ use crate::console::{EXIT_USAGE, LogFormat, say, start_log};
 use crate::settings::SettingsError;
 
 mod allocator;
-mod byte_lock;
 #[cfg(feature = "serve")]
 mod client;
 #[cfg(feature = "serve")]
@@ -30,23 +29,18 @@ mod config;
 mod console;
 #[cfg(feature = "serve")]
 mod data;
-mod descriptor;
 mod front_end;
 mod help;
 #[cfg(feature = "seal")]
 mod key;
 mod ledger;
-mod machine;
 mod manual;
 mod map;
 mod metrics_server;
-mod output;
 mod parallel;
 #[cfg(feature = "serve")]
 mod pem;
 mod printable;
-mod private;
-mod process;
 mod replay;
 mod report;
 mod run;
@@ -54,8 +48,6 @@ mod run_log;
 mod runner;
 #[cfg(feature = "seal")]
 mod seal;
-#[cfg(any(feature = "seal", feature = "serve"))]
-mod secret;
 #[cfg(feature = "serve")]
 mod serve;
 mod settings;
@@ -67,7 +59,6 @@ mod text_file;
 #[cfg(feature = "serve")]
 mod token;
 mod units;
-mod user_dirs;
 mod why;
 mod xargs;
 

@@ -13,13 +13,14 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use rustix::fs::FileType;
+use tripod_os::process::supervisor;
+use tripod_os::{capacity, process};
 
 use crate::console::{EXIT_USAGE, say, say_lines};
-use crate::process::supervisor;
+use crate::ledger;
 use crate::runner::learning::Kind;
 use crate::runner::{self, Limits, RESERVATION_BYTES_MIN};
 use crate::units::Size;
-use crate::{ledger, machine, process};
 use args::misplaced::{Advice, typed};
 use args::{MapArgs, Options, split_lists};
 pub(crate) use capture::Finished;
@@ -330,7 +331,7 @@ fn open_log(options: &Options, command: &[OsString]) -> Result<Option<RunLogDir>
 pub(crate) fn limits(options: &Options, ledger: &ledger::Settings) -> Result<Limits, UsageError> {
     let jobs = match options.tty {
         true => NonZeroUsize::MIN,
-        false => options.jobs.unwrap_or_else(machine::processors),
+        false => options.jobs.unwrap_or_else(capacity::processors),
     };
     let budget_bytes = match options.mem {
         Some(bytes) => bytes,

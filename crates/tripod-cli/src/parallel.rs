@@ -11,10 +11,11 @@ use std::num::NonZeroUsize;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use tripod_os::capacity;
+
 use crate::console::say;
 use crate::front_end::getopt::Given;
 use crate::front_end::{self, Launch, answer};
-use crate::machine;
 use crate::map::args::ProgressMode;
 use crate::map::composed::FrontEnd;
 use crate::units::JOBS_MAX;
@@ -134,7 +135,7 @@ fn answer_question(given: &Given) -> Result<Option<ExitCode>, String> {
             format!("tripod {}, compatible with GNU parallel {VERSION}", env!("CARGO_PKG_VERSION"))
         }
         () if given.has("max-line-length-allowed") => batches::LINE_BYTES_POSSIBLE.to_string(),
-        () if given.has("number-of-threads") => machine::processors().to_string(),
+        () if given.has("number-of-threads") => capacity::processors().to_string(),
         () if given.has("number-of-cores") => processors_by("core_cpus_list").to_string(),
         () if given.has("number-of-sockets") => processors_by("package_cpus_list").to_string(),
         () if wanted.is_some() => VERSION.to_string(),
@@ -148,7 +149,7 @@ fn jobs(given: &Given) -> Result<NonZeroUsize, String> {
     let processors = match () {
         () if given.has("use-sockets-instead-of-threads") => processors_by("package_cpus_list"),
         () if given.has("use-cores-instead-of-threads") => processors_by("core_cpus_list"),
-        () => machine::processors().get(),
+        () => capacity::processors().get(),
     };
     let in_file = |name: &str| notation::jobs(&fs::read_to_string(name).ok()?, processors);
     let parse = |text: &str| notation::jobs(text, processors).or_else(|| in_file(text));
@@ -166,7 +167,7 @@ fn processors_by(list: &str) -> usize {
     let threads = fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
     let lists =
         threads.filter_map(|thread| fs::read(thread.path().join("topology").join(list)).ok());
-    lists.collect::<BTreeSet<_>>().len().clamp(1, machine::processors().get())
+    lists.collect::<BTreeSet<_>>().len().clamp(1, capacity::processors().get())
 }
 
 /// `--dry-run`.

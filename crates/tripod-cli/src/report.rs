@@ -9,11 +9,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use tripod_os::output_file::{self, Output};
+use tripod_os::private;
 
 use crate::console::say;
-use crate::output::{self, Output};
 use crate::printable::one_line;
-use crate::private;
 use crate::run_log::place::{self, REPORT, RunError};
 use crate::run_log::{Log, LogError};
 use totals::Totals;
@@ -72,7 +72,7 @@ fn report(args: &ReportArgs) -> Result<(), ReportError> {
     if args.json {
         return to_stdout(|out| totals.write_json(out));
     }
-    if args.output.as_deref().is_some_and(output::is_stdout) {
+    if args.output.as_deref().is_some_and(output_file::is_stdout) {
         return to_stdout(|out| page::write(&log, &totals, out));
     }
     let (path, file) = match &args.output {

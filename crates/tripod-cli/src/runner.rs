@@ -19,10 +19,11 @@ use tripod::{
     Drain, MetricsCollector, SubmitError, Task, TaskContext, TaskError, TaskScheduler, TaskStatus,
     Tripod,
 };
+use tripod_os::capacity;
+use tripod_os::process::cgroup::CgroupRoot;
+use tripod_os::process::reaper::Reaper;
 
-use crate::process::cgroup::CgroupRoot;
-use crate::process::reaper::Reaper;
-use crate::{ledger, machine};
+use crate::ledger;
 use command::{Environment, Finished, Outcome, Output, Spec};
 use gate::Gate;
 use learning::Learning;
@@ -34,6 +35,7 @@ use submitted::Submitted;
 use telemetry::Telemetry;
 use throttle::{PressureThrottle, Reading, Shortage};
 
+pub(crate) mod child;
 pub(crate) mod command;
 pub(crate) mod eta;
 pub(crate) mod gate;
@@ -42,6 +44,7 @@ mod leftovers;
 pub(crate) mod monitor;
 mod need;
 mod sharing;
+pub(crate) mod signals;
 pub(crate) mod slots;
 mod submitted;
 mod telemetry;
@@ -83,7 +86,7 @@ impl Limits {
 /// The default budget: that of the ledger, since what its members use now becomes free again. `None` if the available
 /// memory is unknown.
 pub(crate) fn default_budget_bytes(ledger: &ledger::Settings) -> Option<u64> {
-    let own_bytes = machine::default_budget_of(machine::available_memory_bytes()?);
+    let own_bytes = capacity::default_budget_of(capacity::available_memory_bytes()?);
     let shared_bytes = || {
         let viewer = ledger::Viewer::new(ledger.clone());
         viewer
@@ -198,7 +201,7 @@ impl Runner {
         let telemetry = Telemetry::register(tripod.metrics(), name, &monitor);
         let telemetry = telemetry.map_err(io::Error::other)?;
         // A group cannot be removed while processes are left in it.
-        let groups = (!crate::process::spares_leftovers()).then(CgroupRoot::create);
+        let groups = (!tripod_os::process::spares_leftovers()).then(CgroupRoot::create);
         let groups =
             groups.and_then(|it| it.map_err(|why| tracing::debug!(why, "measuring by /proc")).ok());
         let memory = tripod.memory().clone();
@@ -215,7 +218,7 @@ impl Runner {
             leftovers: leftovers::Notes::default(),
         };
         let room_max = limits.jobs.get().saturating_add(queued_max);
-        let available_bytes = machine::available_memory_bytes().unwrap_or(0);
+        let available_bytes = capacity::available_memory_bytes().unwrap_or(0);
         let throttle = PressureThrottle::new(Instant::now(), limits.jobs, available_bytes);
         // Keeps the other commands from the permits of the services.
         throttle.apply(tripod.scheduler(), name);

@@ -11,12 +11,12 @@ use std::process::ExitCode;
 use clap::Args;
 use tripod::memory::sealed::{SealError, Sealer};
 use tripod::memory::{AcquireError, BuildError, MemoryManager};
+use tripod_os::output_file::Output;
 
 use self::progress::Progress;
 use self::public_keys::PublicKeyError;
 use crate::console::{EXIT_USAGE, say};
 use crate::key::{KeyError, OwnKeys};
-use crate::output::Output;
 
 pub(crate) mod open;
 mod progress;

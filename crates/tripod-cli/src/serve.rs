@@ -1,6 +1,6 @@
 //! `tripod serve`: stores tasks in a directory, and serves them to workers over HTTP.
 //!
-//! Like `tripod map`, it is two processes (see [`process`](crate::process)), so that its commands
+//! Like `tripod map`, it is two processes (see [`process`](tripod_os::process)), so that its commands
 //! end with it. The routes are defined next to their handlers, in [`tasks`], [`leases`],
 //! [`queues`], [`events`] and [`health`]; [`route`] generates the router and the OpenAPI document
 //! from them.
@@ -27,17 +27,18 @@ use tripod::metrics::process;
 use tripod::metrics::runtime::RuntimeMetrics;
 use tripod::queue::log::LogError;
 use tripod::queue::{DurableQueue, OpenError, QueueError};
+use tripod_os::process::supervisor::{self, Role};
+use tripod_os::{capacity, private};
 
 use crate::cluster::MemberError;
 use crate::cluster::greeting::Secret;
 use crate::console::{EXIT_USAGE, LogFormat, say};
 use crate::ledger;
 use crate::printable::one_line;
-use crate::process::supervisor::{self, Role, Signals};
+use crate::runner::signals::Signals;
 use crate::runner::{self, Limits, RESERVATION_BYTES_MIN, monitor};
 use crate::socket::{self, BoundSocket, SocketError};
 use crate::units::parse_memory;
-use crate::{machine, private};
 use access::ListenerKind;
 use commands::Commands;
 use directory::Closed;
@@ -283,7 +284,7 @@ struct Opened {
 /// moment.
 fn open_queue(args: &ServeArgs) -> Result<Opened, ServeError> {
     let (directory, start) = (&args.directory, Instant::now());
-    let memory_bytes_max = args.queue_mem.or_else(|| Some(machine::own_memory_bytes()? / 2));
+    let memory_bytes_max = args.queue_mem.or_else(|| Some(capacity::own_memory_bytes()? / 2));
     let memory_bytes_max = memory_bytes_max.unwrap_or(u64::MAX);
     loop {
         let metrics = MetricsCollector::new();
@@ -389,7 +390,7 @@ fn create_server(
         output,
         url: OnceLock::new(),
         openapi: openapi::document(routes.iter().map(AsRef::as_ref)).to_string(),
-        memory: Memory::new(machine::own_memory_bytes().unwrap_or(0) / 8),
+        memory: Memory::new(capacity::own_memory_bytes().unwrap_or(0) / 8),
         is_stopping: watch::Sender::new(false),
         commands_held: Mutex::new(None),
         demands: demand::Demands::new(),
@@ -532,7 +533,7 @@ fn limits(args: &ServeArgs) -> Result<(Limits, ledger::Settings), ServeError> {
     let ledger = ledger::Settings::load().map_err(ServeError::Settings)?;
     let budget_bytes = args.mem.or_else(|| runner::default_budget_bytes(&ledger));
     let budget_bytes = budget_bytes.filter(|bytes| *bytes >= RESERVATION_BYTES_MIN);
-    let jobs = args.jobs.unwrap_or_else(machine::processors);
+    let jobs = args.jobs.unwrap_or_else(capacity::processors);
     Ok((Limits::in_equal_shares(jobs, budget_bytes.ok_or(ServeError::Memory)?), ledger))
 }
 

@@ -13,9 +13,10 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use serde::Serialize;
+use tripod_os::{private, user_dirs};
 
+use crate::printable;
 use crate::text_file::TextFileError;
-use crate::{printable, private, user_dirs};
 
 mod file;
 

@@ -13,8 +13,7 @@ use std::time::SystemTime;
 use rustix::fs::Mode;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use tokio::net::{UnixListener, UnixStream};
-
-use crate::private;
+use tripod_os::private;
 
 /// The maximum number of connections that wait to be accepted.
 const BACKLOG: i32 = 1024;

@@ -4,7 +4,8 @@ use std::fmt;
 use std::num::NonZeroUsize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::machine;
+use tripod_os::capacity;
+
 pub(crate) use duration::parse_duration;
 
 mod duration;
@@ -85,7 +86,7 @@ pub(crate) fn parse_memory(text: &str) -> Result<u64, String> {
     let Some(percent) = text.trim().strip_suffix('%') else { return parse_size(text) };
     let part = percent.trim().parse::<f64>().ok().filter(|part| (0.0..=100.0).contains(part));
     let part = part.ok_or_else(|| format!("invalid share of memory {text:?}; write 1% to 100%"))?;
-    let available = machine::available_memory_bytes();
+    let available = capacity::available_memory_bytes();
     let available =
         available.ok_or("cannot tell how much memory is available; write a size such as 2G")?;
     Ok((available as f64 * part / 100.0) as u64)
@@ -100,7 +101,7 @@ pub(crate) const JOBS_MAX: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
 /// # Errors
 /// A phrase that says what is wrong with the text.
 pub(crate) fn parse_jobs(text: &str) -> Result<NonZeroUsize, String> {
-    jobs_on(text.trim(), machine::processors().get()).ok_or_else(|| {
+    jobs_on(text.trim(), capacity::processors().get()).ok_or_else(|| {
         format!("cannot run {text:?} commands at once; write for example 4, 50% or +2")
     })
 }

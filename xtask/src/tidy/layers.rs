@@ -9,7 +9,7 @@ use super::manifests::{Member, members, workspace};
 use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
-const LAYERS: [(&str, &[&str]); 12] = [
+const LAYERS: [(&str, &[&str]); 13] = [
     ("tripod-history", &[]),
     ("tripod-metrics", &["tripod-history"]),
     ("tripod-memory", &["tripod-metrics"]),
@@ -29,7 +29,8 @@ const LAYERS: [(&str, &[&str]); 12] = [
             "tripod-dashboard",
         ],
     ),
-    ("tripod-cli", &["tripod", "tripod-api", "tripod-dashboard"]),
+    ("tripod-os", &[]),
+    ("tripod-cli", &["tripod-os", "tripod", "tripod-api", "tripod-dashboard"]),
     ("tripod-web", &["tripod-api"]),
     ("xtask", &[]),
 ];

@@ -7,10 +7,11 @@ use std::{env, fmt};
 
 use axum::http::Uri;
 use clap::Args;
+use tripod_os::secret;
 
 use crate::console::say;
+use crate::socket;
 use crate::text_file::{self, TextFileError};
-use crate::{secret, socket};
 
 /// An upper limit for the length of a token.
 const TOKEN_FILE_BYTES_MAX: u64 = 1 << 20;

@@ -8,11 +8,11 @@ use std::{env, io};
 
 use clap::Args;
 use tripod_api::SignInCode;
+use tripod_os::private::{PrivateFolder, open_own};
 
 use super::address::{Address, ServerArgs};
 use super::server::Server;
 use super::{Done, print};
-use crate::private::{PrivateFolder, open_own};
 use crate::socket;
 
 const AFTER_HELP: &str = "\

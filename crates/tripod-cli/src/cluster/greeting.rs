@@ -70,7 +70,7 @@ pub(super) fn read_text(path: &Path) -> Result<String, MemberError> {
             "cannot use {path}: {why}; `openssl rand -hex 32` prints a good secret"
         ))
     };
-    let file = crate::secret::open(path, |exposed| tracing::warn!("{exposed}"));
+    let file = tripod_os::secret::open(path, |exposed| tracing::warn!("{exposed}"));
     let text =
         file.map_err(TextFileError::from).and_then(|file| text_file::read_from(file, 1 << 20));
     let text = text.map_err(|error| refused(&error))?.trim().to_owned();

@@ -10,9 +10,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use tripod::queue::cluster::{FOLDER, IDENTITY, Member};
 use tripod_api::ANY_MEMBER;
+use tripod_os::private;
 
 use super::MemberError;
-use crate::private;
 
 const DEFAULT_PORT: u16 = 8748;
 

@@ -9,15 +9,15 @@ use clap::Args;
 use tripod::queue::backup::{self, BackupError, Contents};
 use tripod::queue::cluster::{Seed, Standing, is_in_member, is_member};
 use tripod_api::{COMMAND_QUEUE, is_command_queue};
+use tripod_os::output_file::{Output, is_stdout};
+use tripod_os::private;
 
 use super::EXIT_DAMAGED;
 use crate::client::backup::Download;
 use crate::client::{ClientError, ServerArgs, Tasks};
 use crate::cluster::{self, MemberError};
 use crate::console::{EXIT_USAGE, say};
-use crate::output::{Output, is_stdout};
 use crate::printable::one_line;
-use crate::private;
 use crate::serve::tokens;
 
 #[derive(Debug, Args)]

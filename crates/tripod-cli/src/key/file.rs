@@ -6,12 +6,12 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use tripod::memory::sealed::{KdfParams, KeyFileError, Keyring, Password};
+use tripod_os::output_file::Output;
+use tripod_os::private::FILE_MODE;
+use tripod_os::secret;
 
 use super::{KeyError, prompt};
 use crate::console::say;
-use crate::output::Output;
-use crate::private::FILE_MODE;
-use crate::secret;
 
 /// The content of a key file, with its password.
 pub(super) struct KeyFile {

@@ -5,9 +5,9 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 
 use serde::{Deserialize, Serialize};
+use tripod_os::private;
 
 use super::store::{Belonging, Store};
-use crate::private;
 
 /// The most characters of each part.
 const CHARACTERS_MAX: usize = 1000;

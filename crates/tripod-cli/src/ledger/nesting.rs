@@ -5,7 +5,7 @@
 use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
 
-use crate::process::tree;
+use tripod_os::process::tree;
 
 /// Holds the ID and the namespace of the process that measures the command.
 const VARIABLE: &str = "TRIPOD_SHARED";

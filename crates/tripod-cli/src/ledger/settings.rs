@@ -8,12 +8,12 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use toml::de::{DeTable, DeValue};
+use tripod_os::user_dirs;
 
 use super::nesting;
 use super::resources::{Name, Request, Resources, UNITS_MAX, Uses};
 use crate::text_file::{self, Lines, lookalike};
 use crate::units::{Size, parse_jobs, parse_size};
-use crate::user_dirs;
 
 /// The name of the table.
 pub(crate) const TABLE: &str = "share";

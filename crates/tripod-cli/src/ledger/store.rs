@@ -15,11 +15,11 @@ use std::sync::atomic::{Ordering, fence};
 use std::time::Duration;
 
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
+use tripod_os::byte_lock;
+use tripod_os::private::{self, NotPrivate, PrivateFolder};
 
 use super::entry::{Entry, RECORD_BYTES, Record};
 use super::settings::Place;
-use crate::byte_lock;
-use crate::private::{self, NotPrivate, PrivateFolder};
 
 /// With the version of the format.
 const FILE: &str = "ledger-1";

@@ -6,12 +6,13 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use tripod_os::capacity::{self, Memory};
+
 use super::doorbell::Door;
 use super::label::Label;
 use super::rules::Machine;
 use super::store::Store;
 use super::{Entry, Ledger, Settings, now};
-use crate::machine::{self, Memory};
 
 /// How many waiting members a turn wakes at most. Each of them does the same for the next.
 const WOKEN_MAX: usize = 8;
@@ -28,7 +29,7 @@ pub(crate) struct Viewer {
 
 impl Viewer {
     pub(crate) fn new(settings: Settings) -> Self {
-        let jobs = settings.jobs.unwrap_or_else(machine::processors).get();
+        let jobs = settings.jobs.unwrap_or_else(capacity::processors).get();
         let jobs = u16::try_from(jobs).unwrap_or(u16::MAX);
         Self { settings, memory: Memory::find(), jobs, store: None }
     }
@@ -69,7 +70,7 @@ impl Viewer {
         self.settings.budget_bytes.unwrap_or_else(|| {
             let found = entries.iter().filter(|entry| entry.group == machine.group);
             let found = found.map(|entry| entry.budget_bytes);
-            found.fold(machine::default_budget_of(machine.available_bytes), u64::max)
+            found.fold(capacity::default_budget_of(machine.available_bytes), u64::max)
         })
     }
 

@@ -7,10 +7,10 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use tripod::{Buffer, MemoryManager};
+use tripod_os::private;
 
 use super::live::{Live, Tag};
 use super::readiness::Lookout;
-use crate::private;
 use crate::run_log::output::Section;
 use crate::runner::command::{self, Outcome, Output, Stream};
 use crate::runner::gate::Gate;

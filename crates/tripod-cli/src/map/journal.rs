@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use tripod::scheduler::adaptive::Forecast;
+use tripod_os::private::PrivateFolder;
 
 use super::capture::Finished;
 use super::console_writer::ConsoleWriter;
@@ -21,7 +22,6 @@ use super::joblog;
 use super::report::CommandReport;
 use super::values::Values;
 use super::work::Work;
-use crate::private::PrivateFolder;
 use crate::run_log::change::Change;
 use crate::run_log::event::{
     Ended, Event, Lost, Outdated, Queued, Ready, RunBegan, Skip, Skipped, Started, Summary,

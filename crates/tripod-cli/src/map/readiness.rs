@@ -9,8 +9,9 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
+use tripod_os::process::reaper::{ExitStatus, Leftovers, Reaper};
 
-use crate::process::reaper::{ExitStatus, Reaper};
+use crate::runner::child::Child;
 use crate::runner::command::{Program, Stream};
 use crate::units::Elapsed;
 
@@ -107,7 +108,7 @@ async fn run(
     let mut command = program.command();
     command.envs(variables.iter().map(|(name, value)| (name, value))).process_group(0);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let child = reaper.spawn(command, |_| {}).await;
+    let child = Child::start(reaper, move || command.spawn(), Leftovers::Killed, |_| {}).await;
     let child = child.map_err(|error| format!("cannot start its check: {error}"))?;
     let mut unfinished = Unfinished(Pid::from_raw(child.pid));
     let exit = child.exit.await;

@@ -316,8 +316,8 @@ mod tests {
 
     use super::super::capture::Capture;
     use super::*;
-    use crate::process::reaper::ExitStatus;
     use crate::runner::command::{Outcome, Output};
+    use tripod_os::process::reaper::ExitStatus;
 
     fn report(out: &[u8], outcome: Outcome) -> CommandReport {
         let memory = MemoryManager::builder().build().unwrap();

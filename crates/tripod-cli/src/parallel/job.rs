@@ -14,6 +14,7 @@ use std::time::Duration;
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::process::Signal;
 use tempfile::{TempDir, TempPath};
+use tripod_os::process::reaper::ExitStatus;
 
 use super::feed::Feed;
 use super::follower::Followed;
@@ -24,7 +25,6 @@ use crate::front_end::open_terminal;
 use crate::map::composed::{Composed, Halting};
 use crate::map::{ConsoleWriter, Finished, Tag};
 use crate::printable::{label, one_line};
-use crate::process::reaper::ExitStatus;
 use crate::runner::command::{Outcome, Program, Starter, Stream};
 use crate::runner::slots::Slot;
 use crate::units::unix_ms;
@@ -295,7 +295,7 @@ impl Starter for Job {
 
     fn spawn(&self, mut command: Command) -> io::Result<Child> {
         if let Err(error) = self.prepare(&mut command) {
-            if !crate::process::is_shortage(&error) {
+            if !tripod_os::process::is_shortage(&error) {
                 self.problem.get_or_init(|| error.to_string());
             }
             return Err(error);
@@ -417,7 +417,7 @@ fn create(path: &Path) -> io::Result<File> {
 
 /// Adds the name of a file to an error, unless the run can wait for what is lacking.
 fn about(path: &Path, error: io::Error) -> io::Error {
-    match crate::process::is_shortage(&error) {
+    match tripod_os::process::is_shortage(&error) {
         true => error,
         false => io::Error::other(format!("cannot write {}: {error}", path.display())),
     }

@@ -3,10 +3,11 @@
 use std::fs;
 use std::time::Duration;
 
+use tripod_os::capacity;
+
 use super::notation::{jobs, size};
 use crate::console::say;
 use crate::front_end::getopt::Given;
-use crate::machine;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -26,7 +27,7 @@ impl Pacing {
     /// A message about an invalid value.
     pub(super) fn of(given: &Given) -> Result<Option<Self>, String> {
         let load =
-            |text: &str| jobs(text, machine::processors().get()).map(|n| n as f64).or(size(text));
+            |text: &str| jobs(text, capacity::processors().get()).map(|n| n as f64).or(size(text));
         let [free, suspend] =
             ["memfree", "memsuspend"].map(|name| given.read(name, "a size such as 1G", size));
         let pacing = Self {
@@ -52,7 +53,7 @@ impl Pacing {
 
     fn obstacle(&mut self) -> Option<&'static str> {
         let free_bytes =
-            || machine::available_memory_bytes().map_or(f64::MAX, |bytes| bytes as f64);
+            || capacity::available_memory_bytes().map_or(f64::MAX, |bytes| bytes as f64);
         // This thread is one of those that run.
         let busy = || {
             counters("/proc/stat", ["procs_running", "procs_blocked"]).iter().sum::<u64>() as f64

@@ -6,8 +6,9 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use tripod_os::process::tree;
+
 use crate::map::find_executable;
-use crate::process::tree;
 
 /// The names by which an ancestor is known as a shell.
 const NAMES: [&str; 21] = [

@@ -4,8 +4,8 @@ use std::io::{self, Read};
 use std::path::PathBuf;
 
 use serde::Serialize;
+use tripod_os::private;
 
-use crate::private;
 use crate::run_log::output::Section;
 use crate::run_log::{End, Log};
 

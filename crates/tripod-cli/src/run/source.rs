@@ -5,10 +5,12 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use tripod_os::private;
+
 use super::RunError;
 use super::file::{self, Contents};
 use crate::console::say;
-use crate::{private, text_file};
+use crate::text_file;
 
 const DEFAULT: &str = "tasks.toml";
 /// Room for a million tasks.

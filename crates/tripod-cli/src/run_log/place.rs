@@ -7,8 +7,7 @@ use std::path::{self, Path, PathBuf};
 
 use clap::ValueEnum;
 use sha2::{Digest, Sha256};
-
-use crate::user_dirs;
+use tripod_os::user_dirs;
 
 /// Tripod's directory below the working directory.
 pub(crate) const PROJECT_DIR: &str = ".tripod";

@@ -16,18 +16,19 @@ use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::net::unix::pipe;
 use tokio::sync::{Notify, oneshot};
 use tripod::{MemoryManager, Priority, StopReason, TaskContext};
+use tripod_os::process::cgroup::{CgroupRoot, CommandGroup};
+use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
+use tripod_os::process::terminal::Terminal;
+use tripod_os::process::{is_shortage, spares_leftovers, tree};
 
 use super::STOP_GRACE;
+use super::child::Child;
 use super::gate::Gate;
 use super::leftovers::{self, Notes};
 use super::monitor::{MARKER, MemoryMonitor, MonitorHandle, Subject, own_marker};
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
 use crate::ledger::Uses;
-use crate::process::cgroup::{CgroupRoot, CommandGroup};
-use crate::process::reaper::{Child, Exit, ExitStatus, Reaper};
-use crate::process::terminal::Terminal;
-use crate::process::{is_shortage, spares_leftovers, tree};
 use crate::units::{Elapsed, Size};
 
 /// The variable with the number of the [slot](super::slots) of a command, as GNU parallel has it.
@@ -382,7 +383,8 @@ async fn start(
         Some(starter) => starter.spawn(command),
         None => command.spawn(),
     };
-    let child = environment.reaper.spawn_sparing_group(spawn, watching.on_start()).await?;
+    let child =
+        Child::start(&environment.reaper, spawn, Leftovers::Spared, watching.on_start()).await?;
     drop(turn);
     Ok(Started { child, watching, group, out, err, slot })
 }

@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use rustix::fs::{FlockOperation, flock};
 use tripod::scheduler::adaptive::{Forecast, Learner, Opened, Slope, TaskProfile};
+use tripod_os::private::{self, FILE_MODE};
+use tripod_os::user_dirs;
 
 use super::Need;
 use super::command::{Finished, Outcome};
-use crate::private::{self, FILE_MODE};
 use crate::units::{Elapsed, Size};
-use crate::user_dirs;
 
 const NAME: &str = "learned";
 /// The maximum number of results to add to the file; more would hardly improve the estimates.

@@ -9,11 +9,11 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rustix::process::{Signal, getpid};
+use tripod_os::process::pipes::{Ends, Pipe};
+use tripod_os::process::tree::{self, TreeUsage};
+use tripod_os::process::{groups, supervisor};
 
 use super::monitor::MonitorHandle;
-use crate::process::pipes::{Ends, Pipe};
-use crate::process::tree::{self, TreeUsage};
-use crate::process::{groups, supervisor};
 
 const LOOK_EVERY_MIN: Duration = Duration::from_millis(1);
 const LOOK_EVERY_MAX: Duration = Duration::from_millis(50);

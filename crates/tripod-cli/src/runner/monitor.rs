@@ -23,12 +23,12 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use tripod::{Budget, TaskContext};
+use tripod_os::process::cgroup::CommandGroup;
+use tripod_os::process::descriptors;
+use tripod_os::process::tree::{self, TreeUsage};
+use tripod_os::process::urgency;
 
 use super::SPARE_FRACTION;
-use crate::process::cgroup::CommandGroup;
-use crate::process::descriptors;
-use crate::process::tree::{self, TreeUsage};
-use crate::process::urgency;
 pub(crate) use monitored_command::Usage;
 use monitored_command::{MonitoredCommand, Phase};
 use orphans::Orphans;

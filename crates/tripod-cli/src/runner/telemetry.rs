@@ -131,7 +131,7 @@ mod tests {
     use tripod::scheduler::adaptive::{Learner, TaskProfile};
 
     use super::*;
-    use crate::process::reaper::ExitStatus;
+    use tripod_os::process::reaper::ExitStatus;
 
     #[test]
     fn what_was_expected_and_reserved_can_be_held_against_what_came() {

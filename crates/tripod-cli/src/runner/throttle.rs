@@ -12,8 +12,8 @@ use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
 use tripod::{KindLimits, MemoryManager, TaskScheduler};
+use tripod_os::capacity;
 
-use crate::machine;
 use crate::units::Size;
 
 /// How often to read the system memory. A command can allocate 100 MiB in that time.
@@ -46,7 +46,7 @@ impl Reading {
     /// Reads both; `None` if the available memory is unknown, for example for lack of a file
     /// descriptor.
     pub(crate) fn take(memory: &MemoryManager) -> Option<Self> {
-        let available_bytes = machine::available_memory_bytes()?;
+        let available_bytes = capacity::available_memory_bytes()?;
         let stalled_percent = memory.pressure().readings.psi_full_avg10.unwrap_or(0.0);
         Some(Self { available_bytes, stalled_percent })
     }

@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use clap::Args;
 use tripod::memory::sealed::{OpenError, Opener};
+use tripod_os::output_file::Output;
 
 use super::{Failure, Input, memory, open_output, public_keys};
 use crate::console::{EXIT_USAGE, say};
 use crate::key::OwnKeys;
-use crate::output::Output;
 
 /// The exit code if the file is damaged, or lacks the required signature.
 const EXIT_REFUSED: u8 = 1;

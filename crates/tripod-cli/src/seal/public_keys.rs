@@ -10,9 +10,10 @@ use std::path::Path;
 use std::str::FromStr;
 
 use tripod::memory::sealed::{Recipient, TextError, Verifier};
+use tripod_os::private;
 
 use crate::console::say;
-use crate::{private, text_file};
+use crate::text_file;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// An upper limit for the length of a key.

@@ -7,7 +7,7 @@
 //!
 //! The work is done by a separate thread ([`driver`]), so neither requests nor a slow disk delay
 //! memory monitoring. It owns all child processes: it must be in the runner process of
-//! [`supervisor::split`](crate::process::supervisor::split), and no other code may start children.
+//! [`supervisor::split`](tripod_os::process::supervisor::split), and no other code may start children.
 
 use std::ffi::OsString;
 use std::future::Future;
@@ -19,8 +19,8 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{mpsc, oneshot, watch};
 use tripod::{MetricsCollector, Priority};
 use tripod_api::Workload;
+use tripod_os::private;
 
-use crate::private;
 use crate::runner::Limits;
 pub(crate) use crate::runner::command::Program;
 use driver::Request;

@@ -10,12 +10,12 @@ use std::path::Path;
 use clap::ValueEnum;
 use rustix::fs::{Mode, OFlags, openat};
 use tripod::queue::cluster::{FOLDER, Standing, is_member, restore_mark};
+use tripod_os::private;
 
 use super::commands::output_log;
 use super::{OUTPUT, tokens};
 use crate::cluster::MemberError;
 use crate::cluster::identity::Identity;
-use crate::private;
 
 /// What a directory must have before its server starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

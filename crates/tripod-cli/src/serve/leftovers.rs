@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::process::tree;
+use tripod_os::process::tree;
 
 /// The ID of the process that last used the directory, from the lock file of the queue.
 pub(super) fn last_server(directory: &Path) -> Option<i32> {

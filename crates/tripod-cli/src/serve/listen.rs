@@ -17,11 +17,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
+use tripod_os::secret::{self, Exposed};
 
 use super::route::RequestHandler;
 use super::server::Server;
 use crate::pem::{self, PemError};
-use crate::secret::{self, Exposed};
 
 /// How long a client may take for the head of a request, and for a TLS handshake.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -153,7 +153,7 @@ impl ConnectionContext {
 /// Waits if the system lacks resources for another connection. Other errors, such as a client that
 /// has disconnected, need no wait.
 pub(crate) async fn wait_on_shortage(error: &io::Error) {
-    if crate::process::is_shortage(error) {
+    if tripod_os::process::is_shortage(error) {
         tracing::warn!(%error, "cannot accept connections for now");
         tokio::time::sleep(SHORTAGE_PAUSE).await;
     }

@@ -23,7 +23,7 @@ use crate::cluster::identity::{Card, Identity, parse_address, parse_name};
 use crate::cluster::invitation::{self, Invitation};
 use crate::cluster::link::{Answerer, Links, REMOVED, Topic};
 use crate::cluster::peers::Peers;
-use crate::process::supervisor::Signals;
+use crate::runner::signals::Signals;
 use crate::units::parse_duration;
 
 const HEADING: &str = "Cluster";

@@ -19,9 +19,9 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use tripod::queue::cluster::is_member;
 use tripod_api::Time;
+use tripod_os::private;
 
 use crate::printable::one_line;
-use crate::private;
 pub(super) use current::{AGE_MAX, Tokens};
 pub(crate) use shared::{ROUTE, Replacement, export, export_with, link_socket};
 

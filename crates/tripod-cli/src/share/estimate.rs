@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tripod::scheduler::adaptive::Forecast;
+use tripod_os::user_dirs;
 
 use crate::console::say;
 use crate::runner::learning::{Learning, Measurement};
-use crate::user_dirs;
 
 /// The need of an unknown command: a large compiler or linker.
 pub(super) const GUESS_BYTES: u64 = 2 << 30;

@@ -157,7 +157,8 @@ pub(super) fn without_server(jobs: Option<NonZeroUsize>) -> Option<(&'static str
 
 /// Opens one end of the pipe anew, since clients expect it to block and ours must not.
 fn inheritable(pipe: &File, reads: bool) -> Option<File> {
-    let end = File::options().read(reads).write(!reads).open(crate::private::path_of(pipe)).ok()?;
+    let end =
+        File::options().read(reads).write(!reads).open(tripod_os::private::path_of(pipe)).ok()?;
     fcntl_setfd(&end, FdFlags::empty()).ok()?;
     Some(end)
 }

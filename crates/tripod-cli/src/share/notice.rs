@@ -7,11 +7,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use tripod_os::process::reaper::ExitStatus;
 
 use crate::console::say;
 use crate::ledger::reason::{Reason, making_way};
 use crate::ledger::{Entry, Ledger, Viewer};
-use crate::process::reaper::ExitStatus;
 use crate::units::{Elapsed, Size, whole_ms};
 
 /// The version of the records.
@@ -163,5 +163,5 @@ fn is_on_screen() -> bool {
     let is_dumb = std::env::var_os("TERM").is_none_or(|name| name == "dumb");
     !is_dumb
         && io::stderr().is_terminal()
-        && crate::process::groups::is_in_front(io::stderr()) == Some(true)
+        && tripod_os::process::groups::is_in_front(io::stderr()) == Some(true)
 }

@@ -8,8 +8,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
-
-use crate::process::reaper::ExitStatus;
+use tripod_os::process::reaper::ExitStatus;
 
 /// All signals of this process, which are blocked and read from a descriptor. After a fork, each process reads its own.
 #[derive(Debug)]

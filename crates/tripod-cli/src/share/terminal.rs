@@ -5,8 +5,7 @@ use std::io::{self, IsTerminal};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use rustix::termios::{LocalModes, tcgetattr, tcgetpgrp, tcsetpgrp};
-
-use crate::process::groups::{group_of, is_in_front, own_group};
+use tripod_os::process::groups::{group_of, is_in_front, own_group};
 
 #[derive(Debug)]
 pub(super) struct Terminal {

@@ -4,8 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-
-use crate::process::tree::{self, TreeUsage};
+use tripod_os::process::tree::{self, TreeUsage};
 
 /// Shared pages are measured for at most 1 / this of the time.
 const SHARED_COST_FRACTION: u32 = 50;

@@ -10,6 +10,9 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, WaitOptions, getpid, set_child_subreaper, wait};
+use tripod_os::process::groups::{group_of, own_group};
+use tripod_os::process::reaper::{self, ExitStatus};
+use tripod_os::process::{supervisor, tree};
 
 use super::attempt::Attempt;
 use super::jobserver::{self, Jobserver};
@@ -18,9 +21,6 @@ use super::terminal::Terminal;
 use super::usage::signal_all;
 use super::{COMMAND, Plan, cannot_start};
 use crate::ledger::{self, Entry, Ledger, Member, State};
-use crate::process::groups::{group_of, own_group};
-use crate::process::reaper::{self, ExitStatus};
-use crate::process::{supervisor, tree};
 
 /// The time between two turns: shorter for a command that grows while the budget has little room.
 const TURN_EVERY_MIN: Duration = Duration::from_millis(10);

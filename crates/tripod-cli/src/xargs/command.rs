@@ -9,6 +9,7 @@ use std::process::{self, Child, Stdio};
 use std::sync::{Arc, OnceLock};
 
 use rustix::fs::FileType;
+use tripod_os::process::reaper::ExitStatus;
 
 use super::EXIT_ERROR;
 use super::options::Options;
@@ -16,7 +17,6 @@ use crate::front_end::open_terminal;
 use crate::map::composed::{Composed, FrontEnd, Halting};
 use crate::map::{ConsoleWriter, Finished};
 use crate::printable::one_line;
-use crate::process::reaper::ExitStatus;
 use crate::runner::command::{Outcome, Program, SLOT, Starter};
 use crate::runner::slots::Slot;
 

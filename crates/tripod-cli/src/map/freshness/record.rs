@@ -10,11 +10,11 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
+use tripod_os::byte_lock;
+use tripod_os::private::{self, PrivateFolder};
 
 use super::super::journal::open_project_dir;
 use super::digest::{self, Digests};
-use crate::byte_lock;
-use crate::private::{self, PrivateFolder};
 use crate::run_log::place::LogPlace;
 
 pub(super) const VERSION: u32 = 1;

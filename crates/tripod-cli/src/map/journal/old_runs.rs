@@ -8,8 +8,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use tripod_os::private;
+
 use super::log_dir::first_run;
-use crate::private;
 use crate::run_log::place::{EVENTS, JOBLOG, LOCK, OUTPUT, REPORT, is_output, numbers_in};
 
 /// The maximum number of runs to keep for a directory.

@@ -8,8 +8,9 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
+use tripod_os::private;
+
 use super::super::capture::{Capture, Stored};
-use crate::private;
 use crate::run_log::output::Kept;
 use crate::run_log::place;
 use crate::runner::command::Stream;

@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use tripod::MemoryManager;
+use tripod_os::private;
+use tripod_os::process::reaper::ExitStatus;
 
 use super::super::capture::{Capture, Finished};
 use super::variables::{self, Variables};
-use crate::private;
-use crate::process::reaper::ExitStatus;
 use crate::run_log::event::{Ended, Event, Line, Lost, Queued, RunBegan};
 use crate::run_log::output::{Outputs, Section};
 use crate::run_log::place::{EVENTS, JOBLOG};

@@ -11,11 +11,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
+use tripod_os::private;
 
 use super::super::console_writer::ConsoleWriter;
 use super::super::joblog;
 use super::output::{Copies, SharedFiles};
-use crate::private;
 use crate::run_log::event::{Event, Line, Sample};
 use crate::run_log::place::{EVENTS, JOBLOG};
 use crate::runner::command::Environment;

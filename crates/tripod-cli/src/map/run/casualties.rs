@@ -8,8 +8,9 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
+use tripod_os::process::{SIGNAL_PATIENCE, is_stop_request, supervisor};
+
 use super::{Ended, Run};
-use crate::process::{SIGNAL_PATIENCE, is_stop_request, supervisor};
 use crate::runner::command::Outcome;
 
 #[derive(Default)]

@@ -4,11 +4,11 @@ use std::io;
 use std::time::Duration;
 
 use rustix::process::{Signal, kill_current_process_group};
+use tripod_os::process::reaper::ExitStatus;
+use tripod_os::process::supervisor;
 
 use super::super::EXIT_FAILED;
 use super::{Run, Stop};
-use crate::process::reaper::ExitStatus;
-use crate::process::supervisor;
 use crate::run_log::event::Summary;
 use crate::units::whole_ms;
 

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
+use tripod_os::process::reaper::ExitStatus;
 
 use super::super::capture::Capture;
 use super::super::job::Job;
@@ -11,7 +12,6 @@ use super::super::omission::Cause;
 use super::super::readiness::{self, Lookout, Probe, Readiness};
 use super::super::services::Phase;
 use super::{Run, Stop};
-use crate::process::reaper::ExitStatus;
 use crate::runner::command::Outcome;
 
 /// How long a service without a `timeout` may take to get ready.

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use tripod::{Reservation, TaskContext};
+use tripod_os::process::cgroup::CommandGroup;
+use tripod_os::process::tree::{self, TreeUsage};
 
 use super::Subject;
 use super::orphans::Orphans;
 use super::run_state::RunState;
 use super::sample_interval::{GrowthRate, SAMPLE_INTERVAL_MAX};
-use crate::process::cgroup::CommandGroup;
-use crate::process::tree::{self, TreeUsage};
 
 /// How much more than necessary to reserve for a growing command, as a fraction of its reservation.
 const GROWTH_HEADROOM_FRACTION: u64 = 8;
@@ -308,7 +308,7 @@ pub(super) mod tests {
 
     use super::super::tests::waiting_shell;
     use super::*;
-    use crate::process::descriptors;
+    use tripod_os::process::descriptors;
 
     const MIB: u64 = 1 << 20;
 

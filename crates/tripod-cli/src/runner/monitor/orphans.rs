@@ -9,11 +9,11 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use rustix::process::{Pid, Signal};
+use tripod_os::process::tree;
 
 use super::monitored_command::{MonitoredCommand, Phase};
 use super::sample_interval::SAMPLE_INTERVAL_MAX;
 use super::{MARKER, is_own};
-use crate::process::tree;
 
 /// The adopted processes as of the last scan.
 #[derive(Debug, Default)]
@@ -67,7 +67,7 @@ impl Orphans {
             match belongs_to(&origin, commands) {
                 // It may be the main process of a command that is just starting.
                 Belongs::Starting => continue,
-                Belongs::Nobody if crate::process::spares_leftovers() => continue,
+                Belongs::Nobody if tripod_os::process::spares_leftovers() => continue,
                 // Processes that this misses are found again as orphans.
                 Belongs::Nobody => {
                     self.note_if_stray(pid, &origin);
@@ -124,7 +124,7 @@ impl Orphans {
 
 /// The marker of the command in whose process group `pid` is.
 fn marker_of_group(pid: i32, commands: &[MonitoredCommand]) -> Option<String> {
-    let group = crate::process::groups::group_of(Pid::from_raw(pid)?)?.as_raw_pid();
+    let group = tripod_os::process::groups::group_of(Pid::from_raw(pid)?)?.as_raw_pid();
     let leads = |phase| phase == Phase::Running(group) || phase == Phase::Finishing(group);
     commands.iter().find(|command| leads(command.phase)).map(|command| command.marker.clone())
 }

@@ -5,9 +5,10 @@
 //! process is recognized by its marker once it executes its program; before that it uses no memory
 //! of its own.
 
+use tripod_os::process::tree;
+
 use super::MARKER;
 use super::monitored_command::{MonitoredCommand, Phase};
-use crate::process::tree;
 
 /// Finds the processes of commands that are being started.
 ///

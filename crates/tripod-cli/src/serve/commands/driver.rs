@@ -12,12 +12,12 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot, watch};
 use tripod::Drain;
 use tripod_api::Workload;
+use tripod_os::process::reaper::ExitStatus;
+use tripod_os::process::tree;
 
 use super::output_log::{self, OutputLog};
 use super::{Attempt, CommandEnd, CommandTask, Ending, Load, Running, Settings};
 use crate::ledger::Uses;
-use crate::process::reaper::ExitStatus;
-use crate::process::tree;
 use crate::runner::command::{Finished, Outcome, Spec};
 use crate::runner::eta::Rest;
 use crate::runner::learning::UnsavedEstimates;

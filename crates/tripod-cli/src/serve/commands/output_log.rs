@@ -9,9 +9,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use tripod_os::private::FILE_MODE;
+use tripod_os::process::is_shortage;
+
 use super::{Attempt, KeptOutput};
-use crate::private::FILE_MODE;
-use crate::process::is_shortage;
 use crate::runner::command::{Output, Stream};
 
 /// How much of a stream to buffer while no file descriptor is available for its file.

@@ -21,7 +21,7 @@ const STDOUT: i32 = 1;
 /// A new file gets its name only in [`keep`](Self::keep), so nothing is left if the process ends
 /// early. On file systems without nameless files, a killed process leaves a temporary file. Pipes,
 /// devices and open files such as `/dev/stdout` are written directly.
-pub(crate) struct Output {
+pub struct Output {
     /// With all links resolved, so that they are not replaced.
     path: PathBuf,
     file: Kind,
@@ -40,13 +40,13 @@ impl Output {
     ///
     /// An existing file is replaced by one with the same owner and group, and with its mode as far
     /// as `mode` permits.
-    pub(crate) fn create(path: &Path, mode: u32) -> io::Result<Self> {
+    pub fn create(path: &Path, mode: u32) -> io::Result<Self> {
         Self::replace(path, mode, mode)
     }
 
     /// Like [`create`](Self::create), for contents that were secret: a new file is private, and an
     /// existing one keeps its mode.
-    pub(crate) fn create_private(path: &Path) -> io::Result<Self> {
+    pub fn create_private(path: &Path) -> io::Result<Self> {
         Self::replace(path, FILE_MODE, 0o666)
     }
 
@@ -71,13 +71,13 @@ impl Output {
 
     /// Prepares to write to `path` in a directory where other users may have created files: a new
     /// file with this mode replaces any file or link of that name.
-    pub(crate) fn create_over(path: &Path, mode: u32) -> io::Result<Self> {
+    pub fn create_over(path: &Path, mode: u32) -> io::Result<Self> {
         Self::file(path.to_owned(), mode, true)
     }
 
     /// Like [`create`](Self::create), but never replaces a file: fails if there is one now or in
     /// [`keep`](Self::keep).
-    pub(crate) fn create_new(path: &Path, mode: u32) -> io::Result<Self> {
+    pub fn create_new(path: &Path, mode: u32) -> io::Result<Self> {
         if let Some(open) = Self::open_file(path) {
             return open;
         }
@@ -91,7 +91,7 @@ impl Output {
 
     /// Prepares to write to standard output. Bypasses the buffer of the standard library, which
     /// flushes at line feeds.
-    pub(crate) fn stdout() -> io::Result<Self> {
+    pub fn stdout() -> io::Result<Self> {
         let file = io::stdout().as_fd().try_clone_to_owned()?;
         Ok(Self::existing_file(Path::new("/dev/stdout"), file.into()))
     }
@@ -120,7 +120,7 @@ impl Output {
     }
 
     /// Syncs the file to the disk, then gives it its name.
-    pub(crate) fn keep(self) -> io::Result<()> {
+    pub fn keep(self) -> io::Result<()> {
         let Self { path, file, replaces } = self;
         if !matches!(file, Kind::Special(_)) {
             file.as_file().sync_all()?;
@@ -151,7 +151,7 @@ impl Kind {
 }
 
 /// Whether `path` means standard output: `-`, `/dev/stdout`, or another name of that descriptor.
-pub(crate) fn is_stdout(path: &Path) -> bool {
+pub fn is_stdout(path: &Path) -> bool {
     path == Path::new("-") || Descriptor::at(path) == Some(Descriptor::Own(STDOUT))
 }
 

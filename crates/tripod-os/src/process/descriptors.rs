@@ -15,7 +15,7 @@ use std::io;
 ///
 /// # Errors
 /// If a system call filter refuses it, or memory is exhausted. The table then stays shared.
-pub(crate) fn own_table() -> io::Result<()> {
+pub fn own_table() -> io::Result<()> {
     // SAFETY: no memory is involved, and descriptors that are open stay valid on both sides.
     let failed = unsafe { libc::unshare(libc::CLONE_FILES) };
     if failed == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }

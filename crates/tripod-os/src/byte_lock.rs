@@ -13,7 +13,7 @@ use std::os::fd::AsRawFd;
 ///
 /// # Errors
 /// Those of the system, such as on a file system without locks.
-pub(crate) fn set(file: &File, kind: libc::c_int, first: usize, count: usize) -> io::Result<bool> {
+pub fn set(file: &File, kind: libc::c_int, first: usize, count: usize) -> io::Result<bool> {
     // SAFETY: all zeroes is a valid value of this plain C struct.
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
     (lock.l_type, lock.l_whence) = (kind as _, libc::SEEK_SET as _);

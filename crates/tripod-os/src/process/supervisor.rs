@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, set_child_subreaper, waitid,
 };
-use tokio::net::unix::pipe;
 
 use super::reaper::ExitStatus;
 use super::{ending, tree};
@@ -30,7 +29,7 @@ static RECEIVED: AtomicU32 = AtomicU32::new(0);
 
 /// The role of this process after the fork.
 #[derive(Debug)]
-pub(crate) enum Role {
+pub enum Role {
     /// The runner process, with the pipe for signals.
     Runner(OwnedFd),
     /// The supervisor, after the runner process has ended with this exit code.
@@ -43,7 +42,7 @@ pub(crate) enum Role {
 ///
 /// # Errors
 /// If the system refuses a pipe, a signal mask, or a fork (for lack of processes or memory).
-pub(crate) fn split() -> io::Result<Role> {
+pub fn split() -> io::Result<Role> {
     // If the parent process has ignored SIGCHLD, the end of a child would not be reported.
     // SAFETY: the default action involves no handler.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
@@ -74,38 +73,6 @@ pub(crate) fn split() -> io::Result<Role> {
     }
 }
 
-/// Receives the forwarded signals in the runner process.
-#[derive(Debug)]
-pub(crate) struct Signals {
-    channel: pipe::Receiver,
-}
-
-impl Signals {
-    /// Listens on the pipe that [`split`] returned.
-    ///
-    /// # Errors
-    /// If the runtime cannot register the pipe.
-    pub(crate) fn listen(channel: OwnedFd) -> io::Result<Self> {
-        Ok(Self { channel: pipe::Receiver::from_owned_fd(channel)? })
-    }
-
-    /// Waits for the next signal; `None` if the supervisor is dead. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Option<i32> {
-        loop {
-            let mut byte = [0];
-            if self.channel.readable().await.is_err() {
-                return None;
-            }
-            match self.channel.try_read(&mut byte) {
-                Ok(0) => return None,
-                Ok(_) => return Some(i32::from(byte[0])),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(_) => return None,
-            }
-        }
-    }
-}
-
 /// Replaces the default actions of the forwarded signals, which would end the runner process.
 fn note_signals() {
     extern "C" fn note(signal: libc::c_int) {
@@ -120,12 +87,12 @@ fn note_signals() {
 
 /// Whether `signal` has reached the runner process directly: it was sent to the process group, as by a terminal, or to
 /// every process of a job, and not to the supervisor alone.
-pub(crate) fn has_reached_both(signal: libc::c_int) -> bool {
+pub fn has_reached_both(signal: libc::c_int) -> bool {
     RECEIVED.load(Ordering::SeqCst) & (1 << signal) != 0
 }
 
 /// Whether `signal` was ignored when the program was started, as under `nohup`.
-pub(crate) fn is_ignored(signal: libc::c_int) -> bool {
+pub fn is_ignored(signal: libc::c_int) -> bool {
     // SAFETY: all zeroes is a valid value of this plain C struct.
     let mut current: libc::sigaction = unsafe { std::mem::zeroed() };
     // SAFETY: a null second argument makes this a query, and `current` is valid for writing.
@@ -180,7 +147,7 @@ fn become_subreaper() -> io::Result<()> {
 
 /// Closes standard input and output, so that other programs see them close when the child that has
 /// them does.
-pub(crate) fn detach_stdio() {
+pub fn detach_stdio() {
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdin(null.as_fd());
         let _ = rustix::stdio::dup2_stdout(null.as_fd());

@@ -6,50 +6,56 @@
 #![allow(unsafe_code, reason = "wait4, for the resource usage, is not offered by a safe crate")]
 
 use std::collections::{BTreeSet, HashMap};
-use std::io;
-use std::process::{self, Command};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fmt, io, process};
 
 use rustix::process::{
     Pid, Signal, getppid, kill_process, kill_process_group, test_kill_process_group,
 };
-use tokio::sync::oneshot;
 
 /// How a child ended, and the resources that it and its reaped descendants used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Exit {
-    pub(crate) status: ExitStatus,
-    pub(crate) user_time: Duration,
-    pub(crate) system_time: Duration,
+pub struct Exit {
+    pub status: ExitStatus,
+    pub user_time: Duration,
+    pub system_time: Duration,
     /// The largest resident set of a single process in the tree, in bytes. `None` if it is smaller
     /// than that of this process: the kernel includes the time before exec, when the child was a
     /// copy of this process.
-    pub(crate) process_peak_bytes: Option<u64>,
+    pub process_peak_bytes: Option<u64>,
     /// Whether processes were left in its group when it was reaped.
-    pub(crate) leaves_group: bool,
+    pub leaves_group: bool,
     /// Whether it was killed because it tried to use the terminal.
-    pub(crate) wanted_terminal: bool,
+    pub wanted_terminal: bool,
 }
 
 /// An exit code, or the signal that ended the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ExitStatus {
+pub enum ExitStatus {
     Code(u8),
     Signal(i32),
 }
 
-/// A child that was started.
+/// What happens to the rest of a child's process group when the child ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Leftovers {
+    Killed,
+    /// The caller decides.
+    Spared,
+}
+
+/// A start that was announced with [`Reaper::begin`].
 #[derive(Debug)]
-pub(crate) struct Child {
-    pub(crate) pid: i32,
-    pub(crate) exit: oneshot::Receiver<Exit>,
+pub struct Start {
+    shared: Arc<Shared>,
+    number: u64,
 }
 
 /// Starts children, each in its own process group.
 #[derive(Debug, Clone)]
-pub(crate) struct Reaper {
+pub struct Reaper {
     shared: Arc<Shared>,
 }
 
@@ -72,13 +78,17 @@ struct Children {
     starts: u64,
 }
 
-/// A child that is known.
-#[derive(Debug)]
+/// A child that was started and not yet reaped.
 struct Known {
-    exit: oneshot::Sender<Exit>,
-    /// Whether its process group may outlive it.
-    spares_group: bool,
+    on_exit: Box<dyn FnOnce(Exit) + Send>,
+    leftovers: Leftovers,
     wanted_terminal: bool,
+}
+
+impl fmt::Debug for Known {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Known").field("leftovers", &self.leftovers).finish_non_exhaustive()
+    }
 }
 
 impl Reaper {
@@ -86,69 +96,44 @@ impl Reaper {
     ///
     /// # Errors
     /// If the system refuses a thread.
-    pub(crate) fn start() -> io::Result<Self> {
+    pub fn start() -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let reaper = Self { shared: Arc::clone(&shared) };
         std::thread::Builder::new().name("reaper".to_owned()).spawn(move || shared.reap_all())?;
         Ok(reaper)
     }
 
-    /// Starts `command`, on a thread that may block.
-    ///
-    /// Starting blocks until the child executes the program: 0.3 to 0.5 ms, in which a single
-    /// thread could neither start the next command nor notice the end of another.
-    ///
-    /// `on_start` receives the process ID at once, on that thread, because the caller may be
-    /// delayed when all processors are in use.
-    ///
-    /// When the child ends, the rest of its process group is stopped.
-    ///
-    /// # Errors
-    /// If the program cannot be started: an argument list that is too long, no processes left.
-    pub(crate) async fn spawn(
-        &self,
-        mut command: Command,
-        on_start: impl FnOnce(i32) + Send + 'static,
-    ) -> io::Result<Child> {
-        self.spawn_with(move || command.spawn(), false, on_start).await
-    }
-
-    /// Like [`spawn`](Self::spawn), but the caller stops the rest of the process group.
-    pub(crate) async fn spawn_sparing_group(
-        &self,
-        spawn: impl FnOnce() -> io::Result<process::Child> + Send + 'static,
-        on_start: impl FnOnce(i32) + Send + 'static,
-    ) -> io::Result<Child> {
-        self.spawn_with(spawn, true, on_start).await
-    }
-
-    async fn spawn_with(
-        &self,
-        spawn: impl FnOnce() -> io::Result<process::Child> + Send + 'static,
-        spares_group: bool,
-        on_start: impl FnOnce(i32) + Send + 'static,
-    ) -> io::Result<Child> {
-        let shared = Arc::clone(&self.shared);
-        let start = shared.lock().begin();
-        let started = tokio::task::spawn_blocking(move || {
-            let child = shared.finish(start, spares_group, spawn())?;
-            on_start(child.pid);
-            Ok(child)
-        });
-        started.await.map_err(io::Error::other)?
+    /// Announces a start, so that a child which ends before it is registered is not taken for an orphan.
+    pub fn begin(&self) -> Start {
+        let mut children = self.shared.lock();
+        children.starts += 1;
+        let number = children.starts;
+        children.starting.insert(number);
+        Start { shared: Arc::clone(&self.shared), number }
     }
 
     /// Suspends the whole run when the user suspends a child, which has the terminal.
-    pub(crate) fn stop_with_children(&self) {
+    pub fn stop_with_children(&self) {
         self.shared.stops_with_children.store(true, Ordering::Relaxed);
     }
 }
 
-impl Children {
-    fn begin(&mut self) -> u64 {
-        self.starts += 1;
-        self.starting.insert(self.starts);
-        self.starts
+impl Start {
+    /// Registers the child that was spawned, and returns its process ID. The reaper's thread calls `on_exit` when the
+    /// child has ended.
+    pub fn finish(
+        self,
+        spawned: io::Result<process::Child>,
+        leftovers: Leftovers,
+        on_exit: impl FnOnce(Exit) + Send + 'static,
+    ) -> io::Result<i32> {
+        let mut children = self.shared.lock();
+        children.starting.remove(&self.number);
+        self.shared.settled.notify_one();
+        let pid = i32::try_from(spawned?.id()).expect("a process id fits");
+        let known = Known { on_exit: Box::new(on_exit), leftovers, wanted_terminal: false };
+        children.known.insert(pid, known);
+        Ok(pid)
     }
 }
 
@@ -160,27 +145,6 @@ impl Shared {
     fn wait_while(&self, condition: impl FnMut(&mut Children) -> bool) -> MutexGuard<'_, Children> {
         let waited = self.settled.wait_while(self.lock(), condition);
         waited.unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Registers the child that start number `start` has created.
-    fn finish(
-        &self,
-        start: u64,
-        spares_group: bool,
-        spawned: io::Result<process::Child>,
-    ) -> io::Result<Child> {
-        let mut children = self.lock();
-        children.starting.remove(&start);
-        let child = spawned.map(|child| {
-            let pid = i32::try_from(child.id()).expect("a process id fits");
-            let (sender, exit) = oneshot::channel();
-            children
-                .known
-                .insert(pid, Known { exit: sender, spares_group, wanted_terminal: false });
-            Child { pid, exit }
-        });
-        self.settled.notify_one();
-        child
     }
 
     fn reap_all(&self) {
@@ -233,15 +197,14 @@ impl Shared {
             return;
         };
         let group = Pid::from_raw(pid).expect("waitid returns a positive id");
-        if !known.spares_group {
+        if known.leftovers == Leftovers::Killed {
             // Background processes of the command end with it.
             let _ = kill_process_group(group, Signal::KILL);
         }
         if let Some(mut exit) = wait4(pid) {
             exit.leaves_group = test_kill_process_group(group).is_ok();
             exit.wanted_terminal = known.wanted_terminal;
-            // The receiver is gone while the run shuts down.
-            let _ = known.exit.send(exit);
+            (known.on_exit)(exit);
         }
     }
 }
@@ -299,7 +262,7 @@ fn wait4(pid: i32) -> Option<Exit> {
 }
 
 /// The largest resident set of a single process among the reaped descendants of this one.
-pub(crate) fn largest_child_bytes() -> u64 {
+pub fn largest_child_bytes() -> u64 {
     u64::try_from(peak_kibibytes(libc::RUSAGE_CHILDREN)).unwrap_or(0) * 1024
 }
 
@@ -312,7 +275,7 @@ fn peak_kibibytes(whose: libc::c_int) -> libc::c_long {
 }
 
 impl ExitStatus {
-    pub(crate) fn from_raw(status: libc::c_int) -> Self {
+    pub fn from_raw(status: libc::c_int) -> Self {
         if libc::WIFSIGNALED(status) {
             Self::Signal(libc::WTERMSIG(status))
         } else {

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::machine::{MemoryGroup, memory_groups};
+use crate::capacity::{MemoryGroup, memory_groups};
 
 /// The prefix of the name of a run's group, before its process ID.
 const NAME_PREFIX: &str = "tripod-";
@@ -35,7 +35,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(1);
 
 /// The parent group of all commands; removed on drop.
 #[derive(Debug)]
-pub(crate) struct CgroupRoot {
+pub struct CgroupRoot {
     directory: PathBuf,
     /// Locked while the run is alive.
     alive: File,
@@ -43,7 +43,7 @@ pub(crate) struct CgroupRoot {
 
 /// The group of one command; killed and removed when dropped.
 #[derive(Debug)]
-pub(crate) struct CommandGroup {
+pub struct CommandGroup {
     directory: PathBuf,
 }
 
@@ -52,7 +52,7 @@ impl CgroupRoot {
     ///
     /// # Errors
     /// The reason for each candidate, for the debug log.
-    pub(crate) fn create() -> Result<Self, String> {
+    pub fn create() -> Result<Self, String> {
         let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         let unified = memory_groups(&groups, &mounts).into_iter().find(|group| group.unified);
@@ -95,7 +95,7 @@ impl CgroupRoot {
     ///
     /// # Errors
     /// If the system refuses, for example beyond `cgroup.max.descendants`.
-    pub(crate) fn command(&self, name: &str) -> io::Result<CommandGroup> {
+    pub fn command(&self, name: &str) -> io::Result<CommandGroup> {
         let directory = self.directory.join(name);
         fs::create_dir(&directory)?;
         Ok(CommandGroup { directory })
@@ -159,7 +159,7 @@ impl CommandGroup {
     ///
     /// # Errors
     /// If the group's list of processes cannot be written.
-    pub(crate) fn enter_on_exec(&self, command: &mut Command) -> io::Result<()> {
+    pub fn enter_on_exec(&self, command: &mut Command) -> io::Result<()> {
         let processes = File::options().write(true).open(self.directory.join("cgroup.procs"))?;
         // SAFETY: between fork and exec only `write` is called, which is async-signal-safe; "0"
         // means the process that writes.
@@ -170,18 +170,18 @@ impl CommandGroup {
     }
 
     /// The memory that cannot be reclaimed without loss: everything except the page cache.
-    pub(crate) fn used_bytes(&self) -> Option<u64> {
+    pub fn used_bytes(&self) -> Option<u64> {
         used_bytes(&fs::read_to_string(self.directory.join("memory.stat")).ok()?)
     }
 
     /// Whether the group has processes that have not released their memory.
-    pub(crate) fn is_populated(&self) -> bool {
+    pub fn is_populated(&self) -> bool {
         let events = fs::read_to_string(self.directory.join("cgroup.events"));
         events.is_ok_and(|events| events.lines().any(|line| line == "populated 1"))
     }
 
     /// Kills every process in the group.
-    pub(crate) fn kill(&self) {
+    pub fn kill(&self) {
         kill_group(&self.directory);
     }
 }

@@ -15,7 +15,7 @@ const LINKS_MAX: usize = 40;
 
 /// An open file that a path refers to.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Descriptor {
+pub enum Descriptor {
     Own(RawFd),
     /// A descriptor of another process, such as `/proc/1/fd/1` for the log of a container.
     Other(PathBuf),
@@ -24,7 +24,7 @@ pub(crate) enum Descriptor {
 impl Descriptor {
     /// Returns the descriptor that `path` refers to, directly or through links; `None` for any
     /// other file.
-    pub(crate) fn at(path: &Path) -> Option<Self> {
+    pub fn at(path: &Path) -> Option<Self> {
         links(path).find_map(Self::named_by)
     }
 
@@ -39,7 +39,7 @@ impl Descriptor {
     /// Returns a handle that writes at the offset of the descriptor, or at the end in append mode.
     ///
     /// The offset of another process cannot be used, so its files are always appended to.
-    pub(crate) fn writer(&self) -> io::Result<File> {
+    pub fn writer(&self) -> io::Result<File> {
         match self {
             Self::Own(number) => duplicate(*number),
             Self::Other(path) => File::options().append(true).open(path),
@@ -58,13 +58,13 @@ fn duplicate(number: RawFd) -> io::Result<File> {
 }
 
 /// Returns `path` and the targets of its links, up to the first path that is not a link.
-pub(crate) fn links(path: &Path) -> impl Iterator<Item = PathBuf> {
+pub fn links(path: &Path) -> impl Iterator<Item = PathBuf> {
     let next = |path: &PathBuf| Some(folder(path).join(fs::read_link(path).ok()?));
     iter::successors(Some(path.to_owned()), next).take(LINKS_MAX)
 }
 
 /// Returns the directory that contains `path`.
-pub(crate) fn folder(path: &Path) -> &Path {
+pub fn folder(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 

@@ -20,32 +20,32 @@ const TO_WRITE: u32 = 0o022;
 const FOR_ALL: u32 = 0o1002;
 
 /// The mode of new private files.
-pub(crate) const FILE_MODE: u32 = 0o600;
-pub(crate) const FOLDER_MODE: u32 = 0o700;
+pub const FILE_MODE: u32 = 0o600;
+pub const FOLDER_MODE: u32 = 0o700;
 
 /// Whether it belongs to the user of this process.
-pub(crate) fn is_own(metadata: &Metadata) -> bool {
+pub fn is_own(metadata: &Metadata) -> bool {
     metadata.uid() == rustix::process::geteuid().as_raw()
 }
 
 /// Whether users other than the owner and root can read it, or enter it if it is a directory.
-pub(crate) fn is_open_to_others(metadata: &Metadata) -> bool {
+pub fn is_open_to_others(metadata: &Metadata) -> bool {
     metadata.mode() & OF_OTHERS != 0
 }
 
 /// Whether users other than this one and root can change it.
-pub(crate) fn others_can_write(metadata: &Metadata) -> bool {
+pub fn others_can_write(metadata: &Metadata) -> bool {
     metadata.mode() & TO_WRITE != 0 || !(is_own(metadata) || metadata.uid() == 0)
 }
 
 /// Whether every user can change it. Pipes and devices only pass data on.
-pub(crate) fn everybody_can_write(metadata: &Metadata) -> bool {
+pub fn everybody_can_write(metadata: &Metadata) -> bool {
     metadata.is_file() && metadata.mode() & 0o002 != 0
 }
 
 /// Whether another user may have created `path` or one of its parents in a shared directory such as
 /// `/tmp`.
-pub(crate) fn is_planted(path: &Path) -> bool {
+pub fn is_planted(path: &Path) -> bool {
     let is_foreign =
         |place: &Path| place.metadata().is_ok_and(|found| !is_own(&found) && found.uid() != 0);
     let is_for_all =
@@ -65,7 +65,7 @@ fn makes_files_of(folder: &Path, owner: u32) -> bool {
 /// Why a directory is not used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub(crate) enum NotPrivate {
+pub enum NotPrivate {
     #[error("{} is a link or a file, possibly created by another user", path.display())]
     NoFolder { path: PathBuf },
     #[error("{} belongs to another user", path.display())]
@@ -78,11 +78,11 @@ pub(crate) enum NotPrivate {
 
 /// A directory that only its owner can use.
 #[derive(Debug)]
-pub(crate) struct PrivateFolder {
+pub struct PrivateFolder {
     /// Refers to the same directory, even if its path changes.
-    pub(crate) handle: File,
+    pub handle: File,
     /// Whether other users had access until now.
-    pub(crate) was_open: bool,
+    pub was_open: bool,
 }
 
 impl PrivateFolder {
@@ -92,7 +92,7 @@ impl PrivateFolder {
     ///
     /// # Errors
     /// [`NotPrivate`] if it is a link, or another user can change its contents.
-    pub(crate) fn open(path: &Path) -> Result<Self, NotPrivate> {
+    pub fn open(path: &Path) -> Result<Self, NotPrivate> {
         let system = |error| NotPrivate::System { path: path.to_owned(), error };
         match DirBuilder::new().mode(FOLDER_MODE).create(path) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
@@ -107,7 +107,7 @@ impl PrivateFolder {
     ///
     /// # Errors
     /// The same; [`NotPrivate::System`] if it does not exist.
-    pub(crate) fn open_existing(path: &Path) -> Result<Self, NotPrivate> {
+    pub fn open_existing(path: &Path) -> Result<Self, NotPrivate> {
         let system = |error| NotPrivate::System { path: path.to_owned(), error };
         let handle = match open_folder(path) {
             Ok(handle) => handle,
@@ -130,7 +130,7 @@ impl PrivateFolder {
 
 /// Removes the access of other users to a file or directory of this user, and returns whether they
 /// had any. Files of other users stay unchanged.
-pub(crate) fn close_to_others(file: &File) -> io::Result<bool> {
+pub fn close_to_others(file: &File) -> io::Result<bool> {
     let metadata = file.metadata()?;
     if !is_own(&metadata) || !is_open_to_others(&metadata) {
         return Ok(false);
@@ -142,12 +142,12 @@ pub(crate) fn close_to_others(file: &File) -> io::Result<bool> {
 
 /// A path to an open directory or to a file in it. It stays valid if the directory is renamed or
 /// replaced.
-pub(crate) fn path_of(folder: &File) -> PathBuf {
+pub fn path_of(folder: &File) -> PathBuf {
     format!("/proc/self/fd/{}", folder.as_raw_fd()).into()
 }
 
 /// Creates a private directory and its missing parents.
-pub(crate) fn create_folders(path: &Path) -> io::Result<()> {
+pub fn create_folders(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)
 }
 
@@ -157,7 +157,7 @@ pub(crate) fn create_folders(path: &Path) -> io::Result<()> {
 /// # Errors
 /// Besides those of the system, [`PermissionDenied`](io::ErrorKind::PermissionDenied) if it belongs
 /// to another user.
-pub(crate) fn open_own(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+pub fn open_own(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     // Opening a pipe would otherwise wait for its other end.
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let file = options.mode(FILE_MODE).custom_flags(flags.bits().cast_signed()).open(path);
@@ -177,7 +177,7 @@ pub(crate) fn open_own(path: &Path, options: &mut OpenOptions) -> io::Result<Fil
 
 /// Opens a regular file for reading, but follows no link: in the log of another user, it could lead
 /// to one of our files.
-pub(crate) fn open_plain(path: &Path) -> io::Result<File> {
+pub fn open_plain(path: &Path) -> io::Result<File> {
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let file = File::options().read(true).custom_flags(flags.bits().cast_signed()).open(path)?;
     match file.metadata()?.is_file() {
@@ -188,7 +188,7 @@ pub(crate) fn open_plain(path: &Path) -> io::Result<File> {
 
 /// Gives a new file to the owner of its directory when root acts for another user, who could not
 /// read it otherwise.
-pub(crate) fn give_to_owner_of(folder: &Path, file: &File) -> io::Result<()> {
+pub fn give_to_owner_of(folder: &Path, file: &File) -> io::Result<()> {
     let (folder, own) = (folder.metadata()?, file.metadata()?);
     let is_root = rustix::process::geteuid().is_root();
     match is_root && folder.uid() != own.uid() {
@@ -198,11 +198,7 @@ pub(crate) fn give_to_owner_of(folder: &Path, file: &File) -> io::Result<()> {
 }
 
 /// Replaces a private file in `directory` as a whole, and durably.
-pub(crate) fn write_json(
-    directory: &Path,
-    path: &Path,
-    value: &impl serde::Serialize,
-) -> io::Result<()> {
+pub fn write_json(directory: &Path, path: &Path, value: &impl serde::Serialize) -> io::Result<()> {
     // `tempfile` creates private files.
     let mut file = tempfile::NamedTempFile::new_in(directory)?;
     serde_json::to_writer_pretty(&mut file, value)?;
@@ -213,7 +209,7 @@ pub(crate) fn write_json(
 }
 
 /// Opens a directory, but does not follow a link.
-pub(crate) fn open_folder(path: &Path) -> io::Result<File> {
+pub fn open_folder(path: &Path) -> io::Result<File> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW;
     File::options().read(true).custom_flags(flags.bits().cast_signed()).open(path)
 }

@@ -23,7 +23,7 @@ const OF_ALL: u32 = 0o007;
 /// A secret is used although other users may know it.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub(crate) enum Exposed {
+pub enum Exposed {
     #[error("other users may read {0}; `chmod {1} {0}` prevents that", path.display(), if *is_own { "go=" } else { "o=" })]
     Readable { path: PathBuf, is_own: bool },
     /// The usual permissions of a certificate's key that several servers share.
@@ -37,14 +37,14 @@ pub(crate) enum Exposed {
 ///
 /// # Errors
 /// Besides those of the system [`PermissionDenied`](ErrorKind::PermissionDenied) if other users can write to the file.
-pub(crate) fn open(path: &Path, report: impl FnOnce(Exposed)) -> io::Result<File> {
+pub fn open(path: &Path, report: impl FnOnce(Exposed)) -> io::Result<File> {
     let file = File::open(path)?;
     check(&file, path, report)?;
     Ok(file)
 }
 
 /// Like [`open`], for a file that is already open.
-pub(crate) fn check(file: &File, path: &Path, report: impl FnOnce(Exposed)) -> io::Result<()> {
+pub fn check(file: &File, path: &Path, report: impl FnOnce(Exposed)) -> io::Result<()> {
     let metadata = file.metadata()?;
     if !metadata.is_file() || Descriptor::at(path).is_some() {
         return Ok(());

@@ -16,9 +16,9 @@ use super::is_shortage;
 
 /// The relevant fields of /proc/PID/stat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Stat {
-    pub(crate) parent: i32,
-    pub(crate) is_zombie: bool,
+pub struct Stat {
+    pub parent: i32,
+    pub is_zombie: bool,
     /// Whether it is stopped by a signal such as SIGSTOP.
     is_stopped: bool,
     /// Whether it runs, or waits for a processor or a disk.
@@ -31,16 +31,16 @@ pub(crate) struct Stat {
 
 /// The memory of a process tree.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct TreeUsage {
+pub struct TreeUsage {
     /// Sum of the resident set sizes, in bytes. Pages shared between the processes count once
     /// for each of them, so this is an upper bound.
-    pub(crate) rss_bytes: u64,
+    pub rss_bytes: u64,
     /// The processes, the root first.
-    pub(crate) pids: Vec<i32>,
+    pub pids: Vec<i32>,
     /// Whether any of them is stopped by a signal.
-    pub(crate) has_stopped: bool,
+    pub has_stopped: bool,
     /// Whether any of them runs, or waits for a processor or a disk.
-    pub(crate) has_busy: bool,
+    pub has_busy: bool,
     ticks: u64,
 }
 
@@ -50,7 +50,7 @@ impl TreeUsage {
     ///
     /// # Errors
     /// If the system lacks a resource. Processes that were read before the error are included.
-    pub(crate) fn add_child_tree(&mut self, child: i32) -> io::Result<()> {
+    pub fn add_child_tree(&mut self, child: i32) -> io::Result<()> {
         match read_stat(child)? {
             Some(stat) if stat.parent == own_pid() => self.add_tree(child),
             _ => Ok(()),
@@ -62,7 +62,7 @@ impl TreeUsage {
     ///
     /// # Errors
     /// If the system lacks a resource.
-    pub(crate) fn add_missed(&mut self, known: &[i32]) -> io::Result<()> {
+    pub fn add_missed(&mut self, known: &[i32]) -> io::Result<()> {
         for pid in known {
             if self.pids.contains(pid) {
                 continue;
@@ -91,7 +91,7 @@ impl TreeUsage {
     }
 
     /// The processor time of the processes, including those that they have reaped.
-    pub(crate) fn processor_time(&self) -> Duration {
+    pub fn processor_time(&self) -> Duration {
         Duration::from_millis(self.ticks * 1000 / rustix::param::clock_ticks_per_second())
     }
 
@@ -103,7 +103,7 @@ impl TreeUsage {
     ///
     /// # Errors
     /// If the system lacks a resource.
-    pub(crate) fn pss_bytes(&self) -> io::Result<Option<u64>> {
+    pub fn pss_bytes(&self) -> io::Result<Option<u64>> {
         let mut sum = None;
         for pid in &self.pids {
             // A process of another user, as below `sudo`, tells its resident size only.
@@ -121,7 +121,7 @@ impl TreeUsage {
 ///
 /// # Errors
 /// If the system lacks a resource.
-pub(crate) fn own_children() -> io::Result<Vec<i32>> {
+pub fn own_children() -> io::Result<Vec<i32>> {
     let mut children = Vec::new();
     append_children(own_pid(), u64::MAX, &mut children)?;
     let mut alive = Vec::with_capacity(children.len());
@@ -134,13 +134,13 @@ pub(crate) fn own_children() -> io::Result<Vec<i32>> {
 }
 
 /// Whether this process may have adopted an orphan. The kernel gives those to the first thread, so this reads one file.
-pub(crate) fn may_have_adopted() -> bool {
+pub fn may_have_adopted() -> bool {
     let (pid, mut children) = (own_pid(), Vec::new());
     append_children_of_thread(pid, &pid.to_string(), &mut children).is_err() || !children.is_empty()
 }
 
 /// Whether `pid` ignores SIGINT, as a process does that a script has started with `&`.
-pub(crate) fn ignores_interrupt(pid: i32) -> bool {
+pub fn ignores_interrupt(pid: i32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
@@ -148,7 +148,7 @@ pub(crate) fn ignores_interrupt(pid: i32) -> bool {
 }
 
 /// The name of the program that `pid` runs.
-pub(crate) fn name(pid: i32) -> Option<String> {
+pub fn name(pid: i32) -> Option<String> {
     Some(fs::read_to_string(format!("/proc/{pid}/comm")).ok()?.trim_end().to_owned())
 }
 
@@ -156,13 +156,13 @@ pub(crate) fn name(pid: i32) -> Option<String> {
 ///
 /// The caller is a child subreaper and adopts all orphans, so the rounds end when no process is
 /// left. The caller must reap them.
-pub(crate) fn kill_all_descendants() -> usize {
+pub fn kill_all_descendants() -> usize {
     kill_all(|| descendants_of(own_pid()))
 }
 
 /// Stops every process that was started with a variable `name` whose value begins with `prefix`,
 /// regardless of its parent, and waits until it has ended.
-pub(crate) fn kill_marked(name: &str, prefix: &str) {
+pub fn kill_marked(name: &str, prefix: &str) {
     let is_marked =
         |pid: &i32| environment_variable(*pid, name).is_some_and(|value| value.starts_with(prefix));
     kill_all(|| all_pids().filter(is_marked).collect());
@@ -187,17 +187,17 @@ fn kill_all(find: impl Fn() -> Vec<i32>) -> usize {
 }
 
 /// Whether there is a process `pid` that has not ended.
-pub(crate) fn is_alive(pid: i32) -> bool {
+pub fn is_alive(pid: i32) -> bool {
     matches!(read_stat(pid), Ok(Some(stat)) if !stat.is_zombie)
 }
 
 /// Whether this process descends from the process `pid`.
-pub(crate) fn is_ancestor(pid: i32) -> bool {
+pub fn is_ancestor(pid: i32) -> bool {
     ancestors().any(|ancestor| ancestor == pid)
 }
 
 /// The parent of this process, its parent, and so on.
-pub(crate) fn ancestors() -> impl Iterator<Item = i32> {
+pub fn ancestors() -> impl Iterator<Item = i32> {
     let parent = |pid: &i32| Some(read_stat(*pid).ok()??.parent);
     std::iter::successors(Some(own_pid()), parent).skip(1)
 }
@@ -209,7 +209,7 @@ pub(crate) fn ancestors() -> impl Iterator<Item = i32> {
 ///
 /// # Errors
 /// If the system lacks a resource. Some processes outside the group may then be missed.
-pub(crate) fn signal_child_tree(child: i32, signal: Signal) -> io::Result<()> {
+pub fn signal_child_tree(child: i32, signal: Signal) -> io::Result<()> {
     let Some(root) = Pid::from_raw(child).filter(|pid| is_own_child(*pid)) else { return Ok(()) };
     // List the children before the signal: orphaned processes are no longer below it.
     let mut tree = TreeUsage::default();
@@ -239,7 +239,7 @@ fn is_own_child(pid: Pid) -> bool {
 }
 
 /// Kills one process.
-pub(crate) fn kill_process_now(pid: i32) {
+pub fn kill_process_now(pid: i32) {
     kill(pid, Signal::KILL);
 }
 
@@ -270,7 +270,7 @@ fn descendants_of(ancestor: i32) -> Vec<i32> {
 }
 
 /// The initial value of `name` in the environment of `pid`.
-pub(crate) fn environment_variable(pid: i32, name: &str) -> Option<String> {
+pub fn environment_variable(pid: i32, name: &str) -> Option<String> {
     let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
     let mut entries = environment.split(|byte| *byte == 0);
     let value = entries.find_map(|entry| {

@@ -18,7 +18,7 @@ use super::groups::{is_in_front, own_group};
 
 /// The terminal of this process, to be given to its commands one after the other.
 #[derive(Debug)]
-pub(crate) struct Terminal {
+pub struct Terminal {
     file: File,
     /// Its settings, such as whether it shows what is typed, from before the commands.
     settings: Option<Termios>,
@@ -29,7 +29,7 @@ pub(crate) struct Terminal {
 impl Terminal {
     /// # Errors
     /// If this process has none.
-    pub(crate) fn open() -> io::Result<Self> {
+    pub fn open() -> io::Result<Self> {
         let file = File::options().read(true).write(true).open("/dev/tty")?;
         let settings = tcgetattr(&file).ok();
         Ok(Self { file, settings, suspended: Mutex::default() })
@@ -39,12 +39,12 @@ impl Terminal {
     ///
     /// # Errors
     /// If there are no descriptors left.
-    pub(crate) fn input(&self) -> io::Result<File> {
+    pub fn input(&self) -> io::Result<File> {
         self.file.try_clone()
     }
 
     /// Lets the process group of `command` read the terminal, from before it runs its program on.
-    pub(crate) fn give_to(&self, command: &mut Command) {
+    pub fn give_to(&self, command: &mut Command) {
         let terminal = self.file.as_raw_fd();
         let take = move || {
             set_reader(terminal, getpid());
@@ -56,14 +56,14 @@ impl Terminal {
     }
 
     /// Takes the terminal back.
-    pub(crate) fn take_back(&self) {
+    pub fn take_back(&self) {
         if let Some(own) = own_group() {
             set_reader(self.file.as_raw_fd(), own);
         }
     }
 
     /// Undoes the settings of a command that has failed, which may have asked for a password.
-    pub(crate) fn restore(&self) {
+    pub fn restore(&self) {
         if let Some(settings) = &self.settings {
             // A terminal that is gone needs none.
             let _ = tcsetattr(&self.file, OptionalActions::Drain, settings);
@@ -71,14 +71,14 @@ impl Terminal {
     }
 
     /// Takes it back from a command that is suspended.
-    pub(crate) fn suspend(&self) {
+    pub fn suspend(&self) {
         let reader = tcgetpgrp(&self.file).ok().filter(|reader| Some(*reader) != own_group());
         *self.lock() = reader;
         self.take_back();
     }
 
     /// Gives it to the command that was suspended, unless the run goes on in the background.
-    pub(crate) fn resume(&self) {
+    pub fn resume(&self) {
         let is_ours = is_in_front(&self.file) == Some(true);
         if let Some(reader) = self.lock().take().filter(|_| is_ours) {
             set_reader(self.file.as_raw_fd(), reader);

@@ -6,17 +6,17 @@ use std::path::PathBuf;
 use crate::private;
 
 /// For settings.
-pub(crate) fn config() -> Option<PathBuf> {
+pub fn config() -> Option<PathBuf> {
     directory("XDG_CONFIG_HOME", ".config")
 }
 
 /// For data that programs write, such as what was learned.
-pub(crate) fn data() -> Option<PathBuf> {
+pub fn data() -> Option<PathBuf> {
     if is_of_another_user() { None } else { directory("XDG_DATA_HOME", ".local/share") }
 }
 
 /// For what should last, but matters less than data, such as logs.
-pub(crate) fn state() -> Option<PathBuf> {
+pub fn state() -> Option<PathBuf> {
     if is_of_another_user() { None } else { directory("XDG_STATE_HOME", ".local/state") }
 }
 

@@ -9,7 +9,7 @@ use super::reaper::ExitStatus;
 
 /// Ends this process by the signal of `status`, or returns the exit code for it. A shell ends a loop after Ctrl-C
 /// only if the command was killed by the signal.
-pub(crate) fn end_with(status: ExitStatus) -> ExitCode {
+pub fn end_with(status: ExitStatus) -> ExitCode {
     match status {
         ExitStatus::Code(code) => ExitCode::from(code),
         ExitStatus::Signal(signal) => {
@@ -21,7 +21,7 @@ pub(crate) fn end_with(status: ExitStatus) -> ExitCode {
 }
 
 /// Lets the default action of `signal` happen to this process. Returns if that does not end it.
-pub(crate) fn suffer(signal: i32) {
+pub fn suffer(signal: i32) {
     // A core of this process would replace that of the command.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
     // SAFETY: all zeroes is a valid value, and `sigemptyset` initialises it for any libc.

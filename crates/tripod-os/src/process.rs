@@ -11,22 +11,22 @@
 use std::io;
 use std::time::Duration;
 
-pub(crate) mod cgroup;
-pub(crate) mod descriptors;
-pub(crate) mod ending;
-pub(crate) mod groups;
-pub(crate) mod pipes;
-pub(crate) mod reaper;
-pub(crate) mod supervisor;
-pub(crate) mod terminal;
-pub(crate) mod tree;
-pub(crate) mod urgency;
+pub mod cgroup;
+pub mod descriptors;
+pub mod ending;
+pub mod groups;
+pub mod pipes;
+pub mod reaper;
+pub mod supervisor;
+pub mod terminal;
+pub mod tree;
+pub mod urgency;
 
 /// How much later than a command this program may receive a signal that was sent to both.
-pub(crate) const SIGNAL_PATIENCE: Duration = Duration::from_millis(500);
+pub const SIGNAL_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Whether a command has ended by a signal with which a whole job is stopped, as by systemd or Slurm.
-pub(crate) fn is_stop_request(signal: Option<i32>, exit_code: Option<u8>) -> bool {
+pub fn is_stop_request(signal: Option<i32>, exit_code: Option<u8>) -> bool {
     const SIGNALS: [i32; 5] =
         [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGQUIT, libc::SIGKILL];
     // A shell reports the signal of its program as an exit code.
@@ -35,7 +35,7 @@ pub(crate) fn is_stop_request(signal: Option<i32>, exit_code: Option<u8>) -> boo
 }
 
 /// Whether the system lacks a resource that may become available again.
-pub(crate) fn is_shortage(error: &io::Error) -> bool {
+pub fn is_shortage(error: &io::Error) -> bool {
     let shortages = [libc::EAGAIN, libc::EMFILE, libc::ENFILE, libc::ENOMEM];
     error.raw_os_error().is_some_and(|number| shortages.contains(&number))
 }
@@ -44,10 +44,10 @@ static SPARES_LEFTOVERS: std::sync::OnceLock<()> = std::sync::OnceLock::new();
 
 /// Lets the processes live on that commands leave behind, as xargs does. It holds for the whole program, so call it
 /// before the supervisor forks.
-pub(crate) fn spare_leftovers() {
+pub fn spare_leftovers() {
     SPARES_LEFTOVERS.get_or_init(|| ());
 }
 
-pub(crate) fn spares_leftovers() -> bool {
+pub fn spares_leftovers() -> bool {
     SPARES_LEFTOVERS.get().is_some()
 }

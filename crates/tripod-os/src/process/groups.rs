@@ -11,23 +11,23 @@ use rustix::process::{Pid, getpid};
 use rustix::termios::tcgetpgrp;
 
 /// `None` if the process is gone, or the group has no number here.
-pub(crate) fn group_of(pid: Pid) -> Option<Pid> {
+pub fn group_of(pid: Pid) -> Option<Pid> {
     // SAFETY: it takes and returns a number.
     Pid::from_raw(unsafe { libc::getpgid(pid.as_raw_pid()) }.max(0))
 }
 
-pub(crate) fn own_group() -> Option<Pid> {
+pub fn own_group() -> Option<Pid> {
     group_of(getpid())
 }
 
 /// Whether a process lives in another session than this one.
-pub(crate) fn has_left_session(pid: i32) -> bool {
+pub fn has_left_session(pid: i32) -> bool {
     // SAFETY: it takes and returns a number.
     let [theirs, own] = [pid, 0].map(|pid| unsafe { libc::getsid(pid) });
     theirs > 0 && theirs != own
 }
 
 /// Whether the group of this process may read a terminal; `None` if that cannot be told.
-pub(crate) fn is_in_front(terminal: impl AsFd) -> Option<bool> {
+pub fn is_in_front(terminal: impl AsFd) -> Option<bool> {
     tcgetpgrp(terminal).ok().map(|front| Some(front) == own_group())
 }

@@ -6,27 +6,27 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// A pipe, by its device and inode.
-pub(crate) type Pipe = (u64, u64);
+pub type Pipe = (u64, u64);
 
 /// The ends that some processes hold.
 #[derive(Debug, Default)]
-pub(crate) struct Ends {
-    pub(crate) read: BTreeMap<Pipe, ReadEnd>,
-    pub(crate) written: BTreeSet<Pipe>,
+pub struct Ends {
+    pub read: BTreeMap<Pipe, ReadEnd>,
+    pub written: BTreeSet<Pipe>,
 }
 
 #[derive(Debug)]
-pub(crate) struct ReadEnd {
+pub struct ReadEnd {
     /// Its link in /proc.
     path: PathBuf,
     /// Whether it is the standard input of the first process, or has a name. A shell also opens pipes for a moment, as
     /// for `$(...)`.
-    pub(crate) is_input: bool,
+    pub is_input: bool,
 }
 
 impl Ends {
     /// Processes that have ended, or belong to another user, have none.
-    pub(crate) fn of(pids: &[i32]) -> Self {
+    pub fn of(pids: &[i32]) -> Self {
         let mut ends = Self::default();
         for (index, pid) in pids.iter().enumerate() {
             for entry in fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
@@ -52,7 +52,7 @@ impl Ends {
 
 impl ReadEnd {
     /// How much is in the pipe; 0 if that is unknown.
-    pub(crate) fn unread_bytes(&self) -> u64 {
+    pub fn unread_bytes(&self) -> u64 {
         let open = |path: &Path| {
             File::options().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path)
         };

@@ -6,7 +6,7 @@ use std::io;
 
 /// The scheduling policy of the thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Urgency {
+pub enum Urgency {
     /// Before all ordinary threads. Needs a privilege (`CAP_SYS_NICE` or `RLIMIT_RTPRIO`).
     RealTime,
     /// An ordinary thread with short time slices, which is scheduled sooner (Linux 6.12).
@@ -19,7 +19,7 @@ pub(crate) enum Urgency {
 const SLICE_NANOS: u64 = 100_000;
 
 /// Raises the priority of the calling thread as far as the system permits. Its work must be short.
-pub(crate) fn raise() -> Urgency {
+pub fn raise() -> Urgency {
     if set_real_time().is_ok() {
         Urgency::RealTime
     } else if set_slice().is_ok() {

@@ -12,24 +12,24 @@ use rustix::process::{Resource, getrlimit};
 const DEFAULT_BUDGET_PERCENT: u64 = 80;
 
 /// The number of processors that this process may use; 1 if unknown.
-pub(crate) fn processors() -> NonZeroUsize {
+pub fn processors() -> NonZeroUsize {
     std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)
 }
 
 /// The memory in bytes that is available without swapping, according to /proc/meminfo and the
 /// limits of control groups. `None` if unknown.
-pub(crate) fn available_memory_bytes() -> Option<u64> {
+pub fn available_memory_bytes() -> Option<u64> {
     Memory::find().available_bytes()
 }
 
 /// The default budget when so much memory is available.
-pub(crate) fn default_budget_of(available_bytes: u64) -> u64 {
+pub fn default_budget_of(available_bytes: u64) -> u64 {
     available_bytes / 100 * DEFAULT_BUDGET_PERCENT
 }
 
 /// The memory that this process may use, for repeated measurements.
 #[derive(Debug)]
-pub(crate) struct Memory {
+pub struct Memory {
     /// The hierarchies that set a limit.
     groups: Vec<MemoryGroup>,
     /// The inode of the control group with the lowest limit.
@@ -37,7 +37,7 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    pub(crate) fn find() -> Self {
+    pub fn find() -> Self {
         let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         let limited = memory_groups(&groups, &mounts)
@@ -48,12 +48,12 @@ impl Memory {
     }
 
     /// Identifies the control group that limits the memory; 0 if none does.
-    pub(crate) fn group(&self) -> u64 {
+    pub fn group(&self) -> u64 {
         self.tightest.unwrap_or(0)
     }
 
     /// As [`available_memory_bytes`].
-    pub(crate) fn available_bytes(&self) -> Option<u64> {
+    pub fn available_bytes(&self) -> Option<u64> {
         let machine = meminfo_available_bytes(&fs::read_to_string("/proc/meminfo").ok()?)?;
         Some(self.groups.iter().filter_map(MemoryGroup::available_bytes).fold(machine, u64::min))
     }
@@ -61,7 +61,7 @@ impl Memory {
 
 /// The memory in bytes that this process can still allocate: the available memory, or less under `ulimit -v` or
 /// `ulimit -d`. `None` if the system does not report it.
-pub(crate) fn own_memory_bytes() -> Option<u64> {
+pub fn own_memory_bytes() -> Option<u64> {
     let limits = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
     let sizes = fs::read_to_string("/proc/self/statm").ok()?;
     let used_pages: u64 = sizes.split(' ').next()?.parse().ok()?;
@@ -78,10 +78,10 @@ fn meminfo_available_bytes(meminfo: &str) -> Option<u64> {
 
 /// A mounted control group hierarchy, and the path of this process in it.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct MemoryGroup {
-    pub(crate) directory: PathBuf,
-    pub(crate) mount_point: PathBuf,
-    pub(crate) unified: bool,
+pub struct MemoryGroup {
+    pub directory: PathBuf,
+    pub mount_point: PathBuf,
+    pub unified: bool,
 }
 
 impl MemoryGroup {
@@ -146,7 +146,7 @@ fn read_number(path: &Path) -> Option<u64> {
 
 /// The hierarchies that may limit this process's memory, from the texts of /proc/self/cgroup and
 /// /proc/self/mountinfo.
-pub(crate) fn memory_groups(groups: &str, mounts: &str) -> Vec<MemoryGroup> {
+pub fn memory_groups(groups: &str, mounts: &str) -> Vec<MemoryGroup> {
     groups.lines().filter_map(|line| memory_group(line, mounts)).collect()
 }
 

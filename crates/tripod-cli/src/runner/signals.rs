@@ -1,0 +1,38 @@
+//! Receives the signals that the [supervisor](tripod_os::process::supervisor) forwards.
+
+use std::io;
+use std::os::fd::OwnedFd;
+
+use tokio::net::unix::pipe;
+
+/// Receives the forwarded signals in the runner process.
+#[derive(Debug)]
+pub(crate) struct Signals {
+    channel: pipe::Receiver,
+}
+
+impl Signals {
+    /// Listens on the pipe that [`split`](tripod_os::process::supervisor::split) returned.
+    ///
+    /// # Errors
+    /// If the runtime cannot register the pipe.
+    pub(crate) fn listen(channel: OwnedFd) -> io::Result<Self> {
+        Ok(Self { channel: pipe::Receiver::from_owned_fd(channel)? })
+    }
+
+    /// Waits for the next signal; `None` if the supervisor is dead. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Option<i32> {
+        loop {
+            let mut byte = [0];
+            if self.channel.readable().await.is_err() {
+                return None;
+            }
+            match self.channel.try_read(&mut byte) {
+                Ok(0) => return None,
+                Ok(_) => return Some(i32::from(byte[0])),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(_) => return None,
+            }
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! What the program `tripod` asks of the operating system: processes, the machine's capacity, and files that other
+//! users must not reach.
+//!
+//! Every call that differs between systems belongs here. The crate has no async runtime and prints no results.
+#![allow(
+    missing_docs,
+    clippy::missing_errors_doc,
+    clippy::missing_panics_doc,
+    reason = "a part of the program `tripod`, without a stable API"
+)]
+
+pub mod byte_lock;
+pub mod capacity;
+pub mod descriptor;
+pub mod output_file;
+pub mod private;
+pub mod process;
+pub mod secret;
+pub mod user_dirs;
