@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use serve::commands::{Attempt, CommandEnd, CommandTask, Commands, Program, Settings};
-use source::{ledger, printable, runner, text_file, units};
+use source::{ledger, runner};
 use tokio::sync::mpsc;
 use tripod::MetricsCollector;
 use tripod_os::process::supervisor::{self, Role};
@@ -35,10 +35,7 @@ use runner::signals::Signals;
 mod source {
     #[allow(unused_imports, reason = "the binary uses more of it")]
     pub(crate) mod ledger;
-    pub(crate) mod printable;
     pub(crate) mod runner;
-    pub(crate) mod text_file;
-    pub(crate) mod units;
 }
 
 #[path = "../src/serve"]

@@ -10,9 +10,9 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use serde::Serialize;
 use tripod_api::{Problem, ProblemKind};
+use tripod_text::console::{EXIT_USAGE, say, say_lines};
+use tripod_text::printable::one_line;
 
-use crate::console::{EXIT_USAGE, say, say_lines};
-use crate::printable::one_line;
 pub(crate) use address::ServerArgs;
 use address::{Address, AddressError};
 

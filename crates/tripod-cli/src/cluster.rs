@@ -11,9 +11,9 @@ use tripod::queue::OpenError;
 use tripod::queue::cluster::{Seed, is_member};
 use tripod_api::{COMMAND_QUEUE, command_queue_of};
 use tripod_os::private;
+use tripod_text::console::{EXIT_USAGE, say};
 
 use crate::client::{ServerArgs, members};
-use crate::console::{EXIT_USAGE, say};
 use crate::serve::tokens::{self, TokenError};
 use identity::{Identity, parse_address, parse_name};
 

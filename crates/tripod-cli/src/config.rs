@@ -6,9 +6,9 @@ use std::process::ExitCode;
 
 use clap::{Arg, Args, Command};
 use serde::Serialize;
+use tripod_text::console::{EXIT_USAGE, say};
+use tripod_text::printable::one_line;
 
-use crate::console::{EXIT_USAGE, say};
-use crate::printable::one_line;
 use crate::settings::{self, Origin, Setting, SettingsError};
 
 /// The version of the JSON record.

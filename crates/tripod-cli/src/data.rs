@@ -8,9 +8,8 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use tripod::queue::log::{self, Damage, LogError, Report};
-
-use crate::console::{EXIT_USAGE, say};
-use crate::printable::one_line;
+use tripod_text::console::{EXIT_USAGE, say};
+use tripod_text::printable::one_line;
 
 mod backup;
 mod member;

@@ -11,9 +11,9 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use tripod::memory::sealed::{Key, KeyFileError, Keyring, Password, PasswordError};
 use tripod_os::secret;
+use tripod_text::console::{EXIT_USAGE, say};
 
 use self::file::{KeyFile, NewKeyFile};
-use crate::console::{EXIT_USAGE, say};
 
 mod file;
 mod prompt;

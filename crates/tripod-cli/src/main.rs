@@ -15,9 +15,9 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
-use tracing_subscriber::filter::LevelFilter;
+use tracing::level_filters::LevelFilter;
+use tripod_text::console::{EXIT_USAGE, LogFormat, say, start_log};
 
-use crate::console::{EXIT_USAGE, LogFormat, say, start_log};
 use crate::settings::SettingsError;
 
 mod allocator;
@@ -26,7 +26,6 @@ mod client;
 #[cfg(feature = "serve")]
 mod cluster;
 mod config;
-mod console;
 #[cfg(feature = "serve")]
 mod data;
 mod front_end;
@@ -40,7 +39,6 @@ mod metrics_server;
 mod parallel;
 #[cfg(feature = "serve")]
 mod pem;
-mod printable;
 mod replay;
 mod report;
 mod run;
@@ -54,11 +52,10 @@ mod settings;
 mod share;
 #[cfg(feature = "serve")]
 mod socket;
-mod table;
-mod text_file;
+#[cfg(feature = "serve")]
+mod time;
 #[cfg(feature = "serve")]
 mod token;
-mod units;
 mod why;
 mod xargs;
 

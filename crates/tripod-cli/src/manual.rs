@@ -7,8 +7,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Command};
 use clap_complete::Shell;
-
-use crate::console::say;
+use tripod_text::console::say;
 
 const AFTER_HELP: &str = "\
 Examples:

@@ -15,12 +15,12 @@ use std::process::ExitCode;
 use rustix::fs::FileType;
 use tripod_os::process::supervisor;
 use tripod_os::{capacity, process};
+use tripod_text::console::{EXIT_USAGE, say, say_lines};
+use tripod_text::units::Size;
 
-use crate::console::{EXIT_USAGE, say, say_lines};
 use crate::ledger;
 use crate::runner::learning::Kind;
 use crate::runner::{self, Limits, RESERVATION_BYTES_MIN};
-use crate::units::Size;
 use args::misplaced::{Advice, typed};
 use args::{MapArgs, Options, split_lists};
 pub(crate) use capture::Finished;

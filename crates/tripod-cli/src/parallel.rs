@@ -12,13 +12,13 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use tripod_os::capacity;
+use tripod_text::console::say;
+use tripod_text::units::JOBS_MAX;
 
-use crate::console::say;
 use crate::front_end::getopt::Given;
 use crate::front_end::{self, Launch, answer};
 use crate::map::args::ProgressMode;
 use crate::map::composed::FrontEnd;
-use crate::units::JOBS_MAX;
 use composer::Composer;
 use follower::Follower;
 use setting::Printing;

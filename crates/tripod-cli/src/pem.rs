@@ -7,8 +7,7 @@ use std::io::{self, Read};
 
 use rustls::pki_types::pem::{Error, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-
-use crate::text_file;
+use tripod_text::text_file;
 
 /// Why a file contains no usable certificate or key.
 #[derive(Debug, thiserror::Error)]

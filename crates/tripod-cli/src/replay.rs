@@ -17,11 +17,11 @@ use serde_json::{Value, json};
 use tripod::scheduler::adaptive::TaskProfile;
 use tripod::scheduler::adaptive::replay::{Comparison, Forecasts, Log, LoggedTask, Row, SwfError};
 use tripod::scheduler::{Discipline, Priority};
+use tripod_text::console::say;
+use tripod_text::text_file;
+use tripod_text::units::Elapsed;
 
-use crate::console::say;
 use crate::run_log::{self, LogError};
-use crate::text_file;
-use crate::units::Elapsed;
 
 const AFTER_HELP: &str = "\
 LOG is a file in the Standard Workload Format, plain or compressed with gzip, such as those of the \

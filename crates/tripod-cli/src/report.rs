@@ -11,9 +11,9 @@ use std::process::ExitCode;
 use clap::Args;
 use tripod_os::output_file::{self, Output};
 use tripod_os::private;
+use tripod_text::console::say;
+use tripod_text::printable::one_line;
 
-use crate::console::say;
-use crate::printable::one_line;
 use crate::run_log::place::{self, REPORT, RunError};
 use crate::run_log::{Log, LogError};
 use totals::Totals;

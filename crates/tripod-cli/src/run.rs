@@ -9,18 +9,18 @@ use std::process::ExitCode;
 use std::{env, io};
 
 use clap::Args;
+use tripod_text::console::{EXIT_USAGE, say, say_lines};
+use tripod_text::printable::one_line;
+use tripod_text::text_file::TextFileError;
 
-use crate::console::{EXIT_USAGE, say, say_lines};
 use crate::ledger;
 use crate::map::args::Options;
 use crate::map::{
     self, NamedTask, Plan, RecordStore, Shell, Source, Syntax, Texts, Tracked, Tracking,
     UsageError, Work,
 };
-use crate::printable::one_line;
 use crate::runner::Limits;
 use crate::runner::learning::Kind;
-use crate::text_file::TextFileError;
 use file::{Entry, Problem};
 use order::Ordered;
 use preamble::Preamble;

@@ -12,10 +12,10 @@ use clap::Args;
 use tripod::memory::sealed::{SealError, Sealer};
 use tripod::memory::{AcquireError, BuildError, MemoryManager};
 use tripod_os::output_file::Output;
+use tripod_text::console::{EXIT_USAGE, say};
 
 use self::progress::Progress;
 use self::public_keys::PublicKeyError;
-use crate::console::{EXIT_USAGE, say};
 use crate::key::{KeyError, OwnKeys};
 
 pub(crate) mod open;

@@ -14,9 +14,8 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use serde::Serialize;
 use tripod_os::{private, user_dirs};
-
-use crate::printable;
-use crate::text_file::TextFileError;
+use tripod_text::printable;
+use tripod_text::text_file::TextFileError;
 
 mod file;
 

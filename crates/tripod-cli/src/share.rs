@@ -14,13 +14,13 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use tripod::Priority;
+use tripod_text::console::{EXIT_USAGE, say};
+use tripod_text::units::{parse_duration, parse_jobs};
 
-use crate::console::{EXIT_USAGE, say};
 use crate::ledger::label::Label;
 use crate::ledger::settings::parse_memory;
 use crate::ledger::{self, Entry, Member, Request, Settings};
 use crate::map::args::priority_parser;
-use crate::units::{parse_duration, parse_jobs};
 use estimate::Estimate;
 use notice::Notices;
 use wait::NotAdmitted;

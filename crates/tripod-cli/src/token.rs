@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use tripod_text::console::say;
 
-use crate::console::say;
 use crate::serve::tokens::{self, Role, TokenError};
 
 const AFTER_HELP: &str = "\

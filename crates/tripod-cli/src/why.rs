@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
+use tripod_text::console::say;
+use tripod_text::units::Elapsed;
 
 #[cfg(feature = "serve")]
 use crate::client::{self, ServerArgs};
-use crate::console::say;
 use crate::run_log::place::{self, RunError};
 use crate::run_log::{Log, LogError};
 use crate::runner::learning::{Kind, Learning};
-use crate::units::Elapsed;
 use command::CommandExplanation;
 use run::RunExplanation;
 

@@ -11,7 +11,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use crate::console::say;
+use tripod_text::console::say;
+
 use crate::front_end::{self, Launch};
 use crate::map::Argument;
 use crate::runner::slots::Slots;

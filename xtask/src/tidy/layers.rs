@@ -9,7 +9,7 @@ use super::manifests::{Member, members, workspace};
 use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
-const LAYERS: [(&str, &[&str]); 13] = [
+const LAYERS: [(&str, &[&str]); 14] = [
     ("tripod-history", &[]),
     ("tripod-metrics", &["tripod-history"]),
     ("tripod-memory", &["tripod-metrics"]),
@@ -30,7 +30,8 @@ const LAYERS: [(&str, &[&str]); 13] = [
         ],
     ),
     ("tripod-os", &[]),
-    ("tripod-cli", &["tripod-os", "tripod", "tripod-api", "tripod-dashboard"]),
+    ("tripod-text", &["tripod-os"]),
+    ("tripod-cli", &["tripod-text", "tripod-os", "tripod", "tripod-api", "tripod-dashboard"]),
     ("tripod-web", &["tripod-api"]),
     ("xtask", &[]),
 ];

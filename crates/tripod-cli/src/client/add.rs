@@ -18,15 +18,15 @@ use tripod_api::{
     ANY_MEMBER, Access, Added, AddedTasks, COMMAND_QUEUE, Cluster, Command, NewSchedule, NewTask,
     Priority, ProblemKind, Queues, RawValue, ScheduleState, Time, Unique, Word, command_queue_of,
 };
+use tripod_text::console::say;
+use tripod_text::text_file;
+use tripod_text::units::{parse_duration, parse_size, whole_ms};
 
 use super::address::{Address, ServerArgs};
 use super::list::pair;
 use super::server::{Server, segment};
 use super::{ClientError, Done, print, print_json, wait};
-use crate::console::say;
-use crate::text_file;
-use crate::units::time::parse_time;
-use crate::units::{parse_duration, parse_size, whole_ms};
+use crate::time::parse_time;
 
 const AFTER_HELP: &str = "\
 The server runs COMMAND on its own machine, within its memory budget. A COMMAND of one word is run by `sh -c`; \

@@ -8,10 +8,10 @@ use std::{env, fmt};
 use axum::http::Uri;
 use clap::Args;
 use tripod_os::secret;
+use tripod_text::console::say;
+use tripod_text::text_file::{self, TextFileError};
 
-use crate::console::say;
 use crate::socket;
-use crate::text_file::{self, TextFileError};
 
 /// An upper limit for the length of a token.
 const TOKEN_FILE_BYTES_MAX: u64 = 1 << 20;

@@ -9,13 +9,13 @@ use tripod_api::{
     BulkAction, Preview, PreviewRequest, Queue, Rescheduling, Selection, TaskAnswers, TaskQuery,
     TaskState, Time,
 };
+use tripod_text::console::say;
 
 use super::address::ServerArgs;
 use super::list::{Pages, TaskFilterArgs};
 use super::server::{self, Server};
 use super::{ClientError, Done, EXIT_CODES, Tasks, print, print_json};
-use crate::console::say;
-use crate::units::time::parse_time;
+use crate::time::parse_time;
 
 const AFTER_HELP: &str = "\
 Filter options instead of IDs select all tasks that match every filter. You are asked to confirm their number, \

@@ -5,14 +5,14 @@ use std::io::{self, Write};
 use clap::Args;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use tripod_api::{Filter, Summary, Task, TaskQuery, TaskState, Time};
+use tripod_text::printable::one_line;
 
 use super::address::ServerArgs;
 use super::server::Server;
 use super::table::{self, Cell, Table, between};
 use super::{Done, EXIT_CODES, print, write_json};
-use crate::printable::one_line;
 use crate::serve::worker::WAITS;
-use crate::units::time::parse_time_or_age;
+use crate::time::parse_time_or_age;
 
 /// The maximum number of tasks in a response.
 const PAGE: u32 = 1_000;

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use tripod_api::{Cluster, Invitation, Member};
+use tripod_text::console::say;
+use tripod_text::printable::one_line;
 
 use super::server::{Server, segment};
 use super::table::{Cell, Table};
 use super::{ClientError, ServerArgs, block_on, print, run, write_json};
-use crate::console::say;
-use crate::printable::one_line;
 use crate::serve::tokens::{ROUTE, Replacement};
 
 pub(crate) fn list(server: &ServerArgs, is_json: bool) -> ExitCode {

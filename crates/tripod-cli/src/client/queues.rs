@@ -7,12 +7,12 @@ use clap::{ArgGroup, Args};
 use tripod_api::{
     Queue, QueueSettings, Queues, Rate, StateCounts, Time, Workers, is_command_queue,
 };
+use tripod_text::units::{parse_duration, whole_ms};
 
 use super::address::ServerArgs;
 use super::server::{Server, segment};
 use super::table::{self, Cell, Table, between};
 use super::{ClientError, Done, EXIT_CODES, print, write_json};
-use crate::units::{parse_duration, whole_ms};
 
 /// List queues with the number of tasks in each state.
 #[derive(Debug, Args)]

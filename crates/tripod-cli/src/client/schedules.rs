@@ -4,12 +4,12 @@ use std::io::{self, Write};
 
 use clap::Args;
 use tripod_api::{Added, ScheduleState, ScheduleStates, Time};
+use tripod_text::console::say;
 
 use super::address::ServerArgs;
 use super::server::{Server, segment};
 use super::table::{self, Cell, Table, between};
 use super::{Done, EXIT_CODES, print, write_json};
-use crate::console::say;
 
 /// List the schedules that `tripod add --cron` has created.
 #[derive(Debug, Args)]

@@ -6,13 +6,13 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 use tripod_api::{Command, Dependents, FailedAttempt, FailedAttempts, RawValue, Task, Time, Word};
+use tripod_text::printable::one_line;
+use tripod_text::units::Size;
 
 use super::address::ServerArgs;
 use super::server::Server;
 use super::table::{between, now, state};
 use super::{Done, EXIT_CODES, print, print_json};
-use crate::printable::one_line;
-use crate::units::Size;
 
 /// Show a task in detail.
 #[derive(Debug, Args)]

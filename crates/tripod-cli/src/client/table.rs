@@ -4,9 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use console::Style;
 use tripod_api::{TaskState, Time};
-
-pub(super) use crate::table::{Cell, Table};
-use crate::units::Elapsed;
+pub(super) use tripod_text::table::{Cell, Table};
+use tripod_text::units::Elapsed;
 
 /// A state in its colour.
 pub(super) fn state(state: TaskState) -> Cell {

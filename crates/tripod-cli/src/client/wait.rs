@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use tripod_api::{Task, TaskState};
+use tripod_text::console::say;
+use tripod_text::printable::one_line;
 
 use super::address::ServerArgs;
 use super::server::Server;
 use super::{ClientError, Done, EXIT_CODES, print_json};
-use crate::console::say;
-use crate::printable::one_line;
 
 /// How long the server may be unreachable, for example during a restart.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);

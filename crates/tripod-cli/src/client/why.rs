@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 
 use tripod_api::{TaskState, Why};
+use tripod_text::printable::one_line;
 
 use super::address::ServerArgs;
 use super::server::Server;
 use super::show::progress_text;
 use super::table::now;
 use super::{Done, list, print, print_json, wait};
-use crate::printable::one_line;
 use crate::serve::worker::WAITS;
 
 /// Explains a task, and returns the exit code.

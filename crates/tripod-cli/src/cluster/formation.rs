@@ -17,13 +17,13 @@ use clap::ValueEnum;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tripod::queue::cluster::Seed;
+use tripod_text::printable::one_line;
 
 use super::greeting::{self, Answer, Ends, Question, Secret};
 use super::identity::{Card, Identity, machine_name};
 use super::link::{Answerer, Links, Topic};
 use super::peers::Peers;
 use super::{MemberError, invitation};
-use crate::printable::one_line;
 use crate::serve::tokens::{self, Role};
 
 pub(super) const LOOK_TIMEOUT: Duration = Duration::from_secs(6);

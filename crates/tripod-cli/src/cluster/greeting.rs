@@ -10,11 +10,11 @@ use aws_lc_rs::hmac;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tripod::queue::cluster::{Cluster, Member};
+use tripod_text::text_file::{self, TextFileError};
 
 use super::MemberError;
 use super::identity::{Card, Key, parse_address, parse_name};
 use super::link::{Links, Topic};
-use crate::text_file::{self, TextFileError};
 
 /// Whoever has seen a message can try secrets at leisure, so a password will not do.
 const SECRET_CHARS_MIN: usize = 32;

@@ -4,11 +4,11 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 
 use tripod::queue::cluster::{Seed, Standing};
+use tripod_text::console::say;
+use tripod_text::printable::one_line;
 
 use super::identity::Identity;
 use super::{MemberError, announce, check_own, found};
-use crate::console::say;
-use crate::printable::one_line;
 use crate::serve::tokens;
 
 pub(super) fn recover(

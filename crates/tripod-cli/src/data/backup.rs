@@ -11,13 +11,13 @@ use tripod::queue::cluster::{Seed, Standing, is_in_member, is_member};
 use tripod_api::{COMMAND_QUEUE, is_command_queue};
 use tripod_os::output_file::{Output, is_stdout};
 use tripod_os::private;
+use tripod_text::console::{EXIT_USAGE, say};
+use tripod_text::printable::one_line;
 
 use super::EXIT_DAMAGED;
 use crate::client::backup::Download;
 use crate::client::{ClientError, ServerArgs, Tasks};
 use crate::cluster::{self, MemberError};
-use crate::console::{EXIT_USAGE, say};
-use crate::printable::one_line;
 use crate::serve::tokens;
 
 #[derive(Debug, Args)]

@@ -9,9 +9,9 @@ use tripod::memory::sealed::{KdfParams, KeyFileError, Keyring, Password};
 use tripod_os::output_file::Output;
 use tripod_os::private::FILE_MODE;
 use tripod_os::secret;
+use tripod_text::console::say;
 
 use super::{KeyError, prompt};
-use crate::console::say;
 
 /// The content of a key file, with its password.
 pub(super) struct KeyFile {

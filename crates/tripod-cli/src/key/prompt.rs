@@ -6,9 +6,9 @@ use std::io::{self, ErrorKind, Read, Write};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use tripod::memory::sealed::{Password, PasswordError};
+use tripod_text::printable::one_line;
 
 use self::signals::HeldSignals;
-use crate::printable::one_line;
 
 mod signals;
 

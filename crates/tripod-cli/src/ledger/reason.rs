@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use tripod_text::printable;
+use tripod_text::units::{Elapsed, Size};
+
 use super::rules::Obstacle;
 use super::{Entry, Ledger, Viewer};
-use crate::printable;
-use crate::units::{Elapsed, Size};
 
 /// The most characters of a command in a message.
 const COMMAND_WIDTH_MAX: usize = 40;

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use toml::de::{DeTable, DeValue};
 use tripod_os::user_dirs;
+use tripod_text::text_file::{self, Lines, lookalike};
+use tripod_text::units::{Size, parse_jobs, parse_size};
 
 use super::nesting;
 use super::resources::{Name, Request, Resources, UNITS_MAX, Uses};
-use crate::text_file::{self, Lines, lookalike};
-use crate::units::{Size, parse_jobs, parse_size};
 
 /// The name of the table.
 pub(crate) const TABLE: &str = "share";

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
+use tripod_text::units::{parse_duration, parse_jobs, parse_memory, parse_size};
 
 use super::UsageError;
 use super::halt::Halt;
@@ -17,7 +18,6 @@ use super::work::CommandOptions;
 use crate::ledger::{self, Request};
 use crate::run_log::place::LogPlace;
 use crate::settings::HEADING;
-use crate::units::{parse_duration, parse_jobs, parse_memory, parse_size};
 use foreign::IgnoredArgs;
 pub(crate) use lists::{ListArgs, split_lists};
 pub(crate) use output::OutputArgs;

@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use tripod_text::units::whole_ms;
+
 use super::job::Job;
-use crate::units::whole_ms;
 
 /// Every so many commands, the oldest is next, so that an endless stream of longer ones does not
 /// starve it.

@@ -10,11 +10,11 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
+use tripod_text::printable::one_line;
 
 use super::console_writer::ConsoleWriter;
 use super::freshness::{Claim, Tracked, Verdict};
 use super::job::Job;
-use crate::printable::one_line;
 
 /// The time between two tries to lock a task that another run has.
 const LOCK_PAUSE: Duration = Duration::from_millis(100);

@@ -8,8 +8,7 @@ use std::sync::mpsc;
 
 use indicatif::MultiProgress;
 use tokio::sync::oneshot;
-
-use crate::printable::one_line;
+use tripod_text::printable::one_line;
 
 /// The way to the terminal, or to wherever the two streams go.
 #[derive(Debug, Clone)]

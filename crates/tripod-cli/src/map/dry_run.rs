@@ -4,11 +4,12 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
+use tripod_text::console::say;
+use tripod_text::printable::{self, one_line};
+
 use super::EXIT_FAILED;
 use super::input::Source;
 use super::work::{NamedTask, Work, place_of};
-use crate::console::say;
-use crate::printable::{self, one_line};
 use crate::run_log::event::Skip;
 
 /// Prints each command as a person would type it. On a terminal, hidden characters are escaped.

@@ -14,7 +14,8 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use crate::printable::one_line;
+use tripod_text::printable::one_line;
+
 use crate::run_log::change::{Change, ChangeKind};
 use digest::Snapshot;
 pub(crate) use file_set::FileSet;

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use tripod_text::printable::one_line;
+
 use super::console_writer::ConsoleWriter;
-use crate::printable::one_line;
 
 #[derive(Debug, Default)]
 pub(crate) struct Headings {

@@ -9,11 +9,11 @@ use std::os::unix::ffi::OsStringExt;
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
+use tripod_text::printable::one_line;
 
 use super::composed::Composed;
 use super::template::argument_bytes_max;
 use super::values::Values;
-use crate::printable::one_line;
 use blocks::BlockReader;
 pub(crate) use blocks::{Block, Records};
 pub(crate) use columns::Columns;

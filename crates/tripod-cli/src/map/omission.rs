@@ -3,9 +3,9 @@
 use std::io::{self, Write};
 
 use serde::Serialize;
+use tripod_text::printable::one_line;
 
 use super::report::VERSION;
-use crate::printable::one_line;
 use crate::run_log::event::Skip;
 
 /// Why a job has no result.

@@ -5,12 +5,12 @@ use std::io::{self, BufWriter, Write};
 use std::sync::{Arc, mpsc as thread_mpsc};
 
 use tokio::sync::mpsc;
+use tripod_text::printable::one_line;
 
 use super::console_writer::ConsoleWriter;
 use super::headings::Headings;
 use super::live::{LiveWriter, Unwritten};
 use super::report::{CommandReport, Record};
-use crate::printable::one_line;
 use crate::run_log::event::Summary;
 use crate::runner::command::Stream;
 

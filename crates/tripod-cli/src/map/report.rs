@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
+use tripod_text::printable::{label, one_line};
+use tripod_text::units::{Elapsed, Size, unix_ms, whole_ms};
 
 use super::capture::{Finished, Stored};
 use super::composed::Composed;
 use super::live::Tag;
 use super::omission::Omission;
 use super::values::Values;
-use crate::printable::{label, one_line};
 use crate::run_log::event::Summary;
 use crate::runner::command::Stream;
-use crate::units::{Elapsed, Size, unix_ms, whole_ms};
 
 /// The version of the JSON records.
 pub(super) const VERSION: u32 = 1;

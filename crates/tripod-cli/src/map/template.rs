@@ -15,8 +15,9 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 use std::sync::Arc;
 
+use tripod_text::console::say;
+
 use super::values::Values;
-use crate::console::say;
 use crate::runner::command::Program;
 pub(crate) use batch::Batch;
 pub(crate) use placeholder::{PLACEHOLDERS, Placeholder, argument_bytes_max};

@@ -15,6 +15,8 @@ use rustix::fs::{CWD, Mode, OFlags};
 use rustix::process::Signal;
 use tempfile::{TempDir, TempPath};
 use tripod_os::process::reaper::ExitStatus;
+use tripod_text::printable::{label, one_line};
+use tripod_text::units::unix_ms;
 
 use super::feed::Feed;
 use super::follower::Followed;
@@ -24,10 +26,8 @@ use super::tally::End;
 use crate::front_end::open_terminal;
 use crate::map::composed::{Composed, Halting};
 use crate::map::{ConsoleWriter, Finished, Tag};
-use crate::printable::{label, one_line};
 use crate::runner::command::{Outcome, Program, Starter, Stream};
 use crate::runner::slots::Slot;
-use crate::units::unix_ms;
 
 #[derive(Debug)]
 pub(super) struct Job {

@@ -6,8 +6,9 @@ use std::io::{self, BufRead, BufReader, Cursor, IsTerminal};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::sync::Arc;
 
+use tripod_text::console::say;
+
 use super::notation::{is_space, unescape};
-use crate::console::say;
 use crate::front_end::getopt::Given;
 
 /// A list on the command line.

@@ -4,9 +4,9 @@ use std::fs;
 use std::time::Duration;
 
 use tripod_os::capacity;
+use tripod_text::console::say;
 
 use super::notation::{jobs, size};
-use crate::console::say;
 use crate::front_end::getopt::Given;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);

@@ -5,10 +5,10 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::sync::Arc;
 
 use regex::bytes::Regex;
+use tripod_text::console::say;
 
 use super::list::{List, Named, Origin, Syntax};
 use super::notation::regex;
-use crate::console::say;
 use crate::front_end::getopt::Given;
 use crate::map::Columns;
 

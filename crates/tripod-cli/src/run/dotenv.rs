@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use tripod_text::text_file::lookalike;
+
 use super::file::Problem;
 use super::reference::{self, Form};
 use super::value::is_name;
-use crate::text_file::lookalike;
 
 /// Adds the variables of `text` to `variables`. A variable that is `inherited` keeps that value.
 ///

@@ -7,10 +7,10 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
+use tripod_text::text_file::{Lines, lookalike};
 
 use super::object::Object;
 use super::preamble::KEYS;
-use crate::text_file::{Lines, lookalike};
 
 /// An error in the file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,8 +3,9 @@
 use std::collections::HashSet;
 use std::io::{self, Write};
 
+use tripod_text::printable::one_line;
+
 use super::task::Task;
-use crate::printable::one_line;
 
 /// Writes a line for each task in the order of the file, with its description. A matrix has one.
 pub(super) fn write<'a>(

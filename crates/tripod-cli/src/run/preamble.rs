@@ -3,11 +3,12 @@
 use std::io;
 use std::path::Path;
 
+use tripod_text::text_file::{self, TextFileError};
+
 use super::file::{Field, Problem};
 use super::reference::ExpandError;
 use super::vars::{self, Resolver, Scope, Table, inherited};
 use super::{dotenv, suggest, value};
-use crate::text_file::{self, TextFileError};
 
 pub(super) const KEYS: [&str; 4] = ["vars", "dotenv", "env", "stop_on_error"];
 

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use tripod_os::private;
+use tripod_text::console::say;
+use tripod_text::text_file;
 
 use super::RunError;
 use super::file::{self, Contents};
-use crate::console::say;
-use crate::text_file;
 
 const DEFAULT: &str = "tasks.toml";
 /// Room for a million tasks.

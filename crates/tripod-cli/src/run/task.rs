@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use serde_json::Value;
+use tripod_text::units::{Size, parse_duration, parse_size};
 
 use super::command::{Command, export};
 use super::file::{Entry, Field, Problem};
@@ -17,7 +18,6 @@ use crate::map::{
     CommandOptions, FileSet, Files, NamedTask, Readiness, Recipe, Role, Service, Shell, Tracking,
 };
 use crate::runner::{Limits, RESERVATION_BYTES_MIN};
-use crate::units::{Size, parse_duration, parse_size};
 
 const FIELDS: &[&str] = &[
     "command",

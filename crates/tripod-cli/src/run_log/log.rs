@@ -12,12 +12,12 @@ use std::path::{self, Path, PathBuf};
 use std::time::SystemTime;
 
 use serde::Serialize;
+use tripod_text::units::unix_ms;
 
 use super::event::{Ended, Event, Line, Outdated, Sample, Skip, Started, Summary, Traits, VERSION};
 use super::lanes;
 use super::output::Outputs;
 use super::place::{self, EVENTS};
-use crate::units::unix_ms;
 
 /// The history of a run.
 #[derive(Debug, Default)]

@@ -20,6 +20,7 @@ use tripod_os::process::cgroup::{CgroupRoot, CommandGroup};
 use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
 use tripod_os::process::terminal::Terminal;
 use tripod_os::process::{is_shortage, spares_leftovers, tree};
+use tripod_text::units::{Elapsed, Size};
 
 use super::STOP_GRACE;
 use super::child::Child;
@@ -29,7 +30,6 @@ use super::monitor::{MARKER, MemoryMonitor, MonitorHandle, Subject, own_marker};
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
 use crate::ledger::Uses;
-use crate::units::{Elapsed, Size};
 
 /// The variable with the number of the [slot](super::slots) of a command, as GNU parallel has it.
 pub(crate) const SLOT: &str = "PARALLEL_JOBSLOT";

@@ -16,10 +16,10 @@ use rustix::fs::{FlockOperation, flock};
 use tripod::scheduler::adaptive::{Forecast, Learner, Opened, Slope, TaskProfile};
 use tripod_os::private::{self, FILE_MODE};
 use tripod_os::user_dirs;
+use tripod_text::units::{Elapsed, Size};
 
 use super::Need;
 use super::command::{Finished, Outcome};
-use crate::units::{Elapsed, Size};
 
 const NAME: &str = "learned";
 /// The maximum number of results to add to the file; more would hardly improve the estimates.

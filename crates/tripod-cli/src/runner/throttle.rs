@@ -13,8 +13,7 @@ use std::time::{Duration, Instant};
 
 use tripod::{KindLimits, MemoryManager, TaskScheduler};
 use tripod_os::capacity;
-
-use crate::units::Size;
+use tripod_text::units::Size;
 
 /// How often to read the system memory. A command can allocate 100 MiB in that time.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);

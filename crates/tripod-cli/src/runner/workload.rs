@@ -1,11 +1,11 @@
 //! What a runner does now, for the dashboard.
 
 use tripod_api::{Estimate, RunningCommand, Workload};
+use tripod_text::units::{Size, whole_ms};
 
 use super::Runner;
 use super::eta::Eta;
 use super::monitor::Running;
-use crate::units::{Size, whole_ms};
 
 /// How many running commands to list.
 const RUNNING_MAX: usize = 100;

@@ -7,9 +7,9 @@ use std::process::ExitCode;
 use clap::Args;
 use tripod::memory::sealed::{OpenError, Opener};
 use tripod_os::output_file::Output;
+use tripod_text::console::{EXIT_USAGE, say};
 
 use super::{Failure, Input, memory, open_output, public_keys};
-use crate::console::{EXIT_USAGE, say};
 use crate::key::OwnKeys;
 
 /// The exit code if the file is damaged, or lacks the required signature.

@@ -11,9 +11,8 @@ use std::str::FromStr;
 
 use tripod::memory::sealed::{Recipient, TextError, Verifier};
 use tripod_os::private;
-
-use crate::console::say;
-use crate::text_file;
+use tripod_text::console::say;
+use tripod_text::text_file;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// An upper limit for the length of a key.

@@ -17,6 +17,7 @@ use tripod_api::{
     StateCounts, Summary, Workload,
 };
 use tripod_dashboard::Host;
+use tripod_text::units::whole_ms;
 
 use super::route::{AuthorizedRequest, Route};
 use super::server::Server;
@@ -24,7 +25,6 @@ use super::tasks::aside;
 use super::tokens::sessions::SESSION_AGE;
 use super::tokens::{Role, TokenError};
 use super::{tasks, why, wire};
-use crate::units::whole_ms;
 
 const FRAMES: &str = "application/octet-stream";
 

@@ -8,12 +8,12 @@ use axum::http::Method;
 use futures_util::future::join_all;
 use tripod::queue::DurableQueue;
 use tripod_api::{Demand, LeaseRequest, Problem, Time, Workers};
+use tripod_text::units::unix_ms;
 
 use super::route::{AuthorizedRequest, Route};
 use super::server::Server;
 use super::tokens::Role;
 use crate::cluster::link::Topic;
-use crate::units::unix_ms;
 
 /// How many names to keep for each queue.
 const WORKERS_MAX: usize = 10;

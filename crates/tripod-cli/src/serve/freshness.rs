@@ -4,9 +4,9 @@
 use axum::http::{HeaderMap, Uri};
 use tripod::queue::cluster::Cluster;
 use tripod_api::{Problem, QueryError};
+use tripod_text::units::whole_ms;
 
 use super::tasks::malformed;
-use crate::units::whole_ms;
 
 /// Removes the parameter `stale` from a request, and returns its value.
 pub(super) fn take_stale(uri: &mut Uri) -> Result<bool, Problem> {

@@ -6,11 +6,11 @@ use std::time::{Duration, SystemTime};
 use axum::http::Method;
 use tripod::queue::{QueueInfo, TaskState, Timestamp, Trouble};
 use tripod_api::{Incident, IncidentKind, Incidents, Problem, Workers, is_command_queue};
+use tripod_text::units::{Elapsed, Size};
 
 use super::route::{AuthorizedRequest, Route};
 use super::tokens::Role;
 use super::{demand, health, tasks, wire};
-use crate::units::{Elapsed, Size};
 
 /// How long tasks may wait while none runs before somebody should look.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tripod::queue::cluster::{Call, Cluster, FOLDER, Member, Transport, is_member};
 use tripod::queue::{DurableQueue, DurableQueueBuilder};
+use tripod_text::units::parse_duration;
 
 use super::server::Server;
 use super::{ServeError, output};
@@ -24,7 +25,6 @@ use crate::cluster::invitation::{self, Invitation};
 use crate::cluster::link::{Answerer, Links, REMOVED, Topic};
 use crate::cluster::peers::Peers;
 use crate::runner::signals::Signals;
-use crate::units::parse_duration;
 
 const HEADING: &str = "Cluster";
 

@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 use tripod::queue::cluster::is_member;
 use tripod_api::Time;
 use tripod_os::private;
+use tripod_text::printable::one_line;
 
-use crate::printable::one_line;
 pub(super) use current::{AGE_MAX, Tokens};
 pub(crate) use shared::{ROUTE, Replacement, export, export_with, link_socket};
 

@@ -17,9 +17,9 @@ use tripod_api::{
     Queue, QueueSettings, Rate, RawValue, Retention, Retry, ScheduleState, StateCounts, Task,
     TaskAnswer, TaskState, Time, Unique,
 };
+use tripod_text::units::whole_ms;
 
 use super::command_queue::stored_command;
-use crate::units::whole_ms;
 
 const WITHOUT_MAJORITY: &str = "\
 All acknowledged tasks are safe as long as a majority has its disks, and work goes on when that is back.

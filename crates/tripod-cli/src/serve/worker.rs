@@ -22,13 +22,13 @@ use tripod::queue::{
 };
 use tripod_api::{ANY_MEMBER, Command, RawValue, Task, command_queue_of, is_command_queue};
 use tripod_os::process::{SIGNAL_PATIENCE, is_stop_request};
+use tripod_text::units::whole_ms;
 
 use super::access::lease_owner;
 use super::command_queue::{StoredCommand, decode, stored_command};
 use super::commands::{Attempt, CommandEnd, CommandTask, Ending, Program};
 use super::orphans::{RENEW_EVERY, STOP_AFTER};
 use super::server::Server;
-use crate::units::whole_ms;
 
 /// The progress of a command that was leased ahead, but has not started.
 pub(crate) const WAITS: &str = tripod_api::WAITS_IN_LINE;

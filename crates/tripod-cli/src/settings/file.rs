@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use toml::de::DeTable;
+use tripod_text::text_file::{self, Lines, lookalike};
 
 use super::{Origin, Setting, SettingsError};
 use crate::ledger::settings::{TABLE, text_of};
-use crate::text_file::{self, Lines, lookalike};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 

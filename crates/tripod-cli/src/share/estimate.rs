@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tripod::scheduler::adaptive::Forecast;
 use tripod_os::user_dirs;
+use tripod_text::console::say;
 
-use crate::console::say;
 use crate::runner::learning::{Learning, Measurement};
 
 /// The need of an unknown command: a large compiler or linker.

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tripod_os::process::reaper::ExitStatus;
+use tripod_text::console::say;
+use tripod_text::units::{Elapsed, Size, whole_ms};
 
-use crate::console::say;
 use crate::ledger::reason::{Reason, making_way};
 use crate::ledger::{Entry, Ledger, Viewer};
-use crate::units::{Elapsed, Size, whole_ms};
 
 /// The version of the records.
 pub(super) const VERSION: u32 = 1;

@@ -7,10 +7,10 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, waitpid};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::{ending, supervisor, tree};
+use tripod_text::console::say;
 
 use super::signals::{self, Forked, Line, Message, Signals};
 use super::{COMMAND, EXIT_OWN_FAILURE, Plan, watch};
-use crate::console::say;
 use crate::ledger::Member;
 
 /// Runs the command of `member`, which has its share.

@@ -4,14 +4,14 @@ use std::collections::HashSet;
 use std::fmt;
 
 use serde::Serialize;
+use tripod_text::printable::one_line;
+use tripod_text::units::Size;
 
 use super::limits::Limits;
 use super::time;
-use crate::printable::one_line;
 use crate::run_log::change::Change;
 use crate::run_log::event::Skip;
 use crate::run_log::{Attempt, Command, End, Log, State};
-use crate::units::Size;
 
 /// A command of a run. Times are in milliseconds from the start of the run, without pauses between
 /// a stop and a resume.

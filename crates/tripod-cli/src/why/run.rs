@@ -3,10 +3,10 @@
 use std::fmt;
 
 use serde::Serialize;
+use tripod_text::printable::one_line;
 
 use super::limits::{Limit, Limits};
 use super::time;
-use crate::printable::one_line;
 use crate::run_log::{Log, State};
 
 /// The run as a whole. Times are in milliseconds, without pauses between a stop and a resume.

@@ -10,13 +10,13 @@ use std::sync::{Arc, OnceLock};
 
 use rustix::fs::FileType;
 use tripod_os::process::reaper::ExitStatus;
+use tripod_text::printable::one_line;
 
 use super::EXIT_ERROR;
 use super::options::Options;
 use crate::front_end::open_terminal;
 use crate::map::composed::{Composed, FrontEnd, Halting};
 use crate::map::{ConsoleWriter, Finished};
-use crate::printable::one_line;
 use crate::runner::command::{Outcome, Program, SLOT, Starter};
 use crate::runner::slots::Slot;
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, Read, Seek, SeekFrom};
 
-use crate::console::say;
+use tripod_text::console::say;
 
 /// How items are written.
 #[derive(Debug, Clone)]

@@ -4,13 +4,13 @@ use std::fmt;
 use std::num::NonZeroUsize;
 
 use rustix::process::{Resource, getrlimit};
+use tripod_text::console::say;
+use tripod_text::units::JOBS_MAX;
 
 use super::items::Syntax;
-use crate::console::say;
 use crate::front_end::getopt::Known::Taken;
 use crate::front_end::getopt::Takes::{Attached, Nothing, Value};
 use crate::front_end::getopt::{Given, Table, flag};
-use crate::units::JOBS_MAX;
 
 pub(super) static TABLE: Table = Table {
     program: super::NAME,

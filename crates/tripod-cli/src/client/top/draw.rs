@@ -7,12 +7,12 @@ use ratatui::text::{Line, Span, Text};
 use ratatui::widgets::{Row, Sparkline, Table, TableState};
 use tripod::queue::headline;
 use tripod_api::{Incident, Queue, Task, TaskState, Time};
+use tripod_text::printable::one_line;
 
 use super::state::{List, Top};
 use crate::client::queues::queue_note;
 use crate::client::show::{command_line, progress_text};
 use crate::client::table::between;
-use crate::printable::one_line;
 
 /// The maximum height of the lists of queues and dead tasks; the rest is for running tasks.
 const LINES_MAX: usize = 5;

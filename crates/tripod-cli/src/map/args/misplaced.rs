@@ -6,10 +6,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use clap::{Arg, Args, Command};
+use tripod_text::printable::one_line;
 
 use super::MapArgs;
 use crate::map::quote;
-use crate::printable::one_line;
 
 /// What may help someone whose run did not do what was meant.
 #[derive(Debug, Default)]

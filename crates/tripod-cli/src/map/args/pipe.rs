@@ -3,9 +3,9 @@
 use std::num::NonZeroUsize;
 
 use clap::Args;
+use tripod_text::units::parse_size;
 
 use super::super::input::Records;
-use crate::units::parse_size;
 
 /// How standard input is divided among the commands.
 #[derive(Debug, Args)]

@@ -13,10 +13,10 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use tripod_os::private::{self, NotPrivate, PrivateFolder};
+use tripod_text::console::say;
 
 use super::super::{joblog, template};
 use super::old_runs;
-use crate::console::say;
 use crate::run_log::event::{Event, Line, RunBegan, VERSION};
 use crate::run_log::place::{
     EVENTS, JOBLOG, LOCK, LogPlace, PROJECT_DIR, RUNS, latest_begun, numbers, of_number,

@@ -6,11 +6,11 @@ use std::time::Duration;
 use rustix::process::{Signal, kill_current_process_group};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::supervisor;
+use tripod_text::units::whole_ms;
 
 use super::super::EXIT_FAILED;
 use super::{Run, Stop};
 use crate::run_log::event::Summary;
-use crate::units::whole_ms;
 
 /// How long writing may stall after the run was stopped by force.
 const WRITE_PATIENCE: Duration = Duration::from_secs(1);

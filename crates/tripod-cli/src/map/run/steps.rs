@@ -1,12 +1,13 @@
 //! The way of a job from its dependencies to the backlog, or to its omission.
 
+use tripod_text::printable::one_line;
+
 use super::super::freshness::{Claim, Tracked, Verdict};
 use super::super::job::Job;
 use super::super::omission::{Cause, Omission};
 use super::super::report::Record;
 use super::super::step::{Effect, Step};
 use super::{Run, Stop};
-use crate::printable::one_line;
 use crate::run_log::change::Change;
 use crate::run_log::event::Skip;
 

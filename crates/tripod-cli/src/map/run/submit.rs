@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use tripod_text::printable::argument_label;
 
 use super::super::capture::{Capture, Closing, Finished};
 use super::super::halt::Halt;
@@ -16,7 +17,6 @@ use super::super::results_dir::ResultFiles;
 use super::room::NO_ROOM;
 use super::serving::STOP_GRACE;
 use super::{Ended, Run, Stop};
-use crate::printable::argument_label;
 use crate::runner::NoResult;
 use crate::runner::command::{Outcome, Output, Spec, Stream};
 

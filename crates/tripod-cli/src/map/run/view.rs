@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use tripod_text::units::whole_ms;
+
 use super::super::dashboard::Dashboard;
 use super::super::progress::{RunningLine, View};
 use super::Run;
 use crate::runner::eta::{Eta, Rest};
-use crate::units::whole_ms;
 
 impl Run {
     pub(super) fn view(&self) -> View {

@@ -10,7 +10,7 @@ const EXAMPLES: &str = "write for example 90s, 2m30s or 1h";
 ///
 /// # Errors
 /// A description of the problem. Zero is refused.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let seconds = match text.parse::<f64>() {
         Ok(seconds) => seconds,

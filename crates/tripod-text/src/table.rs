@@ -15,13 +15,13 @@ const CELL_WIDTH_MAX: usize = 30;
 
 /// A text and its colour.
 #[derive(Clone, Debug)]
-pub(crate) struct Cell {
+pub struct Cell {
     text: String,
     style: Style,
 }
 
 impl Cell {
-    pub(crate) fn styled(text: impl Into<String>, style: Style) -> Self {
+    pub fn styled(text: impl Into<String>, style: Style) -> Self {
         Self { text: text.into(), style }
     }
 }
@@ -41,7 +41,7 @@ impl fmt::Display for Cell {
 
 /// A table whose columns are as wide as its first rows need.
 #[derive(Debug)]
-pub(crate) struct Table<const N: usize> {
+pub struct Table<const N: usize> {
     widths: [usize; N],
     /// The maximum width of a line; unlimited if the output is not a terminal.
     width_max: usize,
@@ -49,11 +49,7 @@ pub(crate) struct Table<const N: usize> {
 
 impl<const N: usize> Table<N> {
     /// Writes the header of a table; `rows` determine the widths.
-    pub(crate) fn begin(
-        out: &mut dyn Write,
-        head: [&str; N],
-        rows: &[[Cell; N]],
-    ) -> io::Result<Self> {
+    pub fn begin(out: &mut dyn Write, head: [&str; N], rows: &[[Cell; N]]) -> io::Result<Self> {
         let width_max = match io::stdout().is_terminal() {
             true => usize::from(Term::stdout().size().1),
             false => usize::MAX,
@@ -74,7 +70,7 @@ impl<const N: usize> Table<N> {
     }
 
     /// Writes a line.
-    pub(crate) fn write_row(&self, out: &mut dyn Write, row: &[Cell; N]) -> io::Result<()> {
+    pub fn write_row(&self, out: &mut dyn Write, row: &[Cell; N]) -> io::Result<()> {
         let mut left = self.width_max;
         for (index, (cell, width)) in row.iter().zip(self.widths).enumerate() {
             let is_last = index + 1 == N;

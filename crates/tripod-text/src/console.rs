@@ -13,11 +13,11 @@ use tracing_subscriber::fmt::format::{Writer, debug_fn};
 use crate::printable;
 
 /// The exit code for bad usage; nothing was started.
-pub(crate) const EXIT_USAGE: u8 = 2;
+pub const EXIT_USAGE: u8 = 2;
 
 /// Format of the log.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
-pub(crate) enum LogFormat {
+pub enum LogFormat {
     /// Plain text
     #[default]
     Text,
@@ -26,7 +26,7 @@ pub(crate) enum LogFormat {
 }
 
 /// Starts the log on standard error, at the level in `TRIPOD_LOG` or else at `level`.
-pub(crate) fn start_log(format: LogFormat, level: LevelFilter) {
+pub fn start_log(format: LogFormat, level: LevelFilter) {
     let filter = EnvFilter::builder().with_default_directive(level.into());
     let mut filter = filter.with_env_var("TRIPOD_LOG").from_env_lossy();
     // It calls each lost message an error.
@@ -56,11 +56,11 @@ fn write_field(out: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::R
 }
 
 /// Prints `text` on standard error, on one line. May block; errors are ignored.
-pub(crate) fn say(text: impl Display) {
+pub fn say(text: impl Display) {
     let _ = writeln!(io::stderr(), "tripod: {}", printable::one_line(text.to_string()));
 }
 
 /// Prints a message of [several lines](printable::lines).
-pub(crate) fn say_lines(message: impl Display) {
+pub fn say_lines(message: impl Display) {
     let _ = writeln!(io::stderr(), "tripod: {}", printable::lines(&message.to_string()));
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 /// Why a file cannot be read as text.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub(crate) enum TextFileError {
+pub enum TextFileError {
     #[error(transparent)]
     Read(#[from] io::Error),
     #[error("it is larger than {} MiB, the limit", bytes_max >> 20)]
@@ -24,7 +24,7 @@ pub(crate) enum TextFileError {
 
 impl TextFileError {
     /// The message; adds `remedy` to errors of the system, since the others contain one.
-    pub(crate) fn or(&self, remedy: &str) -> String {
+    pub fn or(&self, remedy: &str) -> String {
         match self {
             Self::Read(error) => format!("{error}; {remedy}"),
             reason => reason.to_string(),
@@ -36,7 +36,7 @@ impl TextFileError {
 ///
 /// # Errors
 /// [`TextFileError`]
-pub(crate) fn read(path: &Path, bytes_max: u64) -> Result<String, TextFileError> {
+pub fn read(path: &Path, bytes_max: u64) -> Result<String, TextFileError> {
     read_from(File::open(path)?, bytes_max)
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn read(path: &Path, bytes_max: u64) -> Result<String, TextFileError>
 ///
 /// # Errors
 /// The same.
-pub(crate) fn read_from(reader: impl Read, bytes_max: u64) -> Result<String, TextFileError> {
+pub fn read_from(reader: impl Read, bytes_max: u64) -> Result<String, TextFileError> {
     let mut bytes = Vec::new();
     if reader.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
         return Err(TextFileError::TooLong { bytes_max });
@@ -56,7 +56,7 @@ pub(crate) fn read_from(reader: impl Read, bytes_max: u64) -> Result<String, Tex
 ///
 /// # Errors
 /// [`TextFileError::NotUtf8`], [`TextFileError::Binary`] or [`TextFileError::Fenced`]
-pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, TextFileError> {
+pub fn decode(bytes: Vec<u8>) -> Result<String, TextFileError> {
     let text = match &bytes[..] {
         [0xff, 0xfe, text @ ..] => from_utf16(text, u16::from_le_bytes)?,
         [0xfe, 0xff, text @ ..] => from_utf16(text, u16::from_be_bytes)?,
@@ -72,7 +72,7 @@ pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, TextFileError> {
 
 /// Like [`decode`], for files whose comments may have any encoding: bytes that are not UTF-8 become
 /// U+FFFD.
-pub(crate) fn decode_lossy(bytes: &[u8]) -> String {
+pub fn decode_lossy(bytes: &[u8]) -> String {
     let text = match bytes {
         [0xff, 0xfe, text @ ..] => String::from_utf16_lossy(&units(text, u16::from_le_bytes)),
         [0xfe, 0xff, text @ ..] => String::from_utf16_lossy(&units(text, u16::from_be_bytes)),
@@ -96,7 +96,7 @@ fn clean(text: &str) -> String {
 
 /// Completes an error about a line, counted from 1, if the line has a character that only looks
 /// like the right one. Word processors and web pages insert such characters.
-pub(crate) fn lookalike(text: &str, line: usize) -> String {
+pub fn lookalike(text: &str, line: usize) -> String {
     let line = text.lines().nth(line - 1).unwrap_or_default();
     let found = line.chars().find_map(|letter| match letter {
         '\u{a0}' | '\u{202f}' => Some("a no-break space; type a normal one".to_owned()),
@@ -109,15 +109,15 @@ pub(crate) fn lookalike(text: &str, line: usize) -> String {
 
 /// Converts offsets in a text to line numbers.
 #[derive(Debug)]
-pub(crate) struct Lines(Vec<usize>);
+pub struct Lines(Vec<usize>);
 
 impl Lines {
-    pub(crate) fn of(text: &str) -> Self {
+    pub fn of(text: &str) -> Self {
         Self(text.match_indices('\n').map(|(end, _)| end).collect())
     }
 
     /// The number of the line that contains the byte at `offset`, from 1.
-    pub(crate) fn at(&self, offset: usize) -> usize {
+    pub fn at(&self, offset: usize) -> usize {
         self.0.partition_point(|end| *end < offset) + 1
     }
 }

@@ -14,18 +14,18 @@ use std::os::unix::ffi::OsStrExt;
 use clap::error::{ContextKind, ContextValue};
 
 /// Text on one line, without blanks at its ends; line feeds and tabs become blanks.
-pub(crate) fn one_line(text: impl AsRef<OsStr>) -> String {
+pub fn one_line(text: impl AsRef<OsStr>) -> String {
     escaped(text.as_ref().as_bytes().trim_ascii())
 }
 
 /// Escapes a message with several lines. Untrusted text in it must already be [on one
 /// line](one_line), or it could add lines.
-pub(crate) fn lines(message: &str) -> String {
+pub fn lines(message: &str) -> String {
     message.split('\n').map(|line| escaped(line.as_bytes())).collect::<Vec<_>>().join("\n")
 }
 
 /// Text on one line of at most `width_max` characters.
-pub(crate) fn label(text: impl AsRef<OsStr>, width_max: usize) -> String {
+pub fn label(text: impl AsRef<OsStr>, width_max: usize) -> String {
     let mut label = one_line(text);
     if label.chars().count() > width_max {
         label = label.chars().take(width_max.saturating_sub(1)).chain(['\u{2026}']).collect();
@@ -35,7 +35,7 @@ pub(crate) fn label(text: impl AsRef<OsStr>, width_max: usize) -> String {
 
 /// An argument on one line of at most `width_max` characters. A path keeps its end, because long ones
 /// begin alike; what has no blanks may also be one if there is no such file yet.
-pub(crate) fn argument_label(text: impl AsRef<OsStr>, is_file: bool, width_max: usize) -> String {
+pub fn argument_label(text: impl AsRef<OsStr>, is_file: bool, width_max: usize) -> String {
     let label = one_line(text);
     let surplus = label.chars().count().saturating_sub(width_max);
     let is_path = is_file || (label.contains('/') && !label.contains(' '));
@@ -48,7 +48,7 @@ pub(crate) fn argument_label(text: impl AsRef<OsStr>, is_file: bool, width_max: 
 /// A command that is equivalent to `command`, without hidden characters other than `kept`.
 ///
 /// Most commands stay unchanged. The others become `eval $'...'`, which bash, zsh and ksh support.
-pub(crate) fn command<'a>(command: &'a OsStr, kept: &[char]) -> Cow<'a, [u8]> {
+pub fn command<'a>(command: &'a OsStr, kept: &[char]) -> Cow<'a, [u8]> {
     let bytes = command.as_bytes();
     let has_to_go = |character: char| is_hidden(character) && !kept.contains(&character);
     let is_plain = std::str::from_utf8(bytes).is_ok_and(|text| !text.contains(has_to_go));
@@ -75,7 +75,7 @@ pub(crate) fn command<'a>(command: &'a OsStr, kept: &[char]) -> Cow<'a, [u8]> {
 }
 
 /// Escapes an error about the command line, which quotes a word of it.
-pub(crate) fn usage_error(mut error: clap::Error) -> clap::Error {
+pub fn usage_error(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand]
     {
         if let Some(ContextValue::String(word)) = error.get(kind)

@@ -6,19 +6,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tripod_os::capacity;
 
-pub(crate) use duration::parse_duration;
+pub use duration::parse_duration;
 
 mod duration;
-#[cfg(feature = "serve")]
-pub(crate) mod time;
 
 /// Milliseconds since 1970.
-pub(crate) fn unix_ms(time: SystemTime) -> u64 {
+pub fn unix_ms(time: SystemTime) -> u64 {
     whole_ms(time.duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 /// Whole milliseconds, rounded down.
-pub(crate) fn whole_ms(duration: Duration) -> u64 {
+pub fn whole_ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -29,7 +27,7 @@ pub(crate) fn whole_ms(duration: Duration) -> u64 {
 ///
 /// # Errors
 /// A description of the problem.
-pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
+pub fn parse_size(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let unit_start = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = (&text[..unit_start], text[unit_start..].trim());
@@ -82,7 +80,7 @@ fn scale_fraction(number: &str, scale: u64) -> Option<Option<u64>> {
 ///
 /// # Errors
 /// A description of the problem.
-pub(crate) fn parse_memory(text: &str) -> Result<u64, String> {
+pub fn parse_memory(text: &str) -> Result<u64, String> {
     let Some(percent) = text.trim().strip_suffix('%') else { return parse_size(text) };
     let part = percent.trim().parse::<f64>().ok().filter(|part| (0.0..=100.0).contains(part));
     let part = part.ok_or_else(|| format!("invalid share of memory {text:?}; write 1% to 100%"))?;
@@ -93,14 +91,14 @@ pub(crate) fn parse_memory(text: &str) -> Result<u64, String> {
 }
 
 /// The number of commands that `0` stands for: more would only wait for each other.
-pub(crate) const JOBS_MAX: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
+pub const JOBS_MAX: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
 
 /// Parses how many commands run at once: a number, a share of the processors such as `50%`, so many
 /// more or less than there are processors, such as `+2` or `-1`, or `0` for as many as fit.
 ///
 /// # Errors
 /// A phrase that says what is wrong with the text.
-pub(crate) fn parse_jobs(text: &str) -> Result<NonZeroUsize, String> {
+pub fn parse_jobs(text: &str) -> Result<NonZeroUsize, String> {
     jobs_on(text.trim(), capacity::processors().get()).ok_or_else(|| {
         format!("cannot run {text:?} commands at once; write for example 4, 50% or +2")
     })
@@ -124,7 +122,7 @@ fn jobs_on(text: &str, processors: usize) -> Option<NonZeroUsize> {
 
 /// A number of bytes, shown as `512 MiB`, `1.5 GiB` or `17 B`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Size(pub(crate) u64);
+pub struct Size(pub u64);
 
 impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -146,7 +144,7 @@ impl fmt::Display for Size {
 
 /// A duration, shown as `4.2 s`, `3m 05s` or `2h 10m`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Elapsed(pub(crate) Duration);
+pub struct Elapsed(pub Duration);
 
 impl fmt::Display for Elapsed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

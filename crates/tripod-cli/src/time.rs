@@ -5,8 +5,7 @@ use std::time::SystemTime;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use tripod_api::Time;
-
-use super::parse_duration;
+use tripod_text::units::parse_duration;
 
 /// The length of `2026-12-17`.
 const DATE_LEN: usize = 10;
