@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use serve::commands::{Attempt, CommandEnd, CommandTask, Commands, Program, Settings};
-use source::{ledger, runner};
+use source::runner;
 use tokio::sync::mpsc;
 use tripod::MetricsCollector;
 use tripod_os::process::supervisor::{self, Role};
@@ -33,8 +33,6 @@ use runner::signals::Signals;
 
 #[path = "../src"]
 mod source {
-    #[allow(unused_imports, reason = "the binary uses more of it")]
-    pub(crate) mod ledger;
     pub(crate) mod runner;
 }
 

@@ -12,14 +12,15 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::{Args, Command, FromArgMatches};
+use tripod_machine::estimates::Kind;
+use tripod_machine::ledger;
 use tripod_os::process;
 
 use crate::map::args::Options;
 use crate::map::composed::{Composed, FrontEnd};
 use crate::map::{self, Argument, Plan, Shell, Source, Template, Texts, Values, Work};
 use crate::runner::Limits;
-use crate::runner::learning::Kind;
-use crate::{ledger, settings};
+use crate::settings;
 use getopt::Given;
 use getopt::Known::{self, Own};
 use getopt::Takes::{Nothing, Value};

@@ -32,7 +32,6 @@ mod front_end;
 mod help;
 #[cfg(feature = "seal")]
 mod key;
-mod ledger;
 mod manual;
 mod map;
 mod metrics_server;

@@ -13,13 +13,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use rustix::fs::FileType;
+use tripod_machine::estimates::Kind;
+use tripod_machine::ledger;
 use tripod_os::process::supervisor;
 use tripod_os::{capacity, process};
 use tripod_text::console::{EXIT_USAGE, say, say_lines};
 use tripod_text::units::Size;
 
-use crate::ledger;
-use crate::runner::learning::Kind;
 use crate::runner::{self, Limits, RESERVATION_BYTES_MIN};
 use args::misplaced::{Advice, typed};
 use args::{MapArgs, Options, split_lists};

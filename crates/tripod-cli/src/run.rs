@@ -9,18 +9,18 @@ use std::process::ExitCode;
 use std::{env, io};
 
 use clap::Args;
+use tripod_machine::estimates::Kind;
+use tripod_machine::ledger;
 use tripod_text::console::{EXIT_USAGE, say, say_lines};
 use tripod_text::printable::one_line;
 use tripod_text::text_file::TextFileError;
 
-use crate::ledger;
 use crate::map::args::Options;
 use crate::map::{
     self, NamedTask, Plan, RecordStore, Shell, Source, Syntax, Texts, Tracked, Tracking,
     UsageError, Work,
 };
 use crate::runner::Limits;
-use crate::runner::learning::Kind;
 use file::{Entry, Problem};
 use order::Ordered;
 use preamble::Preamble;

@@ -3,7 +3,7 @@
 //! The runner decides how much memory to reserve for a command, when to submit it, and whether to
 //! rerun it with more. The scheduler starts it once the memory is free, [`monitor`] enforces its
 //! reservation, [`throttle`] reacts to low system memory, [`sharing`] agrees with the other commands of
-//! the machine, and [`learning`] estimates the memory and run time of commands. The caller chooses the
+//! the machine, and [`Learning`] estimates the memory and run time of commands. The caller chooses the
 //! commands, handles retries and reports results.
 //!
 //! A process can have only one runner, which owns all its child processes.
@@ -19,14 +19,14 @@ use tripod::{
     Drain, MetricsCollector, SubmitError, Task, TaskContext, TaskError, TaskScheduler, TaskStatus,
     Tripod,
 };
+use tripod_machine::estimates::{Learning, Measurement};
+use tripod_machine::ledger;
 use tripod_os::capacity;
 use tripod_os::process::cgroup::CgroupRoot;
 use tripod_os::process::reaper::Reaper;
 
-use crate::ledger;
 use command::{Environment, Finished, Outcome, Output, Spec};
 use gate::Gate;
-use learning::Learning;
 use monitor::MemoryMonitor;
 pub(crate) use need::Need;
 use sharing::{Sharing, Wish};
@@ -39,7 +39,6 @@ pub(crate) mod child;
 pub(crate) mod command;
 pub(crate) mod eta;
 pub(crate) mod gate;
-pub(crate) mod learning;
 mod leftovers;
 pub(crate) mod monitor;
 mod need;
@@ -258,7 +257,7 @@ impl Runner {
 
     /// Updates the forecast for a command.
     pub(crate) fn expect(&self, need: &mut Need) {
-        need.expected = self.learning.forecast(need);
+        need.expected = self.learning.forecast(&need.kind, need.size_bytes);
     }
 
     /// Sets the reservation of a command that is about to be submitted.
@@ -325,7 +324,13 @@ impl Runner {
         self.submitted.remove(number);
         self.telemetry.record(finished, need.expected.as_ref());
         let evicted_at_bytes = self.environment.sharing.take_evicted(number);
-        let is_news = self.learning.note(need, finished);
+        let is_news = matches!(finished.outcome, Outcome::Exited(_))
+            && self.learning.add(Measurement {
+                kind: Arc::clone(&need.kind),
+                size_bytes: need.size_bytes,
+                ran: finished.wall_time,
+                peak_bytes: finished.memory_peak_bytes,
+            });
         if finished.outcome == Outcome::OutOfMemory {
             need.killed_at_bytes = finished.memory_peak_bytes.max(evicted_at_bytes);
             // It has made way for another member of the ledger, and may well fit this run's budget.

@@ -27,6 +27,7 @@ use tripod::metrics::process;
 use tripod::metrics::runtime::RuntimeMetrics;
 use tripod::queue::log::LogError;
 use tripod::queue::{DurableQueue, OpenError, QueueError};
+use tripod_machine::ledger;
 use tripod_os::process::supervisor::{self, Role};
 use tripod_os::{capacity, private};
 use tripod_text::console::{EXIT_USAGE, LogFormat, say};
@@ -35,7 +36,6 @@ use tripod_text::units::parse_memory;
 
 use crate::cluster::MemberError;
 use crate::cluster::greeting::Secret;
-use crate::ledger;
 use crate::runner::signals::Signals;
 use crate::runner::{self, Limits, RESERVATION_BYTES_MIN, monitor};
 use crate::socket::{self, BoundSocket, SocketError};

@@ -1,4 +1,4 @@
-//! `tripod share`: runs one command in the foreground, as a member of the machine's [ledger](crate::ledger).
+//! `tripod share`: runs one command in the foreground, as a member of the machine's [ledger](tripod_machine::ledger).
 //!
 //! The process that the user has started [waits](wait) for room, and then forks. It stays as the [stand-in](stand_in)
 //! for the command: it passes signals on, and stops and ends as the command does. The other process, the
@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use tripod::Priority;
+use tripod_machine::ledger::label::Label;
+use tripod_machine::ledger::settings::parse_memory;
+use tripod_machine::ledger::{self, Entry, Member, Request, Settings};
 use tripod_text::console::{EXIT_USAGE, say};
 use tripod_text::units::{parse_duration, parse_jobs};
 
-use crate::ledger::label::Label;
-use crate::ledger::settings::parse_memory;
-use crate::ledger::{self, Entry, Member, Request, Settings};
 use crate::map::args::priority_parser;
 use estimate::Estimate;
 use notice::Notices;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
+use tripod_machine::estimates::{Kind, Learning};
 use tripod_text::console::say;
 use tripod_text::units::Elapsed;
 
@@ -18,7 +19,6 @@ use tripod_text::units::Elapsed;
 use crate::client::{self, ServerArgs};
 use crate::run_log::place::{self, RunError};
 use crate::run_log::{Log, LogError};
-use crate::runner::learning::{Kind, Learning};
 use command::CommandExplanation;
 use run::RunExplanation;
 

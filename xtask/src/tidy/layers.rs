@@ -9,7 +9,7 @@ use super::manifests::{Member, members, workspace};
 use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
-const LAYERS: [(&str, &[&str]); 14] = [
+const LAYERS: [(&str, &[&str]); 15] = [
     ("tripod-history", &[]),
     ("tripod-metrics", &["tripod-history"]),
     ("tripod-memory", &["tripod-metrics"]),
@@ -31,7 +31,11 @@ const LAYERS: [(&str, &[&str]); 14] = [
     ),
     ("tripod-os", &[]),
     ("tripod-text", &["tripod-os"]),
-    ("tripod-cli", &["tripod-text", "tripod-os", "tripod", "tripod-api", "tripod-dashboard"]),
+    ("tripod-machine", &["tripod", "tripod-os", "tripod-text"]),
+    (
+        "tripod-cli",
+        &["tripod-machine", "tripod-text", "tripod-os", "tripod", "tripod-api", "tripod-dashboard"],
+    ),
     ("tripod-web", &["tripod-api"]),
     ("xtask", &[]),
 ];

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
+use tripod_machine::ledger::{self, Request};
 use tripod_text::units::{parse_duration, parse_jobs, parse_memory, parse_size};
 
 use super::UsageError;
@@ -15,7 +16,6 @@ use super::halt::Halt;
 use super::journal::Resume;
 use super::template::{PLACEHOLDERS, Shell};
 use super::work::CommandOptions;
-use crate::ledger::{self, Request};
 use crate::run_log::place::LogPlace;
 use crate::settings::HEADING;
 use foreign::IgnoredArgs;

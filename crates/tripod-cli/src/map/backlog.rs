@@ -154,7 +154,7 @@ mod tests {
     use crate::map::values::Values;
     use crate::map::{CommandOptions, Work};
     use crate::runner::Limits;
-    use crate::runner::learning::Kind;
+    use tripod_machine::estimates::Kind;
 
     fn backlog(order: Order, seconds: &[u64]) -> Backlog {
         let limits =
@@ -163,7 +163,7 @@ mod tests {
         let (template, kind) =
             (Template::parse(&words, &Syntax::default(), Shell::default()), Kind::of(&words));
         let options = CommandOptions {
-            uses: crate::ledger::Uses::default(),
+            uses: tripod_machine::ledger::Uses::default(),
             priority: Priority::Normal,
             timeout: None,
             retries: 0,

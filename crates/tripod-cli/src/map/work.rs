@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tripod::Priority;
+use tripod_machine::estimates::Kind;
+use tripod_machine::ledger::Uses;
 
 use super::freshness::Tracked;
 use super::readiness::Readiness;
 use super::template::{Shell, Template};
 use super::values::Values;
-use crate::ledger::Uses;
 use crate::run_log::event::Traits;
 use crate::runner::command::Program;
-use crate::runner::learning::Kind;
 
 /// The options of a single command.
 #[derive(Debug, Clone, Copy)]

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use serde_json::Value;
+use tripod_machine::ledger::{self, Request, Uses};
 use tripod_text::units::{Size, parse_duration, parse_size};
 
 use super::command::{Command, export};
@@ -13,7 +14,6 @@ use super::reference::ExpandError;
 use super::value::{self, FieldError, Pairs, switch, text, texts};
 use super::vars::Scope;
 use super::{hint, matrix};
-use crate::ledger::{self, Request, Uses};
 use crate::map::{
     CommandOptions, FileSet, Files, NamedTask, Readiness, Recipe, Role, Service, Shell, Tracking,
 };

@@ -16,6 +16,7 @@ use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::net::unix::pipe;
 use tokio::sync::{Notify, oneshot};
 use tripod::{MemoryManager, Priority, StopReason, TaskContext};
+use tripod_machine::ledger::Uses;
 use tripod_os::process::cgroup::{CgroupRoot, CommandGroup};
 use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
 use tripod_os::process::terminal::Terminal;
@@ -29,7 +30,6 @@ use super::leftovers::{self, Notes};
 use super::monitor::{MARKER, MemoryMonitor, MonitorHandle, Subject, own_marker};
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
-use crate::ledger::Uses;
 
 /// The variable with the number of the [slot](super::slots) of a command, as GNU parallel has it.
 pub(crate) const SLOT: &str = "PARALLEL_JOBSLOT";

@@ -1,4 +1,4 @@
-//! The runner as a member of the machine's [ledger](crate::ledger).
+//! The runner as a member of the machine's [ledger](tripod_machine::ledger).
 //!
 //! A command that the runner's own limits let start asks the ledger for what it is expected to need. One that is known
 //! to be small does not ask, which would cost as much as its start; it gets an entry if it is still there at the next
@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 use tripod::Priority;
+use tripod_machine::ledger::label::Label;
+use tripod_machine::ledger::reason::{Reason, making_way};
+use tripod_machine::ledger::{self, Entry, Ledger, Member, Settings, State, Uses};
 
 use super::monitor::{MemoryMonitor, Running};
-use crate::ledger::label::Label;
-use crate::ledger::reason::{Reason, making_way};
-use crate::ledger::{self, Entry, Ledger, Member, Settings, State, Uses};
 
 /// How often to measure the processor time of commands.
 const WORK_EVERY: Duration = Duration::from_secs(5);

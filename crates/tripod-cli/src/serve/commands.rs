@@ -32,7 +32,7 @@ pub(crate) mod output_log;
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) limits: Limits,
-    pub(crate) ledger: crate::ledger::Settings,
+    pub(crate) ledger: tripod_machine::ledger::Settings,
     /// The directory for output; created if it does not exist.
     pub(crate) folder: PathBuf,
     /// How much output of a command to store, for both streams together.

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use toml::de::DeTable;
+use tripod_machine::ledger::settings::{TABLE, text_of};
 use tripod_text::text_file::{self, Lines, lookalike};
 
 use super::{Origin, Setting, SettingsError};
-use crate::ledger::settings::{TABLE, text_of};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 

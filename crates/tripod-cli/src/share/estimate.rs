@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tripod::scheduler::adaptive::Forecast;
+use tripod_machine::estimates::{Learning, Measurement};
 use tripod_os::user_dirs;
 use tripod_text::console::say;
-
-use crate::runner::learning::{Learning, Measurement};
 
 /// The need of an unknown command: a large compiler or linker.
 pub(super) const GUESS_BYTES: u64 = 2 << 30;
@@ -35,7 +34,7 @@ impl Estimate {
         let name = format!("learned-share/{:02}", crc32c::crc32c(kind.as_bytes()) % FILES);
         let file = user_dirs::data().filter(|_| remembers).map(|folder| folder.join(name));
         let learning = Learning::of_file(file, say);
-        Self { forecast: learning.forecast_of(&kind, None), kind, learning }
+        Self { forecast: learning.forecast(&kind, None), kind, learning }
     }
 
     pub(super) fn memory_bytes(&self) -> Option<u64> {

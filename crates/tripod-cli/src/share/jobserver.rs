@@ -12,9 +12,9 @@ use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use rustix::io::{FdFlags, fcntl_setfd};
+use tripod_machine::ledger::{self, Entry, Ledger, Member};
 
 use super::COMMAND;
-use crate::ledger::{self, Entry, Ledger, Member};
 
 mod flags;
 

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
+use tripod_machine::ledger::label::Label;
+use tripod_machine::ledger::reason::Reason;
+use tripod_machine::ledger::{Entry, Ledger, Settings, State, Viewer};
 use tripod_text::console::say;
 use tripod_text::table::{Cell, Table};
 use tripod_text::units::{Elapsed, Size, whole_ms};
 
 use super::notice::{VERSION, reason_fields};
-use crate::ledger::label::Label;
-use crate::ledger::reason::Reason;
-use crate::ledger::{Entry, Ledger, Settings, State, Viewer};
 
 /// Show who runs, who waits, why, and until when.
 #[derive(Debug, Args)]

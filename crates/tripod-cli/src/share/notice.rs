@@ -7,12 +7,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use tripod_machine::ledger::reason::{Reason, making_way};
+use tripod_machine::ledger::{Entry, Ledger, Viewer};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_text::console::say;
 use tripod_text::units::{Elapsed, Size, whole_ms};
-
-use crate::ledger::reason::{Reason, making_way};
-use crate::ledger::{Entry, Ledger, Viewer};
 
 /// The version of the records.
 pub(super) const VERSION: u32 = 1;

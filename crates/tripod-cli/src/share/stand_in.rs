@@ -5,13 +5,13 @@ use std::process::ExitCode;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, waitpid};
+use tripod_machine::ledger::Member;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::{ending, supervisor, tree};
 use tripod_text::console::say;
 
 use super::signals::{self, Forked, Line, Message, Signals};
 use super::{COMMAND, EXIT_OWN_FAILURE, Plan, watch};
-use crate::ledger::Member;
 
 /// Runs the command of `member`, which has its share.
 pub(super) fn run(mut member: Member, plan: Plan) -> ExitCode {

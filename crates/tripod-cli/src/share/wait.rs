@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use tripod_machine::ledger::reason::Reason;
+use tripod_machine::ledger::{Entry, Ledger, Member};
+
 use super::COMMAND;
 use super::notice::Notices;
-use crate::ledger::reason::Reason;
-use crate::ledger::{Entry, Ledger, Member};
 
 /// Why the command has no share. The user has been told.
 #[derive(Debug)]

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, WaitOptions, getpid, set_child_subreaper, wait};
+use tripod_machine::ledger::{self, Entry, Ledger, Member, State};
 use tripod_os::process::groups::{group_of, own_group};
 use tripod_os::process::reaper::{self, ExitStatus};
 use tripod_os::process::{supervisor, tree};
@@ -20,7 +21,6 @@ use super::signals::{self, Line, Message, Signals};
 use super::terminal::Terminal;
 use super::usage::signal_all;
 use super::{COMMAND, Plan, cannot_start};
-use crate::ledger::{self, Entry, Ledger, Member, State};
 
 /// The time between two turns: shorter for a command that grows while the budget has little room.
 const TURN_EVERY_MIN: Duration = Duration::from_millis(10);

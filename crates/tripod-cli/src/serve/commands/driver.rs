@@ -12,15 +12,15 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot, watch};
 use tripod::Drain;
 use tripod_api::Workload;
+use tripod_machine::estimates::UnsavedEstimates;
+use tripod_machine::ledger::Uses;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::tree;
 
 use super::output_log::{self, OutputLog};
 use super::{Attempt, CommandEnd, CommandTask, Ending, Load, Running, Settings};
-use crate::ledger::Uses;
 use crate::runner::command::{Finished, Outcome, Spec};
 use crate::runner::eta::Rest;
-use crate::runner::learning::UnsavedEstimates;
 use crate::runner::{Need, NoResult, RESERVATION_BYTES_MIN, Runner, Setup};
 
 /// How many commands to lease beyond those that could run: enough for short commands until the server

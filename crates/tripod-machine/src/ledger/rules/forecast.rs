@@ -11,7 +11,7 @@ const WAITERS_MAX: usize = 64;
 
 impl Ledger {
     /// The start of each waiting command that does not depend on one whose duration is unknown or exceeded.
-    pub(crate) fn starts(&self) -> BTreeMap<(u64, u64), Duration> {
+    pub fn starts(&self) -> BTreeMap<(u64, u64), Duration> {
         let entries = self.holders().chain(self.waiters().take(WAITERS_MAX)).copied().collect();
         let mut future = Self::new(entries, self.machine);
         let mut starts = BTreeMap::new();

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::{Entry, State};
-pub(crate) use queue::Obstacle;
+pub use queue::Obstacle;
 
 mod forecast;
 mod growth;
@@ -26,18 +26,18 @@ const GUESS_FRACTION: u64 = 2;
 
 /// What a member sees outside the ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Machine {
-    pub(crate) now: Duration,
+pub struct Machine {
+    pub now: Duration,
     /// The control group of the member, and the memory that is available in it.
-    pub(crate) group: u64,
-    pub(crate) available_bytes: u64,
+    pub group: u64,
+    pub available_bytes: u64,
     /// How many jobs all commands may run together.
-    pub(crate) jobs: u16,
+    pub jobs: u16,
 }
 
 /// The entries of all living members, as one of them has read them.
 #[derive(Debug, Clone)]
-pub(crate) struct Ledger {
+pub struct Ledger {
     /// In the order of the queue: by priority, then by arrival.
     entries: Vec<Entry>,
     machine: Machine,
@@ -45,29 +45,29 @@ pub(crate) struct Ledger {
 
 impl Entry {
     /// Whether it has its share, which all but waiting commands have.
-    pub(crate) fn is_holder(&self) -> bool {
+    pub fn is_holder(&self) -> bool {
         self.state != State::Waiting
     }
 
     /// The memory that it gets at its start.
-    pub(crate) fn share_bytes(&self) -> u64 {
+    pub fn share_bytes(&self) -> u64 {
         self.need_bytes.min(match self.is_guess {
             true => self.budget_bytes / GUESS_FRACTION,
             false => self.largest_share_bytes(),
         })
     }
 
-    pub(crate) fn largest_share_bytes(&self) -> u64 {
+    pub fn largest_share_bytes(&self) -> u64 {
         self.budget_bytes - self.budget_bytes / SMALL_FRACTION
     }
 
     /// The memory that others cannot count on while it runs.
-    pub(crate) fn held_bytes(&self) -> u64 {
+    pub fn held_bytes(&self) -> u64 {
         self.share_bytes().max(self.peak_bytes).max(self.used_bytes)
     }
 
     /// When it is expected to end, if it runs.
-    pub(crate) fn end(&self) -> Option<Duration> {
+    pub fn end(&self) -> Option<Duration> {
         self.expected.filter(|_| self.is_holder()).map(|expected| self.started + expected)
     }
 
@@ -77,7 +77,7 @@ impl Entry {
     }
 
     /// Whether it is a service of a run, which lasts as long as other commands need it.
-    pub(crate) fn is_service(&self) -> bool {
+    pub fn is_service(&self) -> bool {
         self.has_own_budget && !self.may_rerun
     }
 
@@ -93,36 +93,36 @@ impl Entry {
 }
 
 impl Ledger {
-    pub(crate) fn new(mut entries: Vec<Entry>, machine: Machine) -> Self {
+    pub fn new(mut entries: Vec<Entry>, machine: Machine) -> Self {
         entries.sort_unstable_by_key(Entry::rank);
         Self { entries, machine }
     }
 
     /// All entries, in the order of the queue.
-    pub(crate) fn entries(&self) -> &[Entry] {
+    pub fn entries(&self) -> &[Entry] {
         &self.entries
     }
 
-    pub(crate) fn machine(&self) -> Machine {
+    pub fn machine(&self) -> Machine {
         self.machine
     }
 
-    pub(crate) fn holders(&self) -> impl Iterator<Item = &Entry> {
+    pub fn holders(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().filter(|entry| entry.is_holder())
     }
 
-    pub(crate) fn waiters(&self) -> impl Iterator<Item = &Entry> {
+    pub fn waiters(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().filter(|entry| !entry.is_holder())
     }
 
     /// Those that hold memory of the budget of `group`.
-    pub(crate) fn holders_in(&self, group: u64) -> impl Iterator<Item = &Entry> {
+    pub fn holders_in(&self, group: u64) -> impl Iterator<Item = &Entry> {
         self.holders().filter(move |entry| entry.group == group && !entry.is_nested)
     }
 
     /// The entries that `member` has to write next. It must read the ledger again after each step, until none is left.
     /// Unless it `may_claim`, it only concludes what it has claimed.
-    pub(crate) fn step(&self, member: u64, may_claim: bool) -> Vec<Entry> {
+    pub fn step(&self, member: u64, may_claim: bool) -> Vec<Entry> {
         let own = || self.entries.iter().filter(move |entry| entry.member == member);
         let mut next: Vec<Entry> = own().filter_map(|entry| self.conclude_claim(entry)).collect();
         if next.is_empty() {

@@ -59,7 +59,7 @@ impl Ledger {
         self.used_bytes(entry.group) > limit_bytes || available_bytes < floor_bytes
     }
 
-    pub(crate) fn used_bytes(&self, group: u64) -> u64 {
+    pub fn used_bytes(&self, group: u64) -> u64 {
         self.holders_in(group).map(|entry| entry.used_bytes).sum()
     }
 

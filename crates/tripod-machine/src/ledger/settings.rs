@@ -16,7 +16,7 @@ use super::nesting;
 use super::resources::{Name, Request, Resources, UNITS_MAX, Uses};
 
 /// The name of the table.
-pub(crate) const TABLE: &str = "share";
+pub const TABLE: &str = "share";
 const MACHINE_FILE: &str = "/etc/tripod/config.toml";
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const BUDGET_BYTES_MIN: u64 = 1 << 20;
@@ -25,7 +25,7 @@ const KEYS: [&str; 4] = ["dir", "enabled", "jobs", "mem"];
 
 /// The directory of the ledger.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place {
+pub enum Place {
     /// That of the user, which exists only while it is used.
     Own(PathBuf),
     /// One from the settings. Whoever may write in it can be a member.
@@ -33,22 +33,22 @@ pub(crate) enum Place {
 }
 
 impl Place {
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         let (Self::Own(path) | Self::Given(path)) = self;
         path
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// Whether the memory and the jobs of this process's commands count. They do not if sharing is switched off, or if
     /// it is a part of another command. Resources are shared in any case.
-    pub(crate) accounts: bool,
+    pub accounts: bool,
     is_nested: bool,
-    pub(crate) place: Place,
-    pub(crate) budget_bytes: Option<u64>,
-    pub(crate) jobs: Option<NonZeroUsize>,
-    pub(crate) resources: Resources,
+    pub place: Place,
+    pub budget_bytes: Option<u64>,
+    pub jobs: Option<NonZeroUsize>,
+    pub resources: Resources,
 }
 
 impl Default for Settings {
@@ -63,7 +63,7 @@ impl Default for Settings {
 impl Settings {
     /// # Errors
     /// The problem, after the file and line or the variable that has it.
-    pub(crate) fn load() -> Result<Self, String> {
+    pub fn load() -> Result<Self, String> {
         let mut settings = Self::default();
         let user_file = user_dirs::config().map(|folder| folder.join("config.toml"));
         for path in user_file.into_iter().chain([MACHINE_FILE.into()]).filter(|path| path.exists())
@@ -96,7 +96,7 @@ impl Settings {
     ///
     /// # Errors
     /// A description of the problem.
-    pub(crate) fn uses(&self, requests: &[Request]) -> Result<Uses, String> {
+    pub fn uses(&self, requests: &[Request]) -> Result<Uses, String> {
         self.resources.uses(requests, self.is_nested)
     }
 
@@ -171,7 +171,7 @@ impl Settings {
 ///
 /// # Errors
 /// A description of the problem.
-pub(crate) fn parse_memory(text: &str) -> Result<u64, String> {
+pub fn parse_memory(text: &str) -> Result<u64, String> {
     match parse_size(text)? {
         bytes if bytes < BUDGET_BYTES_MIN => Err(format!(
             "{} is too little; a bare number counts bytes, write for example 512M or 6G",
@@ -182,7 +182,7 @@ pub(crate) fn parse_memory(text: &str) -> Result<u64, String> {
 }
 
 /// A single value as text, as on the command line.
-pub(crate) fn text_of(value: &DeValue<'_>) -> Option<String> {
+pub fn text_of(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.to_string()),
         DeValue::Integer(number) => Some(number.to_string()),

@@ -6,8 +6,7 @@ use crate::ledger::resources::{Name, Use, Uses};
 const MIB: u64 = 1 << 20;
 const NOW: Duration = Duration::from_secs(1000);
 
-pub(crate) const PLENTY: Machine =
-    Machine { now: NOW, group: 0, available_bytes: 1 << 40, jobs: 8 };
+pub const PLENTY: Machine = Machine { now: NOW, group: 0, available_bytes: 1 << 40, jobs: 8 };
 
 /// A waiting command. Members with lower numbers have come earlier.
 pub(super) fn waits(member: u64, need: u64) -> Entry {

@@ -24,7 +24,7 @@ const CLAIMING_STEPS_MAX: usize = 6;
 
 /// A process with entries in the ledger.
 #[derive(Debug)]
-pub(crate) struct Member {
+pub struct Member {
     viewer: Viewer,
     id: u64,
     label: Label,
@@ -33,23 +33,23 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    pub(crate) fn new(settings: Settings, label: Label) -> Self {
+    pub fn new(settings: Settings, label: Label) -> Self {
         // The standard library seeds it from the system.
         let id =
             std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());
         Self { viewer: Viewer::new(settings), id, label, seats: BTreeMap::new(), doorbell: None }
     }
 
-    pub(crate) fn id(&self) -> u64 {
+    pub fn id(&self) -> u64 {
         self.id
     }
 
-    pub(crate) fn viewer(&self) -> &Viewer {
+    pub fn viewer(&self) -> &Viewer {
         &self.viewer
     }
 
     /// Adds a command, or replaces the one with its number. Others see it after the next turn.
-    pub(crate) fn add(&mut self, entry: Entry) {
+    pub fn add(&mut self, entry: Entry) {
         let (user, pid) = (rustix::process::geteuid().as_raw(), std::process::id());
         let (group, is_nested) = (self.viewer.group(), !self.viewer.settings().accounts);
         let entry = Entry { member: self.id, user, pid, group, is_nested, ..entry };
@@ -57,20 +57,20 @@ impl Member {
         self.seats.entry(entry.number).or_insert(Seat::new(entry)).record = record;
     }
 
-    pub(crate) fn entry(&self, number: u64) -> Option<&Entry> {
+    pub fn entry(&self, number: u64) -> Option<&Entry> {
         self.seats.get(&number).map(|seat| &seat.entry)
     }
 
-    pub(crate) fn entry_mut(&mut self, number: u64) -> Option<&mut Entry> {
+    pub fn entry_mut(&mut self, number: u64) -> Option<&mut Entry> {
         self.seats.get_mut(&number).map(|seat| &mut seat.entry)
     }
 
-    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
+    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.seats.values().map(|seat| &seat.entry)
     }
 
     /// The variables that tell a command its resources, and that it is accounted for.
-    pub(crate) fn variables(&self, number: u64) -> Vec<(OsString, OsString)> {
+    pub fn variables(&self, number: u64) -> Vec<(OsString, OsString)> {
         let settings = self.viewer.settings();
         let mut variables = self
             .entry(number)
@@ -83,7 +83,7 @@ impl Member {
     }
 
     /// Takes in the memory that a command uses, and its processor time so far if that was measured.
-    pub(crate) fn observe(&mut self, number: u64, used_bytes: u64, worked: Option<Duration>) {
+    pub fn observe(&mut self, number: u64, used_bytes: u64, worked: Option<Duration>) {
         self.seats
             .get_mut(&number)
             .into_iter()
@@ -91,7 +91,7 @@ impl Member {
     }
 
     /// Removes a command, and wakes those that can start now. The ledger is closed with the last one.
-    pub(crate) fn remove(&mut self, number: u64) {
+    pub fn remove(&mut self, number: u64) {
         let record = self.seats.remove(&number).and_then(|seat| seat.record);
         let Some(store) = &mut self.viewer.store else { return };
         if self.seats.is_empty() {
@@ -112,7 +112,7 @@ impl Member {
     ///
     /// # Errors
     /// If the ledger cannot be opened, read or written. A later turn can succeed.
-    pub(crate) fn turn(&mut self) -> io::Result<Ledger> {
+    pub fn turn(&mut self) -> io::Result<Ledger> {
         self.sit_down()?;
         let was_woken = self.doorbell.as_ref().is_some_and(Doorbell::answer);
         let (machine, mut entries) = (self.viewer.machine(), self.read()?);
@@ -213,7 +213,7 @@ impl Member {
     }
 
     /// Blocks until another turn may be of use to a member that only waits, for `timeout` at most.
-    pub(crate) fn wait(&self, ledger: Ledger, timeout: Duration) {
+    pub fn wait(&self, ledger: Ledger, timeout: Duration) {
         let Some(doorbell) = &self.doorbell else { return };
         let ahead: Vec<&Entry> =
             ledger.waiters().take_while(|entry| entry.member != self.id).collect();
@@ -230,7 +230,7 @@ impl Member {
     ///
     /// # Errors
     /// If the ledger is not open, or the system refuses.
-    pub(crate) fn create_jobserver(&self) -> io::Result<(File, PathBuf)> {
+    pub fn create_jobserver(&self) -> io::Result<(File, PathBuf)> {
         let store = self.viewer.store.as_ref().ok_or(io::ErrorKind::NotFound)?;
         let pipe = store.create_pipe(self.id, Belonging::Jobserver)?;
         Ok((pipe, store.public_path(self.id, Belonging::Jobserver)))

@@ -18,9 +18,6 @@ use tripod_os::private::{self, FILE_MODE};
 use tripod_os::user_dirs;
 use tripod_text::units::{Elapsed, Size};
 
-use super::Need;
-use super::command::{Finished, Outcome};
-
 const NAME: &str = "learned";
 /// The maximum number of results to add to the file; more would hardly improve the estimates.
 const MEASUREMENTS_MAX: usize = 10_000;
@@ -29,15 +26,15 @@ const TOLD_FROM: u32 = 4;
 
 /// A command that has ended.
 #[derive(Debug)]
-pub(crate) struct Measurement {
-    pub(crate) kind: Arc<str>,
-    pub(crate) size_bytes: Option<u64>,
-    pub(crate) ran: Duration,
-    pub(crate) peak_bytes: Option<u64>,
+pub struct Measurement {
+    pub kind: Arc<str>,
+    pub size_bytes: Option<u64>,
+    pub ran: Duration,
+    pub peak_bytes: Option<u64>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Learning {
+pub struct Learning {
     learner: Learner,
     /// The file that is shared with other runs.
     file: Option<PathBuf>,
@@ -48,21 +45,21 @@ pub(crate) struct Learning {
 /// Results that are not yet saved.
 #[derive(Debug)]
 #[must_use = "it is lost unless it is saved"]
-pub(crate) struct UnsavedEstimates {
+pub struct UnsavedEstimates {
     file: Option<PathBuf>,
     measurements: Vec<Measurement>,
 }
 
 /// Commands with the same template.
 #[derive(Debug, Clone)]
-pub(crate) struct Kind {
+pub struct Kind {
     /// Identifies similar commands: the words of their template.
-    pub(crate) text: Arc<str>,
+    pub text: Arc<str>,
     program: String,
 }
 
 impl Kind {
-    pub(crate) fn of(words: &[OsString]) -> Self {
+    pub fn of(words: &[OsString]) -> Self {
         let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
         // For `LC_ALL=C /usr/bin/sort -u {} | ...`, that is `sort`.
         let mut names = words.iter().flat_map(|word| word.split_whitespace());
@@ -72,7 +69,7 @@ impl Kind {
     }
 
     /// The kind of a command line without a template: those of one program are similar.
-    pub(crate) fn of_line(line: &OsStr) -> Arc<str> {
+    pub fn of_line(line: &OsStr) -> Arc<str> {
         Self::of(&[line.to_owned()]).program.into()
     }
 }
@@ -80,12 +77,12 @@ impl Kind {
 impl Learning {
     /// Loads the estimates of earlier runs, if `remembers`; otherwise only this run counts. Calls
     /// `tell` with a message if they cannot be read.
-    pub(crate) fn start(remembers: bool, tell: impl FnOnce(String)) -> Self {
+    pub fn start(remembers: bool, tell: impl FnOnce(String)) -> Self {
         Self::of_file(user_dirs::data().filter(|_| remembers).map(|folder| folder.join(NAME)), tell)
     }
 
     /// Like [`start`](Self::start), with another file.
-    pub(crate) fn of_file(file: Option<PathBuf>, tell: impl FnOnce(String)) -> Self {
+    pub fn of_file(file: Option<PathBuf>, tell: impl FnOnce(String)) -> Self {
         let opened = file.as_ref().map(Learner::open);
         let learner = match opened {
             Some(Ok((learner, opened))) => {
@@ -108,27 +105,13 @@ impl Learning {
     }
 
     /// The forecast for a command, based only on commands of the same kind.
-    pub(crate) fn forecast(&self, need: &Need) -> Option<Forecast> {
-        self.forecast_of(&need.kind, need.size_bytes)
-    }
-
-    pub(crate) fn forecast_of(&self, kind: &Arc<str>, size_bytes: Option<u64>) -> Option<Forecast> {
+    pub fn forecast(&self, kind: &Arc<str>, size_bytes: Option<u64>) -> Option<Forecast> {
         let profile = profile(kind, size_bytes);
         self.learner.knows(kind).then(|| self.learner.forecast(&profile)).flatten()
     }
 
-    /// Learns from a command that has ended. Returns whether forecasts may have changed much.
-    pub(crate) fn note<O>(&mut self, need: &Need, finished: &Finished<O>) -> bool {
-        if !matches!(finished.outcome, Outcome::Exited(_)) {
-            return false;
-        }
-        let (ran, peak_bytes) = (finished.wall_time, finished.memory_peak_bytes);
-        let (kind, size_bytes) = (Arc::clone(&need.kind), need.size_bytes);
-        self.add(Measurement { kind, size_bytes, ran, peak_bytes })
-    }
-
-    /// Like [`note`](Self::note), for a command that no runner has run.
-    pub(crate) fn add(&mut self, measurement: Measurement) -> bool {
+    /// Learns from a command that has ended by itself. Returns whether forecasts may have changed much.
+    pub fn add(&mut self, measurement: Measurement) -> bool {
         measurement.teach(&self.learner);
         if self.file.is_some() && self.measurements.len() < MEASUREMENTS_MAX {
             self.measurements.push(measurement);
@@ -138,7 +121,7 @@ impl Learning {
     }
 
     /// Takes the results that other runs should learn from.
-    pub(crate) fn take_lessons(&mut self) -> UnsavedEstimates {
+    pub fn take_lessons(&mut self) -> UnsavedEstimates {
         UnsavedEstimates {
             file: self.file.clone(),
             measurements: std::mem::take(&mut self.measurements),
@@ -146,10 +129,9 @@ impl Learning {
     }
 
     /// For example `xz: 0.1 s + 1.3 s/MiB, 48 MiB + 11 MiB/MiB`, if there are enough results.
-    pub(crate) fn describe(&self, kind: &Kind) -> Option<String> {
+    pub fn describe(&self, kind: &Kind) -> Option<String> {
         let growth = self.learner.growth(&kind.text);
-        let forecast =
-            self.forecast_of(&kind.text, None).filter(|known| known.runs >= TOLD_FROM)?;
+        let forecast = self.forecast(&kind.text, None).filter(|known| known.runs >= TOLD_FROM)?;
         let duration = match growth.seconds {
             Some(Slope { at_zero, per_mib }) => format!("{}{per_mib:.2} s/MiB", base(at_zero, "s")),
             None => format!("{}, 95 % in {}", Elapsed(forecast.duration), Elapsed(forecast.p95)),
@@ -170,7 +152,7 @@ impl UnsavedEstimates {
     ///
     /// # Errors
     /// Those of reading and writing the file.
-    pub(crate) fn save(self) -> io::Result<()> {
+    pub fn save(self) -> io::Result<()> {
         let Some(file) = self.file.filter(|_| !self.measurements.is_empty()) else {
             return Ok(());
         };

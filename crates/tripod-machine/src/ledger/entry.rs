@@ -12,7 +12,7 @@ const CHECKSUM_AT: usize = RECORD_BYTES - 4;
 
 /// Where a command stands.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum State {
+pub enum State {
     #[default]
     Waiting = 1,
     /// It holds its share, and has yet to see that all fits.
@@ -25,47 +25,47 @@ pub(crate) enum State {
 
 /// A command of a member. Times are those of [`now`](super::now).
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// A random number.
-    pub(crate) member: u64,
+    pub member: u64,
     /// The number of the command among those of its member.
-    pub(crate) number: u64,
-    pub(crate) user: u32,
-    pub(crate) pid: u32,
+    pub number: u64,
+    pub user: u32,
+    pub pid: u32,
     /// The control group that limits its memory; 0 for none. Each group has a budget of its own.
-    pub(crate) group: u64,
-    pub(crate) state: State,
-    pub(crate) priority: Priority,
-    pub(crate) arrived: Duration,
-    pub(crate) started: Duration,
+    pub group: u64,
+    pub state: State,
+    pub priority: Priority,
+    pub arrived: Duration,
+    pub started: Duration,
     /// When it last used a processor; zero while the user has stopped it.
-    pub(crate) active: Duration,
+    pub active: Duration,
     /// How long it is expected to run.
-    pub(crate) expected: Option<Duration>,
+    pub expected: Option<Duration>,
     /// The budget of its group.
-    pub(crate) budget_bytes: u64,
-    pub(crate) need_bytes: u64,
+    pub budget_bytes: u64,
+    pub need_bytes: u64,
     /// The most that it has used recently.
-    pub(crate) peak_bytes: u64,
-    pub(crate) used_bytes: u64,
+    pub peak_bytes: u64,
+    pub used_bytes: u64,
     /// Whether its need was neither given nor learned.
-    pub(crate) is_guess: bool,
-    pub(crate) may_pause: bool,
-    pub(crate) may_rerun: bool,
+    pub is_guess: bool,
+    pub may_pause: bool,
+    pub may_rerun: bool,
     /// Whether only its resources count, as for a part of another command.
-    pub(crate) is_nested: bool,
+    pub is_nested: bool,
     /// Whether its member keeps a budget of its own, which is all that counts while it is the only member.
-    pub(crate) has_own_budget: bool,
+    pub has_own_budget: bool,
     /// Whether its jobserver has handed out all its tokens.
-    pub(crate) wants_tokens: bool,
+    pub wants_tokens: bool,
     /// How many jobs it may run besides the first.
-    pub(crate) tokens: u16,
+    pub tokens: u16,
     /// How many more it claims.
-    pub(crate) tokens_claimed: u16,
-    pub(crate) tokens_max: u16,
+    pub tokens_claimed: u16,
+    pub tokens_max: u16,
     /// How many of its tokens lie in the pipe.
-    pub(crate) tokens_unused: u16,
-    pub(crate) uses: Uses,
+    pub tokens_unused: u16,
+    pub uses: Uses,
 }
 
 /// What a record holds.
@@ -90,7 +90,7 @@ impl Record {
 
 impl Entry {
     /// Identifies it among all entries.
-    pub(crate) fn id(&self) -> (u64, u64) {
+    pub fn id(&self) -> (u64, u64) {
         (self.member, self.number)
     }
 

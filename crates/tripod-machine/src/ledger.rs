@@ -13,27 +13,27 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-pub(crate) use entry::{Entry, State};
-pub(crate) use member::Member;
-pub(crate) use resources::{Request, Uses};
-pub(crate) use rules::Ledger;
-pub(crate) use settings::Settings;
-pub(crate) use viewer::Viewer;
+pub use entry::{Entry, State};
+pub use member::Member;
+pub use resources::{Request, Uses};
+pub use rules::Ledger;
+pub use settings::Settings;
+pub use viewer::Viewer;
 
 mod doorbell;
 mod entry;
-pub(crate) mod label;
+pub mod label;
 mod member;
 mod nesting;
-pub(crate) mod reason;
+pub mod reason;
 mod resources;
-pub(crate) mod rules;
+pub mod rules;
 mod seat;
-pub(crate) mod settings;
+pub mod settings;
 mod store;
 mod viewer;
 
 /// The time by a clock that all members share, and that nobody can set.
-pub(crate) fn now() -> Duration {
+pub fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
 }

@@ -13,7 +13,7 @@ use crate::ledger::{Entry, State};
 
 /// Why a command waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub enum Obstacle {
     /// Others hold too much of the budget.
     Memory {
         free_bytes: u64,
@@ -50,7 +50,7 @@ struct Pass<'a> {
 
 impl Ledger {
     /// Each waiting command, with its claim or the reason why it has to wait.
-    pub(crate) fn queue(&self) -> impl Iterator<Item = (&Entry, Result<Entry, Obstacle>)> {
+    pub fn queue(&self) -> impl Iterator<Item = (&Entry, Result<Entry, Obstacle>)> {
         let mut taken = BTreeMap::new();
         for used in self.holders().flat_map(|holder| holder.uses.iter()) {
             *taken.entry(used.key()).or_default() |= used.units;
@@ -78,7 +78,7 @@ impl Ledger {
     }
 
     /// The claims of the commands that may start now.
-    pub(crate) fn ready(&self) -> impl Iterator<Item = Entry> {
+    pub fn ready(&self) -> impl Iterator<Item = Entry> {
         self.queue().filter_map(|(_, claim)| claim.ok())
     }
 }

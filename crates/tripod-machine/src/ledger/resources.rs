@@ -16,7 +16,7 @@ const CUDA: &str = "CUDA_VISIBLE_DEVICES";
 
 /// The name of a resource, in lower case, filled up with zeros.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Name(pub(super) [u8; NAME_BYTES_MAX]);
+pub struct Name(pub(super) [u8; NAME_BYTES_MAX]);
 
 impl Name {
     /// # Errors
@@ -52,7 +52,7 @@ impl fmt::Display for Name {
 
 /// `gpu=2`, or `gpu` for one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Request {
+pub struct Request {
     name: Name,
     count: u8,
 }
@@ -75,14 +75,14 @@ impl FromStr for Request {
 
 /// A command's part of a resource; unused if `count` is 0.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Use {
-    pub(crate) name: Name,
-    pub(crate) count: u8,
+pub struct Use {
+    pub name: Name,
+    pub count: u8,
     /// How many commands around it hold the units as well.
-    pub(crate) depth: u8,
+    pub depth: u8,
     /// A bit for each unit that it could get, and for each that it holds.
-    pub(crate) pool: u64,
-    pub(crate) units: u64,
+    pub pool: u64,
+    pub units: u64,
 }
 
 impl Use {
@@ -102,16 +102,16 @@ impl Use {
 
 /// All that a command uses.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Uses(pub(super) [Use; Self::MAX]);
+pub struct Uses(pub(super) [Use; Self::MAX]);
 
 impl Uses {
     pub(super) const MAX: usize = 4;
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Use> {
+    pub fn iter(&self) -> impl Iterator<Item = &Use> {
         self.0.iter().filter(|used| used.count > 0)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.iter().next().is_none()
     }
 
@@ -123,7 +123,7 @@ impl Uses {
 
 /// What there is: the names of the units of each resource.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) struct Resources(pub(super) BTreeMap<Name, Vec<String>>);
+pub struct Resources(pub(super) BTreeMap<Name, Vec<String>>);
 
 impl Resources {
     /// Checks requests against what there is. Of two for the same resource, the last counts.
@@ -191,7 +191,7 @@ impl Resources {
     }
 
     /// Each resource, and how many units it has.
-    pub(crate) fn totals(&self) -> impl Iterator<Item = (Name, usize)> {
+    pub fn totals(&self) -> impl Iterator<Item = (Name, usize)> {
         self.0.iter().map(|(name, units)| (*name, units.len()))
     }
 }

@@ -20,7 +20,7 @@ const WOKEN_MAX: usize = 8;
 const FRONT: usize = 2;
 
 #[derive(Debug)]
-pub(crate) struct Viewer {
+pub struct Viewer {
     settings: Settings,
     memory: Memory,
     jobs: u16,
@@ -28,13 +28,13 @@ pub(crate) struct Viewer {
 }
 
 impl Viewer {
-    pub(crate) fn new(settings: Settings) -> Self {
+    pub fn new(settings: Settings) -> Self {
         let jobs = settings.jobs.unwrap_or_else(capacity::processors).get();
         let jobs = u16::try_from(jobs).unwrap_or(u16::MAX);
         Self { settings, memory: Memory::find(), jobs, store: None }
     }
 
-    pub(crate) fn settings(&self) -> &Settings {
+    pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
@@ -42,10 +42,7 @@ impl Viewer {
     ///
     /// # Errors
     /// If the ledger cannot be read.
-    pub(crate) fn view<T>(
-        mut self,
-        show: impl FnOnce(&Self, &Ledger, &[Entry]) -> T,
-    ) -> io::Result<T> {
+    pub fn view<T>(mut self, show: impl FnOnce(&Self, &Ledger, &[Entry]) -> T) -> io::Result<T> {
         self.store = Store::open_existing(&self.settings.place)?;
         let mut entries = Vec::new();
         if let Some(store) = &mut self.store {
@@ -61,12 +58,12 @@ impl Viewer {
     }
 
     /// What the member of `entry` runs, unless it is another user's.
-    pub(crate) fn label(&self, entry: &Entry) -> Option<Label> {
+    pub fn label(&self, entry: &Entry) -> Option<Label> {
         Label::read(self.store.as_ref()?, entry.member)
     }
 
     /// The budget of this control group: the one in the settings, or else the largest that a member has found.
-    pub(crate) fn budget_bytes(&self, entries: &[Entry], machine: Machine) -> u64 {
+    pub fn budget_bytes(&self, entries: &[Entry], machine: Machine) -> u64 {
         self.settings.budget_bytes.unwrap_or_else(|| {
             let found = entries.iter().filter(|entry| entry.group == machine.group);
             let found = found.map(|entry| entry.budget_bytes);

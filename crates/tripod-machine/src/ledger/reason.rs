@@ -14,17 +14,17 @@ const COMMAND_WIDTH_MAX: usize = 40;
 
 /// Why a command waits, for whom, and for how long.
 #[derive(Debug)]
-pub(crate) struct Reason {
-    pub(crate) obstacle: Obstacle,
+pub struct Reason {
+    pub obstacle: Obstacle,
     /// The commands in its way, the one that matters most first.
-    pub(crate) rivals: Vec<Entry>,
-    pub(crate) left: Option<Duration>,
+    pub rivals: Vec<Entry>,
+    pub left: Option<Duration>,
     need_bytes: u64,
 }
 
 impl Obstacle {
     /// The word for it in JSON.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Memory { .. } => "memory",
             Self::Machine { .. } => "machine",
@@ -34,7 +34,7 @@ impl Obstacle {
     }
 
     /// A word or two, to follow "waits for".
-    pub(crate) fn subject(self) -> String {
+    pub fn subject(self) -> String {
         match self {
             Self::Memory { .. } => "memory".to_owned(),
             Self::Machine { .. } => "other programs".to_owned(),
@@ -46,13 +46,13 @@ impl Obstacle {
 
 impl Reason {
     /// The reason of the first waiting command of `member`.
-    pub(crate) fn of_member(ledger: &Ledger, member: u64) -> Option<Self> {
+    pub fn of_member(ledger: &Ledger, member: u64) -> Option<Self> {
         let mut own = ledger.queue().filter(|(entry, _)| entry.member == member);
         let (entry, obstacle) = own.find_map(|(entry, claim)| Some((entry, claim.err()?)))?;
         Some(Self::new(ledger, entry, obstacle, ledger.starts().get(&entry.id()).copied()))
     }
 
-    pub(crate) fn new(
+    pub fn new(
         ledger: &Ledger,
         entry: &Entry,
         obstacle: Obstacle,
@@ -95,7 +95,7 @@ impl Reason {
     }
 
     /// For example ``waits about 40.0 s for 2.0 GiB (1.1 GiB free), behind `make` in kernel and 2 more``.
-    pub(crate) fn describe(&self, viewer: &Viewer) -> String {
+    pub fn describe(&self, viewer: &Viewer) -> String {
         let time = self.left.map(|left| format!(" about {}", Elapsed(left))).unwrap_or_default();
         let whom = match &self.rivals[..] {
             [] => String::new(),
@@ -109,7 +109,7 @@ impl Reason {
 }
 
 /// Why `entry` has to make way, to follow "paused" or "stopped".
-pub(crate) fn making_way(viewer: &Viewer, ledger: &Ledger, entry: &Entry) -> String {
+pub fn making_way(viewer: &Viewer, ledger: &Ledger, entry: &Entry) -> String {
     let others = ledger.holders_in(entry.group).filter(|other| other.id() != entry.id());
     let whom = others.max_by_key(|other| other.held_bytes()).map(|other| name(viewer, other));
     let whom = whom.map(|whom| format!(", to leave memory to {whom}")).unwrap_or_default();

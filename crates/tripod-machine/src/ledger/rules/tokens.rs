@@ -8,7 +8,7 @@ use crate::ledger::{Entry, State};
 
 impl Entry {
     /// How many jobs it runs, if it runs.
-    pub(crate) fn jobs(&self) -> u32 {
+    pub fn jobs(&self) -> u32 {
         1 + u32::from(self.tokens.saturating_sub(self.tokens_unused))
     }
 }
@@ -23,7 +23,7 @@ impl Ledger {
     }
 
     /// How many jobs run.
-    pub(crate) fn running_jobs(&self) -> u32 {
+    pub fn running_jobs(&self) -> u32 {
         self.working().map(Entry::jobs).sum()
     }
 
@@ -35,12 +35,12 @@ impl Ledger {
     }
 
     /// Whether a command other than `own` would take a token.
-    pub(crate) fn others_want_tokens(&self, own: &Entry) -> bool {
+    pub fn others_want_tokens(&self, own: &Entry) -> bool {
         self.working().any(|other| other.wants_tokens && other.id() != own.id())
     }
 
     /// How many tokens `own` may have.
-    pub(crate) fn tokens_allowed(&self, own: &Entry) -> u16 {
+    pub fn tokens_allowed(&self, own: &Entry) -> u16 {
         if own.state != State::Running || self.is_tight(own) {
             return 0;
         }

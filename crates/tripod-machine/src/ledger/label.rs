@@ -14,14 +14,14 @@ const CHARACTERS_MAX: usize = 1000;
 const FILE_BYTES_MAX: u64 = 1 << 14;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Label {
-    pub(crate) command: String,
-    pub(crate) directory: String,
+pub struct Label {
+    pub command: String,
+    pub directory: String,
 }
 
 impl Label {
     /// The label of a command with these words, in the working directory.
-    pub(crate) fn here(words: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Self {
+    pub fn here(words: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Self {
         let cut = |text: &str| text.chars().take(CHARACTERS_MAX).collect::<String>();
         let words = words.into_iter().take(CHARACTERS_MAX);
         let words: Vec<String> = words.map(|word| cut(&word.as_ref().to_string_lossy())).collect();
