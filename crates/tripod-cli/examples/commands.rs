@@ -23,18 +23,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use serve::commands::{Attempt, CommandEnd, CommandTask, Commands, Program, Settings};
-use source::runner;
-use tokio::sync::mpsc;
-use tripod::MetricsCollector;
-use tripod_os::process::supervisor::{self, Role};
-
-use runner::Limits;
-use runner::signals::Signals;
-
-#[path = "../src"]
-mod source {
-    pub(crate) mod runner;
-}
 
 #[path = "../src/serve"]
 mod serve {

@@ -15,11 +15,11 @@ use clap::{Args, Command, FromArgMatches};
 use tripod_machine::estimates::Kind;
 use tripod_machine::ledger;
 use tripod_os::process;
+use tripod_runner::Limits;
 
 use crate::map::args::Options;
 use crate::map::composed::{Composed, FrontEnd};
 use crate::map::{self, Argument, Plan, Shell, Source, Template, Texts, Values, Work};
-use crate::runner::Limits;
 use crate::settings;
 use getopt::Given;
 use getopt::Known::{self, Own};

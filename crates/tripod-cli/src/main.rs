@@ -42,7 +42,6 @@ mod replay;
 mod report;
 mod run;
 mod run_log;
-mod runner;
 #[cfg(feature = "seal")]
 mod seal;
 #[cfg(feature = "serve")]

@@ -17,10 +17,10 @@ use tripod_machine::estimates::Kind;
 use tripod_machine::ledger;
 use tripod_os::process::supervisor;
 use tripod_os::{capacity, process};
+use tripod_runner::{self, Limits, RESERVATION_BYTES_MIN};
 use tripod_text::console::{EXIT_USAGE, say, say_lines};
 use tripod_text::units::Size;
 
-use crate::runner::{self, Limits, RESERVATION_BYTES_MIN};
 use args::misplaced::{Advice, typed};
 use args::{MapArgs, Options, split_lists};
 pub(crate) use capture::Finished;

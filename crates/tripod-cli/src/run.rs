@@ -11,6 +11,7 @@ use std::{env, io};
 use clap::Args;
 use tripod_machine::estimates::Kind;
 use tripod_machine::ledger;
+use tripod_runner::Limits;
 use tripod_text::console::{EXIT_USAGE, say, say_lines};
 use tripod_text::printable::one_line;
 use tripod_text::text_file::TextFileError;
@@ -20,7 +21,6 @@ use crate::map::{
     self, NamedTask, Plan, RecordStore, Shell, Source, Syntax, Texts, Tracked, Tracking,
     UsageError, Work,
 };
-use crate::runner::Limits;
 use file::{Entry, Problem};
 use order::Ordered;
 use preamble::Preamble;

@@ -30,14 +30,14 @@ use tripod::queue::{DurableQueue, OpenError, QueueError};
 use tripod_machine::ledger;
 use tripod_os::process::supervisor::{self, Role};
 use tripod_os::{capacity, private};
+use tripod_runner::signals::Signals;
+use tripod_runner::{self, Limits, RESERVATION_BYTES_MIN, monitor};
 use tripod_text::console::{EXIT_USAGE, LogFormat, say};
 use tripod_text::printable::one_line;
 use tripod_text::units::parse_memory;
 
 use crate::cluster::MemberError;
 use crate::cluster::greeting::Secret;
-use crate::runner::signals::Signals;
-use crate::runner::{self, Limits, RESERVATION_BYTES_MIN, monitor};
 use crate::socket::{self, BoundSocket, SocketError};
 use access::ListenerKind;
 use commands::Commands;

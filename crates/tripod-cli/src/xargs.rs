@@ -11,11 +11,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use tripod_runner::slots::Slots;
 use tripod_text::console::say;
 
 use crate::front_end::{self, Launch};
 use crate::map::Argument;
-use crate::runner::slots::Slots;
 use batches::Batches;
 use command::{Command, Shared};
 use items::Items;

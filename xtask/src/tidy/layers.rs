@@ -9,7 +9,7 @@ use super::manifests::{Member, members, workspace};
 use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
-const LAYERS: [(&str, &[&str]); 15] = [
+const LAYERS: [(&str, &[&str]); 16] = [
     ("tripod-history", &[]),
     ("tripod-metrics", &["tripod-history"]),
     ("tripod-memory", &["tripod-metrics"]),
@@ -32,9 +32,18 @@ const LAYERS: [(&str, &[&str]); 15] = [
     ("tripod-os", &[]),
     ("tripod-text", &["tripod-os"]),
     ("tripod-machine", &["tripod", "tripod-os", "tripod-text"]),
+    ("tripod-runner", &["tripod", "tripod-api", "tripod-os", "tripod-text", "tripod-machine"]),
     (
         "tripod-cli",
-        &["tripod-machine", "tripod-text", "tripod-os", "tripod", "tripod-api", "tripod-dashboard"],
+        &[
+            "tripod-runner",
+            "tripod-machine",
+            "tripod-text",
+            "tripod-os",
+            "tripod",
+            "tripod-api",
+            "tripod-dashboard",
+        ],
     ),
     ("tripod-web", &["tripod-api"]),
     ("xtask", &[]),

@@ -153,8 +153,8 @@ mod tests {
     use crate::map::template::{Shell, Syntax, Template};
     use crate::map::values::Values;
     use crate::map::{CommandOptions, Work};
-    use crate::runner::Limits;
     use tripod_machine::estimates::Kind;
+    use tripod_runner::Limits;
 
     fn backlog(order: Order, seconds: &[u64]) -> Backlog {
         let limits =

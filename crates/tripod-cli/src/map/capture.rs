@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use tripod::{Buffer, MemoryManager};
 use tripod_os::private;
+use tripod_runner::command::{self, Outcome, Output, Stream};
+use tripod_runner::gate::Gate;
 
 use super::live::{Live, Tag};
 use super::readiness::Lookout;
 use crate::run_log::output::Section;
-use crate::runner::command::{self, Outcome, Output, Stream};
-use crate::runner::gate::Gate;
 
 /// The maximum output of a command to keep in memory, for both streams together.
 pub(crate) const MEMORY_BYTES_MAX: usize = 1 << 20;

@@ -7,10 +7,11 @@ use std::ffi::OsStr;
 use std::fmt::Debug;
 use std::io;
 
+use tripod_runner::command::{Outcome, Program, Starter};
+
 use super::capture::Finished;
 use super::console_writer::ConsoleWriter;
 use super::live::Tag;
-use crate::runner::command::{Outcome, Program, Starter};
 
 /// How a run ends early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -18,9 +18,9 @@ use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
 use tripod_api::{FailedCommand, Run};
 use tripod_dashboard::Host;
+use tripod_runner::command::Stream;
 
 use super::report::CommandReport;
-use crate::runner::command::Stream;
 
 const FAILURES_MAX: usize = 20;
 const OUTPUT_BYTES_MAX: u64 = 2 << 10;

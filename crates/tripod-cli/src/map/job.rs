@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use tripod_runner::{Limits, Need};
+
 use super::capture::Finished;
 use super::composed::Composed;
 use super::freshness::Claim;
@@ -9,7 +11,6 @@ use super::input::{Argument, Block};
 use super::journal::{Attempt, Known};
 use super::values::Values;
 use super::work::{CommandOptions, Work};
-use crate::runner::{Limits, Need};
 
 /// A job without a final result.
 #[derive(Debug)]

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use tokio::sync::oneshot;
+use tripod_runner::command::Stream;
 use tripod_text::printable;
 use tripod_text::units::unix_ms;
 
 use super::console_writer::ConsoleWriter;
 use super::report::CommandReport;
-use crate::runner::command::Stream;
 
 pub(crate) const HEADER: &str =
     "Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n";

@@ -14,6 +14,8 @@ use std::time::{Duration, SystemTime};
 
 use tripod::scheduler::adaptive::Forecast;
 use tripod_os::private::PrivateFolder;
+use tripod_runner::Limits;
+use tripod_runner::command::{Environment, Stream};
 use tripod_text::units::{Elapsed, unix_ms, whole_ms};
 
 use super::capture::Finished;
@@ -29,8 +31,6 @@ use crate::run_log::event::{
 };
 use crate::run_log::output::Kept;
 use crate::run_log::place::{self, OUTPUT};
-use crate::runner::Limits;
-use crate::runner::command::{Environment, Stream};
 pub(crate) use log_dir::{Choice, Resume, Resumed, RunLogDir, RunLogDirError, open_project_dir};
 use output::Copies;
 use previous_run::Reading;

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 
 use tokio::sync::Notify;
+use tripod_runner::command::Stream;
 
 use super::printer::Message;
-use crate::runner::command::Stream;
 
 /// From this length on, a line is printed before it ends.
 const LINE_BYTES_MAX: usize = 1 << 20;

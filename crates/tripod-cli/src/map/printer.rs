@@ -5,6 +5,7 @@ use std::io::{self, BufWriter, Write};
 use std::sync::{Arc, mpsc as thread_mpsc};
 
 use tokio::sync::mpsc;
+use tripod_runner::command::Stream;
 use tripod_text::printable::one_line;
 
 use super::console_writer::ConsoleWriter;
@@ -12,7 +13,6 @@ use super::headings::Headings;
 use super::live::{LiveWriter, Unwritten};
 use super::report::{CommandReport, Record};
 use crate::run_log::event::Summary;
-use crate::runner::command::Stream;
 
 /// The format and the destination of results.
 #[derive(Debug, Clone)]

@@ -8,12 +8,12 @@ use std::time::Duration;
 use console::truncate_str;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rustix::fs::FileType;
+use tripod_runner::eta::Eta;
+use tripod_runner::throttle::Shortage;
 use tripod_text::units::{Elapsed, Size};
 
 use super::args::ProgressMode;
 use super::console_writer::ConsoleWriter;
-use crate::runner::eta::Eta;
-use crate::runner::throttle::Shortage;
 use bar_screen::{BarScreen, MARGIN};
 
 mod bar_screen;

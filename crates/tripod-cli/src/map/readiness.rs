@@ -10,10 +10,9 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tripod_os::process::reaper::{ExitStatus, Leftovers, Reaper};
+use tripod_runner::child::Child;
+use tripod_runner::command::{Program, Stream};
 use tripod_text::units::Elapsed;
-
-use crate::runner::child::Child;
-use crate::runner::command::{Program, Stream};
 
 /// The pause between two tries doubles from the first to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(10);

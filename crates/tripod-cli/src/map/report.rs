@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
+use tripod_runner::command::Stream;
 use tripod_text::printable::{label, one_line};
 use tripod_text::units::{Elapsed, Size, unix_ms, whole_ms};
 
@@ -20,7 +21,6 @@ use super::live::Tag;
 use super::omission::Omission;
 use super::values::Values;
 use crate::run_log::event::Summary;
-use crate::runner::command::Stream;
 
 /// The version of the JSON records.
 pub(super) const VERSION: u32 = 1;
@@ -316,8 +316,8 @@ mod tests {
 
     use super::super::capture::Capture;
     use super::*;
-    use crate::runner::command::{Outcome, Output};
     use tripod_os::process::reaper::ExitStatus;
+    use tripod_runner::command::{Outcome, Output};
 
     fn report(out: &[u8], outcome: Outcome) -> CommandReport {
         let memory = MemoryManager::builder().build().unwrap();

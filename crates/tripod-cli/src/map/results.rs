@@ -2,12 +2,13 @@
 
 use std::io;
 
+use tripod_runner::{Limits, Need, SPARE_FRACTION};
+
 use super::printer::Printer;
 use super::reorder_buffer::ReorderBuffer;
 use super::report::Record;
 use super::work::Work;
 use crate::run_log::event::Summary;
-use crate::runner::{Limits, Need, SPARE_FRACTION};
 
 /// The maximum number of failures that the summary repeats.
 const FAILURES_LISTED_MAX: usize = 20;

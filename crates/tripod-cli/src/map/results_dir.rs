@@ -6,10 +6,11 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
+use tripod_runner::command::{Outcome, Stream};
+
 use super::capture::{Capture, Finished};
 use super::template::Text;
 use super::values::Values;
-use crate::runner::command::{Outcome, Stream};
 
 /// Where the files are.
 #[derive(Debug, Clone)]

@@ -15,10 +15,10 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 use std::sync::Arc;
 
+use tripod_runner::command::Program;
 use tripod_text::console::say;
 
 use super::values::Values;
-use crate::runner::command::Program;
 pub(crate) use batch::Batch;
 pub(crate) use placeholder::{PLACEHOLDERS, Placeholder, argument_bytes_max};
 pub(crate) use program_text::interpreter_of;

@@ -9,13 +9,13 @@ use std::time::Duration;
 use tripod::Priority;
 use tripod_machine::estimates::Kind;
 use tripod_machine::ledger::Uses;
+use tripod_runner::command::Program;
 
 use super::freshness::Tracked;
 use super::readiness::Readiness;
 use super::template::{Shell, Template};
 use super::values::Values;
 use crate::run_log::event::Traits;
-use crate::runner::command::Program;
 
 /// The options of a single command.
 #[derive(Debug, Clone, Copy)]

@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
+use tripod_runner::slots::Slots;
+
 use super::batches::{Batches, Grouping};
 use super::composer::{Composer, Wishes};
 use super::edit::{Edit, Editor};
@@ -19,7 +21,6 @@ use super::setting::{self, Setting};
 use super::shell::Shell;
 use super::texts::Texts;
 use crate::front_end::getopt::Given;
-use crate::runner::slots::Slots;
 
 /// How many jobs to compose beyond those that run, if they are small, and if they have many arguments.
 const AHEAD_MAX: usize = 1024;

@@ -8,6 +8,8 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+use tripod_runner::slots::{Slot, Slots};
+
 use super::batches::Batches;
 use super::edit::{Call, Editor};
 use super::feed::{Feed, Feeds};
@@ -18,7 +20,6 @@ use super::template::Template;
 use super::texts::Texts;
 use crate::front_end::is_confirmed;
 use crate::map::Tag;
-use crate::runner::slots::{Slot, Slots};
 
 pub(super) struct Composer {
     pub(super) setting: Arc<Setting>,

@@ -15,6 +15,8 @@ use rustix::fs::{CWD, Mode, OFlags};
 use rustix::process::Signal;
 use tempfile::{TempDir, TempPath};
 use tripod_os::process::reaper::ExitStatus;
+use tripod_runner::command::{Outcome, Program, Starter, Stream};
+use tripod_runner::slots::Slot;
 use tripod_text::printable::{label, one_line};
 use tripod_text::units::unix_ms;
 
@@ -26,8 +28,6 @@ use super::tally::End;
 use crate::front_end::open_terminal;
 use crate::map::composed::{Composed, Halting};
 use crate::map::{ConsoleWriter, Finished, Tag};
-use crate::runner::command::{Outcome, Program, Starter, Stream};
-use crate::runner::slots::Slot;
 
 #[derive(Debug)]
 pub(super) struct Job {

@@ -9,13 +9,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustix::process::{Signal, getpriority_process};
+use tripod_runner::command::Stream;
 
 use super::records::{Past, ResultsTable};
 use super::rows::Names;
 use super::shell::Shell;
 use super::tally::Tally;
 use crate::front_end::getopt::Given;
-use crate::runner::command::Stream;
 
 /// When output is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

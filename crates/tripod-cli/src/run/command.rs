@@ -5,13 +5,13 @@ use std::env;
 use std::ffi::OsString;
 
 use serde_json::Value;
+use tripod_runner::command::SLOT;
+use tripod_runner::monitor::MARKER;
 
 use super::reference::{self, ExpandError, Part, split_name};
 use super::value::{self, FieldError, Pairs, is_name};
 use super::vars::Scope;
 use crate::map::{interpreter_of, quote};
-use crate::runner::command::SLOT;
-use crate::runner::monitor::MARKER;
 
 /// Variables that a command does not inherit: its shell or its run sets them.
 const SET_ANEW: [&str; 6] = ["_", "OLDPWD", "PWD", "SHLVL", SLOT, MARKER];

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use serde_json::Value;
 use tripod_machine::ledger::{self, Request, Uses};
+use tripod_runner::{Limits, RESERVATION_BYTES_MIN};
 use tripod_text::units::{Size, parse_duration, parse_size};
 
 use super::command::{Command, export};
@@ -17,7 +18,6 @@ use super::{hint, matrix};
 use crate::map::{
     CommandOptions, FileSet, Files, NamedTask, Readiness, Recipe, Role, Service, Shell, Tracking,
 };
-use crate::runner::{Limits, RESERVATION_BYTES_MIN};
 
 const FIELDS: &[&str] = &[
     "command",

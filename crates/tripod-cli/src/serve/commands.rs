@@ -20,9 +20,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tripod::{MetricsCollector, Priority};
 use tripod_api::Workload;
 use tripod_os::private;
+use tripod_runner::Limits;
+pub(crate) use tripod_runner::command::Program;
 
-use crate::runner::Limits;
-pub(crate) use crate::runner::command::Program;
 use driver::Request;
 
 mod driver;

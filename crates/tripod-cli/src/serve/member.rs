@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tripod::queue::cluster::{Call, Cluster, FOLDER, Member, Transport, is_member};
 use tripod::queue::{DurableQueue, DurableQueueBuilder};
+use tripod_runner::signals::Signals;
 use tripod_text::units::parse_duration;
 
 use super::server::Server;
@@ -24,7 +25,6 @@ use crate::cluster::identity::{Card, Identity, parse_address, parse_name};
 use crate::cluster::invitation::{self, Invitation};
 use crate::cluster::link::{Answerer, Links, REMOVED, Topic};
 use crate::cluster::peers::Peers;
-use crate::runner::signals::Signals;
 
 const HEADING: &str = "Cluster";
 

@@ -10,6 +10,8 @@ use std::sync::{Arc, OnceLock};
 
 use rustix::fs::FileType;
 use tripod_os::process::reaper::ExitStatus;
+use tripod_runner::command::{Outcome, Program, SLOT, Starter};
+use tripod_runner::slots::Slot;
 use tripod_text::printable::one_line;
 
 use super::EXIT_ERROR;
@@ -17,8 +19,6 @@ use super::options::Options;
 use crate::front_end::open_terminal;
 use crate::map::composed::{Composed, FrontEnd, Halting};
 use crate::map::{ConsoleWriter, Finished};
-use crate::runner::command::{Outcome, Program, SLOT, Starter};
-use crate::runner::slots::Slot;
 
 const EXIT_FAILED: u8 = 123;
 const EXIT_GAVE_UP: u8 = 124;

@@ -13,6 +13,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use tripod_os::private::{self, NotPrivate, PrivateFolder};
+use tripod_runner::monitor;
 use tripod_text::console::say;
 
 use super::super::{joblog, template};
@@ -21,7 +22,6 @@ use crate::run_log::event::{Event, Line, RunBegan, VERSION};
 use crate::run_log::place::{
     EVENTS, JOBLOG, LOCK, LogPlace, PROJECT_DIR, RUNS, latest_begun, numbers, of_number,
 };
-use crate::runner::monitor;
 
 /// How each log begins.
 const FIRST_EVENT: &str = r#"{"type":"run""#;

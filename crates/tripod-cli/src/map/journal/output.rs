@@ -9,11 +9,11 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use tripod_os::private;
+use tripod_runner::command::Stream;
 
 use super::super::capture::{Capture, Stored};
 use crate::run_log::output::Kept;
 use crate::run_log::place;
-use crate::runner::command::Stream;
 
 /// Output up to this length is copied, both streams together.
 const SHORT_BYTES_MAX: u64 = 64 << 10;

@@ -15,13 +15,13 @@ use std::time::{Duration, UNIX_EPOCH};
 use tripod::MemoryManager;
 use tripod_os::private;
 use tripod_os::process::reaper::ExitStatus;
+use tripod_runner::command::Outcome;
 
 use super::super::capture::{Capture, Finished};
 use super::variables::{self, Variables};
 use crate::run_log::event::{Ended, Event, Line, Lost, Queued, RunBegan};
 use crate::run_log::output::{Outputs, Section};
 use crate::run_log::place::{EVENTS, JOBLOG};
-use crate::runner::command::Outcome;
 
 /// The commands of an earlier run that have not yet appeared in this one.
 #[derive(Debug)]

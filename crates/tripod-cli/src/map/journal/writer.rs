@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 use tripod_os::private;
+use tripod_runner::command::Environment;
 use tripod_text::units::whole_ms;
 
 use super::super::console_writer::ConsoleWriter;
@@ -19,7 +20,6 @@ use super::super::joblog;
 use super::output::{Copies, SharedFiles};
 use crate::run_log::event::{Event, Line, Sample};
 use crate::run_log::place::{EVENTS, JOBLOG};
-use crate::runner::command::Environment;
 
 /// How long lines gather.
 const GATHER: Duration = Duration::from_millis(10);

@@ -9,9 +9,9 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use tripod_os::process::{SIGNAL_PATIENCE, is_stop_request, supervisor};
+use tripod_runner::command::Outcome;
 
 use super::{Ended, Run};
-use crate::runner::command::Outcome;
 
 #[derive(Default)]
 pub(super) struct Casualties {

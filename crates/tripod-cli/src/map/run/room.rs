@@ -3,10 +3,11 @@
 //! A service gives nothing back before its users have ended, so such a wait would never end. A
 //! command gets a smaller reservation instead, and fails if it cannot do with that.
 
+use tripod_runner::{RESERVATION_BYTES_MIN, SPARE_FRACTION};
+
 use super::super::capture::MEMORY_BYTES_MAX;
 use super::super::job::Job;
 use super::Run;
-use crate::runner::{RESERVATION_BYTES_MIN, SPARE_FRACTION};
 
 pub(super) const NO_ROOM: &str = "the services leave too little of the memory budget; raise --mem";
 

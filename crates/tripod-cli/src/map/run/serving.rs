@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 use tripod_os::process::reaper::ExitStatus;
+use tripod_runner::command::Outcome;
 
 use super::super::capture::Capture;
 use super::super::job::Job;
@@ -12,7 +13,6 @@ use super::super::omission::Cause;
 use super::super::readiness::{self, Lookout, Probe, Readiness};
 use super::super::services::Phase;
 use super::{Run, Stop};
-use crate::runner::command::Outcome;
 
 /// How long a service without a `timeout` may take to get ready.
 const READY_PATIENCE: Duration = Duration::from_secs(60);

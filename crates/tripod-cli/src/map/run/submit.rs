@@ -6,6 +6,8 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use tripod_runner::NoResult;
+use tripod_runner::command::{Outcome, Output, Spec, Stream};
 use tripod_text::printable::argument_label;
 
 use super::super::capture::{Capture, Closing, Finished};
@@ -17,8 +19,6 @@ use super::super::results_dir::ResultFiles;
 use super::room::NO_ROOM;
 use super::serving::STOP_GRACE;
 use super::{Ended, Run, Stop};
-use crate::runner::NoResult;
-use crate::runner::command::{Outcome, Output, Spec, Stream};
 
 /// What a run keeps of a submitted job, which itself goes with its command.
 #[derive(Debug)]

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use tripod_runner::eta::{Eta, Rest};
 use tripod_text::units::whole_ms;
 
 use super::super::dashboard::Dashboard;
 use super::super::progress::{RunningLine, View};
 use super::Run;
-use crate::runner::eta::{Eta, Rest};
 
 impl Run {
     pub(super) fn view(&self) -> View {

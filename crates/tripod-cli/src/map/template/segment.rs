@@ -4,8 +4,9 @@ use std::ffi::{OsStr, OsString};
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 
+use tripod_runner::command::SLOT;
+
 use super::placeholder::Placeholder;
-use crate::runner::command::SLOT;
 
 /// A piece of a template.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,8 +9,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
+use tripod_runner::command::Program;
+
 use super::dialect;
-use crate::runner::command::Program;
 
 /// Shells that take `-c TEXT NAME ARGUMENT...`, with the arguments as `$1`, `$2` ...
 const NAMES: [&str; 8] = ["ash", "bash", "dash", "ksh", "mksh", "sh", "yash", "zsh"];

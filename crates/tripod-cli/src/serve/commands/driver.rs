@@ -16,12 +16,12 @@ use tripod_machine::estimates::UnsavedEstimates;
 use tripod_machine::ledger::Uses;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::tree;
+use tripod_runner::command::{Finished, Outcome, Spec};
+use tripod_runner::eta::Rest;
+use tripod_runner::{Need, NoResult, RESERVATION_BYTES_MIN, Runner, Setup};
 
 use super::output_log::{self, OutputLog};
 use super::{Attempt, CommandEnd, CommandTask, Ending, Load, Running, Settings};
-use crate::runner::command::{Finished, Outcome, Spec};
-use crate::runner::eta::Rest;
-use crate::runner::{Need, NoResult, RESERVATION_BYTES_MIN, Runner, Setup};
 
 /// How many commands to lease beyond those that could run: enough for short commands until the server
 /// has leased more, and few enough that most stay in the queue.

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 use tripod_os::private::FILE_MODE;
 use tripod_os::process::is_shortage;
+use tripod_runner::command::{Output, Stream};
 
 use super::{Attempt, KeptOutput};
-use crate::runner::command::{Output, Stream};
 
 /// How much of a stream to buffer while no file descriptor is available for its file.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;

@@ -7,6 +7,12 @@
 //! commands, handles retries and reports results.
 //!
 //! A process can have only one runner, which owns all its child processes.
+#![allow(
+    missing_docs,
+    clippy::missing_errors_doc,
+    clippy::missing_panics_doc,
+    reason = "a part of the program `tripod`, without a stable API"
+)]
 
 use std::future::Future;
 use std::io;
@@ -28,63 +34,63 @@ use tripod_os::process::reaper::Reaper;
 use command::{Environment, Finished, Outcome, Output, Spec};
 use gate::Gate;
 use monitor::MemoryMonitor;
-pub(crate) use need::Need;
+pub use need::Need;
 use sharing::{Sharing, Wish};
 use slots::Slots;
 use submitted::Submitted;
 use telemetry::Telemetry;
 use throttle::{PressureThrottle, Reading, Shortage};
 
-pub(crate) mod child;
-pub(crate) mod command;
-pub(crate) mod eta;
-pub(crate) mod gate;
+pub mod child;
+pub mod command;
+pub mod eta;
+pub mod gate;
 mod leftovers;
-pub(crate) mod monitor;
+pub mod monitor;
 mod need;
 mod sharing;
-pub(crate) mod signals;
-pub(crate) mod slots;
+pub mod signals;
+pub mod slots;
 mod submitted;
 mod telemetry;
-pub(crate) mod throttle;
+pub mod throttle;
 mod workload;
 
 /// The smallest reservation: less than any process needs.
-pub(crate) const RESERVATION_BYTES_MIN: u64 = 1 << 20;
+pub const RESERVATION_BYTES_MIN: u64 = 1 << 20;
 /// 1 / this of the budget is kept free for output in memory, and for commands that grow between two
 /// measurements.
-pub(crate) const SPARE_FRACTION: u64 = 16;
+pub const SPARE_FRACTION: u64 = 16;
 
 /// How much longer than its own grace a command has before the scheduler drops its task.
 const STOP_GRACE: Duration = Duration::from_secs(10);
 
 /// Limits of the number and the memory of commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Limits {
-    pub(crate) jobs: NonZeroUsize,
-    pub(crate) budget_bytes: u64,
+pub struct Limits {
+    pub jobs: NonZeroUsize,
+    pub budget_bytes: u64,
     /// The reservation of a command without a forecast.
-    pub(crate) reservation_bytes: u64,
+    pub reservation_bytes: u64,
 }
 
 impl Limits {
     /// Divides the budget equally among the commands, after a part for output in memory.
-    pub(crate) fn in_equal_shares(jobs: NonZeroUsize, budget_bytes: u64) -> Self {
+    pub fn in_equal_shares(jobs: NonZeroUsize, budget_bytes: u64) -> Self {
         let commands_bytes = budget_bytes - budget_bytes / SPARE_FRACTION;
         let reservation_bytes = (commands_bytes / jobs.get() as u64).max(RESERVATION_BYTES_MIN);
         Self { jobs, budget_bytes, reservation_bytes }
     }
 
     /// Whether there is a single job, so that commands keep their order.
-    pub(crate) fn is_one_by_one(&self) -> bool {
+    pub fn is_one_by_one(&self) -> bool {
         self.jobs == NonZeroUsize::MIN
     }
 }
 
 /// The default budget: that of the ledger, since what its members use now becomes free again. `None` if the available
 /// memory is unknown.
-pub(crate) fn default_budget_bytes(ledger: &ledger::Settings) -> Option<u64> {
+pub fn default_budget_bytes(ledger: &ledger::Settings) -> Option<u64> {
     let own_bytes = capacity::default_budget_of(capacity::available_memory_bytes()?);
     let shared_bytes = || {
         let viewer = ledger::Viewer::new(ledger.clone());
@@ -97,7 +103,7 @@ pub(crate) fn default_budget_bytes(ledger: &ledger::Settings) -> Option<u64> {
 
 /// Why a command has no result.
 #[derive(Debug)]
-pub(crate) enum NoResult {
+pub enum NoResult {
     /// The command was cancelled before it started.
     NotRun,
     /// The command could not be stopped, or another error occurred; the reason is a phrase.
@@ -106,16 +112,16 @@ pub(crate) enum NoResult {
 
 /// Whether to rerun a command, and whether estimates have changed.
 #[derive(Debug)]
-pub(crate) struct RetryDecision {
+pub struct RetryDecision {
     /// Whether forecasts for other commands may have changed much.
-    pub(crate) is_news: bool,
+    pub is_news: bool,
     /// Why to rerun the command, if it failed through no fault of its own.
-    pub(crate) again: Option<RetryReason>,
+    pub again: Option<RetryReason>,
 }
 
 /// Why a command is rerun although it has not failed by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RetryReason {
+pub enum RetryReason {
     /// It was killed for memory, and gets more.
     OutOfMemory,
     /// The system lacked a resource to run it in parallel with the others.
@@ -128,27 +134,27 @@ const AHEAD_MAX_OF_LONG: usize = 2;
 
 /// How a runner runs.
 #[derive(Debug)]
-pub(crate) struct Setup {
+pub struct Setup {
     /// Part of the names of metrics: `map` gives `tripod_map_...`.
-    pub(crate) name: &'static str,
-    pub(crate) limits: Limits,
-    pub(crate) ledger: ledger::Settings,
+    pub name: &'static str,
+    pub limits: Limits,
+    pub ledger: ledger::Settings,
     /// How many commands to submit beyond those that run, so that one is always ready.
-    pub(crate) queued_max: usize,
+    pub queued_max: usize,
     /// Whether to use and update the estimates of earlier runs.
-    pub(crate) remembers: bool,
+    pub remembers: bool,
     /// Must not be shared with another runner.
-    pub(crate) metrics: MetricsCollector,
+    pub metrics: MetricsCollector,
     /// The time between two starts.
-    pub(crate) delay: Duration,
+    pub delay: Duration,
     /// Whether commands start one after the other, so that they print in that order.
-    pub(crate) starts_in_order: bool,
+    pub starts_in_order: bool,
     /// How many [services](Need::is_service) can run beside the jobs.
-    pub(crate) services: usize,
+    pub services: usize,
 }
 
 #[derive(Debug)]
-pub(crate) struct Runner {
+pub struct Runner {
     name: &'static str,
     limits: Limits,
     tripod: Tripod,
@@ -177,7 +183,7 @@ impl Runner {
     ///
     /// # Errors
     /// If the system refuses a thread.
-    pub(crate) fn start(setup: Setup, tell: impl FnOnce(String)) -> io::Result<Self> {
+    pub fn start(setup: Setup, tell: impl FnOnce(String)) -> io::Result<Self> {
         let Setup {
             name,
             limits,
@@ -239,14 +245,14 @@ impl Runner {
     }
 
     /// Whether another command can be submitted.
-    pub(crate) fn has_room(&self) -> bool {
+    pub fn has_room(&self) -> bool {
         self.submitted.jobs() < self.submitted_max
     }
 
     /// Whether this command can be submitted. One that takes long is submitted shortly before it can
     /// start, because its reservation follows what was learned until then. With one job none is
     /// submitted ahead: it would overtake a command that has to run again.
-    pub(crate) fn has_room_for(&self, need: &Need) -> bool {
+    pub fn has_room_for(&self, need: &Need) -> bool {
         if self.limits.is_one_by_one() {
             return self.submitted.jobs() == 0;
         }
@@ -256,12 +262,12 @@ impl Runner {
     }
 
     /// Updates the forecast for a command.
-    pub(crate) fn expect(&self, need: &mut Need) {
+    pub fn expect(&self, need: &mut Need) {
         need.expected = self.learning.forecast(&need.kind, need.size_bytes);
     }
 
     /// Sets the reservation of a command that is about to be submitted.
-    pub(crate) fn reserve(&self, need: &mut Need) {
+    pub fn reserve(&self, need: &mut Need) {
         self.expect(need);
         if self.reserves_learned {
             need.reserve_learned(self.limits);
@@ -277,7 +283,7 @@ impl Runner {
     ///
     /// # Errors
     /// If the runner was stopped.
-    pub(crate) fn submit<O: Output, S: FnOnce(u64, Duration) + Send + 'static>(
+    pub fn submit<O: Output, S: FnOnce(u64, Duration) + Send + 'static>(
         &mut self,
         spec: Spec,
         need: &Need,
@@ -315,7 +321,7 @@ impl Runner {
 
     /// Learns from a command that has ended, and decides whether to rerun it: with more memory, or
     /// once a missing resource is available.
-    pub(crate) fn ended<O>(
+    pub fn ended<O>(
         &mut self,
         number: u64,
         need: &mut Need,
@@ -360,18 +366,18 @@ impl Runner {
 
     /// Allows one more submitted command after a shortage of something other than memory, which may
     /// be over.
-    pub(crate) fn try_more(&mut self) {
+    pub fn try_more(&mut self) {
         self.submitted_max = self.submitted_max.saturating_add(1).min(self.room_max);
     }
 
     /// Stops a command, or prevents its start. Returns false if it has already ended.
-    pub(crate) fn cancel(&self, number: u64) -> bool {
+    pub fn cancel(&self, number: u64) -> bool {
         let task = self.submitted.task(number);
         task.is_some_and(|task| self.tripod.scheduler().cancel(task))
     }
 
     /// Prevents the start of a command that still waits.
-    pub(crate) fn withdraw(&self, number: u64) {
+    pub fn withdraw(&self, number: u64) {
         let status = self.submitted.task(number).and_then(|id| self.tripod.scheduler().status(id));
         if matches!(status, Some(TaskStatus::Queued { .. } | TaskStatus::WaitingFor(_))) {
             self.cancel(number);
@@ -379,19 +385,19 @@ impl Runner {
     }
 
     /// Starts no more commands until [`reopen`](Self::reopen).
-    pub(crate) fn close(&mut self) {
+    pub fn close(&mut self) {
         self.is_stopping = true;
         self.environment.gate.close();
     }
 
-    pub(crate) fn reopen(&mut self) {
+    pub fn reopen(&mut self) {
         self.is_stopping = false;
         self.environment.gate.reopen();
     }
 
     /// How many commands could run now, including the running ones, if all need as much as those
     /// submitted.
-    pub(crate) fn places(&self) -> usize {
+    pub fn places(&self) -> usize {
         let typical_bytes = match self.submitted.len() as u64 {
             0 => self.limits.reservation_bytes,
             count => self.submitted.reservation_bytes() / count,
@@ -409,13 +415,13 @@ impl Runner {
     }
 
     /// Removes a command that has no result.
-    pub(crate) fn forget(&mut self, number: u64) {
+    pub fn forget(&mut self, number: u64) {
         self.submitted.remove(number);
     }
 
     /// Waits until the next [sample](Self::sample_machine) is due; forever while there is nothing
     /// to run. Cancel-safe.
-    pub(crate) fn sample_is_due(&self) -> impl Future<Output = ()> + use<> {
+    pub fn sample_is_due(&self) -> impl Future<Output = ()> + use<> {
         let due = (!self.submitted.is_empty()).then_some(self.sample_due);
         async move {
             match due {
@@ -427,7 +433,7 @@ impl Runner {
 
     /// Checks the system memory if that is due, regardless of the budget. Returns the shortage when
     /// it first delays a command.
-    pub(crate) fn sample_machine(&mut self) -> Option<Shortage> {
+    pub fn sample_machine(&mut self) -> Option<Shortage> {
         let now = Instant::now();
         if self.submitted.is_empty() || now < self.sample_due {
             return None;
@@ -448,14 +454,14 @@ impl Runner {
 
     /// What the user should know of other members of the ledger, and of processes that commands have left behind,
     /// since the last call.
-    pub(crate) fn take_news(&self) -> Vec<String> {
+    pub fn take_news(&self) -> Vec<String> {
         let Environment { sharing, leftovers, monitor, .. } = &*self.environment;
         monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped(name));
         [sharing.take_news(), leftovers.take()].concat()
     }
 
     /// Starts no more commands, and ends the existing ones according to `drain`.
-    pub(crate) fn stop(&mut self, drain: Drain) {
+    pub fn stop(&mut self, drain: Drain) {
         self.is_stopping = true;
         if drain != Drain::Finish {
             self.environment.gate.close();
@@ -464,33 +470,33 @@ impl Runner {
         tokio::spawn(async move { scheduler.shutdown(drain).await });
     }
 
-    pub(crate) fn tripod(&self) -> &Tripod {
+    pub fn tripod(&self) -> &Tripod {
         &self.tripod
     }
 
-    pub(crate) fn environment(&self) -> &Arc<Environment> {
+    pub fn environment(&self) -> &Arc<Environment> {
         &self.environment
     }
 
-    pub(crate) fn monitor(&self) -> &MemoryMonitor {
+    pub fn monitor(&self) -> &MemoryMonitor {
         &self.environment.monitor
     }
 
-    pub(crate) fn throttle(&self) -> &PressureThrottle {
+    pub fn throttle(&self) -> &PressureThrottle {
         &self.throttle
     }
 
-    pub(crate) fn learning(&mut self) -> &mut Learning {
+    pub fn learning(&mut self) -> &mut Learning {
         &mut self.learning
     }
 
     /// The label of a submitted command.
-    pub(crate) fn label(&self, number: u64) -> &str {
+    pub fn label(&self, number: u64) -> &str {
         self.submitted.label(number)
     }
 
     /// The forecast of each submitted command, and how long it has run.
-    pub(crate) fn submitted(&self) -> impl Iterator<Item = (Option<&Forecast>, Duration)> {
+    pub fn submitted(&self) -> impl Iterator<Item = (Option<&Forecast>, Duration)> {
         self.submitted.progress(self.monitor().running(), Instant::now())
     }
 }

@@ -13,7 +13,7 @@ const RUNNING_MAX: usize = 100;
 impl Runner {
     /// The running commands and what holds up the next. The caller knows the rest, and so their end, and whether it
     /// `has_more` to submit.
-    pub(crate) fn workload(&self, eta: Option<Eta>, has_more: bool) -> Workload {
+    pub fn workload(&self, eta: Option<Eta>, has_more: bool) -> Workload {
         let running = self.monitor().running();
         let shown = running.iter().take(RUNNING_MAX).map(|command| RunningCommand {
             number: command.number,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 #[derive(Debug, Default)]
-pub(crate) struct Gate {
+pub struct Gate {
     is_closed: AtomicBool,
     /// Wakes those that wait for their start when it closes.
     closed: Notify,
@@ -22,12 +22,12 @@ pub(crate) struct Gate {
 impl Gate {
     /// Keeps `interval` between two starts. If they are `in_order`, a command starts after the one
     /// before it; otherwise several do at once, which is faster.
-    pub(crate) fn new(interval: Duration, in_order: bool) -> Self {
+    pub fn new(interval: Duration, in_order: bool) -> Self {
         Self { interval, turn: in_order.then(tokio::sync::Mutex::default), ..Self::default() }
     }
 
     /// To be held while a command starts.
-    pub(crate) async fn start(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+    pub async fn start(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         match &self.turn {
             Some(turn) => Some(turn.lock().await),
             None => None,
@@ -36,22 +36,22 @@ impl Gate {
 
     /// Starts nothing any more. A command that has failed calls this before it makes room for the
     /// next one.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         // Its only reader starts after the scheduler's lock was taken by the caller's thread.
         self.is_closed.store(true, Ordering::Relaxed);
         self.closed.notify_waiters();
     }
 
-    pub(crate) fn reopen(&self) {
+    pub fn reopen(&self) {
         self.is_closed.store(false, Ordering::SeqCst);
     }
 
-    pub(crate) fn is_closed(&self) -> bool {
+    pub fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Relaxed)
     }
 
     /// Waits until it is closed.
-    pub(crate) async fn until_closed(&self) {
+    pub async fn until_closed(&self) {
         let closed = self.closed.notified();
         if !self.is_closed() {
             closed.await;
@@ -59,7 +59,7 @@ impl Gate {
     }
 
     /// Waits until the caller may start; false if it may not.
-    pub(crate) async fn enter(&self) -> bool {
+    pub async fn enter(&self) -> bool {
         let closed = self.closed.notified();
         if let Some(start) = self.slot(Instant::now())
             && !self.is_closed()

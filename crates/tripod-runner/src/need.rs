@@ -16,28 +16,28 @@ const GUESS_BYTES_MAX: u64 = 256 << 20;
 const SMALL_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, Clone)]
-pub(crate) struct Need {
+pub struct Need {
     /// The kind of the command, for estimates.
     pub(super) kind: Arc<str>,
     /// How large its input is.
-    pub(crate) size_bytes: Option<u64>,
+    pub size_bytes: Option<u64>,
     /// The memory that the user specified.
     given_bytes: Option<u64>,
     /// The forecast, if there is one for such commands.
-    pub(crate) expected: Option<Forecast>,
+    pub expected: Option<Forecast>,
     /// How often it was killed for memory.
-    pub(crate) memory_stops: u32,
+    pub memory_stops: u32,
     /// What is set aside for it.
-    pub(crate) reservation_bytes: u64,
+    pub reservation_bytes: u64,
     /// Whether it runs beside the commands that use it, and does not count as one of the jobs.
-    pub(crate) is_service: bool,
+    pub is_service: bool,
     /// How much it used when it was last killed for memory.
     pub(super) killed_at_bytes: Option<u64>,
 }
 
 impl Need {
     /// The need of a command that was killed for memory this many times in an earlier run.
-    pub(crate) fn new(
+    pub fn new(
         kind: Arc<str>,
         size_bytes: Option<u64>,
         given_bytes: Option<u64>,

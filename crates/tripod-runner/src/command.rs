@@ -32,13 +32,13 @@ use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
 
 /// The variable with the number of the [slot](super::slots) of a command, as GNU parallel has it.
-pub(crate) const SLOT: &str = "PARALLEL_JOBSLOT";
+pub const SLOT: &str = "PARALLEL_JOBSLOT";
 
 const WANTED_TERMINAL: &str = "it asked for something on the terminal; --tty lets one command at a \
     time do that, and options such as `ssh -o BatchMode=yes` or `sudo -n` prevent it";
 
 /// The time between SIGTERM and SIGKILL after a timeout.
-pub(crate) const TERMINATE_GRACE: Duration = Duration::from_secs(1);
+pub const TERMINATE_GRACE: Duration = Duration::from_secs(1);
 /// How long to wait for the output of an ended command if another process still holds its pipe.
 const OUTPUT_GRACE: Duration = Duration::from_secs(1);
 /// How many reads empty the largest pipe, of 1 MiB.
@@ -51,13 +51,13 @@ const KILL_AGAIN_AFTER: Duration = Duration::from_millis(20);
 
 /// Which of the two streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stream {
+pub enum Stream {
     Out,
     Err,
 }
 
 /// Keeps what a command writes.
-pub(crate) trait Output: Send + 'static {
+pub trait Output: Send + 'static {
     /// Receives output from `stream` as soon as it was written.
     ///
     /// # Errors
@@ -75,51 +75,51 @@ pub(crate) trait Output: Send + 'static {
 
 /// The parts of the runner that all commands share.
 #[derive(Debug)]
-pub(crate) struct Environment {
-    pub(crate) memory: MemoryManager,
-    pub(crate) reaper: Reaper,
-    pub(crate) monitor: Arc<MemoryMonitor>,
+pub struct Environment {
+    pub memory: MemoryManager,
+    pub reaper: Reaper,
+    pub monitor: Arc<MemoryMonitor>,
     /// The parent of the commands' control groups, if the system permits them.
-    pub(crate) groups: Option<CgroupRoot>,
-    pub(crate) slots: Slots,
-    pub(crate) gate: Arc<Gate>,
-    pub(crate) sharing: Sharing,
-    pub(crate) leftovers: Notes,
+    pub groups: Option<CgroupRoot>,
+    pub slots: Slots,
+    pub gate: Arc<Gate>,
+    pub sharing: Sharing,
+    pub leftovers: Notes,
 }
 
 /// A command to run.
 #[derive(Debug)]
-pub(crate) struct Spec {
-    pub(crate) number: u64,
-    pub(crate) attempt: u32,
+pub struct Spec {
+    pub number: u64,
+    pub attempt: u32,
     /// The name of the command in messages.
-    pub(crate) label: String,
-    pub(crate) program: Program,
+    pub label: String,
+    pub program: Program,
     /// The standard input; nothing if there is none.
-    pub(crate) stdin: Option<File>,
+    pub stdin: Option<File>,
     /// The terminal to use, if it may ask the user for something.
-    pub(crate) terminal: Option<Arc<Terminal>>,
+    pub terminal: Option<Arc<Terminal>>,
     /// The working directory, if not that of this process.
-    pub(crate) directory: Option<PathBuf>,
+    pub directory: Option<PathBuf>,
     /// Variables to add to the environment of this process.
-    pub(crate) variables: Vec<(OsString, OsString)>,
+    pub variables: Vec<(OsString, OsString)>,
     /// Variables of this process that the command does not inherit.
-    pub(crate) withheld: &'static [&'static str],
+    pub withheld: &'static [&'static str],
     /// Whether both streams are reported as [`Stream::Out`], in the order in which they were
     /// written.
-    pub(crate) joins_streams: bool,
-    pub(crate) priority: Priority,
+    pub joins_streams: bool,
+    pub priority: Priority,
     /// The resources that it waits for.
-    pub(crate) uses: Uses,
+    pub uses: Uses,
     /// Counted from its start, not while it waits.
-    pub(crate) timeout: Option<Duration>,
+    pub timeout: Option<Duration>,
     /// The time between SIGTERM and SIGKILL if the command is cancelled; `None` to kill it at once.
-    pub(crate) cancel_grace: Option<Duration>,
-    pub(crate) starter: Option<Arc<dyn Starter>>,
+    pub cancel_grace: Option<Duration>,
+    pub starter: Option<Arc<dyn Starter>>,
 }
 
 /// Starts the process of a command in its own way.
-pub(crate) trait Starter: std::fmt::Debug + Send + Sync {
+pub trait Starter: std::fmt::Debug + Send + Sync {
     /// Starts `command`, perhaps with other streams and more variables, on a thread that may block.
     ///
     /// # Errors
@@ -144,7 +144,7 @@ impl Spec {
 
 /// The program of a command.
 #[derive(Debug, Clone)]
-pub(crate) enum Program {
+pub enum Program {
     /// A program for a shell, and its positional parameters.
     Script { shell: Arc<OsStr>, text: OsString, parameters: Vec<OsString> },
     /// A program and its arguments, without a shell. Where it was `found` spares a search in PATH for each command.
@@ -152,7 +152,7 @@ pub(crate) enum Program {
 }
 
 impl Program {
-    pub(crate) fn command(&self) -> Command {
+    pub fn command(&self) -> Command {
         match self {
             Self::Script { shell, text, parameters } => {
                 let mut command = Command::new(shell);
@@ -171,7 +171,7 @@ impl Program {
     }
 
     /// Lowers its priority by `niceness`.
-    pub(crate) fn with_niceness(self, niceness: u8) -> Self {
+    pub fn with_niceness(self, niceness: u8) -> Self {
         let options = ["-n".into(), niceness.to_string().into()].into_iter();
         let program: Vec<OsString> = match self {
             Self::Script { shell, text, parameters } => {
@@ -194,7 +194,7 @@ impl Program {
 
 /// How a command ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     Exited(ExitStatus),
     TimedOut,
     /// It exceeded its reservation, and the budget had no room.
@@ -208,26 +208,26 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    pub(crate) fn is_success(&self) -> bool {
+    pub fn is_success(&self) -> bool {
         *self == Self::Exited(ExitStatus::Code(0))
     }
 
     /// Whether Ctrl-C has ended it. Shells turn the signal into a code.
-    pub(crate) fn is_interrupt(&self) -> bool {
+    pub fn is_interrupt(&self) -> bool {
         let ends = [ExitStatus::Signal(libc::SIGINT), ExitStatus::Code(130)];
         matches!(self, Self::Exited(status) if ends.contains(status))
     }
 
     /// Whether the machine lacked something, so that the command is rerun whatever its retries are.
-    pub(crate) fn is_shortage(&self) -> bool {
+    pub fn is_shortage(&self) -> bool {
         matches!(self, Self::OutOfMemory | Self::Starved(_))
     }
 
     /// All names in records, logs and metrics.
-    pub(crate) const NAMES: [&'static str; 6] =
+    pub const NAMES: [&'static str; 6] =
         ["succeeded", "failed", "timed_out", "out_of_memory", "killed", "error"];
 
-    pub(crate) fn name(&self) -> &'static str {
+    pub fn name(&self) -> &'static str {
         let [succeeded, failed, timed_out, out_of_memory, killed, error] = Self::NAMES;
         match self {
             Self::Exited(ExitStatus::Code(0)) => succeeded,
@@ -240,7 +240,7 @@ impl Outcome {
     }
 
     /// The exit code of the shell, if it exited by itself.
-    pub(crate) fn exit_code(&self) -> Option<u8> {
+    pub fn exit_code(&self) -> Option<u8> {
         match self {
             Self::Exited(ExitStatus::Code(code)) => Some(*code),
             _ => None,
@@ -248,7 +248,7 @@ impl Outcome {
     }
 
     /// The signal that ended the shell, if it was not sent by the run.
-    pub(crate) fn signal(&self) -> Option<i32> {
+    pub fn signal(&self) -> Option<i32> {
         match self {
             Self::Exited(ExitStatus::Signal(signal)) => Some(*signal),
             _ => None,
@@ -258,23 +258,23 @@ impl Outcome {
 
 /// A command that has ended, with its output.
 #[derive(Debug)]
-pub(crate) struct Finished<O> {
-    pub(crate) outcome: Outcome,
-    pub(crate) output: O,
-    pub(crate) started: SystemTime,
-    pub(crate) wall_time: Duration,
-    pub(crate) user_time: Duration,
-    pub(crate) system_time: Duration,
+pub struct Finished<O> {
+    pub outcome: Outcome,
+    pub output: O,
+    pub started: SystemTime,
+    pub wall_time: Duration,
+    pub user_time: Duration,
+    pub system_time: Duration,
     /// `None` for a command that was too small and too short to measure.
-    pub(crate) memory_peak_bytes: Option<u64>,
-    pub(crate) memory_reserved_bytes: u64,
+    pub memory_peak_bytes: Option<u64>,
+    pub memory_reserved_bytes: u64,
     /// Whether work that it had left in the background was stopped.
-    pub(crate) has_cut_work: bool,
+    pub has_cut_work: bool,
 }
 
 impl<O> Finished<O> {
     /// A command of which only the outcome is known.
-    pub(crate) fn without_a_run(output: O, outcome: Outcome) -> Self {
+    pub fn without_a_run(output: O, outcome: Outcome) -> Self {
         Self {
             outcome,
             output,
@@ -289,7 +289,7 @@ impl<O> Finished<O> {
     }
 
     /// Why the command did not succeed under a budget of `budget_bytes`, as a phrase.
-    pub(crate) fn reason(&self, budget_bytes: u64) -> String {
+    pub fn reason(&self, budget_bytes: u64) -> String {
         match &self.outcome {
             Outcome::Exited(ExitStatus::Code(code)) => format!("exit code {code}"),
             Outcome::Exited(ExitStatus::Signal(signal)) => format!("killed by signal {signal}"),
@@ -306,7 +306,7 @@ impl<O> Finished<O> {
 }
 
 /// Runs `spec` until it ends, or until the task that it belongs to ends.
-pub(crate) async fn run<O: Output>(
+pub async fn run<O: Output>(
     environment: &Environment,
     spec: Spec,
     output: O,

@@ -6,23 +6,23 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 /// The numbers in use.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Slots(Arc<(Mutex<BTreeSet<u32>>, Condvar)>);
+pub struct Slots(Arc<(Mutex<BTreeSet<u32>>, Condvar)>);
 
 /// A number from 1 that no other command has while this exists.
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub struct Slot {
     number: u32,
     slots: Slots,
 }
 
 impl Slots {
     /// Takes the lowest free number.
-    pub(crate) fn take(&self) -> Slot {
+    pub fn take(&self) -> Slot {
         self.wait_for_one_of(NonZeroUsize::MAX)
     }
 
     /// Blocks until fewer than `count` numbers are taken, and takes the lowest free one.
-    pub(crate) fn wait_for_one_of(&self, count: NonZeroUsize) -> Slot {
+    pub fn wait_for_one_of(&self, count: NonZeroUsize) -> Slot {
         let (taken, freed) = &*self.0;
         let taken = taken.lock().unwrap_or_else(PoisonError::into_inner);
         let taken = freed.wait_while(taken, |taken| taken.len() >= count.get());
@@ -35,7 +35,7 @@ impl Slots {
 }
 
 impl Slot {
-    pub(crate) fn number(&self) -> u32 {
+    pub fn number(&self) -> u32 {
         self.number
     }
 }

@@ -12,7 +12,7 @@ use super::{Limits, Need};
 
 /// By their numbers.
 #[derive(Debug, Default)]
-pub(crate) struct Submitted {
+pub struct Submitted {
     entries: HashMap<u64, Entry>,
     services: usize,
 }
@@ -30,14 +30,7 @@ struct Entry {
 }
 
 impl Submitted {
-    pub(crate) fn add(
-        &mut self,
-        number: u64,
-        task: TaskId,
-        label: String,
-        need: &Need,
-        limits: Limits,
-    ) {
+    pub fn add(&mut self, number: u64, task: TaskId, label: String, need: &Need, limits: Limits) {
         let entry = Entry {
             task,
             label,
@@ -51,51 +44,51 @@ impl Submitted {
         self.entries.insert(number, entry);
     }
 
-    pub(crate) fn remove(&mut self, number: u64) {
+    pub fn remove(&mut self, number: u64) {
         let removed = self.entries.remove(&number);
         self.services -= usize::from(removed.is_some_and(|entry| entry.is_service));
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.entries.len()
     }
 
     /// How many of them are not services.
-    pub(crate) fn jobs(&self) -> usize {
+    pub fn jobs(&self) -> usize {
         self.len() - self.services
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// Its task in the scheduler.
-    pub(crate) fn task(&self, number: u64) -> Option<TaskId> {
+    pub fn task(&self, number: u64) -> Option<TaskId> {
         self.entries.get(&number).map(|entry| entry.task)
     }
 
     /// The sum of their reservations.
-    pub(crate) fn reservation_bytes(&self) -> u64 {
+    pub fn reservation_bytes(&self) -> u64 {
         self.entries.values().map(|entry| entry.reservation_bytes).sum()
     }
 
-    pub(crate) fn label(&self, number: u64) -> &str {
+    pub fn label(&self, number: u64) -> &str {
         self.entries.get(&number).map_or("", |entry| &entry.label)
     }
 
-    pub(crate) fn expected(&self, number: u64) -> Option<Forecast> {
+    pub fn expected(&self, number: u64) -> Option<Forecast> {
         self.entries.get(&number)?.expected
     }
 
     /// The reservation of the command that has waited longest.
-    pub(crate) fn next_reservation_bytes(&self, running: &[Running]) -> Option<u64> {
+    pub fn next_reservation_bytes(&self, running: &[Running]) -> Option<u64> {
         let running: HashSet<u64> = running.iter().map(|command| command.number).collect();
         let waiting = self.entries.iter().filter(|(number, _)| !running.contains(number));
         waiting.min_by_key(|(_, entry)| entry.since).map(|(_, entry)| entry.reservation_bytes)
     }
 
     /// The forecast of each command, and how long it has run.
-    pub(crate) fn progress(
+    pub fn progress(
         &self,
         running: Vec<Running>,
         now: Instant,
@@ -109,7 +102,7 @@ impl Submitted {
 
     /// The memory demand of the submitted commands, if the budget has `room_bytes` left for the
     /// next one.
-    pub(crate) fn demand(&self, running: &[Running], limits: Limits, room_bytes: u64) -> Demand {
+    pub fn demand(&self, running: &[Running], limits: Limits, room_bytes: u64) -> Demand {
         let used: HashMap<u64, u64> = running.iter().map(|c| (c.number, c.used_bytes)).collect();
         let promised = self.entries.iter().filter_map(|(number, entry)| {
             Some(entry.needs_bytes?.saturating_sub(*used.get(number)?))

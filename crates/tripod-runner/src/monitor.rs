@@ -29,7 +29,7 @@ use tripod_os::process::tree::{self, TreeUsage};
 use tripod_os::process::urgency;
 
 use super::SPARE_FRACTION;
-pub(crate) use monitored_command::Usage;
+pub use monitored_command::Usage;
 use monitored_command::{MonitoredCommand, Phase};
 use orphans::Orphans;
 use sample_interval::SAMPLE_INTERVAL_MIN;
@@ -42,11 +42,11 @@ mod starting;
 
 /// The environment variable that identifies the command of a process, even if the process has lost
 /// its parent.
-pub(crate) const MARKER: &str = "TRIPOD_TASK";
+pub const MARKER: &str = "TRIPOD_TASK";
 
 /// The running commands and their memory.
 #[derive(Debug)]
-pub(crate) struct MemoryMonitor {
+pub struct MemoryMonitor {
     state: Mutex<State>,
     /// Notified when the next sample becomes due earlier.
     hastened: Condvar,
@@ -68,33 +68,33 @@ struct State {
 
 /// The memory of all commands together, as of the last sample.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Totals {
-    pub(crate) used_bytes: u64,
-    pub(crate) peak_bytes: u64,
+pub struct Totals {
+    pub used_bytes: u64,
+    pub peak_bytes: u64,
 }
 
 /// A command as the progress display shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Running {
-    pub(crate) number: u64,
-    pub(crate) started: Instant,
-    pub(crate) used_bytes: u64,
-    pub(crate) reserved_bytes: u64,
+pub struct Running {
+    pub number: u64,
+    pub started: Instant,
+    pub used_bytes: u64,
+    pub reserved_bytes: u64,
 }
 
 /// The data that the monitor needs for a command.
 #[derive(Debug)]
-pub(crate) struct Subject {
-    pub(crate) number: u64,
+pub struct Subject {
+    pub number: u64,
     /// The value of [`MARKER`] in its environment, from [`own_marker`].
-    pub(crate) marker: String,
-    pub(crate) context: TaskContext,
-    pub(crate) group: Option<Arc<CommandGroup>>,
+    pub marker: String,
+    pub context: TaskContext,
+    pub group: Option<Arc<CommandGroup>>,
 }
 
 /// Registers a command with the monitor until dropped.
 #[derive(Debug)]
-pub(crate) struct MonitorHandle {
+pub struct MonitorHandle {
     monitor: Arc<MemoryMonitor>,
     id: u64,
 }
@@ -105,7 +105,7 @@ impl MemoryMonitor {
     ///
     /// # Errors
     /// If the system refuses a thread.
-    pub(crate) fn start(budget: Budget) -> io::Result<Arc<Self>> {
+    pub fn start(budget: Budget) -> io::Result<Arc<Self>> {
         let state = Mutex::new(State::new(budget));
         let monitor = Arc::new(Self { state, hastened: Condvar::new() });
         let watching = Arc::clone(&monitor);
@@ -133,7 +133,7 @@ impl MemoryMonitor {
 
     /// Registers a command before it starts: a process whose marker belongs to no registered
     /// command counts as a leftover.
-    pub(crate) fn add(self: &Arc<Self>, subject: Subject) -> MonitorHandle {
+    pub fn add(self: &Arc<Self>, subject: Subject) -> MonitorHandle {
         let now = Instant::now();
         let mut state = self.lock();
         state.started += 1;
@@ -177,7 +177,7 @@ impl MemoryMonitor {
         }
     }
 
-    pub(crate) fn totals(&self) -> Totals {
+    pub fn totals(&self) -> Totals {
         self.lock().totals
     }
 
@@ -187,7 +187,7 @@ impl MemoryMonitor {
     }
 
     /// The running commands, the oldest first.
-    pub(crate) fn running(&self) -> Vec<Running> {
+    pub fn running(&self) -> Vec<Running> {
         let running = |command: &MonitoredCommand| Running {
             number: command.number,
             started: command.started,
@@ -200,7 +200,7 @@ impl MemoryMonitor {
     /// Kills a command to be rerun, because system memory is almost exhausted: the youngest of
     /// those that use at least half the average, since the others would not free much. Never the
     /// only command, and only one at a time.
-    pub(crate) fn make_room(&self) {
+    pub fn make_room(&self) {
         let mut guard = self.lock();
         let State { commands, orphans, .. } = &mut *guard;
         if commands.len() < 2 || commands.iter().any(|command| command.run_state.is_killed()) {
@@ -249,7 +249,7 @@ impl MemoryMonitor {
     }
 
     /// Pauses or resumes all commands, for Ctrl-Z and `fg`.
-    pub(crate) fn set_suspended(&self, suspended: bool) {
+    pub fn set_suspended(&self, suspended: bool) {
         let now = Instant::now();
         let mut guard = self.lock();
         let state = &mut *guard;
@@ -377,12 +377,12 @@ impl State {
 
 /// The marker of an attempt at a command. Processes of other runs have other markers and are left
 /// alone: this run may itself be a command of another.
-pub(crate) fn own_marker(number: u64, attempt: u32) -> String {
+pub fn own_marker(number: u64, attempt: u32) -> String {
     format!("{}-{number}-{attempt}", std::process::id())
 }
 
 /// Kills the commands of a process that has ended without doing so, because both of its kind were killed at once.
-pub(crate) fn kill_leftovers_of(runner: Option<i32>) {
+pub fn kill_leftovers_of(runner: Option<i32>) {
     // A process that is alive is another one, which has reused the ID.
     if let Some(runner) = runner.filter(|runner| !tree::is_alive(*runner)) {
         tree::kill_marked(MARKER, &format!("{runner}-"));
@@ -396,7 +396,7 @@ fn is_own(marker: &str) -> bool {
 
 impl MonitorHandle {
     /// A callback that receives the process ID of the command as soon as it is known.
-    pub(crate) fn on_start(&self) -> impl FnOnce(i32) + Send + 'static {
+    pub fn on_start(&self) -> impl FnOnce(i32) + Send + 'static {
         let (monitor, id) = (Arc::clone(&self.monitor), self.id);
         move |pid| {
             let mut state = monitor.lock();
@@ -410,47 +410,47 @@ impl MonitorHandle {
 
     /// Records that the process `pid` was reaped, and returns the roots of the trees that it has left behind. They
     /// count as the command until it has [`exited`](Self::exited).
-    pub(crate) fn leftovers(&self, pid: i32) -> Vec<i32> {
+    pub fn leftovers(&self, pid: i32) -> Vec<i32> {
         self.with(|command, _| command.phase = Phase::Finishing(pid));
         self.stop_leftovers();
         self.with(|command, orphans| orphans.of(command).collect()).unwrap_or_default()
     }
 
     /// Whether the command is paused for memory.
-    pub(crate) fn is_paused(&self) -> bool {
+    pub fn is_paused(&self) -> bool {
         self.with(|command, _| command.run_state.is_paused()).unwrap_or(false)
     }
 
     /// Records that the command has ended, so that its remaining processes are killed.
-    pub(crate) fn exited(&self) {
+    pub fn exited(&self) {
         self.with(|command, _| command.phase = Phase::Ended);
     }
 
     /// Kills leftover processes of ended commands, without waiting for the next sample.
-    pub(crate) fn stop_leftovers(&self) {
+    pub fn stop_leftovers(&self) {
         let mut guard = self.monitor.lock();
         let state = &mut *guard;
         state.orphans.scan(Instant::now(), &state.commands, state.started);
     }
 
     /// Sends `signal` to all processes of the command.
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         self.with(|command, orphans| command.signal(signal, orphans));
     }
 
     /// The memory use of the command so far.
-    pub(crate) fn usage(&self) -> Usage {
+    pub fn usage(&self) -> Usage {
         self.with(|command, _| command.usage).unwrap_or_default()
     }
 
     /// Whether the command was killed because the budget had no room for it.
-    pub(crate) fn was_stopped(&self) -> bool {
+    pub fn was_stopped(&self) -> bool {
         self.with(|command, _| command.run_state.is_killed()).unwrap_or(false)
     }
 
     /// Removes an ended command. Paused commands get its reservation before any command that has
     /// not started.
-    pub(crate) fn end(self) {
+    pub fn end(self) {
         let mut state = self.monitor.lock();
         if state.hand_over(self.id) {
             // The next sample resumes the commands that now fit; for the others, another one may

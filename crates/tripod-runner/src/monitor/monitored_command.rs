@@ -64,9 +64,9 @@ struct Shared {
 
 /// The memory use of a command.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Usage {
-    pub(crate) used_bytes: u64,
-    pub(crate) peak_bytes: u64,
+pub struct Usage {
+    pub used_bytes: u64,
+    pub peak_bytes: u64,
     /// The growth since the previous sample.
     grown_bytes: u64,
     /// How much the resident sizes counted more than once, when that was last measured.
@@ -313,7 +313,7 @@ pub(super) mod tests {
     const MIB: u64 = 1 << 20;
 
     /// The context that a task has with `reserved_bytes` reserved for it.
-    pub(crate) async fn context(tripod: &Tripod, reserved_bytes: u64) -> TaskContext {
+    pub async fn context(tripod: &Tripod, reserved_bytes: u64) -> TaskContext {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let task = Task::with_context(|context| async move {
             let _ = sender.send(context.clone());
@@ -325,7 +325,7 @@ pub(super) mod tests {
     }
 
     /// A command whose marker belongs to no process.
-    pub(crate) fn command(id: u64, context: &TaskContext, phase: Phase) -> MonitoredCommand {
+    pub fn command(id: u64, context: &TaskContext, phase: Phase) -> MonitoredCommand {
         let (marker, context) = (format!("marker-{id}"), context.clone());
         let subject = Subject { number: id, marker, context, group: None };
         let mut command = MonitoredCommand::new(id, subject, Instant::now());

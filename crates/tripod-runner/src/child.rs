@@ -7,9 +7,9 @@ use tripod_os::process::reaper::{Exit, Leftovers, Reaper};
 
 /// A child that was started.
 #[derive(Debug)]
-pub(crate) struct Child {
-    pub(crate) pid: i32,
-    pub(crate) exit: oneshot::Receiver<Exit>,
+pub struct Child {
+    pub pid: i32,
+    pub exit: oneshot::Receiver<Exit>,
 }
 
 impl Child {
@@ -23,7 +23,7 @@ impl Child {
     ///
     /// # Errors
     /// If the program cannot be started: an argument list that is too long, no processes left.
-    pub(crate) async fn start(
+    pub async fn start(
         reaper: &Reaper,
         spawn: impl FnOnce() -> io::Result<process::Child> + Send + 'static,
         leftovers: Leftovers,

@@ -12,14 +12,14 @@ const UNCERTAINTY: f64 = 0.8;
 
 /// The time range in which nine of ten runs end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Eta {
-    pub(crate) earliest: Duration,
-    pub(crate) latest: Duration,
+pub struct Eta {
+    pub earliest: Duration,
+    pub latest: Duration,
 }
 
 /// Adds up what is left to do.
 #[derive(Debug, Default)]
-pub(crate) struct Rest {
+pub struct Rest {
     work_s: f64,
     variance: f64,
     longest_s: f64,
@@ -31,7 +31,7 @@ pub(crate) struct Rest {
 
 impl Rest {
     /// Adds a command that has run for `elapsed`; without a forecast, there can be no estimate.
-    pub(crate) fn add(&mut self, forecast: Option<&Forecast>, elapsed: Duration) {
+    pub fn add(&mut self, forecast: Option<&Forecast>, elapsed: Duration) {
         let Some(forecast) = forecast else {
             self.is_unknown = true;
             return;
@@ -54,7 +54,7 @@ impl Rest {
 
     /// The time at which a run with this many parallel commands ends; `None` if too little is
     /// known.
-    pub(crate) fn eta(&self, at_once: f64) -> Option<Eta> {
+    pub fn eta(&self, at_once: f64) -> Option<Eta> {
         if self.is_unknown {
             return None;
         }

@@ -54,7 +54,7 @@ impl Wish {
 }
 
 #[derive(Debug)]
-pub(crate) struct Sharing(Mutex<Shared>);
+pub struct Sharing(Mutex<Shared>);
 
 #[derive(Debug)]
 struct Shared {
@@ -142,7 +142,7 @@ impl Sharing {
     }
 
     /// Messages for the user: the first of each kind.
-    pub(crate) fn take_news(&self) -> Vec<String> {
+    pub fn take_news(&self) -> Vec<String> {
         std::mem::take(&mut self.lock().news)
     }
 

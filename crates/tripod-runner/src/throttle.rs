@@ -16,7 +16,7 @@ use tripod_os::capacity;
 use tripod_text::units::Size;
 
 /// How often to read the system memory. A command can allocate 100 MiB in that time.
-pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The part of the available memory to leave free for other programs: half of what the default
 /// budget leaves.
@@ -35,7 +35,7 @@ const STILL_STALLED_PERCENT: f64 = 5.0;
 
 /// Measurements of the system memory.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Reading {
+pub struct Reading {
     available_bytes: u64,
     /// The percentage of the last 10 seconds in which all processes were stalled on memory.
     stalled_percent: f64,
@@ -44,7 +44,7 @@ pub(crate) struct Reading {
 impl Reading {
     /// Reads both; `None` if the available memory is unknown, for example for lack of a file
     /// descriptor.
-    pub(crate) fn take(memory: &MemoryManager) -> Option<Self> {
+    pub fn take(memory: &MemoryManager) -> Option<Self> {
         let available_bytes = capacity::available_memory_bytes()?;
         let stalled_percent = memory.pressure().readings.psi_full_avg10.unwrap_or(0.0);
         Some(Self { available_bytes, stalled_percent })
@@ -53,17 +53,17 @@ impl Reading {
 
 /// The memory demand of the commands, as far as it is known.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Demand {
-    pub(crate) running: usize,
+pub struct Demand {
+    pub running: usize,
     /// How much the running commands will still allocate.
-    pub(crate) promised_bytes: u64,
+    pub promised_bytes: u64,
     /// How much the next command needs, 0 if unknown; `None` if no command could start anyway.
-    pub(crate) next_bytes: Option<u64>,
+    pub next_bytes: Option<u64>,
 }
 
 /// What must happen before another command starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shortage {
+pub enum Shortage {
     /// This number of bytes must be free.
     Free(u64),
     /// Memory pressure must drop.
@@ -71,7 +71,7 @@ pub(crate) enum Shortage {
 }
 
 #[derive(Debug)]
-pub(crate) struct PressureThrottle {
+pub struct PressureThrottle {
     jobs: usize,
     floor_bytes: u64,
     /// The maximum number of commands to run at once.
@@ -88,7 +88,7 @@ pub(crate) struct PressureThrottle {
 impl PressureThrottle {
     /// Creates a throttle for up to `jobs` commands, with the memory that is available at the
     /// start.
-    pub(crate) fn new(now: Instant, jobs: NonZeroUsize, available_bytes: u64) -> Self {
+    pub fn new(now: Instant, jobs: NonZeroUsize, available_bytes: u64) -> Self {
         let floor_bytes = available_bytes / FLOOR_FRACTION;
         Self {
             jobs: jobs.get(),
@@ -102,7 +102,7 @@ impl PressureThrottle {
     }
 
     /// Updates the limits from a sample.
-    pub(crate) fn sample(&mut self, now: Instant, reading: Reading, demand: Demand) {
+    pub fn sample(&mut self, now: Instant, reading: Reading, demand: Demand) {
         if self.shortage.is_some() {
             self.delay += now.saturating_duration_since(self.sampled);
         }
@@ -141,29 +141,29 @@ impl PressureThrottle {
 
     /// Whether to kill one of the commands, which use `used_bytes` together. If they use little
     /// memory, that would not help.
-    pub(crate) fn is_nearly_out(&self, reading: Reading, used_bytes: u64) -> bool {
+    pub fn is_nearly_out(&self, reading: Reading, used_bytes: u64) -> bool {
         reading.available_bytes < self.floor_bytes / OUT_FRACTION && used_bytes >= self.floor_bytes
     }
 
     /// Why a command that is otherwise ready cannot start.
-    pub(crate) fn shortage(&self) -> Option<Shortage> {
+    pub fn shortage(&self) -> Option<Shortage> {
         self.shortage
     }
 
     /// How long that was so.
-    pub(crate) fn delay(&self) -> Duration {
+    pub fn delay(&self) -> Duration {
         self.delay
     }
 
     /// The maximum number of commands to run at once.
-    pub(crate) fn places(&self) -> usize {
+    pub fn places(&self) -> usize {
         self.places
     }
 
     /// Limits the tasks of the kind `commands` in `scheduler` accordingly.
     ///
     /// Waiting tasks keep their position, and their timeout has not begun.
-    pub(crate) fn apply(&self, scheduler: &TaskScheduler, commands: &'static str) {
+    pub fn apply(&self, scheduler: &TaskScheduler, commands: &'static str) {
         let places = u32::try_from(self.places).unwrap_or(u32::MAX);
         scheduler.limit_kind(commands, KindLimits::new().concurrency(places));
     }

@@ -28,7 +28,7 @@ const WORK_FRACTION: u32 = 10;
 
 /// The messages about leftovers: the first of each kind.
 #[derive(Debug, Default)]
-pub(crate) struct Notes(Mutex<(BTreeSet<&'static str>, Vec<String>)>);
+pub struct Notes(Mutex<(BTreeSet<&'static str>, Vec<String>)>);
 
 impl Notes {
     pub(super) fn stopped(&self, name: &str) {

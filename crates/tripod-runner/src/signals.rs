@@ -7,7 +7,7 @@ use tokio::net::unix::pipe;
 
 /// Receives the forwarded signals in the runner process.
 #[derive(Debug)]
-pub(crate) struct Signals {
+pub struct Signals {
     channel: pipe::Receiver,
 }
 
@@ -16,12 +16,12 @@ impl Signals {
     ///
     /// # Errors
     /// If the runtime cannot register the pipe.
-    pub(crate) fn listen(channel: OwnedFd) -> io::Result<Self> {
+    pub fn listen(channel: OwnedFd) -> io::Result<Self> {
         Ok(Self { channel: pipe::Receiver::from_owned_fd(channel)? })
     }
 
     /// Waits for the next signal; `None` if the supervisor is dead. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Option<i32> {
+    pub async fn next(&mut self) -> Option<i32> {
         loop {
             let mut byte = [0];
             if self.channel.readable().await.is_err() {
