@@ -47,7 +47,6 @@ mod seal;
 #[cfg(feature = "serve")]
 mod serve;
 mod settings;
-mod share;
 #[cfg(feature = "serve")]
 mod socket;
 #[cfg(feature = "serve")]
@@ -90,9 +89,11 @@ impl Cli {
         let mut words: Vec<OsString> = env::args_os().collect();
         if words.get(1).is_some_and(|verb| verb == SHARE) {
             // It stands before other commands, so it spares them the time to define all verbs.
-            let verb = share::ShareArgs::augment_args(Command::new(SHARE).bin_name("tripod share"));
+            let verb =
+                tripod_share::ShareArgs::augment_args(Command::new(SHARE).bin_name("tripod share"));
             let matches = verb.max_term_width(100).try_get_matches_from(&words[1..]);
-            let args = matches.and_then(|matches| share::ShareArgs::from_arg_matches(&matches));
+            let args =
+                matches.and_then(|matches| tripod_share::ShareArgs::from_arg_matches(&matches));
             return Ok(Self {
                 command: Verb::Share(args.unwrap_or_else(|error| refuse(error, &words))),
             });
@@ -141,7 +142,7 @@ fn options() -> Command {
 enum Verb {
     Map(Box<map::args::MapArgs>),
     Run(Box<run::RunArgs>),
-    Share(share::ShareArgs),
+    Share(tripod_share::ShareArgs),
     Report(report::ReportArgs),
     Replay(replay::ReplayArgs),
     Why(why::WhyArgs),
@@ -202,7 +203,7 @@ fn main() -> ExitCode {
     match cli.command {
         Verb::Map(args) => map::main(*args),
         Verb::Run(args) => run::main(*args),
-        Verb::Share(args) => share::main(args),
+        Verb::Share(args) => tripod_share::main(args),
         Verb::Report(args) => report::main(&args),
         Verb::Replay(args) => replay::main(&args),
         Verb::Why(args) => why::main(&args),

@@ -9,7 +9,7 @@ use super::manifests::{Member, members, workspace};
 use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
-const LAYERS: [(&str, &[&str]); 16] = [
+const LAYERS: [(&str, &[&str]); 17] = [
     ("tripod-history", &[]),
     ("tripod-metrics", &["tripod-history"]),
     ("tripod-memory", &["tripod-metrics"]),
@@ -33,9 +33,11 @@ const LAYERS: [(&str, &[&str]); 16] = [
     ("tripod-text", &["tripod-os"]),
     ("tripod-machine", &["tripod", "tripod-os", "tripod-text"]),
     ("tripod-runner", &["tripod", "tripod-api", "tripod-os", "tripod-text", "tripod-machine"]),
+    ("tripod-share", &["tripod", "tripod-os", "tripod-text", "tripod-machine"]),
     (
         "tripod-cli",
         &[
+            "tripod-share",
             "tripod-runner",
             "tripod-machine",
             "tripod-text",

@@ -6,8 +6,8 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
+use tripod_machine::ledger::settings::priority_parser;
 use tripod_machine::ledger::{self, Request};
 use tripod_text::units::{parse_duration, parse_jobs, parse_memory, parse_size};
 
@@ -284,10 +284,4 @@ fn parse_pause(text: &str) -> Result<Duration, String> {
         Ok(Ok(seconds)) => Ok(seconds),
         _ => parse_duration(text),
     }
-}
-
-/// It lists the priorities in the help and in its errors.
-pub(crate) fn priority_parser() -> impl TypedValueParser<Value = tripod::Priority> {
-    PossibleValuesParser::new(tripod::Priority::ALL.map(tripod::Priority::as_str))
-        .try_map(|name| name.parse::<tripod::Priority>())
 }

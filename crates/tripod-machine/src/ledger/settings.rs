@@ -7,6 +7,7 @@ use std::env;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use toml::de::{DeTable, DeValue};
 use tripod_os::user_dirs;
 use tripod_text::text_file::{self, Lines, lookalike};
@@ -190,4 +191,10 @@ pub fn text_of(value: &DeValue<'_>) -> Option<String> {
         DeValue::Boolean(is_on) => Some(is_on.to_string()),
         _ => None,
     }
+}
+
+/// It lists the priorities in the help and in its errors.
+pub fn priority_parser() -> impl TypedValueParser<Value = tripod::Priority> {
+    PossibleValuesParser::new(tripod::Priority::ALL.map(tripod::Priority::as_str))
+        .try_map(|name| name.parse::<tripod::Priority>())
 }

@@ -16,11 +16,11 @@ use clap::{Args, Subcommand};
 use tripod::Priority;
 use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::settings::parse_memory;
+use tripod_machine::ledger::settings::priority_parser;
 use tripod_machine::ledger::{self, Entry, Member, Request, Settings};
 use tripod_text::console::{EXIT_USAGE, say};
 use tripod_text::units::{parse_duration, parse_jobs};
 
-use crate::map::args::priority_parser;
 use estimate::Estimate;
 use notice::Notices;
 use wait::NotAdmitted;
@@ -76,7 +76,7 @@ Examples:
     disable_help_subcommand = true,
     override_usage = "tripod share [OPTIONS] -- <COMMAND>...\n       tripod share ls [--json]"
 )]
-pub(crate) struct ShareArgs {
+pub struct ShareArgs {
     #[command(subcommand)]
     verb: Option<Verb>,
 
@@ -143,7 +143,7 @@ struct Plan {
 }
 
 /// Runs the verb and returns its exit code.
-pub(crate) fn main(args: ShareArgs) -> ExitCode {
+pub fn main(args: ShareArgs) -> ExitCode {
     let run = Settings::load().and_then(|settings| match &args.verb {
         Some(Verb::Ls(args)) => Ok(list::main(args, settings)),
         None => share(args, settings),
