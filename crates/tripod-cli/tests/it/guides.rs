@@ -52,7 +52,7 @@ const PAGES: &[Page] = &[
     Page {
         name: "share",
         setup: "printf 'test:\n\t@echo tested in $$TRIPOD_SHARED\n' > Makefile",
-        changes: &[],
+        changes: &[("exec tripod-share ", "exec tripod share ")],
         prints: &["memory: 0 B of ", "GPU 2, licences 0,1", "large on GPU "],
     },
     Page {
@@ -102,7 +102,6 @@ const PAGES: &[Page] = &[
 
 /// Commands that the test skips, with the reason.
 const NOT_RUN: &[(&str, &str)] = &[
-    ("cargo install --path crates/tripod-cli ", "it builds the binary that is tested here"),
     ("tripod top ", "it needs a terminal, which the tests in `terminal` give it"),
     ("tripod dashboard ", "it opens a browser, which the tests in `dashboard` do"),
 ];
