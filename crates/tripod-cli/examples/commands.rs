@@ -22,6 +22,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tripod::MetricsCollector;
+use tripod_machine::ledger;
+use tripod_os::process::supervisor::{self, Role};
+use tripod_runner::Limits;
+use tripod_runner::signals::Signals;
+
 use serve::commands::{Attempt, CommandEnd, CommandTask, Commands, Program, Settings};
 
 #[path = "../src/serve"]

@@ -125,7 +125,7 @@ fn refuse(error: clap::Error, words: &[OsString]) -> ! {
         say(advice);
         std::process::exit(i32::from(EXIT_USAGE));
     }
-    printable::usage_error(error).exit()
+    tripod_text::printable::usage_error(error).exit()
 }
 
 const SHARE: &str = "share";

@@ -17,7 +17,7 @@ use tripod_machine::estimates::Kind;
 use tripod_machine::ledger;
 use tripod_os::process::supervisor;
 use tripod_os::{capacity, process};
-use tripod_runner::{self, Limits, RESERVATION_BYTES_MIN};
+use tripod_runner::{Limits, RESERVATION_BYTES_MIN};
 use tripod_text::console::{EXIT_USAGE, say, say_lines};
 use tripod_text::units::Size;
 
@@ -335,7 +335,7 @@ pub(crate) fn limits(options: &Options, ledger: &ledger::Settings) -> Result<Lim
     };
     let budget_bytes = match options.mem {
         Some(bytes) => bytes,
-        None => runner::default_budget_bytes(ledger).ok_or(UsageError::UnknownMemory)?,
+        None => tripod_runner::default_budget_bytes(ledger).ok_or(UsageError::UnknownMemory)?,
     };
     if budget_bytes < RESERVATION_BYTES_MIN {
         return Err(UsageError::BudgetTooSmall { budget_bytes });

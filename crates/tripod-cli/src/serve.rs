@@ -31,7 +31,7 @@ use tripod_machine::ledger;
 use tripod_os::process::supervisor::{self, Role};
 use tripod_os::{capacity, private};
 use tripod_runner::signals::Signals;
-use tripod_runner::{self, Limits, RESERVATION_BYTES_MIN, monitor};
+use tripod_runner::{Limits, RESERVATION_BYTES_MIN, monitor};
 use tripod_text::console::{EXIT_USAGE, LogFormat, say};
 use tripod_text::printable::one_line;
 use tripod_text::units::parse_memory;
@@ -531,7 +531,7 @@ fn listener_kind(args: &ServeArgs, has_tokens: bool) -> Result<ListenerKind, Ser
 /// The memory and concurrency limits for commands, and the ledger that they share.
 fn limits(args: &ServeArgs) -> Result<(Limits, ledger::Settings), ServeError> {
     let ledger = ledger::Settings::load().map_err(ServeError::Settings)?;
-    let budget_bytes = args.mem.or_else(|| runner::default_budget_bytes(&ledger));
+    let budget_bytes = args.mem.or_else(|| tripod_runner::default_budget_bytes(&ledger));
     let budget_bytes = budget_bytes.filter(|bytes| *bytes >= RESERVATION_BYTES_MIN);
     let jobs = args.jobs.unwrap_or_else(capacity::processors);
     Ok((Limits::in_equal_shares(jobs, budget_bytes.ok_or(ServeError::Memory)?), ledger))

@@ -21,6 +21,7 @@ const STDOUT: i32 = 1;
 /// A new file gets its name only in [`keep`](Self::keep), so nothing is left if the process ends
 /// early. On file systems without nameless files, a killed process leaves a temporary file. Pipes,
 /// devices and open files such as `/dev/stdout` are written directly.
+#[derive(Debug)]
 pub struct Output {
     /// With all links resolved, so that they are not replaced.
     path: PathBuf,
@@ -28,6 +29,7 @@ pub struct Output {
     replaces: bool,
 }
 
+#[derive(Debug)]
 enum Kind {
     Nameless(File),
     /// For file systems without nameless files.

@@ -12,7 +12,7 @@ use super::{Limits, Need};
 
 /// By their numbers.
 #[derive(Debug, Default)]
-pub struct Submitted {
+pub(crate) struct Submitted {
     entries: HashMap<u64, Entry>,
     services: usize,
 }
@@ -30,7 +30,14 @@ struct Entry {
 }
 
 impl Submitted {
-    pub fn add(&mut self, number: u64, task: TaskId, label: String, need: &Need, limits: Limits) {
+    pub(crate) fn add(
+        &mut self,
+        number: u64,
+        task: TaskId,
+        label: String,
+        need: &Need,
+        limits: Limits,
+    ) {
         let entry = Entry {
             task,
             label,
@@ -44,51 +51,51 @@ impl Submitted {
         self.entries.insert(number, entry);
     }
 
-    pub fn remove(&mut self, number: u64) {
+    pub(crate) fn remove(&mut self, number: u64) {
         let removed = self.entries.remove(&number);
         self.services -= usize::from(removed.is_some_and(|entry| entry.is_service));
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
     /// How many of them are not services.
-    pub fn jobs(&self) -> usize {
+    pub(crate) fn jobs(&self) -> usize {
         self.len() - self.services
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// Its task in the scheduler.
-    pub fn task(&self, number: u64) -> Option<TaskId> {
+    pub(crate) fn task(&self, number: u64) -> Option<TaskId> {
         self.entries.get(&number).map(|entry| entry.task)
     }
 
     /// The sum of their reservations.
-    pub fn reservation_bytes(&self) -> u64 {
+    pub(crate) fn reservation_bytes(&self) -> u64 {
         self.entries.values().map(|entry| entry.reservation_bytes).sum()
     }
 
-    pub fn label(&self, number: u64) -> &str {
+    pub(crate) fn label(&self, number: u64) -> &str {
         self.entries.get(&number).map_or("", |entry| &entry.label)
     }
 
-    pub fn expected(&self, number: u64) -> Option<Forecast> {
+    pub(crate) fn expected(&self, number: u64) -> Option<Forecast> {
         self.entries.get(&number)?.expected
     }
 
     /// The reservation of the command that has waited longest.
-    pub fn next_reservation_bytes(&self, running: &[Running]) -> Option<u64> {
+    pub(crate) fn next_reservation_bytes(&self, running: &[Running]) -> Option<u64> {
         let running: HashSet<u64> = running.iter().map(|command| command.number).collect();
         let waiting = self.entries.iter().filter(|(number, _)| !running.contains(number));
         waiting.min_by_key(|(_, entry)| entry.since).map(|(_, entry)| entry.reservation_bytes)
     }
 
     /// The forecast of each command, and how long it has run.
-    pub fn progress(
+    pub(crate) fn progress(
         &self,
         running: Vec<Running>,
         now: Instant,
@@ -102,7 +109,7 @@ impl Submitted {
 
     /// The memory demand of the submitted commands, if the budget has `room_bytes` left for the
     /// next one.
-    pub fn demand(&self, running: &[Running], limits: Limits, room_bytes: u64) -> Demand {
+    pub(crate) fn demand(&self, running: &[Running], limits: Limits, room_bytes: u64) -> Demand {
         let used: HashMap<u64, u64> = running.iter().map(|c| (c.number, c.used_bytes)).collect();
         let promised = self.entries.iter().filter_map(|(number, entry)| {
             Some(entry.needs_bytes?.saturating_sub(*used.get(number)?))

@@ -33,7 +33,7 @@ const EXPECTED_SECONDS_MIN: f64 = 0.001;
 
 /// Metrics about the commands of a run.
 #[derive(Debug)]
-pub struct Telemetry {
+pub(crate) struct Telemetry {
     attempts: Family<Counter>,
     seconds: Histogram,
     peak_bytes: Histogram,
@@ -47,7 +47,7 @@ impl Telemetry {
     ///
     /// # Errors
     /// A phrase if a name is taken, which is a bug.
-    pub fn register(
+    pub(crate) fn register(
         metrics: &MetricsCollector,
         name: &str,
         monitor: &Arc<MemoryMonitor>,
@@ -104,7 +104,7 @@ impl Telemetry {
     }
 
     /// Records an attempt that has ended, and its forecast.
-    pub fn record<O>(&self, finished: &Finished<O>, expected: Option<&Forecast>) {
+    pub(crate) fn record<O>(&self, finished: &Finished<O>, expected: Option<&Forecast>) {
         if let Ok(attempts) = self.attempts.with(&[finished.outcome.name()]) {
             attempts.inc();
         }

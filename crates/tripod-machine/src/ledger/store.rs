@@ -32,7 +32,7 @@ const TRY_AFTER: Duration = Duration::from_micros(200);
 
 /// A file that a member can have.
 #[derive(Debug, Clone, Copy)]
-pub enum Belonging {
+pub(crate) enum Belonging {
     Label,
     Doorbell,
     Jobserver,

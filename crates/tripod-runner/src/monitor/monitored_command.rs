@@ -313,7 +313,7 @@ pub(super) mod tests {
     const MIB: u64 = 1 << 20;
 
     /// The context that a task has with `reserved_bytes` reserved for it.
-    pub async fn context(tripod: &Tripod, reserved_bytes: u64) -> TaskContext {
+    pub(crate) async fn context(tripod: &Tripod, reserved_bytes: u64) -> TaskContext {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let task = Task::with_context(|context| async move {
             let _ = sender.send(context.clone());
@@ -325,7 +325,7 @@ pub(super) mod tests {
     }
 
     /// A command whose marker belongs to no process.
-    pub fn command(id: u64, context: &TaskContext, phase: Phase) -> MonitoredCommand {
+    pub(crate) fn command(id: u64, context: &TaskContext, phase: Phase) -> MonitoredCommand {
         let (marker, context) = (format!("marker-{id}"), context.clone());
         let subject = Subject { number: id, marker, context, group: None };
         let mut command = MonitoredCommand::new(id, subject, Instant::now());

@@ -6,7 +6,8 @@ use crate::ledger::resources::{Name, Use, Uses};
 const MIB: u64 = 1 << 20;
 const NOW: Duration = Duration::from_secs(1000);
 
-pub const PLENTY: Machine = Machine { now: NOW, group: 0, available_bytes: 1 << 40, jobs: 8 };
+pub(crate) const PLENTY: Machine =
+    Machine { now: NOW, group: 0, available_bytes: 1 << 40, jobs: 8 };
 
 /// A waiting command. Members with lower numbers have come earlier.
 pub(super) fn waits(member: u64, need: u64) -> Entry {
