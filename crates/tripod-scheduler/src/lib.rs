@@ -75,5 +75,5 @@ pub use queue::discipline::Discipline;
 pub use queue::drain::Drain;
 pub use queue::lifecycle::StopReason;
 pub use queue::policy::Policy;
-pub use queue::priority::{ParsePriorityError, Priority};
 pub use queue::{TaskId, WaitReason};
+pub use tripod_model::{ParsePriorityError, Priority};

@@ -31,10 +31,8 @@ mod level;
 pub(crate) mod lifecycle;
 mod limiter;
 mod loans;
-pub(crate) mod magnitude;
 pub(crate) mod policy;
 pub(crate) mod prefetch;
-pub(crate) mod priority;
 mod priority_queue;
 mod related;
 mod reserved_ids;
@@ -48,10 +46,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tripod_model::Priority;
+
 use crate::queue::discipline::Discipline;
 use crate::queue::drain::Drain;
 use crate::queue::lifecycle::{Event, Outcome, State};
-use crate::queue::priority::Priority;
 
 pub(crate) use cold_fields::{ColdFields, Family};
 pub(crate) use limiter::Rate;

@@ -9,11 +9,12 @@ use super::manifests::{Member, members, workspace};
 use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
-const LAYERS: [(&str, &[&str]); 17] = [
+const LAYERS: [(&str, &[&str]); 18] = [
     ("tripod-history", &[]),
     ("tripod-metrics", &["tripod-history"]),
     ("tripod-memory", &["tripod-metrics"]),
-    ("tripod-scheduler", &["tripod-metrics", "tripod-memory"]),
+    ("tripod-model", &[]),
+    ("tripod-scheduler", &["tripod-metrics", "tripod-memory", "tripod-model"]),
     ("tripod-queue", &["tripod-metrics", "tripod-scheduler"]),
     ("tripod-cluster", &["tripod-queue", "tripod-metrics"]),
     ("tripod-api", &[]),

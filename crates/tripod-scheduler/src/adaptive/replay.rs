@@ -12,6 +12,8 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::{Duration, Instant};
 
+use tripod_model::Priority;
+
 pub use comparison::{Comparison, Row};
 pub use service::{Served, Service};
 pub use swf::SwfError;
@@ -20,7 +22,6 @@ use super::{Learner, TaskProfile};
 use crate::queue::discipline::Discipline;
 use crate::queue::lifecycle::Event;
 use crate::queue::nanos;
-use crate::queue::priority::Priority;
 use crate::queue::{ColdFields, Executor, NEVER, Queue, Rules, TaskId};
 
 /// A task in a log.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tripod_memory::{Budget, MemoryManager};
 use tripod_metrics::MetricsCollector;
+use tripod_model::Priority;
 
 use crate::adaptive::Learner;
 use crate::api::error::TelemetryError;
@@ -25,7 +26,6 @@ use crate::engine::user_values::UserValues;
 use crate::queue::discipline::Discipline;
 use crate::queue::nanos;
 use crate::queue::policy::{Policy, Turns};
-use crate::queue::priority::Priority;
 use crate::queue::{Queue, Rules};
 
 /// The default limit of waiting tasks.

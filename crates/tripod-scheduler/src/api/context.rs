@@ -7,6 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tripod_memory::Reservation;
+use tripod_model::Priority;
 
 use crate::api::error::SubmitError;
 use crate::api::handle::TaskHandle;
@@ -17,7 +18,6 @@ use crate::engine::cell::TaskRef;
 use crate::engine::current;
 use crate::engine::shared::Shared;
 use crate::queue::lifecycle::{Outcome, StopReason};
-use crate::queue::priority::Priority;
 use crate::queue::{Family, TaskId};
 
 /// The view that a running task has of itself; cheap to clone.

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::time::timeout;
+use tripod_model::Priority;
 
 use crate::api::error::TaskError;
 use crate::engine::cell::Token;
@@ -15,7 +16,6 @@ use crate::engine::termination::Tally;
 use crate::queue::TaskId;
 use crate::queue::drain::Drain;
 use crate::queue::lifecycle::Outcome;
-use crate::queue::priority::Priority;
 
 /// Counts how the tasks of a scheduler ended, over its whole life.
 ///

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::queue::priority::Priority;
+use tripod_model::Priority;
 
 /// The state of a scheduler at one moment, and what it has done so far.
 ///

@@ -4,8 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
+use tripod_model::Priority;
+
 use crate::queue::lifecycle::{Outcome, State};
-use crate::queue::priority::Priority;
 use crate::queue::{Seen, TaskId, WaitReason};
 
 /// The status of a task.

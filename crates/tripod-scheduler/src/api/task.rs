@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use tripod_model::Priority;
+
 use crate::adaptive::TaskProfile;
 use crate::api::context::TaskContext;
 use crate::api::error::SubmitError;
@@ -15,7 +17,6 @@ use crate::engine::callback::Callback;
 use crate::engine::cell::NewTask;
 use crate::engine::shared::Shared;
 use crate::engine::times::Times;
-use crate::queue::priority::Priority;
 use crate::queue::{ColdFields, Executor, Family, Rate, Refusal, TaskId, nanos};
 
 /// The longest key, kind, tenant or label, in bytes.

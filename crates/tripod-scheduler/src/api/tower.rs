@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use tripod_model::Priority;
+
 use tower_layer::Layer;
 use tower_service::Service;
 
 use crate::api::handle::TaskHandle;
 use crate::api::scheduler::TaskScheduler;
 use crate::api::task::Task;
-use crate::queue::priority::Priority;
 
 /// Sets the options of a request's task.
 type Options<R> = Arc<dyn Fn(&R, Task<()>) -> Task<()> + Send + Sync>;

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use tripod_model::Priority;
+
 use crate::adaptive::Forecast;
 use crate::api::status::TaskStatus;
 use crate::queue::TaskId;
-use crate::queue::priority::Priority;
 
 /// Why a task has not started; see [`TaskScheduler::why`](crate::TaskScheduler::why).
 ///

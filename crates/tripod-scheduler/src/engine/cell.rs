@@ -43,6 +43,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use tripod_model::Priority;
+
 use crate::api::error::TaskError;
 use crate::engine::current;
 use crate::engine::extra::Extra;
@@ -52,7 +54,6 @@ use crate::engine::shared::Shared;
 use crate::queue::TaskId;
 use crate::queue::lifecycle::{Event, Outcome};
 use crate::queue::prefetch::prefetch;
-use crate::queue::priority::Priority;
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Ordering, UnsafeCell};
 
 pub(crate) use handle::HandleRef;

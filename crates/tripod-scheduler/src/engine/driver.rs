@@ -10,13 +10,13 @@ mod model;
 use std::sync::Arc;
 
 use tokio::task::coop::has_budget_remaining;
+use tripod_model::Priority;
 
 use crate::engine::cell::{Ended, PollOutcome, TaskPtr, TaskRef, Token, storage};
 use crate::engine::driver_pool::Remote;
 use crate::engine::run_queue::{BATCH_MAX, OVERDUE, RunQueueCursor};
 use crate::engine::shared::{DeferredActions, SchedulerState, Shared};
 use crate::queue::policy::Turns;
-use crate::queue::priority::Priority;
 use crate::queue::{Executor, NEVER, Start};
 use crate::sync::{Ordering, fence};
 

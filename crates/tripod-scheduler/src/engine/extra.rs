@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use tripod_memory::Reservation;
+use tripod_model::Priority;
 
 use crate::adaptive::TaskProfile;
 use crate::api::status::Progress;
@@ -12,7 +13,6 @@ use crate::engine::callback::Callback;
 use crate::engine::kind::Kind;
 use crate::engine::panics::catch;
 use crate::engine::times::Times;
-use crate::queue::priority::Priority;
 use crate::queue::{ColdFields, TaskId};
 use crate::sync::{AtomicBool, AtomicU32, AtomicU64, Mutex, Ordering, lock};
 

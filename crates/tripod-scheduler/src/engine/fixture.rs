@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tripod_metrics::MetricsCollector;
+use tripod_model::Priority;
 
 use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::cell::{HandleRef, NewTask, Token};
@@ -11,7 +12,6 @@ use crate::engine::shared::{Parts, Shared};
 use crate::engine::telemetry::Telemetry;
 use crate::engine::user_values::UserValues;
 use crate::queue::discipline::Discipline;
-use crate::queue::priority::Priority;
 use crate::queue::{Executor, NEVER, Queue, Rules};
 
 /// Only its handle is used; nothing runs on it.

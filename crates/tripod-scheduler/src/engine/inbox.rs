@@ -11,9 +11,10 @@ mod tests;
 
 use std::collections::VecDeque;
 
+use tripod_model::Priority;
+
 use crate::engine::shared::CachePadded;
 use crate::queue::TaskId;
-use crate::queue::priority::Priority;
 use crate::sync::{AtomicU32, Mutex, MutexGuard, Ordering, lock};
 
 /// How many threads can submit without contention.

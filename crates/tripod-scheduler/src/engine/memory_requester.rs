@@ -12,10 +12,10 @@ use std::thread::{self, ThreadId};
 
 use tokio::sync::Notify;
 use tripod_memory::Reserve;
+use tripod_model::Priority;
 
 use crate::engine::shared::Shared;
 use crate::queue::TaskId;
-use crate::queue::priority::Priority;
 
 #[derive(Debug, Default)]
 pub(crate) struct MemoryRequester {

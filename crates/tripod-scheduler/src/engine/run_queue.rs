@@ -14,8 +14,9 @@ mod tests;
 
 use std::ptr::null_mut;
 
+use tripod_model::Priority;
+
 use crate::engine::cell::{Header, TaskPtr, Token};
-use crate::queue::priority::Priority;
 use crate::sync::{AtomicPtr, AtomicU8, Ordering};
 
 /// The most tasks that a driver takes at once.

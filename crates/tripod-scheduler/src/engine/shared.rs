@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tripod_memory::Budget;
+use tripod_model::Priority;
 
 use crate::adaptive::Learner;
 use crate::api::error::TaskError;
@@ -37,7 +38,6 @@ use crate::engine::termination::{Tally, Termination};
 use crate::engine::user_values::UserValues;
 use crate::engine::woken_tasks::WokenTasks;
 use crate::queue::lifecycle::{Event, Outcome};
-use crate::queue::priority::Priority;
 use crate::queue::{Attempt, Cause, Effect, Executor, Finished, NEVER, Queue, Start, TaskId};
 use crate::sync::{
     AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Mutex, MutexGuard, Ordering, lock,

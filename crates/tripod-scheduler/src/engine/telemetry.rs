@@ -6,13 +6,13 @@ use std::time::Duration;
 use tripod_metrics::{
     Counter, Family, FloatCounter, Gauge, Histogram, LabelError, MetricsCollector,
 };
+use tripod_model::Priority;
 
 use crate::api::error::TelemetryError;
 use crate::api::stats::SchedulerStats;
 use crate::engine::kind::KindNumbers;
 use crate::engine::shared::Shared;
 use crate::queue::lifecycle::Outcome;
-use crate::queue::priority::Priority;
 
 /// Upper bounds in seconds, from 10 microseconds to an hour: tasks can be shorter than a request and as long as a
 /// build.

@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 
+use tripod_model::Priority;
+
 use crate::engine::cell::{TaskPtr, Token};
 use crate::engine::current;
-use crate::queue::priority::Priority;
 use crate::sync::{AtomicU32, Mutex, Ordering, lock};
 
 /// One in this many takes comes from tasks with long polls, if there are others.

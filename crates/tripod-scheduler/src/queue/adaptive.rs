@@ -16,10 +16,10 @@ mod simulated_schedule;
 
 use std::ops::{Index, IndexMut};
 
+use tripod_model::{Magnitude, Priority};
+
 use super::NEVER;
 use crate::queue::discipline::Discipline;
-use crate::queue::magnitude::Magnitude;
-use crate::queue::priority::Priority;
 use observed_durations::ObservedDurations;
 use peak::Peak;
 use simulated_schedule::{Place, SimulatedSchedule};

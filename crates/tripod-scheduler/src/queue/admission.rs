@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use tripod_model::Priority;
+
 use super::adaptive::Adaptive;
 use super::cold_fields::Hold;
 use super::level::QueuePosition;
@@ -10,7 +12,6 @@ use super::slots::{List, TaskId};
 use super::wheel::Timer;
 use super::{Effect, Queue};
 use crate::queue::lifecycle::{Event, State};
-use crate::queue::priority::Priority;
 
 /// Marks timers of limiters. The others belong to slots.
 pub(super) const LIMITER_TIMER: u32 = 1 << 31;

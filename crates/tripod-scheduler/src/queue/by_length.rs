@@ -3,10 +3,11 @@
 //! The shortest task is found from the set of lengths in use, the oldest from the first task of each length. So both
 //! cost the same for ten tasks and for a million.
 
+use tripod_model::Magnitude;
+
 use super::NEVER;
 use super::arrivals::Arrivals;
 use super::slots::Slots;
-use crate::queue::magnitude::Magnitude;
 
 /// Only a task that is expected to take half as long or less can overtake the oldest one: that is four steps.
 /// Otherwise small changes of a mean would let newer tasks overtake older ones of the same kind, without any gain.

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use tripod_model::{Magnitude, Priority};
+
 use super::NEVER;
 use super::level::QueuePosition;
 use super::limiter::{BlockedBy, Rate};
 use super::slots::TaskId;
-use crate::queue::magnitude::Magnitude;
-use crate::queue::priority::Priority;
 
 /// Tasks that are cancelled together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -11,10 +11,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use tripod_model::Priority;
+
 use super::priority_queue::{OverdueRule, PriorityQueue, bit, from, top};
 use super::slots::{Executor, Slots};
 use super::wheel::Timer;
-use crate::queue::priority::Priority;
 
 /// A rate for the generic cell rate algorithm, a token bucket in one number (ITU-T I.371).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use tripod_model::Priority;
+
 use crate::queue::nanos;
-use crate::queue::priority::Priority;
 
 /// How the priorities share the drivers.
 ///

@@ -3,12 +3,13 @@
 //! The highest priority goes first; [`level`](super::level) defines the order within one. Every [`OVERDUE_EVERY`]th
 //! task may be the one that is overdue longest, whatever its priority, which prevents starvation.
 
+use tripod_model::Priority;
+
 use super::NEVER;
 use super::adaptive::Adaptive;
 use super::level::Level;
 use super::slots::Slots;
 use crate::queue::discipline::Discipline;
-use crate::queue::priority::Priority;
 
 /// One in this many tasks may be an overdue one.
 pub(super) const OVERDUE_EVERY: u32 = 5;

@@ -4,8 +4,9 @@
 
 use std::collections::VecDeque;
 
+use tripod_model::Priority;
+
 use super::{Queue, TaskId};
-use crate::queue::priority::Priority;
 
 impl<P: Copy> Queue<P> {
     /// Whether a new task would exceed the limit, or replace another one.

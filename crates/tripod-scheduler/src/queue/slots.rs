@@ -8,12 +8,13 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::ops::{Index, IndexMut};
 
+use tripod_model::Priority;
+
 use super::limiter::{Candidate, LimiterIds};
 use super::wheel::Timer;
 use super::{ColdFields, NEVER};
 use crate::queue::lifecycle::{Event, State};
 use crate::queue::prefetch::prefetch;
-use crate::queue::priority::Priority;
 
 /// Identifies a task within its scheduler; never reused.
 ///

@@ -1,5 +1,7 @@
 //! Ends tasks early: by cancellation, time limits and shutdown.
 
+use tripod_model::Priority;
+
 use super::admission::LIMITER_TIMER;
 use super::cold_fields::{Family, Hold};
 use super::loans::Permit;
@@ -8,7 +10,6 @@ use super::wheel::Timer;
 use super::{Cause, Effect, NEVER, Queue};
 use crate::queue::drain::Drain;
 use crate::queue::lifecycle::{Event, Outcome, State};
-use crate::queue::priority::Priority;
 
 /// How many timers one [`Queue::tick`] may fire or move, which takes about 50 us.
 const TICK_WORK_MAX: u32 = 512;

@@ -68,11 +68,14 @@ impl From<Priority> for TaskOptions {
     }
 }
 
-impl Priority {
+/// Lets the options of a task begin with its priority: `Normal.options().tenant("a")`.
+trait IntoOptions: Into<TaskOptions> {
     fn options(self) -> TaskOptions {
         self.into()
     }
 }
+
+impl IntoOptions for Priority {}
 
 impl TaskOptions {
     fn with(mut self, set: impl FnOnce(&mut ColdFields)) -> Self {

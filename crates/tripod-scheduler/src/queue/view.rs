@@ -3,12 +3,13 @@
 use std::fmt;
 use std::sync::Arc;
 
+use tripod_model::Priority;
+
 use super::cold_fields::Hold;
 use super::limiter::{BlockedBy, Limit, LimiterIds};
 use super::slots::{Executor, TaskId};
 use super::{ExecutorQueue, Queue};
 use crate::queue::lifecycle::State;
-use crate::queue::priority::Priority;
 
 /// What a task waits for.
 ///

@@ -4,9 +4,10 @@
 
 use std::time::Duration;
 
+use tripod_model::Priority;
+
 use super::{Log, LoggedTask};
 use crate::adaptive::TaskProfile;
-use crate::queue::priority::Priority;
 
 /// Why a log could not be read.
 ///

@@ -4,13 +4,14 @@ use std::marker::PhantomData;
 use std::mem::MaybeUninit;
 use std::sync::Arc;
 
+use tripod_model::Priority;
+
 use super::{
     Cell, HANDLE, HandleRef, Header, REFERENCE, Returns, SCHEDULED, Stage, TaskPtr, TaskRef,
     Timeout,
 };
 use crate::engine::extra::Extra;
 use crate::engine::shared::Shared;
-use crate::queue::priority::Priority;
 use crate::queue::{ColdFields, TaskId};
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Ordering, UnsafeCell};
 

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use tripod_model::Priority;
+
 use super::Inbox;
 use crate::engine::model::{check, spawn};
 use crate::queue::TaskId;
-use crate::queue::priority::Priority;
 
 fn inbox() -> Arc<Inbox<u32>> {
     let inbox = Inbox::default();

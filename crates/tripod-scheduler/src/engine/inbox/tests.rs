@@ -1,5 +1,6 @@
+use tripod_model::Priority::{High, Low, Normal};
+
 use super::*;
-use crate::queue::priority::Priority::{High, Low, Normal};
 
 /// An inbox with `count` IDs in each of two shards.
 fn inbox(count: usize) -> Inbox<u32> {

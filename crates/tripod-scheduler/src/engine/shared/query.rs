@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use tripod_model::Priority;
+
 use super::{SchedulerState, Shared};
 use crate::api::stats::SchedulerStats;
 use crate::api::status::{TaskInfo, TaskStatus};
 use crate::api::why::Why;
 use crate::engine::cell::TaskPtr;
 use crate::engine::extra::Extra;
-use crate::queue::priority::Priority;
 use crate::queue::{Executor, Search, Seen, TaskId};
 use crate::sync::{MutexGuard, Ordering};
 

@@ -4,6 +4,7 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use tripod_memory::{Reservation, ReserveError};
+use tripod_model::Priority;
 
 use super::Shared;
 use crate::api::error::SubmitError;
@@ -12,7 +13,6 @@ use crate::engine::kind::Kind;
 use crate::engine::termination::Tally;
 use crate::queue::drain::Drain;
 use crate::queue::lifecycle::Outcome;
-use crate::queue::priority::Priority;
 use crate::queue::{Executor, Family, NEVER, Start, TaskId};
 use crate::sync::Ordering;
 

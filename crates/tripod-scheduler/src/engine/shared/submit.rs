@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use tripod_model::Priority;
+
 use super::{SchedulerState, Shared};
 use crate::engine::cell::{HandleRef, NewTask};
 use crate::engine::inbox::{self, IDS_PER_SHARD};
-use crate::queue::priority::Priority;
 use crate::queue::{ColdFields, Executor, Refusal};
 use crate::sync::{MutexGuard, Ordering};
 

@@ -3,7 +3,7 @@
 //! Forecasts can be biased, and the tasks that wait longest are often the ones whose forecast was too long. So the
 //! simulations use the durations that such forecasts led to.
 
-use crate::queue::magnitude::Magnitude;
+use tripod_model::Magnitude;
 
 /// The mean follows a change within about this many tasks.
 const MEMORY: u64 = 100;

@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use tripod_model::Priority;
+
 use super::super::NEVER;
 use super::{ObservedDurations, Peak, Records};
-use crate::queue::priority::Priority;
 
 /// A task in this simulation.
 #[derive(Clone, Copy, Debug)]

@@ -10,7 +10,7 @@ use std::str::FromStr;
 ///
 /// # Examples
 /// ```
-/// use tripod_scheduler::Priority;
+/// use tripod_model::Priority;
 ///
 /// assert!(Priority::Emergency > Priority::Low);
 /// assert_eq!("high".parse(), Ok(Priority::High));
@@ -37,13 +37,13 @@ impl Priority {
         [Self::Low, Self::Normal, Self::High, Self::Critical, Self::Emergency];
 
     /// The number of priorities.
-    pub(crate) const COUNT: usize = Self::ALL.len();
+    pub const COUNT: usize = Self::ALL.len();
 
     /// Returns the name in lower case, as in text and metric labels.
     ///
     /// # Examples
     /// ```
-    /// assert_eq!(tripod_scheduler::Priority::Emergency.as_str(), "emergency");
+    /// assert_eq!(tripod_model::Priority::Emergency.as_str(), "emergency");
     /// ```
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -57,7 +57,9 @@ impl Priority {
     }
 
     /// Returns the index of this priority in [`ALL`](Self::ALL).
-    pub(crate) const fn index(self) -> usize {
+    #[inline]
+    #[must_use]
+    pub const fn index(self) -> usize {
         self as usize
     }
 }
@@ -83,7 +85,7 @@ impl FromStr for Priority {
 ///
 /// # Examples
 /// ```
-/// let error = "urgent".parse::<tripod_scheduler::Priority>().unwrap_err();
+/// let error = "urgent".parse::<tripod_model::Priority>().unwrap_err();
 /// assert!(error.to_string().contains("one of: low, normal, high, critical, emergency"));
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -3,7 +3,7 @@
 use super::codec::Codec;
 use super::profile::TaskProfile;
 use super::regression::Regression;
-use crate::queue::magnitude::Spread;
+use crate::magnitude::Spread;
 
 /// Added to a reservation, along with a tenth of the highest peak.
 const SPARE_BYTES: u64 = 50 << 20;

@@ -107,7 +107,7 @@ proptest! {
             learner.note_duration(&profile, Duration::from_nanos(amount));
             learner.note_memory(&profile, amount);
         }
-        let table = lock(&learner.0);
+        let table = learner.table();
         let bytes = file::encode(&table);
         let again = file::decode(&bytes, KEYS_MAX).unwrap();
         prop_assert!(table.iter().eq(again.iter()));

@@ -7,7 +7,7 @@ use super::codec::Codec;
 use super::drift::Drift;
 use super::profile::TaskProfile;
 use super::regression::Regression;
-use crate::queue::magnitude::Spread;
+use crate::magnitude::Spread;
 
 /// Ways to forecast a duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 ///
 /// # Examples
 /// ```
-/// use tripod_scheduler::adaptive::TaskProfile;
+/// use tripod_model::TaskProfile;
 ///
 /// let profile = TaskProfile::new("encode").tenant("acme").size_bytes(3 << 20);
 /// assert_eq!(profile.kind(), "encode");
@@ -53,7 +53,7 @@ impl TaskProfile {
     ///
     /// # Examples
     /// ```
-    /// let wide = tripod_scheduler::adaptive::TaskProfile::new("encode").shape(1080);
+    /// let wide = tripod_model::TaskProfile::new("encode").shape(1080);
     /// # drop(wide);
     /// ```
     pub fn shape(mut self, shape: u64) -> Self {
@@ -75,7 +75,7 @@ impl TaskProfile {
     /// # Examples
     /// ```
     /// # use std::time::Duration;
-    /// # use tripod_scheduler::adaptive::TaskProfile;
+    /// # use tripod_model::TaskProfile;
     /// let booked = TaskProfile::new("simulation").estimate(Duration::from_secs(3600));
     /// # drop(booked);
     /// ```
@@ -85,7 +85,8 @@ impl TaskProfile {
     }
 
     /// Sets the kind and tenant.
-    pub(crate) fn set_names(&mut self, kind: Option<&Arc<str>>, tenant: Option<&Arc<str>>) {
+    #[doc(hidden)]
+    pub fn set_names(&mut self, kind: Option<&Arc<str>>, tenant: Option<&Arc<str>>) {
         self.kind = kind.cloned().unwrap_or_default();
         self.tenant = tenant.cloned();
     }

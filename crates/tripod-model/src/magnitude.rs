@@ -4,18 +4,20 @@
 //! count as the first and the last step. This is as precise as forecasts are, and the steps fit into one word of
 //! bits.
 
-/// A step of the scale.
+/// A step of a logarithmic scale of nanoseconds or bytes, with four steps for each doubling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Magnitude(u8);
+pub struct Magnitude(u8);
 
 /// The first step begins at two to this power.
 const FIRST_BITS: u32 = 16;
 
 impl Magnitude {
-    pub(crate) const COUNT: usize = 128;
+    /// The number of steps.
+    pub const COUNT: usize = 128;
 
+    /// Returns the step that contains a number.
     #[inline]
-    pub(crate) fn of(number: u64) -> Self {
+    pub fn of(number: u64) -> Self {
         let number = number.max(1 << FIRST_BITS);
         let doublings = number.ilog2();
         let quarter = (number >> (doublings - 2)) & 3;
@@ -23,13 +25,15 @@ impl Magnitude {
         Self(step.min(Self::COUNT as u64 - 1) as u8)
     }
 
+    /// Returns the position on the scale, below [`COUNT`](Self::COUNT).
     #[inline]
-    pub(crate) fn index(self) -> usize {
+    pub fn index(self) -> usize {
         usize::from(self.0)
     }
 
     /// Returns the smallest number of this step.
-    pub(crate) fn least(self) -> u64 {
+    #[inline]
+    pub fn least(self) -> u64 {
         let quarters = 4 + u64::from(self.0 % 4);
         quarters << (FIRST_BITS + u32::from(self.0 / 4) - 2)
     }
@@ -37,7 +41,7 @@ impl Magnitude {
 
 /// A histogram of recent numbers: its counts fade as they grow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Spread([u8; Magnitude::COUNT]);
+pub struct Spread([u8; Magnitude::COUNT]);
 
 impl Default for Spread {
     fn default() -> Self {
@@ -46,7 +50,8 @@ impl Default for Spread {
 }
 
 impl Spread {
-    pub(crate) fn note(&mut self, number: u64) {
+    /// Adds a number.
+    pub fn note(&mut self, number: u64) {
         let index = Magnitude::of(number).index();
         if self.0[index] == u8::MAX {
             self.fade();
@@ -61,7 +66,7 @@ impl Spread {
 
     /// Returns the number that a share `q` (0 to 1) of the numbers does not exceed, up to 25 % too high; 0 if there
     /// are none.
-    pub(crate) fn quantile(&self, q: f64) -> u64 {
+    pub fn quantile(&self, q: f64) -> u64 {
         let total: u32 = self.0.iter().map(|count| u32::from(*count)).sum();
         let wanted = (q * f64::from(total)).ceil() as u32;
         let mut seen = 0;
