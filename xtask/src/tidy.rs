@@ -4,7 +4,9 @@
 //! All checks always run, so that one round shows everything there is to do.
 
 mod claims;
+mod cycles;
 mod examples;
+mod imports;
 mod layers;
 mod links;
 mod lock;
@@ -51,10 +53,11 @@ impl fmt::Display for Finding {
 /// A rule of the tree: its name and how it is checked.
 type Check = (&'static str, fn(&Tree) -> Vec<Finding>);
 
-const CHECKS: [Check; 11] = [
+const CHECKS: [Check; 12] = [
     ("map", map::check),
     ("layers", layers::check),
     ("module-layers", module_layers::check),
+    ("cycles", cycles::check),
     ("manifests", manifests::check),
     ("lock", lock::check),
     ("test-modules", test_modules::check),

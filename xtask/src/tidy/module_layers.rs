@@ -1,10 +1,10 @@
 //! Modules of the scheduler, the memory manager and the metrics import only what is below them.
 //!
 //! So state machines stay free of locks, clocks and tokio, an engine knows of the API only plain values, and a browser
-//! can read what a collector sends. The check
-//! reads paths that begin with `crate::`, outside of comments.
+//! can read what a collector sends.
 
 use super::Finding;
+use super::imports::{Import, Module};
 use super::tree::Tree;
 
 const SCHEDULER: &str = "crates/tripod-scheduler/src";
@@ -71,42 +71,34 @@ const EXEMPT: [&str; 3] = [
 ];
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
-    let sources =
-        tree.texts().filter(|(path, _)| !EXEMPT.contains(path)).filter_map(|(path, text)| {
-            let (folder, layers) = LAYERS.iter().find(|(folder, _)| path.starts_with(folder))?;
-            let module =
-                path.strip_prefix(folder)?.trim_start_matches('/').split(['/', '.']).next()?;
-            let layer = layers.iter().find(|(name, _)| *name == module)?;
-            Some((path, text, layer))
-        });
-    sources.flat_map(|(path, text, layer)| check_file(path, text, layer)).collect()
+    let files = tree.texts().filter(|(file, _)| !EXEMPT.contains(file));
+    let findings = files.filter_map(|(file, text)| {
+        let (sources, layers) = LAYERS.iter().find(|(sources, _)| file.starts_with(sources))?;
+        let module = Module::read(sources, file, text)?;
+        let layer = layers.iter().find(|(name, _)| module.path.first() == Some(name))?;
+        Some(check_file(file, &module.imports, layer))
+    });
+    findings.flatten().collect()
 }
 
-fn check_file(path: &str, text: &str, (module, below): &Layer) -> Vec<Finding> {
-    let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim_start().starts_with("//"));
-    let imports = lines.flat_map(|(number, line)| {
-        line.split("crate::").skip(1).map(move |imported| (number, imported))
-    });
+fn check_file(file: &str, imports: &[Import], (module, below): &Layer) -> Vec<Finding> {
+    let is_allowed = |import: &Import| {
+        let mut allowed = below.iter().chain([module]);
+        allowed.any(|allowed| import.path.starts_with(&allowed.split("::").collect::<Vec<_>>()))
+    };
     imports
-        .filter(|(_, imported)| !is_in(imported, module))
-        .filter(|(_, imported)| !below.iter().any(|allowed| is_in(imported, allowed)))
-        .map(|(number, imported)| {
-            let is_end = |c: char| !c.is_alphanumeric() && !matches!(c, '_' | ':');
-            let imported = imported.split(is_end).next().unwrap_or_default();
-            let problem = format!("`{module}` uses `crate::{imported}`, which is not below it");
+        .iter()
+        .filter(|import| !is_allowed(import))
+        .map(|Import { line, path, .. }| {
+            let path = path.join("::");
+            let problem = format!("`{module}` uses `crate::{path}`, which is not below it");
             let remedy = match below {
                 [] => format!("pass it in as a value, or move it into `{module}`"),
                 some => format!("`{module}` may import: {}", some.join(", ")),
             };
-            Finding::new(format!("{path}:{number}"), problem, remedy)
+            Finding::new(format!("{file}:{line}"), problem, remedy)
         })
         .collect()
-}
-
-/// Whether a path is `module`, or something inside it.
-fn is_in(path: &str, module: &str) -> bool {
-    let rest = path.strip_prefix(module);
-    rest.is_some_and(|rest| !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_'))
 }
 
 #[cfg(test)]
@@ -138,6 +130,7 @@ mod tests {
             &[1, 2],
         );
         assert_lines("queue/a.rs", "use crate::queue_like::A;", &[1]);
+        assert_lines("queue/a.rs", "use super::A;\nuse super::super::engine::B;", &[2]);
     }
 
     #[test]

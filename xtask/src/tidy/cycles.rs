@@ -1,0 +1,146 @@
+//! No import cycle crosses a folder, in the crates of the program.
+//!
+//! Modules with the same parent are siblings. One sibling imports another if any file of it uses anything inside the
+//! other. Siblings that are single files may import each other, but a folder is part of no cycle, so that it can be
+//! read without the code that uses it. A module may use the items of its ancestors, and tests may use everything.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::Finding;
+use super::imports::Module;
+use super::tree::Tree;
+
+const CRATES: &[&str] = &["tripod-os", "tripod-text"];
+
+/// The path of a module from the root of its crate.
+type Path<'a> = &'a [&'a str];
+
+/// For each module the siblings that it imports, each with the file and line of the first such import.
+type Graph<'a> = BTreeMap<Path<'a>, BTreeMap<Path<'a>, String>>;
+
+pub(super) fn check(tree: &Tree) -> Vec<Finding> {
+    CRATES.iter().flat_map(|name| check_crate(tree, &format!("crates/{name}/src"))).collect()
+}
+
+fn check_crate(tree: &Tree, sources: &str) -> Vec<Finding> {
+    let read = |(file, text)| Some((file, Module::read(sources, file, text)?));
+    let mut modules: Vec<_> = tree.texts().filter_map(read).collect();
+    let tests: Vec<_> =
+        modules.iter().flat_map(|(_, module)| module.test_modules.clone()).collect();
+    modules.retain(|(_, module)| !tests.iter().any(|test| module.path.starts_with(test)));
+
+    let graph = graph(&modules);
+    let folders: BTreeSet<Path> =
+        modules.iter().filter_map(|(_, module)| Some(module.path.split_last()?.1)).collect();
+    let mut reported = BTreeSet::new();
+    folders
+        .into_iter()
+        .filter_map(|folder| shortest_cycle(&graph, folder))
+        .filter(|cycle| reported.insert(cycle.iter().copied().collect::<BTreeSet<_>>()))
+        .map(|cycle| finding(&graph, &cycle))
+        .collect()
+}
+
+fn graph<'a>(modules: &'a [(&str, Module)]) -> Graph<'a> {
+    let mut graph = Graph::new();
+    for (file, module) in modules {
+        for import in module.imports.iter().filter(|import| !import.is_in_test) {
+            // Where the two paths part, they name siblings. An item of an ancestor imports nothing, so ends no cycle.
+            if let Some(level) = module.path.iter().zip(&import.path).position(|(a, b)| a != b) {
+                let imported = graph.entry(&module.path[..=level]).or_default();
+                let place = || format!("{file}:{}", import.line);
+                imported.entry(&import.path[..=level]).or_insert_with(place);
+            }
+        }
+    }
+    graph
+}
+
+/// Returns the modules on the shortest way from `start` back to it, with `start` at both ends.
+fn shortest_cycle<'a>(graph: &Graph<'a>, start: Path<'a>) -> Option<Vec<Path<'a>>> {
+    let mut seen = BTreeSet::new();
+    let mut ways = VecDeque::from([vec![start]]);
+    while let Some(way) = ways.pop_front() {
+        let Some(imported) = graph.get(way.last()?) else { continue };
+        for next in imported.keys().copied().filter(|next| seen.insert(*next)) {
+            let longer = [&way[..], &[next]].concat();
+            if next == start {
+                return Some(longer);
+            }
+            ways.push_back(longer);
+        }
+    }
+    None
+}
+
+fn finding(graph: &Graph, cycle: &[Path]) -> Finding {
+    let step = |pair: &[Path]| {
+        let (from, to) = (pair[0], pair[1]);
+        format!("\n    `{}` imports `{}` at {}", from.join("::"), to.join("::"), graph[from][to])
+    };
+    let steps: String = cycle.windows(2).map(step).collect();
+    Finding::new(
+        &graph[cycle[0]][cycle[1]],
+        format!("an import cycle crosses the folder `{}`:{steps}", cycle[0].join("/")),
+        "move what both need into a module below them, or pass it in as a value",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the findings in a crate with these files, without the crate's folder.
+    fn findings(files: &[(&str, &str)]) -> Vec<String> {
+        const SOURCES: &str = "crates/tripod-os/src/";
+        let paths: Vec<_> = files.iter().map(|(file, _)| format!("{SOURCES}{file}")).collect();
+        let files: Vec<_> = paths.iter().zip(files).map(|(path, file)| (&**path, file.1)).collect();
+        let findings = check(&Tree::of(&files));
+        findings.iter().map(|finding| finding.problem.replace(SOURCES, "")).collect()
+    }
+
+    #[test]
+    fn a_cycle_through_a_folder_is_named_with_every_import() {
+        let files = [
+            ("a/deep/x.rs", "\nuse crate::{b::B, d};"),
+            ("a/deep.rs", ""),
+            ("b.rs", "use super::c::C;"),
+            ("c.rs", "fn f() { crate::a::deep::x::f() }"),
+            ("d.rs", ""),
+        ];
+        let expected = "an import cycle crosses the folder `a`:
+    `a` imports `b` at a/deep/x.rs:2
+    `b` imports `c` at b.rs:1
+    `c` imports `a` at c.rs:1";
+        assert_eq!(findings(&files), [expected]);
+        assert!(findings(&files[..3]).is_empty());
+    }
+
+    #[test]
+    fn a_cycle_of_two_folders_is_found_once_at_any_level() {
+        let files = [("p/a/x.rs", "use super::super::b::y;"), ("p/b/y.rs", "use crate::p::a::x;")];
+        assert_eq!(findings(&files).len(), 1);
+    }
+
+    #[test]
+    fn single_files_may_import_each_other_even_with_a_file_of_tests() {
+        let files = [
+            ("a.rs", "use crate::b::B;\n#[cfg(test)]\nmod tests;"),
+            ("a/tests.rs", ""),
+            ("b.rs", "use crate::a::A;"),
+        ];
+        assert!(findings(&files).is_empty());
+    }
+
+    #[test]
+    fn a_child_may_use_its_ancestors_and_tests_may_use_everything() {
+        let files = [
+            ("lib.rs", "use crate::a::x::X;"),
+            ("a.rs", "use crate::a::x::X;\n#[cfg(test)]\nmod tests;"),
+            ("a/x.rs", "use super::A;\nuse crate::Root;\n#[cfg(test)]\nuse crate::b::B;"),
+            ("a/tests/more.rs", "use crate::b::B;"),
+            ("b.rs", "use crate::a::A;"),
+        ];
+        assert!(findings(&files).is_empty());
+    }
+}
