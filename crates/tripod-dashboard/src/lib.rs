@@ -7,6 +7,8 @@
 //! The files in `dist` are made by `cargo xtask web` from `crates/tripod-web`. They are stored compressed, and contain
 //! no reference to another site.
 //!
+//! `docs/design/dashboard.md` explains the design, and lists the limits.
+//!
 //! # Examples
 //! ```
 //! use axum::Router;

@@ -2,8 +2,7 @@
 //!
 //! Decoding returns exactly the encoded values. Other input is refused. If only a checksum could
 //! reveal it, it decodes to something within the given sizes; no input causes a panic or larger
-//! allocations. Columns are public for benchmarks. `docs/formats.md` describes every byte of a
-//! block.
+//! allocations. Columns are public for benchmarks.
 
 pub(crate) mod block;
 mod column;

@@ -5,10 +5,26 @@
 //! query only depends on its text, the source and the given times. No query, however long or
 //! nested, overflows a stack of 2 MiB or exceeds the limits.
 //!
-//! Native histograms and their functions are not supported. In regular expressions, `.` matches a
-//! line feed, as in Prometheus 3, and `\d` matches any Unicode digit. In four rare cases, mostly
-//! involving `@`, Prometheus 2.42 deviates from its documentation and this engine does not; the
-//! design document lists them.
+//! The evaluator is our own, because those that exist in Rust need the storage of their databases.
+//!
+//! # Differences from Prometheus
+//! Native histograms, and syntax and functions newer than 2.42, are not supported. Regular
+//! expressions are those of the crate `regex`: `\d`, `\w` and `\s` match Unicode, and `.` matches a
+//! line feed, as in Prometheus 3. Date functions return NaN for NaN and for times beyond 290
+//! million years.
+//!
+//! In four cases Prometheus 2.42 departs from its documentation, and this engine does not:
+//! 1. For `predict_linear(x[5m] @ t, s)` in a range query, it moves the window.
+//! 2. For `timestamp(x offset 1m @ t)`, it ignores the offset.
+//! 3. In the parameter of an aggregation, it overlooks `@`, and computes the parameter once if only
+//!    the argument is constant.
+//! 4. For `x @ t` in a subquery that starts exactly when the query does, it computes the wrong
+//!    moment.
+//!
+//! # Limits
+//! A query has at most 64 KiB, 64 open brackets and 128 operators. Syntax errors that the parser
+//! finds have no position. Queries have no priorities, and a source that blocks is not interrupted.
+//! Listing series or labels reads whole points if the source has no index.
 //!
 //! # Examples
 //! ```

@@ -9,8 +9,24 @@
 //! - files and memory stay within their limits.
 //!
 //! The store has no thread and no clock. Its owner appends ticks and calls [`Store::maintain`].
-//! `docs/design/history.md` explains the design, with figures.
 //!
+//! A tick appends a row of plain values. At every flush, the rows become a compressed block that never changes, and
+//! small blocks are merged later. Coarser tiers keep real points instead of averages, so increases stay exact. Values
+//! are read with `read`, since truncating a mapped file would raise a signal. A block file is called
+//! `STEP-FIRST-LAST.block`, but only its header counts; the writing process locks the file `lock`.
+//!
+//! # Limits
+//! - Points in a damaged block are lost unless another tier has them.
+//! - When the clock is set back by more than a minute, newer points hide all older ones of the same time, even of
+//!   series that they lack. If it then jumps ahead again, older points follow newer ones, and counters seem to restart
+//!   there.
+//! - When the clock jumps ahead, everything looks old and expires.
+//! - A counter that resets at every tick keeps every point in every tier.
+//! - A gauge that ends and restarts within one interval of a coarser tier shows no gap there.
+//! - The byte limit removes the oldest blocks of all tiers together.
+//! - Each block repeats its labels, with at least 15 bytes for each series.
+//!
+//! # Locks
 //! Lock order: `pipeline` (during a whole `maintain`), `tiers`, `recording`, then `catalog` or
 //! `counts`. Files are read and written only under `pipeline`.
 

@@ -32,8 +32,18 @@
 //! corrupted memory.
 //!
 //! # Limits
-//! It counts the memory that is requested from it, not what the process allocates, unless a budget
-//! [follows](Budget::follow) an allocation account. Budgets exist as long as their manager's memory.
+//! - It counts the memory that is requested from it, not what the process allocates, unless a budget
+//!   [follows](Budget::follow) an allocation account. Budgets exist as long as their manager's memory.
+//! - Metadata is not counted: a page for each region, and some tens of KiB for each thread and manager.
+//! - A small buffer holds its page until its neighbours are free, so a request can be refused although few bytes are in
+//!   use. Even with pages of 16 or 64 KiB, no buffer in use shares a page with memory that is returned.
+//! - A refusal empties all caches of the manager. While a request waits at the root, or any waits for a buffer, every
+//!   acquire and release takes a lock.
+//! - A steady stream of requests of a higher priority can starve those of a lower one.
+//! - A manager has at most 127 size classes and 4095 budgets below the root, and a buffer has less than 128 GiB.
+//!   Managers beyond the first 255 of a process are slower.
+//! - If the heap is exhausted, `acquire` returns an error, but a wait, a lease, a new budget or an object pool ends the
+//!   process.
 //!
 //! # Structure
 //! - `accounting` decides who may have how many bytes, and which pages and slots are free. It is pure.

@@ -19,8 +19,24 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! It is for long-lived data that is read often and changed rarely, such as caches, indices and model weights.
-//! `docs/design/protected.md` describes its cost and design.
+//! It is for long-lived data that is read often and changed rarely, such as caches, indices and model weights. A
+//! *stripe* is a group of blocks that share parity; by default that takes 16 % more memory.
+//!
+//! # Faults
+//! | fault | detected | repaired, with 16 + 2 blocks a stripe |
+//! |---|---|---|
+//! | flipped bits in a block | yes | yes |
+//! | one or two whole blocks of a stripe | yes | yes |
+//! | bursts in many blocks of a stripe | yes | if at most two are hit in the same 512-byte column |
+//! | a checksum, or two of its three copies | yes | yes |
+//! | a block that is back in an older state, with its checksums | yes | if it is the only one of its stripe |
+//! | swapped blocks, with their checksums | yes | no |
+//! | three or more whole blocks of a stripe | yes | from a replica or by the owner |
+//! | a page lost by the hardware (SIGBUS) | with `survive_poison` | yes |
+//!
+//! A repair tries the parity, then a single flipped bit that the checksum locates, then a replica, then the owner. A
+//! page that is repaired three times within 24 hours is replaced, up to a tenth of the pool. The old page stays locked
+//! and unused, although the kernel may in rare cases still move its contents.
 //!
 //! # Limits
 //! - A bit that flips before the [commit](WriteWindow::commit) is stored as correct data, and so are wrong results of
@@ -28,6 +44,11 @@
 //! - Bytes are not protected between the check and their use.
 //! - Checksums do not protect against deliberate changes by an attacker who can compute them.
 //! - Pointers, locks and this crate's metadata are in ordinary memory.
+//! - A block that is back in the state of exactly 2,097,152 commits before is not detected.
+//! - Writing single blocks costs several times as much per block as writing whole stripes, and commits to one stripe
+//!   wait for each other.
+//! - A block that stays lost counts as zeros in the parity. If one of three lost blocks is written again, parity cannot
+//!   restore the other two.
 //!
 //! # Structure
 //! `parity`, `checksum` and `repair` are pure computations on the memory that is passed to them. `store` holds the

@@ -33,10 +33,32 @@
 //! - [`Vault::posture`] reports how the pages are protected, and everything that the system refused.
 //!
 //! # Limits
-//! Code in this process, or injected with `ptrace`, can do everything that the process can, including opening
-//! buffers. Data that was in an ordinary buffer before it was sealed may already have been swapped out or dumped;
-//! [`SealedPool::write`] avoids that. A guard that is leaked with [`mem::forget`](std::mem::forget) keeps its
-//! contents until the process ends. `docs/design/sealed.md` lists the threats.
+//! Code in this process, or injected with `ptrace`, can do everything that the process can, including opening buffers.
+//! Data that was in an ordinary buffer before it was sealed may already have been swapped out or dumped;
+//! [`SealedPool::write`] avoids that. A guard that is leaked with [`mem::forget`](std::mem::forget) keeps its contents
+//! until the process ends. Lengths and access times of buffers are visible, and so is everything that a program copies
+//! out of an open buffer. The system's limit on locked memory covers the keys and open buffers of all vaults together.
+//! Direct I/O from an open buffer fails, but an ordinary `write` works.
+//!
+//! # Threats
+//! "Yes" means protected, where the system has `memfd_secret`. With locked pages instead, the threats marked † reach
+//! keys and open buffers.
+//!
+//! | threat | sealed | open | protection |
+//! |---|---|---|---|
+//! | core dump, crash reporter | yes | yes | pages with keys and open contents are in no dump |
+//! | swap | yes | yes | those pages are never swapped; ciphertext may be |
+//! | hibernation image † | yes | yes | the kernel does not hibernate while secret memory exists |
+//! | `/proc/PID/mem`, even by root † | yes | yes | the kernel itself has no mapping of those pages |
+//! | forked child | yes | yes | it does not get those pages |
+//! | reuse of memory that was not wiped | yes | yes | keys and contents are wiped; ciphertext may stay |
+//! | over-read in this process (Heartbleed) | yes | partly | guard pages, and a short time open |
+//! | copy of the ciphertext, kept until after `shred` | yes | | the random key is gone, unless buffers share it |
+//! | swapped, replayed or cut ciphertext | yes | | bound to pool, buffer, sealing and length |
+//! | cold boot, DMA, Rowhammer | partly | no | memory encryption by the processor |
+//! | timing | partly | partly | AES instructions, or constant-time code |
+//! | virtual machine snapshot resumed twice | no | no | both have the same keys and nonces |
+//! | debugger, injected code, code in the process, hostile kernel | no | no | none |
 
 pub use self::buffer::{AccessError, Opened, OpenedMut, SealedBuffer, Shredded};
 pub use self::cipher::Suite;

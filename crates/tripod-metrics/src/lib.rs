@@ -15,6 +15,17 @@
 //!
 //! This crate knows nothing of the other crates.
 //!
+//! # Limits
+//! - A page is not one moment: each counter and each histogram is consistent, but not all of them
+//!   together.
+//! - Recording in a signal handler or a global allocator may lose the value or deadlock.
+//! - Each thread takes 4 KiB for each group of 512 cells that it writes to. It frees the cells of a
+//!   dropped collector when it next needs new ones, or ends.
+//! - The first value in a page of 32 exponential buckets takes a short lock, and an exemplar takes
+//!   a lock of its family.
+//! - The sum of a histogram is a sum of `f64` values, with its rounding.
+//! - While a client follows the live stream, each tick copies the names and labels of all series.
+//!
 //! # Features
 //! All are off by default:
 //! - `facade`: records what other crates report through the `metrics` facade; see `facade`.

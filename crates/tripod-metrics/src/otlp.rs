@@ -6,7 +6,11 @@
 //! those of the metrics page. Units become UCUM units if possible (`seconds` becomes `s`).
 //!
 //! There is no gRPC and no delta temporality, and partial-success responses are not evaluated.
-//! `docs/design/metrics-push.md` says why this is not the `opentelemetry-otlp` crate.
+//! Counters above 2^63 are rounded.
+//!
+//! The crate `opentelemetry-otlp` (0.33.1) accepts only the SDK's own data types, which have no
+//! public constructors, so every value would have to be recorded a second time.
+//! `opentelemetry-proto` needs 12 more packages, so only tests use it.
 //!
 //! # Examples
 //! ```no_run

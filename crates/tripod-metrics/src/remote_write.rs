@@ -4,8 +4,9 @@
 //!
 //! Series have the names of the text format; exponential histograms are sent as native ones with at
 //! most 160 buckets. Numbers are doubles, so integers above 2^53 are rounded. A series that has
-//! disappeared is marked stale, so queries stop returning it at once. There are no metadata and no
-//! creation times, which version 1.0 does not provide for.
+//! disappeared is marked stale, so queries stop returning it at once, or after five minutes if the
+//! marker is dropped from the queue. There are no metadata and no creation times, which version 1.0
+//! does not provide for. Version 2.0 is not supported.
 //!
 //! # Examples
 //! ```no_run

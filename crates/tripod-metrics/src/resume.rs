@@ -10,6 +10,14 @@
 //!
 //! Values survive the process but not the operating system, so nothing waits for a disk. The files
 //! are valid for one boot of one machine, and only one process can use them at a time.
+//!
+//! Saving at intervals or at exit would not do: if a counter continues from an older value,
+//! Prometheus takes the drop for a reset and adds the whole value again.
+//!
+//! The files are `tripod-metrics.series`, `tripod-metrics.cells.GENERATION`, and
+//! `tripod-metrics.lock` with the ID of the process. Cells and the two changing words of the header
+//! are in the byte order of the machine; all other numbers are little-endian. A copy is recognised
+//! by its inode, which some file systems reuse. The tests with killed processes run on x86-64 only.
 
 mod cells_file;
 mod directory;

@@ -1,4 +1,6 @@
 //! Families whose labels are a type, so that series are found by index instead of by text.
+//!
+//! The macro for such types is declarative, so that no program has to build a procedural one.
 
 use std::sync::OnceLock;
 

@@ -1,7 +1,8 @@
 //! Backups: the whole state of a queue at one moment, as one stream of bytes with checksums.
 //!
-//! A backup has the blocks of a [snapshot] and one more in front, under another magic. So its version is
-//! that of snapshots.
+//! A backup has the blocks of a [snapshot] and one more in front, under another magic. So its version is that of
+//! snapshots. The magic is `TRPDBACK`, and the first block has the number of tasks and the notes, in which a server
+//! keeps its `tokens.json`. A restore writes the other blocks as a snapshot whose index is 2^32 higher.
 //!
 //! # Examples
 //! ```

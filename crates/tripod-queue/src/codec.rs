@@ -3,6 +3,10 @@
 //! A type lists its fields once, in [`record!`] or [`variants!`], which generate both directions.
 //! Fields are written in that order and without names, so changing one requires a new format
 //! version (`docs/formats.md`). A new variant with a new number does not.
+//!
+//! A varint is never longer than needed. A `u8`, a `bool` and the number of a variant take one
+//! byte. An `Option` is a `bool`, followed by the value if there is one. Priorities count from 0
+//! for the lowest.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

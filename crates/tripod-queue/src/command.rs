@@ -1,4 +1,8 @@
 //! Commands to the table, which are the entries of the log.
+//!
+//! An entry is a [`Command`] in the encoding of [`codec`](crate::codec). A new version may add
+//! actions; any other change needs a new version of the segments. A version that does not know an
+//! action refuses the directory, and names the entry.
 
 use std::sync::Arc;
 use std::time::Duration;

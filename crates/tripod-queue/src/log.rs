@@ -11,6 +11,11 @@
 //! After a power failure or `kill -9`, damage to the entries of the last [`sync`](Log::sync) looks
 //! like an incomplete write, since no later record proves that they were durable. A log that is
 //! dropped normally writes an end mark, which proves it.
+//!
+//! Besides the segments, the directory has `log.lock`, which the process with the open log locks
+//! (`flock`) and fills with its ID; `spare-N.tql`, which is space for a later segment; and
+//! `*.tql.cut-N`, the entries that a repair has removed. Only the owner can use the directory and
+//! its files.
 
 use std::fmt;
 use std::io;

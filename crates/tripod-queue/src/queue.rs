@@ -187,8 +187,20 @@ pub(crate) fn spawn(
 /// Cheap to clone; clones share the queue. When the last one is dropped, all earlier requests are
 /// completed, and the directory can be opened again.
 ///
-/// Every call that changes something is an entry of the log. It takes effect completely or not at
-/// all, even if its future is dropped after the first poll.
+/// Every call that changes something is an entry of the log. It takes effect completely or not at all, even if its
+/// future is dropped after the first poll.
+///
+/// All tasks are in memory, with about 400 bytes each plus their payload and other texts. One thread applies all
+/// changes.
+///
+/// # Failures
+/// - If the disk is full, a change fails as a whole, and the queue continues. Small entries still fit into preallocated
+///   files. Leases do not end while the log accepts nothing.
+/// - A failed `fdatasync` is not retried, since the kernel may have dropped the pages and marked them clean. Callers
+///   learn that the result is unknown, and the queue must be reopened.
+/// - Changes of the clock below 2 s are smoothed. After a jump forward, leases move with the clock, and no task is
+///   removed for its age for up to an hour. A clock that is set back is followed at once if the tasks show that the
+///   earlier time was wrong, and otherwise after an hour.
 ///
 /// # Examples
 /// ```

@@ -7,6 +7,9 @@
 //!   reaches back to the previous one.
 //!
 //! A snapshot consists of blocks of bytes; this module does not interpret them.
+//!
+//! The file is `snapshot-INDEX.tqs`, with the index of that entry in 20 digits. Its name ends in `.tmp` while it is
+//! written, and gets the suffix `.damaged` if it cannot be read.
 
 use std::io;
 use std::path::{Path, PathBuf};

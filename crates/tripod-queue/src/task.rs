@@ -46,7 +46,7 @@ impl Decode for TaskId {
     }
 }
 
-/// The state of a task; `docs/task-lifecycle.md` has a diagram.
+/// The state of a task; `docs/task-lifecycle.md` lists the transitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TaskState {
     /// It depends on tasks that have not succeeded yet.

@@ -38,7 +38,9 @@ use lease_worker::{Event, Events, Handler, LeaseWorker, tell};
 /// Each handler serves the queue of its name. A task runs again if the process dies or the attempt
 /// fails, so handlers should be idempotent.
 ///
-/// - Tasks start by priority, as many as the limits of their handler and the scheduler allow.
+/// - Tasks start by priority, as many as the limits of their handler and the scheduler allow. Tasks
+///   that should start within 20 ms are leased ahead, and start before an urgent one that comes
+///   later.
 /// - A handler keeps its task as long as the process lives, even if it blocks its thread.
 /// - After a crash, the next `TaskQueue` for the directory immediately retries the tasks that were
 ///   running. That counts as an attempt, so a task that crashes its process is eventually

@@ -13,8 +13,8 @@
 //! - a panic in a future, a destructor or a callback affects only its own task;
 //! - every accepted task is in exactly one count of the [`ShutdownReport`].
 //!
-//! A future that blocks its thread cannot be interrupted, and no task survives the process.
-//! `docs/task-lifecycle.md` shows the life of a task, and `docs/design/scheduler.md` explains the design.
+//! A future that blocks its thread cannot be interrupted, and no task survives the process. [`TaskStatus`] shows the
+//! life of a task, and `docs/design/library.md` explains the design.
 //!
 //! # Features
 //! - `rayon`: `Task::compute` runs code on a rayon pool.

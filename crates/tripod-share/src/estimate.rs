@@ -1,4 +1,8 @@
 //! What a command needed when it ran before, with the same words in the same directory.
+//!
+//! The directory and the words, with NUL between them, are its kind for the learner. The estimates are in up to 64
+//! files in `~/.local/share/tripod/learned-share`; the name of a file is the checksum of the kind modulo 64, in two
+//! digits.
 
 use std::ffi::OsString;
 use std::sync::Arc;

@@ -1,8 +1,31 @@
 //! A block: points of many series over the same rows, as one checksummed sequence of bytes.
 //!
-//! `docs/formats.md` describes every byte. Each one is covered by a checksum or a comparison, so
-//! [`Parsed::new`], which reads everything, detects any flipped byte and any truncation. A column
-//! that is read separately later has its own checksum.
+//! Every byte is covered by a checksum or a comparison, so [`Parsed::new`], which reads everything,
+//! detects any flipped byte and any truncation. A column that is read separately later has its own
+//! checksum.
+//!
+//! A block is a header, an index, the [times](rows), the data of the columns, and a footer:
+//!
+//! ```text
+//!  0  "TRPDHIST"
+//!  8  u16      version
+//! 10  u16      length of the header: 96
+//! 12  u32      checksum of the header, with this field as 0
+//! 16  u64      step of the tier in milliseconds
+//! 24  2 × u64  first and last sequence number
+//! 40  2 × i64  start and inclusive end of the time that it covers
+//! 56  2 × u32  numbers of rows and of columns, each at least 1
+//! 64  3 × u64  lengths of the index, the times and the data
+//! 88  2 × u32  checksums of the index and the times
+//!
+//! footer: length of the file (u64), checksum of the header again (u32), "TSIH"
+//! ```
+//!
+//! The index has the number of symbols, and each as its length and UTF-8. For each column follow
+//! its kind (a byte: 0 cumulative, 1 gauge), the number of its labels, the symbols of each name and
+//! value, the length of its data, and their checksum (`u32`). Other numbers of the index are
+//! varints. The data of a column are its [`Presence`] and its [values](super::column). A series
+//! that ended and began again within the block has two columns.
 
 use std::collections::HashMap;
 use std::ops::Range;

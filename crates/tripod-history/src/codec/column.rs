@@ -7,8 +7,27 @@
 //!
 //! Columns of at least [`PCO_VALUES_MIN`] values are compressed by `pco`. For shorter ones, its
 //! setup time of 2.5 µs per column and its metadata cost too much. They are stored as deltas or
-//! XORs in whole bytes, which takes a tenth of the time. Such short blocks are soon merged.
-//! `docs/design/history.md` has the figures.
+//! XORs in whole bytes, which takes a tenth of the time. Such short blocks are soon merged. The
+//! order of differences is chosen here, because letting `pco` try them takes most of the time.
+//! Bytes per value:
+//!
+//! | values in a column | 60 | 240 | 900 |
+//! |---|---|---|---|
+//! | busy counter | 1.37 | 1.09 | 1.01 |
+//! | gauge with two decimals | 2.60 | 2.03 | 1.81 |
+//! | histogram sum in seconds | 6.75 | 6.17 | 5.77 |
+//!
+//! # Format
+//! A column is a tag, the exceptions if bit 7 of the tag is set, and the values. Exceptions are
+//! their number, and for each the distance from the place of the one before (varints) and an `f64`
+//! that replaces the value there.
+//!
+//! | tag | values |
+//! |---|---|
+//! | 0, 1 | one signed varint, or one `f64`, for all rows |
+//! | 2 | signed varints: each integer minus the one before |
+//! | 3 | the bits of each float XOR those of the one before: a byte with the number of leading zero bytes (upper half) and of the bytes that follow (lower half), then those, most significant first |
+//! | 4, 5 | `i64` or `f64` as a wrapped `pco` chunk: header, chunk metadata and one page |
 
 use pco::wrapped::{FileCompressor, FileDecompressor};
 use pco::{ChunkConfig, DeltaSpec};

@@ -1,4 +1,18 @@
-//! What the ledger knows of a command, and its record in the file (`docs/formats/share.md`).
+//! What the ledger knows of a command, and its record in the file. Times are nanoseconds of `CLOCK_MONOTONIC`.
+//!
+//! ```text
+//!   0  u8      state; 0 in an empty record
+//!   1  u8      priority, from 0 for the lowest
+//!   2  u8      flags, from the lowest bit in the order of the fields of `Entry`
+//!   3  4 × u16 tokens: held, claimed, most, unused
+//!  11  2 × u32 user ID, process ID
+//!  19  3 × u64 member, number of the command, inode of the control group or 0
+//!  43  4 × u64 arrival, start, last use of a processor, expected duration or 0
+//!  75  4 × u64 bytes: budget, need, recent peak, use
+//! 107  4 × 34  resources: name (16 bytes), count (0 for none), depth, and bit sets (u64) of the units that it could
+//!              get and that it holds
+//! 252  u32     checksum of the bytes before
+//! ```
 
 use std::time::Duration;
 

@@ -1,5 +1,10 @@
 //! The file of the ledger, its locks, and the directory with the files of its members.
 //!
+//! The file is `ledger-1`, where 1 is the version. A member has the files `member-ID.json` with its command and
+//! directory, `member-ID.bell` while it waits, and `member-ID.jobs`, the named pipe of its jobserver; ID is 16
+//! hexadecimal digits. Users who may write in the directory can use the ledger and the doorbells, and the rest is
+//! private.
+//!
 //! Record `n` belongs to whoever has a lock on byte `n` of the file. The locks are those of an open file description
 //! (fcntl(2)): a forked process shares them, and the kernel releases them when the last one has ended. The last member
 //! locks the whole file and removes it, so a member checks that the file still has a name once it has a lock.

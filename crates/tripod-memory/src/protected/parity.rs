@@ -1,8 +1,9 @@
 //! P and Q: two parity blocks, from which any two lost members of a stripe can be restored.
 //!
 //! P is the sum of the data blocks, and Q the sum of each block times 2ⁱ, in the finite field of 256 elements that
-//! RAID 6 uses (H. P. Anvin, "The mathematics of RAID-6"). With a single data block both are equal to it, so a mirror
-//! with three copies is an ordinary stripe.
+//! RAID 6 uses (H. P. Anvin, "The mathematics of RAID-6"). With a single data block both are equal to it, so a mirror with
+//! three copies is an ordinary stripe. The Reed-Solomon crates were slower, and more parity would rarely help: a fault
+//! that takes three pages usually takes the machine.
 //!
 //! The loops are plain Rust over 64 bytes at a time. On x86-64 they are compiled for each vector width and selected
 //! at run time; on other processors the compiler chooses the code.

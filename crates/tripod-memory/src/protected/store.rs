@@ -2,7 +2,7 @@
 //!
 //! Whenever a stripe is not locked, P and Q match its committed data. So a commit never leaves the other blocks
 //! unprotected. A commit copies the pool's data that it needs, checks the copies, and uses only them, so a bit that
-//! flips meanwhile is not stored as correct data.
+//! flips meanwhile is not stored as correct data. Writers fill a buffer beside the block until they commit.
 //!
 //! [`hold`](super::hold) defines who may access the memory. This module does not use budgets, clocks or names.
 #![allow(unsafe_code, reason = "memory that the lock of a stripe and the states of blocks guard")]

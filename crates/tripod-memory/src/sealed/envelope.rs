@@ -2,7 +2,7 @@
 //!
 //! A [`Sealer`] creates envelopes and an [`Opener`] opens them: whole buffers with [`export`](Sealer::export) and
 //! [`import`](Opener::import), and files of any length with a [`writer`](Sealer::writer) and a
-//! [`reader`](Opener::reader). docs/formats.md describes their bytes.
+//! [`reader`](Opener::reader). `docs/formats/sealed.md` describes their bytes.
 //!
 //! # Guarantees
 //! - Only the holder of a recipient's [`Identity`] can read one, even if X25519 is broken by a future quantum

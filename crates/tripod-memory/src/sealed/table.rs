@@ -1,4 +1,5 @@
-//! The keys of a vault: one for each buffer, and a few shared ones for when those run out.
+//! The keys of a vault: one for each buffer, and a few shared ones for when those run out. They are random, since
+//! derived keys could not be erased one by one.
 //!
 //! | key | used with | wiped by |
 //! |---|---|---|

@@ -1,8 +1,9 @@
 //! Secret pages for opened contents, which are kept for reuse.
 //!
 //! A window holds the contents of one buffer. The used part is wiped when the window is returned. Idle windows stay
-//! mapped, since the first touch of a secret page costs as much as decrypting some hundred KiB. They are unmapped
-//! when their memory is needed for another length.
+//! mapped, since the first touch of a secret page costs as much as decrypting some hundred KiB. They are unmapped when
+//! their memory is needed for another length. Decrypting in place would need all sealed memory to be locked, and most
+//! users may lock only 8 MiB.
 //!
 //! # Guarantees
 //! - All windows together, including idle ones, never exceed the limit, and each is reserved in the budget.

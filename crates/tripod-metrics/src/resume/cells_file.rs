@@ -1,6 +1,8 @@
 //! The file with the cells of a process. It consists of pages, each of which is a chunk.
 //!
-//! A record of the series file assigns a page to a group before anything is stored in the page.
+//! A record of the series file assigns a page to a group before anything is stored in the page. A
+//! page has no header, and is all zeros until then. Slot `n` is cell `n % 512` in each page of
+//! group `n / 512`.
 
 use std::fs::File;
 use std::io;

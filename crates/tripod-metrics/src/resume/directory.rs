@@ -1,7 +1,10 @@
 //! Opens a directory: reads the files of the previous process, combines them and writes new ones.
 //!
-//! The old files are only read until complete new ones replace them, so a process that is killed
-//! here changes nothing.
+//! The old files are only read until complete new ones replace them, so a process that is killed here changes nothing.
+//!
+//! Counting starts from zero if the file is void, or if the boot, the version, an inode or the constant labels differ.
+//! If a checksum is wrong, a file is too short or missing, or cells overlap or contradict each other, the files are
+//! also set aside, as `tripod-metrics.series.damaged` and `tripod-metrics.damaged-cells`.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Read, Write};

@@ -3,6 +3,19 @@
 //! The first part is written once, with a checksum. Two words after it change while the file is in
 //! use, each with a single store: [`COMMITTED`] is the end of the records, and [`VOID`] marks the
 //! file as incomplete, so that no data is read from it.
+//!
+//! ```text
+//!  0  "TRPDCTRS"
+//!  8  u32   version
+//! 12  u32   bytes of a page: 4096
+//! 16        /proc/sys/kernel/random/boot_id as 16 bytes, first digit first
+//! 32  u64   generation: 1 for the first process in the directory, then one more for each
+//! 40  u64   inode of this file
+//! 48  u64   inode of the cells file
+//! 60  u32   checksum of the bytes 0 to 59
+//! 64  u64   COMMITTED: the end of the records (upper 40 bits), and 24 bits of its checksum
+//! 72  u64   VOID
+//! ```
 
 use crate::cells::PAGE_BYTES;
 

@@ -1,7 +1,9 @@
 //! The records of the series file.
 //!
-//! A record is a length, a checksum (CRC-32C, Castagnoli 1993) of the length and the body, and the
-//! body. All numbers are little-endian. `docs/formats.md` shows the format of each.
+//! A record is a length (`u32`), a checksum (CRC-32C, Castagnoli 1993) of the length and the body,
+//! and the body. All numbers are little-endian. The body begins with a tag, and its last field
+//! takes the rest; [`Record::write_body`] lists the fields. Records about a missing series or
+//! family are ignored.
 
 /// The bytes before the body: its length and the checksum.
 const FRAME: usize = 8;

@@ -1,7 +1,8 @@
 //! The series file of a directory in use: records are appended, or all are rewritten.
 //!
 //! A record becomes valid when the word [`COMMITTED`] of the header includes it, which takes one
-//! store. Anything that a killed process wrote after that position is ignored.
+//! store. Anything that a killed process wrote after that position is ignored. The file is
+//! rewritten once it is 1 MiB longer than twice the valid records.
 
 use std::fs::{self, File};
 use std::io::{self, Read};

@@ -1,7 +1,7 @@
 //! How long the tasks of a group run.
 //!
-//! The default forecast is the mean. Several other estimators are better for some tasks, and their errors decide
-//! which one is used.
+//! The default forecast is the mean. Several other estimators are better for some tasks, and their errors decide which
+//! one is used. When the durations [drift](super::drift), the weight of older tasks is halved.
 
 use super::codec::Codec;
 use super::drift::Drift;

@@ -1,4 +1,9 @@
-//! Learned statistics on disk; `docs/formats.md` describes the format.
+//! Learned statistics on disk.
+//!
+//! The file has the magic `TRIPODK1`, the number of groups (`u64`), 448 bytes for each group with
+//! the least recently used one first, and a CRC-32C of all that. A group is its key (`u64`), its
+//! durations and its peaks, whose `code` methods list the fields. A damaged file is renamed to
+//! `NAME.damaged`, and learning starts again.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

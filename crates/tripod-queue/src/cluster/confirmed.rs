@@ -2,6 +2,9 @@
 //! when those have lost something.
 //!
 //! It is written before the others are told, and synced soon after: a second sync in each round would double its time.
+//!
+//! A copy of the file promises nothing. So it records the sum of the creation times of itself and of `confirmed.link`,
+//! a symbolic link that `cp` creates again even where it overwrites the file.
 
 use std::io;
 use std::path::Path;

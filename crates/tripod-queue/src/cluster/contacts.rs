@@ -1,5 +1,6 @@
 //! How the members are: each is asked every second, and the leader says which it gets no entries to. Raft does not
-//! depend on it.
+//! depend on it. A member that answers may still be of no use, so health also requires that it is up to date and saves
+//! entries.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -1,4 +1,9 @@
 //! Makes a directory a member: the first one of a cluster, a further one, or the first one after a disaster.
+//!
+//! The directory of a member holds only the header of a segment with version 2, so that a single queue refuses it. The
+//! folder `cluster` has the rest: segments, snapshots, and the files [`marks`](super::marks) and
+//! [`confirmed`](super::confirmed). A start renames what it cannot use to `*.damaged` or `*.cut-N`; such files may be
+//! deleted once the member is healthy.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

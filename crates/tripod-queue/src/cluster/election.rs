@@ -1,8 +1,9 @@
 //! When to look for another leader, and whom to support. `openraft` counts the votes; its own timers are fixed at the
 //! start, so they are off.
 //!
-//! A member stands only if a majority says that it would vote for it (a pre-vote; Ongaro, "Consensus: Bridging Theory and
-//! Practice", 9.6). Members refuse while their leader works: it is heard, and answers their questions.
+//! A member stands only if a majority says that it would vote for it (a pre-vote; Ongaro, "Consensus: Bridging Theory
+//! and Practice", 9.6). Members refuse while their leader works: it is heard, and answers their questions. A follower
+//! checks the latter with regular reads, since a leader that is heard may still be out of reach.
 
 use std::collections::BTreeSet;
 use std::io;

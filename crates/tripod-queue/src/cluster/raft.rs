@@ -1,5 +1,7 @@
-//! The types of `openraft`, and their bytes. Disk and network have only our own encoding, which an upgrade of that crate
-//! cannot change.
+//! The types of `openraft`, and their bytes. Disk and network have only our own encoding, which an upgrade of that
+//! crate cannot change. It is pinned to an alpha of 0.10, for hand-overs and for writes that are bound to a term.
+//!
+//! An entry is a term, an index, and a tag: 0 for an empty entry, 1 before a round, or 2 before the members.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,9 @@
-//! Changes of members. A request only changes the list of those that are wanted, and whoever leads makes Raft follow, so
-//! a change survives the leader that began it.
+//! Changes of members. A request only changes the list of those that are wanted, and whoever leads makes Raft follow,
+//! so a change survives the leader that began it.
+//!
+//! A member's number comes from its key, and a removed member is refused for ever, because a number that comes again
+//! could split the cluster. A removal names the number of removals before it, so each is checked against the members
+//! that the earlier ones leave.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! The segmented log as the store of `openraft`, whose indices are one lower.
 //!
-//! An append returns at once, and a task syncs. Votes, truncations and purges first wait for the syncs under way. A full
-//! disk makes the store wait, since `openraft` would end at an error.
+//! An append returns at once, and a task syncs. Votes, truncations and purges first wait for the syncs under way. A
+//! full disk makes the store wait, since `openraft` would end at an error. To avoid that wait, a follower with a full
+//! disk refuses entries, and a leader hands over.
 
 use std::collections::VecDeque;
 use std::io;

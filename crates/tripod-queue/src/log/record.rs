@@ -3,6 +3,15 @@
 //! The header has its own checksum, so its length field can be trusted even if the entry is
 //! damaged. Both checksums are CRC-32C. That of an entry is computed when it is pushed, while it is
 //! in the CPU cache.
+//!
+//! ```text
+//!  0  u32  checksum of the bytes 4 to 31, followed by the salt of the segment
+//!  4  u32  checksum of the entry
+//!  8  u32  length of the entry; u32::MAX in an end mark, which has no entry
+//! 12  u32  pending: how many entries right before this one were not yet durable
+//! 16  u64  index; in an end mark, that of the next entry
+//! 24  u64  epoch of the segment
+//! ```
 
 use super::INDEX_MAX;
 

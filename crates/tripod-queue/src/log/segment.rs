@@ -2,6 +2,20 @@
 //!
 //! Its header is written and synced before the file gets its segment name, and never changes. All
 //! earlier entries were durable at that time.
+//!
+//! The file is `log-FIRST.tql`, with the index of its first entry in 20 digits. [Records](record) begin at byte 4096,
+//! and the header is:
+//!
+//! ```text
+//!  0  "TRPDQLOG"
+//!  8  u16  version
+//! 10  u16  length of the header
+//! 12  u32  checksum of the header, with this field as 0
+//! 16  u64  index of the first entry, at least 1
+//! 24  u64  epoch
+//! 32  u64  salt
+//! 40  u64  1 if the log begins here, else 0
+//! ```
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;

@@ -1,4 +1,11 @@
 //! The headers in a snapshot file, and in a backup.
+//!
+//! ```text
+//! file header   "TRPDSNAP", version (u16), length of the header (u16),
+//!               checksum of the header with this field as 0 (u32), index of the last entry (u64)
+//! each block    length (u32), checksum (u32) of the bytes and the block's number (u64, from 0), bytes
+//! end           u32::MAX, checksum (u32) of the number of blocks (u64)
+//! ```
 
 use std::io;
 

@@ -3,6 +3,10 @@
 //! Only data that cannot be derived is written: tasks, queue settings, schedules, and the state of
 //! rate limits. Ready queues, leases by time, and counts are rebuilt. Equal states always have
 //! equal bytes, including a table that was restored.
+//!
+//! The first block is a [`Frame`], followed by the names of the paused schedules. Each further
+//! block has tasks in the order of their IDs, each as its ID and a [`Task`]. Version 1 has neither
+//! paused schedules nor failed attempts; it is read as it is, and the next snapshot has version 2.
 
 use std::sync::Arc;
 

@@ -186,7 +186,8 @@ impl TaskSchedulerBuilder {
     /// Sets how many async tasks may run at the same time; default: the available parallelism.
     ///
     /// Tasks that wait for a socket or a timer count, too. Use the number of processors for CPU-bound tasks, and
-    /// hundreds for I/O-bound ones.
+    /// hundreds for I/O-bound ones. An urgent task waits for a permit like any other, even if all running tasks sleep,
+    /// since the limit may stand for connections or memory.
     ///
     /// # Examples
     /// See [`TaskSchedulerBuilder`].
@@ -240,7 +241,8 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets how many tasks may wait, without running ones; default: 1 000 000. With 0 every task is refused.
+    /// Sets how many tasks may wait, without running ones; default: 1 000 000. Tasks that wait for a dependency, a
+    /// time, a limit or their next attempt count too. With 0 every task is refused.
     ///
     /// # Examples
     /// See [`SubmitError`](crate::SubmitError).

@@ -11,7 +11,39 @@ use crate::queue::{Seen, TaskId, WaitReason};
 
 /// The status of a task.
 ///
-/// The last five are final. `docs/task-lifecycle.md` shows the transitions.
+/// The last five are final. When a task ends, its future, permits and memory are released, and its dependents are
+/// unblocked or cancelled, before its handle resolves.
+///
+/// # Transitions
+/// A task begins as *Queued*, or as *Blocked* if it depends on others. *Blocked*, *Delayed* and *Throttled* are the
+/// forms of [`WaitingFor`](Self::WaitingFor): for a dependency, for a time, and for a limit or memory. *Stopping* is
+/// [`Cancelling`](Self::Cancelling). Each cell has the state after the event of its row; an empty cell means no change.
+///
+/// | | Blocked | Delayed | Queued | Throttled | Running | Stopping |
+/// |---|---|---|---|---|---|---|
+/// | **unblocked** | Queued |  |  |  |  |  |
+/// | **postponed** |  |  | Delayed |  |  |  |
+/// | **due** |  | Queued |  |  |  |  |
+/// | **refused** |  |  | Throttled |  | Throttled |  |
+/// | **admitted** |  |  |  | Queued |  |  |
+/// | **started** |  |  | Running |  |  |  |
+/// | **retry planned** |  |  |  |  | Delayed |  |
+/// | **cancel** | Cancelled | Cancelled | Cancelled | Cancelled | Stopping |  |
+/// | **timeout** | TimedOut | TimedOut | TimedOut | TimedOut | Stopping |  |
+/// | **expired** | Expired | Expired | Expired | Expired |  |  |
+/// | **returned** |  |  |  |  | Succeeded | Succeeded |
+/// | **failed** |  |  |  |  | Failed | Failed |
+/// | **stopped** |  |  |  |  | Cancelled | Cancelled or TimedOut |
+///
+/// - *refused*: its kind or key is at a limit, or its memory is not free. Once *admitted*, it has its old place in the
+///   queue again; if it has waited for memory, it holds that memory and goes first.
+/// - *cancel*: the task, its group or its parent was cancelled, a dependency did not succeed, or the scheduler shuts
+///   down or was dropped.
+/// - *returned*: it returned a value before the request to stop reached it. The value counts, even if the status was
+///   `Cancelling` for a moment.
+/// - *failed*: it panicked, or its last attempt returned an error. A panic in a destructor is only logged.
+/// - *stopped*: its future was dropped, or returned after the request to stop. The first reason to stop decides the
+///   final state.
 ///
 /// # Examples
 /// ```

@@ -327,7 +327,8 @@ impl<T> Task<T> {
     ///
     /// With zero the future is dropped where it awaits. Otherwise [`TaskContext::cancelled`] resolves, and the future
     /// is dropped once the grace has passed. Its permits and memory are released only when it has ended. With
-    /// [`Duration::MAX`] the future is never dropped.
+    /// [`Duration::MAX`] the future is never dropped. A value that it returns meanwhile is discarded, and a future that
+    /// was never polled is dropped at once.
     ///
     /// # Examples
     /// ```

@@ -18,8 +18,8 @@
 //! `STOP` and `ABORT` are only set while `ENDED` is not. If an ended cell has `STOP`, the request came before the
 //! end, so the value is discarded. This single atomic step decides the race between a cancellation and the end.
 //!
-//! The design follows the task states of tokio and async-task, which also keep future and result in one cell behind
-//! one atomic word.
+//! The design follows the task states of tokio and async-task, which also keep future and result in one cell behind one
+//! atomic word. Using async-task itself would save unsafe code, but its tasks cannot record why they were stopped.
 #![allow(
     unsafe_code,
     reason = "a future and its result share memory, and are accessed without their type"

@@ -1,7 +1,11 @@
 //! The state that the scheduler, its drivers, tasks and handles share.
 //!
-//! One lock guards the [`SchedulerState`]. No user code runs under it: no future, destructor, waker or callback. What
-//! a change entails is collected in [`DeferredActions`] and done after the lock is released.
+//! One lock guards the [`SchedulerState`]. No user code runs under it: no future, destructor, waker or callback. What a
+//! change entails is collected in [`DeferredActions`] and done after the lock is released.
+//!
+//! A driver takes the lock once for up to 64 tasks, so the state lags behind the drivers. A thread that needs the
+//! permits or results of completed tasks therefore empties the drivers' completion rings first. All priorities share
+//! the lock, and it has been measured on two processors only.
 #![allow(unsafe_code, reason = "the queue hands out pointers, whose references it owns")]
 
 mod query;

@@ -8,7 +8,10 @@
 //! - order of arrival stays in use until shortest first would save 5 %. This threshold doubles after each failure.
 //!
 //! A task that has waited twice as long as the longest recent wait in order of arrival goes before all others of its
-//! priority.
+//! priority. Ageing the forecasts, or a regular turn for the oldest task, would lose more of the gain for the same
+//! longest wait.
+//!
+//! The simulation knows permits and priorities, but not memory, limits by kind, or tasks that slow each other down.
 
 mod observed_durations;
 mod peak;

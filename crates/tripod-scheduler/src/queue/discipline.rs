@@ -9,9 +9,10 @@
 /// | `Shadow` | the highest first | arrival, until shortest first would save 5 % |
 /// | `Adaptive` | the highest first | shortest first, until that costs 5 % |
 ///
-/// The last two compare the mean time from submission to end. They continue to do so, and change the order whenever
-/// the other one is better. No task waits much longer than twice the longest wait in order of arrival. A decision
-/// takes less than a microsecond, and learning from an ended task about two. `docs/performance.md` has measurements.
+/// The last two compare the mean time from submission to end. They continue to do so, and change the order whenever the
+/// other one is better. No task waits much longer than twice the longest wait in order of arrival. A decision takes
+/// less than a microsecond, and learning from an ended task about two. `docs/performance.md` has measurements. Without
+/// kinds there is nothing to learn, and tasks start in order of arrival.
 ///
 /// # Examples
 /// ```

@@ -1,7 +1,7 @@
 //! The life of a task: its states, and the events that change them.
 //!
-//! [`State::after`] alone defines which state follows which. `docs/task-lifecycle.md` shows it as a diagram and a
-//! table. A test derives both from this function and compares them with that file.
+//! [`State::after`] alone defines which state follows which. A test compares it with the table in the documentation of
+//! [`TaskStatus`](crate::TaskStatus).
 
 /// Why a running task was told to stop.
 ///

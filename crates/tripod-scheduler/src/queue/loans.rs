@@ -3,7 +3,8 @@
 //! A task that awaits another one does nothing itself. If the other one waits to start, it starts at once, with the
 //! permits of the first: that of the executor, and those of the kind and key that both have. Without this, tasks that
 //! await their children could hold all permits, and no child would ever start. A lender gets its permits back when the
-//! borrower stops running, so the number of tasks that do something stays within all limits.
+//! borrower stops running, so the number of tasks that do something stays within all limits. Freeing the permits for
+//! any task would be simpler, but parents that wake up together would then exceed the limits.
 //!
 //! Compute tasks neither lend nor borrow: the threads of their pool are not ours, and a waiting one blocks its thread.
 

@@ -1,4 +1,4 @@
-//! A user's current and earlier keys, and the file that stores them. docs/formats.md describes its bytes.
+//! A user's current and earlier keys, and the file that stores them. `docs/formats/sealed.md` describes its bytes.
 
 use std::io::{self, Read, Write};
 

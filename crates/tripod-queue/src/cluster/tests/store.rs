@@ -85,7 +85,7 @@ fn a_truncated_tail_does_not_come_back() {
     });
 }
 
-/// The bytes of `docs/formats/cluster.md`, which later versions must read.
+/// The bytes of a member's files, which later versions must read.
 #[test]
 fn released_promises_are_read() {
     simulate(0, async {

@@ -1,10 +1,8 @@
-//! Derives the diagram and the table of `docs/task-lifecycle.md` from [`State::after`].
+//! Derives the table in the documentation of `TaskStatus` from [`State::after`].
 
 use std::fmt::Write as _;
 
 use super::*;
-
-const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/task-lifecycle.md");
 
 /// Every state and its name; both forms of stopping have the same.
 const STATES: [(State, &str); 12] = [
@@ -45,10 +43,6 @@ fn name(state: State) -> &'static str {
 /// The events that end a task in any waiting state.
 const ENDS_OF_WAITING: [Event; 3] = [Event::CancelRequested, Event::TimeoutPassed, Event::Expired];
 
-fn is_waiting(name: &str) -> bool {
-    STATES.iter().any(|(state, each)| *each == name && state.is_waiting())
-}
-
 fn is_final(state: State) -> bool {
     matches!(state, State::Ended(_))
 }
@@ -82,50 +76,11 @@ fn table() -> String {
     text
 }
 
-type Edge = (&'static str, &'static str, Vec<&'static str>);
-
-/// One edge for each pair of states, labelled with the events between them. Events that all waiting
-/// states share are drawn once.
-fn edges() -> Vec<Edge> {
-    let mut edges: Vec<Edge> = Vec::new();
-    for from in live_names() {
-        for (event, label) in EVENTS {
-            for to in next(from, event) {
-                let is_common = ENDS_OF_WAITING.contains(&event) && is_waiting(from);
-                let from = if is_common { "Waiting" } else { from };
-                match edges.iter_mut().find(|edge| (edge.0, edge.1) == (from, to)) {
-                    Some(edge) if edge.2.contains(&label) => {}
-                    Some(edge) => edge.2.push(label),
-                    None => edges.push((from, to, vec![label])),
-                }
-            }
-        }
-    }
-    edges
-}
-
-fn diagram() -> String {
-    let (inner, outer): (Vec<Edge>, Vec<Edge>) =
-        edges().into_iter().partition(|(from, to, _)| is_waiting(from) && is_waiting(to));
-    let mut text = String::from("```mermaid\nstateDiagram-v2\n    state Waiting {");
-    for (from, to, labels) in inner {
-        write!(text, "\n        {from} --> {to}: {}", labels.join(", ")).unwrap();
-    }
-    text.push_str("\n    }\n    [*] --> Queued: submitted");
-    text.push_str("\n    [*] --> Blocked: submitted after others");
-    for (from, to, labels) in outer {
-        write!(text, "\n    {from} --> {to}: {}", labels.join(", ")).unwrap();
-    }
-    text.push_str("\n```");
-    text
-}
-
 #[test]
-fn the_document_shows_the_diagram_and_the_table_of_the_code() {
-    let document = std::fs::read_to_string(DOCUMENT).expect("docs/task-lifecycle.md is readable");
-    for derived in [diagram(), table()] {
-        assert!(document.contains(&derived), "the document lacks this text:\n\n{derived}\n");
-    }
+fn the_documentation_shows_the_transitions_of_the_code() {
+    let documentation = include_str!("../../api/status.rs").replace("/// ", "");
+    let table = table();
+    assert!(documentation.contains(&table), "`TaskStatus` lacks this table:\n\n{table}\n");
 }
 
 #[test]
