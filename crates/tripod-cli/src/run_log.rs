@@ -1,7 +1,7 @@
 //! The log of a run: its format, its location, and how to read it.
 //!
 //! `tripod map` writes it (`map/journal.rs`) and resumes from it; other verbs read it. The format
-//! is described in `docs/formats.md`.
+//! is described in `docs/formats/runs.md`.
 
 pub(crate) mod change;
 pub(crate) mod event;

@@ -1,5 +1,6 @@
 //! Where the members are. Names are looked up on threads of their own, which a silent name server may hold for long,
-//! and the address that has worked last is kept for when it does not answer.
+//! and the address that has worked last is kept for when it does not answer. Those addresses are in
+//! `cluster/addresses.json`, which may be deleted.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};

@@ -1,5 +1,6 @@
 //! How a server joins. An invitation has the address and the key of a member, so the newcomer knows whom it talks to,
-//! and a secret, so that member does.
+//! and a secret, so that member does. Its text is `tripod_join_`, the key and the secret in base64url, `@`, and the
+//! address.
 
 use std::io;
 use std::path::Path;

@@ -1,6 +1,7 @@
 //! Connections between members. Each carries one question at a time, so a large one holds up no heartbeat.
 //!
-//! A frame is a tag of one byte, a length of four (little-endian), and so many bytes.
+//! A frame is a tag of one byte, a length of four (little-endian), and so many bytes. The tag of a question is its
+//! [`Topic`], and each question gets one answer.
 
 use std::collections::HashMap;
 use std::io;

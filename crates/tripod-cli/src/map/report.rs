@@ -1,6 +1,7 @@
 //! The reports of a run: a record per command and a summary, as text or JSON.
 //!
-//! The JSON is described in `docs/formats.md`; a change that breaks a reader raises [`VERSION`].
+//! The JSON is described in `docs/formats/runs.md`; a change that breaks a reader raises
+//! [`VERSION`].
 
 use std::ffi::OsString;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The totals of a run, as described in `docs/formats.md`.
+//! The totals of a run, as described in `docs/formats/runs.md`.
 
 use std::io::{self, Write};
 

@@ -1,7 +1,7 @@
 //! The lines of `events.jsonl`.
 //!
-//! They are described in `docs/formats.md`; a change that breaks a reader raises [`VERSION`]. Each
-//! text has two fields, of which one is present: plain text, or base64 if it is not valid UTF-8.
+//! They are described in `docs/formats/runs.md`; a change that breaks a reader raises [`VERSION`]. Each text has two
+//! fields, of which one is present: plain text, or base64 if it is not valid UTF-8.
 
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};

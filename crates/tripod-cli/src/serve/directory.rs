@@ -99,7 +99,7 @@ pub(crate) fn close(directory: &Path) -> io::Result<Closed> {
     }
 }
 
-/// Whether this is the name of a server's file; see `docs/formats.md`.
+/// Whether this is the name of a server's file.
 fn is_server_file(name: &str) -> bool {
     let begins = ["log-", "spare-", "snapshot-", "log.lock", tokens::FILE, ".tmp"];
     begins.iter().any(|begin| name.starts_with(begin))

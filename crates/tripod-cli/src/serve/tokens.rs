@@ -1,5 +1,6 @@
 //! The access tokens of a server and their roles, in `tokens.json` in its directory. Only hashes
-//! are stored.
+//! are stored. A token is `tripod_` and 32 random bytes; they and the hash are written in base64url
+//! without padding.
 //!
 //! `tripod token` writes the file, and a running server reads it again when it has changed
 //! ([`current`]). A cluster keeps the same text in its log ([`shared`]).

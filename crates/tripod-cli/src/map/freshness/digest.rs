@@ -30,7 +30,7 @@ pub(super) struct Digest {
     /// The target of a link to a regular file.
     #[serde(skip_serializing_if = "Option::is_none")]
     link: Option<String>,
-    /// As long as the file has this stamp, it has these contents.
+    /// `INODE:BYTES:MTIME:CTIME`. As long as the file has this stamp, it has these contents.
     #[serde(skip_serializing_if = "Option::is_none")]
     stamp: Option<String>,
 }
