@@ -1,8 +1,8 @@
 //! What servers with the same secret ask each other before they are members of one cluster.
 //!
 //! The secret is never sent. A message has an HMAC of its text and of the keys that both sides have proved to own in
-//! TLS, so it is of no use to anybody else. It is JSON with `text` and `proof`: the HMAC-SHA-256, in base64url, of
-//! [`QUESTION`] or [`ANSWER`], the keys of the asker and the answerer, and the text.
+//! TLS, so it is of no use to anybody else. A message is JSON with `text` and `proof`. The proof is the HMAC-SHA-256,
+//! in base64url, of [`QUESTION`] or [`ANSWER`], the keys of the asker and the answerer, and the text.
 
 use std::io;
 use std::path::Path;

@@ -1,9 +1,9 @@
 //! The file that says with what a task has last succeeded: a [`Record`] as JSON.
 //!
 //! It is `.tripod/tasks/KEY.json`, or `tripod/tasks/NAME-HASH/KEY.json` below `$XDG_STATE_HOME`
-//! with `--logs home`. `KEY` begins the SHA-256 of the path of the task file and the name of the
-//! task. An older record that lacks fields holds as long as its other fields match and no task
-//! before it has run, and gets the missing ones when the task is skipped.
+//! with `--logs home`. `KEY` is the start of the SHA-256 of the path of the task file and the name
+//! of the task. An older record that lacks fields holds as long as its other fields match and no
+//! task before it has run, and gets the missing ones when the task is skipped.
 //!
 //! It is replaced as a whole, but not synced: without a readable record, the task runs.
 //! Runs in the same directory lock their tasks by one byte each of a common file.
