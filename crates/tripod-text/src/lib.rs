@@ -8,6 +8,7 @@
 )]
 
 pub mod console;
+pub mod failure;
 pub mod printable;
 pub mod table;
 pub mod text_file;
