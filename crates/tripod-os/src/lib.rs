@@ -16,4 +16,5 @@ pub mod output_file;
 pub mod private;
 pub mod process;
 pub mod secret;
+pub mod signal;
 pub mod user_dirs;
