@@ -57,8 +57,8 @@ A task is a table in a TOML file, or one JSON object per line in a JSON file:
   after = [\"fetch\"]
   memory = \"200M\"
 
-Fields: command, after, priority, memory, timeout, retries, directory, env, matrix, inputs, outputs, \
-service, ready, always, may_fail, description. Fields that a task omits default to the command-line options. \
+Fields: command, after, priority, memory, use, timeout, retries, directory, env, matrix, inputs, \
+outputs, service, ready, always, may_fail, description. Fields that a task omits default to the command-line options. \
 Keys for the whole file, above the first task: vars, env, dotenv, stop_on_error.
 
 Exit codes: 0 all tasks succeeded, 1 some failed or were not run, 2 bad usage, 130 interrupted.";

@@ -31,7 +31,7 @@ mod pipe;
 
 const AFTER_SHORT_HELP: &str = "\
 `tripod map --help` shows everything, also the placeholders. Examples:
-  find . -name '*.log' | tripod map --mem 1G 'xz -9 {}'
+  find . -name '*.log' | tripod map --mem 1G 'xz -9 -f {}'
   tripod map -k 'wc -l {} | sort' ::: *.txt";
 
 const AFTER_HELP: &str = "\
@@ -43,7 +43,7 @@ Exit codes: 0 all commands succeeded, 1 some failed, 2 bad usage, 130 interrupte
 129 SIGHUP, 141 standard output closed, 143 SIGTERM.
 
 Examples:
-  find . -name '*.log' | tripod map --mem 1G 'xz -9 {}'
+  find . -name '*.log' | tripod map --mem 1G 'xz -9 -f {}'
   tripod map -k 'wc -l {} | sort' ::: *.txt
   find . -name '*.svg' -print0 | tripod map -0 --timeout 90s convert {} {.}.png
   tripod map 'convert {1} -resize {2} {1.}-{2}.png' ::: *.svg ::: 100 400";
