@@ -31,7 +31,7 @@ impl fmt::Display for TaskError {
                 "no check has `{word}` in its name; `cargo xtask verify --list` shows them"
             ),
             Self::Claims { problem } => write!(f, "claims.toml: {problem}"),
-            Self::Page { problem } => write!(f, "docs/performance.md: {problem}"),
+            Self::Page { problem } => write!(f, "bench/results.md: {problem}"),
             Self::NoResults { code } => {
                 write!(f, "the run ended with exit code {code} before it had results")
             }

@@ -2,7 +2,7 @@
 //!
 //! `ci` is all that has to hold before a change is merged, `tidy` the part of it that the compiler
 //! cannot see, `claims` runs what is behind the claims of the docs, `man` writes the man pages, `dist`
-//! makes packages, `web` the dashboard, `record` writes the results of a comparison to `docs/performance.md`, and `verify` runs the
+//! makes packages, `web` the dashboard, `record` writes the results of a comparison to `bench/results.md`, and `verify` runs the
 //! tools that take long.
 //! Nothing here knows of the crates it checks other than through their files, and no check edits one.
 #![allow(clippy::print_stdout, reason = "a program for the terminal, not a library")]
@@ -37,7 +37,7 @@ usage: cargo xtask <task>
                   makes a Debian package and an archive of the binary in target/dist
   man             writes the man pages of the binary to target/man
   record SUBJECT  runs a comparison of tripod-bench and rewrites its results in
-                  docs/performance.md
+                  bench/results.md
   web [--check]   compiles the dashboard for the browser, or checks that the stored one is up to date
   verify [--short | SECONDS] [--again] [--list] [NAME...]
                   what takes long: miri, sanitizers, campaigns, claims, and each fuzz target for

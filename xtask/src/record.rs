@@ -1,9 +1,9 @@
-//! `cargo xtask record SUBJECT`: runs a comparison and rewrites its results in `docs/performance.md`.
+//! `cargo xtask record SUBJECT`: runs a comparison and rewrites its results in `bench/results.md`.
 //!
 //! The results of a subject are between the lines `<!-- record: SUBJECT -->` and `<!-- end -->`: the machine,
 //! date, commit, compiler and exit code, and the targets with their figures. To keep the page short, a list of more
-//! than 12 targets has only the missed ones, and tables of competitors are left to whoever writes the rest of
-//! the section. The whole output is in `target/record/SUBJECT.txt`.
+//! than 12 targets has only the missed ones. The tables of competitors, there and in `docs/performance.md`, are
+//! updated by hand from the whole output, which is in `target/record/SUBJECT.txt`.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
@@ -14,7 +14,7 @@ use std::{fs, thread};
 use crate::ci::cargo_program;
 use crate::error::TaskError;
 
-const PAGE: &str = "docs/performance.md";
+const PAGE: &str = "bench/results.md";
 const OUTPUT_FOLDER: &str = "target/record";
 /// Longer lists of targets show only the missed ones.
 const TARGETS_MAX: usize = 12;
@@ -71,7 +71,7 @@ pub(crate) fn run(root: &Path, subject: &str) -> Result<ExitCode, TaskError> {
     write(root, PAGE, &rewrite(&read_page(root)?, subject, &results)?)?;
     println!(
         "record: exit code {code}; wrote the targets to {PAGE}\n\
-         record: update the other tables of that section by hand, from {output_file}"
+         record: update the other figures there and in docs/performance.md by hand, from {output_file}"
     );
     Ok(ExitCode::from(code))
 }
@@ -312,7 +312,7 @@ targets
     #[track_caller]
     fn assert_problem(page: &str, subject: &str, expected: &str) {
         let error = rewrite(page, subject, "new\n").unwrap_err();
-        assert_eq!(error.to_string(), format!("docs/performance.md: {expected}"));
+        assert_eq!(error.to_string(), format!("bench/results.md: {expected}"));
     }
 
     #[test]
@@ -339,7 +339,7 @@ targets
 
     #[test]
     fn the_page_has_a_section_for_each_subject() {
-        let page = include_str!("../../docs/performance.md");
+        let page = include_str!("../../bench/results.md");
         let subjects: Vec<&str> = page.lines().filter_map(subject_of).collect();
         let expected = [
             "map",

@@ -6,7 +6,7 @@
 //! limit: if latency does not improve, no task had to wait. Every decrease is such a trial, and there are periodic
 //! ones as well.
 //!
-//! It uses no clock and no randomness, and constant space. `docs/performance.md` has measurements. The limit settles
+//! It uses no clock and no randomness, and constant space. `bench/results.md` has measurements. The limit settles
 //! slightly above the best one, and too low where durations vary widely.
 
 mod window;

@@ -11,7 +11,7 @@
 ///
 /// The last two compare the mean time from submission to end. They continue to do so, and change the order whenever the
 /// other one is better. No task waits much longer than twice the longest wait in order of arrival. A decision takes
-/// less than a microsecond, and learning from an ended task about two. `docs/performance.md` has measurements. Without
+/// less than a microsecond, and learning from an ended task about two. `bench/results.md` has measurements. Without
 /// kinds there is nothing to learn, and tasks start in order of arrival.
 ///
 /// # Examples
