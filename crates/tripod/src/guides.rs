@@ -1,5 +1,8 @@
-//! The Rust examples of the guides, as doctests.
+//! The Rust examples of the README and the guides, as doctests.
 
 #[cfg(all(feature = "dashboard", feature = "protected", feature = "sealed", feature = "promql"))]
 #[doc = include_str!("../../../docs/guide/library.md")]
 mod library {}
+
+#[doc = include_str!("../../../README.md")]
+mod readme {}
