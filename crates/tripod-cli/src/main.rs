@@ -1,7 +1,6 @@
 //! The binary `tripod`: runs commands in parallel within a memory budget, and serves durable tasks.
 //!
-//! This file only parses the command line and calls the verb. Each verb has a module, such as
-//! [`map`] and [`serve`]; [`client`] has the verbs that need a server.
+//! This file only parses the command line and calls the verb. Each verb has a module in [`verbs`].
 
 #![cfg_attr(
     not(all(feature = "seal", feature = "serve")),
@@ -10,40 +9,27 @@
 #![warn(clippy::print_stderr, reason = "it panics when standard error cannot be written")]
 
 use std::env;
-use std::ffi::{OsStr, OsString};
-use std::path::Path;
+use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
-use tracing::level_filters::LevelFilter;
-use tripod_text::console::{EXIT_USAGE, LogFormat, say, start_log};
+use clap::{Args, Command, CommandFactory, FromArgMatches, Parser};
+use tripod_text::console::{EXIT_USAGE, say};
 
 use crate::settings::SettingsError;
+use crate::verbs::{Verb, map, parallel, xargs};
 
 mod allocator;
 #[cfg(feature = "serve")]
 mod client;
 #[cfg(feature = "serve")]
 mod cluster;
-mod config;
 #[cfg(feature = "serve")]
 mod data;
-mod front_end;
 mod help;
-#[cfg(feature = "seal")]
-mod key;
-mod manual;
-mod map;
 mod metrics_server;
-mod parallel;
 #[cfg(feature = "serve")]
 mod pem;
-mod replay;
-mod report;
-mod run;
 mod run_log;
-#[cfg(feature = "seal")]
-mod seal;
 #[cfg(feature = "serve")]
 mod serve;
 mod settings;
@@ -53,8 +39,7 @@ mod socket;
 mod time;
 #[cfg(feature = "serve")]
 mod token;
-mod why;
-mod xargs;
+mod verbs;
 
 #[global_allocator]
 static ALLOCATOR: allocator::Allocator = allocator::Allocator;
@@ -105,7 +90,7 @@ impl Cli {
         let mut matches =
             definition.try_get_matches_from(&words).unwrap_or_else(|error| refuse(error, &words));
         if matches.subcommand_name().is_some_and(|verb| [MAP, RUN].contains(&verb)) {
-            let options = options();
+            let options = verbs::settable_options();
             let flags = settings::flags(&options, &settings::load(&options)?)?;
             settings::misspelt(&options).iter().for_each(say);
             // After the names of the program and the verb, so that the options of the user override
@@ -133,59 +118,8 @@ const SHARE: &str = "share";
 const MAP: &str = "map";
 const RUN: &str = "run";
 
-/// The options that both have.
-fn options() -> Command {
-    map::args::Options::augment_args(Command::new(MAP))
-}
-
-#[derive(Debug, Subcommand)]
-enum Verb {
-    Map(Box<map::args::MapArgs>),
-    Run(Box<run::RunArgs>),
-    Share(tripod_share::ShareArgs),
-    Report(report::ReportArgs),
-    Replay(replay::ReplayArgs),
-    Why(why::WhyArgs),
-    #[cfg(feature = "serve")]
-    Serve(serve::ServeArgs),
-    #[cfg(feature = "serve")]
-    Token(token::TokenArgs),
-    #[cfg(feature = "serve")]
-    Cluster(cluster::ClusterArgs),
-    #[cfg(feature = "serve")]
-    #[command(alias = "queue")]
-    Data(data::DataArgs),
-    #[cfg(feature = "seal")]
-    Seal(seal::SealArgs),
-    #[cfg(feature = "seal")]
-    Open(seal::open::OpenArgs),
-    #[cfg(feature = "seal")]
-    Key(key::KeyArgs),
-    #[cfg(feature = "serve")]
-    #[command(flatten)]
-    Client(client::Verb),
-    Config(config::ConfigArgs),
-    Completions(manual::CompletionsArgs),
-    Man(manual::ManArgs),
-}
-
-/// Runs `tripod parallel` or `tripod xargs`, also if the program is called by such a name. They read their options
-/// themselves.
-fn run_front_end() -> Option<ExitCode> {
-    let mut words = env::args_os();
-    let of_name = |name: &OsStr| match name.to_str()? {
-        parallel::NAME => Some(parallel::main as fn(Vec<OsString>) -> ExitCode),
-        xargs::NAME => Some(xargs::main as _),
-        _ => None,
-    };
-    let of_link = Path::new(&words.next()?).file_name().and_then(of_name);
-    let main = of_link.or_else(|| of_name(&words.next()?))?;
-    start_log(LogFormat::Text, LevelFilter::ERROR);
-    Some(main(words.collect()))
-}
-
 fn main() -> ExitCode {
-    if let Some(code) = run_front_end() {
+    if let Some(code) = verbs::run_front_end() {
         return code;
     }
     let cli = match Cli::read() {
@@ -195,36 +129,5 @@ fn main() -> ExitCode {
             return ExitCode::from(EXIT_USAGE);
         }
     };
-    match &cli.command {
-        #[cfg(feature = "serve")]
-        Verb::Serve(args) => start_log(args.log_format, LevelFilter::INFO),
-        _ => start_log(LogFormat::Text, LevelFilter::ERROR),
-    }
-    match cli.command {
-        Verb::Map(args) => map::main(*args),
-        Verb::Run(args) => run::main(*args),
-        Verb::Share(args) => tripod_share::main(args),
-        Verb::Report(args) => report::main(&args),
-        Verb::Replay(args) => replay::main(&args),
-        Verb::Why(args) => why::main(&args),
-        #[cfg(feature = "serve")]
-        Verb::Serve(args) => serve::main(&args),
-        #[cfg(feature = "serve")]
-        Verb::Token(args) => token::main(&args),
-        #[cfg(feature = "serve")]
-        Verb::Cluster(args) => cluster::main(&args),
-        #[cfg(feature = "serve")]
-        Verb::Data(args) => data::main(&args),
-        #[cfg(feature = "seal")]
-        Verb::Seal(args) => seal::main(&args),
-        #[cfg(feature = "seal")]
-        Verb::Open(args) => seal::open::main(&args),
-        #[cfg(feature = "seal")]
-        Verb::Key(args) => key::main(&args),
-        #[cfg(feature = "serve")]
-        Verb::Client(verb) => client::main(&verb),
-        Verb::Config(args) => config::main(&args, options()),
-        Verb::Completions(args) => manual::print_completions(&args, Cli::definition()),
-        Verb::Man(args) => manual::write_pages(&args, Cli::definition()),
-    }
+    cli.command.run(Cli::definition)
 }

@@ -1,0 +1,120 @@
+//! The verbs of the program, each in a module with its options and what it prints.
+//!
+//! To add a verb, write a module with a type that derives [`clap::Args`] and a function `main`. Then name both in
+//! [`Verb`], and the verb in its group in [`crate::help`].
+
+use std::env;
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::{Args, Command, Subcommand};
+use tracing::level_filters::LevelFilter;
+use tripod_text::console::{LogFormat, start_log};
+
+#[cfg(feature = "serve")]
+use crate::{client, cluster, data, serve, token};
+
+mod config;
+mod front_end;
+#[cfg(feature = "seal")]
+mod key;
+mod manual;
+pub(crate) mod map;
+pub(crate) mod parallel;
+mod replay;
+mod report;
+mod run;
+#[cfg(feature = "seal")]
+mod seal;
+mod why;
+pub(crate) mod xargs;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Verb {
+    Map(Box<map::args::MapArgs>),
+    Run(Box<run::RunArgs>),
+    Share(tripod_share::ShareArgs),
+    Report(report::ReportArgs),
+    Replay(replay::ReplayArgs),
+    Why(why::WhyArgs),
+    #[cfg(feature = "serve")]
+    Serve(serve::ServeArgs),
+    #[cfg(feature = "serve")]
+    Token(token::TokenArgs),
+    #[cfg(feature = "serve")]
+    Cluster(cluster::ClusterArgs),
+    #[cfg(feature = "serve")]
+    #[command(alias = "queue")]
+    Data(data::DataArgs),
+    #[cfg(feature = "seal")]
+    Seal(seal::SealArgs),
+    #[cfg(feature = "seal")]
+    Open(seal::open::OpenArgs),
+    #[cfg(feature = "seal")]
+    Key(key::KeyArgs),
+    #[cfg(feature = "serve")]
+    #[command(flatten)]
+    Client(client::Verb),
+    Config(config::ConfigArgs),
+    Completions(manual::CompletionsArgs),
+    Man(manual::ManArgs),
+}
+
+impl Verb {
+    /// Runs the verb and returns its exit code. `definition` returns the definition of the whole command line.
+    pub(crate) fn run(self, definition: fn() -> Command) -> ExitCode {
+        match &self {
+            #[cfg(feature = "serve")]
+            Self::Serve(args) => start_log(args.log_format, LevelFilter::INFO),
+            _ => start_log(LogFormat::Text, LevelFilter::ERROR),
+        }
+        match self {
+            Self::Map(args) => map::main(*args),
+            Self::Run(args) => run::main(*args),
+            Self::Share(args) => tripod_share::main(args),
+            Self::Report(args) => report::main(&args),
+            Self::Replay(args) => replay::main(&args),
+            Self::Why(args) => why::main(&args),
+            #[cfg(feature = "serve")]
+            Self::Serve(args) => serve::main(&args),
+            #[cfg(feature = "serve")]
+            Self::Token(args) => token::main(&args),
+            #[cfg(feature = "serve")]
+            Self::Cluster(args) => cluster::main(&args),
+            #[cfg(feature = "serve")]
+            Self::Data(args) => data::main(&args),
+            #[cfg(feature = "seal")]
+            Self::Seal(args) => seal::main(&args),
+            #[cfg(feature = "seal")]
+            Self::Open(args) => seal::open::main(&args),
+            #[cfg(feature = "seal")]
+            Self::Key(args) => key::main(&args),
+            #[cfg(feature = "serve")]
+            Self::Client(verb) => client::main(&verb),
+            Self::Config(args) => config::main(&args, settable_options()),
+            Self::Completions(args) => manual::print_completions(&args, definition()),
+            Self::Man(args) => manual::write_pages(&args, definition()),
+        }
+    }
+}
+
+/// The options that `map` and `run` have in common. Settings can change their defaults.
+pub(crate) fn settable_options() -> Command {
+    map::args::Options::augment_args(Command::new("map"))
+}
+
+/// Runs `tripod parallel` or `tripod xargs`, also if the program is called by such a name. They read their options
+/// themselves.
+pub(crate) fn run_front_end() -> Option<ExitCode> {
+    let mut words = env::args_os();
+    let of_name = |name: &OsStr| match name.to_str()? {
+        parallel::NAME => Some(parallel::main as fn(Vec<OsString>) -> ExitCode),
+        xargs::NAME => Some(xargs::main as _),
+        _ => None,
+    };
+    let of_link = Path::new(&words.next()?).file_name().and_then(of_name);
+    let main = of_link.or_else(|| of_name(&words.next()?))?;
+    start_log(LogFormat::Text, LevelFilter::ERROR);
+    Some(main(words.collect()))
+}

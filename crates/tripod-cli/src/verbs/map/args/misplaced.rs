@@ -1,0 +1,149 @@
+//! What was typed after the command, and so became a part of it: options of `tripod map`, arguments without `:::`, and
+//! operators of the shell.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use clap::{Arg, Args, Command};
+use tripod_text::printable::one_line;
+
+use super::MapArgs;
+use crate::verbs::map::quote;
+
+/// What may help someone whose run did not do what was meant.
+#[derive(Debug, Default)]
+pub(crate) struct Advice {
+    /// Before the first command.
+    pub(crate) at_start: Option<String>,
+    pub(crate) if_failed: Option<String>,
+    /// If nobody has given arguments.
+    pub(crate) if_empty: Option<String>,
+}
+
+impl Advice {
+    pub(crate) fn of(command: &[OsString]) -> Self {
+        Self {
+            at_start: operator_as_word(command),
+            if_failed: misplaced_option(command),
+            if_empty: missing_separator(command),
+        }
+    }
+}
+
+/// A word that GNU parallel would give to a shell as an operator.
+fn operator_as_word(command: &[OsString]) -> Option<String> {
+    // It ends the command that `find` runs.
+    let is_for_find = |word: &OsString| {
+        word == ";"
+            && command.iter().any(|word| {
+                ["-exec", "-execdir", "-ok", "-okdir"].iter().any(|action| word == action)
+            })
+    };
+    let mut words = command.iter().skip(1);
+    let operator = words.find(|word| is_operator(word.as_bytes()) && !is_for_find(word))?;
+    Some(format!(
+        "{} goes to the command as a word; for a shell to read it, quote the whole command as one \
+         word, or use `tripod parallel`",
+        typed(operator)
+    ))
+}
+
+/// Whether `word` is an operator, a redirection with its file, or a placeholder that ends a command.
+fn is_operator(word: &[u8]) -> bool {
+    let redirection = match word {
+        [b'0'..=b'9' | b'&', rest @ ..] => rest,
+        _ => word,
+    };
+    match redirection {
+        // A comparison, or a tag as in `<b>`.
+        [b'<' | b'>', b'=', ..] => false,
+        [b'<', rest @ ..] => !rest.contains(&b'>'),
+        [b'>', ..] => true,
+        _ => matches!(word, b"|" | b"||" | b"|&" | b"&" | b"&&" | b";" | [b'{', .., b'}', b';']),
+    }
+}
+
+/// Arguments without `:::` before them, as files are.
+fn missing_separator(command: &[OsString]) -> Option<String> {
+    let last = command.get(1..)?.last().filter(|word| Path::new(word).exists())?;
+    Some(format!("if {} is an argument, write ::: before the first one", typed(last)))
+}
+
+/// A word as a person would type it.
+pub(crate) fn typed(word: &OsStr) -> String {
+    one_line(OsStr::from_bytes(&quote(word.as_bytes())))
+}
+
+/// What to tell someone whose commands fail, if a word behind the command looks like an option of ours.
+///
+/// Such a word may also be meant for the program. So it counts only behind the last placeholder, where people put what
+/// they have forgotten, and a short one only behind a script, which has its own options inside.
+fn misplaced_option(command: &[OsString]) -> Option<String> {
+    let has_placeholder = |word: &OsString| word.to_string_lossy().contains('{');
+    let first = command.iter().rposition(has_placeholder).unwrap_or(0) + 1;
+    let is_script = command.first()?.as_bytes().contains(&b' ');
+    let prefix = if is_script { "-" } else { "--" };
+    // Most commands have none, and need not wait for the list of options.
+    let mut candidates = command.iter().skip(first).filter_map(|word| word.to_str());
+    candidates.clone().find(|word| word.starts_with(prefix))?;
+    let options = MapArgs::augment_args(Command::new(""));
+    let is_ours =
+        |word: &str| options.get_arguments().any(|arg| !arg.is_hide_set() && has_name(arg, word));
+    let misplaced =
+        candidates.find(|word| word.starts_with(prefix) && is_ours(word)).map(one_line)?;
+    Some(format!(
+        "{misplaced} went to the command; options of tripod map come before it: \
+         tripod map {misplaced} ... COMMAND"
+    ))
+}
+
+/// Whether `word` is a name of `option`, with or without a value.
+fn has_name(option: &Arg, word: &str) -> bool {
+    match word.strip_prefix("--").map(|name| name.split('=').next()) {
+        Some(name) => {
+            let aliases = option.get_all_aliases().unwrap_or_default();
+            option.get_long() == name || name.is_some_and(|name| aliases.contains(&name))
+        }
+        None => word.chars().nth(1).is_some_and(|letter| {
+            let aliases = option.get_all_short_aliases().unwrap_or_default();
+            option.get_short() == Some(letter) || aliases.contains(&letter)
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operators_among_words_are_named() {
+        let is_named = |line: &str| {
+            operator_as_word(&line.split(' ').map(OsString::from).collect::<Vec<_>>()).is_some()
+        };
+        for word in
+            [">", ">>", "<", "|", "||", "&&", "&", ";", "2>&1", "&>", ">{}.out", "<{}", "{};"]
+        {
+            assert!(is_named(&format!("echo {word} a")), "{word}");
+        }
+        for line in ["a>b", "echo <{}> >=2 a|b 2 s/a/b/;", "find {} -exec ls ;"] {
+            assert!(!is_named(line), "{line}");
+        }
+    }
+
+    #[test]
+    fn only_an_option_of_ours_behind_the_last_placeholder_is_named() {
+        let named = |words: &[&str]| {
+            let words: Vec<_> = words.iter().map(OsString::from).collect();
+            misplaced_option(&words).and_then(|text| text.split(' ').next().map(str::to_owned))
+        };
+        assert_eq!(named(&["xz {}", "--jobs", "4"]).as_deref(), Some("--jobs"));
+        assert_eq!(named(&["xz", "{}", "--mem=2G"]).as_deref(), Some("--mem=2G"));
+        assert_eq!(named(&["xz", "--max-procs", "2"]).as_deref(), Some("--max-procs"));
+        assert_eq!(named(&["xz", "--jobs", "4", "{}"]), None);
+        assert_eq!(named(&["xz", "{}", "--threads=4", "-k"]), None);
+        assert_eq!(named(&["wc -l {}", "-k"]).as_deref(), Some("-k"));
+        assert_eq!(named(&["wc -l", "-P2"]).as_deref(), Some("-P2"));
+        assert_eq!(named(&["wc -l {}", "-Z", "-"]), None);
+    }
+}

@@ -1,0 +1,195 @@
+//! `tripod parallel`: GNU parallel 20221122, within a memory budget.
+//!
+//! Arguments go from [`list`] through [`rows`] and [`batches`] into a [`template`]; data for standard input go from
+//! [`blocks`] into a [`feed`]. The [`composer`] makes a [`job`] of both, which the run of `tripod map` starts.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::fs;
+use std::io::{self, BufWriter, Write};
+use std::num::NonZeroUsize;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use tripod_os::capacity;
+use tripod_text::console::say;
+use tripod_text::units::JOBS_MAX;
+
+use crate::verbs::front_end::getopt::Given;
+use crate::verbs::front_end::{self, Launch, answer};
+use crate::verbs::map::args::ProgressMode;
+use crate::verbs::map::composed::FrontEnd;
+use composer::Composer;
+use follower::Follower;
+use setting::Printing;
+use tally::End;
+
+mod assembly;
+mod batches;
+mod blocks;
+mod composer;
+mod edit;
+mod feed;
+mod follower;
+mod job;
+mod list;
+mod notation;
+mod pacing;
+mod perl;
+mod placeholder;
+mod profile;
+mod records;
+mod refusals;
+mod rows;
+mod setting;
+mod shell;
+mod table;
+mod tally;
+mod template;
+mod texts;
+
+pub(crate) const NAME: &str = "parallel";
+
+/// The version of GNU parallel that this one means.
+const VERSION: u32 = 20_221_122;
+
+/// The exit code for all errors of `parallel` itself.
+const EXIT_ERROR: u8 = 255;
+
+const AFTER_HELP: &str = "\
+The options mean what they do for GNU parallel. A link called `parallel` to `tripod` does the same.
+
+Exit codes: the number of failed commands, up to 101; 255 for another error.
+
+Example:
+  tripod parallel --mem 2G xz -9 -c {} '>' {.}.xz ::: *.tar";
+
+/// The verb, for the help.
+pub(crate) fn definition() -> clap::Command {
+    let verb =
+        clap::Command::new(NAME).about("Run a command line of GNU parallel within memory limits");
+    table::TABLE.describe(verb.after_help(AFTER_HELP))
+}
+
+/// Runs the verb with the `words` after its name, and returns its exit code.
+pub(crate) fn main(words: Vec<OsString>) -> ExitCode {
+    run(words).unwrap_or_else(|message| {
+        say(message);
+        ExitCode::from(EXIT_ERROR)
+    })
+}
+
+fn run(words: Vec<OsString>) -> Result<ExitCode, String> {
+    let (given, mut words) = profile::read(words)?;
+    if let Some(code) = answer_question(&given)? {
+        return Ok(code);
+    }
+    refusals::check(&given)?;
+    let mut launch = Launch::new(&given, jobs(&given)?)?;
+    let time = |name| given.read(name, "a time such as 2.5 or 1m30s", notation::duration);
+    launch.options.timeout = time("timeout")?.filter(|timeout| !timeout.is_zero());
+    launch.options.delay = time("delay")?;
+    if ["bar", "eta", "progress"].iter().any(|name| given.has(name)) {
+        launch.options.progress = ProgressMode::Auto;
+    }
+    let blocks_max = match assembly::reads_blocks(&given) {
+        true => Some(launch.set_aside(feed::block_bytes(&given)?)?),
+        false => None,
+    };
+    let mut composer = assembly::composer(&given, &mut words, launch.limits.jobs)?;
+    composer.places = composer.places.min(blocks_max.unwrap_or(NonZeroUsize::MAX));
+    if given.has("dry-run") {
+        if given.has("results") || given.has("files") {
+            say("--dry-run prints the commands, and saves no output");
+        }
+        return print_commands(composer).or_else(|error| match error.kind() {
+            io::ErrorKind::BrokenPipe => Ok(ExitCode::SUCCESS),
+            _ => Err(error.to_string()),
+        });
+    }
+    let printing = composer.setting.printing;
+    launch.options.output.line_buffer = printing == Printing::ByLine;
+    launch.options.output.keep_order = composer.setting.keeps_order && printing != Printing::ByLine;
+    let follower = (given.has("line-buffer") && printing == Printing::AtTheEnd).then(Follower::new);
+    let tally = Arc::clone(&composer.setting.tally);
+    let jobs = std::iter::from_fn(move || composer.next().transpose()).map(move |job| {
+        let job = Arc::new(job?);
+        follower.iter().for_each(|follower| follower.add(&job));
+        let argument = front_end::argument(job.clone(), &job.values);
+        let size_bytes = Some(job.fed_bytes).filter(|bytes| *bytes > 0).or(argument.size_bytes);
+        Ok(crate::verbs::map::Argument { size_bytes, ..argument })
+    });
+    launch.run(tally, &words, jobs)
+}
+
+/// Answers an option such as `--version`, if there is one.
+fn answer_question(given: &Given) -> Result<Option<ExitCode>, String> {
+    let wanted =
+        given.read("minversion", "a version such as 20170422", |text| text.parse::<u32>().ok())?;
+    let text = match () {
+        () if given.has("help") => {
+            definition().bin_name("tripod parallel").render_help().to_string()
+        }
+        // Scripts look for these words, to tell it from the `parallel` of moreutils.
+        () if given.has("version") => {
+            format!("tripod {}, compatible with GNU parallel {VERSION}", env!("CARGO_PKG_VERSION"))
+        }
+        () if given.has("max-line-length-allowed") => batches::LINE_BYTES_POSSIBLE.to_string(),
+        () if given.has("number-of-threads") => capacity::processors().to_string(),
+        () if given.has("number-of-cores") => processors_by("core_cpus_list").to_string(),
+        () if given.has("number-of-sockets") => processors_by("package_cpus_list").to_string(),
+        () if wanted.is_some() => VERSION.to_string(),
+        () => return Ok(None),
+    };
+    let code = answer(text);
+    Ok(Some(if wanted > Some(VERSION) { ExitCode::from(EXIT_ERROR) } else { code }))
+}
+
+fn jobs(given: &Given) -> Result<NonZeroUsize, String> {
+    let processors = match () {
+        () if given.has("use-sockets-instead-of-threads") => processors_by("package_cpus_list"),
+        () if given.has("use-cores-instead-of-threads") => processors_by("core_cpus_list"),
+        () => capacity::processors().get(),
+    };
+    let in_file = |name: &str| notation::jobs(&fs::read_to_string(name).ok()?, processors);
+    let parse = |text: &str| notation::jobs(text, processors).or_else(|| in_file(text));
+    let jobs = given.read("jobs", "a number such as 4, 50% or +2, or a file with one", parse)?;
+    let usual = match () {
+        () if given.has("tee") => 0,
+        () if given.has("tty") => 1,
+        () => processors,
+    };
+    Ok(NonZeroUsize::new(jobs.unwrap_or(usual)).unwrap_or(JOBS_MAX))
+}
+
+/// The number of cores or sockets, by the file of the kernel that lists the threads of each.
+fn processors_by(list: &str) -> usize {
+    let threads = fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
+    let lists =
+        threads.filter_map(|thread| fs::read(thread.path().join("topology").join(list)).ok());
+    lists.collect::<BTreeSet<_>>().len().clamp(1, capacity::processors().get())
+}
+
+/// `--dry-run`.
+fn print_commands(mut composer: Composer) -> io::Result<ExitCode> {
+    let (mut out, mut running) =
+        (BufWriter::new(io::stdout().lock()), std::collections::VecDeque::new());
+    while let Some(job) = composer.next()? {
+        job.write_line(&job.text, &mut out)?;
+        if job
+            .setting
+            .tally
+            .count(if job.is_skipped { End::SKIPPED } else { End::SUCCESS })
+            .is_some()
+        {
+            break;
+        }
+        // So the job slots take turns.
+        running.push_back(job);
+        if running.len() >= composer.places.get().min(composer.editor.jobs) {
+            running.pop_front();
+        }
+    }
+    out.flush()?;
+    Ok(ExitCode::from(composer.setting.tally.exit_code(None, false)))
+}

@@ -1,0 +1,149 @@
+//! Decides how many rows a command of `tripod parallel` gets: by their number, by its length, and by the jobs.
+
+use std::collections::VecDeque;
+use std::io;
+
+use super::edit::{Call, Editor};
+use super::notation::count;
+use super::rows::{Row, Rows};
+use super::template::Meter;
+use crate::verbs::front_end::getopt::Given;
+use crate::verbs::map::shuffle;
+
+/// The longest command line that GNU parallel finds possible on Linux, and the part of it that it uses.
+pub(super) const LINE_BYTES_POSSIBLE: usize = 130_329;
+const LINE_BYTES_MAX: usize = (LINE_BYTES_POSSIBLE - 3000) / 2;
+
+/// What the options say about the rows of a command.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Grouping {
+    /// `-n` or `-N`.
+    pub(super) rows: Option<usize>,
+    /// `-L` or `-l`.
+    pub(super) lines: Option<usize>,
+    /// Whether a command gets as many rows as fit, unless a number is given.
+    fills: bool,
+    /// Whether the last rows are divided among the jobs.
+    spreads: bool,
+    /// Whether each value gets the text around its placeholder.
+    pub(super) repeats_text: bool,
+    bytes_max: usize,
+}
+
+pub(super) struct Batches {
+    rows: Rows,
+    /// Rows that were read ahead.
+    ahead: VecDeque<Row>,
+    rows_max: usize,
+    grouping: Grouping,
+    meter: Meter,
+}
+
+impl Grouping {
+    /// # Errors
+    /// A message about an invalid number.
+    pub(super) fn of(given: &Given) -> Result<Self, String> {
+        let read = |name| given.read(name, "a number", count);
+        let old_lines =
+            given.read("max-lines", "a number", |n| Some(count(n).unwrap_or(0).max(1)))?;
+        let (args, lines) = (read("max-args")?, read("L")?.or(old_lines));
+        let spreads = given.has("X") || given.has("m");
+        let counts_with_text = given.has("L") && !given.has("xargs") && !given.has("m");
+        let bytes_max = read("max-chars")?.filter(|bytes| *bytes > 0).unwrap_or(usize::MAX);
+        // The room that GNU parallel leaves for `--shell-quote`.
+        let growth = given
+            .all("shell-quote")
+            .fold(None, |room, _| Some(room.unwrap_or(5_usize).saturating_mul(3)))
+            .unwrap_or(1);
+        Ok(Self {
+            rows: read("max-replace-args")?.or(args.filter(|n| *n > 0 || lines.is_none())),
+            lines,
+            fills: spreads || given.has("xargs"),
+            spreads,
+            repeats_text: given.has("X") || given.has("max-replace-args") || counts_with_text,
+            bytes_max: bytes_max.min(LINE_BYTES_MAX).div_ceil(growth),
+        })
+    }
+
+    fn count(&self) -> Option<usize> {
+        self.rows.or(self.lines)
+    }
+
+    /// Whether rows are read, and not passed: `-N0`.
+    pub(super) fn is_mute(&self) -> bool {
+        self.count() == Some(0)
+    }
+
+    pub(super) fn rows_max(&self) -> usize {
+        let unless_counted = if self.fills { usize::MAX } else { 1 };
+        self.count().filter(|count| *count > 0).unwrap_or(unless_counted)
+    }
+}
+
+impl Batches {
+    pub(super) fn new(rows: Rows, grouping: Grouping, meter: Meter) -> Self {
+        Self { rows, ahead: VecDeque::new(), rows_max: grouping.rows_max(), grouping, meter }
+    }
+
+    /// Reads all rows, and returns the number of commands, as far as the number of rows decides it.
+    ///
+    /// # Errors
+    /// If a list cannot be read.
+    pub(super) fn read_all(&mut self, shuffles: bool) -> io::Result<u64> {
+        self.ahead.extend(self.rows.by_ref().collect::<io::Result<Vec<_>>>()?);
+        if shuffles {
+            shuffle(self.ahead.make_contiguous());
+        }
+        Ok(self.ahead.len().div_ceil(self.grouping.count().unwrap_or(1).max(1)) as u64)
+    }
+
+    /// Waits until there is a row; false after the last.
+    ///
+    /// # Errors
+    /// If a list cannot be read.
+    pub(super) fn has_more(&mut self) -> io::Result<bool> {
+        if self.ahead.is_empty() {
+            self.ahead.extend(self.rows.next().transpose()?);
+        }
+        Ok(!self.ahead.is_empty())
+    }
+
+    /// Gives `call` its rows.
+    ///
+    /// # Errors
+    /// If a list cannot be read, or a single row is too long.
+    pub(super) fn fill(&mut self, editor: &mut Editor, call: &mut Call) -> io::Result<()> {
+        let mut values_bytes = 0;
+        while call.widths.len() < self.rows_max && self.has_more()? {
+            let start = call.values.len();
+            call.push(self.ahead.pop_front().unwrap_or_default());
+            values_bytes += self.meter.bytes_of(start..call.values.len(), editor, call)?;
+            let (bytes, bytes_max) =
+                (self.meter.length(call, values_bytes), self.grouping.bytes_max);
+            if bytes >= bytes_max && call.widths.len() == 1 {
+                let number = call.number;
+                return Err(io::Error::other(format!(
+                    "command {number} is too long: {bytes} bytes, where less than {bytes_max} are \
+                     allowed; pass long data by file or --pipe"
+                )));
+            }
+            if bytes >= bytes_max {
+                self.keep(call.widths.len() - 1, call);
+                break;
+            }
+        }
+        if self.grouping.spreads && !self.has_more()? {
+            self.grouping.spreads = false;
+            self.rows_max = call.widths.len().div_ceil(editor.jobs);
+            self.keep(self.rows_max, call);
+        }
+        Ok(())
+    }
+
+    /// Takes back all rows of `call` but the first `count`.
+    fn keep(&mut self, count: usize, call: &mut Call) {
+        for _ in count..call.widths.len() {
+            self.ahead.push_front(call.pop().unwrap_or_default());
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! The data that commands of `tripod parallel` read: where they come from, and how they reach a command.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Seek, SeekFrom, Stdin, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::batches::Grouping;
+use super::blocks::{Blocks, Records};
+use super::list::open;
+use super::notation::size;
+use crate::verbs::front_end::getopt::Given;
+
+/// The data of one command.
+#[derive(Debug, Clone)]
+pub(super) enum Feed {
+    Block(Arc<Vec<u8>>),
+    Part {
+        header: Arc<Vec<u8>>,
+        file: Arc<File>,
+        range: Range<u64>,
+    },
+    /// `--round-robin`: a first block, then those that no other command has taken.
+    Share {
+        first: Arc<Vec<u8>>,
+        rest: Arc<Mutex<Blocks<Stdin>>>,
+        is_read: Arc<AtomicBool>,
+    },
+}
+
+pub(super) type Feeds = Box<dyn Iterator<Item = io::Result<Feed>> + Send>;
+
+/// The length of the blocks of standard input.
+///
+/// # Errors
+/// A message if it is invalid.
+pub(super) fn block_bytes(given: &Given) -> Result<usize, String> {
+    let bytes =
+        given.read("block", "a size such as 10M", |text| size(text).filter(|s| *s >= 1.0))?;
+    Ok(bytes.map_or(1 << 20, |bytes| bytes as usize))
+}
+
+/// The blocks of standard input; with `--round-robin`, up to `jobs` shares of them.
+///
+/// # Errors
+/// A message about an invalid option.
+pub(super) fn of_stdin(given: &Given, grouping: Grouping, jobs: usize) -> Result<Feeds, String> {
+    let (records, skips_blank) = (Records::of(given)?, given.has("no-run-if-empty"));
+    let mut blocks = Blocks::new(io::stdin(), records, grouping, block_bytes(given)?, skips_blank);
+    if !given.has("round-robin") {
+        let next = move || blocks.next(true).transpose();
+        return Ok(Box::new(std::iter::from_fn(next).map(|block| Ok(Feed::Block(block?.into())))));
+    }
+    // Each command gets a first block before any can take a second.
+    let shares = move || {
+        let firsts: Vec<_> = (0..jobs).map_while(|_| blocks.next(true).transpose()).collect();
+        let rest = Arc::new(Mutex::new(blocks));
+        firsts.into_iter().map(move |first| {
+            Ok(Feed::Share { first: first?.into(), rest: rest.clone(), is_read: Arc::default() })
+        })
+    };
+    Ok(Box::new(std::iter::once_with(shares).flatten()))
+}
+
+/// The parts of the files called `names`.
+///
+/// # Errors
+/// A message about an invalid option, or a file that cannot be read at any place.
+pub(super) fn of_files(names: &[OsString], given: &Given, jobs: usize) -> Result<Feeds, String> {
+    let files = names.iter().map(|name| open(name)).collect::<Result<Vec<_>, _>>()?;
+    let block =
+        given.read("block", "a size such as 10M, or -1", size)?.filter(|block| *block != 0.0);
+    let block_bytes = match if given.has("round-robin") { -1.0 } else { block.unwrap_or(-10.0) } {
+        // So many parts for each job.
+        parts @ ..0.0 => {
+            let bytes: u64 =
+                files.iter().filter_map(|mut file| file.seek(SeekFrom::End(0)).ok()).sum();
+            1 + (bytes as f64 / jobs as f64 / -parts) as u64
+        }
+        bytes => (bytes as u64).max(1),
+    };
+    let (records, mut feeds) = (Records::of(given)?, Vec::new());
+    for (name, file) in names.iter().zip(files) {
+        let (header, parts) = records.parts(&file, block_bytes).map_err(|error| {
+            format!("--pipe-part cannot read {}: {error}; --pipe reads streams", name.display())
+        })?;
+        let (header, file) = (Arc::new(header), Arc::new(file));
+        let part = |range| Ok(Feed::Part { header: header.clone(), file: file.clone(), range });
+        feeds.extend(parts.into_iter().map(part));
+    }
+    Ok(Box::new(feeds.into_iter()))
+}
+
+/// `--tee`: all of `file` for each command, or of standard input, which is kept in a file in `folder`.
+pub(super) fn whole(file: Option<File>, folder: std::path::PathBuf) -> Feeds {
+    let first = move || {
+        let mut file = match file {
+            Some(file) => file,
+            None => {
+                let mut copy = tempfile::tempfile_in(folder)?;
+                io::copy(&mut io::stdin(), &mut copy)?;
+                copy
+            }
+        };
+        let range = 0..file.seek(SeekFrom::End(0))?;
+        Ok(Feed::Part { header: Arc::default(), file: Arc::new(file), range })
+    };
+    let again = |last: &io::Result<Feed>| last.as_ref().ok().cloned().map(Ok);
+    Box::new(
+        std::iter::once_with(first)
+            .flat_map(move |first| std::iter::successors(Some(first), again)),
+    )
+}
+
+impl Feed {
+    /// Its length, as far as it is known.
+    pub(super) fn len(&self) -> u64 {
+        match self {
+            Self::Block(block) | Self::Share { first: block, .. } => block.len() as u64,
+            Self::Part { header, range, .. } => header.len() as u64 + range.end - range.start,
+        }
+    }
+
+    /// Writes all of it.
+    ///
+    /// # Errors
+    /// Those of reading it, and of `out`.
+    pub(super) fn write_to(&self, out: &mut impl Write) -> io::Result<()> {
+        match self {
+            Self::Block(block) => out.write_all(block),
+            Self::Part { header, file, range } => {
+                out.write_all(header)?;
+                let mut chunk = vec![0; 128 << 10];
+                range.clone().step_by(chunk.len()).try_for_each(|start| {
+                    let len = (range.end - start).min(chunk.len() as u64) as usize;
+                    file.read_exact_at(&mut chunk[..len], start)?;
+                    out.write_all(&chunk[..len])
+                })
+            }
+            Self::Share { is_read, .. } if is_read.swap(true, Ordering::SeqCst) => {
+                Err(io::Error::other(
+                    "--round-robin cannot give a command its blocks again; raise --mem",
+                ))
+            }
+            Self::Share { first, rest, .. } => {
+                out.write_all(first)?;
+                let next = || rest.lock().unwrap_or_else(PoisonError::into_inner).next(false);
+                std::iter::from_fn(|| next().transpose())
+                    .try_for_each(|block| out.write_all(&block?))
+            }
+        }
+    }
+}

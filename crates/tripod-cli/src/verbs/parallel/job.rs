@@ -1,0 +1,424 @@
+//! A command of `tripod parallel`: its input, variables and files, and how its result is printed.
+//!
+//! As under GNU parallel, it writes to files and not to pipes, so processes that it leaves behind can go on writing.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use rustix::fs::{CWD, Mode, OFlags};
+use rustix::process::Signal;
+use tempfile::{TempDir, TempPath};
+use tripod_os::process::reaper::ExitStatus;
+use tripod_runner::command::{Outcome, Program, Starter, Stream};
+use tripod_runner::slots::Slot;
+use tripod_text::printable::{label, one_line};
+use tripod_text::units::unix_ms;
+
+use super::feed::Feed;
+use super::follower::Followed;
+use super::records::Entry;
+use super::setting::{Delivery, Printing, Setting};
+use super::tally::End;
+use crate::verbs::front_end::open_terminal;
+use crate::verbs::map::composed::{Composed, Halting};
+use crate::verbs::map::{ConsoleWriter, Finished, Tag};
+
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) setting: Arc<Setting>,
+    pub(super) number: u64,
+    pub(super) text: OsString,
+    /// What the shell gets in place of the text, if that differs.
+    pub(super) script: Option<Vec<u8>>,
+    pub(super) values: Vec<Vec<u8>>,
+    pub(super) is_skipped: bool,
+    /// Its job slot, if the text or a variable needs it before the start.
+    pub(super) slot: Option<u32>,
+    pub(super) retries: u32,
+    pub(super) tag: Option<Tag>,
+    pub(super) directory: Option<PathBuf>,
+    /// The files for its two streams and its number.
+    pub(super) results: Option<[PathBuf; 3]>,
+    /// Files of `--template`, and their contents.
+    pub(super) copies: Vec<(PathBuf, Vec<u8>)>,
+    /// The length of its data, and what the job log counts of that: parts of a file are not sent.
+    pub(super) fed_bytes: u64,
+    pub(super) sent_bytes: u64,
+    pub(super) held: Mutex<Held>,
+    /// What was printed of its two streams while it ran. Locked before `held`.
+    pub(super) followed: Mutex<[Followed; 2]>,
+    /// An error outside of the command, which ends the run.
+    pub(super) problem: Arc<OnceLock<String>>,
+}
+
+/// What a job has until its end.
+#[derive(Debug, Default)]
+pub(super) struct Held {
+    pub(super) place: Option<Slot>,
+    pub(super) feed: Option<Feed>,
+    delivered: Option<Delivered>,
+    streams: Option<[Arc<File>; 2]>,
+    /// The file of `--files`, which is removed unless its name is printed.
+    saved: Option<TempPath>,
+    saved_bytes: u64,
+    is_late: bool,
+}
+
+/// The file of `--cat` or `--fifo`, in a directory of its own.
+#[derive(Debug)]
+struct Delivered(TempDir);
+
+impl Delivered {
+    fn path(&self) -> PathBuf {
+        self.0.path().join("block")
+    }
+}
+
+impl Drop for Delivered {
+    /// Frees a writer that still waits for a reader.
+    fn drop(&mut self) {
+        let _ = rustix::fs::open(self.path(), OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty());
+    }
+}
+
+impl Held {
+    pub(super) fn new(place: Slot, feed: Option<Feed>) -> Mutex<Self> {
+        Mutex::new(Self { place: Some(place), feed, ..Self::default() })
+    }
+}
+
+impl Job {
+    fn held(&self) -> MutexGuard<'_, Held> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn followed(&self) -> MutexGuard<'_, [Followed; 2]> {
+        self.followed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Prints new lines of the running command, and returns whether there were any.
+    ///
+    /// # Errors
+    /// If they cannot be read or written.
+    pub(super) fn follow(&self) -> io::Result<bool> {
+        let [followed_out, followed_err] = &mut *self.followed();
+        let Some([out, err]) = self.held().streams.clone() else { return Ok(false) };
+        Ok(followed_out.advance(&out, io::stdout())? | followed_err.advance(&err, io::stderr())?)
+    }
+
+    fn prepare(&self, command: &mut Command) -> io::Result<()> {
+        *self.followed() = [(); 2].map(|()| Followed::new(self.tag.clone()));
+        let (setting, held) = (&self.setting, &mut *self.held());
+        command.envs(setting.variables.iter().map(|(name, value)| (name, value)));
+        command.env("PARALLEL_SEQ", self.number.to_string()).env_remove("PARALLEL_ENV");
+        if let Some(slot) = self.slot {
+            command.env("PARALLEL_JOBSLOT", slot.to_string());
+            command.envs(setting.slot_variable.iter().map(|name| (name, (slot - 1).to_string())));
+        }
+        if let Some(directory) = &self.directory {
+            fs::create_dir_all(directory).map_err(|error| about(directory, error))?;
+        }
+        for (path, contents) in &self.copies {
+            fs::write(path, contents).map_err(|error| about(path, error))?;
+        }
+        self.connect_input(command, held)?;
+        self.connect_output(command, held)
+    }
+
+    fn connect_input(&self, command: &mut Command, held: &mut Held) -> io::Result<()> {
+        let (reader, writer) = io::pipe()?;
+        let terminal = self.setting.has_terminal.then(open_terminal).and_then(Result::ok);
+        command.stdin(terminal.filter(|_| held.feed.is_none()).map_or(reader.into(), Stdio::from));
+        let Some(feed) = held.feed.clone() else { return Ok(()) };
+        if self.setting.delivery == Delivery::Stdin {
+            return self.send(feed, move || Ok(writer));
+        }
+        let folder = TempDir::with_prefix_in("par", &self.setting.temporary)?;
+        let path = held.delivered.insert(Delivered(folder)).path();
+        command.env("PARALLEL_TMP", &path);
+        if self.setting.delivery == Delivery::File {
+            return feed.write_to(&mut File::create(&path)?);
+        }
+        rustix::fs::mkfifoat(CWD, &path, Mode::RUSR | Mode::WUSR)?;
+        self.send(feed, move || File::options().write(true).open(path))
+    }
+
+    /// Writes `feed` on a thread. A command need not read it.
+    fn send<W: Write>(
+        &self,
+        feed: Feed,
+        open: impl FnOnce() -> io::Result<W> + Send + 'static,
+    ) -> io::Result<()> {
+        let problem = Arc::clone(&self.problem);
+        let write = move || {
+            let Ok(mut out) = open() else { return };
+            if let Err(error) = feed.write_to(&mut out)
+                && error.kind() != io::ErrorKind::BrokenPipe
+            {
+                problem.get_or_init(|| format!("its input is incomplete: {error}"));
+            }
+        };
+        std::thread::Builder::new().name("feed".to_owned()).spawn(write).map(drop)
+    }
+
+    fn connect_output(&self, command: &mut Command, held: &mut Held) -> io::Result<()> {
+        let setting = &self.setting;
+        let unnamed =
+            || tempfile::tempfile_in(&setting.temporary).map_err(|e| about(&setting.temporary, e));
+        let [mut out, err] = match (setting.printing, &self.results) {
+            (Printing::ByLine, _) => return Ok(()),
+            (Printing::Direct, _) => {
+                command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
+                let mut stdout = io::stdout().lock();
+                return stdout.write_all(&self.first_line()).and_then(|()| stdout.flush());
+            }
+            (_, Some([out, err, number])) => {
+                create(number)?.write_all(self.number.to_string().as_bytes())?;
+                [create(out)?, create(err)?]
+            }
+            (Printing::Saved { .. }, None) => {
+                let mut named = tempfile::Builder::new();
+                let named = named
+                    .prefix("par")
+                    .suffix(".par")
+                    .rand_bytes(5)
+                    .tempfile_in(&setting.temporary)?;
+                let (file, path) = named.into_parts();
+                held.saved = Some(path);
+                [file, unnamed()?]
+            }
+            (Printing::AtTheEnd, None) => [unnamed()?, unnamed()?],
+        };
+        out.write_all(&self.first_line())?;
+        command.stdout(out.try_clone()?).stderr(err.try_clone()?);
+        held.streams = Some([out, err].map(Arc::new));
+        Ok(())
+    }
+
+    /// `None` if the run has killed it.
+    fn end(&self, outcome: &Outcome) -> Option<End> {
+        let (code, signal) = match *outcome {
+            Outcome::Killed => return None,
+            _ if self.problem.get().is_some() => (-1, 0),
+            _ if self.is_skipped => return Some(End::SKIPPED),
+            Outcome::Exited(ExitStatus::Code(code)) => (code.into(), 0),
+            // GNU parallel has a shell around a command that it feeds.
+            Outcome::Exited(ExitStatus::Signal(signal)) if self.fed_bytes > 0 => (128 + signal, 0),
+            Outcome::Exited(ExitStatus::Signal(signal)) => (0, signal),
+            Outcome::TimedOut => (-1, libc::SIGTERM),
+            Outcome::OutOfMemory => (-1, libc::SIGKILL),
+            Outcome::Starved(_) | Outcome::Error(_) => (-1, 0),
+        };
+        Some(End { code, signal })
+    }
+
+    /// Writes the stream that is called `stream`, with the tag.
+    fn copy(&self, finished: &Finished, stream: Stream, to: &mut impl Write) -> io::Result<()> {
+        finished.output.stream(stream).write_to(self.tag.clone(), to)
+    }
+
+    fn print_output(
+        &self,
+        finished: &Finished,
+        entry: &Entry<'_>,
+        console: &ConsoleWriter,
+    ) -> io::Result<()> {
+        let setting = &self.setting;
+        if let Some(table) = &setting.table {
+            let mut streams = [Vec::new(), Vec::new()];
+            self.copy(finished, Stream::Out, &mut streams[0])?;
+            self.copy(finished, Stream::Err, &mut streams[1])?;
+            let name =
+                |at| setting.name_of(at).map_or_else(|| format!("V{at}").into(), <[u8]>::to_vec);
+            let names = (1..=self.values.len()).map(name).collect();
+            return table.lock().unwrap_or_else(PoisonError::into_inner).add(
+                entry,
+                names,
+                &self.values,
+                streams,
+            );
+        }
+        match setting.printing {
+            Printing::AtTheEnd => {
+                let [out, err] = &*self.followed();
+                console.write_output(|to| self.copy(finished, Stream::Out, &mut out.rest(to)))?;
+                console.write(|to| self.copy(finished, Stream::Err, &mut err.rest(to)));
+                Ok(())
+            }
+            Printing::Saved { names_files: true } => {
+                let saved = self.held().saved.take().map(TempPath::keep).transpose()?;
+                let Some(path) = saved.as_ref().or(self.results.as_ref().map(|[out, ..]| out))
+                else {
+                    return Ok(());
+                };
+                console.write_output(|to| self.write_line(path.as_os_str(), to))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes `text` and a line end, with the tag.
+    ///
+    /// # Errors
+    /// Those of `to`.
+    pub(super) fn write_line(&self, text: &OsStr, to: &mut impl Write) -> io::Result<()> {
+        let line = [text.as_bytes(), b"\n"].concat();
+        match self.tag.clone() {
+            Some(mut tag) => tag.write(&line, to),
+            None => to.write_all(&line),
+        }
+    }
+
+    fn first_line(&self) -> Vec<u8> {
+        if self.setting.prints_commands {
+            [self.text.as_bytes(), b"\n"].concat()
+        } else {
+            Vec::new()
+        }
+    }
+}
+
+impl Starter for Job {
+    fn shares_process_group(&self) -> bool {
+        self.setting.has_terminal
+    }
+
+    fn stop_signals(&self) -> &[(Signal, Duration)] {
+        &self.setting.stop_signals
+    }
+
+    fn spawn(&self, mut command: Command) -> io::Result<Child> {
+        if let Err(error) = self.prepare(&mut command) {
+            if !tripod_os::process::is_shortage(&error) {
+                self.problem.get_or_init(|| error.to_string());
+            }
+            return Err(error);
+        }
+        if self.setting.announces {
+            // The command may run without a reader of its errors.
+            let _ = io::stderr().write_all(&[self.text.as_bytes(), b"\n"].concat());
+        }
+        command.spawn()
+    }
+}
+
+impl Composed for Job {
+    fn text(&self) -> &OsStr {
+        &self.text
+    }
+
+    fn program(&self) -> Program {
+        let Setting { shell, prelude, niceness, .. } = &*self.setting;
+        let change = self.directory.iter().flat_map(|directory| {
+            let name = shell.quoting.quote(Path::new(".").join(directory).as_os_str().as_bytes());
+            [b"cd ", &name[..], b" || exit 255; "].concat()
+        });
+        let script = self.script.as_deref().unwrap_or(self.text.as_bytes());
+        let script = change.chain(prelude.iter().chain(script).copied()).collect();
+        let arguments = vec!["-c".into(), OsString::from_vec(script)];
+        let program = Program::Words { name: shell.program.clone().into(), found: None, arguments };
+        if *niceness > 0 { program.with_niceness(*niceness) } else { program }
+    }
+
+    fn retries(&self) -> u32 {
+        self.retries
+    }
+
+    fn live_texts(&self) -> (Option<Tag>, Vec<u8>) {
+        (self.tag.clone(), self.first_line())
+    }
+
+    fn collect(&self, finished: &mut Finished) {
+        let mut held = self.held();
+        held.delivered = None;
+        let Some([out, err]) = held.streams.take() else { return };
+        // A command may not notice that its output was lost.
+        if rustix::fs::fstatvfs(&out).is_ok_and(|disk| disk.f_blocks > 0 && disk.f_bavail == 0)
+            && tempfile::tempfile_in(&self.setting.temporary)
+                .and_then(|mut probe| probe.write_all(&[0; 8192]))
+                .is_err()
+        {
+            self.problem.get_or_init(|| {
+                "its output may be incomplete: the disk is full; see --tmpdir".into()
+            });
+        }
+        if self.setting.printing != Printing::AtTheEnd {
+            held.saved_bytes = out.metadata().map_or(0, |file| file.len());
+        } else if let Err(error) = finished.output.adopt([&out, &err]) {
+            self.problem.get_or_init(|| format!("its output cannot be read: {error}"));
+        }
+    }
+
+    fn concluded(&self, outcome: &Outcome) -> Option<Halting> {
+        let mut held = self.held();
+        held.feed = None;
+        if self.setting.keeps_order {
+            // Otherwise the next command would wait for the turn of this output.
+            held.place = None;
+        }
+        for (path, _) in self.copies.iter().filter(|_| self.setting.removes_copies) {
+            // The command may have removed it.
+            let _ = fs::remove_file(path);
+        }
+        held.is_late = self.setting.tally.is_cut();
+        let halting = self.setting.tally.count(self.end(outcome).filter(|_| !held.is_late)?);
+        if self.problem.get().is_some() { Some(self.setting.tally.give_up()) } else { halting }
+    }
+
+    fn print(
+        &self,
+        finished: &Finished,
+        budget_bytes: u64,
+        console: &ConsoleWriter,
+    ) -> io::Result<()> {
+        let Setting { tally, keeps_order, joblog, received, .. } = &*self.setting;
+        let end = self.end(&finished.outcome).filter(|_| !self.held().is_late);
+        let is_behind_gap = *keeps_order && tally.has_gap(end.is_none());
+        let Some(end) = end else { return Ok(()) };
+        let entry = Entry {
+            number: self.number,
+            started_ms: unix_ms(finished.started),
+            seconds: finished.wall_time.as_secs_f64(),
+            sent_bytes: self.sent_bytes,
+            received_bytes: self.held().saved_bytes
+                + received.iter().map(|stream| finished.output.written_bytes(*stream)).sum::<u64>(),
+            end,
+            command: self.text.as_bytes(),
+        };
+        if !is_behind_gap {
+            self.print_output(finished, &entry, console)?;
+            // After the output: `--resume` does not print it again.
+            joblog.as_ref().map_or(Ok(()), |mut log| log.write_all(&entry.line()))?;
+        }
+        if end.code == -1 || tally.halts_at(end) {
+            let reason =
+                self.problem.get().cloned().unwrap_or_else(|| finished.reason(budget_bytes));
+            let (number, command) = (self.number, label(&self.text, 400));
+            console.write_printable(&format!(
+                "tripod: #{number} failed ({}): {command}",
+                one_line(reason)
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn create(path: &Path) -> io::Result<File> {
+    let created =
+        path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::create(path));
+    created.map_err(|error| about(path, error))
+}
+
+/// Adds the name of a file to an error, unless the run can wait for what is lacking.
+fn about(path: &Path, error: io::Error) -> io::Error {
+    match tripod_os::process::is_shortage(&error) {
+        true => error,
+        false => io::Error::other(format!("cannot write {}: {error}", path.display())),
+    }
+}

@@ -1,0 +1,201 @@
+//! One list of arguments of `tripod parallel`: where it is, and how its arguments are read.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Cursor, IsTerminal};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::sync::Arc;
+
+use tripod_text::console::say;
+
+use super::notation::{is_space, unescape};
+use crate::verbs::front_end::getopt::Given;
+
+/// A list on the command line.
+#[derive(Debug)]
+pub(super) struct Named {
+    pub(super) origin: Origin,
+    /// Whether it goes on together with the list before it.
+    pub(super) is_linked: bool,
+}
+
+#[derive(Debug)]
+pub(super) enum Origin {
+    Words(Vec<OsString>),
+    /// `-` is standard input.
+    File(OsString),
+}
+
+/// How arguments are written.
+#[derive(Debug)]
+pub(super) struct Syntax {
+    /// Not empty.
+    delimiter: Vec<u8>,
+    /// The argument at which a list ends.
+    end: Option<Vec<u8>>,
+    skips_blank: bool,
+    /// Whether an argument that ends in a blank goes on in the next one.
+    continues: bool,
+    /// Whether it goes on while a quote is open.
+    is_csv: bool,
+}
+
+/// A list that is being read.
+pub(super) struct List {
+    /// `None` for standard input, whose buffer several lists can share.
+    reader: Option<Box<dyn BufRead + Send>>,
+    syntax: Arc<Syntax>,
+    is_over: bool,
+    is_first: bool,
+    has_had_nul: bool,
+}
+
+/// Takes the lists from the end of `words`, and adds those of `-a`.
+///
+/// # Errors
+/// A message if they cannot be linked as written.
+pub(super) fn split_off(words: &mut Vec<OsString>, given: &Given) -> Result<Vec<Named>, String> {
+    let separators = [("arg-sep", &b":::"[..]), ("arg-file-sep", b"::::")];
+    let [of_words, of_files] = separators.map(|(name, text)| given.value(name).unwrap_or(text));
+    // Whether it names files, and whether it links.
+    let separator = |word: &OsString| match word.as_bytes() {
+        word if word == of_words || word == of_files => Some((word == of_files, false)),
+        [word @ .., b'+'] if word == of_words || word == of_files => Some((word == of_files, true)),
+        _ => None,
+    };
+    let start = words.iter().position(|word| separator(word).is_some()).unwrap_or(words.len());
+    let rest = words.split_off(start);
+    let file = |name: &OsStr, is_linked| Named { origin: Origin::File(name.into()), is_linked };
+    let mut lists: Vec<_> =
+        given.all("arg-file").map(|f| file(OsStr::from_bytes(f), false)).collect();
+    // A lone separator begins no list, so standard input is read.
+    for group in rest.chunk_by(|_, next| separator(next).is_none()).filter(|_| rest.len() > 1) {
+        match separator(&group[0]).unwrap_or_default() {
+            (true, is_linked) => lists.extend(group[1..].iter().map(|name| file(name, is_linked))),
+            (false, is_linked) => {
+                lists.push(Named { origin: Origin::Words(group[1..].to_vec()), is_linked });
+            }
+        }
+    }
+    if given.has("arg-file") && !given.has("link") && lists.iter().any(|list| list.is_linked) {
+        return Err("with -a, it is unclear what :::+ links to; write `:::: FILE` instead".into());
+    }
+    Ok(lists)
+}
+
+impl Syntax {
+    /// `continues` is for `-L`.
+    ///
+    /// # Errors
+    /// A message if the delimiter is empty.
+    pub(super) fn of(given: &Given, continues: bool) -> Result<Self, String> {
+        let usual = vec![if given.has("null") { 0 } else { b'\n' }];
+        let delimiter = given.value("delimiter").map_or(usual, unescape);
+        if delimiter.is_empty() {
+            return Err("-d needs a text; -0 is for NUL, and -d '\\n\\n' for paragraphs".into());
+        }
+        let end = given.iter().filter(|(name, _)| matches!(*name, "E" | "eof")).last();
+        let end = end.and_then(|(_, end)| end).filter(|end| !matches!(*end, b"" | b"0"));
+        let (skips_blank, is_csv) = (given.has("no-run-if-empty"), given.has("csv"));
+        Ok(Self { delimiter, end: end.map(<[u8]>::to_vec), skips_blank, continues, is_csv })
+    }
+}
+
+impl List {
+    /// # Errors
+    /// A message if its file cannot be opened.
+    pub(super) fn open(origin: Origin, syntax: &Arc<Syntax>) -> Result<Self, String> {
+        let reader: Option<Box<dyn BufRead + Send>> = match origin {
+            // So a word with the delimiter in it is several arguments, as in GNU parallel.
+            Origin::Words(words) => {
+                let ended = |word: OsString| [word.into_vec(), syntax.delimiter.clone()].concat();
+                Some(Box::new(Cursor::new(words.into_iter().flat_map(ended).collect::<Vec<_>>())))
+            }
+            Origin::File(name) if name == "-" => None,
+            Origin::File(name) => Some(Box::new(BufReader::new(open(&name)?))),
+        };
+        if reader.is_none() && io::stdin().is_terminal() {
+            say("reading arguments from the terminal, one per line; end with Ctrl-D");
+        }
+        let syntax = Arc::clone(syntax);
+        Ok(Self { reader, syntax, is_over: false, is_first: true, has_had_nul: false })
+    }
+
+    /// The next argument.
+    ///
+    /// # Errors
+    /// If the list cannot be read.
+    pub(super) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let mut begun: Option<Vec<u8>> = None;
+        while let Some(line) = self.line()? {
+            let syntax = &self.syntax;
+            if syntax.end.as_ref() == Some(&line) {
+                self.is_over = true;
+                break;
+            }
+            let mut value = [begun.take().unwrap_or_default(), line].concat();
+            if syntax.is_csv && memchr::memchr_iter(b'"', &value).count() % 2 == 1 {
+                value.extend(&syntax.delimiter);
+            } else if syntax.skips_blank && value.iter().all(is_space) {
+                continue;
+            } else if !(syntax.continues && value.last().is_some_and(is_space)) {
+                return Ok(Some(self.passable(value)));
+            }
+            begun = Some(value);
+        }
+        Ok(begun.map(|value| self.passable(value)))
+    }
+
+    /// The text up to the next delimiter, whatever it is.
+    ///
+    /// # Errors
+    /// If the list cannot be read.
+    pub(super) fn line(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let delimiter = &self.syntax.delimiter;
+        let (mut line, last) = (Vec::new(), delimiter[delimiter.len() - 1]);
+        while !self.is_over {
+            let read = match &mut self.reader {
+                Some(reader) => reader.read_until(last, &mut line),
+                None => io::stdin().lock().read_until(last, &mut line),
+            };
+            let read = read.map_err(|e| io::Error::other(format!("cannot read arguments: {e}")))?;
+            self.is_over = read == 0;
+            if line.ends_with(delimiter) {
+                line.truncate(line.len() - delimiter.len());
+                break;
+            }
+        }
+        if std::mem::take(&mut self.is_first) && delimiter == b"\n" {
+            warn_of_windows(&line);
+        }
+        Ok((!self.is_over || !line.is_empty()).then_some(line))
+    }
+
+    /// No program can receive a NUL byte.
+    fn passable(&mut self, value: Vec<u8>) -> Vec<u8> {
+        if !value.contains(&0) {
+            return value;
+        }
+        if !std::mem::replace(&mut self.has_had_nul, true) {
+            say("a NUL byte in an argument is passed as \\0; -0 reads arguments that end with NUL");
+        }
+        value.split(|byte| *byte == 0).collect::<Vec<_>>().join(&b"\\0"[..])
+    }
+}
+
+/// Names what GNU parallel leaves in the arguments, and few expect there.
+fn warn_of_windows(first_line: &[u8]) {
+    match first_line {
+        [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
+            say("the first argument begins with a byte-order mark; save the list as plain UTF-8");
+        }
+        [.., b'\r'] => say("the arguments end with CR; -d '\\r\\n' reads lines from Windows"),
+        _ => {}
+    }
+}
+
+/// # Errors
+/// A message that names the file.
+pub(super) fn open(name: &OsStr) -> Result<File, String> {
+    File::open(name).map_err(|error| format!("cannot open {}: {error}", name.display()))
+}

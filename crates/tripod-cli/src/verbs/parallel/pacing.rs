@@ -1,0 +1,84 @@
+//! `--load`, `--memfree` and `--noswap` of `tripod parallel`: hold the next command back while the machine is busy.
+
+use std::fs;
+use std::time::Duration;
+
+use tripod_os::capacity;
+use tripod_text::console::say;
+
+use super::notation::{jobs, size};
+use crate::verbs::front_end::getopt::Given;
+
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+#[derive(Debug)]
+pub(super) struct Pacing {
+    busy_max: Option<f64>,
+    free_bytes_min: Option<f64>,
+    /// The pages swapped in and out at the last look, if that matters.
+    swapped: Option<[u64; 2]>,
+    has_told: bool,
+}
+
+impl Pacing {
+    /// `None` if nothing holds commands back.
+    ///
+    /// # Errors
+    /// A message about an invalid value.
+    pub(super) fn of(given: &Given) -> Result<Option<Self>, String> {
+        let load =
+            |text: &str| jobs(text, capacity::processors().get()).map(|n| n as f64).or(size(text));
+        let [free, suspend] =
+            ["memfree", "memsuspend"].map(|name| given.read(name, "a size such as 1G", size));
+        let pacing = Self {
+            busy_max: given.read("load", "a number, or a share such as 80%", load)?,
+            free_bytes_min: free?.or(suspend?),
+            swapped: given.has("noswap").then(swapped),
+            has_told: false,
+        };
+        let is_wanted =
+            pacing.busy_max.or(pacing.free_bytes_min).is_some() || pacing.swapped.is_some();
+        Ok(is_wanted.then_some(pacing))
+    }
+
+    pub(super) fn wait(&mut self) {
+        for looks in 0.. {
+            let Some(option) = self.obstacle() else { return };
+            if looks == 50 && !std::mem::replace(&mut self.has_told, true) {
+                say(format_args!("the next command waits because of {option}"));
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+    }
+
+    fn obstacle(&mut self) -> Option<&'static str> {
+        let free_bytes =
+            || capacity::available_memory_bytes().map_or(f64::MAX, |bytes| bytes as f64);
+        // This thread is one of those that run.
+        let busy = || {
+            counters("/proc/stat", ["procs_running", "procs_blocked"]).iter().sum::<u64>() as f64
+                - 1.0
+        };
+        let swaps = self.swapped.as_mut().is_some_and(|last| {
+            let [pages_in, pages_out] = std::mem::replace(last, swapped());
+            last[0] > pages_in && last[1] > pages_out
+        });
+        match () {
+            () if swaps => Some("--noswap"),
+            () if self.free_bytes_min.is_some_and(|min| free_bytes() < min) => Some("--memfree"),
+            () if self.busy_max.is_some_and(|max| busy() >= max.max(0.01)) => Some("--load"),
+            () => None,
+        }
+    }
+}
+
+fn swapped() -> [u64; 2] {
+    counters("/proc/vmstat", ["pswpin", "pswpout"])
+}
+
+/// 0 for a counter that cannot be read, which so holds nothing back.
+fn counters(path: &str, names: [&str; 2]) -> [u64; 2] {
+    let text = fs::read_to_string(path).unwrap_or_default();
+    let value = |name| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+    names.map(|name| value(name).unwrap_or(0))
+}

@@ -1,0 +1,341 @@
+//! Finds the placeholders of `tripod parallel` in a text: the usual ones, those of `--plus` and `--rpl`, and Perl.
+
+use memchr::memmem;
+
+use super::edit::{Change, Edit, Substitution};
+use super::notation::{is_space, regex};
+use super::rows::Names;
+use crate::verbs::front_end::getopt::Given;
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Piece {
+    Text(Vec<u8>),
+    Hole(Placeholder),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Placeholder {
+    /// The value that it is for, from 1 or from -1; 0 for all.
+    pub(super) position: i64,
+    pub(super) edit: Edit,
+}
+
+/// All placeholders of a run.
+#[derive(Debug)]
+pub(super) struct Vocabulary {
+    /// Around Perl code.
+    parens: (Vec<u8>, Vec<u8>),
+    /// In the order in which they are looked for.
+    tags: Vec<Tag>,
+    names: Names,
+}
+
+/// The spelling of a placeholder. From its first `(` to its last `)`, that is a regular expression.
+#[derive(Debug)]
+struct Tag {
+    text: Vec<u8>,
+    meaning: Meaning,
+}
+
+#[derive(Debug)]
+enum Meaning {
+    Fixed(Edit),
+    /// Depends on the groups of the tag.
+    Made(fn(&[&[u8]]) -> Result<Edit, String>),
+    /// Code in which `$$1` is the first group.
+    Perl(Vec<u8>),
+}
+
+/// The usual placeholders, and the options that rename them.
+const USUAL: [(&str, &str, Edit); 7] = [
+    ("{}", "I", Edit::Path(0)),
+    ("{.}", "extensionreplace", Edit::Path(1)),
+    ("{/}", "basenamereplace", Edit::Base(0)),
+    ("{/.}", "basenameextensionreplace", Edit::Base(1)),
+    ("{//}", "dirnamereplace", Edit::Directory),
+    ("{#}", "seqreplace", Edit::Number { is_padded: false }),
+    ("{%}", "slotreplace", Edit::Slot { is_padded: false }),
+];
+
+const PLUS: [(&str, Meaning); 30] = {
+    use Change::{Lower, To, Upper};
+    use Meaning::{Fixed, Made};
+    [
+        ("{..}", Fixed(Edit::Path(2))),
+        ("{...}", Fixed(Edit::Path(3))),
+        ("{/..}", Fixed(Edit::Base(2))),
+        ("{/...}", Fixed(Edit::Base(3))),
+        ("{+/}", Fixed(Edit::BeforeBase)),
+        ("{+.}", Fixed(Edit::Extensions(1))),
+        ("{+..}", Fixed(Edit::Extensions(2))),
+        ("{+...}", Fixed(Edit::Extensions(3))),
+        ("{##}", Fixed(Edit::Total)),
+        ("{0#}", Fixed(Edit::Number { is_padded: true })),
+        ("{0%}", Fixed(Edit::Slot { is_padded: true })),
+        ("{choose_k}", Fixed(Edit::Ascending)),
+        ("{uniq}", Fixed(Edit::Distinct)),
+        ("{slot}", Fixed(Edit::Code("${PARALLEL_JOBSLOT}"))),
+        ("{host}", Fixed(Edit::Code("${PARALLEL_SSHHOST}"))),
+        ("{sshlogin}", Fixed(Edit::Code("${PARALLEL_SSHLOGIN}"))),
+        ("{:-([^}]+)}", Made(|of| Ok(Edit::Fallback(of[0].to_vec())))),
+        (r"{:(\d+)(?::(\d+)|)}", Made(|of| Ok(Edit::Slice(index(of[0]), index(of[1]))))),
+        ("{#([^#}][^}]*)}", Made(|of| substitute("^(?U:", of[0], ")", To(vec![]), 1))),
+        ("{##([^#}][^}]*)}", Made(|of| substitute("^", of[0], "", To(vec![]), 1))),
+        ("{%([^}]+)}", Made(|of| substitute(KEEPING, of[0], ")$", To(vec![]), 1))),
+        ("{%%([^}]+)}", Made(|of| substitute("", of[0], "$", To(vec![]), 1))),
+        ("{/([^#%}/]+)/([^}]*)}", Made(|of| substitute("", of[0], "", To(of[1].into()), 1))),
+        ("{//([^}]+?)/([^}]*)}", Made(|of| substitute("", of[0], "", To(of[1].into()), 0))),
+        ("{/#([^}]+?)/([^}]*)}", Made(|of| substitute("^", of[0], "", To(of[1].into()), 0))),
+        ("{/%([^}]+?)/([^}]*)}", Made(|of| substitute("", of[0], "$", To(of[1].into()), 0))),
+        ("{^([^}]+)}", Made(|of| substitute("^(?:", of[0], ")", Upper, 1))),
+        ("{^^([^}]+)}", Made(|of| substitute("", of[0], "", Upper, 0))),
+        ("{,([^}]+)}", Made(|of| substitute("^(?:", of[0], ")", Lower, 1))),
+        ("{,,([^}]+)}", Made(|of| substitute("", of[0], "", Lower, 0))),
+    ]
+};
+
+/// Begins a pattern that matches as little as it can, as late as it can.
+const KEEPING: &str = "(.*)(?U:";
+
+fn substitute(
+    before: &str,
+    pattern: &[u8],
+    after: &str,
+    change: Change,
+    count_max: usize,
+) -> Result<Edit, String> {
+    let pattern = regex(&[before.as_bytes(), pattern, after.as_bytes()].concat())?;
+    Ok(Edit::Substitute(Substitution {
+        pattern,
+        keeps_group: before == KEEPING,
+        change,
+        count_max,
+    }))
+}
+
+/// No limit if there are no `digits`.
+fn index(digits: &[u8]) -> usize {
+    String::from_utf8_lossy(digits).parse().unwrap_or(usize::MAX)
+}
+
+impl Vocabulary {
+    /// # Errors
+    /// A message if an option gives a placeholder no text.
+    pub(super) fn of(given: &Given, names: Names) -> Result<Self, String> {
+        let mut tags = Vec::new();
+        let mut define = |text: &[u8], meaning| {
+            tags.retain(|tag: &Tag| tag.text != text);
+            tags.push(Tag { text: text.to_vec(), meaning });
+        };
+        for (text, meaning) in PLUS.into_iter().filter(|_| given.has("plus")) {
+            define(text.as_bytes(), meaning);
+        }
+        let deprecated = given.value("replace").filter(|text| !text.is_empty());
+        for (text, option, edit) in USUAL {
+            let renamed = given.value(option).or(deprecated.filter(|_| option == "I"));
+            define(renamed.unwrap_or(text.as_bytes()), Meaning::Fixed(edit));
+        }
+        for definition in given.all("rpl") {
+            let mut parts = definition.splitn(2, is_space);
+            let text = parts.next().unwrap_or_default();
+            define(text, Meaning::Perl(parts.next().unwrap_or_default().to_vec()));
+        }
+        tags.sort_by_key(|tag| std::cmp::Reverse(tag.text.len()));
+        let parens = given.value("parens").unwrap_or(b"{==}");
+        let (left, right) = parens.split_at(parens.len() / 2);
+        if left.is_empty() || tags.iter().any(|tag| tag.text.is_empty()) {
+            return Err("a placeholder needs a text, such as -I {}".to_owned());
+        }
+        Ok(Self { parens: (left.to_vec(), right.to_vec()), tags, names })
+    }
+
+    /// Finds the placeholders in the words of a command. The words of an expression become one.
+    ///
+    /// # Errors
+    /// A message about a placeholder that cannot work.
+    pub(super) fn scan_words(&self, words: &[&[u8]]) -> Result<Vec<Vec<Piece>>, String> {
+        let mut joined: Vec<Vec<u8>> = Vec::new();
+        for word in words {
+            match joined.last_mut().filter(|last| self.is_open(last)) {
+                Some(last) => last.extend([b" ", *word].concat()),
+                None => joined.push(word.to_vec()),
+            }
+        }
+        joined.iter().map(|word| self.scan(word)).collect()
+    }
+
+    /// # Errors
+    /// A message about a placeholder that cannot work.
+    pub(super) fn scan(&self, text: &[u8]) -> Result<Vec<Piece>, String> {
+        let mut pieces = self.expressions(&self.with_positions(text))?;
+        for tag in &self.tags {
+            pieces = tag.replace_in(pieces)?;
+        }
+        Ok(pieces)
+    }
+
+    /// Whether an expression begins in `text` and does not end there.
+    fn is_open(&self, mut text: &[u8]) -> bool {
+        while let Some((_, _, after)) = self.expression(text) {
+            text = after;
+        }
+        memmem::find(text, &self.parens.0).is_some()
+    }
+
+    /// The text before the first expression, its code, and the text after it.
+    fn expression<'a>(&self, text: &'a [u8]) -> Option<(&'a [u8], &'a [u8], &'a [u8])> {
+        let (left, right) = &self.parens;
+        let first = memmem::find(text, left)? + left.len();
+        let end = first + memmem::find(&text[first..], right)?;
+        let start =
+            memmem::rfind(&text[first..end], left).map_or(first, |at| first + at + left.len());
+        Some((&text[..start - left.len()], &text[start..end], &text[end + right.len()..]))
+    }
+
+    fn expressions(&self, mut text: &[u8]) -> Result<Vec<Piece>, String> {
+        let mut pieces = Vec::new();
+        while let Some((before, code, after)) = self.expression(text) {
+            pieces.extend((!before.is_empty()).then(|| Piece::Text(before.to_vec())));
+            pieces.push(Piece::Hole(perl(0, code)?));
+            text = after;
+        }
+        pieces.extend((!text.is_empty() || pieces.is_empty()).then(|| Piece::Text(text.to_vec())));
+        Ok(pieces)
+    }
+
+    /// Writes `{2.}` for `{name.}`.
+    fn with_positions(&self, text: &[u8]) -> Vec<u8> {
+        let mut text = text.to_vec();
+        for (position, name) in &self.names {
+            let spellings = ["}", "/}", "//}", ".}", "/.}"].map(|end| (&b"{"[..], end));
+            for (start, end) in spellings.into_iter().chain([(&self.parens.0[..], "")]) {
+                let spelt = |name: &[u8]| [start, name, end.as_bytes()].concat();
+                text = replaced(&text, &spelt(name), &spelt(position.to_string().as_bytes()));
+            }
+        }
+        text
+    }
+}
+
+/// The placeholder for Perl `code`. A number at its start is a position.
+fn perl(position: i64, code: &[u8]) -> Result<Placeholder, String> {
+    let (own, len) = leading_number(code).unwrap_or_default();
+    let (position, code) = (if position == 0 { own } else { position }, &code[len..]);
+    if ["Global::", "opt::"].iter().any(|name| memmem::find(code, name.as_bytes()).is_some()) {
+        return Err("Perl code cannot read the internals of GNU parallel here; it has $_, @arg, \
+            seq(), slot() and total_jobs()"
+            .to_owned());
+    }
+    let edit = if code.iter().all(is_space) { Edit::Path(0) } else { Edit::Perl(code.to_vec()) };
+    Ok(Placeholder { position, edit })
+}
+
+/// The number that `text` begins with, and its length.
+fn leading_number(text: &[u8]) -> Option<(i64, usize)> {
+    let sign = usize::from(text.starts_with(b"-"));
+    let len = sign + text[sign..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+    Some((str::from_utf8(&text[..len]).ok()?.parse().ok()?, len))
+}
+
+fn replaced(text: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
+    let (mut out, mut copied) = (Vec::new(), 0);
+    for start in memmem::find_iter(text, old) {
+        out.extend([&text[copied..start], new].concat());
+        copied = start + old.len();
+    }
+    [&out, &text[copied..]].concat()
+}
+
+impl Tag {
+    fn replace_in(&self, pieces: Vec<Piece>) -> Result<Vec<Piece>, String> {
+        let mut out = Vec::new();
+        for piece in pieces {
+            match piece {
+                Piece::Text(text) if !text.is_empty() => out.extend(self.split(&text)?),
+                other => out.push(other),
+            }
+        }
+        Ok(out)
+    }
+
+    /// Searches from the end, so that a group cannot reach over the next use of the tag.
+    fn split(&self, mut text: &[u8]) -> Result<Vec<Piece>, String> {
+        let mut pieces = Vec::new();
+        for start in (0..text.len()).rev() {
+            if let Some((placeholder, len)) = self.at_start(&text[start..])? {
+                let after = &text[start + len..];
+                pieces.extend((!after.is_empty()).then(|| Piece::Text(after.to_vec())));
+                pieces.push(Piece::Hole(placeholder));
+                text = &text[..start];
+            }
+        }
+        pieces.extend((!text.is_empty()).then(|| Piece::Text(text.to_vec())));
+        pieces.reverse();
+        Ok(pieces)
+    }
+
+    /// The placeholder that `text` begins with, and its length. A tag in braces can have a position: `{2.}`.
+    fn at_start(&self, text: &[u8]) -> Result<Option<(Placeholder, usize)>, String> {
+        if let Some(found) = self.spelt(&self.text, text, 0)? {
+            return Ok(Some(found));
+        }
+        let (Some(tag), Some(inner)) = (self.text.strip_prefix(b"{"), text.strip_prefix(b"{"))
+        else {
+            return Ok(None);
+        };
+        let Some((position, len)) = leading_number(inner) else { return Ok(None) };
+        let skipped = 1 + len + inner[len..].iter().take_while(|byte| is_space(byte)).count();
+        let found = self.spelt(tag, &text[skipped..], position)?;
+        Ok(found.map(|(placeholder, len)| (placeholder, skipped + len)))
+    }
+
+    fn spelt(
+        &self,
+        tag: &[u8],
+        text: &[u8],
+        position: i64,
+    ) -> Result<Option<(Placeholder, usize)>, String> {
+        let groups = memchr::memchr(b'(', tag).zip(memchr::memrchr(b')', tag));
+        let Some((open, close)) = groups.filter(|(open, close)| open < close) else {
+            return text
+                .starts_with(tag)
+                .then(|| Ok((self.made(position, &[])?, tag.len())))
+                .transpose();
+        };
+        let Some(rest) = text.strip_prefix(&tag[..open]) else { return Ok(None) };
+        let end = regex::escape(&String::from_utf8_lossy(&tag[close + 1..]));
+        let pattern = regex(&[b"(?s)^(?:", &tag[open..=close], b")", end.as_bytes()].concat())?;
+        let Some(found) = pattern.captures(rest) else { return Ok(None) };
+        let groups: Vec<_> =
+            found.iter().skip(1).map(|g| g.map_or(&[][..], |g| g.as_bytes())).collect();
+        Ok(Some((self.made(position, &groups)?, open + found.get_match().end())))
+    }
+
+    fn made(&self, position: i64, groups: &[&[u8]]) -> Result<Placeholder, String> {
+        let edit = match &self.meaning {
+            Meaning::Fixed(edit) => edit.clone(),
+            Meaning::Made(make) => make(groups)?,
+            Meaning::Perl(code) => return perl(position, &with_groups(code, groups)),
+        };
+        // These have one value for a command, however many arguments it has.
+        let is_single =
+            matches!(edit, Edit::Number { .. } | Edit::Slot { .. } | Edit::Total | Edit::Code(_));
+        let position = match (is_single, position) {
+            (false, _) => position,
+            (true, 0) => 1,
+            // GNU parallel writes both positions in a row.
+            (true, _) => position.saturating_mul(10).saturating_add(position.signum()),
+        };
+        Ok(Placeholder { position, edit })
+    }
+}
+
+/// Gives `$$1`, `$$2` ... of `code` the values of `groups`, as data.
+fn with_groups(code: &[u8], groups: &[&[u8]]) -> Vec<u8> {
+    groups.iter().zip(1..).fold(code.to_vec(), |code, (group, number)| {
+        let name = format!("$tripod_group_{number}");
+        let hex: String = group.iter().map(|byte| format!("{byte:02x}")).collect();
+        let code = replaced(&code, format!("$${number}").as_bytes(), name.as_bytes());
+        [format!("my {name} = pack('H*', '{hex}'); ").as_bytes(), &code].concat()
+    })
+}

@@ -1,0 +1,210 @@
+//! The tables of `tripod parallel`: `--joblog`, from which a run can be resumed, and `--results FILE.csv`, `.tsv` and
+//! `.json`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+
+use super::notation::is_space;
+use super::tally::End;
+use crate::verbs::front_end::getopt::Given;
+use crate::verbs::map::joblog::HEADER;
+
+/// A command that has ended.
+#[derive(Debug)]
+pub(super) struct Entry<'a> {
+    pub(super) number: u64,
+    pub(super) started_ms: u64,
+    pub(super) seconds: f64,
+    pub(super) sent_bytes: u64,
+    pub(super) received_bytes: u64,
+    pub(super) end: End,
+    pub(super) command: &'a [u8],
+}
+
+/// What the job log of an earlier run says.
+#[derive(Debug, Default)]
+pub(super) struct Past {
+    /// The numbers of the commands that are not run again.
+    pub(super) done: BTreeSet<u64>,
+    /// The commands that have failed and not succeeded since.
+    pub(super) failed: BTreeMap<u64, Vec<u8>>,
+    has_header: bool,
+}
+
+/// A file with the output of all commands.
+#[derive(Debug)]
+pub(super) struct ResultsTable {
+    file: File,
+    /// `None` for JSON.
+    separator: Option<u8>,
+    has_header: bool,
+}
+
+impl Entry<'_> {
+    fn fields(&self) -> [String; 8] {
+        let (number, End { code, signal }) = (self.number.to_string(), self.end);
+        let times =
+            [self.started_ms as f64 / 1000.0, self.seconds].map(|time| format!("{time:.3}"));
+        let [sent, received] =
+            [self.sent_bytes, self.received_bytes].map(|bytes| bytes.to_string());
+        let [started, seconds] = times;
+        [number, ":".into(), started, seconds, sent, received, code.to_string(), signal.to_string()]
+    }
+
+    /// Its line in the job log. The lines of a command are separated by NUL.
+    pub(super) fn line(&self) -> Vec<u8> {
+        let mut fields = self.fields();
+        fields[3] = format!("{:>10}", fields[3]);
+        let command = self.command.iter().map(|byte| if *byte == b'\n' { 0 } else { *byte });
+        (fields.join("\t") + "\t").bytes().chain(command).chain([b'\n']).collect()
+    }
+}
+
+impl Past {
+    /// # Errors
+    /// A message if there is nothing to resume from, or the job log is something else.
+    pub(super) fn read(given: &Given) -> Result<Self, String> {
+        let keeps_failed = !given.has("resume-failed") && !given.has("retry-failed");
+        let path = match given.value("joblog") {
+            _ if keeps_failed && !given.has("resume") => return Ok(Self::default()),
+            Some(path) => OsStr::from_bytes(path.strip_prefix(b"+").unwrap_or(path)),
+            None if given.has("results") && !given.has("retry-failed") => {
+                return Ok(Self::default());
+            }
+            None => return Err("there is nothing to resume from; add --joblog FILE".to_owned()),
+        };
+        let text = match fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !given.has("retry-failed") => {
+                Vec::new()
+            }
+            read => read.map_err(|error| format!("cannot read {}: {error}", path.display()))?,
+        };
+        let mut past = Self { has_header: !text.is_empty(), ..Self::default() };
+        let lines = text.split(|byte| *byte == b'\n').map(|l| l.strip_suffix(b"\r").unwrap_or(l));
+        // `--joblog +FILE` writes no header.
+        for line in lines.filter(|line| !line.is_empty() && !line.ends_with(b"\tSignal\tCommand")) {
+            let fields: Vec<_> = line.splitn(9, |byte| *byte == b'\t').collect();
+            let number = String::from_utf8_lossy(fields[0]).parse();
+            let (Ok(number), [.., code, signal, command]) =
+                (number, &fields[fields.len().min(6)..])
+            else {
+                let line = String::from_utf8_lossy(line);
+                return Err(format!("{} has a line of no job log: {line:.80}", path.display()));
+            };
+            if keeps_failed || (*code == b"0" && *signal == b"0") {
+                past.done.insert(number);
+            }
+            past.failed
+                .insert(number, command.iter().map(|b| if *b == 0 { b'\n' } else { *b }).collect());
+        }
+        past.failed.retain(|number, _| !past.done.contains(number));
+        Ok(past)
+    }
+
+    /// Opens the job log `name` for this run.
+    ///
+    /// # Errors
+    /// A message if it cannot be written.
+    pub(super) fn open_log(&self, name: &[u8]) -> Result<File, String> {
+        let appends = self.has_header || name.starts_with(b"+");
+        let mut file = create(name.strip_prefix(b"+").unwrap_or(name), name == b"-", appends)?;
+        let header = if appends { "" } else { HEADER };
+        file.write_all(header.as_bytes()).map_err(|e| format!("cannot write the job log: {e}"))?;
+        Ok(file)
+    }
+}
+
+fn create(name: &[u8], is_stdout: bool, appends: bool) -> Result<File, String> {
+    let name = OsStr::from_bytes(name);
+    let file = match is_stdout {
+        true => io::stdout().as_fd().try_clone_to_owned().map(File::from),
+        false => {
+            File::options().create(true).write(true).append(appends).truncate(!appends).open(name)
+        }
+    };
+    file.map_err(|error| format!("cannot write {}: {error}", name.display()))
+}
+
+impl ResultsTable {
+    /// Whether `name` is that of a table, and the separator of its columns.
+    pub(super) fn format_of(name: &[u8]) -> Option<Option<u8>> {
+        let formats = [(".csv", Some(b',')), (".tsv", Some(b'\t')), (".json", None)];
+        let name = name.to_ascii_lowercase();
+        formats
+            .into_iter()
+            .find(|(end, _)| name.ends_with(end.as_bytes()))
+            .map(|(_, format)| format)
+    }
+
+    /// # Errors
+    /// A message if it cannot be written.
+    pub(super) fn create(name: &[u8], separator: Option<u8>) -> Result<Self, String> {
+        let is_stdout = matches!(name, b"-.csv" | b"-.tsv" | b"-.json");
+        Ok(Self { file: create(name, is_stdout, false)?, separator, has_header: false })
+    }
+
+    /// Adds a command with its `values`, whose columns have `names`, and its two streams.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub(super) fn add(
+        &mut self,
+        entry: &Entry<'_>,
+        names: Vec<Vec<u8>>,
+        values: &[Vec<u8>],
+        streams: [Vec<u8>; 2],
+    ) -> io::Result<()> {
+        let Some(separator) = self.separator else {
+            return self.file.write_all(&json(entry, values, &streams));
+        };
+        if !std::mem::replace(&mut self.has_header, true) {
+            let header = HEADER.split_ascii_whitespace().map(Vec::from).chain(names);
+            self.file
+                .write_all(&csv(header.chain(["Stdout", "Stderr"].map(Vec::from)), separator))?;
+        }
+        let fields = entry.fields().map(Vec::from).into_iter().chain([entry.command.to_vec()]);
+        self.file.write_all(&csv(fields.chain(values.iter().cloned()).chain(streams), separator))
+    }
+}
+
+fn csv(fields: impl Iterator<Item = Vec<u8>>, separator: u8) -> Vec<u8> {
+    let quoted = |field: Vec<u8>| match field
+        .iter()
+        .any(|b| is_space(b) || [b'"', 0, separator].contains(b))
+    {
+        true => {
+            [b"\"", &field.split(|b| *b == b'"').collect::<Vec<_>>().join(&b"\"\""[..])[..], b"\""]
+                .concat()
+        }
+        false => field,
+    };
+    [fields.map(quoted).collect::<Vec<_>>().join(&separator), vec![b'\n']].concat()
+}
+
+fn json(entry: &Entry<'_>, values: &[Vec<u8>], [out, err]: &[Vec<u8>; 2]) -> Vec<u8> {
+    let string = |text: &[u8]| {
+        let escaped = text.iter().flat_map(|byte| match byte {
+            b'"' | b'\\' => vec![b'\\', *byte],
+            ..0x20 => format!("\\u{byte:04x}").into_bytes(),
+            _ => vec![*byte],
+        });
+        [b'"'].into_iter().chain(escaped).chain([b'"']).collect::<Vec<u8>>()
+    };
+    let mut fields = entry.fields().map(Vec::from).to_vec();
+    fields[1] = string(&fields[1]);
+    let values = values.iter().map(|value| string(value)).collect::<Vec<_>>().join(&b',');
+    fields.extend([
+        string(entry.command),
+        [b"[ ", &values[..], b" ]"].concat(),
+        string(out),
+        string(err),
+    ]);
+    let names = HEADER.split_ascii_whitespace().chain(["V", "Stdout", "Stderr"]);
+    let members =
+        names.zip(fields).map(|(name, field)| [format!("\"{name}\": ").into(), field].concat());
+    [b"{ ", &members.collect::<Vec<Vec<u8>>>().join(&b", "[..])[..], b" }\n"].concat()
+}

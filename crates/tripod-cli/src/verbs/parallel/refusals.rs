@@ -1,0 +1,58 @@
+//! Options of `tripod parallel` that cannot be combined, in GNU parallel or here.
+
+use crate::verbs::front_end::getopt::{Given, flag};
+
+/// Options, those that they cannot be combined with, and the way out.
+const CONFLICTS: [(&[&str], &[&str], &str); 11] = [
+    (&["group"], &["ungroup", "line-buffer"], "choose one"),
+    (&["ungroup"], &["line-buffer"], "choose one"),
+    (&["L"], &["max-lines"], "choose one"),
+    (&["cat"], &["fifo"], "choose one"),
+    (
+        &["pipe-part"],
+        &["L", "max-lines", "max-args", "max-replace-args", "remove-rec-sep"],
+        "use --pipe",
+    ),
+    (
+        &["round-robin"],
+        &["retries", "resume", "resume-failed", "cat", "fifo", "tee"],
+        "use --pipe alone",
+    ),
+    (&["tee"], &["cat", "fifo"], "use --pipe alone"),
+    (&["compress"], &["results", "files"], "end the command with a pipe to gzip"),
+    (&["pipe", "pipe-part", "cat", "fifo"], &["csv", "shuf", "retry-failed"], "leave that out"),
+    (&["retry-failed"], &["shuf", "header", "colsep"], "leave that out"),
+    (&["csv"], &["L", "max-lines"], "use -N"),
+];
+
+/// # Errors
+/// A message about the first combination that cannot work.
+pub(super) fn check(given: &Given) -> Result<(), String> {
+    for (some, others, way) in CONFLICTS {
+        let [one, other] = [some, others].map(|names| names.iter().find(|name| given.has(name)));
+        if let Some((one, other)) = one.zip(other) {
+            return Err(format!("{} cannot be combined with {}; {way}", flag(one), flag(other)));
+        }
+    }
+    let ends_with = |name, end: &[u8]| given.value(name).is_some_and(|value| value.ends_with(end));
+    let pipes = given.has("pipe") || given.has("pipe-part");
+    let refusal = match () {
+        () if ends_with("timeout", b"%") => "--timeout needs a time here, such as 90 or 5m",
+        () if given.has("resume") && ends_with("results", b".json") => {
+            "--resume cannot add to a .json table; use --results DIR"
+        }
+        () if ends_with("delay", b"auto") => "--delay needs a fixed time here; leave out `auto`",
+        () if given.value("workdir") == Some(b"...") => {
+            "--workdir ... is missing here; begin the command with cd \"$(mktemp -d)\""
+        }
+        () if given.all("v").count() > 1 => "-vv has no wrapper to show here; use -v",
+        () if given.has("round-robin") && given.has("keep-order") && !given.has("pipe-part") => {
+            "--round-robin cannot keep an order; use --pipe alone"
+        }
+        () if !pipes && (given.has("round-robin") || given.has("tee")) => {
+            "--round-robin and --tee need --pipe"
+        }
+        () => return Ok(()),
+    };
+    Err(refusal.to_owned())
+}

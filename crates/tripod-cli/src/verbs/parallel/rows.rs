@@ -1,0 +1,208 @@
+//! Combines the lists of `tripod parallel` to rows, and divides their arguments into columns.
+
+use std::io;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::sync::Arc;
+
+use regex::bytes::Regex;
+use tripod_text::console::say;
+
+use super::list::{List, Named, Origin, Syntax};
+use super::notation::regex;
+use crate::verbs::front_end::getopt::Given;
+use crate::verbs::map::Columns;
+
+/// An argument of each list, or its columns.
+pub(super) type Row = Vec<Vec<u8>>;
+
+pub(super) type Rows = Box<dyn Iterator<Item = io::Result<Row>> + Send>;
+
+/// What `--header` calls the values of a row, with their positions from 1. Of two for a position, the later counts.
+pub(super) type Names = Vec<(usize, Vec<u8>)>;
+
+/// Opens the lists, or standard input if there is none, and reads their headers.
+///
+/// # Errors
+/// A message if one cannot be opened, or an option for them is invalid.
+pub(super) fn open(
+    mut named: Vec<Named>,
+    given: &Given,
+    syntax: Syntax,
+) -> Result<(Rows, Names), String> {
+    let files = named.iter().filter_map(|list| match &list.origin {
+        Origin::File(name) if given.has("header") => Some(name.as_bytes().to_vec()),
+        _ => None,
+    });
+    let files: Vec<_> = files.collect();
+    if named.is_empty() {
+        named.push(Named { origin: Origin::File("-".into()), is_linked: false });
+    }
+    let (syntax, links) = (Arc::new(syntax), named.iter().map(|list| list.is_linked).collect());
+    let opened = named.into_iter().map(|list| List::open(list.origin, &syntax));
+    let mut lists = opened.collect::<Result<Vec<_>, _>>()?;
+    if given.has("skip-first-line") {
+        lists[0].line().map_err(|error| error.to_string())?;
+    }
+    let mut names: Names = (1..).zip(header(&mut lists, given)?).collect();
+    names.extend((1..).zip(files));
+    let rows: Rows = match given.has("link") && lists.len() > 1 {
+        true => Box::new(paired(lists)),
+        false => Box::new(combined(lists, links)),
+    };
+    let Some(columns) = columns(given)? else { return Ok((rows, names)) };
+    let divided =
+        move |row: Row| row.into_iter().flat_map(|value| split(&columns, value)).collect();
+    Ok((Box::new(rows.map(move |row| row.map(&divided))), names))
+}
+
+fn separator(given: &Given) -> Option<&[u8]> {
+    let usual = if given.has("csv") {
+        Some(&b","[..])
+    } else {
+        given.value("header").and(Some(&b"\t"[..]))
+    };
+    given.value("colsep").or(usual)
+}
+
+fn columns(given: &Given) -> Result<Option<Columns>, String> {
+    Ok(match (separator(given), given.has("csv")) {
+        (None, _) => None,
+        (Some(pattern), false) => Some(Columns::At(regex(pattern)?)),
+        (Some(&[separator]), true) => Some(Columns::Csv { separator }),
+        (Some(_), true) => {
+            return Err("with --csv, --colsep is one character, such as $'\\t'".into());
+        }
+    })
+}
+
+fn header(lists: &mut [List], given: &Given) -> Result<Row, String> {
+    let mut names = Vec::new();
+    if given.value("header").is_some_and(|header| header != b"0") {
+        let separator = regex(separator(given).unwrap_or_default())?;
+        for list in lists {
+            let line = list.line().map_err(|error| error.to_string())?.unwrap_or_default();
+            let mut own = split_at(&separator, line.strip_suffix(b"\r").unwrap_or(&line));
+            while own.pop_if(|name| name.is_empty()).is_some() {}
+            names.extend(own);
+        }
+    }
+    if let Some(name) = names.iter().find(|name| name.iter().any(|b| br"\^$|?*+()[]{}".contains(b)))
+    {
+        let name = String::from_utf8_lossy(name);
+        say(format_args!(
+            "the column name {name} is plain text here, and a pattern in GNU parallel"
+        ));
+    }
+    Ok(names)
+}
+
+fn split(columns: &Columns, value: Vec<u8>) -> Row {
+    match columns {
+        _ if value.is_empty() => vec![value],
+        Columns::At(separator) => split_at(separator, &value),
+        _ => {
+            let value = value.strip_suffix(b"\r").unwrap_or(&value).to_vec();
+            let fields = columns.split(&OsStringExt::from_vec(value));
+            fields.into_iter().map(OsStringExt::into_vec).collect()
+        }
+    }
+}
+
+/// Divides `text` as Perl's `split` does: the groups of a separator are columns too, and an empty match makes no empty
+/// column before it.
+fn split_at(separator: &Regex, text: &[u8]) -> Row {
+    let (mut columns, mut start) = (Vec::new(), 0);
+    for groups in separator.captures_iter(text) {
+        let whole = groups.get_match();
+        if whole.end() > start {
+            columns.push(text[start..whole.start()].to_vec());
+            let inner = groups.iter().skip(1);
+            columns.extend(inner.map(|group| group.map_or(Vec::new(), |g| g.as_bytes().to_vec())));
+            start = whole.end();
+        }
+    }
+    columns.push(text[start..].to_vec());
+    columns
+}
+
+/// `--link`: the lists go on together, and short ones begin again until the longest ends.
+fn paired(mut lists: Vec<List>) -> impl Iterator<Item = io::Result<Row>> {
+    let (mut seen, mut index) = (vec![Vec::new(); lists.len()], 0);
+    let mut next = move || {
+        for (list, seen) in lists.iter_mut().zip(&mut seen) {
+            seen.extend(list.next()?);
+        }
+        if seen.iter().all(|values| values.len() <= index) {
+            return Ok(None);
+        }
+        if seen.iter().any(Vec::is_empty) {
+            return Err(io::Error::other("--link cannot pair an empty list with the others"));
+        }
+        index += 1;
+        Ok(Some(seen.iter().map(|values| values[(index - 1) % values.len()].clone()).collect()))
+    };
+    std::iter::from_fn(move || next().transpose())
+}
+
+/// Each row of a group of linked lists with each of the other groups; the first group changes slowest.
+fn combined(lists: Vec<List>, links: Vec<bool>) -> impl Iterator<Item = io::Result<Row>> {
+    let mut groups: Vec<Vec<List>> = Vec::new();
+    for (list, is_linked) in lists.into_iter().zip(links) {
+        match groups.last_mut().filter(|_| is_linked) {
+            Some(group) => group.push(list),
+            None => groups.push(vec![list]),
+        }
+    }
+    let mut combinations = Combinations { groups, read: Vec::new(), places: Vec::new() };
+    std::iter::from_fn(move || combinations.next().transpose()).fuse()
+}
+
+/// Reads each group only as far as the next row needs it.
+struct Combinations {
+    groups: Vec<Vec<List>>,
+    /// The rows of each group so far; of the first group, only the current one.
+    read: Vec<Vec<Row>>,
+    /// The current row of each group.
+    places: Vec<usize>,
+}
+
+impl Combinations {
+    fn next(&mut self) -> io::Result<Option<Row>> {
+        let has_row = if self.read.is_empty() { self.begin()? } else { self.advance()? };
+        let current = self.read.iter().zip(&self.places).flat_map(|(rows, place)| &rows[*place]);
+        Ok(has_row.then(|| current.cloned().collect()))
+    }
+
+    /// An empty list beside others counts as one empty argument.
+    fn begin(&mut self) -> io::Result<bool> {
+        let mut has_any = false;
+        for group in &mut self.groups {
+            let first = group.iter_mut().map(List::next).collect::<io::Result<Vec<_>>>()?;
+            has_any |= first.iter().any(Option::is_some);
+            self.read.push(vec![first.into_iter().map(Option::unwrap_or_default).collect()]);
+            self.places.push(0);
+        }
+        Ok(has_any)
+    }
+
+    fn advance(&mut self) -> io::Result<bool> {
+        for (index, group) in self.groups.iter_mut().enumerate().rev() {
+            let (rows, place) = (&mut self.read[index], &mut self.places[index]);
+            if *place + 1 == rows.len() && !group.is_empty() {
+                let row: io::Result<Option<Row>> = group.iter_mut().map(List::next).collect();
+                rows.extend(row?);
+            }
+            if *place + 1 < rows.len() {
+                match index {
+                    0 => drop(rows.remove(0)),
+                    _ => *place += 1,
+                }
+                return Ok(true);
+            }
+            // Linked lists end with the shortest.
+            group.clear();
+            *place = 0;
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,195 @@
+//! What all commands of a run of `tripod parallel` share: shell, variables, streams and tables.
+
+use std::env;
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use rustix::process::{Signal, getpriority_process};
+use tripod_runner::command::Stream;
+
+use super::records::{Past, ResultsTable};
+use super::rows::Names;
+use super::shell::Shell;
+use super::tally::Tally;
+use crate::verbs::front_end::getopt::Given;
+
+/// When output is printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Printing {
+    AtTheEnd,
+    ByLine,
+    /// By the commands themselves.
+    Direct,
+    /// Never: it stays in files, whose names may be printed.
+    Saved {
+        names_files: bool,
+    },
+}
+
+/// How data reach a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Delivery {
+    Stdin,
+    File,
+    Fifo,
+}
+
+#[derive(Debug)]
+pub(super) struct Setting {
+    pub(super) shell: Shell,
+    pub(super) variables: Vec<(OsString, OsString)>,
+    pub(super) slot_variable: Option<OsString>,
+    /// Code that `env_parallel` wants before each command.
+    pub(super) prelude: Vec<u8>,
+    /// How much nicer the commands are than this process.
+    pub(super) niceness: u8,
+    pub(super) has_terminal: bool,
+    pub(super) stop_signals: Vec<(Signal, Duration)>,
+    pub(super) temporary: PathBuf,
+    pub(super) delivery: Delivery,
+    pub(super) printing: Printing,
+    pub(super) keeps_order: bool,
+    /// The streams that the job log counts as received.
+    pub(super) received: &'static [Stream],
+    /// `-v`, `-t` and `--cleanup`.
+    pub(super) prints_commands: bool,
+    pub(super) announces: bool,
+    pub(super) removes_copies: bool,
+    pub(super) names: Names,
+    pub(super) joblog: Option<File>,
+    pub(super) table: Option<Mutex<ResultsTable>>,
+    pub(super) tally: Arc<Tally>,
+}
+
+const SIGNALS: [(&str, Signal); 8] = [
+    ("TERM", Signal::TERM),
+    ("KILL", Signal::KILL),
+    ("INT", Signal::INT),
+    ("HUP", Signal::HUP),
+    ("QUIT", Signal::QUIT),
+    ("USR1", Signal::USR1),
+    ("USR2", Signal::USR2),
+    ("ALRM", Signal::ALARM),
+];
+
+impl Setting {
+    /// Creates the tables too, unless it is for `--dry-run`.
+    ///
+    /// # Errors
+    /// A message about an invalid option, or a table that cannot be written.
+    pub(super) fn of(
+        given: &Given,
+        shell: Shell,
+        names: Names,
+        past: &Past,
+        jobs: usize,
+    ) -> Result<Self, String> {
+        let temporary = temporary(given);
+        let process = std::process::id().to_string();
+        let variables =
+            [("PARALLEL_PID", &*process), ("PARALLEL_SSHLOGIN", ":"), ("PARALLEL_SSHHOST", ":")];
+        let mut variables = variables.map(|(name, value)| (name.into(), value.into())).to_vec();
+        variables.push(("TMPDIR".into(), temporary.clone().into()));
+        let niceness = given.read("nice", "a number", |text| text.parse::<i32>().ok())?;
+        let niceness =
+            niceness.map_or(0, |wanted| wanted.min(19) - getpriority_process(None).unwrap_or(0));
+        let order = given.has("keep-order") && !given.has("no-keep-order");
+        let halt = |text: &str| text.parse().or_else(|_| format!("soon,fail={text}").parse()).ok();
+        let halt = given.read("halt", "a rule such as soon,fail=3 or now,success=1", halt)?;
+        let signals = given.read("term-seq", "a list such as TERM,200,KILL,25", stop_signals)?;
+        let printing = printing(given, order && jobs > 1)?;
+        let written = |name| given.value(name).filter(|_| !given.has("dry-run"));
+        let table = written("results")
+            .and_then(|name| Some(ResultsTable::create(name, ResultsTable::format_of(name)?)));
+        Ok(Self {
+            shell,
+            variables,
+            slot_variable: given
+                .value("process-slot-var")
+                .map(|name| OsStr::from_bytes(name).into()),
+            prelude: prelude(),
+            niceness: u8::try_from(niceness).unwrap_or(0),
+            has_terminal: given.has("tty") || given.has("open-tty"),
+            stop_signals: signals
+                .or_else(|| stop_signals("TERM,200,TERM,100,TERM,50"))
+                .unwrap_or_default(),
+            temporary,
+            delivery: match (given.has("cat"), given.has("fifo")) {
+                (true, _) => Delivery::File,
+                (_, true) => Delivery::Fifo,
+                _ => Delivery::Stdin,
+            },
+            printing,
+            keeps_order: order,
+            received: if given.has("line-buffer") {
+                &[Stream::Out, Stream::Err]
+            } else {
+                &[Stream::Out]
+            },
+            prints_commands: given.has("v") && !given.has("silent"),
+            announces: given.has("verbose") && !given.has("interactive"),
+            removes_copies: given.has("cleanup"),
+            names,
+            joblog: written("joblog").map(|name| past.open_log(name)).transpose()?,
+            table: table.transpose()?.map(Mutex::new),
+            tally: Arc::new(Tally::new(halt)),
+        })
+    }
+
+    /// What the header calls the value at `position`.
+    pub(super) fn name_of(&self, position: usize) -> Option<&[u8]> {
+        self.names.iter().rfind(|(of, _)| *of == position).map(|(_, name)| &name[..])
+    }
+}
+
+pub(super) fn temporary(given: &Given) -> PathBuf {
+    let named = given.value("tmpdir").map(|name| OsStr::from_bytes(name).to_owned());
+    named
+        .or_else(|| env::var_os("TMPDIR"))
+        .filter(|name| !name.is_empty())
+        .unwrap_or("/tmp".into())
+        .into()
+}
+
+/// Lines cannot be printed as they come while they `wait_for_others`.
+fn printing(given: &Given, waits_for_others: bool) -> Result<Printing, String> {
+    let is_direct = given.has("ungroup") || (given.has("tty") && !given.has("group"));
+    let (by_line, to_files) = (given.has("line-buffer"), given.has("files"));
+    let results = given.value("results");
+    let is_table = results.and_then(ResultsTable::format_of).is_some();
+    Ok(match results {
+        _ if given.has("dry-run") => Printing::AtTheEnd,
+        _ if is_table && (is_direct || by_line || to_files) => {
+            return Err(
+                "a table of --results needs grouped output; leave out -u, --lb and --files".into(),
+            );
+        }
+        Some(_) if !is_table => {
+            Printing::Saved { names_files: (by_line || to_files) && !is_direct }
+        }
+        _ if is_direct => Printing::Direct,
+        _ if to_files => Printing::Saved { names_files: true },
+        _ if by_line && !waits_for_others => Printing::ByLine,
+        _ => Printing::AtTheEnd,
+    })
+}
+
+fn stop_signals(text: &str) -> Option<Vec<(Signal, Duration)>> {
+    let step = |step: &[&str]| {
+        let (_, signal) =
+            SIGNALS.iter().find(|(name, _)| *name == step[0].trim_start_matches("SIG"))?;
+        Some((*signal, Duration::from_millis(step.get(1).map_or(Some(0), |ms| ms.parse().ok())?)))
+    };
+    text.split(',').collect::<Vec<_>>().chunks(2).map(step).collect()
+}
+
+/// `$PARALLEL_ENV` is the code or names its file, with 0x01 for line ends.
+fn prelude() -> Vec<u8> {
+    let Some(value) = env::var_os("PARALLEL_ENV") else { return Vec::new() };
+    let code = std::fs::read(&value).unwrap_or_else(|_| value.as_bytes().to_vec());
+    code.into_iter().map(|byte| if byte == 1 { b'\n' } else { byte }).chain([b'\n']).collect()
+}

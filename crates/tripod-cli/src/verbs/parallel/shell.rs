@@ -1,0 +1,103 @@
+//! The shell that runs the commands of `tripod parallel`: that of its caller, with its rules for quotes.
+
+use std::env;
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use tripod_os::process::tree;
+
+use crate::verbs::map::find_executable;
+
+/// The names by which an ancestor is known as a shell.
+const NAMES: [&str; 21] = [
+    "ash", "bash", "bsd-csh", "csh", "dash", "fdsh", "fish", "fizsh", "ksh", "ksh93", "lksh",
+    "mksh", "pdksh", "posh", "rbash", "rush", "rzsh", "sh", "tcsh", "yash", "zsh",
+];
+
+#[derive(Debug, Clone)]
+pub(super) struct Shell {
+    pub(super) program: PathBuf,
+    pub(super) quoting: Quoting,
+}
+
+/// How a shell is kept from reading a text as code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Quoting {
+    Posix,
+    /// A backslash is special even in single quotes.
+    Fish,
+    /// So are `!` and the end of a line.
+    Csh,
+}
+
+impl Shell {
+    /// `$PARALLEL_SHELL`, or the nearest shell among the ancestors of this process, or `$SHELL`, or `/bin/sh`.
+    ///
+    /// # Errors
+    /// A message if that shell is missing, or its quotes are unknown.
+    pub(super) fn of_caller() -> Result<Self, String> {
+        let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
+        let name = variable("PARALLEL_SHELL")
+            .or_else(|| tree::ancestors().find_map(shell_of))
+            .or_else(|| variable("SHELL"))
+            .unwrap_or_else(|| "/bin/sh".into());
+        let unusable = |why| format!("the shell {} {why}; set PARALLEL_SHELL", name.display());
+        let program = find_executable(&name).ok_or_else(|| unusable("was not found"))?;
+        let quoting = match program.file_name().unwrap_or_default().as_bytes() {
+            b"fish" => Quoting::Fish,
+            b"rc" | b"es" => return Err(unusable("has other quotes than sh")),
+            name if name.ends_with(b"csh") => Quoting::Csh,
+            _ => Quoting::Posix,
+        };
+        Ok(Self { program, quoting })
+    }
+}
+
+/// The shell that a process runs, if it is one.
+fn shell_of(pid: i32) -> Option<OsString> {
+    let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let first = Path::new(OsStr::from_bytes(line.split(|byte| *byte == 0).next()?));
+    // The name of a login shell begins with a dash.
+    let name = first.file_name()?.to_str()?.trim_start_matches('-');
+    if !NAMES.contains(&name) {
+        return None;
+    }
+    let found = find_executable(name.as_ref());
+    found.or_else(|| fs::read_link(format!("/proc/{pid}/exe")).ok()).map(PathBuf::into_os_string)
+}
+
+impl Quoting {
+    /// A word that the shell reads as `text`, spelt as by GNU parallel.
+    pub(super) fn quote(self, text: &[u8]) -> Vec<u8> {
+        let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.+/".contains(byte);
+        match self {
+            _ if text.is_empty() => b"''".to_vec(),
+            _ if text.iter().all(is_plain) => text.to_vec(),
+            Self::Posix | Self::Fish => self.in_quotes(text),
+            Self::Csh => text.iter().fold(Vec::new(), |mut word, byte| {
+                match byte {
+                    b'\n' => word.extend(b"\"\\\n\""),
+                    _ if is_plain(byte) || b"%,:@".contains(byte) => word.push(*byte),
+                    _ => word.extend([b'\\', *byte]),
+                }
+                word
+            }),
+        }
+    }
+
+    fn in_quotes(self, text: &[u8]) -> Vec<u8> {
+        let mut word = b"'".to_vec();
+        for byte in text {
+            match byte {
+                b'\'' => word.extend(br#"'"'"'"#),
+                b'\\' if self == Self::Fish => word.extend(br"\\"),
+                _ => word.push(*byte),
+            }
+        }
+        word.push(b'\'');
+        let word = word.strip_prefix(b"''").unwrap_or(&word);
+        word.strip_suffix(b"''").unwrap_or(word).to_vec()
+    }
+}

@@ -1,0 +1,157 @@
+//! Counts the ends of the commands of `tripod parallel`, for `--halt` and the exit code.
+
+use std::sync::{Mutex, OnceLock, PoisonError};
+
+use super::EXIT_ERROR;
+use crate::verbs::map::composed::{FrontEnd, Halting};
+use crate::verbs::map::halt::{Halt, Limit, What};
+
+/// The exit code for more than 100 failures.
+const FAILURES_MAX: u64 = 101;
+
+/// The end of a command, as in the job log: its exit code, or -1 if it was stopped, -2 if skipped; and its signal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct End {
+    pub(super) code: i32,
+    pub(super) signal: i32,
+}
+
+#[derive(Debug)]
+pub(super) struct Tally {
+    halt: Option<Halt>,
+    /// The number of all commands, if they were read in advance.
+    pub(super) total: OnceLock<u64>,
+    counts: Mutex<Counts>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    ended: u64,
+    failed: u64,
+    /// The exit code, once it is decided.
+    halted: Option<u8>,
+    /// Whether `--halt now` has taken effect.
+    is_cut: bool,
+    /// Whether a result was dropped because of that.
+    has_gap: bool,
+    has_lost_reader: bool,
+}
+
+impl End {
+    pub(super) const SUCCESS: Self = Self { code: 0, signal: 0 };
+    pub(super) const SKIPPED: Self = Self { code: -2, signal: 0 };
+}
+
+impl Tally {
+    pub(super) fn new(halt: Option<Halt>) -> Self {
+        let halt = halt.filter(|halt| halt.limit != Limit::Never);
+        Self { halt, total: OnceLock::new(), counts: Mutex::default() }
+    }
+
+    pub(super) fn needs_total(&self) -> bool {
+        self.halt.is_some_and(|halt| matches!(halt.limit, Limit::Percent(_)))
+    }
+
+    /// Counts a command that an earlier run has done.
+    pub(super) fn count_resumed(&self) {
+        self.counts().ended += 1;
+    }
+
+    /// Whether results come too late: after `--halt now`, they are neither printed nor logged.
+    pub(super) fn is_cut(&self) -> bool {
+        self.counts().is_cut
+    }
+
+    /// Notes whether the next result in the order `is_dropped`, and returns whether any was so far.
+    pub(super) fn has_gap(&self, is_dropped: bool) -> bool {
+        let mut counts = self.counts();
+        counts.has_gap |= is_dropped;
+        counts.has_gap
+    }
+
+    /// Counts a final result, and says whether it ends the run.
+    pub(super) fn count(&self, end: End) -> Option<Halting> {
+        let mut counts = self.counts();
+        let has_failed = end != End::SUCCESS;
+        counts.ended += 1;
+        counts.failed += u64::from(has_failed);
+        let halt = self.halt?;
+        let count = match halt.what {
+            What::Failures if has_failed => counts.failed,
+            What::Successes if !has_failed => counts.ended - counts.failed,
+            What::Ends => counts.ended,
+            _ => return None,
+        };
+        let total = self.total.get().copied().unwrap_or(counts.ended);
+        let limit = match halt.limit {
+            Limit::Commands(limit) => limit as f64,
+            Limit::Percent(percent) => total as f64 * (percent / 100.0),
+            Limit::Never => return None,
+        };
+        if (count as f64) < limit {
+            return None;
+        }
+        let code = match end {
+            _ if halt.what == What::Successes => 0,
+            End { code: 0, signal: 1.. } if limit == 1.0 => 128 + end.signal as u8,
+            // As the kernel takes it: -1 is 255.
+            _ if limit == 1.0 => end.code as u8,
+            // GNU parallel does so when it has no failure to count.
+            _ if counts.failed == 0 && !self.needs_total() => FAILURES_MAX as u8,
+            _ => self.code_for(counts.failed, total),
+        };
+        counts.halted.get_or_insert(code);
+        counts.is_cut |= halt.kills;
+        Some(if halt.kills { Halting::Now } else { Halting::Soon })
+    }
+
+    /// Whether `end` is a failure that counts towards an early end, which the user then wants to see.
+    pub(super) fn halts_at(&self, end: End) -> bool {
+        end != End::SUCCESS && self.halt.is_some_and(|halt| halt.what == What::Failures)
+    }
+
+    /// Ends the run after an error of `tripod parallel` itself.
+    pub(super) fn give_up(&self) -> Halting {
+        self.counts().halted = Some(EXIT_ERROR);
+        Halting::Soon
+    }
+
+    /// Notes that nobody reads the output any more.
+    pub(super) fn lose_reader(&self) {
+        self.counts().has_lost_reader = true;
+    }
+
+    /// The number of failures, or their share if `--halt` is about one.
+    fn code_for(&self, failed: u64, of: u64) -> u8 {
+        match self.needs_total() {
+            true => (failed as f64 / of.max(1) as f64 * 100.0).ceil() as u8,
+            false => failed.min(FAILURES_MAX) as u8,
+        }
+    }
+
+    fn counts(&self) -> std::sync::MutexGuard<'_, Counts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl FrontEnd for Tally {
+    fn halting_for(&self, signal: i32) -> Halting {
+        if signal == libc::SIGHUP { Halting::Soon } else { Halting::Now }
+    }
+
+    fn total(&self) -> Option<u64> {
+        self.total.get().copied()
+    }
+
+    fn exit_code(&self, signal: Option<i32>, has_error: bool) -> u8 {
+        let counts = self.counts();
+        let signal = if counts.has_lost_reader { Some(libc::SIGPIPE) } else { signal };
+        match (signal.filter(|signal| *signal != libc::SIGHUP), counts.halted) {
+            (Some(libc::SIGINT | libc::SIGTERM), _) => EXIT_ERROR,
+            (Some(signal), _) => 128 + signal as u8,
+            (None, Some(code)) => code,
+            _ if has_error => EXIT_ERROR,
+            _ => self.code_for(counts.failed, counts.ended),
+        }
+    }
+}

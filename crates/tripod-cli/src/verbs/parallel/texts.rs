@@ -1,0 +1,137 @@
+//! All texts of `tripod parallel` that have placeholders: the command, and the values of some options.
+
+use std::ffi::{OsStr, OsString};
+use std::io;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::PathBuf;
+
+use super::edit::{Call, Editor};
+use super::notation::unescape;
+use super::placeholder::{Piece, Placeholder, Vocabulary};
+use super::records::ResultsTable;
+use super::setting::Setting;
+use super::shell::Quoting;
+use super::template::{Meter, Quotes, Template, WHOLE, begins_with_hole, holes};
+use crate::verbs::front_end::getopt::Given;
+
+/// The longest name of a file that most systems allow.
+const NAME_BYTES_MAX: usize = 255;
+
+#[derive(Debug)]
+pub(super) struct Texts {
+    pub(super) command: Template,
+    pub(super) tag: Option<Template>,
+    pub(super) directory: Option<Template>,
+    pub(super) retries: Option<Template>,
+    results: Option<Template>,
+    pub(super) filters: Vec<Template>,
+    /// The names and contents of the copies of `--template`.
+    pub(super) copies: Vec<[Template; 2]>,
+}
+
+impl Texts {
+    /// Also returns the meter for the command. If that `is_fed` on its standard input, no argument is appended.
+    ///
+    /// # Errors
+    /// A message about an invalid placeholder, or a template that cannot be read.
+    pub(super) fn of(
+        words: &[OsString],
+        given: &Given,
+        vocabulary: &Vocabulary,
+        quoting: Quoting,
+        repeats_text: bool,
+        is_fed: bool,
+    ) -> Result<(Self, Meter), String> {
+        let mut words =
+            vocabulary.scan_words(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())?;
+        if holes(words.iter().flatten()).next().is_none() && !is_fed {
+            words.push(vec![Piece::Hole(WHOLE)]);
+        }
+        let quotes = match () {
+            () if given.has("quote") => Quotes::Words(quoting),
+            () if begins_with_hole(&words) || given.has("cat") || given.has("fifo") => Quotes::None,
+            () => Quotes::Values(quoting),
+        };
+        let of_pieces = |pieces| Template::new(vec![pieces], repeats_text, Quotes::None);
+        let text = |text: &[u8]| vocabulary.scan(text).map(of_pieces);
+        let tag = given
+            .value("tagstring")
+            .filter(|tag| !matches!(*tag, b"" | b"0"))
+            .map(|tag| text(&unescape(tag)));
+        let results = given.value("results").filter(|name| ResultsTable::format_of(name).is_none());
+        let copy = |definition: &[u8]| {
+            let at = memchr::memchr(b'=', definition).ok_or("--template needs FILE=NAME")?;
+            let path = OsStr::from_bytes(&definition[..at]);
+            let contents =
+                std::fs::read(path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
+            Ok([text(&definition[at + 1..])?, text(&contents)?])
+        };
+        let texts = Self {
+            command: Template::new(words.clone(), repeats_text, quotes),
+            tag: tag
+                .transpose()?
+                .or_else(|| given.has("tag").then(|| of_pieces(vec![Piece::Hole(WHOLE)]))),
+            directory: given
+                .value("workdir")
+                .filter(|name| !name.is_empty())
+                .map(text)
+                .transpose()?,
+            retries: given.value("retries").map(text).transpose()?,
+            results: results.map(text).transpose()?,
+            filters: given.all("filter").map(text).collect::<Result<_, _>>()?,
+            copies: given.all("template").map(copy).collect::<Result<_, String>>()?,
+        };
+        let meter = Meter::new(&words, repeats_text, quotes, texts.holes());
+        Ok((texts, meter))
+    }
+
+    pub(super) fn holes(&self) -> impl Iterator<Item = &Placeholder> {
+        let optional =
+            [&self.tag, &self.directory, &self.retries, &self.results].into_iter().flatten();
+        let all = [&self.command].into_iter().chain(optional).chain(&self.filters);
+        all.chain(self.copies.iter().flatten()).flat_map(Template::holes)
+    }
+
+    /// The files of `--results` for the two streams and the number of a command.
+    ///
+    /// # Errors
+    /// If an expression of Perl fails.
+    pub(super) fn results(
+        &self,
+        setting: &Setting,
+        editor: &mut Editor,
+        call: &mut Call,
+    ) -> io::Result<Option<[PathBuf; 3]>> {
+        let Some(results) = &self.results else { return Ok(None) };
+        let mut path = results.fill(editor, call)?;
+        if results.holes().next().is_none() {
+            path.push(b'/');
+            path.extend(call.rows().flat_map(|row| folders(row, setting)));
+        }
+        let ends =
+            if path.ends_with(b"/") { ["stdout", "stderr", "seq"] } else { ["", ".err", ".seq"] };
+        Ok(Some(ends.map(|end| OsString::from_vec([&path, end.as_bytes()].concat()).into())))
+    }
+}
+
+/// `NAME/VALUE/` for each value, sorted by the numbers in their names, then by the names.
+fn folders(row: &[Vec<u8>], setting: &Setting) -> Vec<u8> {
+    let name =
+        |at: usize| setting.name_of(at).map_or_else(|| at.to_string().into(), <[u8]>::to_vec);
+    let mut named: Vec<(Vec<u8>, &Vec<u8>)> = (1..).map(name).zip(row).collect();
+    named.sort_by_cached_key(|(name, _)| {
+        let digits = name.iter().take_while(|byte| byte.is_ascii_digit()).count();
+        (String::from_utf8_lossy(&name[..digits]).parse::<u64>().unwrap_or(0), name.clone())
+    });
+    let folder = |(name, value): (Vec<u8>, &Vec<u8>)| {
+        let escaped = value.iter().flat_map(|byte| match byte {
+            b'\\' => br"\\",
+            b'\t' => br"\t",
+            b'/' => br"\_",
+            0 => br"\0",
+            _ => std::slice::from_ref(byte),
+        });
+        [name, vec![b'/'], escaped.copied().take(NAME_BYTES_MAX).collect(), vec![b'/']].concat()
+    };
+    named.into_iter().flat_map(folder).collect()
+}

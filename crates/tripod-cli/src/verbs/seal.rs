@@ -1,0 +1,200 @@
+//! `tripod seal` and `tripod open`: encrypt files for their recipients, and decrypt them.
+//!
+//! Files are processed in chunks of 64 KiB, within a memory budget of 1 MiB, so they can have any
+//! length.
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Read, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Args;
+use tripod::memory::sealed::{SealError, Sealer};
+use tripod::memory::{AcquireError, BuildError, MemoryManager};
+use tripod_os::output_file::Output;
+use tripod_text::console::{EXIT_USAGE, say};
+
+use self::progress::Progress;
+use self::public_keys::PublicKeyError;
+use crate::verbs::key::{KeyError, OwnKeys};
+
+pub(crate) mod open;
+mod progress;
+mod public_keys;
+
+/// The size of the chunks to read, encrypt and write.
+const CHUNK_BYTES: usize = 64 << 10;
+const MEMORY_BYTES: u64 = 1 << 20;
+
+const AFTER_HELP: &str = "\
+Exit codes: 0 done, 2 failed, and OUT was not written.
+
+Examples:
+  tripod seal -r colleague.pub --sign report.pdf -o report.sealed
+  tar c photos | tripod seal -o photos.sealed";
+
+/// Encrypt a file for its recipients, with post-quantum cryptography.
+#[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct SealArgs {
+    /// File to encrypt [default: standard input, as for `-`]
+    file: Option<PathBuf>,
+    /// Recipient's public key (from `tripod key show`) or a file containing it; repeatable. Default: your own key;
+    /// with -r, add it to keep access yourself
+    #[arg(short, long = "recipient", value_name = "RECIPIENT")]
+    recipients: Vec<String>,
+    /// Sign the file with your newest key
+    #[arg(long)]
+    sign: bool,
+    /// File to write [default: standard output]
+    #[arg(short, long, value_name = "OUT")]
+    output: Option<PathBuf>,
+    #[command(flatten)]
+    own: OwnKeys,
+}
+
+/// Why a file was not encrypted or decrypted.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    #[error(transparent)]
+    PublicKey(#[from] PublicKeyError),
+    #[error(transparent)]
+    Seal(#[from] SealError),
+    #[error(transparent)]
+    Memory(#[from] BuildError),
+    #[error(transparent)]
+    Buffer(#[from] AcquireError),
+    #[error("cannot read {name}: {error}")]
+    Read { name: String, error: io::Error },
+    #[error("{name} is a directory; encrypt it with `tar c {name} | tripod seal`")]
+    Folder { name: String },
+    #[error("cannot write {name}: {error}")]
+    Write { name: String, error: io::Error },
+    #[error("encrypted data is not written to a terminal; choose a file with -o OUT")]
+    Terminal,
+}
+
+/// Runs `tripod seal` and returns its exit code.
+pub(crate) fn main(args: &SealArgs) -> ExitCode {
+    match seal(args) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => failure.exit(),
+    }
+}
+
+impl Failure {
+    /// Reports the error, unless the reader of the output is gone, and returns the exit code.
+    fn exit(self) -> ExitCode {
+        match self {
+            Self::Write { error, .. } if error.kind() == io::ErrorKind::BrokenPipe => {}
+            failure => say(failure),
+        }
+        ExitCode::from(EXIT_USAGE)
+    }
+}
+
+fn seal(args: &SealArgs) -> Result<(), Failure> {
+    if args.output.is_none() && io::stdout().is_terminal() {
+        return Err(Failure::Terminal);
+    }
+    let sealer = sealer(args)?;
+    let memory = memory()?;
+    let (mut input, mut progress) = Input::open(args.file.as_deref())?;
+    let mut chunk = memory.acquire(CHUNK_BYTES)?;
+    let (name, output) = open_output(args.output.as_deref(), |path| Output::create(path, 0o666))?;
+    let cannot_write = |error| Failure::Write { name: name.clone(), error };
+    let mut writer = match sealer.writer(output, memory.root()) {
+        Err(SealError::Io(error)) => return Err(cannot_write(error)),
+        writer => writer?,
+    };
+    loop {
+        let len = input.read(&mut chunk)?;
+        if len == 0 {
+            break;
+        }
+        writer.write_all(&chunk[..len]).map_err(cannot_write)?;
+        progress.add(len);
+    }
+    writer.finish().and_then(Output::keep).map_err(cannot_write)
+}
+
+fn sealer(args: &SealArgs) -> Result<Sealer, Failure> {
+    let own = match args.sign || args.recipients.is_empty() {
+        true => Some(args.own.keyring()?),
+        false => None,
+    };
+    let mut recipients = Vec::new();
+    for text in &args.recipients {
+        recipients.extend(public_keys::recipients(text)?);
+    }
+    match &own {
+        Some(own) if recipients.is_empty() => {
+            recipients.push(own.newest().identity.recipient().clone());
+        }
+        _ => {}
+    }
+    let sealer = Sealer::new(&recipients)?;
+    Ok(match own {
+        Some(own) if args.sign => sealer.signed_by(&own.newest().signer),
+        _ => sealer,
+    })
+}
+
+fn memory() -> Result<MemoryManager, Failure> {
+    let builder = MemoryManager::builder().budget_bytes(MEMORY_BYTES).background_collection(false);
+    Ok(builder.build()?)
+}
+
+/// A file or standard input, with its name for messages.
+struct Input {
+    name: String,
+    reader: Box<dyn Read>,
+}
+
+impl Input {
+    fn open(path: Option<&Path>) -> Result<(Self, Progress), Failure> {
+        let Some(path) = path.filter(|path| *path != Path::new("-")) else {
+            let reader = Box::new(io::stdin().lock());
+            return Ok((Self { name: "standard input".to_owned(), reader }, Progress::new(None)));
+        };
+        let name = path.display().to_string();
+        let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
+        let (metadata, file) =
+            opened.map_err(|error| Failure::Read { name: name.clone(), error })?;
+        if metadata.is_dir() {
+            return Err(Failure::Folder { name });
+        }
+        let progress = Progress::new(metadata.is_file().then_some(metadata.len()));
+        Ok((Self { name, reader: Box::new(file) }, progress))
+    }
+
+    fn read(&mut self, chunk: &mut [u8]) -> Result<usize, Failure> {
+        loop {
+            match self.reader.read(chunk) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                read => {
+                    let name = || self.name.clone();
+                    return read.map_err(|error| Failure::Read { name: name(), error });
+                }
+            }
+        }
+    }
+}
+
+/// Opens standard output if there is no path or it is `-`; otherwise calls `create` with the path.
+/// Also returns the name for messages.
+fn open_output(
+    path: Option<&Path>,
+    create: impl FnOnce(&Path) -> io::Result<Output>,
+) -> Result<(String, Output), Failure> {
+    let (name, output) = match path.filter(|path| *path != Path::new("-")) {
+        Some(path) => (path.display().to_string(), create(path)),
+        None => ("standard output".to_owned(), Output::stdout()),
+    };
+    match output {
+        Ok(output) => Ok((name, output)),
+        Err(error) => Err(Failure::Write { name, error }),
+    }
+}

@@ -1,0 +1,118 @@
+//! `tripod xargs`: the `xargs` of GNU findutils 4.9, within a memory budget.
+//!
+//! [`options`] reads the command line, [`items`] the input, [`batches`] makes command lines of both, and [`command`]
+//! starts one and judges its end.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::{self, BufReader};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use tripod_runner::slots::Slots;
+use tripod_text::console::say;
+
+use crate::verbs::front_end::{self, Launch};
+use crate::verbs::map::Argument;
+use batches::Batches;
+use command::{Command, Shared};
+use items::Items;
+use options::{Options, TABLE};
+
+mod batches;
+mod command;
+mod items;
+mod options;
+
+pub(crate) const NAME: &str = "xargs";
+
+/// The exit code for all errors of `xargs` itself.
+const EXIT_ERROR: u8 = 1;
+
+/// How many command lines to compose beyond those that run.
+const AHEAD_MAX: usize = 8;
+
+const AFTER_HELP: &str = "\
+The options mean what they do for GNU xargs. A link called `xargs` to `tripod` does the same.
+
+Exit codes: 0 success, 123 a command failed, 124 one exited with 255, 125 one was killed, \
+126 COMMAND cannot be run, 127 it was not found, 1 another error.
+
+Example:
+  find . -name '*.log' -print0 | tripod xargs --mem 2G -0 -n 1 -P 8 xz -9";
+
+/// The verb, for the help.
+pub(crate) fn definition() -> clap::Command {
+    let verb = clap::Command::new(NAME).about("Run a command line of xargs within memory limits");
+    TABLE.describe(verb.after_help(AFTER_HELP))
+}
+
+/// Runs the verb with the `words` after its name, and returns its exit code.
+pub(crate) fn main(words: Vec<OsString>) -> ExitCode {
+    run(words).unwrap_or_else(|message| {
+        say(message);
+        ExitCode::from(EXIT_ERROR)
+    })
+}
+
+fn run(words: Vec<OsString>) -> Result<ExitCode, String> {
+    let (given, mut words) = TABLE.parse(words)?;
+    if given.has("help") {
+        return Ok(front_end::answer(definition().bin_name("tripod xargs").render_help()));
+    }
+    if given.has("version") {
+        let version = env!("CARGO_PKG_VERSION");
+        return Ok(front_end::answer(format_args!(
+            "xargs (tripod {version}, compatible with GNU findutils) 4.9.0"
+        )));
+    }
+    let options = Options::of(&given)?;
+    if given.has("show-limits") {
+        say(options.length);
+    }
+    if words.is_empty() {
+        words.push("echo".into());
+    }
+    let input = open(options.file.as_deref())?;
+    let items = Items::new(BufReader::new(input), options.syntax.clone());
+    let batches = Batches::new(&words, items, &options)?;
+    let launch = Launch::new(&given, options.jobs)?;
+    let shared = Arc::new(Shared::new(options));
+    launch.run(shared.clone(), &words, commands(batches, shared))
+}
+
+fn open(file: Option<&[u8]>) -> Result<File, String> {
+    match file.map(OsStr::from_bytes) {
+        Some(path) => {
+            File::open(path).map_err(|error| format!("cannot open {}: {error}", path.display()))
+        }
+        None => match io::stdin().as_fd().try_clone_to_owned() {
+            Ok(stdin) => Ok(stdin.into()),
+            Err(error) => Err(format!("cannot read standard input: {error}")),
+        },
+    }
+}
+
+fn commands(
+    mut batches: Batches<BufReader<File>>,
+    shared: Arc<Shared>,
+) -> impl Iterator<Item = io::Result<Argument>> + Send {
+    let slots = Slots::default();
+    let mut next = move || {
+        let options = &shared.options;
+        // Then a slot is one of the jobs, and a question comes when its command can start.
+        let is_exact = options.slot_variable.is_some() || options.asks;
+        loop {
+            let Some(batch) = batches.next()? else { return Ok(None) };
+            let ahead = if is_exact { 0 } else { AHEAD_MAX };
+            let slot = slots.wait_for_one_of(options.jobs.saturating_add(ahead));
+            let command = Command::new(batch.words, slot, Arc::clone(&shared));
+            if !options.asks || front_end::is_confirmed(&command.question())? {
+                return Ok(Some(front_end::argument(Arc::new(command), &batch.items)));
+            }
+        }
+    };
+    std::iter::from_fn(move || next().transpose())
+}

@@ -1,0 +1,232 @@
+//! A command of `tripod xargs`: how it starts, and what its end means for the exit code.
+//!
+//! As under `xargs`, it shares the output and the process group of its caller, so it can use the terminal.
+
+use std::ffi::{OsStr, OsString};
+use std::io::{self, Write};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::process::{self, Child, Stdio};
+use std::sync::{Arc, OnceLock};
+
+use rustix::fs::FileType;
+use tripod_os::process::reaper::ExitStatus;
+use tripod_runner::command::{Outcome, Program, SLOT, Starter};
+use tripod_runner::slots::Slot;
+use tripod_text::printable::one_line;
+
+use super::EXIT_ERROR;
+use super::options::Options;
+use crate::verbs::front_end::open_terminal;
+use crate::verbs::map::composed::{Composed, FrontEnd, Halting};
+use crate::verbs::map::{ConsoleWriter, Finished};
+
+const EXIT_FAILED: u8 = 123;
+const EXIT_GAVE_UP: u8 = 124;
+const EXIT_KILLED: u8 = 125;
+const EXIT_CANNOT_RUN: u8 = 126;
+const EXIT_NOT_FOUND: u8 = 127;
+
+/// What all commands of a run share.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) options: Options,
+    failed: OnceLock<()>,
+    /// The exit code for the command that has ended the run.
+    halted: OnceLock<u8>,
+}
+
+#[derive(Debug)]
+pub(super) struct Command {
+    words: Vec<OsString>,
+    text: OsString,
+    slot: Slot,
+    not_found: OnceLock<()>,
+    has_started: OnceLock<()>,
+    shared: Arc<Shared>,
+}
+
+impl Shared {
+    pub(super) fn new(options: Options) -> Self {
+        Self { options, failed: OnceLock::new(), halted: OnceLock::new() }
+    }
+}
+
+impl FrontEnd for Shared {
+    fn halting_for(&self, signal: i32) -> Halting {
+        // A terminal sends these to the commands too, which may want to clean up.
+        if matches!(signal, libc::SIGINT | libc::SIGHUP) { Halting::Soon } else { Halting::Now }
+    }
+
+    fn exit_code(&self, signal: Option<i32>, has_error: bool) -> u8 {
+        match (signal, self.halted.get()) {
+            (Some(signal), _) => 128 + u8::try_from(signal).unwrap_or(0),
+            (None, Some(code)) => *code,
+            _ if self.failed.get().is_some() => EXIT_FAILED,
+            _ if has_error => EXIT_ERROR,
+            _ => 0,
+        }
+    }
+}
+
+impl Command {
+    /// `words` has at least the name of the program.
+    pub(super) fn new(words: Vec<Vec<u8>>, slot: Slot, shared: Arc<Shared>) -> Self {
+        let text = words.iter().map(|word| shown(word)).collect::<Vec<_>>().join(&b' ');
+        let words = words.into_iter().map(OsString::from_vec).collect();
+        Self {
+            words,
+            text: OsString::from_vec(text),
+            slot,
+            not_found: OnceLock::new(),
+            has_started: OnceLock::new(),
+            shared,
+        }
+    }
+
+    /// What `-p` asks.
+    pub(super) fn question(&self) -> Vec<u8> {
+        [self.text.as_bytes(), b"?..."].concat()
+    }
+
+    fn start(&self, command: &mut process::Command) -> io::Result<Child> {
+        let options = &self.shared.options;
+        command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
+        command.stdin(match (options.opens_terminal, &options.file) {
+            (true, _) => open_terminal()?.into(),
+            (false, Some(_)) if self.has_started.get().is_some() && has_data_on_stdin() => {
+                return Err(io::Error::other(
+                    "it may have used up its standard input; raise --mem, or add </dev/null",
+                ));
+            }
+            (false, Some(_)) => Stdio::inherit(),
+            (false, None) => Stdio::null(),
+        });
+        // It belongs to a `parallel` around this program, if there is one.
+        match std::env::var_os(SLOT) {
+            Some(slot) => command.env(SLOT, slot),
+            None => command.env_remove(SLOT),
+        };
+        if let Some(name) = &options.slot_variable {
+            command.env(OsStr::from_bytes(name), (self.slot.number() - 1).to_string());
+        }
+        command.spawn().inspect(|_| *self.has_started.get_or_init(|| ()))
+    }
+
+    /// The exit code with which its end stops the run, if it does.
+    fn fatal_code(&self, outcome: &Outcome) -> Option<u8> {
+        match outcome {
+            Outcome::Exited(ExitStatus::Code(255)) => Some(EXIT_GAVE_UP),
+            Outcome::Exited(ExitStatus::Code(_)) | Outcome::Killed => None,
+            Outcome::Exited(_) | Outcome::TimedOut | Outcome::OutOfMemory => Some(EXIT_KILLED),
+            Outcome::Error(_) if self.not_found.get().is_some() => Some(EXIT_NOT_FOUND),
+            Outcome::Error(_) | Outcome::Starved(_) => Some(EXIT_CANNOT_RUN),
+        }
+    }
+}
+
+impl Starter for Command {
+    fn shares_process_group(&self) -> bool {
+        true
+    }
+
+    fn spawn(&self, mut command: process::Command) -> io::Result<Child> {
+        if self.shared.options.is_verbose {
+            // The command may run without a reader of its errors.
+            let _ = io::stderr().write_all(&[self.text.as_bytes(), b"\n"].concat());
+        }
+        match self.start(&mut command) {
+            // A script without `#!` is for the shell, as execvp(3) has it.
+            Err(error) if error.raw_os_error() == Some(libc::ENOEXEC) => {
+                let mut shell = process::Command::new("/bin/sh");
+                shell.args(["-c", r#"exec "$0" "$@""#]).args(&self.words);
+                shell.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+                self.start(&mut shell)
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.not_found.get_or_init(|| ());
+                Err(error)
+            }
+            started => started,
+        }
+    }
+}
+
+impl Composed for Command {
+    fn text(&self) -> &OsStr {
+        &self.text
+    }
+
+    fn program(&self) -> Program {
+        let (name, arguments) = (self.words[0].clone(), self.words[1..].to_vec());
+        Program::Words { name, found: None, arguments }
+    }
+
+    fn concluded(&self, outcome: &Outcome) -> Option<Halting> {
+        if !outcome.is_success() {
+            self.shared.failed.get_or_init(|| ());
+        }
+        let code = self.fatal_code(outcome)?;
+        self.shared.halted.get_or_init(|| code);
+        Some(Halting::Soon)
+    }
+
+    fn print(
+        &self,
+        finished: &Finished,
+        budget_bytes: u64,
+        console: &ConsoleWriter,
+    ) -> io::Result<()> {
+        let is_interrupt = finished.outcome.is_interrupt();
+        if self.fatal_code(&finished.outcome).is_some() && !is_interrupt {
+            let (name, reason) = (self.words[0].display(), finished.reason(budget_bytes));
+            let note = match finished.outcome {
+                Outcome::Error(_) | Outcome::Starved(_) => format!("tripod: {reason}"),
+                _ => format!("tripod: {name}: {reason}; no more commands start"),
+            };
+            console.write_printable(&one_line(note));
+        }
+        Ok(())
+    }
+}
+
+/// Whether standard input is something else than a terminal or `/dev/null`.
+fn has_data_on_stdin() -> bool {
+    let kind = rustix::fs::fstat(io::stdin()).map(|file| FileType::from_raw_mode(file.st_mode));
+    kind.is_ok_and(|kind| kind != FileType::CharacterDevice)
+}
+
+/// A word as `xargs -t` shows it: in quotes if a shell needs them, with escapes for control characters.
+fn shown(word: &[u8]) -> Vec<u8> {
+    let is_special = |byte: &u8| b" !\"$&'()*;<=>?[\\^`|".contains(byte) || byte.is_ascii_control();
+    let is_text = str::from_utf8(word).is_ok();
+    let needs_quotes = matches!(word, [] | [b'#' | b'~', ..] | b"{" | b"}");
+    if is_text && !needs_quotes && !word.iter().any(is_special) {
+        return word.to_vec();
+    }
+    let is_plain =
+        |byte: &u8| b" '".contains(byte) || !(is_special(byte) || b"#~{}".contains(byte));
+    if is_text && word.contains(&b'\'') && word.iter().all(is_plain) {
+        return [b"\"", word, b"\""].concat();
+    }
+    let (mut out, mut is_in_escapes) = (b"'".to_vec(), false);
+    let bytes = word.utf8_chunks().flat_map(|chunk| {
+        let valid = chunk.valid().bytes().map(|byte| (byte, byte.is_ascii_control()));
+        valid.chain(chunk.invalid().iter().map(|byte| (*byte, true)))
+    });
+    for (byte, is_escaped) in bytes {
+        match (is_in_escapes, is_escaped) {
+            (false, true) => out.extend(b"'$'"),
+            (true, false) if byte != b'\'' => out.extend(b"''"),
+            _ => {}
+        }
+        is_in_escapes = is_escaped;
+        match byte {
+            0x07..=0x0d => out.extend([b'\\', b"abtnvfr"[usize::from(byte - 0x07)]]),
+            _ if is_escaped => out.extend(format!("\\{byte:03o}").bytes()),
+            b'\'' => out.extend(br"'\''"),
+            _ => out.push(byte),
+        }
+    }
+    out.push(b'\'');
+    out
+}

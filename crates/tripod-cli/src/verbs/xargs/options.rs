@@ -1,0 +1,192 @@
+//! The command line of `tripod xargs`.
+
+use std::fmt;
+use std::num::NonZeroUsize;
+
+use rustix::process::{Resource, getrlimit};
+use tripod_text::console::say;
+use tripod_text::units::JOBS_MAX;
+
+use super::items::Syntax;
+use crate::verbs::front_end::getopt::Known::Taken;
+use crate::verbs::front_end::getopt::Takes::{Attached, Nothing, Value};
+use crate::verbs::front_end::getopt::{Given, Table, flag};
+
+pub(super) static TABLE: Table = Table {
+    program: super::NAME,
+    has_long_letters: false,
+    options: &[
+        Taken("null 0", Nothing, "Items end with NUL; quotes and backslashes are plain text"),
+        Taken("delimiter d", Value("CHAR"), "Items end with CHAR, such as , or \\n"),
+        Taken("arg-file a", Value("FILE"), "Read items from FILE; commands keep standard input"),
+        Taken("E", Value("END"), "Stop reading at the item END"),
+        Taken("eof e", Attached("END"), ""),
+        Taken("I", Value("TEXT"), "Run a command for each line, which replaces TEXT in it"),
+        Taken("replace i", Attached("TEXT"), ""),
+        Taken("L", Value("N"), "Give a command the items of N lines"),
+        Taken("max-lines l", Attached("N"), ""),
+        Taken("max-args n", Value("N"), "Give a command up to N items"),
+        Taken("max-chars s", Value("N"), "Limit a command line to N bytes [default: 131072]"),
+        Taken("exit x", Nothing, "Fail if the N items of -n do not fit into a command line"),
+        Taken("max-procs P", Value("N"), "Run N commands at once; 0: as many as fit [default: 1]"),
+        Taken("process-slot-var", Value("NAME"), "Set NAME to the job slot of a command, from 0"),
+        Taken("no-run-if-empty r", Nothing, "Run nothing if there are no items"),
+        Taken("open-tty o", Nothing, "Give commands the terminal as their standard input"),
+        Taken("interactive p", Nothing, "Ask before each command"),
+        Taken("verbose t", Nothing, "Print each command on standard error"),
+        Taken("show-limits", Nothing, "Print the limits of a command line"),
+        Taken("help", Nothing, "Print help"),
+        Taken("version", Nothing, "Print the version"),
+    ],
+};
+
+/// The length of a command line unless `-s` says otherwise.
+const LINE_BYTES: usize = 128 << 10;
+/// What POSIX tells `xargs` to leave free, so that a command can change its environment.
+const HEADROOM_BYTES: usize = 2048;
+
+/// Which items a command gets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Grouping {
+    /// As many as fit.
+    Fitting,
+    Items(usize),
+    Lines(usize),
+    /// A line, in the place of this text.
+    Replacing(Vec<u8>),
+}
+
+/// The limits of a command line. Each word counts with its closing NUL.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Length {
+    pub(super) bytes_max: usize,
+    /// What the kernel accepts beside the environment. It also counts a pointer for each word.
+    pub(super) system_bytes_max: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Options {
+    /// `None` for standard input.
+    pub(super) file: Option<Vec<u8>>,
+    pub(super) syntax: Syntax,
+    pub(super) grouping: Grouping,
+    pub(super) length: Length,
+    /// Whether a group that does not fit is an error, and not divided.
+    pub(super) is_strict: bool,
+    pub(super) runs_without_items: bool,
+    pub(super) jobs: NonZeroUsize,
+    pub(super) slot_variable: Option<Vec<u8>>,
+    pub(super) opens_terminal: bool,
+    pub(super) asks: bool,
+    pub(super) is_verbose: bool,
+}
+
+impl Options {
+    /// # Errors
+    /// A message about the first invalid value.
+    pub(super) fn of(given: &Given) -> Result<Self, String> {
+        let grouping = grouping(given)?;
+        let slot_variable = given.value("process-slot-var").map(<[u8]>::to_vec);
+        if slot_variable.as_ref().is_some_and(|name| name.is_empty() || name.contains(&b'=')) {
+            return Err("--process-slot-var needs the name of a variable".to_owned());
+        }
+        let jobs = given.read("max-procs", "a number from 0", number)?.unwrap_or(1);
+        Ok(Self {
+            file: given.value("arg-file").filter(|file| *file != b"-").map(<[u8]>::to_vec),
+            syntax: syntax(given, &grouping)?,
+            length: length(given)?,
+            is_strict: given.has("exit")
+                || matches!(grouping, Grouping::Lines(_) | Grouping::Replacing(_)),
+            grouping,
+            runs_without_items: !given.has("no-run-if-empty"),
+            jobs: NonZeroUsize::new(jobs).unwrap_or(JOBS_MAX),
+            slot_variable,
+            opens_terminal: given.has("open-tty"),
+            asks: given.has("interactive"),
+            is_verbose: given.has("verbose") && !given.has("interactive"),
+        })
+    }
+}
+
+/// The last of `-I`, `-L` and `-n` counts.
+fn grouping(given: &Given) -> Result<Grouping, String> {
+    let mut grouping = Grouping::Fitting;
+    for (name, value) in given.iter() {
+        let count = || {
+            let text = String::from_utf8_lossy(value.unwrap_or(b"1"));
+            let count = number(&text).filter(|count| *count > 0);
+            count.ok_or_else(|| format!("{} needs a number from 1, not {text:?}", flag(name)))
+        };
+        let next = match name {
+            "I" | "replace" => Grouping::Replacing(value.unwrap_or(b"{}").to_vec()),
+            "L" | "max-lines" => Grouping::Lines(count()?),
+            "max-args" => Grouping::Items(count()?),
+            _ => continue,
+        };
+        match (&grouping, &next) {
+            (Grouping::Replacing(_), Grouping::Items(1)) => continue,
+            (Grouping::Fitting, _) => {}
+            (old, new) if std::mem::discriminant(old) == std::mem::discriminant(new) => {}
+            _ => say(format_args!("-I, -L and -n exclude each other; {} counts", flag(name))),
+        }
+        grouping = next;
+    }
+    Ok(grouping)
+}
+
+fn syntax(given: &Given, grouping: &Grouping) -> Result<Syntax, String> {
+    let (mut delimiter, mut end) = (None, None);
+    for (name, value) in given.iter() {
+        match name {
+            "null" => delimiter = Some(0),
+            "delimiter" => delimiter = Some(character(value.unwrap_or_default())?),
+            "E" | "eof" => end = value.filter(|end| !end.is_empty()).map(<[u8]>::to_vec),
+            _ => {}
+        }
+    }
+    if delimiter.is_some() && end.is_some() {
+        say("-E has no effect with -0 or -d");
+    }
+    let splits_at_blanks = !matches!(grouping, Grouping::Replacing(_));
+    Ok(delimiter.map_or(Syntax::Words { end, splits_at_blanks }, Syntax::Delimited))
+}
+
+/// A byte, or its escape as in C.
+fn character(text: &[u8]) -> Result<u8, String> {
+    let code = |digits, radix| u8::from_str_radix(str::from_utf8(digits).ok()?, radix).ok();
+    let byte = match text {
+        [byte] => Some(*byte),
+        [b'\\', b'x', digits @ ..] => code(digits, 16),
+        [b'\\', b'0'..=b'9', ..] => code(&text[1..], 8),
+        [b'\\', letter, ..] => {
+            let place = b"abfnrtv\\".iter().position(|known| known == letter);
+            place.map(|place| b"\x07\x08\x0c\n\r\t\x0b\\"[place])
+        }
+        _ => None,
+    };
+    let text = String::from_utf8_lossy(text);
+    byte.ok_or_else(|| format!("-d needs one byte, or an escape such as \\n, not {text:?}"))
+}
+
+fn number(text: &str) -> Option<usize> {
+    text.trim_start().parse().ok()
+}
+
+fn length(given: &Given) -> Result<Length, String> {
+    // See execve(2): a quarter of the stack, within bounds.
+    let stack_bytes = getrlimit(Resource::Stack).current.unwrap_or(u64::MAX);
+    let all_bytes =
+        usize::try_from(stack_bytes / 4).unwrap_or(usize::MAX).clamp(128 << 10, 6 << 20);
+    let variables = std::env::vars_os().map(|(name, value)| name.len() + value.len() + 2);
+    let taken_bytes = variables.map(|bytes| bytes + size_of::<usize>()).sum::<usize>();
+    let system_bytes_max = all_bytes.saturating_sub(taken_bytes + HEADROOM_BYTES);
+    let wanted = given.read("max-chars", "a number", number)?.unwrap_or(LINE_BYTES);
+    Ok(Length { bytes_max: wanted.min(system_bytes_max), system_bytes_max })
+}
+
+impl fmt::Display for Length {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { bytes_max, system_bytes_max } = self;
+        write!(f, "a command line has up to {bytes_max} bytes; -s can allow {system_bytes_max}")
+    }
+}
