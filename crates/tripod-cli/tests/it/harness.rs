@@ -228,6 +228,40 @@ pub(crate) fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
+/// The exit code and both streams of a command, as one text for `insta::assert_snapshot!`.
+///
+/// Placeholders stand for what differs between runs: temporary directories, dates, ports and durations.
+pub(crate) fn transcript(output: &Output) -> String {
+    transcript_with(output, &[])
+}
+
+/// For [`transcript_with`]: sizes that were measured, or that depend on the machine.
+#[allow(dead_code, reason = "no snapshot has a measured size yet")]
+pub(crate) const SIZES: (&str, &str) = (r"\b\d+(\.\d+)? ?([KMGT]i)?B\b", "[SIZE]");
+
+/// Like [`transcript`], but first replaces the matches of each regular expression with the text beside it.
+pub(crate) fn transcript_with(output: &Output, redactions: &[(&str, &str)]) -> String {
+    const USUAL: [(&str, &str); 4] = [
+        (r"(/[\w.-]+)*/\.tmp\w{6}", "[TMP]"),
+        (r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z| UTC)?", "[TIME]"),
+        (r"127\.0\.0\.1:\d{4,5}", "127.0.0.1:[PORT]"),
+        (r"\b\d+(h \d\dm|m \d\ds|(\.\d+)? m?s)\b", "[DURATION]"),
+    ];
+    let code = output.status.code().map_or(output.status.to_string(), |code| code.to_string());
+    let mut text = format!("exit code: {code}\n");
+    for (name, printed) in [("stdout", stdout(output)), ("stderr", stderr(output))] {
+        if !printed.is_empty() {
+            text += &format!("--- {name}\n{printed}");
+        }
+    }
+    for (pattern, placeholder) in redactions.iter().chain(&USUAL) {
+        let regex = regex::bytes::RegexBuilder::new(pattern).unicode(false).build().unwrap();
+        let redacted = regex.replace_all(text.as_bytes(), placeholder.as_bytes());
+        text = String::from_utf8_lossy(&redacted).into_owned();
+    }
+    text
+}
+
 /// The output of `--json`.
 pub(crate) fn records(output: &Output) -> Vec<serde_json::Value> {
     stdout(output).lines().map(|line| serde_json::from_str(line).expect(line)).collect()

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::harness::{Bench, stderr, stdout, wait};
+use crate::harness::{Bench, stderr, stdout, transcript, wait};
 use crate::terminal::Terminal;
 
 fn check_refused(arguments: &[&str], parts: &[&str]) {
@@ -30,9 +30,11 @@ fn a_forgotten_separator_is_named() {
     let bench = Bench::new();
     fs::write(bench.path().join("a.log"), "").unwrap();
     let output = bench.map(&["wc -l {}", "a.log", "a.log"]).output().unwrap();
-    assert_eq!(output.status.code(), Some(2));
-    let text = "write ::: before them: tripod map 'wc -l {}' ::: a.log ...";
-    assert!(stderr(&output).contains(text), "{}", stderr(&output));
+    insta::assert_snapshot!(transcript(&output), @r"
+    exit code: 2
+    --- stderr
+    tripod: a.log follows COMMAND, and nothing says where the arguments are; write ::: before them: tripod map 'wc -l {}' ::: a.log ...
+    ");
 }
 
 #[test]
