@@ -12,8 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::fs::{FlockOperation, flock};
-use tripod::scheduler::adaptive::{Forecast, Learner, Opened, Slope, TaskProfile};
+use tripod_model::{Forecast, Learner, Opened, Slope, TaskProfile};
 use tripod_os::private::{self, FILE_MODE};
 use tripod_os::user_dirs;
 use tripod_text::units::{Elapsed, Size};
@@ -163,7 +162,7 @@ impl UnsavedEstimates {
         let mut options = File::options();
         let lock = file.with_extension("lock");
         let lock = options.write(true).create(true).truncate(false).mode(FILE_MODE).open(lock)?;
-        flock(&lock, FlockOperation::LockExclusive)?;
+        lock.lock()?;
         let (learner, _) = Learner::open(&file)?;
         self.measurements.iter().for_each(|measurement| measurement.teach(&learner));
         learner.save(&file)

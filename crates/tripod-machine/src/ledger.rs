@@ -9,9 +9,7 @@
 //! reads the ledger again, and takes the claim back if all does not fit. Of two members that claim at the same time, at
 //! least one sees the other.
 
-use std::time::Duration;
-
-use rustix::time::{ClockId, clock_gettime};
+pub use tripod_os::clock::now;
 
 pub use entry::{Entry, State};
 pub use member::Member;
@@ -32,8 +30,3 @@ mod seat;
 pub mod settings;
 mod store;
 mod viewer;
-
-/// The time by a clock that all members share, and that nobody can set.
-pub fn now() -> Duration {
-    Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
-}

@@ -8,12 +8,20 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 
-/// Locks (`F_WRLCK`) or unlocks (`F_UNLCK`) `count` bytes, which need not exist. Returns false if another description
-/// has a lock on one.
+/// Locks `count` bytes, which need not exist. Returns false if another description has a lock on one.
 ///
 /// # Errors
 /// Those of the system, such as on a file system without locks.
-pub fn set(file: &File, kind: libc::c_int, first: usize, count: usize) -> io::Result<bool> {
+pub fn lock(file: &File, first: usize, count: usize) -> io::Result<bool> {
+    set(file, libc::F_WRLCK, first, count)
+}
+
+/// Releases the locks on `count` bytes. If that fails, they last until the file is closed.
+pub fn unlock(file: &File, first: usize, count: usize) {
+    let _ = set(file, libc::F_UNLCK, first, count);
+}
+
+fn set(file: &File, kind: libc::c_int, first: usize, count: usize) -> io::Result<bool> {
     // SAFETY: all zeroes is a valid value of this plain C struct.
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
     (lock.l_type, lock.l_whence) = (kind as _, libc::SEEK_SET as _);
@@ -34,9 +42,9 @@ mod tests {
     fn a_byte_is_locked_by_one_description_at_a_time() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let [one, other] = [(); 2].map(|()| file.reopen().unwrap());
-        let lock = |file, byte| set(file, libc::F_WRLCK, byte, 1).unwrap();
+        let lock = |file, byte| lock(file, byte, 1).unwrap();
         assert_eq!([lock(&one, 7), lock(&other, 7), lock(&other, 8)], [true, false, true]);
-        set(&one, libc::F_UNLCK, 7, 1).unwrap();
+        unlock(&one, 7, 1);
         assert!(lock(&other, 7));
     }
 }

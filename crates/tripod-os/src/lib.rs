@@ -11,7 +11,9 @@
 
 pub mod byte_lock;
 pub mod capacity;
+pub mod clock;
 pub mod descriptor;
+pub mod fifo;
 pub mod output_file;
 pub mod private;
 pub mod process;

@@ -8,15 +8,19 @@
 //! `PR_SET_PDEATHSIG` alone would reach only the shell of a command, not the programs that the
 //! shell runs.
 
-use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::sync::OnceLock;
 use std::time::Duration;
+use std::{fs, io};
 
 pub mod cgroup;
 pub mod descriptors;
 pub mod ending;
 pub mod groups;
+pub mod job_terminal;
 pub mod pipes;
 pub mod reaper;
+pub mod signal_queue;
 pub mod supervisor;
 pub mod terminal;
 pub mod tree;
@@ -24,6 +28,22 @@ pub mod urgency;
 
 /// How much later than a command this program may receive a signal that was sent to both.
 pub const SIGNAL_PATIENCE: Duration = Duration::from_millis(500);
+
+/// The ID of this process.
+pub fn own_id() -> i32 {
+    rustix::process::getpid().as_raw_pid()
+}
+
+/// The effective user of this process.
+pub fn own_user() -> u32 {
+    rustix::process::geteuid().as_raw()
+}
+
+/// Identifies the namespace in which the process IDs of this process are valid; 0 if it is unknown.
+pub fn own_namespace() -> u64 {
+    static NAMESPACE: OnceLock<u64> = OnceLock::new();
+    *NAMESPACE.get_or_init(|| fs::metadata("/proc/self/ns/pid").map_or(0, |link| link.ino()))
+}
 
 /// Whether a command has ended by a signal with which a whole job is stopped, as by systemd or Slurm.
 pub fn is_stop_request(signal: Option<i32>, exit_code: Option<u8>) -> bool {
@@ -40,7 +60,7 @@ pub fn is_shortage(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|number| shortages.contains(&number))
 }
 
-static SPARES_LEFTOVERS: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+static SPARES_LEFTOVERS: OnceLock<()> = OnceLock::new();
 
 /// Lets the processes live on that commands leave behind, as xargs does. It holds for the whole program, so call it
 /// before the supervisor forks.

@@ -12,15 +12,16 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::net::unix::pipe;
 use tokio::sync::{Notify, oneshot};
 use tripod::{MemoryManager, Priority, StopReason, TaskContext};
 use tripod_machine::ledger::Uses;
 use tripod_os::process::cgroup::{CgroupRoot, CommandGroup};
+use tripod_os::process::groups;
 use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
 use tripod_os::process::terminal::Terminal;
 use tripod_os::process::{is_shortage, spares_leftovers, tree};
+use tripod_os::signal::{self, SIGINT, SIGKILL, Signal};
 use tripod_text::units::{Elapsed, Size};
 
 use super::STOP_GRACE;
@@ -214,7 +215,7 @@ impl Outcome {
 
     /// Whether Ctrl-C has ended it. Shells turn the signal into a code.
     pub fn is_interrupt(&self) -> bool {
-        let ends = [ExitStatus::Signal(libc::SIGINT), ExitStatus::Code(130)];
+        let ends = [ExitStatus::Signal(SIGINT), ExitStatus::Code(130)];
         matches!(self, Self::Exited(status) if ends.contains(status))
     }
 
@@ -468,7 +469,7 @@ async fn follow<O: Output>(
     finished.memory_reserved_bytes = context.memory().map_or(0, |reservation| reservation.bytes());
     // A command that has just ended by itself is not rerun.
     let was_stopped =
-        watching.was_stopped() && (is_cut || exit.status == ExitStatus::Signal(libc::SIGKILL));
+        watching.was_stopped() && (is_cut || exit.status == ExitStatus::Signal(SIGKILL));
     watching.end();
     if let Some(terminal) = &spec.terminal {
         terminal.take_back();
@@ -535,9 +536,9 @@ async fn finish_leftovers(
 
 /// Waits until the process group of a reaped command has released its memory.
 async fn until_group_is_gone(pid: i32) {
-    let Some(group) = Pid::from_raw(pid) else { return };
     let gone = async {
-        while kill_process_group(group, Signal::KILL).is_ok() {
+        while groups::has_members(pid) {
+            signal::send(-pid, SIGKILL);
             tokio::time::sleep(GROUP_LOOK_EVERY).await;
         }
     };
@@ -622,8 +623,7 @@ async fn ask_to_end(watching: &MonitorHandle, signals: &[(Signal, Duration)]) {
 /// clean up.
 async fn until_ended(pid: i32, exit: &mut oneshot::Receiver<Exit>, ended: &mut Option<Exit>) {
     *ended = exit.await.ok();
-    let Some(group) = Pid::from_raw(pid) else { return };
-    while ended.is_some_and(|exit| exit.leaves_group) && test_kill_process_group(group).is_ok() {
+    while ended.is_some_and(|exit| exit.leaves_group) && groups::has_members(pid) {
         tokio::time::sleep(GROUP_LOOK_EVERY).await;
     }
 }

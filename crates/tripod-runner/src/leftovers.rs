@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use rustix::process::{Signal, getpid};
 use tripod_os::process::pipes::{Ends, Pipe};
 use tripod_os::process::tree::{self, TreeUsage};
-use tripod_os::process::{groups, supervisor};
+use tripod_os::process::{groups, own_id, supervisor};
+use tripod_os::signal::{SIGINT, Signal};
 
 use super::monitor::MonitorHandle;
 
@@ -84,7 +84,7 @@ impl Leftover {
 
     /// Whether it was started with `&`; `None` if all processes look like that.
     fn is_detached(&self) -> Option<bool> {
-        (!supervisor::is_ignored(libc::SIGINT)).then(|| tree::ignores_interrupt(self.root))
+        (!supervisor::is_ignored(SIGINT)).then(|| tree::ignores_interrupt(self.root))
     }
 
     fn name(&self) -> String {
@@ -199,7 +199,7 @@ pub(super) async fn finish(
         if roots.is_empty() {
             break;
         }
-        let inherited = inherited.get_or_insert_with(|| Ends::of(&[getpid().as_raw_pid()]));
+        let inherited = inherited.get_or_insert_with(|| Ends::of(&[own_id()]));
         let all: Vec<_> = roots.into_iter().map(|root| Leftover::of(root, inherited)).collect();
         watch.observe(&all, if watching.is_paused() { Duration::ZERO } else { interval });
         for leftover in watch.due(&all) {

@@ -21,12 +21,12 @@ use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
 use tripod::{Budget, TaskContext};
 use tripod_os::process::cgroup::CommandGroup;
 use tripod_os::process::descriptors;
 use tripod_os::process::tree::{self, TreeUsage};
 use tripod_os::process::urgency;
+use tripod_os::signal::Signal;
 
 use super::SPARE_FRACTION;
 pub use monitored_command::Usage;

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal};
+use tripod_os::process::job_terminal::JobTerminal;
+use tripod_os::signal::Signal;
 
 use super::jobserver::Jobserver;
-use super::terminal::Terminal;
 use super::usage::{Usage, signal_all};
 
 /// How often SIGCONT is sent, since it can miss a process.
@@ -13,11 +13,11 @@ const CONTINUES: u8 = 3;
 
 #[derive(Debug)]
 pub(super) struct Attempt {
-    pub(super) pid: Pid,
+    pub(super) pid: i32,
     pub(super) started: Instant,
     pub(super) usage: Usage,
     pub(super) jobserver: Option<Jobserver>,
-    pub(super) terminal: Option<Terminal>,
+    pub(super) terminal: Option<JobTerminal>,
     /// Since when the ledger has paused it.
     pub(super) paused: Option<Instant>,
     /// Since when the user has stopped it.
@@ -30,7 +30,11 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub(super) fn new(pid: Pid, jobserver: Option<Jobserver>, terminal: Option<Terminal>) -> Self {
+    pub(super) fn new(
+        pid: i32,
+        jobserver: Option<Jobserver>,
+        terminal: Option<JobTerminal>,
+    ) -> Self {
         Self {
             pid,
             started: Instant::now(),

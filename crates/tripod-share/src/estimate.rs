@@ -8,8 +8,8 @@ use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tripod::scheduler::adaptive::Forecast;
 use tripod_machine::estimates::{Learning, Measurement};
+use tripod_model::Forecast;
 use tripod_os::user_dirs;
 use tripod_text::console::say;
 

@@ -11,8 +11,8 @@ use std::num::NonZeroUsize;
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
-use rustix::io::{FdFlags, fcntl_setfd};
 use tripod_machine::ledger::{self, Entry, Ledger, Member};
+use tripod_os::fifo;
 
 use super::COMMAND;
 
@@ -62,7 +62,7 @@ impl Jobserver {
         }
         let jobs = [jobs, of_words.or(of_variable)].into_iter().flatten().min();
         let inherited = match jobs {
-            Some(_) => Some([inheritable(&pipe, true)?, inheritable(&pipe, false)?]),
+            Some(_) => Some(fifo::inheritable_ends(&pipe).ok()?),
             None => None,
         };
         let flags = flags::naming(
@@ -143,8 +143,7 @@ impl Jobserver {
     }
 
     fn unused(&self) -> u16 {
-        let bytes = rustix::io::ioctl_fionread(&self.pipe).unwrap_or(0);
-        u16::try_from(bytes).unwrap_or(u16::MAX).min(self.issued)
+        u16::try_from(fifo::unread_bytes(&self.pipe)).unwrap_or(u16::MAX).min(self.issued)
     }
 }
 
@@ -153,12 +152,4 @@ pub(super) fn without_server(jobs: Option<NonZeroUsize>) -> Option<(&'static str
     let before = std::env::var_os(VARIABLE).unwrap_or_default();
     let jobs = jobs.filter(|_| !flags::have_jobserver(&before))?;
     Some((VARIABLE, flags::with_jobs(&flags::without_jobs(&before).0, jobs)))
-}
-
-/// Opens one end of the pipe anew, since clients expect it to block and ours must not.
-fn inheritable(pipe: &File, reads: bool) -> Option<File> {
-    let end =
-        File::options().read(reads).write(!reads).open(tripod_os::private::path_of(pipe)).ok()?;
-    fcntl_setfd(&end, FdFlags::empty()).ok()?;
-    Some(end)
 }

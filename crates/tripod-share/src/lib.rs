@@ -13,11 +13,11 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use tripod::Priority;
 use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::settings::parse_memory;
 use tripod_machine::ledger::settings::priority_parser;
 use tripod_machine::ledger::{self, Entry, Member, Request, Settings};
+use tripod_model::Priority;
 use tripod_text::console::{EXIT_USAGE, say};
 use tripod_text::units::{parse_duration, parse_jobs};
 
@@ -28,11 +28,10 @@ use wait::NotAdmitted;
 mod attempt;
 mod estimate;
 mod jobserver;
+mod line;
 mod list;
 mod notice;
-mod signals;
 mod stand_in;
-mod terminal;
 mod usage;
 mod wait;
 mod watch;

@@ -1,24 +1,26 @@
 //! The process that the caller knows. It passes signals on, and stops and ends exactly as the command does, so that a
 //! shell sees no difference.
 
+use std::os::fd::AsFd;
 use std::process::ExitCode;
 
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, waitpid};
 use tripod_machine::ledger::Member;
-use tripod_os::process::reaper::ExitStatus;
-use tripod_os::process::{ending, supervisor, tree};
+use tripod_os::fifo;
+use tripod_os::process::reaper::{self, ExitStatus};
+use tripod_os::process::signal_queue::SignalQueue;
+use tripod_os::process::{ending, own_id, supervisor, tree};
+use tripod_os::signal::{SIGCHLD, SIGKILL};
 use tripod_text::console::say;
 
-use super::signals::{self, Forked, Line, Message, Signals};
+use super::line::{self, Forked, Line, Message};
 use super::{COMMAND, EXIT_OWN_FAILURE, Plan, watch};
 
 /// Runs the command of `member`, which has its share.
 pub(super) fn run(mut member: Member, plan: Plan) -> ExitCode {
     // A failure only matters after a `kill -9` of the watcher.
-    let _ = set_child_subreaper(Some(getpid()));
-    let stand_in = getpid();
-    match Signals::take_all().and_then(|signals| Ok((signals, signals::fork()?))) {
+    let _ = supervisor::become_subreaper();
+    let stand_in = own_id();
+    match SignalQueue::take_all().and_then(|signals| Ok((signals, line::fork()?))) {
         Ok((signals, Forked::Child(line))) => {
             watch::run(member, plan, signals, line, stand_in);
             ExitCode::SUCCESS
@@ -28,9 +30,9 @@ pub(super) fn run(mut member: Member, plan: Plan) -> ExitCode {
             let status = relay(&signals, &line, watcher).unwrap_or_else(|| {
                 tree::kill_all_descendants();
                 member.remove(COMMAND);
-                ExitStatus::Signal(libc::SIGKILL)
+                ExitStatus::Signal(SIGKILL)
             });
-            let _ = waitpid(Some(watcher), WaitOptions::empty());
+            reaper::wait_for(watcher);
             ending::end_with(status)
         }
         Err(error) => {
@@ -42,18 +44,17 @@ pub(super) fn run(mut member: Member, plan: Plan) -> ExitCode {
 }
 
 /// Returns how the command has ended; `None` if the watcher was killed.
-fn relay(signals: &Signals, line: &Line, watcher: Pid) -> Option<ExitStatus> {
+fn relay(signals: &SignalQueue, line: &Line, watcher: i32) -> Option<ExitStatus> {
     loop {
-        let mut sources = [PollFd::new(signals, PollFlags::IN), PollFd::new(line, PollFlags::IN)];
-        let _ = poll(&mut sources, None);
-        while let Some((signal, sender)) = signals.next() {
+        let has_message = fifo::wait_for_any(&[line.as_fd(), signals.as_fd()], None)[0];
+        while let Some((signal, sender)) = signals.pop() {
             // SIGCONT from the watcher, or SIGPIPE from a write to it after its end.
-            let is_own = [watcher, getpid()].iter().any(|pid| pid.as_raw_pid() == sender);
-            if signal != libc::SIGCHLD && !is_own {
+            let is_own = [watcher, own_id()].contains(&sender);
+            if signal != SIGCHLD && !is_own {
                 line.send(Message::Received(signal));
             }
         }
-        if sources[1].revents().is_empty() {
+        if !has_message {
             continue;
         }
         match line.receive()? {

@@ -3,8 +3,8 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
 use tripod_os::process::tree::{self, TreeUsage};
+use tripod_os::signal::Signal;
 
 /// Shared pages are measured for at most 1 / this of the time.
 const SHARED_COST_FRACTION: u32 = 50;

@@ -5,20 +5,25 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::os::fd::AsFd;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, Signal, WaitOptions, getpid, set_child_subreaper, wait};
 use tripod_machine::ledger::{self, Entry, Ledger, Member, State};
+use tripod_os::fifo;
 use tripod_os::process::groups::{group_of, own_group};
-use tripod_os::process::reaper::{self, ExitStatus};
+use tripod_os::process::job_terminal::JobTerminal;
+use tripod_os::process::reaper::{self, ChildEvent, ExitStatus};
+use tripod_os::process::signal_queue::SignalQueue;
 use tripod_os::process::{supervisor, tree};
+use tripod_os::signal::{
+    self, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU,
+    SIGWINCH, Signal,
+};
 
 use super::attempt::Attempt;
 use super::jobserver::{self, Jobserver};
-use super::signals::{self, Line, Message, Signals};
-use super::terminal::Terminal;
+use super::line::{Line, Message};
 use super::usage::signal_all;
 use super::{COMMAND, Plan, cannot_start};
 
@@ -30,19 +35,18 @@ const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
 /// How long a command is not paused after a signal, so that it can clean up and end.
 const SIGNAL_GRACE: Duration = Duration::from_secs(10);
 /// The signals of the terminal. A command must not get them twice, and they go to the whole process group.
-const OF_TERMINAL: [i32; 6] =
-    [libc::SIGINT, libc::SIGQUIT, libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU, libc::SIGWINCH];
+const OF_TERMINAL: [i32; 6] = [SIGINT, SIGQUIT, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH];
 /// The signals that ask a command to end.
-const ENDING: [i32; 4] = [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGTERM];
+const ENDING: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
 /// Within this time, the stand-in reports a signal that both processes have received.
 const REPORTED_WITHIN: Duration = Duration::from_secs(1);
 
 struct Watcher {
     member: Member,
     plan: Plan,
-    signals: Signals,
+    signals: SignalQueue,
     line: Line,
-    stand_in: Pid,
+    stand_in: i32,
     /// `None` while the command waits to run again.
     attempt: Option<Attempt>,
     /// The signals of the terminal that this process has received, and when.
@@ -53,8 +57,8 @@ struct Watcher {
 }
 
 /// Runs the command to its end, and tells the stand-in how that was.
-pub(super) fn run(member: Member, plan: Plan, signals: Signals, line: Line, stand_in: Pid) {
-    let _ = set_child_subreaper(Some(getpid()));
+pub(super) fn run(member: Member, plan: Plan, signals: SignalQueue, line: Line, stand_in: i32) {
+    let _ = supervisor::become_subreaper();
     let (received, turn_due) = (BTreeMap::new(), Instant::now());
     let mut watcher = Watcher {
         member,
@@ -91,12 +95,12 @@ impl Watcher {
             Err(error) => return Some(ExitStatus::Code(cannot_start(&words, &error))),
         };
         self.plan.notices.started(&entry, child.id());
-        let terminal = Terminal::open();
+        let terminal = JobTerminal::open();
         if !entry.may_rerun {
             supervisor::detach_stdio();
         }
         self.turn_due = Instant::now() + TURN_EVERY_MIN;
-        self.attempt = Some(Attempt::new(Pid::from_child(&child), jobserver, terminal));
+        self.attempt = Some(Attempt::new(child.id().cast_signed(), jobserver, terminal));
         None
     }
 
@@ -122,19 +126,17 @@ impl Watcher {
         }
     }
 
-    /// Waits for a signal, a token that is owed, the next turn or a message; returns whether there is the last.
+    /// Waits for a message, a signal, a token that is owed, or the next turn. Returns whether a message has come.
     fn wait_for_news(&self) -> bool {
-        let mut sources =
-            vec![PollFd::new(&self.line, PollFlags::IN), PollFd::new(&self.signals, PollFlags::IN)];
+        let mut sources = vec![self.line.as_fd(), self.signals.as_fd()];
         let owing = self.attempt.as_ref().and_then(|attempt| attempt.jobserver.as_ref()?.owing());
-        sources.extend(owing.map(|pipe| PollFd::new(pipe, PollFlags::IN)));
-        let timeout = Timespec::try_from(self.turn_due.saturating_duration_since(Instant::now()));
-        let _ = poll(&mut sources, timeout.ok().as_ref());
-        !sources[0].revents().is_empty()
+        sources.extend(owing.map(AsFd::as_fd));
+        let timeout = self.turn_due.saturating_duration_since(Instant::now());
+        fifo::wait_for_any(&sources, Some(timeout))[0]
     }
 
     fn receive_signals(&mut self) {
-        while let Some((signal, _)) = self.signals.next() {
+        while let Some((signal, _)) = self.signals.pop() {
             if OF_TERMINAL.contains(&signal) {
                 self.received.insert(signal, Instant::now());
             }
@@ -149,7 +151,7 @@ impl Watcher {
                 // The stand-in was killed, which was meant for the command.
                 tree::kill_all_descendants();
                 self.stops = 0;
-                return Some(ExitStatus::Signal(libc::SIGKILL));
+                return Some(ExitStatus::Signal(SIGKILL));
             }
         }
         None
@@ -163,14 +165,14 @@ impl Watcher {
             return ENDING.contains(&signal).then_some(ExitStatus::Signal(signal));
         };
         match group_of(attempt.pid) {
-            _ if !was_to_group => signals::send(attempt.pid.as_raw_pid(), signal),
-            Some(group) if Some(group) != own_group() => signals::send(-group.as_raw_pid(), signal),
+            _ if !was_to_group => signal::send(attempt.pid, signal),
+            Some(group) if Some(group) != own_group() => signal::send(-group, signal),
             _ => {}
         }
         match signal {
             // A paused command cannot react by itself.
-            libc::SIGTSTP if attempt.paused.is_some() => self.suspend(signal),
-            libc::SIGCONT => attempt.end_suspension(),
+            SIGTSTP if attempt.paused.is_some() => self.suspend(signal),
+            SIGCONT => attempt.end_suspension(),
             _ if ENDING.contains(&signal) => attempt.signalled = Some(Instant::now()),
             _ => return None,
         }
@@ -189,22 +191,20 @@ impl Watcher {
 
     /// Reaps all ended children, and returns how the command has ended if it is one of them.
     fn reap(&mut self) -> Option<ExitStatus> {
-        let changes = WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED;
-        while let Ok(Some((pid, status))) = wait(changes) {
+        while let Some((pid, event)) = reaper::next_event() {
             let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.pid == pid) else {
                 continue;
             };
-            match status.stopping_signal() {
-                Some(libc::SIGSTOP) if attempt.paused.is_some() => {}
-                Some(signal) => {
-                    if !([libc::SIGTTIN, libc::SIGTTOU].contains(&signal)
-                        && attempt.lend_terminal())
-                    {
+            match event {
+                ChildEvent::Stopped { signal: SIGSTOP } if attempt.paused.is_some() => {}
+                ChildEvent::Stopped { signal } => {
+                    let wants_terminal = [SIGTTIN, SIGTTOU].contains(&signal);
+                    if !(wants_terminal && attempt.lend_terminal()) {
                         self.suspend(signal);
                     }
                 }
-                None if status.continued() => attempt.end_suspension(),
-                None => return Some(ExitStatus::from_raw(status.as_raw())),
+                ChildEvent::Continued => attempt.end_suspension(),
+                ChildEvent::Ended(status) => return Some(status),
             }
         }
         None
@@ -219,7 +219,7 @@ impl Watcher {
             && self.stops > 0
         {
             // Somebody has continued the command alone.
-            signals::send(self.stand_in.as_raw_pid(), libc::SIGCONT);
+            signal::send(self.stand_in, SIGCONT);
         }
         match turn {
             Ok(ledger) => self.obey(&ledger, has_grown),
@@ -319,7 +319,7 @@ impl Watcher {
             self.plan.notices.clear();
         }
         while self.stops > 0 {
-            signals::send(self.stand_in.as_raw_pid(), libc::SIGCONT);
+            signal::send(self.stand_in, SIGCONT);
             self.turn_due = Instant::now() + TURN_EVERY_MIN;
             self.receive_signals();
             if self.wait_for_news() {

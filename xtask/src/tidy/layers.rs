@@ -32,9 +32,9 @@ const LAYERS: [(&str, &[&str]); 18] = [
     ),
     ("tripod-os", &[]),
     ("tripod-text", &["tripod-os"]),
-    ("tripod-machine", &["tripod", "tripod-os", "tripod-text"]),
+    ("tripod-machine", &["tripod-model", "tripod-os", "tripod-text"]),
     ("tripod-runner", &["tripod", "tripod-api", "tripod-os", "tripod-text", "tripod-machine"]),
-    ("tripod-share", &["tripod", "tripod-os", "tripod-text", "tripod-machine"]),
+    ("tripod-share", &["tripod-model", "tripod-os", "tripod-text", "tripod-machine"]),
     (
         "tripod-cli",
         &[

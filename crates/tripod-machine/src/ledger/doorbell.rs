@@ -5,11 +5,12 @@
 
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use tripod_os::fifo;
 
-use super::store::{Belonging, Store, open_pipe};
+use super::store::{Belonging, Store};
 
 /// A member that does not answer for so long keeps its place in the queue, but holds up nobody.
 const ABSENT_AFTER: Duration = Duration::from_secs(2);
@@ -30,10 +31,12 @@ impl Doorbell {
 
     /// Waits until it rings, the member `ahead` stops waiting, or `timeout` has passed.
     pub(super) fn wait(&self, ahead: Option<&Door>, timeout: Duration) {
-        let mut pipes = vec![PollFd::new(&self.0, PollFlags::IN)];
         // The writing end of a pipe reports an error once it has no reader (poll(2)).
-        pipes.extend(ahead.map(|door| PollFd::new(&door.0, PollFlags::empty())));
-        let _ = poll(&mut pipes, Timespec::try_from(timeout).ok().as_ref());
+        let pipes = [Some(&self.0), ahead.map(|door| &door.0)];
+        fifo::wait_for_any(
+            &Vec::from_iter(pipes.into_iter().flatten().map(File::as_fd)),
+            Some(timeout),
+        );
     }
 }
 
@@ -44,7 +47,7 @@ pub(super) struct Door(File);
 impl Door {
     /// `None` if the member does not wait.
     pub(super) fn of(store: &Store, member: u64) -> Option<Self> {
-        open_pipe(&store.path(member, Belonging::Doorbell), false).ok().map(Self)
+        fifo::open_writer(&store.path(member, Belonging::Doorbell)).ok().map(Self)
     }
 
     pub(super) fn ring(&self) {
@@ -63,6 +66,6 @@ impl Door {
     }
 
     fn is_ringing(&self) -> bool {
-        rustix::io::ioctl_fionread(&self.0).is_ok_and(|bytes| bytes > 0)
+        fifo::unread_bytes(&self.0) > 0
     }
 }

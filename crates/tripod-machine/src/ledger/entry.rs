@@ -16,7 +16,7 @@
 
 use std::time::Duration;
 
-use tripod::Priority;
+use tripod_model::Priority;
 
 use super::resources::{Name, Use, Uses};
 

@@ -50,7 +50,7 @@ impl Member {
 
     /// Adds a command, or replaces the one with its number. Others see it after the next turn.
     pub fn add(&mut self, entry: Entry) {
-        let (user, pid) = (rustix::process::geteuid().as_raw(), std::process::id());
+        let (user, pid) = (tripod_os::process::own_user(), std::process::id());
         let (group, is_nested) = (self.viewer.group(), !self.viewer.settings().accounts);
         let entry = Entry { member: self.id, user, pid, group, is_nested, ..entry };
         let record = self.seats.remove(&entry.number).and_then(|seat| seat.record);

@@ -55,7 +55,7 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         // Not by TMPDIR or XDG_RUNTIME_DIR, which differ between the terminals, services and cron jobs of a user.
-        let own = format!("/tmp/tripod-share-{}", rustix::process::geteuid().as_raw());
+        let own = format!("/tmp/tripod-share-{}", tripod_os::process::own_user());
         let (place, resources) = (Place::Own(own.into()), Resources::default());
         Self { accounts: true, is_nested: false, place, budget_bytes: None, jobs: None, resources }
     }
@@ -194,7 +194,7 @@ pub fn text_of(value: &DeValue<'_>) -> Option<String> {
 }
 
 /// It lists the priorities in the help and in its errors.
-pub fn priority_parser() -> impl TypedValueParser<Value = tripod::Priority> {
-    PossibleValuesParser::new(tripod::Priority::ALL.map(tripod::Priority::as_str))
-        .try_map(|name| name.parse::<tripod::Priority>())
+pub fn priority_parser() -> impl TypedValueParser<Value = tripod_model::Priority> {
+    PossibleValuesParser::new(tripod_model::Priority::ALL.map(tripod_model::Priority::as_str))
+        .try_map(|name| name.parse::<tripod_model::Priority>())
 }

@@ -14,14 +14,13 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{Ordering, fence};
 use std::time::Duration;
 
-use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
-use tripod_os::byte_lock;
 use tripod_os::private::{self, NotPrivate, PrivateFolder};
+use tripod_os::{byte_lock, fifo};
 
 use super::entry::{Entry, RECORD_BYTES, Record};
 use super::settings::Place;
@@ -114,7 +113,7 @@ impl Store {
                 |slot: &usize| bytes.get(slot * RECORD_BYTES).is_none_or(|state| *state == 0);
             let end = (bytes.len() / RECORD_BYTES + self.own.len() + 64).min(RECORDS_MAX);
             for slot in (0..end).filter(|slot| is_empty(slot) && !self.own.contains(slot)) {
-                if self.lock(libc::F_WRLCK, slot, 1)? {
+                if byte_lock::lock(&self.file, slot, 1)? {
                     self.own.insert(slot);
                     return Ok(Some(slot).filter(|_| !self.is_gone()));
                 }
@@ -138,7 +137,7 @@ impl Store {
     pub(super) fn release(&mut self, slot: usize) {
         // A record without a lock does not count, whatever it holds.
         let _ = self.file.write_all_at(&[0; RECORD_BYTES], (slot * RECORD_BYTES) as u64);
-        let _ = self.lock(libc::F_UNLCK, slot, 1);
+        byte_lock::unlock(&self.file, slot, 1);
         self.own.remove(&slot);
     }
 
@@ -178,7 +177,7 @@ impl Store {
     /// Empties a record if nobody has it, and returns whether that was so. If `member` has left it there, its files are
     /// removed as well.
     pub(super) fn sweep(&mut self, slot: usize, member: Option<u64>) -> io::Result<bool> {
-        if self.own.contains(&slot) || !self.lock(libc::F_WRLCK, slot, 1)? {
+        if self.own.contains(&slot) || !byte_lock::lock(&self.file, slot, 1)? {
             return Ok(false);
         }
         let mut record = [0; RECORD_BYTES];
@@ -212,8 +211,7 @@ impl Store {
     pub(super) fn create_pipe(&self, member: u64, belonging: Belonging) -> io::Result<File> {
         let path = self.path(member, belonging);
         let _ = fs::remove_file(&path);
-        mkfifoat(CWD, &path, Mode::RUSR | Mode::WUSR)?;
-        let pipe = open_pipe(&path, true)?;
+        let pipe = fifo::create(&path)?;
         if matches!(belonging, Belonging::Doorbell) {
             pipe.set_permissions(Permissions::from_mode(self.shared_mode))?;
         }
@@ -223,7 +221,7 @@ impl Store {
     /// Releases all records, and removes the ledger if no other member has any.
     pub(super) fn close(mut self) {
         self.own.clone().into_iter().for_each(|slot| self.release(slot));
-        if !self.lock(libc::F_WRLCK, 0, RECORDS_MAX).unwrap_or(false) {
+        if !byte_lock::lock(&self.file, 0, RECORDS_MAX).unwrap_or(false) {
             return;
         }
         if !self.is_gone() {
@@ -239,12 +237,7 @@ impl Store {
             }
         }
         // Closing is not enough if another process shares the description.
-        let _ = self.lock(libc::F_UNLCK, 0, RECORDS_MAX);
-    }
-
-    /// Locks or unlocks `count` bytes. Returns false if another description has a lock on one.
-    fn lock(&self, kind: libc::c_int, first: usize, count: usize) -> io::Result<bool> {
-        byte_lock::set(&self.file, kind, first, count)
+        byte_lock::unlock(&self.file, 0, RECORDS_MAX);
     }
 }
 
@@ -271,22 +264,10 @@ fn shared_mode(folder: &File) -> io::Result<u32> {
 }
 
 fn open_file(folder: &Path) -> io::Result<File> {
-    let file = open_no_link(&folder.join(FILE), true)?;
+    let file = fifo::open_no_link(&folder.join(FILE), true)?;
     let metadata = file.metadata()?;
     match metadata.is_file() && metadata.nlink() <= 1 {
         true => Ok(file),
         false => Err(io::Error::other(format!("{FILE} is not a plain file"))),
     }
-}
-
-/// Opens a named pipe without blocking. That fails for writing alone if nobody reads it.
-pub(super) fn open_pipe(path: &Path, reads: bool) -> io::Result<File> {
-    let pipe = open_no_link(path, reads)?;
-    let is_pipe = std::os::unix::fs::FileTypeExt::is_fifo(&pipe.metadata()?.file_type());
-    if is_pipe { Ok(pipe) } else { Err(ErrorKind::InvalidInput.into()) }
-}
-
-fn open_no_link(path: &Path, reads: bool) -> io::Result<File> {
-    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY;
-    File::options().read(reads).write(true).custom_flags(flags.bits().cast_signed()).open(path)
 }

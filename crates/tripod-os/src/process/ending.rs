@@ -3,9 +3,10 @@
 
 use std::process::ExitCode;
 
-use rustix::process::{Resource, Rlimit, getpid, setrlimit};
+use rustix::process::{Resource, Rlimit, setrlimit};
 
 use super::reaper::ExitStatus;
+use crate::signal;
 
 /// Ends this process by the signal of `status`, or returns the exit code for it. A shell ends a loop after Ctrl-C
 /// only if the command was killed by the signal.
@@ -24,16 +25,10 @@ pub fn end_with(status: ExitStatus) -> ExitCode {
 pub fn suffer(signal: i32) {
     // A core of this process would replace that of the command.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
-    // SAFETY: all zeroes is a valid value, and `sigemptyset` initialises it for any libc.
-    let mut set: libc::sigset_t = unsafe { std::mem::zeroed() };
-    // SAFETY: `set` is valid for writing.
-    unsafe { libc::sigemptyset(&raw mut set) };
-    // SAFETY: `set` is initialised, and an invalid number is refused.
-    unsafe { libc::sigaddset(&raw mut set, signal) };
+    let set = signal::set_of([signal]);
     // SAFETY: the default action involves no handler.
     unsafe { libc::signal(signal, libc::SIG_DFL) };
-    // SAFETY: the call touches no memory.
-    unsafe { libc::kill(getpid().as_raw_pid(), signal) };
+    signal::send(super::own_id(), signal);
     for how in [libc::SIG_UNBLOCK, libc::SIG_BLOCK] {
         // SAFETY: `set` is valid for reading, and a null third argument asks for nothing back.
         unsafe { libc::sigprocmask(how, &raw const set, std::ptr::null_mut()) };

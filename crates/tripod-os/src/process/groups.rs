@@ -7,17 +7,22 @@
 
 use std::os::fd::AsFd;
 
-use rustix::process::{Pid, getpid};
+use rustix::process::{Pid, test_kill_process_group};
 use rustix::termios::tcgetpgrp;
 
 /// `None` if the process is gone, or the group has no number here.
-pub fn group_of(pid: Pid) -> Option<Pid> {
+pub fn group_of(pid: i32) -> Option<i32> {
     // SAFETY: it takes and returns a number.
-    Pid::from_raw(unsafe { libc::getpgid(pid.as_raw_pid()) }.max(0))
+    Some(unsafe { libc::getpgid(pid) }).filter(|group| *group > 0)
 }
 
-pub fn own_group() -> Option<Pid> {
-    group_of(getpid())
+pub fn own_group() -> Option<i32> {
+    group_of(0)
+}
+
+/// Whether a process is left in `group`.
+pub fn has_members(group: i32) -> bool {
+    Pid::from_raw(group).is_some_and(|group| test_kill_process_group(group).is_ok())
 }
 
 /// Whether a process lives in another session than this one.
@@ -29,5 +34,5 @@ pub fn has_left_session(pid: i32) -> bool {
 
 /// Whether the group of this process may read a terminal; `None` if that cannot be told.
 pub fn is_in_front(terminal: impl AsFd) -> Option<bool> {
-    tcgetpgrp(terminal).ok().map(|front| Some(front) == own_group())
+    tcgetpgrp(terminal).ok().map(|front| Some(front.as_raw_pid()) == own_group())
 }

@@ -56,6 +56,6 @@ impl ReadEnd {
         let open = |path: &Path| {
             File::options().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path)
         };
-        open(&self.path).ok().and_then(|pipe| rustix::io::ioctl_fionread(pipe).ok()).unwrap_or(0)
+        open(&self.path).map_or(0, |pipe| crate::fifo::unread_bytes(&pipe))
     }
 }

@@ -12,7 +12,8 @@ use std::time::Duration;
 use std::{fmt, io, process};
 
 use rustix::process::{
-    Pid, Signal, getppid, kill_process, kill_process_group, test_kill_process_group,
+    Pid, Signal, WaitOptions, getppid, kill_process, kill_process_group, test_kill_process_group,
+    wait, waitpid,
 };
 
 /// How a child ended, and the resources that it and its reaped descendants used.
@@ -209,7 +210,32 @@ impl Shared {
     }
 }
 
-/// What has happened to a child.
+/// A change in the state of a child.
+#[derive(Debug, Clone, Copy)]
+pub enum ChildEvent {
+    Ended(ExitStatus),
+    Stopped { signal: i32 },
+    Continued,
+}
+
+/// The next change of any child, without waiting, for a process that has no [`Reaper`]. An ended child is reaped.
+pub fn next_event() -> Option<(i32, ChildEvent)> {
+    let changes = WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED;
+    let (pid, status) = wait(changes).ok()??;
+    let event = match status.stopping_signal() {
+        Some(signal) => ChildEvent::Stopped { signal },
+        None if status.continued() => ChildEvent::Continued,
+        None => ChildEvent::Ended(ExitStatus::from_raw(status.as_raw())),
+    };
+    Some((pid.as_raw_pid(), event))
+}
+
+/// Waits until the child `pid` has ended, and reaps it.
+pub fn wait_for(pid: i32) {
+    let _ = waitpid(Pid::from_raw(pid), WaitOptions::empty());
+}
+
+/// What the reaper's thread has learned of a child.
 #[derive(Debug)]
 enum Change {
     Ended(i32),

@@ -49,12 +49,8 @@ pub fn split() -> io::Result<Role> {
     let (read_end, write_end) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
     let taken = signals_to_take();
     let original = block(&taken)?;
-    // SAFETY: the process has one thread (the caller's promise), so all locks are free in the
-    // child, and it may continue like any program.
-    let forked = unsafe { libc::fork() };
-    match forked {
-        -1 => Err(io::Error::last_os_error()),
-        0 => {
+    match fork()? {
+        None => {
             drop(write_end);
             note_signals();
             set_mask(&original)?;
@@ -65,11 +61,22 @@ pub fn split() -> io::Result<Role> {
             }
             Ok(Role::Runner(read_end))
         }
-        pid => {
+        Some(pid) => {
             drop(read_end);
             let runner = Pid::from_raw(pid).expect("fork returns a positive id to the parent");
             Ok(Role::Supervisor(supervise(runner, &taken, &write_end)))
         }
+    }
+}
+
+/// Returns the ID of the child, or `None` in the child. Must be called while the process has a single thread.
+pub fn fork() -> io::Result<Option<i32>> {
+    // SAFETY: the process has one thread (the caller's promise), so all locks are free in the child, and it may
+    // continue like any program.
+    match unsafe { libc::fork() } {
+        -1 => Err(io::Error::last_os_error()),
+        0 => Ok(None),
+        child => Ok(Some(child)),
     }
 }
 
@@ -141,7 +148,7 @@ fn byte_of(signal: libc::c_int) -> u8 {
 }
 
 /// Makes this process adopt its orphaned descendants.
-fn become_subreaper() -> io::Result<()> {
+pub fn become_subreaper() -> io::Result<()> {
     Ok(set_child_subreaper(Some(getpid()))?)
 }
 
@@ -210,16 +217,8 @@ fn reap_any() -> Option<(libc::pid_t, libc::c_int)> {
 }
 
 fn signals_to_take() -> libc::sigset_t {
-    // SAFETY: all zeroes is a valid value, and `sigemptyset` initialises it for any libc.
-    let mut set: libc::sigset_t = unsafe { std::mem::zeroed() };
-    // SAFETY: `set` is valid for writing.
-    unsafe { libc::sigemptyset(&raw mut set) };
-    let taken = FORWARDED.into_iter().filter(|signal| !is_ignored(*signal));
-    for signal in taken.chain([libc::SIGCHLD]) {
-        // SAFETY: `set` is initialised and the signal is a valid number.
-        unsafe { libc::sigaddset(&raw mut set, signal) };
-    }
-    set
+    let forwarded = FORWARDED.into_iter().filter(|signal| !is_ignored(*signal));
+    crate::signal::set_of(forwarded.chain([libc::SIGCHLD]))
 }
 
 /// Blocks the signals in `set`, and returns the previous mask.

@@ -57,7 +57,7 @@ impl Terminal {
 
     /// Takes the terminal back.
     pub fn take_back(&self) {
-        if let Some(own) = own_group() {
+        if let Some(own) = own_group().and_then(Pid::from_raw) {
             set_reader(self.file.as_raw_fd(), own);
         }
     }
@@ -72,7 +72,9 @@ impl Terminal {
 
     /// Takes it back from a command that is suspended.
     pub fn suspend(&self) {
-        let reader = tcgetpgrp(&self.file).ok().filter(|reader| Some(*reader) != own_group());
+        let reader = tcgetpgrp(&self.file)
+            .ok()
+            .filter(|reader| Some(*reader) != own_group().and_then(Pid::from_raw));
         *self.lock() = reader;
         self.take_back();
     }

@@ -12,7 +12,7 @@ use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
 };
 
-use super::is_shortage;
+use super::{is_shortage, own_id};
 
 /// The relevant fields of /proc/PID/stat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl TreeUsage {
     /// If the system lacks a resource. Processes that were read before the error are included.
     pub fn add_child_tree(&mut self, child: i32) -> io::Result<()> {
         match read_stat(child)? {
-            Some(stat) if stat.parent == own_pid() => self.add_tree(child),
+            Some(stat) if stat.parent == own_id() => self.add_tree(child),
             _ => Ok(()),
         }
     }
@@ -123,7 +123,7 @@ impl TreeUsage {
 /// If the system lacks a resource.
 pub fn own_children() -> io::Result<Vec<i32>> {
     let mut children = Vec::new();
-    append_children(own_pid(), u64::MAX, &mut children)?;
+    append_children(own_id(), u64::MAX, &mut children)?;
     let mut alive = Vec::with_capacity(children.len());
     for pid in children {
         if read_stat(pid)?.is_some_and(|stat| !stat.is_zombie) {
@@ -135,7 +135,7 @@ pub fn own_children() -> io::Result<Vec<i32>> {
 
 /// Whether this process may have adopted an orphan. The kernel gives those to the first thread, so this reads one file.
 pub fn may_have_adopted() -> bool {
-    let (pid, mut children) = (own_pid(), Vec::new());
+    let (pid, mut children) = (own_id(), Vec::new());
     append_children_of_thread(pid, &pid.to_string(), &mut children).is_err() || !children.is_empty()
 }
 
@@ -157,7 +157,7 @@ pub fn name(pid: i32) -> Option<String> {
 /// The caller is a child subreaper and adopts all orphans, so the rounds end when no process is
 /// left. The caller must reap them.
 pub fn kill_all_descendants() -> usize {
-    kill_all(|| descendants_of(own_pid()))
+    kill_all(|| descendants_of(own_id()))
 }
 
 /// Stops every process that was started with a variable `name` whose value begins with `prefix`,
@@ -199,7 +199,7 @@ pub fn is_ancestor(pid: i32) -> bool {
 /// The parent of this process, its parent, and so on.
 pub fn ancestors() -> impl Iterator<Item = i32> {
     let parent = |pid: &i32| Some(read_stat(*pid).ok()??.parent);
-    std::iter::successors(Some(own_pid()), parent).skip(1)
+    std::iter::successors(Some(own_id()), parent).skip(1)
 }
 
 /// Sends `signal` to `child`, if it is a child of this process, and to everything below it.
@@ -214,7 +214,7 @@ pub fn signal_child_tree(child: i32, signal: Signal) -> io::Result<()> {
     // List the children before the signal: orphaned processes are no longer below it.
     let mut tree = TreeUsage::default();
     let read = tree.add_child_tree(child);
-    let is_of_group = |pid: Pid| super::groups::group_of(pid) == Some(root);
+    let is_of_group = |pid: Pid| super::groups::group_of(pid.as_raw_pid()) == Some(child);
     let elsewhere: Vec<Pid> = tree
         .pids
         .into_iter()
@@ -284,10 +284,6 @@ fn kill(pid: i32, signal: Signal) {
         // It may already have ended.
         let _ = kill_process(pid, signal);
     }
-}
-
-fn own_pid() -> i32 {
-    rustix::process::getpid().as_raw_pid()
 }
 
 fn page_bytes() -> u64 {
@@ -402,7 +398,7 @@ mod tests {
     #[test]
     fn memory_of_this_process_is_measured() {
         let mut usage = TreeUsage::default();
-        usage.add_tree(own_pid()).expect("there is no shortage");
+        usage.add_tree(own_id()).expect("there is no shortage");
         assert!(usage.rss_bytes > 500_000, "{usage:?}");
         let pss = usage.pss_bytes().expect("there is no shortage").expect("the kernel reports it");
         assert!(pss > 100_000 && pss <= usage.rss_bytes * 2, "{pss} against {usage:?}");
@@ -441,7 +437,7 @@ mod tests {
         }
         let mut partial = TreeUsage { pids: vec![pid], ..TreeUsage::default() };
         // This process is alive as well, but not part of the tree.
-        let known = [whole.pids.clone(), vec![own_pid()]].concat();
+        let known = [whole.pids.clone(), vec![own_id()]].concat();
         partial.add_missed(&known).expect("there is no shortage");
         assert_eq!(partial.pids, whole.pids);
         signal_child_tree(pid, Signal::KILL).expect("there is no shortage");

@@ -4,10 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
 use tripod::{Reservation, TaskContext};
 use tripod_os::process::cgroup::CommandGroup;
 use tripod_os::process::tree::{self, TreeUsage};
+use tripod_os::signal::Signal;
 
 use super::Subject;
 use super::orphans::Orphans;

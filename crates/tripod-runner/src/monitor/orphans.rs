@@ -8,8 +8,8 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use rustix::process::{Pid, Signal};
 use tripod_os::process::tree;
+use tripod_os::signal::Signal;
 
 use super::monitored_command::{MonitoredCommand, Phase};
 use super::sample_interval::SAMPLE_INTERVAL_MAX;
@@ -124,7 +124,7 @@ impl Orphans {
 
 /// The marker of the command in whose process group `pid` is.
 fn marker_of_group(pid: i32, commands: &[MonitoredCommand]) -> Option<String> {
-    let group = tripod_os::process::groups::group_of(Pid::from_raw(pid)?)?.as_raw_pid();
+    let group = tripod_os::process::groups::group_of(pid)?;
     let leads = |phase| phase == Phase::Running(group) || phase == Phase::Finishing(group);
     commands.iter().find(|command| leads(command.phase)).map(|command| command.marker.clone())
 }

@@ -9,7 +9,7 @@
 //! A command may stop processes of its own. So a process that is still stopped after several
 //! signals that certainly reached all processes is left alone.
 
-use rustix::process::Signal;
+use tripod_os::signal::Signal;
 
 /// How often SIGCONT is sent with all processes of the command in reach.
 const SENT_TO_ALL_MAX: u8 = 3;

@@ -97,6 +97,6 @@ impl Ledger {
 }
 
 /// Lower ones count as older.
-fn age(entry: &Entry) -> (Reverse<tripod::Priority>, std::time::Duration, (u64, u64)) {
+fn age(entry: &Entry) -> (Reverse<tripod_model::Priority>, std::time::Duration, (u64, u64)) {
     (Reverse(entry.priority), entry.started, entry.id())
 }

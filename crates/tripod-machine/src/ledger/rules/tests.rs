@@ -78,7 +78,7 @@ fn commands_start_while_their_shares_fit() {
     );
     check_queue(PLENTY, &[runs(1, 100, 1000), waits(2, 601)], &["memory"]);
     check_queue(PLENTY, &[runs(1, 50, 50), waits(2, 99_999)], &["starts"]);
-    let urgent = Entry { priority: tripod::Priority::High, ..waits(2, 900) };
+    let urgent = Entry { priority: tripod_model::Priority::High, ..waits(2, 900) };
     check_states(PLENTY, &[waits(1, 900), urgent], &[State::Waiting, State::Running]);
 }
 

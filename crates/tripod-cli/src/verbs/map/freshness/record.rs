@@ -74,7 +74,7 @@ impl RecordStore {
         let locks = self.locks.get_or_init(|| self.open_locks().ok().map(Arc::new));
         let Some(file) = locks else { return Some(Lock(None)) };
         let byte = usize::from_str_radix(&self.name(task)[..LOCK_DIGITS], 16).unwrap_or_default();
-        match byte_lock::set(file, libc::F_WRLCK, byte, 1) {
+        match byte_lock::lock(file, byte, 1) {
             Ok(is_free) => is_free.then(|| Lock(Some((Arc::clone(file), byte)))),
             Err(_) => Some(Lock(None)),
         }
@@ -135,7 +135,7 @@ impl Drop for Lock {
     fn drop(&mut self) {
         if let Some((file, byte)) = &self.0 {
             // At the latest, the end of the run releases it.
-            let _ = byte_lock::set(file, libc::F_UNLCK, *byte, 1);
+            byte_lock::unlock(file, *byte, 1);
         }
     }
 }

@@ -1,0 +1,76 @@
+//! The line between the stand-in and the watcher: two pipes, and the messages on them.
+
+use std::io::{self, PipeReader, PipeWriter, Read, Write};
+use std::os::fd::{AsFd, BorrowedFd};
+
+use tripod_os::process::reaper::ExitStatus;
+use tripod_os::process::supervisor;
+
+/// What the two processes tell each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Message {
+    /// From the stand-in: it has received this signal.
+    Received(i32),
+    /// From the watcher: the command was stopped by this signal.
+    Stopped(i32),
+    /// From the stand-in: it was stopped likewise, and runs again.
+    Continued,
+    Ended(ExitStatus),
+}
+
+/// One end of the line.
+#[derive(Debug)]
+pub(super) struct Line {
+    incoming: PipeReader,
+    outgoing: PipeWriter,
+}
+
+/// The two results of [`fork`].
+#[derive(Debug)]
+pub(super) enum Forked {
+    Parent(i32, Line),
+    Child(Line),
+}
+
+/// Must be called while the process has a single thread.
+pub(super) fn fork() -> io::Result<Forked> {
+    let (down, up) = (io::pipe()?, io::pipe()?);
+    Ok(match supervisor::fork()? {
+        Some(child) => Forked::Parent(child, Line { incoming: up.0, outgoing: down.1 }),
+        None => Forked::Child(Line { incoming: down.0, outgoing: up.1 }),
+    })
+}
+
+impl Line {
+    pub(super) fn send(&self, message: Message) {
+        let byte = |signal: i32| u8::try_from(signal).expect("there are fewer signals");
+        let bytes = match message {
+            Message::Received(signal) => [0, byte(signal)],
+            Message::Stopped(signal) => [1, byte(signal)],
+            Message::Continued => [2, 0],
+            Message::Ended(ExitStatus::Signal(signal)) => [3, byte(signal)],
+            Message::Ended(ExitStatus::Code(code)) => [4, code],
+        };
+        // The end of the other process is noticed by reading.
+        let _ = (&self.outgoing).write_all(&bytes);
+    }
+
+    /// Blocks until there is a message; `None` if the other process has ended.
+    pub(super) fn receive(&self) -> Option<Message> {
+        let mut bytes = [0; 2];
+        (&self.incoming).read_exact(&mut bytes).ok()?;
+        Some(match bytes {
+            [0, signal] => Message::Received(signal.into()),
+            [1, signal] => Message::Stopped(signal.into()),
+            [2, _] => Message::Continued,
+            [3, signal] => Message::Ended(ExitStatus::Signal(signal.into())),
+            [_, code] => Message::Ended(ExitStatus::Code(code)),
+        })
+    }
+}
+
+impl AsFd for Line {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.incoming.as_fd()
+    }
+}
