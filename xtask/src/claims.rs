@@ -1,12 +1,12 @@
 //! `cargo xtask claims`: whether the checks behind the claims of the docs hold, and can fail.
 //!
 //! A check that never fails shows nothing. So before each is run on the source as it is, the bugs that
-//! [`claims.toml`](Ledger) names are planted one by one in a [copy](Scratch), and the check has to catch
+//! [`claims.toml`](ClaimsFile) names are planted one by one in a [copy](Scratch), and the check has to catch
 //! every one by the test that is named there. Where the claims stand in the docs is for `tidy` to look.
 //!
 //! `cargo xtask models` runs only the models among the checks, on the source as it is.
 
-mod ledger;
+mod file;
 mod outcome;
 mod scratch;
 
@@ -16,10 +16,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-pub(crate) use self::ledger::Ledger;
+pub(crate) use self::file::ClaimsFile;
 #[cfg(test)]
-pub(crate) use self::ledger::tests::EXAMPLE;
-use self::ledger::{Check, Claim, Control};
+pub(crate) use self::file::tests::EXAMPLE;
+use self::file::{Check, Claim, Control};
 use self::outcome::TestRun;
 use self::scratch::Scratch;
 use crate::ci::{Seconds, build_folder, cargo_program};
@@ -40,9 +40,9 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<bool, TaskError> {
         ["--short", names @ ..] => (true, names),
         names => (false, names),
     };
-    let ledger = read(root)?;
+    let claims_file = read(root)?;
     let is_known =
-        |name: &str| ledger.claims.contains_key(name) || ledger.checks.contains_key(name);
+        |name: &str| claims_file.claims.contains_key(name) || claims_file.checks.contains_key(name);
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
         return Err(TaskError::Claims { problem: format!("there is no claim or check `{name}`") });
     }
@@ -51,12 +51,12 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<bool, TaskError> {
         is_short,
         problems: BTreeMap::new(),
     };
-    for (name, check) in &ledger.checks {
+    for (name, check) in &claims_file.checks {
         let is_whole = names.is_empty() || names.contains(&name.as_str());
         let is_wanted = |(claim_name, claim): &Named<'_, Claim>| {
             claim.check == *name && (is_whole || names.contains(&claim_name.as_str()))
         };
-        let claims: Vec<_> = ledger.claims.iter().filter(is_wanted).collect();
+        let claims: Vec<_> = claims_file.claims.iter().filter(is_wanted).collect();
         if !claims.is_empty() && session.is_possible(name, check) {
             session.check((name, check), &claims, is_whole)?;
         }
@@ -68,10 +68,10 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<bool, TaskError> {
 ///
 /// # Errors
 /// If it cannot be read, or has a mistake.
-pub(crate) fn read(root: &Path) -> Result<Ledger, TaskError> {
-    let path = root.join(Ledger::FILE);
+pub(crate) fn read(root: &Path) -> Result<ClaimsFile, TaskError> {
+    let path = root.join(ClaimsFile::FILE);
     let text = fs::read_to_string(&path).map_err(|source| TaskError::Read { path, source })?;
-    Ledger::parse(&text).map_err(|problem| TaskError::Claims { problem })
+    ClaimsFile::parse(&text).map_err(|problem| TaskError::Claims { problem })
 }
 
 /// Whether all models hold, each that a claim rests on included.
@@ -79,7 +79,7 @@ pub(crate) fn read(root: &Path) -> Result<Ledger, TaskError> {
 /// # Errors
 /// If `claims.toml` cannot be read, or the command not be started.
 pub(crate) fn models_hold(root: &Path) -> Result<bool, TaskError> {
-    let Ledger { models, checks, claims } = read(root)?;
+    let ClaimsFile { models, checks, claims } = read(root)?;
     let is_model = |claim: &&Claim| checks[&claim.check].variables == models.variables;
     let wanted = claims.values().filter(is_model).flat_map(|claim| &claim.tests);
     let mut command = command(&models.command, root);

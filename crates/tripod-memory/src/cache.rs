@@ -72,7 +72,7 @@ pub(crate) struct Cache {
     /// A copy for this thread, to save an indirection.
     sure: SureClasses,
     /// The places from which a reclaimer has taken something since the thread last opened the fast path.
-    taken: [AtomicU64; Place::COUNT.div_ceil(64)],
+    taken: [AtomicU64; FastSlot::COUNT.div_ceil(64)],
     /// How many magazines belong to a size class. The others stay empty.
     classes: usize,
     credits: [Credit; CREDITS_MAX],
@@ -121,9 +121,9 @@ struct Credit {
 
 /// An item on the fast path: the newest buffer of a class, or the last reservation of a credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place(usize);
+pub(crate) struct FastSlot(usize);
 
-impl Place {
+impl FastSlot {
     const COUNT: usize = CLASSES_MAX + CREDITS_MAX;
 
     fn newest(class: usize) -> Self {
@@ -144,7 +144,7 @@ pub(crate) enum CreditKind {
 
 /// The result of an operation on the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Attempt<T> {
+pub(crate) struct CacheResult<T> {
     pub(crate) outcome: T,
     /// Whether the thread has to yield what is revoked.
     pub(crate) must_yield: bool,
@@ -200,12 +200,12 @@ impl Cache {
     pub(crate) fn acquire_newest(
         &self,
         len: usize,
-        is_taken: impl FnOnce(Place) -> bool,
+        is_taken: impl FnOnce(FastSlot) -> bool,
     ) -> Option<(NonNull<u8>, usize)> {
         let class = self.sure.of(len)?;
         let magazine = self.magazine(class);
         let slot = magazine.pop_newest()?;
-        if !self.guard.is_open(MAGAZINES) && is_taken(Place::newest(class)) {
+        if !self.guard.is_open(MAGAZINES) && is_taken(FastSlot::newest(class)) {
             return None;
         }
         magazine.count(len);
@@ -226,8 +226,8 @@ impl Cache {
 
     /// Opens the fast path, and returns whether a reclaimer has taken the item in `place` that the thread tried to
     /// take. Only for the cache's thread, with the engine's lock held.
-    pub(crate) fn open(&self, place: Option<Place>) -> bool {
-        let taken = place.is_some_and(|Place(index)| {
+    pub(crate) fn open(&self, place: Option<FastSlot>) -> bool {
+        let taken = place.is_some_and(|FastSlot(index)| {
             self.taken[index / 64].load(Ordering::Relaxed) >> (index % 64) & 1 != 0
         });
         self.taken.iter().for_each(|notes| notes.store(0, Ordering::Relaxed));
@@ -236,7 +236,7 @@ impl Cache {
     }
 
     /// Records that something was taken out of a place, with the engine's lock held.
-    fn note_taken(&self, Place(index): Place) {
+    fn note_taken(&self, FastSlot(index): FastSlot) {
         let notes = &self.taken[index / 64];
         notes.store(notes.load(Ordering::Relaxed) | 1 << (index % 64), Ordering::Relaxed);
     }
@@ -247,13 +247,13 @@ impl Cache {
         class: usize,
         len: usize,
         node: NodeId,
-    ) -> Attempt<Option<NonNull<u8>>> {
+    ) -> CacheResult<Option<NonNull<u8>>> {
         let magazine = self.magazine(class);
         if len.wrapping_sub(1) >= magazine.size {
-            return Attempt { outcome: None, must_yield: false };
+            return CacheResult { outcome: None, must_yield: false };
         }
         if let Err(Revoked { must_yield }) = self.guard.enter(needed(node)) {
-            return Attempt { outcome: None, must_yield };
+            return CacheResult { outcome: None, must_yield };
         }
         let outcome = if node == ROOT {
             magazine.pop()
@@ -269,21 +269,30 @@ impl Cache {
         if outcome.is_some() {
             magazine.count(len);
         }
-        Attempt { outcome, must_yield: self.guard.leave() }
+        CacheResult { outcome, must_yield: self.guard.leave() }
     }
 
     /// Takes a buffer that is already charged to its budget.
-    pub(crate) fn acquire_charged(&self, class: usize, len: usize) -> Attempt<Option<NonNull<u8>>> {
+    pub(crate) fn acquire_charged(
+        &self,
+        class: usize,
+        len: usize,
+    ) -> CacheResult<Option<NonNull<u8>>> {
         self.acquire(class, len, ROOT)
     }
 
     /// Returns a buffer, whose bytes become credit of `node`; false if there is no room for the buffer or its bytes.
-    pub(crate) fn release(&self, class: usize, slot: NonNull<u8>, node: NodeId) -> Attempt<bool> {
+    pub(crate) fn release(
+        &self,
+        class: usize,
+        slot: NonNull<u8>,
+        node: NodeId,
+    ) -> CacheResult<bool> {
         if class == NO_CLASS {
-            return Attempt { outcome: false, must_yield: false };
+            return CacheResult { outcome: false, must_yield: false };
         }
         if let Err(Revoked { must_yield }) = self.guard.enter(needed(node)) {
-            return Attempt { outcome: false, must_yield };
+            return CacheResult { outcome: false, must_yield };
         }
         let magazine = self.magazine(class);
         let outcome = if node == ROOT {
@@ -297,7 +306,7 @@ impl Cache {
                     false
                 })
         };
-        Attempt { outcome, must_yield: self.guard.leave() }
+        CacheResult { outcome, must_yield: self.guard.leave() }
     }
 
     /// Takes the last released reservation if it had the same, nonzero size. This is the fast path of
@@ -307,7 +316,7 @@ impl Cache {
         &self,
         node: NodeId,
         bytes: u64,
-        is_taken: impl FnOnce(Place) -> bool,
+        is_taken: impl FnOnce(FastSlot) -> bool,
     ) -> bool {
         let credit = &self.credits[node % CREDITS_MAX];
         let is_found = bytes > 0
@@ -317,7 +326,7 @@ impl Cache {
             return false;
         }
         set_u64(&credit.last, 0);
-        self.guard.is_open(CREDITS) || !is_taken(Place::last(node))
+        self.guard.is_open(CREDITS) || !is_taken(FastSlot::last(node))
     }
 
     /// Keeps a released reservation for the next one of the same size. This is the fast path of
@@ -341,28 +350,28 @@ impl Cache {
     /// Takes `bytes` from the credit for reservations. False if there are too few, or if `bytes` is 0: the engine
     /// counts empty reservations itself.
     #[inline(always)]
-    pub(crate) fn reserve(&self, node: NodeId, bytes: u64) -> Attempt<bool> {
+    pub(crate) fn reserve(&self, node: NodeId, bytes: u64) -> CacheResult<bool> {
         if bytes == 0 {
-            return Attempt { outcome: false, must_yield: false };
+            return CacheResult { outcome: false, must_yield: false };
         }
         if let Err(Revoked { must_yield }) = self.guard.enter(CREDITS) {
-            return Attempt { outcome: false, must_yield };
+            return CacheResult { outcome: false, must_yield };
         }
         let outcome = self.spend(CreditKind::Reservations, node, bytes);
-        Attempt { outcome, must_yield: self.guard.leave() }
+        CacheResult { outcome, must_yield: self.guard.leave() }
     }
 
     /// Adds `bytes` to the credit for reservations. False if there is no room for them, or if `bytes` is 0.
     #[inline(always)]
-    pub(crate) fn unreserve(&self, node: NodeId, bytes: u64) -> Attempt<bool> {
+    pub(crate) fn unreserve(&self, node: NodeId, bytes: u64) -> CacheResult<bool> {
         if bytes == 0 {
-            return Attempt { outcome: false, must_yield: false };
+            return CacheResult { outcome: false, must_yield: false };
         }
         if let Err(Revoked { must_yield }) = self.guard.enter(CREDITS) {
-            return Attempt { outcome: false, must_yield };
+            return CacheResult { outcome: false, must_yield };
         }
         let outcome = self.earn(CreditKind::Reservations, node, bytes);
-        Attempt { outcome, must_yield: self.guard.leave() }
+        CacheResult { outcome, must_yield: self.guard.leave() }
     }
 
     /// Runs `work` on the magazine of `class`, unless it is revoked.
@@ -370,12 +379,12 @@ impl Cache {
         &self,
         class: usize,
         work: impl FnOnce(MagazineAccess<'_>) -> T,
-    ) -> Attempt<Option<T>> {
+    ) -> CacheResult<Option<T>> {
         if let Err(Revoked { must_yield }) = self.guard.enter(MAGAZINES) {
-            return Attempt { outcome: None, must_yield };
+            return CacheResult { outcome: None, must_yield };
         }
         let outcome = work(MagazineAccess { magazine: self.magazine(class) });
-        Attempt { outcome: Some(outcome), must_yield: self.guard.leave() }
+        CacheResult { outcome: Some(outcome), must_yield: self.guard.leave() }
     }
 
     #[inline(always)]
@@ -408,9 +417,9 @@ impl Cache {
     }
 
     /// Creates an entry for `node` with up to `max` bytes of credit, unless another budget has credit there.
-    pub(crate) fn open_credit(&self, node: NodeId, max: u32) -> Attempt<()> {
+    pub(crate) fn open_credit(&self, node: NodeId, max: u32) -> CacheResult<()> {
         if let Err(Revoked { must_yield }) = self.guard.enter(CREDITS) {
-            return Attempt { outcome: (), must_yield };
+            return CacheResult { outcome: (), must_yield };
         }
         let credit = &self.credits[node % CREDITS_MAX];
         credit.add_last();
@@ -419,7 +428,7 @@ impl Cache {
             credit.node.store(node as u32, Ordering::Relaxed);
             credit.max.store(max, Ordering::Relaxed);
         }
-        Attempt { outcome: (), must_yield: self.guard.leave() }
+        CacheResult { outcome: (), must_yield: self.guard.leave() }
     }
 
     /// Removes the entry of `node`, whose budget is gone. Only while credits are revoked.
@@ -453,7 +462,7 @@ impl Cache {
             // Pairs with the store of a thread that drops a reservation: it has read the budget's record before.
             let last = credit.last.swap(0, Ordering::Acquire);
             if last > 0 {
-                self.note_taken(Place::last(node));
+                self.note_taken(FastSlot::last(node));
                 take(CreditKind::Reservations, node, last);
             }
             for of in [CreditKind::Buffers, CreditKind::Reservations] {
@@ -544,7 +553,7 @@ impl Cache {
     fn take_newest(&self, class: usize) -> Option<NonNull<u8>> {
         let newest = &self.magazines[class].newest;
         let slot = NonNull::new(newest.swap(std::ptr::null_mut(), Ordering::Acquire))?;
-        self.note_taken(Place::newest(class));
+        self.note_taken(FastSlot::newest(class));
         Some(slot)
     }
 }

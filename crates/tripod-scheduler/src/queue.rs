@@ -150,12 +150,12 @@ pub(crate) enum Effect<P> {
 pub(crate) struct Finished {
     pub(crate) priority: Priority,
     pub(crate) outcome: Outcome,
-    pub(crate) attempt: Attempt,
+    pub(crate) attempt: EndedAttempt,
 }
 
 /// One attempt of a task that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Attempt {
+pub(crate) struct EndedAttempt {
     pub(crate) ended_ns: u64,
     pub(crate) ran_ns: u64,
     /// How many tasks of its kind were running, including itself; 0 if it has no kind.
@@ -547,11 +547,11 @@ impl<P: Copy> Queue<P> {
 
     /// Describes the attempt of a task that ends now.
     #[inline]
-    fn attempt(&self, now: u64, slot: u32) -> Attempt {
+    fn attempt(&self, now: u64, slot: u32) -> EndedAttempt {
         let entry = &self.slots[slot];
         let of_kind =
             entry.limiter_ids().kind.map_or(0, |kind| self.limiters.limit(kind).running());
-        Attempt { ended_ns: now, ran_ns: now.saturating_sub(entry.changed_at), of_kind }
+        EndedAttempt { ended_ns: now, ran_ns: now.saturating_sub(entry.changed_at), of_kind }
     }
 
     /// Stores the error message of a task that is about to end.
@@ -562,7 +562,7 @@ impl<P: Copy> Queue<P> {
     }
 
     /// Postpones a task whose attempt failed until its next one; `None` if it was told to stop.
-    pub(crate) fn retry(&mut self, now: u64, id: TaskId, due_ns: u64) -> Option<Attempt> {
+    pub(crate) fn retry(&mut self, now: u64, id: TaskId, due_ns: u64) -> Option<EndedAttempt> {
         let slot = self.slots.find(id)?;
         if self.slots[slot].state != State::Running {
             return None;

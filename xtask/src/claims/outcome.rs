@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use super::ledger::Control;
+use super::file::Control;
 use crate::ci::tail;
 
 /// How `timeout` ends if the command did not end in time, or had to be killed.
@@ -85,7 +85,7 @@ impl TestRun {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::claims::{EXAMPLE, Ledger};
+    use crate::claims::{ClaimsFile, EXAMPLE};
 
     fn run(code: i32, text: &str) -> TestRun {
         TestRun { code: Some(code), text: text.to_owned() }
@@ -93,8 +93,8 @@ mod tests {
 
     #[track_caller]
     fn assert_caught(code: i32, text: &str, expected: Result<(), &str>) {
-        let ledger = Ledger::parse(EXAMPLE).unwrap();
-        let result = run(code, text).check_caught(&ledger.claims["sums"].controls[0]);
+        let claims_file = ClaimsFile::parse(EXAMPLE).unwrap();
+        let result = run(code, text).check_caught(&claims_file.claims["sums"].controls[0]);
         assert_eq!(
             result.as_ref().map_err(String::as_str),
             expected.as_ref().map_err(|text| *text)

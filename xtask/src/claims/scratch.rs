@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use super::ledger::Control;
+use super::file::Control;
 use crate::error::TaskError;
 
 /// The copy, and where cargo builds it: with the tree itself, since the dependencies are the same.
@@ -81,7 +81,7 @@ fn mirror(from: &Path, to: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::claims::{EXAMPLE, Ledger};
+    use crate::claims::{ClaimsFile, EXAMPLE};
 
     #[test]
     fn a_bug_is_in_the_copy_alone_and_only_while_it_is_looked_for() {
@@ -95,8 +95,8 @@ mod tests {
         write("src/gone.rs", "");
         write("target/debug/out", "");
         let scratch = Scratch::of(&root, root.join("target")).unwrap();
-        let ledger = Ledger::parse(EXAMPLE).unwrap();
-        let control = &ledger.claims["sums"].controls[0];
+        let claims_file = ClaimsFile::parse(EXAMPLE).unwrap();
+        let control = &claims_file.claims["sums"].controls[0];
         let read = |folder: &Path| fs::read_to_string(folder.join("src/lib.rs")).unwrap();
         let seen = scratch.with_bug(control, || Ok((read(&scratch.tree), read(&root))));
         assert_eq!(seen.unwrap(), Ok(("a - b".to_owned(), "a + b".to_owned())));

@@ -4,7 +4,7 @@
 //! `docs`, README.md and ARCHITECTURE.md.
 
 use super::{Finding, Tree};
-use crate::claims::Ledger;
+use crate::claims::ClaimsFile;
 
 /// Words that are true only of what is checked, in lower case.
 const WORDS: [&str; 8] = [
@@ -19,23 +19,23 @@ const WORDS: [&str; 8] = [
 ];
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
-    let Some(text) = tree.text(Ledger::FILE) else { return Vec::new() };
-    let ledger = match Ledger::parse(text) {
-        Ok(ledger) => ledger,
-        Err(problem) => return vec![Finding::new(Ledger::FILE, problem, "mend it")],
+    let Some(text) = tree.text(ClaimsFile::FILE) else { return Vec::new() };
+    let claims_file = match ClaimsFile::parse(text) {
+        Ok(claims_file) => claims_file,
+        Err(problem) => return vec![Finding::new(ClaimsFile::FILE, problem, "mend it")],
     };
-    let mut findings = check_controls(tree, &ledger);
-    for (name, claim) in &ledger.claims {
+    let mut findings = check_controls(tree, &claims_file);
+    for (name, claim) in &claims_file.claims {
         let place = tree.text(&claim.place).map(on_one_line).unwrap_or_default();
         if !place.contains(&on_one_line(&claim.says)) {
             let problem = format!("{} does not say what claim {name} says", claim.place);
             let remedy = "write it there as it is here, or here as it is there";
-            findings.push(Finding::new(Ledger::FILE, problem, remedy));
+            findings.push(Finding::new(ClaimsFile::FILE, problem, remedy));
         }
     }
     for (path, text) in tree.texts().filter(|(path, _)| is_read_by_users(path)) {
         let mut rest = on_one_line(text);
-        for claim in ledger.claims.values().filter(|claim| claim.place == path) {
+        for claim in claims_file.claims.values().filter(|claim| claim.place == path) {
             rest = rest.replace(&on_one_line(&claim.says), "");
         }
         for word in find_words(&rest) {
@@ -46,15 +46,15 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-fn check_controls(tree: &Tree, ledger: &Ledger) -> Vec<Finding> {
-    let controls = ledger
+fn check_controls(tree: &Tree, claims_file: &ClaimsFile) -> Vec<Finding> {
+    let controls = claims_file
         .claims
         .iter()
         .flat_map(|(name, claim)| claim.controls.iter().map(move |control| (name, control)));
     let problems = controls.filter_map(|(name, control)| {
         let planted = control.plant_in(tree.text(&control.file).unwrap_or_default());
         let problem = format!("claim {name}, bug `{}`: {}", control.bug, planted.err()?);
-        Some(Finding::new(Ledger::FILE, problem, "plant it where that code is now"))
+        Some(Finding::new(ClaimsFile::FILE, problem, "plant it where that code is now"))
     });
     problems.collect()
 }
@@ -90,20 +90,20 @@ mod tests {
 
     #[test]
     fn what_is_claimed_and_where_a_bug_goes_is_still_there() {
-        let ledger = (Ledger::FILE, EXAMPLE);
-        assert_places(check, &[ledger, ("README.md", "All sums\nare right."), SOURCE], &[]);
+        let claims_file = (ClaimsFile::FILE, EXAMPLE);
+        assert_places(check, &[claims_file, ("README.md", "All sums\nare right."), SOURCE], &[]);
         let changed = ("README.md", "Some sums may be right.");
-        assert_places(check, &[ledger, changed, SOURCE], &[Ledger::FILE]);
-        assert_places(check, &[ledger, changed, ("src/lib.rs", "")], &[Ledger::FILE; 2]);
-        assert_places(check, &[(Ledger::FILE, "[claim.x]"), SOURCE], &[Ledger::FILE]);
+        assert_places(check, &[claims_file, changed, SOURCE], &[ClaimsFile::FILE]);
+        assert_places(check, &[claims_file, changed, ("src/lib.rs", "")], &[ClaimsFile::FILE; 2]);
+        assert_places(check, &[(ClaimsFile::FILE, "[claim.x]"), SOURCE], &[ClaimsFile::FILE]);
     }
 
     #[test]
-    fn no_doc_claims_a_check_that_is_not_in_the_ledger() {
-        let ledger = EXAMPLE.replace("sums are right", "sums are model-checked");
+    fn no_doc_claims_a_check_that_is_not_in_the_claims_file() {
+        let claims_file = EXAMPLE.replace("sums are right", "sums are model-checked");
         let files = |more| {
             let text = ("README.md", "Our sums are\nmodel-checked.");
-            [(Ledger::FILE, ledger.as_str()), text, SOURCE, ("docs/a.md", more)]
+            [(ClaimsFile::FILE, claims_file.as_str()), text, SOURCE, ("docs/a.md", more)]
         };
         assert_places(check, &files("Nobody has improved or disproved it."), &[]);
         assert_places(check, &files("All of it is Model-checked."), &["docs/a.md"]);

@@ -5,7 +5,7 @@
 use toml::{Table, Value};
 
 use super::Finding;
-use super::manifests::{Member, members, workspace};
+use super::manifests::{Crate, members, workspace};
 use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
@@ -66,8 +66,8 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
         .collect()
 }
 
-fn check_member(member: &Member, used: impl Iterator<Item = String>) -> Vec<Finding> {
-    let Member { name, path, .. } = member;
+fn check_member(member: &Crate, used: impl Iterator<Item = String>) -> Vec<Finding> {
+    let Crate { name, path, .. } = member;
     let Some(allowed) = uses_of(name) else {
         let problem = format!("crate `{name}` has no place among the layers");
         let remedy = "give it one in xtask/src/tidy/layers.rs and ARCHITECTURE.md";

@@ -6,7 +6,7 @@ use super::Finding;
 use super::tree::Tree;
 
 /// A crate of the workspace.
-pub(super) struct Member {
+pub(super) struct Crate {
     pub(super) name: String,
     /// Its manifest's.
     pub(super) path: String,
@@ -29,7 +29,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
 }
 
 /// The crates of the workspace whose manifests can be read; [`check`] reports the others.
-pub(super) fn members(tree: &Tree) -> Vec<Member> {
+pub(super) fn members(tree: &Tree) -> Vec<Crate> {
     manifests(tree).filter_map(|(path, text)| parse_member(path, text).ok()).collect()
 }
 
@@ -59,12 +59,12 @@ fn manifests(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
         .filter(|(path, _)| member_folder(path).is_some_and(|f| path[f.len()..] == *"/Cargo.toml"))
 }
 
-fn parse_member(path: &str, text: &str) -> Result<Member, String> {
+fn parse_member(path: &str, text: &str) -> Result<Crate, String> {
     let manifest: Table =
         text.parse().map_err(|error| format!("the manifest is not valid TOML: {error}"))?;
     let name = manifest.get("package").and_then(|package| package.get("name"));
     let name = name.and_then(Value::as_str).map(str::to_owned);
-    Ok(Member {
+    Ok(Crate {
         name: name.ok_or("the manifest names no package")?,
         path: path.to_owned(),
         manifest,

@@ -5,7 +5,7 @@ use std::{fmt, fs};
 
 use super::turns::Load;
 use crate::ci::cargo_program;
-use crate::claims::{self, Ledger};
+use crate::claims::{self, ClaimsFile};
 use crate::error::TaskError;
 
 /// Folders of their own below `target`, since the flags would make cargo build everything else again.
@@ -161,9 +161,9 @@ impl fmt::Display for Check {
 }
 
 /// The checks behind the claims of the docs, each with the bugs that it has to catch.
-fn claims(ledger: &Ledger) -> Vec<Check> {
+fn claims(claims_file: &ClaimsFile) -> Vec<Check> {
     let tool = |probe: &String| Tool { probe: words(probe), remedy: "see claims.toml" };
-    let checks = ledger.checks.iter().map(|(name, check)| Check {
+    let checks = claims_file.checks.iter().map(|(name, check)| Check {
         tool: check.needs.as_ref().map(tool),
         ..Check::new(&format!("claims-{name}"), Load::Copy, cargo(&["xtask", "claims", name]))
     });

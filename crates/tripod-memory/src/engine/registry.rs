@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Engine, State};
-use crate::cache::{Cache, Counts, Place, SeenNewest};
+use crate::cache::{Cache, Counts, FastSlot, SeenNewest};
 use crate::engine::local;
 use crate::sync::MutexGuard;
 use crate::sys::heap::{self, Shared};
@@ -61,7 +61,7 @@ impl Engine {
     /// taken the item in `place`, which the thread tried to take. `cache` is the thread's own.
     #[cold]
     #[inline(never)]
-    pub(crate) fn is_taken(&self, cache: &Cache, place: Place) -> bool {
+    pub(crate) fn is_taken(&self, cache: &Cache, place: FastSlot) -> bool {
         let _state = self.lock();
         cache.open(Some(place))
     }

@@ -2,7 +2,7 @@
 //!
 //! `/proc/self/cgroup` names the group, and `/proc/self/mountinfo` says where groups are mounted. The two need not
 //! match: in a container, the group may be named relative to the host's root while the mount shows only a part of the
-//! hierarchy. So a [`Place`] consists of a directory and the root of the mount. The search goes up from the first to
+//! hierarchy. So a [`CgroupPath`] consists of a directory and the root of the mount. The search goes up from the first to
 //! the second, and skips directories that do not exist.
 //!
 //! The formats are described in `proc(5)`, `cgroups(7)`, and the kernel's documentation of cgroup v1 and v2.
@@ -44,7 +44,7 @@ impl Version {
 
 /// A possible location of the process's group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct CgroupPath {
     pub(super) version: Version,
     /// The mount point.
     pub(super) mount: PathBuf,
@@ -52,7 +52,7 @@ pub(super) struct Place {
     pub(super) below: PathBuf,
 }
 
-impl Place {
+impl CgroupPath {
     /// The directories of the group and its ancestors, up to the mount.
     pub(super) fn levels(&self) -> impl Iterator<Item = PathBuf> {
         self.below.ancestors().map(|below| self.mount.join(below))
@@ -168,13 +168,13 @@ pub(super) fn stat(text: &str, key: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn place(version: Version, mount: &str, below: &str) -> Place {
-        Place { version, mount: mount.into(), below: below.into() }
+    fn place(version: Version, mount: &str, below: &str) -> CgroupPath {
+        CgroupPath { version, mount: mount.into(), below: below.into() }
     }
 
     #[track_caller]
-    fn check(cgroup: &str, mountinfo: &str, expected: &[Place]) {
-        assert_eq!(Place::find(cgroup, mountinfo), expected);
+    fn check(cgroup: &str, mountinfo: &str, expected: &[CgroupPath]) {
+        assert_eq!(CgroupPath::find(cgroup, mountinfo), expected);
     }
 
     const UNIFIED: &str = "30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw";

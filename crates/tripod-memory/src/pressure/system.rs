@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use super::Readings;
-use super::cgroup::{Place, bytes, stat};
+use super::cgroup::{CgroupPath, bytes, stat};
 use super::psi::Psi;
 
 /// How many bytes of a file are read at most. A machine with many containers has a long list of mounts.
@@ -36,7 +36,7 @@ pub struct SystemMemory {
 struct Found {
     /// The name of the process's group at that time.
     cgroup: String,
-    place: Place,
+    place: CgroupPath,
 }
 
 /// The values of one group.
@@ -98,7 +98,7 @@ impl SystemMemory {
     }
 
     /// The current location of the process's group.
-    fn place(&mut self) -> Option<Place> {
+    fn place(&mut self) -> Option<CgroupPath> {
         let cgroup = self.text(Path::new("/proc/self/cgroup"))?;
         if let Some(found) = &self.found
             && found.cgroup == cgroup
@@ -106,14 +106,14 @@ impl SystemMemory {
             return Some(found.place.clone());
         }
         let mountinfo = self.text(Path::new("/proc/self/mountinfo"))?;
-        let mut places = Place::find(&cgroup, &mountinfo).into_iter();
+        let mut places = CgroupPath::find(&cgroup, &mountinfo).into_iter();
         let place = places.find(|place| self.tightest(place).is_some())?;
         self.found = Some(Found { cgroup, place: place.clone() });
         Some(place)
     }
 
     /// The group with the least room below its limit; the lowest readable one if there is no limit.
-    fn tightest(&self, place: &Place) -> Option<Level> {
+    fn tightest(&self, place: &CgroupPath) -> Option<Level> {
         let levels = place.levels().filter_map(|directory| self.level(place, &directory));
         // Of two with the same room, the first and lower one is kept.
         levels.min_by_key(|level| {
@@ -121,7 +121,7 @@ impl SystemMemory {
         })
     }
 
-    fn level(&self, place: &Place, directory: &Path) -> Option<Level> {
+    fn level(&self, place: &CgroupPath, directory: &Path) -> Option<Level> {
         let version = place.version;
         let read = |file: &str| self.text(&directory.join(file));
         let used = bytes(&read(version.used_file())?)?;

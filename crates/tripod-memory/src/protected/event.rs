@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use tripod_metrics::{Counter, MetricsCollector};
 
 use super::pool::Inner;
-use super::store::Place;
+use super::store::BlockPosition;
 use crate::engine::meter::MeterError;
 
 /// Identifies a block of a pool while the pool exists.
@@ -29,7 +29,7 @@ pub struct BlockId {
 }
 
 impl BlockId {
-    pub(super) fn new(pool: &Arc<str>, place: Place) -> Self {
+    pub(super) fn new(pool: &Arc<str>, place: BlockPosition) -> Self {
         Self { pool: pool.clone(), stripe: place.stripe, member: place.lane }
     }
 

@@ -16,7 +16,7 @@ use super::poison;
 use super::repair::Outcome;
 use super::repair_history::RepairHistory;
 use super::scrubber::{self, ScrubSchedule};
-use super::store::{Place, Refill, Slot, Store};
+use super::store::{BlockPosition, Refill, Slot, Store};
 use super::{BLOCK_BYTES, Block, Protection, Shape};
 use crate::api::budget::Budget;
 use crate::api::reserve::{Reservation, ReserveError};
@@ -97,7 +97,7 @@ impl ProtectedPool {
         let Some(Reverse(index)) = self.inner.free().pop() else {
             return Err(PoolFull { pool: name.clone(), blocks: *blocks });
         };
-        let place = Place { stripe: index / shape.data, lane: index % shape.data };
+        let place = BlockPosition { stripe: index / shape.data, lane: index % shape.data };
         Ok(ProtectedBlock::new(self.inner.clone(), Slot::new(place)))
     }
 
@@ -184,7 +184,9 @@ impl ProtectedPool {
     pub fn addresses(&self) -> Vec<Vec<(usize, [usize; 3])>> {
         let Inner { store, shape, .. } = &*self.inner;
         let of_stripe = |stripe| {
-            (0..shape.members()).map(|lane| store.addresses(Place { stripe, lane })).collect()
+            (0..shape.members())
+                .map(|lane| store.addresses(BlockPosition { stripe, lane }))
+                .collect()
         };
         (0..store.stripes()).map(of_stripe).collect()
     }
@@ -556,7 +558,7 @@ impl Inner {
         self.shape.data
     }
 
-    pub(super) fn id(&self, place: Place) -> BlockId {
+    pub(super) fn id(&self, place: BlockPosition) -> BlockId {
         BlockId::new(&self.name, place)
     }
 
@@ -589,7 +591,7 @@ impl Inner {
 
     /// Restores the bytes of a damaged block: by repair, from a replica, or from the owner.
     #[cold]
-    pub(super) fn recover(&self, place: Place) -> Result<Box<Block>, ReadError> {
+    pub(super) fn recover(&self, place: BlockPosition) -> Result<Box<Block>, ReadError> {
         let (stripe, outcome) = self.store.repair(place.stripe);
         self.note(place.stripe, outcome, Some(place.lane));
         if !outcome.left.has(place.lane) {
@@ -629,19 +631,19 @@ impl Inner {
         }
         self.tally.detected.add(outcome.damaged.count());
         for lane in outcome.repaired.iter() {
-            let place = Place { stripe, lane };
+            let place = BlockPosition { stripe, lane };
             self.tally.repaired.inc();
             self.notify(|| Event::Repaired { block: self.id(place), source: Source::Pool });
             self.record_repair(place, Instant::now());
         }
         for lane in outcome.left.iter().filter(|&lane| Some(lane) != except) {
             self.tally.uncorrectable.inc();
-            self.notify(|| Event::Uncorrectable { block: self.id(Place { stripe, lane }) });
+            self.notify(|| Event::Uncorrectable { block: self.id(BlockPosition { stripe, lane }) });
         }
     }
 
     /// Counts the repair of a block, and moves it to other memory after too many.
-    fn record_repair(&self, place: Place, now: Instant) {
+    fn record_repair(&self, place: BlockPosition, now: Instant) {
         let repair_history = || self.repair_history.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = repair_history().repaired(now, place);
         if !is_due {
@@ -656,7 +658,7 @@ impl Inner {
         }
     }
 
-    fn retired(&self, place: Option<Place>) {
+    fn retired(&self, place: Option<BlockPosition>) {
         self.tally.retired_pages.inc();
         if let Some(place) = place {
             self.notify(|| Event::Retired { block: self.id(place) });

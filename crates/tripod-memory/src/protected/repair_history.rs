@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::store::Place;
+use super::store::BlockPosition;
 
 /// After how many repairs within [`WINDOW`] a page is retired.
 const REPAIRS_MAX: usize = 3;
@@ -15,7 +15,7 @@ const HISTORY_MAX: usize = 1024;
 /// The latest repairs.
 #[derive(Debug)]
 pub(super) struct RepairHistory {
-    repairs: VecDeque<(Instant, Place)>,
+    repairs: VecDeque<(Instant, BlockPosition)>,
     /// How many more pages may be retired. If a tenth of them are faulty, replacements probably are too.
     left: usize,
 }
@@ -27,7 +27,7 @@ impl RepairHistory {
     }
 
     /// Records a repair of `page`; returns whether to retire it.
-    pub(super) fn repaired(&mut self, now: Instant, page: Place) -> bool {
+    pub(super) fn repaired(&mut self, now: Instant, page: BlockPosition) -> bool {
         self.repairs.truncate(HISTORY_MAX - 1);
         self.repairs.push_front((now, page));
         let recent = self
@@ -39,7 +39,7 @@ impl RepairHistory {
     }
 
     /// Records that the page was moved to other memory.
-    pub(super) fn retired(&mut self, page: Place) {
+    pub(super) fn retired(&mut self, page: BlockPosition) {
         self.repairs.retain(|(_, repaired)| *repaired != page);
         self.left = self.left.saturating_sub(1);
     }
@@ -54,14 +54,16 @@ mod tests {
     fn the_third_repair_within_a_day_retires_a_page() {
         let (mut repair_history, start) = (RepairHistory::new(20), Instant::now());
         let mut after = |hours: u64, lane| {
-            repair_history
-                .repaired(start + Duration::from_secs(hours * 60 * 60), Place { stripe: 0, lane })
+            repair_history.repaired(
+                start + Duration::from_secs(hours * 60 * 60),
+                BlockPosition { stripe: 0, lane },
+            )
         };
         assert!(!after(0, 7) && !after(10, 7));
         assert!(!after(11, 8), "another page has its own count");
         assert!(!after(25, 7), "the first repair is more than a day ago");
         assert!(after(26, 7));
-        let page = Place { stripe: 0, lane: 7 };
+        let page = BlockPosition { stripe: 0, lane: 7 };
         repair_history.retired(page);
         assert!(!repair_history.repaired(start + WINDOW, page));
     }
@@ -69,7 +71,7 @@ mod tests {
     #[test]
     fn the_history_is_bounded() {
         let (mut repair_history, now) = (RepairHistory::new(10), Instant::now());
-        let page = |stripe| Place { stripe, lane: 0 };
+        let page = |stripe| BlockPosition { stripe, lane: 0 };
         repair_history.retired(page(0));
         (0..3 * HISTORY_MAX)
             .for_each(|count| assert!(!repair_history.repaired(now, page(count / 3))));

@@ -34,11 +34,11 @@ pub(super) struct Store {
     /// which counts as zeroes in parity.
     locks: Box<[Mutex<Members>]>,
     /// The members of each stripe.
-    members: Box<[Member]>,
+    members: Box<[BlockState]>,
 }
 
 #[derive(Debug)]
-struct Member {
+struct BlockState {
     hold: Hold,
     generation: Generation,
     /// Stands for the bytes and checksums in a model.
@@ -47,11 +47,11 @@ struct Member {
 
 // SAFETY: a shadow is accessed according to `hold`, which loom checks.
 #[cfg(loom)]
-unsafe impl Sync for Member {}
+unsafe impl Sync for BlockState {}
 
 /// The position of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Place {
+pub(super) struct BlockPosition {
     pub(super) stripe: usize,
     /// The member of the stripe: the data, then P, then Q.
     pub(super) lane: usize,
@@ -60,15 +60,15 @@ pub(super) struct Place {
 /// The right to use a block; there is one slot for each. Borrowing it allows reading the block, and exclusive access
 /// allows writing, which the compiler checks.
 #[derive(Debug)]
-pub(super) struct Slot(Place);
+pub(super) struct Slot(BlockPosition);
 
 impl Slot {
     /// There must be no other slot for the same place.
-    pub(super) fn new(place: Place) -> Self {
+    pub(super) fn new(place: BlockPosition) -> Self {
         Self(place)
     }
 
-    pub(super) fn place(&self) -> Place {
+    pub(super) fn place(&self) -> BlockPosition {
         self.0
     }
 }
@@ -101,7 +101,7 @@ impl Store {
             pages: Pages::new(shape, stripes, survives_poison)?,
             locks: (0..stripes).map(|_| Mutex::new(Members::default())).collect(),
             members: (0..members)
-                .map(|_| Member {
+                .map(|_| BlockState {
                     hold: Hold::new(),
                     generation: Generation::new(),
                     shadow: Shadow::new(),
@@ -111,7 +111,7 @@ impl Store {
         for stripe in 0..stripes {
             let _changes = store.lock(stripe);
             for lane in 0..shape.members() {
-                store.put(Place { stripe, lane }, &[0; BLOCK_BYTES]);
+                store.put(BlockPosition { stripe, lane }, &[0; BLOCK_BYTES]);
             }
         }
         Some(store)
@@ -119,7 +119,7 @@ impl Store {
 
     /// The bytes that such a store uses, including metadata.
     pub(super) fn bytes(shape: Shape, stripes: usize) -> usize {
-        let books = size_of::<Mutex<Members>>() + shape.members() * size_of::<Member>();
+        let books = size_of::<Mutex<Members>>() + shape.members() * size_of::<BlockState>();
         Pages::resident_bytes(shape, stripes) + books * stripes
     }
 
@@ -128,8 +128,8 @@ impl Store {
     }
 
     /// The addresses of a block and its checksums, for tests that damage them.
-    pub(super) fn addresses(&self, place: Place) -> (usize, [usize; CHECKSUM_COPIES]) {
-        let Place { stripe, lane } = place;
+    pub(super) fn addresses(&self, place: BlockPosition) -> (usize, [usize; CHECKSUM_COPIES]) {
+        let BlockPosition { stripe, lane } = place;
         let sums = |copy_index| self.pages.sums(copy_index, stripe, lane).addr().get();
         (self.pages.block(stripe, lane).addr().get(), std::array::from_fn(sums))
     }
@@ -158,7 +158,7 @@ impl Store {
 
     /// Adds a reader.
     #[inline]
-    fn share(&self, place: Place) -> Shared<'_> {
+    fn share(&self, place: BlockPosition) -> Shared<'_> {
         while !self.member(place).hold.share() {
             // The block is being changed, with the lock held until that is complete.
             drop(self.lock(place.stripe));
@@ -179,7 +179,7 @@ impl Store {
     }
 
     /// The stripe is locked, and readers are excluded.
-    fn commit_alone(&self, place: Place, block: &Block, lost: &mut Members) -> Outcome {
+    fn commit_alone(&self, place: BlockPosition, block: &Block, lost: &mut Members) -> Outcome {
         let (mut change, mut parity, outcome) =
             self.old_parts(place, *lost).unwrap_or_else(|| self.repaired_parts(place, lost));
         // Parity changes by the difference between the old and the new block.
@@ -188,7 +188,7 @@ impl Store {
             parity.iter_mut().zip([1, parity::weight(place.lane)]).enumerate()
         {
             parity::add_times(weight, &change, sum);
-            self.put(Place { lane: self.shape.data + index, ..place }, sum);
+            self.put(BlockPosition { lane: self.shape.data + index, ..place }, sum);
         }
         self.put(place, block);
         lost.remove(place.lane);
@@ -196,9 +196,13 @@ impl Store {
     }
 
     /// The contribution of a block to parity, and the parity blocks; `None` if one of them is damaged.
-    fn old_parts(&self, place: Place, lost: Members) -> Option<(Block, Vec<Block>, Outcome)> {
+    fn old_parts(
+        &self,
+        place: BlockPosition,
+        lost: Members,
+    ) -> Option<(Block, Vec<Block>, Outcome)> {
         let Shape { data, parity } = self.shape;
-        let right = |lane| self.copy_if_right(Place { lane, ..place });
+        let right = |lane| self.copy_if_right(BlockPosition { lane, ..place });
         let is_nothing = lost.has(place.lane) || parity == 0;
         let old = if is_nothing { [0; BLOCK_BYTES] } else { right(place.lane)? };
         let parity = (data..data + parity).map(right).collect::<Option<_>>()?;
@@ -207,7 +211,11 @@ impl Store {
 
     /// Like [`old_parts`](Self::old_parts), after repairing the stripe.
     #[cold]
-    fn repaired_parts(&self, place: Place, lost: &mut Members) -> (Block, Vec<Block>, Outcome) {
+    fn repaired_parts(
+        &self,
+        place: BlockPosition,
+        lost: &mut Members,
+    ) -> (Block, Vec<Block>, Outcome) {
         let (mut stripe, mut outcome) = self.repair_locked(place.stripe, lost);
         // The old bytes are about to be replaced, so their damage does not matter.
         outcome.forget(place.lane);
@@ -220,7 +228,7 @@ impl Store {
     pub(super) fn commit_stripe(&self, blocks: &mut [(&mut Slot, &Block)]) {
         let stripe = blocks[0].0.place().stripe;
         let places = blocks.iter().map(|(slot, _)| slot.place());
-        assert!(places.eq((0..self.shape.data).map(|lane| Place { stripe, lane })));
+        assert!(places.eq((0..self.shape.data).map(|lane| BlockPosition { stripe, lane })));
         let (mut lost, _watch) = self.lock(stripe);
         for (slot, block) in &mut *blocks {
             self.release(slot);
@@ -235,7 +243,7 @@ impl Store {
             let (mut p, mut q) = ([0; BLOCK_BYTES], [0; BLOCK_BYTES]);
             parity::encode(data, &mut p, &mut q);
             for (index, sum) in [p, q].iter().enumerate().take(self.shape.parity) {
-                self.put(Place { stripe, lane: self.shape.data + index }, sum);
+                self.put(BlockPosition { stripe, lane: self.shape.data + index }, sum);
             }
         }
     }
@@ -248,7 +256,7 @@ impl Store {
 
     /// The stripe is locked. A damaged block that is being read in place is not changed, and repaired later.
     fn repair_locked(&self, stripe: usize, lost: &mut Members) -> (Stripe, Outcome) {
-        let places = (0..self.shape.members()).map(|lane| Place { stripe, lane });
+        let places = (0..self.shape.members()).map(|lane| BlockPosition { stripe, lane });
         let mut copy = Stripe {
             shape: self.shape,
             blocks: places.clone().map(|place| self.copy(place)).collect(),
@@ -276,7 +284,7 @@ impl Store {
     }
 
     /// Stores bytes for a lost block: the committed ones, or any if `are_believed`.
-    pub(super) fn refill(&self, place: Place, block: &Block, are_believed: bool) -> Refill {
+    pub(super) fn refill(&self, place: BlockPosition, block: &Block, are_believed: bool) -> Refill {
         let (mut lost, _watch) = self.lock(place.stripe);
         if !lost.has(place.lane) {
             return Refill::NotLost;
@@ -295,7 +303,7 @@ impl Store {
 
     /// Moves a block to other memory, and makes its old page inaccessible. False if the block is being read or
     /// damaged, or the system refuses.
-    pub(super) fn replace_page(&self, place: Place) -> bool {
+    pub(super) fn replace_page(&self, place: BlockPosition) -> bool {
         let _changes = self.lock(place.stripe);
         let hold = &self.member(place).hold;
         if !hold.begin_change() {
@@ -314,13 +322,13 @@ impl Store {
     }
 
     /// The places of pages that were lost and replaced since the last call; `None` for a page with checksums.
-    pub(super) fn take_replaced(&self) -> impl Iterator<Item = Option<Place>> {
-        let place = |(stripe, lane)| Place { stripe, lane };
+    pub(super) fn take_replaced(&self) -> impl Iterator<Item = Option<BlockPosition>> {
+        let place = |(stripe, lane)| BlockPosition { stripe, lane };
         self.pages.take_replaced().map(move |page| self.pages.place_of(page).map(place))
     }
 
     /// Writes a new generation of a block, and its checksums. The stripe is locked, and readers are excluded.
-    fn put(&self, place: Place, block: &Block) {
+    fn put(&self, place: BlockPosition, block: &Block) {
         self.member(place).shadow.write();
         self.member(place).generation.advance();
         let sums = Sums::new(block, self.binding(place));
@@ -332,20 +340,20 @@ impl Store {
         }
     }
 
-    fn copy_if_right(&self, place: Place) -> Option<Block> {
+    fn copy_if_right(&self, place: BlockPosition) -> Option<Block> {
         let copy = self.copy(place);
         self.checksums(place).accept(&copy).then_some(copy)
     }
 
     /// The stripe is locked, or this thread is a reader of the block.
-    fn copy(&self, place: Place) -> Block {
+    fn copy(&self, place: BlockPosition) -> Block {
         self.member(place).shadow.read();
         // SAFETY: in both cases no thread changes it.
         unsafe { self.pages.block(place.stripe, place.lane).read() }
     }
 
     /// The stripe is locked, or this thread is a reader of the block.
-    fn checksums(&self, place: Place) -> ChecksumCopies {
+    fn checksums(&self, place: BlockPosition) -> ChecksumCopies {
         self.member(place).shadow.read();
         let copies = std::array::from_fn(|copy_index| {
             // SAFETY: in both cases no thread changes them.
@@ -355,18 +363,18 @@ impl Store {
     }
 
     #[inline]
-    fn binding(&self, place: Place) -> Binding {
+    fn binding(&self, place: BlockPosition) -> Binding {
         let index = self.index(place);
         Binding::new(self.number, index as u32, self.members[index].generation.get())
     }
 
     #[inline]
-    fn index(&self, place: Place) -> usize {
+    fn index(&self, place: BlockPosition) -> usize {
         place.stripe * self.shape.members() + place.lane
     }
 
     #[inline]
-    fn member(&self, place: Place) -> &Member {
+    fn member(&self, place: BlockPosition) -> &BlockState {
         &self.members[self.index(place)]
     }
 
@@ -401,7 +409,7 @@ impl Deref for Bytes<'_> {
 #[derive(Debug)]
 pub(super) struct Shared<'a> {
     store: &'a Store,
-    place: Place,
+    place: BlockPosition,
 }
 
 impl Deref for Shared<'_> {

@@ -16,10 +16,10 @@ pub(crate) trait Backing: Send + Sync + std::fmt::Debug {
 
 /// A shared reference to a chunk.
 #[derive(Debug, Clone)]
-pub(crate) struct ChunkRef(Place);
+pub(crate) struct ChunkRef(Storage);
 
 #[derive(Debug, Clone)]
-enum Place {
+enum Storage {
     Heap(Arc<Chunk>),
     /// A page of a mapped file.
     Mapped(Arc<Extent>, u32),
@@ -27,7 +27,7 @@ enum Place {
 
 impl ChunkRef {
     pub(crate) fn on_heap() -> Self {
-        Self(Place::Heap(Arc::new(Chunk::new())))
+        Self(Storage::Heap(Arc::new(Chunk::new())))
     }
 
     /// The page of `extent` at `index`, as a chunk.
@@ -36,7 +36,7 @@ impl ChunkRef {
     /// If the extent has no such page.
     pub(crate) fn mapped(extent: &Arc<Extent>, index: u32) -> Self {
         assert!(index < extent.pages(), "page {index} of {}", extent.pages());
-        Self(Place::Mapped(Arc::clone(extent), index))
+        Self(Storage::Mapped(Arc::clone(extent), index))
     }
 
     /// Whether both are the same chunk.
@@ -51,8 +51,8 @@ impl Deref for ChunkRef {
     #[inline]
     fn deref(&self) -> &Chunk {
         match &self.0 {
-            Place::Heap(chunk) => chunk,
-            Place::Mapped(extent, index) => extent.chunk(*index),
+            Storage::Heap(chunk) => chunk,
+            Storage::Mapped(extent, index) => extent.chunk(*index),
         }
     }
 }

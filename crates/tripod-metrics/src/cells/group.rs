@@ -24,13 +24,13 @@ pub(crate) struct Group {
 
 #[derive(Debug)]
 struct Inner {
-    members: Vec<Member>,
+    members: Vec<GroupChunk>,
     /// A bit for each cell that holds an `f64`.
     floats: [u64; CHUNK_CELLS.div_ceil(64)],
 }
 
 #[derive(Debug)]
-struct Member {
+struct GroupChunk {
     chunk: ChunkRef,
     is_owned: bool,
 }
@@ -141,12 +141,12 @@ impl Group {
     }
 
     /// A chunk without an owner, which is created if necessary.
-    fn unowned<'a>(&self, inner: &'a mut Inner) -> &'a mut Member {
+    fn unowned<'a>(&self, inner: &'a mut Inner) -> &'a mut GroupChunk {
         let place = inner.members.iter().position(|member| !member.is_owned);
         let place = place.unwrap_or_else(|| {
             let backed = self.backing.as_ref().and_then(|backing| backing.chunk(self.number));
             let chunk = backed.unwrap_or_else(ChunkRef::on_heap);
-            inner.members.push(Member { chunk, is_owned: false });
+            inner.members.push(GroupChunk { chunk, is_owned: false });
             inner.members.len() - 1
         });
         &mut inner.members[place]

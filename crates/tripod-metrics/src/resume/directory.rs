@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::cells_file::{self, CellsFile};
 use super::header::{Boot, Header, NoHeader, Page};
-use super::ledger::{Ledger, Unusable};
+use super::inventory::{Inventory, Unusable};
 use super::persistent::PersistentCells;
 use super::series_file::{self, SeriesFile};
 use super::{ResumeError, Resumed, Start};
@@ -28,13 +28,13 @@ const BOOT_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
 /// The data of the previous process.
 pub(super) struct Found {
-    pub(super) ledger: Ledger,
+    pub(super) inventory: Inventory,
     pub(super) start: Start,
 }
 
 impl Found {
     fn nothing(start: Start) -> Self {
-        Self { ledger: Ledger::default(), start }
+        Self { inventory: Inventory::default(), start }
     }
 }
 
@@ -59,8 +59,8 @@ pub(super) fn open(
     }
     let lock = take_lock(directory)?;
     let found = find(directory, boot, constant)?;
-    let Found { mut ledger, start } = found;
-    ledger.constant = constant.to_owned();
+    let Found { mut inventory, start } = found;
+    inventory.constant = constant.to_owned();
     let old = cells_of(directory)?;
     let generation = old.last().map_or(0, |(generation, _)| *generation) + 1;
     if let Start::Damaged { .. } = start {
@@ -70,13 +70,13 @@ pub(super) fn open(
     let cells = CellsFile::create(&path).map_err(failed("create", &path))?;
     let cells_inode = cells.inode().map_err(failed("read", &path))?;
     let header = Header { boot, generation, own_inode: 0, cells_inode };
-    let series = SeriesFile::create(directory, header, &ledger.write())
+    let series = SeriesFile::create(directory, header, &inventory.write())
         .map_err(failed("write", &directory.join(series_file::NAME)))?;
     for (_, path) in old.iter().filter(|(_, path)| path.exists()) {
         fs::remove_file(path).map_err(failed("remove", path))?;
     }
-    let resumed = Resumed { series: ledger.series.len(), generation, start };
-    Ok((PersistentCells::new(directory.to_owned(), ledger, series, cells, lock), resumed))
+    let resumed = Resumed { series: inventory.series.len(), generation, start };
+    Ok((PersistentCells::new(directory.to_owned(), inventory, series, cells, lock), resumed))
 }
 
 /// Locks the directory for this process.
@@ -159,13 +159,13 @@ fn settle(
     if cells.metadata().map_err(failed("read", &path))?.ino() != header.cells_inode {
         return Ok(Found::nothing(Start::Copied));
     }
-    let settled = Ledger::read(records).and_then(|mut ledger| {
-        let is_same = ledger.constant == constant;
-        ledger.settle(|page| cells_file::read_page(&cells, page))?;
-        Ok((ledger, is_same))
+    let settled = Inventory::read(records).and_then(|mut inventory| {
+        let is_same = inventory.constant == constant;
+        inventory.settle(|page| cells_file::read_page(&cells, page))?;
+        Ok((inventory, is_same))
     });
     match settled {
-        Ok((ledger, true)) => Ok(Found { ledger, start: Start::Continued }),
+        Ok((inventory, true)) => Ok(Found { inventory, start: Start::Continued }),
         Ok((_, false)) => Ok(Found::nothing(Start::OtherLabels)),
         Err(Unusable::Io(error)) if error.kind() != io::ErrorKind::UnexpectedEof => {
             Err(failed("read", &path)(error))

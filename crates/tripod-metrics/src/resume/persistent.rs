@@ -19,8 +19,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::cells_file::CellsFile;
-use super::ledger::Ledger;
-use super::record::{Place, Record};
+use super::inventory::Inventory;
+use super::record::{Record, ValuesAt};
 use super::series_file::SeriesFile;
 use crate::cells::{Backing, ChunkRef, Slot};
 use crate::sync::{Mutex, MutexGuard, lock};
@@ -83,25 +83,25 @@ pub(super) struct Taken {
 }
 
 impl PersistentCells {
-    /// `ledger` describes the content of the series file, and must not refer to cells.
+    /// `inventory` describes the content of the series file, and must not refer to cells.
     pub(super) fn new(
         directory: PathBuf,
-        ledger: Ledger,
+        inventory: Inventory,
         series: SeriesFile,
         cells: CellsFile,
         lock: File,
     ) -> Self {
         let mut families = HashMap::new();
         let mut recovered: HashMap<u32, HashMap<String, RecoveredSeries>> = HashMap::new();
-        let next_family = ledger.families.keys().last().map_or(0, |id| id + 1);
-        let next_series = ledger.series.keys().last().map_or(0, |id| id + 1);
-        for (id, family) in ledger.families {
+        let next_family = inventory.families.keys().last().map_or(0, |id| id + 1);
+        let next_series = inventory.series.keys().last().map_or(0, |id| id + 1);
+        for (id, family) in inventory.families {
             families.insert(family.name, Family { id, layout: family.layout });
         }
-        for (id, series) in ledger.series {
+        for (id, series) in inventory.series {
             let numbers = |(key, place)| match place {
-                Place::Here(cells) => Some((key, cells)),
-                Place::Slot(_) => None,
+                ValuesAt::Here(cells) => Some((key, cells)),
+                ValuesAt::Slot(_) => None,
             };
             let blocks = series.blocks.into_iter().filter_map(numbers).collect();
             let left = RecoveredSeries { id, created_ms: series.created_ms, blocks };
@@ -239,8 +239,8 @@ impl Files {
 
     /// Writes a new file without obsolete records.
     fn rewrite(&mut self, directory: &std::path::Path) -> io::Result<()> {
-        let ledger = Ledger::read(&self.series.records()?).map_err(io::Error::other)?;
-        self.series.replace(directory, &ledger.write())
+        let inventory = Inventory::read(&self.series.records()?).map_err(io::Error::other)?;
+        self.series.replace(directory, &inventory.write())
     }
 }
 
@@ -258,7 +258,7 @@ impl Backing for PersistentCells {
 }
 
 fn block(series: u64, key: u32, slot: Slot) -> Record {
-    Record::Block { series, key, place: Place::Slot(slot.to_raw()) }
+    Record::Block { series, key, place: ValuesAt::Slot(slot.to_raw()) }
 }
 
 fn rewrite_at(length: u64) -> u64 {

@@ -26,7 +26,7 @@ pub(super) enum Record {
         text: String,
     },
     /// The position of a block of a series. It replaces an earlier record for the same key.
-    Block { series: u64, key: u32, place: Place },
+    Block { series: u64, key: u32, place: ValuesAt },
     /// Assigns a page of the cells file to a group.
     Page { page: u32, group: u32 },
     /// A removed series.
@@ -35,7 +35,7 @@ pub(super) enum Record {
 
 /// Where the values of a block are.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Place {
+pub(super) enum ValuesAt {
     /// In the cells starting at this slot.
     Slot(u32),
     /// In the record itself: the recovered values of a series that has not been registered yet.
@@ -80,12 +80,12 @@ impl Record {
                 out.extend(text.as_bytes());
             }
             Self::Block { series, key, place } => {
-                out.push(if matches!(place, Place::Slot(_)) { 4 } else { 5 });
+                out.push(if matches!(place, ValuesAt::Slot(_)) { 4 } else { 5 });
                 out.extend(series.to_le_bytes());
                 out.extend(key.to_le_bytes());
                 match place {
-                    Place::Slot(slot) => out.extend(slot.to_le_bytes()),
-                    Place::Here(cells) => {
+                    ValuesAt::Slot(slot) => out.extend(slot.to_le_bytes()),
+                    ValuesAt::Here(cells) => {
                         cells.iter().for_each(|bits| out.extend(bits.to_le_bytes()))
                     }
                 }
@@ -135,7 +135,7 @@ impl Record {
             },
             4 => {
                 let (series, key, slot) = (body.u64()?, body.u32()?, body.u32()?);
-                Self::Block { series, key, place: Place::Slot(slot) }
+                Self::Block { series, key, place: ValuesAt::Slot(slot) }
             }
             5 => {
                 let (series, key) = (body.u64()?, body.u32()?);
@@ -144,7 +144,7 @@ impl Record {
                     return Err(Torn);
                 }
                 let cells = cells.iter().map(|bits| u64::from_le_bytes(*bits)).collect();
-                Self::Block { series, key, place: Place::Here(cells) }
+                Self::Block { series, key, place: ValuesAt::Here(cells) }
             }
             6 => Self::Page { page: body.u32()?, group: body.u32()? },
             7 => Self::Gone { series: body.u64()? },
@@ -210,8 +210,8 @@ mod tests {
                 created_ms: 99,
                 text: "x=\"\\n\"".to_owned(),
             },
-            Record::Block { series: 1 << 40, key: 5, place: Place::Slot(513) },
-            Record::Block { series: 2, key: 0, place: Place::Here(vec![0, u64::MAX, 3]) },
+            Record::Block { series: 1 << 40, key: 5, place: ValuesAt::Slot(513) },
+            Record::Block { series: 2, key: 0, place: ValuesAt::Here(vec![0, u64::MAX, 3]) },
             Record::Page { page: 3, group: 4 },
             Record::Gone { series: 1 << 40 },
         ]

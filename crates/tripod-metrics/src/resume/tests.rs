@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::directory::find;
-use super::ledger::Ledger;
+use super::inventory::Inventory;
 use super::*;
 use crate::snapshot::Value;
 use crate::sync::Arc;
@@ -393,12 +393,12 @@ fn threads_that_come_and_go_use_the_same_pages() {
     assert_eq!(count(&open(place.path()).0, "a"), 200);
 }
 
-/// The ledger found in a directory, or `None` if the data was discarded.
-fn found(place: &Path) -> Option<Ledger> {
+/// The inventory found in a directory, or `None` if the data was discarded.
+fn found(place: &Path) -> Option<Inventory> {
     let found = find(place, BOOT, "zone=\"a\"").unwrap();
     let is_continued = found.start == Start::Continued;
-    assert!(is_continued || found.ledger == Ledger::default(), "{:?}", found.start);
-    is_continued.then_some(found.ledger)
+    assert!(is_continued || found.inventory == Inventory::default(), "{:?}", found.start);
+    is_continued.then_some(found.inventory)
 }
 
 #[test]
@@ -426,7 +426,7 @@ fn a_byte_that_changed_never_changes_a_number() {
         for flip in [1, 0x80, 0xff] {
             file.write_all_at(&[byte ^ flip], offset as u64).unwrap();
             match found(place.path()) {
-                Some(ledger) => assert_eq!(ledger, expected, "{flip} at {offset}"),
+                Some(inventory) => assert_eq!(inventory, expected, "{flip} at {offset}"),
                 None => noticed += 1,
             }
         }

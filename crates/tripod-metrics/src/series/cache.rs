@@ -47,13 +47,13 @@ pub(super) struct Family<'a> {
 /// The cache of one thread.
 struct Cache {
     seed: u64,
-    sets: Box<[[Place; WAYS]]>,
+    sets: Box<[[Bucket; WAYS]]>,
     busy: Arc<Busy>,
 }
 
 /// A cached label set, or an empty place.
 #[derive(Default)]
-struct Place {
+struct Bucket {
     hash: u64,
     entry: Option<Box<Entry>>,
 }
@@ -105,12 +105,12 @@ pub(super) fn remember(family: u64, generation: u64, values: &[&str], cell: Owne
     let _forgotten = thread::with_own_cache(|cache| {
         let key = Key::new(cache.seed ^ family, values);
         let set = &mut cache.sets[key.hash() as usize % SETS];
-        let is_same = |place: &Place| place.leads_to(family, &key, values).is_some();
+        let is_same = |place: &Bucket| place.leads_to(family, &key, values).is_some();
         let place = set.iter().position(|place| place.entry.is_none() || is_same(place));
         // The newest entry is first, so the last one is the oldest.
         set[..=place.unwrap_or(WAYS - 1)].rotate_right(1);
         let entry = Entry { family, generation, values: key.remember(values), cell };
-        std::mem::replace(&mut set[0], Place { hash: key.hash(), entry: Some(Box::new(entry)) })
+        std::mem::replace(&mut set[0], Bucket { hash: key.hash(), entry: Some(Box::new(entry)) })
     });
 }
 
@@ -157,7 +157,7 @@ impl Cache {
     }
 }
 
-impl Place {
+impl Bucket {
     #[inline]
     fn leads_to(&self, family: u64, key: &Key, values: &[&str]) -> Option<&Entry> {
         let entry = self.entry.as_ref().filter(|_| self.hash == key.hash())?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tripod_scheduler::Priority;
 
 use super::rate_limiter::RateLimiter;
-use super::ready_queue::{Place, ReadyQueue};
+use super::ready_queue::{ReadyKey, ReadyQueue};
 use super::shelf::Shelf;
 use super::why::Reason;
 use crate::command::{QueueSettings, Rate};
@@ -43,7 +43,7 @@ pub(super) struct Key {
     pub(super) rate_limiter: RateLimiter,
     ready: ReadyQueue,
     /// The tasks of this key that are in the main ready queue, by priority.
-    shown: [Option<Place>; Priority::ALL.len()],
+    shown: [Option<ReadyKey>; Priority::ALL.len()],
     wake: Option<(Wake, Timestamp)>,
 }
 
@@ -99,7 +99,7 @@ impl Queue {
         &mut self,
         now: Timestamp,
         priority: Priority,
-        place: Place,
+        place: ReadyKey,
         key: Option<&Arc<str>>,
     ) {
         match key {
@@ -116,7 +116,7 @@ impl Queue {
         &mut self,
         now: Timestamp,
         priority: Priority,
-        place: Place,
+        place: ReadyKey,
         key: Option<&Arc<str>>,
     ) {
         match key {
@@ -170,7 +170,7 @@ impl Queue {
     }
 
     /// The next task to start, if one can start now.
-    pub(super) fn first_due(&self, now: Timestamp) -> Option<(Priority, Place)> {
+    pub(super) fn first_due(&self, now: Timestamp) -> Option<(Priority, ReadyKey)> {
         (self.open_at()? <= now).then(|| self.ready.first_due(now)).flatten()
     }
 
@@ -225,7 +225,7 @@ impl Queue {
         &self,
         now: Timestamp,
         priority: Priority,
-        place: Place,
+        place: ReadyKey,
         most: usize,
     ) -> usize {
         self.ready.count_ahead(now, priority, place, most)

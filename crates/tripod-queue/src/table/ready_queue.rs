@@ -11,29 +11,29 @@ use crate::task::TaskId;
 use crate::time::Timestamp;
 
 /// The position of a task among those of its priority.
-pub(super) type Place = (Timestamp, TaskId);
+pub(super) type ReadyKey = (Timestamp, TaskId);
 
 #[derive(Debug, Default)]
 pub(super) struct ReadyQueue {
-    levels: [BTreeSet<Place>; Priority::ALL.len()],
+    levels: [BTreeSet<ReadyKey>; Priority::ALL.len()],
 }
 
 impl ReadyQueue {
-    pub(super) fn insert(&mut self, priority: Priority, place: Place) {
+    pub(super) fn insert(&mut self, priority: Priority, place: ReadyKey) {
         self.levels[priority as usize].insert(place);
     }
 
-    pub(super) fn remove(&mut self, priority: Priority, place: Place) {
+    pub(super) fn remove(&mut self, priority: Priority, place: ReadyKey) {
         self.levels[priority as usize].remove(&place);
     }
 
     /// The first task of a priority, due or not.
-    pub(super) fn first_of(&self, priority: Priority) -> Option<Place> {
+    pub(super) fn first_of(&self, priority: Priority) -> Option<ReadyKey> {
         self.levels[priority as usize].first().copied()
     }
 
     /// The next task to start, if any is due.
-    pub(super) fn first_due(&self, now: Timestamp) -> Option<(Priority, Place)> {
+    pub(super) fn first_due(&self, now: Timestamp) -> Option<(Priority, ReadyKey)> {
         Priority::ALL.into_iter().rev().find_map(|priority| {
             let place = self.first_of(priority).filter(|(due, _)| *due <= now)?;
             Some((priority, place))
@@ -52,7 +52,7 @@ impl ReadyQueue {
         &self,
         now: Timestamp,
         priority: Priority,
-        place: Place,
+        place: ReadyKey,
         most: usize,
     ) -> usize {
         let (level, higher) =

@@ -12,7 +12,7 @@ use crate::engine::retry_budget::RetryBudget;
 use crate::engine::shared::Shared;
 use crate::engine::telemetry::seconds;
 use crate::queue::lifecycle::Outcome;
-use crate::queue::{Attempt, Rate};
+use crate::queue::{EndedAttempt, Rate};
 use crate::sync::{AtomicBool, Mutex, Ordering, lock};
 
 /// From this number on, unused kinds are forgotten.
@@ -94,7 +94,7 @@ impl Kind {
     }
 
     /// Learns from an attempt how many tasks should run at once; true if that number has changed.
-    pub(crate) fn learn(&self, attempt: Attempt, outcome: Outcome) -> bool {
+    pub(crate) fn learn(&self, attempt: EndedAttempt, outcome: Outcome) -> bool {
         let is_success = match outcome {
             Outcome::Succeeded => true,
             Outcome::Failed | Outcome::TimedOut => false,
@@ -104,7 +104,7 @@ impl Kind {
         let mut limit = lock(&self.limit);
         let Some(limit) = limit.as_mut() else { return false };
         let before = limit.current();
-        let Attempt { ended_ns, ran_ns, of_kind: running } = attempt;
+        let EndedAttempt { ended_ns, ran_ns, of_kind: running } = attempt;
         let (ended, ran) = (Duration::from_nanos(ended_ns), Duration::from_nanos(ran_ns));
         limit.note_end(Sample { ended, ran, running, is_success }) != before
     }

@@ -42,7 +42,7 @@ use crate::engine::termination::{Tally, Termination};
 use crate::engine::user_values::UserValues;
 use crate::engine::woken_tasks::WokenTasks;
 use crate::queue::lifecycle::{Event, Outcome};
-use crate::queue::{Attempt, Cause, Effect, Executor, Finished, NEVER, Queue, Start, TaskId};
+use crate::queue::{Cause, Effect, EndedAttempt, Executor, Finished, NEVER, Queue, Start, TaskId};
 use crate::sync::{
     AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Mutex, MutexGuard, Ordering, lock,
 };
@@ -140,7 +140,7 @@ pub(crate) struct DeferredActions {
 #[derive(Debug)]
 struct End {
     finalized: Finalized,
-    attempt: Attempt,
+    attempt: EndedAttempt,
     priority: Priority,
     outcome: Outcome,
 }
@@ -464,7 +464,7 @@ impl Shared {
 
     /// Adapts the limit of a kind to an attempt. Takes the lock only if the limit changes.
     #[cold]
-    fn adapt(&self, kind: &Kind, attempt: Attempt, outcome: Outcome) {
+    fn adapt(&self, kind: &Kind, attempt: EndedAttempt, outcome: Outcome) {
         if kind.learn(attempt, outcome) {
             self.change(|state, now| {
                 // Another thread may have changed the limit since, and the latest value counts.

@@ -25,7 +25,7 @@ use super::NEVER;
 use crate::queue::discipline::Discipline;
 use observed_durations::ObservedDurations;
 use peak::Peak;
-use simulated_schedule::{Place, SimulatedSchedule};
+use simulated_schedule::{SimulatedSchedule, SimulatedTask};
 
 /// The comparison fades over this many ended tasks.
 const WINDOW: f64 = 2000.0;
@@ -49,7 +49,7 @@ struct Record {
     started_ns: u64,
     /// How long it really ran, once it has ended.
     ran_ns: Option<u64>,
-    places: [Place; 2],
+    places: [SimulatedTask; 2],
     /// In how many of the real and the two simulated schedules it has not ended.
     left: u8,
 }
@@ -75,7 +75,7 @@ struct Records {
 
 impl Records {
     fn add(&mut self, arrived_ns: u64, priority: Priority, length: Magnitude) -> u32 {
-        let (places, left) = ([Place::NEW; 2], 3);
+        let (places, left) = ([SimulatedTask::NEW; 2], 3);
         let (started_ns, ran_ns) = (NEVER, None);
         let record = Record { priority, length, arrived_ns, started_ns, ran_ns, places, left };
         let Some(number) = self.free.pop() else {

@@ -43,7 +43,7 @@ struct TenantQueue {
     arrivals: Arrivals,
     /// Tasks that are ordered by length, if there have been any.
     by_length: Option<Box<ByLength>>,
-    sorted: Sorted<Place>,
+    sorted: Sorted<DueKey>,
     /// The round up to which the queue has paid.
     paid: u64,
     /// Its next turn, as listed among all tenants.
@@ -52,14 +52,14 @@ struct TenantQueue {
 
 /// The sort key of a task that is ordered by time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct DueKey {
     due_ns: u64,
     queued_ns: u64,
     arrival: u32,
     slot: u32,
 }
 
-impl Place {
+impl DueKey {
     fn of<P>(slots: &Slots<P>, slot: u32) -> Self {
         let entry = &slots[slot];
         let arrival = entry.cold.as_deref().map_or(0, |cold| cold.arrival);
@@ -103,7 +103,7 @@ impl TenantQueue {
         }
         if is_late {
             entry.cold.get_or_insert_default().position = QueuePosition::Sorted;
-            return self.sorted.insert(Place::of(slots, slot));
+            return self.sorted.insert(DueKey::of(slots, slot));
         }
         slots[slot].ticket = self.arrivals.push(slot, queued_at);
     }
@@ -113,7 +113,7 @@ impl TenantQueue {
         let entry = &slots[slot];
         let ticket = entry.ticket;
         match entry.cold.as_deref().map(|cold| (cold.position, cold.length)) {
-            Some((QueuePosition::Sorted, _)) => return self.sorted.remove(Place::of(slots, slot)),
+            Some((QueuePosition::Sorted, _)) => return self.sorted.remove(DueKey::of(slots, slot)),
             Some((QueuePosition::ByLength, Some(length))) => {
                 let queue = self.by_length.as_mut();
                 return queue.map_or((), |queue| queue.remove(slots, length, ticket));
@@ -175,9 +175,9 @@ impl TenantQueue {
         }
         if entry.cold.as_deref().is_some_and(|cold| cold.position == QueuePosition::Sorted) {
             let arrived = self.arrived_before(slots, due_ns, entry.queued_at);
-            return self.sorted.rank(Place::of(slots, slot)) + arrived;
+            return self.sorted.rank(DueKey::of(slots, slot)) + arrived;
         }
-        let last = Place { due_ns, queued_ns: entry.queued_at, arrival: u32::MAX, slot: NONE };
+        let last = DueKey { due_ns, queued_ns: entry.queued_at, arrival: u32::MAX, slot: NONE };
         let sorted = self.sorted.rank(last);
         sorted + self.arrivals.before(entry.ticket)
     }

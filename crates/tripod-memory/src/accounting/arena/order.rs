@@ -27,7 +27,7 @@ struct Node {
 
 /// Where a node is attached.
 #[derive(Clone, Copy, Debug)]
-enum Place {
+enum Link {
     Root,
     Left(u32),
     Right(u32),
@@ -57,15 +57,15 @@ impl Order {
         // It becomes the parent of the first node with a lower priority, and splits the subtree below.
         let (place, mut at) = self.seek(key, |at| priority(at) < priority(region));
         self.put(place, region);
-        let (mut before, mut after) = (Place::Left(region), Place::Right(region));
+        let (mut before, mut after) = (Link::Left(region), Link::Right(region));
         while at != NONE {
             let Node { left, right, .. } = self.nodes[at as usize];
             if self.key(at) < key {
                 self.put(before, at);
-                (before, at) = (Place::Right(at), right);
+                (before, at) = (Link::Right(at), right);
             } else {
                 self.put(after, at);
-                (after, at) = (Place::Left(at), left);
+                (after, at) = (Link::Left(at), left);
             }
         }
         self.put(before, NONE);
@@ -81,10 +81,10 @@ impl Order {
         while left != NONE && right != NONE {
             if priority(left) > priority(right) {
                 self.put(place, left);
-                (place, left) = (Place::Right(left), self.nodes[left as usize].right);
+                (place, left) = (Link::Right(left), self.nodes[left as usize].right);
             } else {
                 self.put(place, right);
-                (place, right) = (Place::Left(right), self.nodes[right as usize].left);
+                (place, right) = (Link::Left(right), self.nodes[right as usize].left);
             }
         }
         self.put(place, if left == NONE { right } else { left });
@@ -112,23 +112,23 @@ impl Order {
 
     /// Descends from the root towards `key` until `is_there` holds or the path ends. Returns that position and the
     /// node there.
-    fn seek(&self, key: Key, is_there: impl Fn(u32) -> bool) -> (Place, u32) {
-        let (mut place, mut at) = (Place::Root, self.root);
+    fn seek(&self, key: Key, is_there: impl Fn(u32) -> bool) -> (Link, u32) {
+        let (mut place, mut at) = (Link::Root, self.root);
         while at != NONE && !is_there(at) {
             let Node { left, right, .. } = self.nodes[at as usize];
             (place, at) = match self.key(at) < key {
-                true => (Place::Right(at), right),
-                false => (Place::Left(at), left),
+                true => (Link::Right(at), right),
+                false => (Link::Left(at), left),
             };
         }
         (place, at)
     }
 
-    fn put(&mut self, place: Place, node: u32) {
+    fn put(&mut self, place: Link, node: u32) {
         match place {
-            Place::Root => self.root = node,
-            Place::Left(above) => self.nodes[above as usize].left = node,
-            Place::Right(above) => self.nodes[above as usize].right = node,
+            Link::Root => self.root = node,
+            Link::Left(above) => self.nodes[above as usize].left = node,
+            Link::Right(above) => self.nodes[above as usize].right = node,
         }
     }
 }

@@ -19,7 +19,7 @@ use super::{CREDITS, Guard, MAGAZINES, Revoked, heavy_fence};
 use crate::accounting::classes::SizeClasses;
 use crate::accounting::layout::ClassLayout;
 use crate::accounting::ledger::ROOT;
-use crate::cache::{Cache, CreditKind, Place};
+use crate::cache::{Cache, CreditKind, FastSlot};
 
 /// Data behind a guard, revoked as [`CREDITS`], and where it goes when it is reclaimed.
 struct Guarded {
@@ -169,7 +169,7 @@ impl Shared {
         }
     }
 
-    fn is_taken(&self, place: Place) -> bool {
+    fn is_taken(&self, place: FastSlot) -> bool {
         let _arena = self.arena.lock().unwrap();
         self.cache.open(Some(place))
     }
@@ -320,7 +320,7 @@ const BYTES: u64 = 100;
 const NODE: usize = 1;
 
 impl Account {
-    fn is_taken(&self, place: Place) -> bool {
+    fn is_taken(&self, place: FastSlot) -> bool {
         let _free = self.free.lock().unwrap();
         self.cache.open(Some(place))
     }

@@ -10,7 +10,7 @@ use super::*;
 
 const OLD: Block = [1; BLOCK_BYTES];
 const NEW: Block = [2; BLOCK_BYTES];
-const HOME: Place = Place { stripe: 0, lane: 0 };
+const HOME: BlockPosition = BlockPosition { stripe: 0, lane: 0 };
 
 /// A stripe of two blocks and P, with [`OLD`] in the first, and its slot.
 fn store() -> (Arc<Store>, Slot) {
@@ -21,7 +21,7 @@ fn store() -> (Arc<Store>, Slot) {
 }
 
 /// Flips a bit of a block without using the store.
-fn damage(store: &Store, place: Place) {
+fn damage(store: &Store, place: BlockPosition) {
     // SAFETY: loom runs one thread at a time, and no reference to the block is held across its steps here.
     let byte = unsafe { store.pages.block(place.stripe, place.lane).cast::<u8>().as_mut() };
     *byte ^= 4;
@@ -94,7 +94,7 @@ fn two_commits_to_a_stripe_both_count_in_parity() {
         let (store, mut slot) = store();
         let other = thread::spawn({
             let store = Arc::clone(&store);
-            move || store.commit(&mut Slot::new(Place { lane: 1, ..HOME }), &OLD)
+            move || store.commit(&mut Slot::new(BlockPosition { lane: 1, ..HOME }), &OLD)
         });
         store.commit(&mut slot, &NEW);
         other.join().unwrap();

@@ -4,8 +4,8 @@ use std::thread;
 
 use super::*;
 
-fn place(lane: usize) -> Place {
-    Place { stripe: 0, lane }
+fn place(lane: usize) -> BlockPosition {
+    BlockPosition { stripe: 0, lane }
 }
 
 #[test]

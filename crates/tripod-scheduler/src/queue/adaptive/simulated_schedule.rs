@@ -13,7 +13,7 @@ use super::{ObservedDurations, Peak, Records};
 
 /// A task in this simulation.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct SimulatedTask {
     /// When it started, or [`NEVER`].
     pub(super) started_ns: u64,
     /// When it ends, as far as is known.
@@ -21,7 +21,7 @@ pub(super) struct Place {
     pub(super) has_ended: bool,
 }
 
-impl Place {
+impl SimulatedTask {
     pub(super) const NEW: Self = Self { started_ns: NEVER, ends_ns: NEVER, has_ended: false };
 }
 
@@ -141,7 +141,8 @@ impl SimulatedSchedule {
             let repaid_ns = self.owed_ns.max(least);
             self.owed_ns -= repaid_ns;
             let ends_ns = self.now.saturating_add(expected_ns.saturating_add_signed(repaid_ns));
-            record.places[self.number] = Place { started_ns: self.now, ends_ns, has_ended: false };
+            record.places[self.number] =
+                SimulatedTask { started_ns: self.now, ends_ns, has_ended: false };
             self.waits[record.priority.index()].note(self.now.saturating_sub(record.arrived_ns));
             self.busy.insert((ends_ns, next));
         }

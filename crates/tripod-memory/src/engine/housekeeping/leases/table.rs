@@ -14,7 +14,7 @@ use super::LeaseId;
 pub(crate) struct Table<B> {
     /// Distinguishes the IDs of this table from those of others.
     number: u32,
-    places: Vec<Place<B>>,
+    places: Vec<LeaseEntry<B>>,
     free: Vec<u32>,
     /// The leases that can expire, in the order in which they do.
     ends: BTreeSet<(Instant, u32)>,
@@ -22,7 +22,7 @@ pub(crate) struct Table<B> {
 }
 
 #[derive(Debug)]
-struct Place<B> {
+struct LeaseEntry<B> {
     /// Incremented for each lease that ends in this entry; 2^64 is never reached.
     generation: u64,
     lease: Option<Lease<B>>,
@@ -52,13 +52,13 @@ impl<B> Table<B> {
     /// Leases `content` until `ttl` after `now`.
     pub(crate) fn begin(&mut self, now: Instant, ttl: Duration, content: B) -> LeaseId {
         let place = self.free.pop().unwrap_or_else(|| {
-            self.places.push(Place { generation: 0, lease: None });
+            self.places.push(LeaseEntry { generation: 0, lease: None });
             self.places.len() as u32 - 1
         });
         let ends = now.checked_add(ttl);
         self.ends.extend(ends.map(|ends| (ends, place)));
         self.count += 1;
-        let Place { generation, lease } = &mut self.places[place as usize];
+        let LeaseEntry { generation, lease } = &mut self.places[place as usize];
         *lease = Some(Lease { ends, content: Some(content) });
         LeaseId { table: self.number, place, generation: *generation }
     }
@@ -147,7 +147,7 @@ impl<B> Table<B> {
 
     /// Frees the entry of a lease.
     fn remove(&mut self, place: u32) -> Option<B> {
-        let Place { generation, lease } = &mut self.places[place as usize];
+        let LeaseEntry { generation, lease } = &mut self.places[place as usize];
         let lease = lease.take()?;
         *generation += 1;
         self.free.push(place);

@@ -7,7 +7,7 @@ use serde::Deserialize;
 /// The whole file. Claims name the check that they rest on, so that many share one build and one run.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Ledger {
+pub(crate) struct ClaimsFile {
     /// The checks that share its variables, in one build.
     pub(crate) models: Check,
     #[serde(rename = "check")]
@@ -76,30 +76,30 @@ pub(crate) struct Control {
     pub(crate) saying: String,
 }
 
-impl Ledger {
+impl ClaimsFile {
     pub(crate) const FILE: &str = "claims.toml";
 
     /// # Errors
     /// What is wrong with `text`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let ledger: Self = toml::from_str(text).map_err(|error| error.to_string())?;
-        for (name, claim) in &ledger.claims {
-            if !ledger.checks.contains_key(&claim.check) {
+        let claims_file: Self = toml::from_str(text).map_err(|error| error.to_string())?;
+        for (name, claim) in &claims_file.claims {
+            if !claims_file.checks.contains_key(&claim.check) {
                 return Err(format!("claim {name}: there is no check `{}`", claim.check));
             }
             if claim.tests.is_empty() || claim.controls.is_empty() {
                 return Err(format!("claim {name}: it needs a test and a control"));
             }
-            let models = &ledger.models;
+            let models = &claims_file.models;
             let is_run = |test: &String| {
                 models.tests.is_empty() || models.tests.iter().any(|part| test.contains(part))
             };
-            let is_model = ledger.checks[&claim.check].variables == models.variables;
+            let is_model = claims_file.checks[&claim.check].variables == models.variables;
             if let Some(test) = claim.tests.iter().find(|test| is_model && !is_run(test)) {
                 return Err(format!("claim {name}: `models` does not run {test}"));
             }
         }
-        Ok(ledger)
+        Ok(claims_file)
     }
 }
 
@@ -143,8 +143,8 @@ pub(super) mod tests {
 
     #[test]
     fn a_claim_has_a_check_a_test_and_a_control() {
-        let ledger = Ledger::parse(EXAMPLE).unwrap();
-        assert_eq!(ledger.claims["sums"].controls.len(), 1);
+        let claims_file = ClaimsFile::parse(EXAMPLE).unwrap();
+        assert_eq!(claims_file.claims["sums"].controls.len(), 1);
         for (from, to, problem) in [
             ("check = \"unit\"", "check = \"other\"", "no check `other`"),
             ("[\"sums::\"]", "[]", "needs a test"),
@@ -152,15 +152,15 @@ pub(super) mod tests {
             ("bounds", "bonds", "unknown field `bonds`"),
             ("caught_by", "found_by", "unknown field `found_by`"),
         ] {
-            let error = Ledger::parse(&EXAMPLE.replace(from, to)).unwrap_err();
+            let error = ClaimsFile::parse(&EXAMPLE.replace(from, to)).unwrap_err();
             assert!(error.contains(problem), "{error}");
         }
     }
 
     #[test]
     fn a_bug_is_planted_only_where_its_place_is_certain() {
-        let ledger = Ledger::parse(EXAMPLE).unwrap();
-        let control = &ledger.claims["sums"].controls[0];
+        let claims_file = ClaimsFile::parse(EXAMPLE).unwrap();
+        let control = &claims_file.claims["sums"].controls[0];
         assert_eq!(control.plant_in("{ a + b }").unwrap(), "{ a - b }");
         assert!(control.plant_in("{ b + a }").unwrap_err().contains("0 times"));
         assert!(control.plant_in("a + b, a + b").unwrap_err().contains("2 times"));

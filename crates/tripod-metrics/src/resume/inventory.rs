@@ -6,7 +6,7 @@ use std::fmt;
 use std::io;
 
 use super::layout::{self, Numbers};
-use super::record::{Place, Record, Torn};
+use super::record::{Record, Torn, ValuesAt};
 use crate::cells::{BLOCK_HEAD, Block, CHUNK_CELLS, FloatTotal, Remains, Slot};
 
 /// The number of successive processes that may leave a series unregistered before it is deleted.
@@ -14,7 +14,7 @@ const ABSENT_MAX: u8 = 2;
 
 /// Everything that is counted in a directory.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Ledger {
+pub(super) struct Inventory {
     pub(super) constant: String,
     pub(super) families: BTreeMap<u32, Family>,
     pub(super) series: BTreeMap<u64, Series>,
@@ -35,7 +35,7 @@ pub(super) struct Series {
     pub(super) created_ms: u64,
     pub(super) text: String,
     /// By block key.
-    pub(super) blocks: BTreeMap<u32, Place>,
+    pub(super) blocks: BTreeMap<u32, ValuesAt>,
 }
 
 /// Why values could not be recovered.
@@ -78,14 +78,14 @@ struct Located {
     key: u32,
 }
 
-impl Ledger {
+impl Inventory {
     /// Reads records up to the end of `bytes`.
     pub(super) fn read(mut bytes: &[u8]) -> Result<Self, Unusable> {
-        let mut ledger = Self::default();
+        let mut inventory = Self::default();
         while let Some(record) = Record::read(&mut bytes)? {
-            ledger.apply(record);
+            inventory.apply(record);
         }
-        Ok(ledger)
+        Ok(inventory)
     }
 
     fn apply(&mut self, record: Record) {
@@ -148,7 +148,7 @@ impl Ledger {
         out
     }
 
-    /// Copies all values from the cells, whose pages `page` reads, so that the ledger no longer
+    /// Copies all values from the cells, whose pages `page` reads, so that the inventory no longer
     /// refers to cells. Deletes series that have long been unregistered.
     pub(super) fn settle(
         &mut self,
@@ -162,7 +162,7 @@ impl Ledger {
                 own.into_iter().flatten().map(|at| page(*at)).collect();
             let chunks = chunks?;
             for Located { slot, numbers, series, key } in of_group {
-                let place = Place::Here(total(&chunks, slot.cell(), *numbers)?);
+                let place = ValuesAt::Here(total(&chunks, slot.cell(), *numbers)?);
                 if let Some(series) = self.series.get_mut(series) {
                     series.blocks.insert(*key, place);
                 }
@@ -185,12 +185,12 @@ impl Ledger {
                 let numbers = numbers
                     .ok_or(Unusable::Contradiction("a block does not belong to its family"))?;
                 match place {
-                    Place::Slot(raw) => {
+                    ValuesAt::Slot(raw) => {
                         let slot = Slot::from_raw(*raw);
                         located.push(Located { slot, numbers, series: *id, key: *key });
                     }
-                    Place::Here(cells) if cells.len() == numbers.width() => {}
-                    Place::Here(_) => {
+                    ValuesAt::Here(cells) if cells.len() == numbers.width() => {}
+                    ValuesAt::Here(_) => {
                         return Err(Unusable::Contradiction("a block has the wrong length"));
                     }
                 }
@@ -279,21 +279,21 @@ mod tests {
     }
 
     fn block(series: u64, slot: u32) -> Record {
-        Record::Block { series, key: 0, place: Place::Slot(slot) }
+        Record::Block { series, key: 0, place: ValuesAt::Slot(slot) }
     }
 
-    fn ledger(records: impl IntoIterator<Item = Record>) -> Ledger {
-        let mut ledger = Ledger::default();
-        records.into_iter().for_each(|record| ledger.apply(record));
-        ledger
+    fn inventory(records: impl IntoIterator<Item = Record>) -> Inventory {
+        let mut inventory = Inventory::default();
+        records.into_iter().for_each(|record| inventory.apply(record));
+        inventory
     }
 
-    /// The values of each series in a settled ledger, by family and labels.
-    fn numbers(ledger: &Ledger) -> Vec<(&str, &str, &[u64])> {
+    /// The values of each series in a settled inventory, by family and labels.
+    fn numbers(inventory: &Inventory) -> Vec<(&str, &str, &[u64])> {
         let mut all = Vec::new();
-        for Series { family, text, blocks, .. } in ledger.series.values() {
-            let Some(Place::Here(cells)) = blocks.get(&0) else { continue };
-            all.push((&*ledger.families[family].name, &**text, &**cells));
+        for Series { family, text, blocks, .. } in inventory.series.values() {
+            let Some(ValuesAt::Here(cells)) = blocks.get(&0) else { continue };
+            all.push((&*inventory.families[family].name, &**text, &**cells));
         }
         all
     }
@@ -314,14 +314,14 @@ mod tests {
             series(1, 3, ""),
             series(2, 4, "q=\"1\""),
             block(1, 5 * CHUNK_CELLS as u32),
-            Record::Block { series: 2, key: 0, place: Place::Here(vec![7]) },
+            Record::Block { series: 2, key: 0, place: ValuesAt::Here(vec![7]) },
             series(3, 3, "gone"),
             Record::Gone { series: 3 },
             block(3, 0),
         ];
-        let ledger = ledger(records);
-        assert_eq!(Ledger::read(&ledger.write()).unwrap(), ledger);
-        assert_eq!(ledger.series.len(), 2);
+        let inventory = inventory(records);
+        assert_eq!(Inventory::read(&inventory.write()).unwrap(), inventory);
+        assert_eq!(inventory.series.len(), 2);
     }
 
     #[test]
@@ -339,12 +339,12 @@ mod tests {
             series(3, 0, "c"),
             block(3, 7 * CHUNK_CELLS as u32),
         ];
-        let mut ledger = ledger(records);
-        ledger.settle(page).unwrap();
+        let mut inventory = inventory(records);
+        inventory.settle(page).unwrap();
         let expected: [(&str, &str, &[u64]); 3] =
             [("x_total", "a", &[4000]), ("x_total", "b", &[4014]), ("x_total", "c", &[0])];
-        assert_eq!(numbers(&ledger), expected);
-        ledger.settle(|_| panic!("the cells are no longer needed")).unwrap();
+        assert_eq!(numbers(&inventory), expected);
+        inventory.settle(|_| panic!("the cells are no longer needed")).unwrap();
     }
 
     #[test]
@@ -352,9 +352,9 @@ mod tests {
         let fractions = [1e16_f64, 1.0, -1e16];
         let records = [0, 1, 2].map(|page| Record::Page { page, group: 0 });
         let rest = [family(0, "x_total", FLOAT_COUNTER), series(1, 0, ""), block(1, 3)];
-        let mut ledger = ledger(records.into_iter().chain(rest));
-        ledger.settle(|page| Ok([fractions[page as usize].to_bits(); CHUNK_CELLS])).unwrap();
-        assert_eq!(numbers(&ledger)[0].2, [1_f64.to_bits()], "rounded once");
+        let mut inventory = inventory(records.into_iter().chain(rest));
+        inventory.settle(|page| Ok([fractions[page as usize].to_bits(); CHUNK_CELLS])).unwrap();
+        assert_eq!(numbers(&inventory)[0].2, [1_f64.to_bits()], "rounded once");
     }
 
     #[test]
@@ -367,12 +367,12 @@ mod tests {
             // It belongs to the old family, so it is dropped.
             series(3, 0, "late"),
         ];
-        assert_eq!(ledger(records).series.into_keys().collect::<Vec<_>>(), [2]);
+        assert_eq!(inventory(records).series.into_keys().collect::<Vec<_>>(), [2]);
     }
 
     #[test]
     fn a_series_that_two_processes_did_not_register_is_forgotten() {
-        let mut ledger = ledger([
+        let mut inventory = inventory([
             family(0, "x_total", COUNTER),
             family(1, "y_total", COUNTER),
             series(1, 0, ""),
@@ -383,13 +383,13 @@ mod tests {
         let registered = [vec![], vec![block(2, 0)], vec![block(1, 0)]];
         let mut left = Vec::new();
         for records in registered.into_iter().chain(vec![vec![block(1, 0)]; 2]) {
-            ledger.settle(page).unwrap();
-            left.push((ledger.series.contains_key(&1), ledger.series.contains_key(&2)));
-            records.into_iter().for_each(|record| ledger.apply(record));
+            inventory.settle(page).unwrap();
+            left.push((inventory.series.contains_key(&1), inventory.series.contains_key(&2)));
+            records.into_iter().for_each(|record| inventory.apply(record));
         }
         let (both, one) = ((true, true), (true, false));
         assert_eq!(left, [both, both, both, both, one]);
-        assert_eq!(ledger.families.len(), 1, "a family without series is dropped");
+        assert_eq!(inventory.families.len(), 1, "a family without series is dropped");
     }
 
     #[test]
@@ -404,10 +404,10 @@ mod tests {
             ]
         };
         for (slot, is_right) in [(9, true), (10, false), (16, false), (17, true)] {
-            let settled = ledger(records().into_iter().chain([block(1, slot)])).settle(page);
+            let settled = inventory(records().into_iter().chain([block(1, slot)])).settle(page);
             assert_eq!(settled.is_ok(), is_right, "{slot}: {settled:?}");
         }
-        let beyond = ledger(records().into_iter().chain([block(2, CHUNK_CELLS as u32 - 5)]));
+        let beyond = inventory(records().into_iter().chain([block(2, CHUNK_CELLS as u32 - 5)]));
         assert!(beyond.located().is_err(), "a block does not continue in the next group");
     }
 }
