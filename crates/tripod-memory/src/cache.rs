@@ -736,7 +736,9 @@ impl Magazine {
         let held = self.held.load(Ordering::Relaxed) as usize;
         let count = count.min(held);
         for place in &self.slots[..count] {
-            NonNull::new(place.load(Ordering::Relaxed)).into_iter().for_each(&mut take);
+            if let Some(slot) = NonNull::new(place.load(Ordering::Relaxed)) {
+                take(slot);
+            }
         }
         for index in count..held {
             let slot = self.slots[index].load(Ordering::Relaxed);

@@ -117,7 +117,9 @@ impl Live {
             };
             mailbox.arrived.notify_all();
             // Outside of the lock: a waker is user code.
-            waker.into_iter().for_each(Waker::wake);
+            if let Some(waker) = waker {
+                waker.wake();
+            }
         }
     }
 

@@ -81,9 +81,10 @@ impl Memory {
     ) -> Result<(), QueueError> {
         let (bytes, bytes_max) = (table.bytes(), self.bytes_max);
         let is_far_over = bytes - table.history_bytes() > bytes_max.saturating_add(bytes_max / 4);
-        match is_far_over && result.len() > RESULT_BYTES_MAX_IF_FULL && table.is_needed(task) {
-            true => Err(QueueError::MemoryFull { bytes, bytes_max }),
-            false => Ok(()),
+        if is_far_over && result.len() > RESULT_BYTES_MAX_IF_FULL && table.is_needed(task) {
+            Err(QueueError::MemoryFull { bytes, bytes_max })
+        } else {
+            Ok(())
         }
     }
 

@@ -263,9 +263,12 @@ impl Inner {
     /// Stops, and writes a snapshot, unless the table may contain more than is on disk. A member of a cluster has
     /// snapshots of its own kind.
     fn close(&self) -> Result<(), SnapshotError> {
-        let snapshot = || match self.engine.has_failed() || self.engine.front.get().is_some() {
-            true => Ok(()),
-            false => snapshots::take(&self.engine, &self.directory, false),
+        let snapshot = || {
+            if self.engine.has_failed() || self.engine.front.get().is_some() {
+                Ok(())
+            } else {
+                snapshots::take(&self.engine, &self.directory, false)
+            }
         };
         self.stop(snapshot).unwrap_or(Ok(()))
     }
@@ -515,9 +518,10 @@ impl DurableQueue {
         error: &str,
         retry: AfterFailure,
     ) -> Result<TaskState, QueueError> {
-        let error = match self.inner.engine.memory.is_over() {
-            true => shortened(error, ERROR_BYTES_MAX_IF_FULL),
-            false => shortened(error, ERROR_BYTES_MAX),
+        let error = if self.inner.engine.memory.is_over() {
+            shortened(error, ERROR_BYTES_MAX_IF_FULL)
+        } else {
+            shortened(error, ERROR_BYTES_MAX)
         };
         self.one(Action::Fail { held: claim, error, retry }).await
     }

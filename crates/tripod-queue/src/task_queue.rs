@@ -126,7 +126,9 @@ impl TaskQueue {
             let closed = runtime.block_on(lease_worker.run(inbox));
             // Dropping the runtime drops everything that still used the queue.
             drop(runtime);
-            closed.into_iter().for_each(|closed| _ = closed.send(()));
+            for waiter in closed {
+                _ = waiter.send(());
+            }
         };
         let thread = thread::Builder::new().name("queue-leases".into()).spawn(work);
         let thread = Mutex::new(Some(thread.map_err(OpenError::Thread)?));

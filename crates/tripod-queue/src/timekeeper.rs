@@ -70,12 +70,11 @@ impl Timekeeper {
             Jump::Forward(by) => {
                 self.distrusted_until =
                     self.distrusted_until.max(reading.steady + by.min(DISTRUST_MAX));
-                let forward = match has_looked {
-                    true => {
-                        tracing::warn!(?by, "the clock was set forward");
-                        Action::ClockSet { forward_ms: whole_ms(by) }
-                    }
-                    false => Action::Resumed { after_ms: whole_ms(by) },
+                let forward = if has_looked {
+                    tracing::warn!(?by, "the clock was set forward");
+                    Action::ClockSet { forward_ms: whole_ms(by) }
+                } else {
+                    Action::Resumed { after_ms: whole_ms(by) }
                 };
                 adjustments.extend(table.has_leases().then_some(forward));
             }

@@ -112,7 +112,9 @@ impl Store {
             }
         };
         let before = read(&self.tiers).all[tier].blocks.first().cloned();
-        before.iter().for_each(|before| merged.share_series(before));
+        if let Some(before) = &before {
+            merged.share_series(before);
+        }
         if let Some(dir) = &self.dir {
             // If this fails, the small blocks remain.
             self.write_block(dir, &merged, done).map_err(|source| FlushError::Io {

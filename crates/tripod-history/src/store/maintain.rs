@@ -200,7 +200,9 @@ impl Store {
                 continue;
             };
             pipeline.sequences[tier] += 1;
-            like.iter().for_each(|like| block.share_series(like));
+            if let Some(like) = &like {
+                block.share_series(like);
+            }
             blocks.push(Arc::new(block));
         }
         blocks

@@ -65,14 +65,16 @@ impl ClassLayout {
         assert!(size > 0 && size <= isize::MAX as usize, "no class can have {size} bytes");
         let stride_bytes = size.next_multiple_of(SLOT_ALIGN);
         let is_alone = stride_bytes >= ALONE_FROM_PAGES * page_bytes;
-        let span_bytes = match is_alone {
-            true => stride_bytes.next_multiple_of(page_bytes),
-            false => small_span(page_bytes, stride_bytes),
+        let span_bytes = if is_alone {
+            stride_bytes.next_multiple_of(page_bytes)
+        } else {
+            small_span(page_bytes, stride_bytes)
         };
         let room = REGION_ALIGN - page_bytes;
-        let spans = match is_alone && span_bytes > INSIDE_UP_TO {
-            true => room.div_ceil(span_bytes),
-            false => room / span_bytes,
+        let spans = if is_alone && span_bytes > INSIDE_UP_TO {
+            room.div_ceil(span_bytes)
+        } else {
+            room / span_bytes
         };
         Self {
             page_bytes,

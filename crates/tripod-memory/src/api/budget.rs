@@ -216,9 +216,10 @@ impl Budget {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn remove(self) -> Result<(), BudgetError> {
-        match self.engine().remove_child(&self.record) {
-            true => Ok(()),
-            false => Err(BudgetError::InUse { budget: self.record.path.clone() }),
+        if self.engine().remove_child(&self.record) {
+            Ok(())
+        } else {
+            Err(BudgetError::InUse { budget: self.record.path.clone() })
         }
     }
 

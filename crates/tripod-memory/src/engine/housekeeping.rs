@@ -119,7 +119,9 @@ impl Engine {
         let (leases, all_leases) = housekeeping.leases.expire(now, is_over, |buffer| {
             // Counted here, so that no lease disappears before it is counted.
             self.meter.expired_leases.inc();
-            buffer.into_iter().for_each(|buffer| self.leaks.forget_buffer(buffer));
+            if let Some(buffer) = buffer {
+                self.leaks.forget_buffer(buffer);
+            }
         });
         let (objects, all_objects) = housekeeping.pools.collect(now, is_over);
         collected.leases += leases;

@@ -240,8 +240,11 @@ impl Inner {
         // Pairs with the fence in `interval`: either that call sees the new key, or this one sees that the collector
         // sleeps.
         fence(Ordering::SeqCst);
-        if self.at_rest.load(Ordering::Relaxed) && self.at_rest.swap(false, Ordering::Relaxed) {
-            self.wake.get().into_iter().for_each(|wake| wake());
+        if self.at_rest.load(Ordering::Relaxed)
+            && self.at_rest.swap(false, Ordering::Relaxed)
+            && let Some(wake) = self.wake.get()
+        {
+            wake();
         }
     }
 }

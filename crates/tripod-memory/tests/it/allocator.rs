@@ -255,9 +255,10 @@ fn run(memory: &MemoryManager, steps: std::vec::Vec<Step>) {
         let fill = number as u8 + 1;
         match step {
             Step::Allocate { layout, is_zeroed } => {
-                let block = match is_zeroed {
-                    true => allocator.allocate_zeroed(layout),
-                    false => allocator.allocate(layout),
+                let block = if is_zeroed {
+                    allocator.allocate_zeroed(layout)
+                } else {
+                    allocator.allocate(layout)
                 };
                 live.extend(block.ok().map(|block| settle(block, layout, &[], is_zeroed, fill)));
             }
@@ -291,10 +292,8 @@ proptest! {
     #[test]
     fn blocks_keep_their_contents_whatever_is_done_to_others(steps in steps(), custom: bool) {
         let builder = MemoryManager::builder().budget_bytes(4 << 20);
-        let builder = match custom {
-            true => builder.size_classes([48, 100, 1000, 5008]).unwrap(),
-            false => builder,
-        };
+        let builder =
+            if custom { builder.size_classes([48, 100, 1000, 5008]).unwrap() } else { builder };
         run(&builder.build().unwrap(), steps);
     }
 }

@@ -347,9 +347,10 @@ fn longest_step(count: usize, len: usize) -> (u64, Duration) {
 #[test]
 fn no_step_takes_a_millisecond_with_a_million_idle_buffers() {
     alone("residency::no_step_takes_a_millisecond_with_a_million_idle_buffers", || {
-        let (count, most) = match cfg!(debug_assertions) {
-            true => (100_000, Duration::from_millis(10)),
-            false => (1_000_000, Duration::from_millis(1)),
+        let (count, most) = if cfg!(debug_assertions) {
+            (100_000, Duration::from_millis(10))
+        } else {
+            (1_000_000, Duration::from_millis(1))
         };
         // The system may cause single delays; a step that is slow itself is slow in each round.
         let mut rounds = (0..5).map(|_| longest_step(count, 256));

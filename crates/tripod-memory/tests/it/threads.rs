@@ -100,10 +100,8 @@ impl Drop for Kept {
 }
 
 fn keep(memory: &MemoryManager, child: bool) {
-    let budget = match child {
-        true => memory.budget("child").create().unwrap(),
-        false => memory.root().clone(),
-    };
+    let budget =
+        if child { memory.budget("child").create().unwrap() } else { memory.root().clone() };
     let kept = Kept {
         memory: memory.clone(),
         _buffers: [64, 4096, 100_000].map(|len| budget.acquire(len).unwrap()).into(),

@@ -101,9 +101,10 @@ impl Confirmed {
     /// Makes `promises` durable, in the file that was `found` if there is one.
     pub(super) fn open(host: &Host, found: &Found, promises: Promises) -> io::Result<Self> {
         let (path, unfinished) = (host.folder.join(NAME), host.folder.join("confirmed.tmp"));
-        let file = match found.exists {
-            true => host.disk.open_to_write(&path)?,
-            false => host.disk.create(&unfinished)?,
+        let file = if found.exists {
+            host.disk.open_to_write(&path)?
+        } else {
+            host.disk.create(&unfinished)?
         };
         if found.members.is_none() {
             file.write_at(&vec![0; MEMBERS.bytes], MEMBERS.offset)?;
@@ -127,9 +128,10 @@ impl Confirmed {
 
     pub(super) fn doubt(&self) -> Option<Doubt> {
         let State { promises, durable } = *locked(&self.state);
-        match promises.has_forgotten {
-            true => Some(Doubt::Forgotten),
-            false => promises.last.filter(|last| Some(*last) > durable).map(Doubt::Lacks),
+        if promises.has_forgotten {
+            Some(Doubt::Forgotten)
+        } else {
+            promises.last.filter(|last| Some(*last) > durable).map(Doubt::Lacks)
         }
     }
 

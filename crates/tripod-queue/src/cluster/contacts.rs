@@ -346,7 +346,9 @@ pub(super) fn outage(node: &Node) -> QueueError {
         }
     };
     for MemberStatus { member, trouble, .. } in &status.members {
-        trouble.iter().for_each(|trouble| _ = write!(text, "\n  {}  {trouble}", member.name));
+        if let Some(trouble) = trouble {
+            _ = write!(text, "\n  {}  {trouble}", member.name);
+        }
     }
     QueueError::NoMajority(text)
 }

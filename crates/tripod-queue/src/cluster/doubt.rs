@@ -137,9 +137,10 @@ fn owed(own: &Account, others: &[Account]) -> Option<LogId> {
     let newest = others.iter().map(|other| other.has).fold(own.has, Option::max);
     let (voters, sure) = (others.len() + 1, others.iter().filter(|other| other.is_sure).count());
     let could_be_a_majority = voters - sure > voters / 2;
-    match could_be_a_majority {
-        true => others.iter().map(|other| other.owes).fold(own.owes.max(newest), Option::max),
-        false => newest,
+    if could_be_a_majority {
+        others.iter().map(|other| other.owes).fold(own.owes.max(newest), Option::max)
+    } else {
+        newest
     }
 }
 

@@ -84,10 +84,11 @@ fn has_leader(node: &Node) -> bool {
     let unserved = served.elapsed().saturating_sub(node.pace.delays.current());
     let (silence, patience) =
         (node.pace.silence(), node.pace.stretch(node.pace.with_election(STALE)));
-    match node.since_flow().is_some_and(|age| age < silence) {
+    if node.since_flow().is_some_and(|age| age < silence) {
         // Short messages suffer on a full line.
-        true => unserved < 5 * patience,
-        false => heard.elapsed() < silence && unserved < patience,
+        unserved < 5 * patience
+    } else {
+        heard.elapsed() < silence && unserved < patience
     }
 }
 

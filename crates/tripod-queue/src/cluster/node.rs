@@ -276,9 +276,10 @@ impl Node {
     }
 
     pub(super) async fn ask<T: Decode>(&self, to: &Member, message: Message) -> io::Result<T> {
-        match to.id() == self.own.id() {
-            true => parse("the answer", &message::handle(self, to.id(), message).await?),
-            false => message.send(&self.pace, to).await,
+        if to.id() == self.own.id() {
+            parse("the answer", &message::handle(self, to.id(), message).await?)
+        } else {
+            message.send(&self.pace, to).await
         }
     }
 

@@ -142,9 +142,10 @@ impl Remnants {
         let has_gap = |own: &SnapshotReader| {
             (own.index() + 1..=newest).any(|index| !entries.contains_key(&index))
         };
-        let blocks = match intact.as_ref().is_none_or(has_gap) {
-            true => snapshot::salvage(&*host.disk, &file),
-            false => Vec::new(),
+        let blocks = if intact.as_ref().is_none_or(has_gap) {
+            snapshot::salvage(&*host.disk, &file)
+        } else {
+            Vec::new()
         };
         // Without the queues, which are in its second block, an old state is worth more than a new one.
         if let Some(reader) = intact.filter(|_| !matches!(blocks.get(1), Some(Some(_)))) {

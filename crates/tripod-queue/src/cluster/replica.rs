@@ -178,7 +178,9 @@ impl RaftStateMachine<Types> for Arc<Replica> {
         while let Some((entry, responder)) = entries.try_next().await? {
             bytes += weight(&entry);
             self.apply_one(entry).inspect_err(|error| self.engine.fail(error.to_string()))?;
-            responder.into_iter().for_each(|responder| responder.send(()));
+            if let Some(responder) = responder {
+                responder.send(());
+            }
             if bytes >= TURN_BYTES {
                 bytes = 0;
                 tokio::task::yield_now().await;

@@ -151,9 +151,10 @@ pub(super) async fn lead(node: &Node, name: &str) -> Result<(), QueueError> {
     if let Some(trouble) = trouble.or_else(|| (!votes).then(|| "it does not vote yet".to_owned())) {
         return Err(refusal(format!("{name} cannot lead: {trouble}")).into());
     }
-    match transfer(node, member.id(), PATIENCE).await {
-        true => Ok(()),
-        false => Err(refusal(format!("{name} has not become the leader; try again")).into()),
+    if transfer(node, member.id(), PATIENCE).await {
+        Ok(())
+    } else {
+        Err(refusal(format!("{name} has not become the leader; try again")).into())
     }
 }
 

@@ -103,9 +103,8 @@ fn headers(disk: &dyn Disk, directory: &Path) -> Result<Vec<Found>, LogError> {
         let path = segment::path(directory, first);
         let header = SegmentHeader::read(&*disk.open_to_read(&path)?)?;
         segment::refuse_newer(&path, &header)?;
-        let header = header.and_then(|header| match header.first == first {
-            true => Ok(header),
-            false => Err(NoHeader::Damaged),
+        let header = header.and_then(|header| {
+            if header.first == first { Ok(header) } else { Err(NoHeader::Damaged) }
         });
         found.push(Found { first, path, header });
     }

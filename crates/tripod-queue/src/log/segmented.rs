@@ -135,9 +135,10 @@ impl SegmentLog {
 
     /// Ensures that records of this size can be appended.
     pub(crate) fn make_room(&mut self, bytes: usize) -> Result<(), LogError> {
-        match self.has_room(bytes) {
-            true => Ok(()),
-            false => self.begin(SegmentHeader::new(self.next, self.epoch), bytes),
+        if self.has_room(bytes) {
+            Ok(())
+        } else {
+            self.begin(SegmentHeader::new(self.next, self.epoch), bytes)
         }
     }
 

@@ -69,9 +69,10 @@ impl Table {
             None => true,
             Some(unique) => self.find(id, unique).is_none() && keys.insert(&unique.key),
         };
-        match tasks.iter().filter(|&task| is_new(task)).count() > room {
-            true => Err(Refusal::QueueFull { queue: Arc::clone(name), tasks_max }),
-            false => Ok(()),
+        if tasks.iter().filter(|&task| is_new(task)).count() > room {
+            Err(Refusal::QueueFull { queue: Arc::clone(name), tasks_max })
+        } else {
+            Ok(())
         }
     }
 
@@ -208,9 +209,10 @@ impl Table {
         if !self.schedules.contains_key(&name) {
             return Err(Refusal::UnknownSchedule { name });
         }
-        match paused {
-            true => self.paused_schedules.insert(name),
-            false => self.paused_schedules.remove(&name),
+        if paused {
+            self.paused_schedules.insert(name)
+        } else {
+            self.paused_schedules.remove(&name)
         };
         Ok(())
     }

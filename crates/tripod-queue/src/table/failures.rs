@@ -45,9 +45,10 @@ impl Task {
     /// Records the failure of the attempt that has the lease.
     pub(super) fn note_failure(&mut self, now: Timestamp, error: &Arc<str>) {
         let Some(lease) = &self.lease else { return };
-        let error = match error.len() <= ERROR_BYTES_MAX {
-            true => Arc::clone(error),
-            false => error[..error.floor_char_boundary(ERROR_BYTES_MAX)].into(),
+        let error = if error.len() <= ERROR_BYTES_MAX {
+            Arc::clone(error)
+        } else {
+            error[..error.floor_char_boundary(ERROR_BYTES_MAX)].into()
         };
         let failures = &mut self.cold.get_or_insert_default().failures;
         if failures.len() >= FAILURES_MAX {

@@ -36,9 +36,10 @@ impl Stamps {
         let added_at = back(self.added_at);
         // A key whose window had ended may have been reused, so it stays free.
         let was_over = self.added_at.plus_ms(self.window_ms) <= now.plus_ms(by_ms);
-        let window_ms = match self.is_final && was_over {
-            true => self.window_ms.min(now.as_ms().saturating_sub(added_at.as_ms())),
-            false => self.window_ms,
+        let window_ms = if self.is_final && was_over {
+            self.window_ms.min(now.as_ms().saturating_sub(added_at.as_ms()))
+        } else {
+            self.window_ms
         };
         Self {
             added_at,

@@ -143,10 +143,8 @@ impl LeaseWorker {
         }
         let mut events = Vec::new();
         while !self.is_closing || !self.held.is_empty() || self.writing > 0 {
-            let until = match self.held.is_empty() {
-                true => Instant::now() + PATIENCE_MAX,
-                false => self.renew_at,
-            };
+            let until =
+                if self.held.is_empty() { Instant::now() + PATIENCE_MAX } else { self.renew_at };
             // On timeout there are no events.
             let _ = timeout_at(until, inbox.recv_many(&mut events, EVENTS_MAX)).await;
             events.drain(..).for_each(|event| self.handle(event));

@@ -200,10 +200,11 @@ where
     fn replace(stage: &mut Stage<F>, next: Stage<F>) {
         let has_nothing = !std::mem::needs_drop::<Stage<F>>() || matches!(stage, Stage::Gone);
         let stage: *mut Stage<F> = stage;
-        let outcome = match has_nothing {
-            true => Ok(()),
+        let outcome = if has_nothing {
+            Ok(())
+        } else {
             // SAFETY: the stage is valid, and is overwritten before it is read again.
-            false => catch(|| unsafe { std::ptr::drop_in_place(stage) }),
+            catch(|| unsafe { std::ptr::drop_in_place(stage) })
         };
         // SAFETY: the old stage was dropped. If its destructor panicked, it must not be dropped again.
         unsafe { std::ptr::write(stage, next) };

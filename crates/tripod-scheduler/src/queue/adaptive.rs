@@ -262,12 +262,11 @@ impl Adaptive {
 
     /// Changes the order if the other one is better.
     fn decide(&mut self) {
-        let is_worse = match self.is_shortest_first {
-            true => !self.is_forced && self.excess_over_arrival() > MARGIN,
-            false => {
-                let ends = self.comparison.ends - self.comparison.changed_at;
-                ends >= ENDS_MIN && self.comparison.excess(SHORTEST, 0.0) > self.proof
-            }
+        let is_worse = if self.is_shortest_first {
+            !self.is_forced && self.excess_over_arrival() > MARGIN
+        } else {
+            let ends = self.comparison.ends - self.comparison.changed_at;
+            ends >= ENDS_MIN && self.comparison.excess(SHORTEST, 0.0) > self.proof
         };
         if is_worse {
             self.proof *= if self.is_shortest_first { 2.0 } else { 1.0 };

@@ -101,7 +101,9 @@ impl<P: Copy> Queue<P> {
                 self.limiters.hold(&mut self.slots, slot, blocked_by);
                 let LimiterIds { kind, key } = self.slots[slot].limiter_ids();
                 let limiter = if blocked_by == BlockedBy::Kind { kind } else { key };
-                limiter.into_iter().for_each(|limiter| self.watch_rate(now, limiter));
+                if let Some(limiter) = limiter {
+                    self.watch_rate(now, limiter);
+                }
             }
             Hold::Memory => {
                 self.list_oldest(slot);

@@ -282,9 +282,10 @@ impl Limiter {
     fn take<P>(&mut self, slots: &mut Slots<P>, now: u64) -> Option<(u32, bool)> {
         let open = self.groups.iter().filter_map(|group| top(group.open(&self.limit, now)));
         let priority = open.max()?;
-        let overdue = match self.overdue_rule.is_open(priority) {
-            true => self.first_due(slots, now, u8::MAX).filter(|due| due.0 <= now),
-            false => None,
+        let overdue = if self.overdue_rule.is_open(priority) {
+            self.first_due(slots, now, u8::MAX).filter(|due| due.0 <= now)
+        } else {
+            None
         };
         if let Some((_, priority, group)) = overdue {
             self.overdue_rule = OverdueRule::default();

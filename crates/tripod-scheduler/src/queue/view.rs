@@ -155,10 +155,7 @@ impl<P: Copy> Queue<P> {
         let is_key_full = key.is_some_and(Limit::is_full);
         match limiter_ids.kind.map(|kind| self.limiters.limit(kind)) {
             Some(limit) if blocked_by == BlockedBy::Kind || !is_key_full => {
-                match limit.is_rate_limited() {
-                    true => WaitReason::Rate,
-                    false => WaitReason::Kind,
-                }
+                if limit.is_rate_limited() { WaitReason::Rate } else { WaitReason::Kind }
             }
             _ => WaitReason::Key,
         }

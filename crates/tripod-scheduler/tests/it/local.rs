@@ -60,9 +60,10 @@ async fn local_tasks_are_cancelled_time_out_and_panic_like_others() {
             settle().await;
             assert!(!is_cancelled || handle.cancel());
             let error = soon(handle).await.unwrap_err();
-            let expected = match is_cancelled {
-                true => TaskError::Cancelled,
-                false => TaskError::TimedOut { timeout: Some(second) },
+            let expected = if is_cancelled {
+                TaskError::Cancelled
+            } else {
+                TaskError::TimedOut { timeout: Some(second) }
             };
             assert_eq!((number, error), (number, expected));
             assert!(dropped.is_dropped());

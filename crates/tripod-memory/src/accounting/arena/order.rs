@@ -116,10 +116,8 @@ impl Order {
         let (mut place, mut at) = (Link::Root, self.root);
         while at != NONE && !is_there(at) {
             let Node { left, right, .. } = self.nodes[at as usize];
-            (place, at) = match self.key(at) < key {
-                true => (Link::Right(at), right),
-                false => (Link::Left(at), left),
-            };
+            (place, at) =
+                if self.key(at) < key { (Link::Right(at), right) } else { (Link::Left(at), left) };
         }
         (place, at)
     }

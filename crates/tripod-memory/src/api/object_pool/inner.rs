@@ -103,8 +103,11 @@ impl<T> Inner<T> {
         // Pairs with the fence in `is_to_be_watched`: either that call sees the new object, or this one sees that the
         // collector sleeps.
         fence(Ordering::SeqCst);
-        if self.at_rest.load(Ordering::Relaxed) && self.at_rest.swap(false, Ordering::Relaxed) {
-            self.wake.get().into_iter().for_each(|wake| wake());
+        if self.at_rest.load(Ordering::Relaxed)
+            && self.at_rest.swap(false, Ordering::Relaxed)
+            && let Some(wake) = self.wake.get()
+        {
+            wake();
         }
     }
 

@@ -284,7 +284,9 @@ fn the_newest_buffer_has_one_owner() {
             let in_arena = arena.pop();
             drop(arena);
             assert!(cached.is_none() || in_arena.is_none(), "it is in one place");
-            cached.or(in_arena.map(address)).into_iter().for_each(|slot| shared.give(slot));
+            if let Some(slot) = cached.or(in_arena.map(address)) {
+                shared.give(slot);
+            }
         }
         reclaimer.join().unwrap();
         assert_eq!(shared.slots(), [1]);
@@ -304,7 +306,9 @@ fn what_was_taken_before_is_forgotten() {
             let shared = Arc::clone(&shared);
             move || shared.reclaim(Some(1))
         });
-        shared.take().into_iter().for_each(|slot| shared.give(slot));
+        if let Some(slot) = shared.take() {
+            shared.give(slot);
+        }
         reclaimer.join().unwrap();
         assert_eq!(shared.slots(), [1]);
     });

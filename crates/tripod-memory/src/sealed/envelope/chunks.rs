@@ -41,9 +41,10 @@ impl Length {
     pub(super) fn read(bytes: [u8; LENGTH_BYTES], chunk: u32) -> Result<Self, OpenError> {
         let word = u32::from_le_bytes(bytes);
         let length = Self { bytes: (word & !LAST) as usize, is_last: word & LAST != 0 };
-        let is_possible = match length.is_last {
-            true => length.bytes <= CHUNK_BYTES && (length.bytes > 0 || chunk == 0),
-            false => length.bytes == CHUNK_BYTES,
+        let is_possible = if length.is_last {
+            length.bytes <= CHUNK_BYTES && (length.bytes > 0 || chunk == 0)
+        } else {
+            length.bytes == CHUNK_BYTES
         };
         if is_possible { Ok(length) } else { Err(OpenError::Damaged { chunk }) }
     }

@@ -81,9 +81,10 @@ fn in_either_form(matcher: &Matcher) -> Option<Matcher> {
 fn is_wanted(labels: &Labels, matchers: &[Matcher]) -> bool {
     matchers.iter().all(|matcher| {
         let value = labels.get(matcher.name()).unwrap_or_default();
-        let short = match NUMBERS.contains(&matcher.name()) {
-            true => rewritten(value, write_float),
-            false => Cow::Borrowed(value),
+        let short = if NUMBERS.contains(&matcher.name()) {
+            rewritten(value, write_float)
+        } else {
+            Cow::Borrowed(value)
         };
         let matches = [value, &short].map(|form| matcher.matches_value(form));
         match matcher.op() {

@@ -198,9 +198,10 @@ impl Model {
                 self.paused_schedules.retain(|other| *other != name);
                 let before = self.schedules.len();
                 self.schedules.retain(|(other, _)| *other != name);
-                match self.schedules.len() < before {
-                    true => vec![Effect::Set],
-                    false => refused(Refusal::UnknownSchedule { name }),
+                if self.schedules.len() < before {
+                    vec![Effect::Set]
+                } else {
+                    refused(Refusal::UnknownSchedule { name })
                 }
             }
             Action::Shed { tasks } => {

@@ -42,9 +42,8 @@ fn a_waker_that_races_with_the_end_of_a_poll_is_heard_and_nobody_polls_twice_at_
         let shared = shared(1, 1);
         let is_due = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&is_due);
-        let future = std::future::poll_fn(move |_| match seen.load(Ordering::Relaxed) {
-            true => Poll::Ready(7),
-            false => Poll::Pending,
+        let future = std::future::poll_fn(move |_| {
+            if seen.load(Ordering::Relaxed) { Poll::Ready(7) } else { Poll::Pending }
         });
         let mut handle = submit(&shared, future);
         let task = handle.task().clone();

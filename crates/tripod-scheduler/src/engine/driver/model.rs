@@ -76,8 +76,11 @@ fn a_task_that_is_woken_while_its_runtime_ends_ends_with_it() {
         let mut driver = driver(&shared, 0);
         driver.run(start(&shared).unwrap());
         let task = handle.task().clone();
-        let waker =
-            spawn(move || task.wake().into_iter().for_each(|token| task.shared().wake(token)));
+        let waker = spawn(move || {
+            if let Some(token) = task.wake() {
+                task.shared().wake(token);
+            }
+        });
         drop(driver);
         waker.join().unwrap();
         let now = handle.poll(&mut Context::from_waker(Waker::noop()));

@@ -190,10 +190,8 @@ impl Shared {
         let now = self.clock.now_ns();
         let mut state = self.state();
         self.return_unused_ids(&mut state);
-        let live = match state.queue.is_closed() {
-            true => 0,
-            false => state.queue.waiting() + state.queue.running(),
-        };
+        let live =
+            if state.queue.is_closed() { 0 } else { state.queue.waiting() + state.queue.running() };
         // Also applies to tasks that find no memory when they are about to start.
         state.gives_back = gives_back && drain > Drain::Finish;
         let super::SchedulerState { queue, effects, .. } = &mut *state;
