@@ -266,46 +266,4 @@ mod tests {
             assert_eq!(wait, Duration::from_millis(next_ms - now_ms), "{now_ms}");
         }
     }
-
-    #[test]
-    #[ignore = "measures time"]
-    fn a_tick_costs_little_for_each_series() {
-        use std::sync::atomic::{AtomicU64, Ordering};
-        const SERIES: u32 = 100_000;
-        let seconds = Arc::new(AtomicU64::new(1_764_000_000));
-        let clock = Arc::clone(&seconds);
-        let now = move || UNIX_EPOCH + Duration::from_secs(clock.load(Ordering::SeqCst));
-        let metrics = MetricsCollector::builder().clock(now).build().unwrap();
-        let jobs = metrics.counter("jobs_total", "Jobs.").labels(["customer", "path"]);
-        let jobs = jobs.max_series(SERIES as usize).register().unwrap();
-        for number in 0..SERIES {
-            jobs.inc(&[&number.to_string(), "/some/path"]).unwrap();
-        }
-        let time = |what: &str, builder: SamplerBuilder, is_followed: bool| {
-            let followers = Followers::new(builder);
-            let _subscriber = is_followed.then(|| followers.live.subscribe());
-            let mut times: Vec<Duration> = (0..150)
-                .map(|_| {
-                    seconds.fetch_add(1, Ordering::SeqCst);
-                    let start = Instant::now();
-                    followers.tick();
-                    start.elapsed()
-                })
-                .collect();
-            let whole: Duration = times.iter().sum();
-            times.sort_unstable();
-            eprintln!(
-                "{what}: median {:?}, mean {:?} a series",
-                times[75] / SERIES,
-                whole / 150 / SERIES
-            );
-        };
-        time("nobody reads", metrics.sampler(), false);
-        #[cfg(feature = "history")]
-        {
-            let store = Store::in_memory(crate::history::StoreConfig::default()).unwrap();
-            time("with a history", metrics.sampler().history(Arc::new(store)), false);
-        }
-        time("with a subscriber", metrics.sampler(), true);
-    }
 }

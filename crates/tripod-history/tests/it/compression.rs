@@ -3,7 +3,6 @@
 #![allow(clippy::print_stdout, reason = "figures are for whoever runs this")]
 
 use tripod_history::codec::{decode_column, encode_column};
-use tripod_history::{ColumnKind, Labels, Store, StoreConfig};
 
 mod gorilla;
 
@@ -99,56 +98,4 @@ fn a_busy_counter_takes_two_bytes_a_point_and_a_mix_six_tenths_of_gorilla() {
     // Times at exact intervals cost Gorilla almost nothing. And random floats and their sums, which
     // are hardly compressible, make up three quarters of our size.
     assert!(ratio(480, 0) <= 0.61);
-}
-
-/// The CPU time of this thread.
-fn cpu_seconds() -> f64 {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux");
-    let nanoseconds = stat.split(' ').next().and_then(|field| field.parse::<f64>().ok());
-    nanoseconds.expect("a number") / 1e9
-}
-
-/// A measurement rather than a test: `cargo test --release -p tripod-history -- --ignored
-/// --nocapture`.
-#[test]
-#[ignore = "measures time"]
-fn ingest_of_ten_thousand_series() {
-    let mut random = Random(7);
-    let mut config = StoreConfig::default();
-    config.memory_bytes_max = 1 << 30;
-    let store = Store::in_memory(config).expect("a good configuration");
-    let shape = |number: usize| SHAPES[if number < 7000 { number % 2 } else { number % 7 }];
-    let columns: Vec<_> = (0..10_000_usize)
-        .map(|number| {
-            let gauge = shape(number).0.ends_with("gauge");
-            let kind = if gauge { ColumnKind::Gauge } else { ColumnKind::Cumulative };
-            let number = number.to_string();
-            store.column(&Labels::new([("__name__", "measured"), ("series", &number)]), kind)
-        })
-        .collect();
-    let values: Vec<Vec<f64>> =
-        (0..10_000).map(|number| series(&mut random, shape(number).1, 960)).collect();
-    // The time for compressing whole blocks alone, under the same conditions.
-    let start = cpu_seconds();
-    let bytes: usize = values.iter().map(|own| encode_column(&own[..480]).len()).sum();
-    let encode = (cpu_seconds() - start) * 1e9 / 4.8e6;
-    println!("encode {encode:.1} ns a point, {:.2} bytes", bytes as f64 / 4.8e6);
-    let (mut append, mut maintain) = (0.0, 0.0);
-    for tick in 0..960_i64 {
-        let points: Vec<_> =
-            columns.iter().zip(&values).map(|(id, own)| (*id, own[tick as usize])).collect();
-        let start = cpu_seconds();
-        store.append(tick * 1000 + 1000, &points).expect("a tick");
-        let appended = cpu_seconds();
-        store.maintain(tick * 1000 + 1000).expect("no files");
-        append += appended - start;
-        maintain += cpu_seconds() - appended;
-    }
-    let per_point = 1e9 / 9.6e6;
-    println!(
-        "append {:.1} ns a point, maintain {:.1} ns",
-        append * per_point,
-        maintain * per_point
-    );
-    println!("{:?}", store.stats());
 }

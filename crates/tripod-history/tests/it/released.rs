@@ -58,13 +58,6 @@ fn a_query_is_answered_from_a_source_of_ones_own() {
     assert_eq!(samples[0].point.value, 42.0);
 }
 
-#[cfg(feature = "http")]
-#[test]
-fn a_router_answers_queries() {
-    let api = tripod_history::http::Api::new(Arc::new(Constant(7.0)), || 1000);
-    let _router: axum::Router = tripod_history::http::router(api);
-}
-
 structs! {
     MatcherError { name: String, pattern: String, why: String }
     Point { time_ms: i64, value: f64 }
@@ -220,6 +213,8 @@ mod http {
             with_queries_max(Self, usize) -> Self;
         }
     }
+
+    const _: fn(Api) -> axum::Router = router;
 }
 
 #[cfg(feature = "promql")]
