@@ -5,7 +5,6 @@
 
 mod claims;
 mod cycles;
-mod examples;
 mod imports;
 mod layers;
 mod links;
@@ -53,7 +52,7 @@ impl fmt::Display for Finding {
 /// A rule of the tree: its name and how it is checked.
 type Check = (&'static str, fn(&Tree) -> Vec<Finding>);
 
-const CHECKS: [Check; 12] = [
+const CHECKS: [Check; 11] = [
     ("map", map::check),
     ("layers", layers::check),
     ("module-layers", module_layers::check),
@@ -61,7 +60,6 @@ const CHECKS: [Check; 12] = [
     ("manifests", manifests::check),
     ("lock", lock::check),
     ("test-modules", test_modules::check),
-    ("examples", examples::check),
     ("mod-files", check_mod_files),
     ("links", links::check),
     ("machine-paths", machine_paths::check),

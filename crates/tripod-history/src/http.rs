@@ -102,9 +102,6 @@ pub struct Exemplar {
 }
 
 /// The data of the routes; cheap to clone.
-///
-/// # Examples
-/// See the [module](self).
 #[derive(Clone)]
 pub struct Api {
     source: Arc<dyn Source>,
@@ -186,9 +183,6 @@ impl Api {
 }
 
 /// Creates the routes of the API. They need a tokio runtime with its timer enabled.
-///
-/// # Examples
-/// See the [module](self).
 pub fn router(api: Api) -> Router {
     Router::new()
         .route("/api/v1/query", get(query::instant).post(query::instant))

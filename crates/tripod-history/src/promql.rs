@@ -97,9 +97,6 @@ use self::series::{Matrix, Series};
 use crate::source::{SeriesPoints, Source};
 
 /// Evaluates queries; cheap to clone.
-///
-/// # Examples
-/// See the [module](self).
 #[derive(Debug, Clone, Default)]
 pub struct Engine {
     limits: Limits,
@@ -130,9 +127,6 @@ impl Engine {
     ///
     /// # Errors
     /// See [`QueryError`].
-    ///
-    /// # Examples
-    /// See the [module](self).
     pub fn instant(
         &self,
         source: &dyn Source,
@@ -155,9 +149,6 @@ impl Engine {
     ///
     /// # Errors
     /// See [`QueryError`]; queries that return a range vector or a string are not allowed.
-    ///
-    /// # Examples
-    /// See the [module](self).
     pub fn range(
         &self,
         source: &dyn Source,

@@ -100,8 +100,5 @@ pub use pressure::{
 };
 
 /// The former name of [`CollectStats`].
-///
-/// # Examples
-/// See [`CollectStats`].
 #[deprecated(note = "renamed to `CollectStats`")]
 pub type Collected = CollectStats;

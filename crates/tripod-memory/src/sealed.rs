@@ -75,16 +75,10 @@ pub use self::vault::{Posture, Vault, VaultBuilder, VaultError, VaultStats};
 pub use self::windows::RoomError;
 
 /// The former name of [`PageProtection`].
-///
-/// # Examples
-/// See [`PageProtection`].
 #[deprecated(note = "renamed to `PageProtection`")]
 pub type Shelter = PageProtection;
 
 /// The former name of [`KdfParams`].
-///
-/// # Examples
-/// See [`KdfParams`].
 #[deprecated(note = "renamed to `KdfParams`")]
 pub type Stretching = KdfParams;
 

@@ -106,9 +106,6 @@ impl MetricsCollector {
     /// # Errors
     /// [`QueryError::NoHistory`] if there is no history, the other variants if the query is invalid
     /// or the store cannot be read.
-    ///
-    /// # Examples
-    /// See [`history`](self).
     pub fn query(
         &self,
         name: &str,

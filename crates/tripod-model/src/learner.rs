@@ -27,9 +27,6 @@ use table::Table;
 const KEYS_MAX: usize = 10_000;
 
 /// The forecast for a task.
-///
-/// # Examples
-/// See [`Learner`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Forecast {
@@ -50,9 +47,6 @@ pub struct Forecast {
 }
 
 /// How duration and memory of a kind grow with the size of the input; `None` where they do not.
-///
-/// # Examples
-/// See [`Learner::note_memory`].
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Growth {
@@ -63,9 +57,6 @@ pub struct Growth {
 }
 
 /// A quantity that grows with the size of the input.
-///
-/// # Examples
-/// See [`Learner::note_memory`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Slope {
     /// The value for an empty input.
@@ -102,9 +93,6 @@ impl Default for Learner {
 }
 
 /// What [`Learner::open`] found at its path.
-///
-/// # Examples
-/// See [`Learner::open`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Opened {
@@ -118,9 +106,6 @@ pub enum Opened {
 
 impl Learner {
     /// Creates a learner without data.
-    ///
-    /// # Examples
-    /// See [`Learner`].
     #[must_use]
     pub fn new() -> Self {
         Self(Arc::new(Mutex::new(Table::new(KEYS_MAX))))
@@ -165,18 +150,12 @@ impl Learner {
     ///
     /// # Errors
     /// If the file cannot be written.
-    ///
-    /// # Examples
-    /// See [`open`](Self::open).
     pub fn save(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let bytes = file::encode(&self.table());
         file::write(path.as_ref(), &bytes)
     }
 
     /// Forecasts duration and memory of a task, from the most specific group of similar tasks; `None` without data.
-    ///
-    /// # Examples
-    /// See [`Learner`].
     #[must_use]
     pub fn forecast(&self, profile: &TaskProfile) -> Option<Forecast> {
         let table = self.table();
@@ -238,9 +217,6 @@ impl Learner {
     }
 
     /// Returns how duration and memory of a kind grow with the size of the input.
-    ///
-    /// # Examples
-    /// See [`note_memory`](Self::note_memory).
     #[must_use]
     pub fn growth(&self, kind: &str) -> Growth {
         let table = self.table();
@@ -256,9 +232,6 @@ impl Learner {
     }
 
     /// Adds the duration of a task.
-    ///
-    /// # Examples
-    /// See [`Learner`].
     pub fn note_duration(&self, profile: &TaskProfile, ran: Duration) {
         self.note(profile, |stats| {
             stats.durations.note(profile, ran.as_secs_f64());

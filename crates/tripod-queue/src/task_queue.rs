@@ -114,9 +114,6 @@ impl TaskQueue {
     ///
     /// # Errors
     /// [`OpenError::Thread`] if a thread cannot be created.
-    ///
-    /// # Examples
-    /// See [`TaskQueue`].
     pub fn new(queue: DurableQueue, scheduler: &TaskScheduler) -> Result<Self, OpenError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         let runtime = runtime.map_err(OpenError::Thread)?;
@@ -149,9 +146,6 @@ impl TaskQueue {
     /// # Errors
     /// [`QueueError::BadName`], [`QueueError::Refused`] if there are too many queues, and the
     /// errors of every call.
-    ///
-    /// # Examples
-    /// See [`TaskQueue`] and [`Attempt`].
     pub fn register<A, R, W>(
         &self,
         name: impl Into<Arc<str>>,
@@ -185,9 +179,6 @@ impl TaskQueue {
     ///
     /// # Errors
     /// [`QueueError::Json`], and as [`DurableQueue::enqueue`].
-    ///
-    /// # Examples
-    /// See [`TaskQueue`].
     pub async fn enqueue<A: Serialize + ?Sized>(
         &self,
         name: impl Into<Arc<str>>,
@@ -199,9 +190,6 @@ impl TaskQueue {
     }
 
     /// Returns the durable queue, to wait for, inspect, cancel and schedule tasks.
-    ///
-    /// # Examples
-    /// See [`TaskQueue`].
     #[must_use]
     pub fn durable(&self) -> &DurableQueue {
         &self.owner.queue
@@ -286,9 +274,6 @@ impl Registration<'_> {
     /// parallelism, and 0 counts as 1.
     ///
     /// This replaces the concurrency limit of the scheduler's kind `name`.
-    ///
-    /// # Examples
-    /// See [`Registration`].
     pub fn concurrency(mut self, tasks: u32) -> Self {
         self.handler.concurrency = tasks.max(1);
         self
@@ -298,9 +283,6 @@ impl Registration<'_> {
     ///
     /// This requires a scheduler with a memory manager. An attempt that needs more than the whole
     /// budget fails.
-    ///
-    /// # Examples
-    /// See [`Registration`].
     pub fn memory_bytes(mut self, bytes: u64) -> Self {
         self.handler.memory_bytes = bytes;
         self
@@ -309,9 +291,6 @@ impl Registration<'_> {
     /// Sets how long a cancelled task may continue before it is dropped, as [for all
     /// tasks](tripod_scheduler::Task::cancel_grace); default: zero, which drops it at its next
     /// await.
-    ///
-    /// # Examples
-    /// See [`Registration`].
     pub fn cancel_grace(mut self, grace: Duration) -> Self {
         self.handler.cancel_grace = grace;
         self
@@ -319,9 +298,6 @@ impl Registration<'_> {
 
     /// Sets the lease time of a task; default: 60 s, at least 10 ms. The lease is renewed three
     /// times in that period, whatever the handler does.
-    ///
-    /// # Examples
-    /// See [`Registration`].
     pub fn lease(mut self, duration: Duration) -> Self {
         self.handler.lease = duration.max(Duration::from_millis(10));
         self

@@ -71,9 +71,6 @@ impl TaskInfo {
     ///
     /// # Errors
     /// [`ResultError`] if it has not succeeded, or its result has another type.
-    ///
-    /// # Examples
-    /// See [`TaskQueue`](crate::TaskQueue).
     pub fn result<R: DeserializeOwned>(&self) -> Result<R, ResultError> {
         let (task, state) = (self.id, self.state);
         let end = self.end.as_ref();

@@ -289,9 +289,6 @@ impl Tripod {
     ///
     /// # Errors
     /// [`NotDurable`] if [`TripodBuilder::durable`] was not called.
-    ///
-    /// # Examples
-    /// See the [crate docs](crate).
     pub fn queue(&self) -> Result<&TaskQueue, NotDurable> {
         self.queue.as_ref().ok_or(NotDurable)
     }

@@ -37,9 +37,6 @@ enum Legs {
 
 impl Shutdown {
     /// Limits the time to wait for tasks; default: no limit. See [`scheduler::Shutdown::within`].
-    ///
-    /// # Examples
-    /// See [`Shutdown`].
     pub fn within(self, time: Duration) -> Self {
         Self(match self.0 {
             Legs::Scheduler(shutdown) => Legs::Scheduler(shutdown.within(time)),

@@ -28,9 +28,6 @@ use crate::api::buffer::Buffer;
 /// # }
 /// ```
 /// Dropping it wipes its key, as [`shred`](Self::shred) does.
-///
-/// # Examples
-/// See [`sealed`](super).
 #[must_use = "a sealed buffer loses its key when it is dropped"]
 pub struct SealedBuffer {
     bytes: Buffer,

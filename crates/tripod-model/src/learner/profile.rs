@@ -32,17 +32,11 @@ pub(super) const OF_KIND: usize = 3;
 
 impl TaskProfile {
     /// Creates a profile for a kind, such as the name of a function or the template of a command.
-    ///
-    /// # Examples
-    /// See [`TaskProfile`].
     pub fn new(kind: impl Into<Arc<str>>) -> Self {
         Self { kind: kind.into(), ..Self::default() }
     }
 
     /// Sets the tenant for whom the task runs; default: none.
-    ///
-    /// # Examples
-    /// See [`TaskProfile`].
     pub fn tenant(mut self, tenant: impl Into<Arc<str>>) -> Self {
         self.tenant = Some(tenant.into());
         self
@@ -62,9 +56,6 @@ impl TaskProfile {
     }
 
     /// Sets the size of the input in bytes; default: unknown.
-    ///
-    /// # Examples
-    /// See [`TaskProfile`].
     pub fn size_bytes(mut self, bytes: u64) -> Self {
         self.size_bytes = Some(bytes);
         self
@@ -92,9 +83,6 @@ impl TaskProfile {
     }
 
     /// Returns the kind.
-    ///
-    /// # Examples
-    /// See [`TaskProfile`].
     #[must_use]
     pub fn kind(&self) -> &str {
         &self.kind

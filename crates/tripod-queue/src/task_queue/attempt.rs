@@ -65,9 +65,6 @@ impl Attempt {
     }
 
     /// Returns the task as it was when the attempt began.
-    ///
-    /// # Examples
-    /// See [`Attempt`].
     #[must_use]
     pub fn task(&self) -> &TaskInfo {
         &self.lease.task
@@ -75,9 +72,6 @@ impl Attempt {
 
     /// Returns the proof that this attempt has the lease. Its token increases with each lease, so
     /// other systems can use it as a fencing token: they refuse a smaller one than they have seen.
-    ///
-    /// # Examples
-    /// See [`Attempt`].
     #[must_use]
     pub fn claim(&self) -> Claim {
         self.lease.claim
@@ -85,18 +79,12 @@ impl Attempt {
 
     /// Returns the scheduler's context: cancellation, reserved memory, and state that handlers
     /// share.
-    ///
-    /// # Examples
-    /// See [`Attempt`].
     #[must_use]
     pub fn context(&self) -> &TaskContext {
         &self.context
     }
 
     /// Returns the durable queue, to add follow-up tasks.
-    ///
-    /// # Examples
-    /// See [`Attempt`].
     #[must_use]
     pub fn queue(&self) -> &DurableQueue {
         &self.queue
@@ -108,9 +96,6 @@ impl Attempt {
     /// # Errors
     /// [`QueueError::Refused`] if the lease is no longer valid, so the handler should stop;
     /// [`QueueError::Json`], [`QueueError::TooLarge`], and the errors of every call.
-    ///
-    /// # Examples
-    /// See [`Attempt`].
     pub async fn progress<P: Serialize + ?Sized>(&self, progress: &P) -> Result<(), QueueError> {
         let progress = to_json("progress", progress)?;
         let queue = self.queue.with(Durability::Written);

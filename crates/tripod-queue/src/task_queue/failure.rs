@@ -37,9 +37,6 @@ pub struct Failure {
 impl Failure {
     /// Creates a failure after which the task is retried, after its
     /// [backoff](crate::NewTask::backoff), if it has attempts left.
-    ///
-    /// # Examples
-    /// See [`Failure`].
     #[must_use]
     pub fn new(message: impl Into<String>) -> Self {
         Self { message: message.into(), retry: AfterFailure::Backoff }
@@ -67,27 +64,18 @@ impl Failure {
     }
 
     /// Makes the task [dead](crate::TaskState::Dead) at once, because a retry would not help.
-    ///
-    /// # Examples
-    /// See [`Failure`].
     #[must_use]
     pub fn never_retry(self) -> Self {
         Self { retry: AfterFailure::Never, ..self }
     }
 
     /// Retries the task after `delay` instead of its backoff, if it has attempts left.
-    ///
-    /// # Examples
-    /// See [`Failure`].
     #[must_use]
     pub fn retry_after(self, delay: Duration) -> Self {
         Self { retry: AfterFailure::After { delay_ms: whole_ms(delay) }, ..self }
     }
 
     /// Returns the message that is stored with the task.
-    ///
-    /// # Examples
-    /// See [`Failure`].
     #[must_use]
     pub fn message(&self) -> &str {
         &self.message

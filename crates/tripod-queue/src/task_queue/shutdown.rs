@@ -13,9 +13,6 @@ use super::lease_worker::Event;
 
 /// A shutdown that begins when it is first awaited, and continues even if the future is dropped;
 /// created by [`TaskQueue::shutdown`].
-///
-/// # Examples
-/// See there.
 #[must_use = "a shutdown begins when it is awaited"]
 pub struct Shutdown(Stage);
 

@@ -32,9 +32,6 @@ const BACK_OFF: f64 = 0.9;
 const PROBE_WINDOWS: u32 = 50;
 
 /// An ended task, as reported to a [`ConcurrencyLimit`].
-///
-/// # Examples
-/// See [`ConcurrencyLimit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
     /// When it ended, relative to a fixed moment.
@@ -102,9 +99,6 @@ impl ConcurrencyLimit {
     ///
     /// For short times it is less than `least`, to measure how long tasks take when none has to wait. With equal
     /// bounds it never changes.
-    ///
-    /// # Examples
-    /// See [`ConcurrencyLimit`].
     pub fn between(least: u32, most: u32) -> Self {
         let least = least.max(1);
         let limit = Self {
@@ -134,18 +128,12 @@ impl ConcurrencyLimit {
     }
 
     /// Returns how many tasks may run at once now.
-    ///
-    /// # Examples
-    /// See [`ConcurrencyLimit`].
     #[must_use]
     pub fn current(&self) -> u32 {
         self.tasks as u32
     }
 
     /// Learns from a task that ended, and returns how many may run at once from now on.
-    ///
-    /// # Examples
-    /// See [`ConcurrencyLimit`].
     pub fn note_end(&mut self, sample: Sample) -> u32 {
         let limit = self.current();
         if self.window.note(&sample, limit) {

@@ -25,9 +25,6 @@ use crate::queue::nanos;
 use crate::queue::{ColdFields, Executor, NEVER, Queue, Rules, TaskId};
 
 /// A task in a log.
-///
-/// # Examples
-/// See [`Log::replay`].
 #[derive(Clone, Debug)]
 pub struct LoggedTask {
     /// When it arrived, since the start of the log.
@@ -41,18 +38,12 @@ pub struct LoggedTask {
 }
 
 /// Tasks in order of arrival.
-///
-/// # Examples
-/// See [`replay`](Self::replay).
 #[derive(Clone, Debug, Default)]
 pub struct Log {
     tasks: Vec<LoggedTask>,
 }
 
 /// The source of forecasts.
-///
-/// # Examples
-/// See [`Log::replay`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Forecasts {
@@ -71,9 +62,6 @@ pub enum Forecasts {
 }
 
 /// The results of the tasks of a log, in their order.
-///
-/// # Examples
-/// See [`Log::replay`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Outcome {
@@ -85,9 +73,6 @@ pub struct Outcome {
 
 impl Outcome {
     /// Returns the mean time from arrival to end.
-    ///
-    /// # Examples
-    /// See [`Log::replay`].
     #[must_use]
     pub fn mean_response(&self) -> Duration {
         let sum: Duration = self.responses.iter().sum();
@@ -95,9 +80,6 @@ impl Outcome {
     }
 
     /// Returns the time from arrival to end that 99 of 100 tasks do not exceed.
-    ///
-    /// # Examples
-    /// See [`Log::replay`].
     #[must_use]
     pub fn p99_response(&self) -> Duration {
         let mut responses = self.responses.clone();
@@ -106,18 +88,12 @@ impl Outcome {
     }
 
     /// Returns the longest time that a task waited for its start.
-    ///
-    /// # Examples
-    /// See [`Log::replay`].
     #[must_use]
     pub fn longest_wait(&self) -> Duration {
         self.waits.iter().max().copied().unwrap_or_default()
     }
 
     /// Returns the outcome of the second half of the tasks, for which there was something to learn from.
-    ///
-    /// # Examples
-    /// See [`Log::replay`].
     #[must_use]
     pub fn second_half(&self) -> Self {
         let half = |times: &[Duration]| times[times.len() / 2..].to_vec();
@@ -127,9 +103,6 @@ impl Outcome {
 
 impl Log {
     /// Creates a log, and sorts the tasks by arrival.
-    ///
-    /// # Examples
-    /// See [`replay`](Self::replay).
     #[must_use]
     pub fn new(mut tasks: Vec<LoggedTask>) -> Self {
         tasks.sort_by_key(|task| task.arrived);
@@ -137,9 +110,6 @@ impl Log {
     }
 
     /// Returns the tasks in order of arrival.
-    ///
-    /// # Examples
-    /// See [`parse_swf`](Self::parse_swf).
     #[must_use]
     pub fn tasks(&self) -> &[LoggedTask] {
         &self.tasks

@@ -188,9 +188,6 @@ impl TaskSchedulerBuilder {
     /// Tasks that wait for a socket or a timer count, too. Use the number of processors for CPU-bound tasks, and
     /// hundreds for I/O-bound ones. An urgent task waits for a permit like any other, even if all running tasks sleep,
     /// since the limit may stand for connections or memory.
-    ///
-    /// # Examples
-    /// See [`TaskSchedulerBuilder`].
     pub fn concurrency(mut self, tasks: NonZeroUsize) -> Self {
         self.concurrency = Some(tasks);
         self
@@ -243,36 +240,24 @@ impl TaskSchedulerBuilder {
 
     /// Sets how many tasks may wait, without running ones; default: 1 000 000. Tasks that wait for a dependency, a
     /// time, a limit or their next attempt count too. With 0 every task is refused.
-    ///
-    /// # Examples
-    /// See [`SubmitError`](crate::SubmitError).
     pub fn queue_limit(mut self, tasks: usize) -> Self {
         self.queue_limit = Some(tasks);
         self
     }
 
     /// Sets what happens to a new task when the queue is full; default: [`Overflow::Reject`].
-    ///
-    /// # Examples
-    /// See [`Overflow`].
     pub fn overflow(mut self, overflow: Overflow) -> Self {
         self.overflow = overflow;
         self
     }
 
     /// Sets how the priorities share the processors; default: [`Policy::Strict`].
-    ///
-    /// # Examples
-    /// See [`Policy`].
     pub fn policy(mut self, policy: Policy) -> Self {
         self.policy = policy;
         self
     }
 
     /// Sets the order in which waiting tasks start; default: [`Discipline::Priority`].
-    ///
-    /// # Examples
-    /// See [`Discipline`].
     pub fn discipline(mut self, discipline: Discipline) -> Self {
         self.discipline = discipline;
         self
@@ -336,9 +321,6 @@ impl TaskSchedulerBuilder {
     }
 
     /// Sets the memory that tasks can reserve; default: none, so tasks that need memory are refused.
-    ///
-    /// # Examples
-    /// See [`TaskMemory`].
     pub fn memory(mut self, memory: impl Into<TaskMemory>) -> Self {
         self.memory = Some(memory.into());
         self
@@ -383,9 +365,6 @@ impl TaskSchedulerBuilder {
 
     /// Adds a value that all tasks can [access](crate::TaskContext::state) by its type; default: none. A second value
     /// of the same type replaces the first.
-    ///
-    /// # Examples
-    /// See [`TaskContext::state`](crate::TaskContext::state).
     pub fn state<S: Any + Send + Sync>(mut self, value: S) -> Self {
         self.user_values.insert(value);
         self
@@ -455,9 +434,6 @@ impl TaskSchedulerBuilder {
     /// # Errors
     /// [`BuildError::NoRuntime`] outside of a tokio runtime if none was set,
     /// [`BuildError::Telemetry`] if the collector has other metrics of the same names.
-    ///
-    /// # Examples
-    /// See [`TaskSchedulerBuilder`].
     pub fn build(self) -> Result<TaskScheduler, BuildError> {
         let runtime = match &self.runtime {
             Some(runtime) => runtime.clone(),

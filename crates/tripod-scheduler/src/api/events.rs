@@ -67,9 +67,6 @@ impl TaskEvents {
     ///
     /// # Errors
     /// [`EventsError::Missed`] if events were lost, [`EventsError::Ended`] if there will be no more.
-    ///
-    /// # Examples
-    /// See [`TaskEvents`].
     pub async fn next(&mut self) -> Result<TaskEvent, EventsError> {
         self.events.recv().await.map_err(|error| match error {
             broadcast::error::RecvError::Lagged(events) => EventsError::Missed { events },
@@ -120,9 +117,6 @@ impl TaskWatch {
 
     /// Returns the status at the first call, and then each time it has changed; `None` after a final status. Of quick
     /// changes only the latest is returned. Cancel-safe.
-    ///
-    /// # Examples
-    /// See [`TaskWatch`].
     pub async fn next(&mut self) -> Option<TaskStatus> {
         loop {
             if self.last.as_ref().is_some_and(TaskStatus::is_final) {

@@ -43,9 +43,6 @@ impl TaskGroup {
     }
 
     /// Cancels all members that have not ended, and their children. Returns how many tasks were told to stop.
-    ///
-    /// # Examples
-    /// See [`TaskGroup`].
     pub fn cancel(&self) -> usize {
         self.shared.upgrade().map_or(0, |shared| shared.cancel_family(self.family()))
     }

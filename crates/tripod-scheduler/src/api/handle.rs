@@ -129,9 +129,6 @@ impl<T> TaskHandle<T> {
     }
 
     /// Follows the task from now on.
-    ///
-    /// # Examples
-    /// See [`TaskWatch`].
     #[must_use]
     pub fn watch(&self) -> TaskWatch {
         let task = self.task.task();
@@ -162,9 +159,6 @@ impl<T> TaskHandle<T> {
     }
 
     /// Makes the drop of the handle cancel the task, instead of detaching it.
-    ///
-    /// # Examples
-    /// See [`CancelOnDrop`].
     pub fn cancel_on_drop(mut self) -> CancelOnDrop<T> {
         self.cancels = true;
         CancelOnDrop::new(self)

@@ -23,9 +23,6 @@ use crate::queue::TaskId;
 /// A task on the thread that submitted it; awaiting it gives the result.
 ///
 /// As with a [`TaskHandle`], dropping it detaches the task.
-///
-/// # Examples
-/// See [`TaskScheduler::submit_local`].
 #[must_use = "dropping the handle detaches the task"]
 pub struct LocalTaskHandle<T> {
     id: TaskId,
@@ -36,18 +33,12 @@ pub struct LocalTaskHandle<T> {
 
 impl<T> LocalTaskHandle<T> {
     /// Returns the ID of the task.
-    ///
-    /// # Examples
-    /// See [`TaskScheduler::submit_local`].
     #[must_use]
     pub fn id(&self) -> TaskId {
         self.id
     }
 
     /// Cancels the task, as [`TaskHandle::cancel`] does.
-    ///
-    /// # Examples
-    /// See [`TaskScheduler::submit_local`].
     pub fn cancel(&self) -> bool {
         self.scheduler.upgrade().is_some_and(|shared| shared.cancel(self.id))
     }

@@ -86,9 +86,6 @@ pub enum MissedRuns {
 }
 
 /// The previous name of [`MissedRuns`].
-///
-/// # Examples
-/// See [`MissedRuns`].
 #[deprecated = "renamed to `MissedRuns`"]
 pub type Missed = MissedRuns;
 

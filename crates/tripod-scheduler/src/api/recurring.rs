@@ -20,17 +20,11 @@ const SLEEP_MAX: Duration = Duration::from_secs(600);
 /// A task that runs repeatedly until it is cancelled; created by [`TaskScheduler::repeat`].
 ///
 /// Dropping this has no effect on the task.
-///
-/// # Examples
-/// See [`TaskScheduler::repeat`].
 #[derive(Clone)]
 pub struct RecurringTask(CancellationToken);
 
 impl RecurringTask {
     /// Starts no further runs. Runs that wait or have started continue. True if it had not ended before.
-    ///
-    /// # Examples
-    /// See [`TaskScheduler::repeat`].
     pub fn cancel(&self) -> bool {
         let had_ended = self.has_ended();
         self.0.cancel();
@@ -39,9 +33,6 @@ impl RecurringTask {
 
     /// Whether there will be no further runs, because the task was cancelled, the scheduler is shutting down, or the
     /// recurrence has no more times.
-    ///
-    /// # Examples
-    /// See [`TaskScheduler::repeat`].
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.0.is_cancelled()

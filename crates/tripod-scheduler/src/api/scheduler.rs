@@ -211,9 +211,6 @@ impl TaskScheduler {
     }
 
     /// Creates a group, whose members can be cancelled together.
-    ///
-    /// # Examples
-    /// See [`TaskGroup`].
     #[must_use]
     pub fn group(&self) -> TaskGroup {
         static NUMBERS: AtomicU64 = AtomicU64::new(0);
@@ -244,9 +241,6 @@ impl TaskScheduler {
     }
 
     /// Returns information on a task, or `None` if it is unknown; see [`status`](Self::status).
-    ///
-    /// # Examples
-    /// See [`TaskInfo`].
     #[must_use]
     pub fn task(&self, id: TaskId) -> Option<TaskInfo> {
         self.shared().info(id)
@@ -278,9 +272,6 @@ impl TaskScheduler {
     }
 
     /// Returns why a task has not started, or `None` if it is unknown; see [`Why`].
-    ///
-    /// # Examples
-    /// See [`Why`].
     #[must_use]
     pub fn why(&self, id: TaskId) -> Option<Why> {
         self.shared().why(id)
@@ -304,18 +295,12 @@ impl TaskScheduler {
     }
 
     /// Returns the current counts, which are consistent with each other.
-    ///
-    /// # Examples
-    /// See [`SchedulerStats`].
     #[must_use]
     pub fn stats(&self) -> SchedulerStats {
         self.shared().stats()
     }
 
     /// Returns all changes of tasks from now on.
-    ///
-    /// # Examples
-    /// See [`TaskEvents`].
     #[must_use]
     pub fn events(&self) -> TaskEvents {
         TaskEvents::new(self.shared())

@@ -82,9 +82,6 @@ impl ShutdownReport {
 const PATIENCE: Duration = Duration::from_millis(100);
 
 /// A shutdown that begins when it is awaited; created by [`TaskScheduler::shutdown`](crate::TaskScheduler::shutdown).
-///
-/// # Examples
-/// See [`TaskScheduler::shutdown`](crate::TaskScheduler::shutdown).
 #[must_use = "a shutdown begins when it is awaited"]
 pub struct Shutdown {
     shared: Arc<Shared>,
@@ -219,9 +216,6 @@ impl UnstartedTask {
     ///
     /// # Panics
     /// If the task has ended.
-    ///
-    /// # Examples
-    /// See [`UnstartedTask`].
     #[must_use]
     pub fn id(&self) -> TaskId {
         self.token().task().id()
@@ -231,9 +225,6 @@ impl UnstartedTask {
     ///
     /// # Panics
     /// If the task has ended.
-    ///
-    /// # Examples
-    /// See [`UnstartedTask`].
     #[must_use]
     pub fn kind(&self) -> Option<&str> {
         self.token().task().extra()?.kind.as_ref().map(|kind| kind.name())
@@ -243,9 +234,6 @@ impl UnstartedTask {
     ///
     /// # Panics
     /// If the task has ended.
-    ///
-    /// # Examples
-    /// See [`UnstartedTask`].
     #[must_use]
     pub fn priority(&self) -> Priority {
         self.token().task().priority()

@@ -217,9 +217,6 @@ pub struct Progress {
 }
 
 /// A change of a task; comes from [`TaskEvents`](crate::TaskEvents).
-///
-/// # Examples
-/// See [`TaskEvents`](crate::TaskEvents).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TaskEvent {

@@ -390,9 +390,6 @@ impl<T> Task<T> {
 
     /// Sets how many tasks with the [key](Self::key) may start at once after a pause, if there is a
     /// [rate](Self::key_rate); default: 1, and 0 counts as 1.
-    ///
-    /// # Examples
-    /// See [`key_rate`](Self::key_rate).
     pub fn key_burst(mut self, tasks: u32) -> Self {
         // An interval of 0 is no rate.
         let interval_ns = self.cold_fields().key_rate.map_or(0, |rate| rate.interval_ns);

@@ -55,9 +55,6 @@ pub struct SchedulerLayer<R> {
 
 impl<R> SchedulerLayer<R> {
     /// Creates a layer that runs requests on `scheduler`, with [`Priority::Normal`] and without a timeout.
-    ///
-    /// # Examples
-    /// See [`SchedulerLayer`].
     #[must_use]
     pub fn new(scheduler: &TaskScheduler) -> Self {
         let (kind, timeout) = (None, None);
@@ -66,9 +63,6 @@ impl<R> SchedulerLayer<R> {
     }
 
     /// Sets the [kind](Task::kind) of the tasks; default: none.
-    ///
-    /// # Examples
-    /// See [`SchedulerLayer`].
     #[must_use]
     pub fn kind(mut self, kind: impl Into<Arc<str>>) -> Self {
         self.kind = Some(kind.into());
@@ -95,9 +89,6 @@ impl<R> SchedulerLayer<R> {
     }
 
     /// Sets the priority of each request; default: [`Priority::Normal`].
-    ///
-    /// # Examples
-    /// See [`SchedulerLayer`].
     #[must_use]
     pub fn priority(mut self, of: impl Fn(&R) -> Priority + Send + Sync + 'static) -> Self {
         self.priority = Arc::new(of);
@@ -184,9 +175,6 @@ impl<S, R> Layer<S> for SchedulerLayer<R> {
 }
 
 /// A service whose requests run as tasks; made by a [`SchedulerLayer`].
-///
-/// # Examples
-/// See [`SchedulerLayer`].
 #[derive(Debug)]
 pub struct Scheduled<S, R> {
     service: S,

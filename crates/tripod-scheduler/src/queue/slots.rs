@@ -20,9 +20,6 @@ use crate::queue::prefetch::prefetch;
 ///
 /// Its text is the number of a slot and, if the slot was reused, the number of its user: `17`,
 /// `17.2`. IDs do not reflect the order of submission.
-///
-/// # Examples
-/// See [`get`](Self::get).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TaskId(u64);
 

@@ -7,9 +7,6 @@ use crate::queue::discipline::Discipline;
 
 /// The results of an order, relative to the order of arrival. Only the second half of a log counts, when there was
 /// something to learn from.
-///
-/// # Examples
-/// See [`Log::compare`].
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Row {
@@ -32,9 +29,6 @@ pub struct Row {
 }
 
 /// The results of several orders for a log.
-///
-/// # Examples
-/// See [`Log::compare`].
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Comparison {
@@ -51,9 +45,6 @@ const WORTH_IT: f64 = 0.02;
 
 impl Comparison {
     /// Returns whether another order could gain anything: not if tasks hardly wait, or all run equally long.
-    ///
-    /// # Examples
-    /// See [`Log::compare`].
     #[must_use]
     pub fn has_something_to_gain(&self) -> bool {
         let saved = self.fifo_response.saturating_sub(self.oracle_response);

@@ -39,9 +39,6 @@ pub struct Service {
 }
 
 /// The results of the tasks that called a [`Service`].
-///
-/// # Examples
-/// See [`Service`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Served {
@@ -57,9 +54,6 @@ pub struct Served {
 
 impl Service {
     /// Creates a service that works on `places` requests at once, each for `latency`.
-    ///
-    /// # Examples
-    /// See [`Service`].
     pub fn new(places: u32, latency: Duration) -> Self {
         Self {
             places: places.max(1),
@@ -73,9 +67,6 @@ impl Service {
     }
 
     /// Sets how much the durations vary: the standard deviation of their logarithms; default: 0.
-    ///
-    /// # Examples
-    /// See [`Service`].
     pub fn spread(mut self, sigma: f64) -> Self {
         self.spread = sigma;
         self
@@ -139,9 +130,6 @@ impl Service {
     }
 
     /// Runs tasks until `tasks` have succeeded, as many at once as the limit allows.
-    ///
-    /// # Examples
-    /// See [`Service`].
     #[must_use]
     pub fn serve(&self, mut limit: ConcurrencyLimit, tasks: u32) -> Served {
         let places = (0..self.places).map(|_| Reverse(0)).collect();
