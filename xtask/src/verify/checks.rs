@@ -13,8 +13,8 @@ const MIRI_FOLDER: &str = "--target-dir=target/miri";
 const THREAD_SANITIZER_FOLDER: &str = "--target-dir=target/tsan";
 const ADDRESS_SANITIZER_FOLDER: &str = "--target-dir=target/asan";
 
-/// The commit of the last release, and its libraries that others build on.
-const RELEASE: &str = "2755bf6";
+/// The commits of the releases, and their libraries that others build on.
+const RELEASES: [&str; 2] = ["2755bf6", "bb1ed0f"];
 const RELEASED_LIBRARIES: [&str; 5] =
     ["tripod", "tripod-memory", "tripod-metrics", "tripod-queue", "tripod-scheduler"];
 
@@ -120,6 +120,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         THREAD_SANITIZER_TESTS
             .map(|(package, targets, tests)| thread_sanitizer(package, targets, tests)),
     );
+    checks.extend(RELEASES.map(released_library));
     checks.extend([
         address_sanitizer("tripod-memory"),
         optimised("tripod-memory"),
@@ -128,7 +129,6 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         Check::new("models", Load::Machine, cargo(&["xtask", "models"])),
         packages(),
         install(),
-        released_library(),
         generated_client(
             "python",
             "python3 -m ensurepip --version",
@@ -357,9 +357,9 @@ fn install() -> Check {
     of_dist("install")
 }
 
-/// Whether programs that were written for the last release still compile, as far as signatures tell.
-fn released_library() -> Check {
-    let baseline = ["semver-checks", "--baseline-rev", RELEASE, "--release-type", "minor"];
+/// Whether programs that were written for a release still compile, as far as signatures tell.
+fn released_library(release: &str) -> Check {
+    let baseline = ["semver-checks", "--baseline-rev", release, "--release-type", "minor"];
     let packages = RELEASED_LIBRARIES.iter().flat_map(|package| ["--package", package]);
     Check {
         tool: Some(Tool {
@@ -367,7 +367,7 @@ fn released_library() -> Check {
             remedy: "cargo install cargo-semver-checks --locked",
         }),
         ..Check::new(
-            "released-library",
+            &format!("released-library-{release}"),
             Load::Machine,
             cargo(&baseline.into_iter().chain(packages).collect::<Vec<_>>()),
         )

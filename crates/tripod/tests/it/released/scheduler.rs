@@ -123,6 +123,7 @@ enums! {
     Policy { Strict, Weighted([u32; Priority::ALL.len()]), .. }
     Priority { Low, Normal, High, Critical, Emergency }
     WaitReason { Memory, Kind, Key, Rate, Dependency, Delay, .. }
+    MissedRuns { Skip, RunOnce, RunAll { max: u16 } }
     Missed { Skip, RunOnce, RunAll { max: u16 } }
     RecurrenceError {
         Shape { expression: String },
@@ -224,6 +225,10 @@ functions! {
         status(&Self) -> TaskStatus;
         watch(&Self) -> TaskWatch;
         cancel(&Self) -> bool;
+        cancel_on_drop(Self) -> CancelOnDrop<u8>;
+    }
+    CancelOnDrop<u8> {
+        detach(Self) -> TaskHandle<u8>;
     }
     KindLimits {
         new() -> Self;
@@ -346,7 +351,7 @@ mod adaptive {
     structs! {
         Forecast {
             duration: Duration, p50: Duration, p95: Duration, p99: Duration, memory_bytes: Option<u64>,
-            runs: u32, ..
+            runs: u32, memory_peak_bytes: Option<u64>, ..
         }
         Growth { seconds: Option<Slope>, memory_mib: Option<Slope>, .. }
         Slope { at_zero: f64, per_mib: f64 }
