@@ -19,6 +19,7 @@ use crate::settings::SettingsError;
 use crate::verbs::{Verb, map, parallel, xargs};
 
 mod allocator;
+mod batch;
 #[cfg(feature = "serve")]
 mod client;
 #[cfg(feature = "serve")]
@@ -26,10 +27,8 @@ mod cluster;
 #[cfg(feature = "serve")]
 mod data;
 mod help;
-mod metrics_server;
 #[cfg(feature = "serve")]
 mod pem;
-mod run_log;
 #[cfg(feature = "serve")]
 mod serve;
 mod settings;

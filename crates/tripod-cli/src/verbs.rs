@@ -24,7 +24,7 @@ pub(crate) mod map;
 pub(crate) mod parallel;
 mod replay;
 mod report;
-mod run;
+pub(crate) mod run;
 #[cfg(feature = "seal")]
 mod seal;
 mod why;

@@ -17,10 +17,16 @@ use tripod_machine::ledger;
 use tripod_os::process;
 use tripod_runner::Limits;
 
+use crate::batch::engine::Plan;
+use crate::batch::input::{Argument, Source};
+use crate::batch::output::composed::{Composed, FrontEnd};
+use crate::batch::output::texts::Texts;
+use crate::batch::tasks::work::Work;
+use crate::batch::template::values::Values;
+use crate::batch::template::{Shell, Template};
 use crate::settings;
+use crate::verbs::map;
 use crate::verbs::map::args::Options;
-use crate::verbs::map::composed::{Composed, FrontEnd};
-use crate::verbs::map::{self, Argument, Plan, Shell, Source, Template, Texts, Values, Work};
 use getopt::Given;
 use getopt::Known::{self, Own};
 use getopt::Takes::{Nothing, Value};

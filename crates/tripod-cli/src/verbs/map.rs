@@ -21,59 +21,19 @@ use tripod_runner::{Limits, RESERVATION_BYTES_MIN};
 use tripod_text::console::{EXIT_USAGE, say, say_lines};
 use tripod_text::units::Size;
 
+use crate::batch::EXIT_FAILED;
+use crate::batch::engine::Plan;
+use crate::batch::input::{Blocks, Input, InputError, Origin, Source};
+use crate::batch::log::journal::{self, Resume, Resumed, RunLogDir, RunLogDirError};
+use crate::batch::output::joblog::Joblog;
+use crate::batch::output::texts::Texts;
+use crate::batch::tasks::work::Work;
+use crate::batch::template::{self, Template, TemplateError};
 use args::misplaced::{Advice, typed};
 use args::{MapArgs, Options, split_lists};
-pub(crate) use capture::Finished;
-pub(crate) use console_writer::ConsoleWriter;
-pub(crate) use freshness::{FileSet, Files, Recipe, RecordStore, Tracked, Tracking};
-pub(crate) use input::{Argument, Columns, Source, shuffle};
-use input::{Blocks, Input, InputError, Origin};
-use joblog::Joblog;
-use journal::{Resume, Resumed, RunLogDir, RunLogDirError};
-pub(crate) use live::Tag;
-pub(crate) use readiness::Readiness;
-pub(crate) use run::Plan;
-use template::TemplateError;
-pub(crate) use template::{Shell, Syntax, Template, find_executable, interpreter_of, quote};
-pub(crate) use texts::Texts;
-pub(crate) use values::Values;
-pub(crate) use work::{CommandOptions, NamedTask, Role, Service, Work};
 
 pub(crate) mod args;
-mod backlog;
-mod capture;
-mod checks;
-pub(crate) mod composed;
-mod console_writer;
-mod dashboard;
-mod dependencies;
 mod dry_run;
-mod freshness;
-pub(crate) mod halt;
-mod headings;
-mod input;
-mod job;
-pub(crate) mod joblog;
-mod journal;
-mod live;
-mod omission;
-mod printer;
-mod progress;
-mod readiness;
-mod reorder_buffer;
-mod report;
-mod results;
-mod results_dir;
-mod run;
-mod services;
-mod step;
-mod template;
-mod texts;
-mod values;
-mod work;
-
-/// Exit codes; documented in the help and the guide.
-const EXIT_FAILED: u8 = 1;
 
 /// Why a run cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -159,7 +119,7 @@ pub(crate) fn carry_out(mut plan: Plan) -> ExitCode {
     match supervisor::split() {
         Ok(supervisor::Role::Supervisor(code)) => code,
         Ok(supervisor::Role::Runner(signals)) => {
-            let status = run::main(plan, signals);
+            let status = crate::batch::engine::main(plan, signals);
             if !process::spares_leftovers() {
                 process::tree::kill_all_descendants();
             }

@@ -15,10 +15,10 @@ use tripod_os::capacity;
 use tripod_text::console::say;
 use tripod_text::units::JOBS_MAX;
 
+use crate::batch::output::composed::FrontEnd;
 use crate::verbs::front_end::getopt::Given;
 use crate::verbs::front_end::{self, Launch, answer};
 use crate::verbs::map::args::ProgressMode;
-use crate::verbs::map::composed::FrontEnd;
 use composer::Composer;
 use follower::Follower;
 use setting::Printing;
@@ -117,7 +117,7 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, String> {
         follower.iter().for_each(|follower| follower.add(&job));
         let argument = front_end::argument(job.clone(), &job.values);
         let size_bytes = Some(job.fed_bytes).filter(|bytes| *bytes > 0).or(argument.size_bytes);
-        Ok(crate::verbs::map::Argument { size_bytes, ..argument })
+        Ok(crate::batch::input::Argument { size_bytes, ..argument })
     });
     launch.run(tally, &words, jobs)
 }

@@ -21,7 +21,7 @@ use tripod_text::console::say;
 use tripod_text::text_file;
 use tripod_text::units::Elapsed;
 
-use crate::run_log::{self, LogError};
+use crate::batch::log::{self, LogError};
 
 const AFTER_HELP: &str = "\
 LOG is a file in the Standard Workload Format, plain or compressed with gzip, such as those of the \
@@ -147,7 +147,7 @@ fn read(path: &Path) -> Result<Log, ReplayError> {
 
 /// Converts the ended commands of a run to tasks of one kind, with their input sizes.
 fn read_run(path: &Path) -> Result<Log, ReplayError> {
-    let run = run_log::Log::read(path)?;
+    let run = log::Log::read(path)?;
     let kind: Arc<str> = run.template.join(" ").into();
     let tasks = run.commands.iter().filter_map(|(number, command)| {
         let last = run.attempts_of(*number).last().filter(|_| command.end.is_some())?;

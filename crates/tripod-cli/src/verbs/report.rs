@@ -14,8 +14,8 @@ use tripod_os::private;
 use tripod_text::console::say;
 use tripod_text::printable::one_line;
 
-use crate::run_log::place::{self, REPORT, RunError};
-use crate::run_log::{Log, LogError};
+use crate::batch::log::location::{self, REPORT, RunError};
+use crate::batch::log::{Log, LogError};
 use totals::Totals;
 
 mod outputs;
@@ -66,7 +66,7 @@ pub(crate) fn main(args: &ReportArgs) -> ExitCode {
 }
 
 fn report(args: &ReportArgs) -> Result<(), ReportError> {
-    let directory = place::find(args.run.as_deref())?;
+    let directory = location::find(args.run.as_deref())?;
     let log = Log::read(&directory)?;
     let totals = Totals::of(&log);
     if args.json {

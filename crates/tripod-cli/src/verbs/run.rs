@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, io};
 
+use crate::batch::tasks::file::{PROBLEMS_MAX, order};
 use clap::Args;
 use tripod_machine::estimates::Kind;
 use tripod_machine::ledger;
@@ -16,35 +17,21 @@ use tripod_text::console::{EXIT_USAGE, say, say_lines};
 use tripod_text::printable::one_line;
 use tripod_text::text_file::TextFileError;
 
+use crate::batch::engine::Plan;
+use crate::batch::input::Source;
+use crate::batch::output::texts::Texts;
+use crate::batch::tasks::file::order::Ordered;
+use crate::batch::tasks::file::preamble::Preamble;
+use crate::batch::tasks::file::source::TaskFile;
+use crate::batch::tasks::file::syntax::{Entry, Problem};
+use crate::batch::tasks::file::task::{Context, Task};
+use crate::batch::tasks::freshness::{RecordStore, Tracked, Tracking};
+use crate::batch::tasks::work::{NamedTask, Work};
+use crate::batch::template::{Shell, Syntax};
 use crate::verbs::map::args::Options;
-use crate::verbs::map::{
-    self, NamedTask, Plan, RecordStore, Shell, Source, Syntax, Texts, Tracked, Tracking,
-    UsageError, Work,
-};
-use file::{Entry, Problem};
-use order::Ordered;
-use preamble::Preamble;
-use source::TaskFile;
-use task::{Context, Task};
+use crate::verbs::map::{self, UsageError};
 
-mod command;
-mod dotenv;
-mod file;
-mod hint;
 mod list;
-mod matrix;
-mod object;
-mod order;
-mod preamble;
-mod ready;
-mod reference;
-mod source;
-mod task;
-mod value;
-mod vars;
-
-/// The maximum number of errors to print.
-const PROBLEMS_MAX: usize = 50;
 
 const AFTER_HELP: &str = "\
 A task is a table in a TOML file, or one JSON object per line in a JSON file:
@@ -95,7 +82,7 @@ fn parse_var(text: &str) -> Result<(String, String), &'static str> {
 /// Why nothing was run.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-enum RunError {
+pub(crate) enum RunError {
     #[error(
         "cannot read {}: {}",
         one_line(file), error.or("choose a task file, or - for standard input")
@@ -121,7 +108,7 @@ enum RunError {
 }
 
 impl RunError {
-    fn tasks(file: &Path, mut problems: Vec<Problem>) -> Self {
+    pub(crate) fn tasks(file: &Path, mut problems: Vec<Problem>) -> Self {
         problems.sort();
         // The tasks of a matrix have the same ones.
         problems.dedup();
@@ -257,18 +244,4 @@ fn named(
     let tracked = Tracked::all(recipes, RecordStore::of(file, args.options.logs), args.force);
     named.iter_mut().zip(tracked).for_each(|(task, tracked)| task.tracked = tracked);
     named
-}
-
-/// Suggests the most similar of `names`, or lists them.
-fn suggest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> String {
-    const ALIKE: f64 = 0.7;
-    const LISTED_MAX: usize = 20;
-    let names: Vec<&str> = names.into_iter().collect();
-    let alike = names.iter().map(|known| (strsim::jaro(name, known), known));
-    let nearest = alike.filter(|(alike, _)| *alike > ALIKE).max_by(|(a, _), (b, _)| a.total_cmp(b));
-    match nearest {
-        Some((_, nearest)) => format!("did you mean `{nearest}`?"),
-        None if names.len() > LISTED_MAX => format!("the file has {} others", names.len()),
-        None => format!("there are: {}", names.join(", ")),
-    }
 }

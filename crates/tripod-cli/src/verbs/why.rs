@@ -15,10 +15,10 @@ use tripod_machine::estimates::{Kind, Learning};
 use tripod_text::console::say;
 use tripod_text::units::Elapsed;
 
+use crate::batch::log::location::{self, RunError};
+use crate::batch::log::{Log, LogError};
 #[cfg(feature = "serve")]
 use crate::client::{self, ServerArgs};
-use crate::run_log::place::{self, RunError};
-use crate::run_log::{Log, LogError};
 use command::CommandExplanation;
 use run::RunExplanation;
 
@@ -60,7 +60,7 @@ impl WhyArgs {
     /// logged here; without a run log it means a task.
     fn task(&self) -> Option<u64> {
         let number = || self.command.as_ref()?.parse().ok();
-        let is_run = self.run.is_some() || !place::numbers().is_empty();
+        let is_run = self.run.is_some() || !location::numbers().is_empty();
         self.task.or_else(|| if is_run { None } else { number() })
     }
 }
@@ -101,7 +101,7 @@ pub(crate) fn main(args: &WhyArgs) -> ExitCode {
 }
 
 fn explain(args: &WhyArgs) -> Result<(), WhyError> {
-    let log = Log::read(&place::find(args.run.as_deref())?)?;
+    let log = Log::read(&location::find(args.run.as_deref())?)?;
     let Some(command) = &args.command else {
         return Ok(print("run", &RunExplanation::of(&log, learned(&log)), args.json)?);
     };

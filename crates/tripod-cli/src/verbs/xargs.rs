@@ -14,8 +14,8 @@ use std::sync::Arc;
 use tripod_runner::slots::Slots;
 use tripod_text::console::say;
 
+use crate::batch::input::Argument;
 use crate::verbs::front_end::{self, Launch};
-use crate::verbs::map::Argument;
 use batches::Batches;
 use command::{Command, Shared};
 use items::Items;

@@ -12,11 +12,11 @@ use tripod_machine::ledger::{self, Request};
 use tripod_text::units::{parse_duration, parse_jobs, parse_memory, parse_size};
 
 use super::UsageError;
-use super::halt::Halt;
-use super::journal::Resume;
-use super::template::{PLACEHOLDERS, Shell};
-use super::work::CommandOptions;
-use crate::run_log::place::LogPlace;
+use crate::batch::engine::halt::Halt;
+use crate::batch::log::journal::Resume;
+use crate::batch::log::location::LogPlace;
+use crate::batch::tasks::work::CommandOptions;
+use crate::batch::template::{PLACEHOLDERS, Shell};
 use crate::settings::HEADING;
 use foreign::IgnoredArgs;
 pub(crate) use lists::{ListArgs, split_lists};

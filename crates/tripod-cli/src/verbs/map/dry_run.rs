@@ -7,10 +7,10 @@ use std::process::ExitCode;
 use tripod_text::console::say;
 use tripod_text::printable::{self, one_line};
 
-use super::EXIT_FAILED;
-use super::input::Source;
-use super::work::{NamedTask, Work, place_of};
-use crate::run_log::event::Skip;
+use crate::batch::EXIT_FAILED;
+use crate::batch::input::Source;
+use crate::batch::log::event::Skip;
+use crate::batch::tasks::work::{NamedTask, Work, place_of};
 
 /// Prints each command as a person would type it. On a terminal, hidden characters are escaped.
 pub(super) fn main(work: &Work, source: Source) -> ExitCode {

@@ -7,8 +7,8 @@ use super::edit::{Call, Editor};
 use super::notation::count;
 use super::rows::{Row, Rows};
 use super::template::Meter;
+use crate::batch::input::shuffle;
 use crate::verbs::front_end::getopt::Given;
-use crate::verbs::map::shuffle;
 
 /// The longest command line that GNU parallel finds possible on Linux, and the part of it that it uses.
 pub(super) const LINE_BYTES_POSSIBLE: usize = 130_329;

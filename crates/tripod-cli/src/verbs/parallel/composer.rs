@@ -18,8 +18,8 @@ use super::pacing::Pacing;
 use super::setting::{Delivery, Setting};
 use super::template::Template;
 use super::texts::Texts;
+use crate::batch::output::live::Tag;
 use crate::verbs::front_end::is_confirmed;
-use crate::verbs::map::Tag;
 
 pub(super) struct Composer {
     pub(super) setting: Arc<Setting>,

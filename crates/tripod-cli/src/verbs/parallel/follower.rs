@@ -12,7 +12,7 @@ use std::time::Duration;
 use rustix::process::{Signal, getppid, kill_process};
 
 use super::job::Job;
-use crate::verbs::map::Tag;
+use crate::batch::output::live::Tag;
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How much is read at a time. A longer line is printed in parts.

@@ -25,9 +25,11 @@ use super::follower::Followed;
 use super::records::Entry;
 use super::setting::{Delivery, Printing, Setting};
 use super::tally::End;
+use crate::batch::output::capture::Finished;
+use crate::batch::output::composed::{Composed, Halting};
+use crate::batch::output::console_writer::ConsoleWriter;
+use crate::batch::output::live::Tag;
 use crate::verbs::front_end::open_terminal;
-use crate::verbs::map::composed::{Composed, Halting};
-use crate::verbs::map::{ConsoleWriter, Finished, Tag};
 
 #[derive(Debug)]
 pub(super) struct Job {

@@ -10,8 +10,8 @@ use std::os::unix::ffi::OsStrExt;
 
 use super::notation::is_space;
 use super::tally::End;
+use crate::batch::output::joblog::HEADER;
 use crate::verbs::front_end::getopt::Given;
-use crate::verbs::map::joblog::HEADER;
 
 /// A command that has ended.
 #[derive(Debug)]

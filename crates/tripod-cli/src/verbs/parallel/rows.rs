@@ -9,8 +9,8 @@ use tripod_text::console::say;
 
 use super::list::{List, Named, Origin, Syntax};
 use super::notation::regex;
+use crate::batch::input::Columns;
 use crate::verbs::front_end::getopt::Given;
-use crate::verbs::map::Columns;
 
 /// An argument of each list, or its columns.
 pub(super) type Row = Vec<Vec<u8>>;

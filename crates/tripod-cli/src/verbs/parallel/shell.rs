@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tripod_os::process::tree;
 
-use crate::verbs::map::find_executable;
+use crate::batch::template::find_executable;
 
 /// The names by which an ancestor is known as a shell.
 const NAMES: [&str; 21] = [

@@ -3,8 +3,8 @@
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use super::EXIT_ERROR;
-use crate::verbs::map::composed::{FrontEnd, Halting};
-use crate::verbs::map::halt::{Halt, Limit, What};
+use crate::batch::engine::halt::{Halt, Limit, What};
+use crate::batch::output::composed::{FrontEnd, Halting};
 
 /// The exit code for more than 100 failures.
 const FAILURES_MAX: u64 = 101;

@@ -13,9 +13,9 @@ use serde::{Serialize, Serializer};
 
 use super::outputs::{self, Failure};
 use super::totals::Totals;
-use crate::run_log::event::Sample;
-use crate::run_log::queue::{self, Queue};
-use crate::run_log::{Attempt, End, Log};
+use crate::batch::log::event::Sample;
+use crate::batch::log::queue::{self, Queue};
+use crate::batch::log::{Attempt, End, Log};
 
 /// The maximum number of attempts on the page: about 15 MB, which a browser opens in seconds.
 const ATTEMPTS_MAX: usize = 200_000;

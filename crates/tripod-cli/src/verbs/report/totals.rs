@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 
-use crate::run_log::{End, Log, State};
+use crate::batch::log::{End, Log, State};
 
 /// The version of the JSON record.
 const VERSION: u32 = 1;

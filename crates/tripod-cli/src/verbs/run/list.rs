@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use tripod_text::printable::one_line;
 
-use super::task::Task;
+use crate::batch::tasks::file::task::Task;
 
 /// Writes a line for each task in the order of the file, with its description. A matrix has one.
 pub(super) fn write<'a>(

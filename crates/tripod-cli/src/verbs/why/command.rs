@@ -9,9 +9,9 @@ use tripod_text::units::Size;
 
 use super::limits::Limits;
 use super::time;
-use crate::run_log::change::Change;
-use crate::run_log::event::Skip;
-use crate::run_log::{Attempt, Command, End, Log, State};
+use crate::batch::log::change::Change;
+use crate::batch::log::event::Skip;
+use crate::batch::log::{Attempt, Command, End, Log, State};
 
 /// A command of a run. Times are in milliseconds from the start of the run, without pauses between
 /// a stop and a resume.

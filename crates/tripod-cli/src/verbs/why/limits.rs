@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use crate::run_log::queue::{self, Queue};
-use crate::run_log::{Attempt, Log, State};
+use crate::batch::log::queue::{self, Queue};
+use crate::batch::log::{Attempt, Log, State};
 
 /// A job slot that is free for a shorter time counts as taken, since starting a command takes time.
 const HANDOVER_MS: u64 = 100;

@@ -7,7 +7,7 @@ use tripod_text::printable::one_line;
 
 use super::limits::{Limit, Limits};
 use super::time;
-use crate::run_log::{Log, State};
+use crate::batch::log::{Log, State};
 
 /// The run as a whole. Times are in milliseconds, without pauses between a stop and a resume.
 #[derive(Debug, Serialize)]

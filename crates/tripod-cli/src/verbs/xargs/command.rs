@@ -16,9 +16,10 @@ use tripod_text::printable::one_line;
 
 use super::EXIT_ERROR;
 use super::options::Options;
+use crate::batch::output::capture::Finished;
+use crate::batch::output::composed::{Composed, FrontEnd, Halting};
+use crate::batch::output::console_writer::ConsoleWriter;
 use crate::verbs::front_end::open_terminal;
-use crate::verbs::map::composed::{Composed, FrontEnd, Halting};
-use crate::verbs::map::{ConsoleWriter, Finished};
 
 const EXIT_FAILED: u8 = 123;
 const EXIT_GAVE_UP: u8 = 124;

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use regex::bytes::{Regex, RegexBuilder};
 
-use super::super::input::{Blocks, Columns, Grouping, Input, Items, ListOf, Origin};
-use super::super::template::{Batch, Syntax};
+use crate::batch::input::{Blocks, Columns, Grouping, Input, Items, ListOf, Origin};
+use crate::batch::template::{Batch, Syntax};
 
 /// How the arguments are read and shared out.
 #[derive(Debug, Args)]

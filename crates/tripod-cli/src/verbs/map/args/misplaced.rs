@@ -9,7 +9,7 @@ use clap::{Arg, Args, Command};
 use tripod_text::printable::one_line;
 
 use super::MapArgs;
-use crate::verbs::map::quote;
+use crate::batch::template::quote;
 
 /// What may help someone whose run did not do what was meant.
 #[derive(Debug, Default)]

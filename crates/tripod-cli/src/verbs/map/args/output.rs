@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
-use super::super::joblog::Joblog;
+use crate::batch::output::joblog::Joblog;
 use crate::settings::HEADING;
 
 /// How the output of commands is shown and kept.

@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use clap::Args;
 use tripod_text::units::parse_size;
 
-use super::super::input::Records;
+use crate::batch::input::Records;
 
 /// How standard input is divided among the commands.
 #[derive(Debug, Args)]

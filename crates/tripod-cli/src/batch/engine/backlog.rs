@@ -1,0 +1,230 @@
+//! The queue of commands that are not yet submitted to the scheduler.
+//!
+//! The longest command comes first, because a long one that starts last delays the end of the run.
+//! With `--keep-order` the oldest comes first, because the output of all others waits for its output.
+//! With one job no order is faster than another, and commands may rely on the earlier ones.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use tripod_text::units::whole_ms;
+
+use crate::batch::tasks::job::Job;
+
+/// Every so many commands, the oldest is next, so that an endless stream of longer ones does not
+/// starve it.
+const OLDEST_EVERY: u32 = 8;
+
+/// Which command comes next.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Order {
+    #[default]
+    LongestFirst,
+    OldestFirst,
+    /// The oldest of the highest priority, and none while another waits for its retry.
+    OneByOne,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    order: Order,
+    /// Those that are run again.
+    again: VecDeque<Job>,
+    /// Those that are run again at a time.
+    later: Vec<(Instant, Job)>,
+    /// Sorted by rank, the lowest first, then by number.
+    jobs: BTreeMap<(u64, u64), Job>,
+    /// The rank of each number.
+    ranks: BTreeMap<u64, u64>,
+    /// How many jobs were taken since the last oldest one.
+    taken: u32,
+}
+
+impl Backlog {
+    pub(crate) fn new(order: Order) -> Self {
+        Self { order, ..Self::default() }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.again.len() + self.later.len() + self.jobs.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Adds a new command.
+    pub(crate) fn add(&mut self, job: Job) {
+        let urgency = match &job.need.expected {
+            _ if self.order == Order::OneByOne => job.options.priority as u64,
+            _ if self.order == Order::OldestFirst => 0,
+            // Already done by an earlier run; only its output has to be printed.
+            _ if job.finished.is_some() => u64::MAX,
+            Some(expected) => whole_ms(expected.duration),
+            None => 0,
+        };
+        let rank = u64::MAX - urgency;
+        self.ranks.insert(job.number, rank);
+        self.jobs.insert((rank, job.number), job);
+    }
+
+    /// Puts a command that is rerun before all others.
+    pub(crate) fn add_again(&mut self, job: Job) {
+        self.again.push_front(job);
+    }
+
+    /// Reruns a command after `delay`, which doubles with each of its attempts.
+    pub(crate) fn add_later(&mut self, job: Job, delay: Duration, now: Instant) {
+        let doublings = job.attempts.saturating_sub(1).min(16);
+        self.later.push((now + delay.saturating_mul(1 << doublings), job));
+    }
+
+    /// When the first of those is due.
+    pub(crate) fn next_due(&self) -> Option<Instant> {
+        self.later.iter().map(|(due, _)| *due).min()
+    }
+
+    /// Lets those start that are due.
+    pub(crate) fn wake(&mut self, now: Instant) {
+        let due = self.later.extract_if(.., |(due, _)| *due <= now);
+        self.again.extend(due.map(|(_, job)| job));
+    }
+
+    /// The command that [`take`](Self::take) returns next.
+    pub(crate) fn next(&self) -> Option<&Job> {
+        self.again.front().or_else(|| self.jobs.get(&self.next_key()?))
+    }
+
+    pub(crate) fn take(&mut self) -> Option<Job> {
+        if let Some(job) = self.again.pop_front() {
+            return Some(job);
+        }
+        let key = self.next_key()?;
+        self.taken = (self.taken + 1) % OLDEST_EVERY;
+        self.ranks.remove(&key.1);
+        self.jobs.remove(&key)
+    }
+
+    fn next_key(&self) -> Option<(u64, u64)> {
+        if self.order == Order::OneByOne && !self.later.is_empty() {
+            return None;
+        }
+        if self.order == Order::LongestFirst && self.taken + 1 == OLDEST_EVERY {
+            let (number, rank) = self.ranks.first_key_value()?;
+            return Some((*rank, *number));
+        }
+        self.jobs.first_key_value().map(|(key, _)| *key)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Job> {
+        let later = self.later.iter().map(|(_, job)| job);
+        self.again.iter().chain(later).chain(self.jobs.values())
+    }
+
+    /// Removes all commands.
+    pub(crate) fn drain(&mut self) -> impl Iterator<Item = Job> + use<> {
+        let all = std::mem::replace(self, Self::new(self.order));
+        let later = all.later.into_iter().map(|(_, job)| job);
+        all.again.into_iter().chain(later).chain(all.jobs.into_values())
+    }
+
+    /// Sorts the queue again after `change`, which may affect the forecasts.
+    pub(crate) fn reorder(&mut self, change: impl Fn(&mut Job)) {
+        self.again.iter_mut().for_each(&change);
+        self.later.iter_mut().for_each(|(_, job)| change(job));
+        for (_, mut job) in std::mem::take(&mut self.jobs) {
+            change(&mut job);
+            self.add(job);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+    use std::num::NonZeroUsize;
+
+    use tripod::Priority;
+    use tripod::scheduler::adaptive::{Learner, TaskProfile};
+
+    use super::*;
+    use crate::batch::input::Argument;
+    use crate::batch::log::journal::Known;
+    use crate::batch::tasks::work::{CommandOptions, Work};
+    use crate::batch::template::values::Values;
+    use crate::batch::template::{Shell, Syntax, Template};
+    use tripod_machine::estimates::Kind;
+    use tripod_runner::Limits;
+
+    fn backlog(order: Order, seconds: &[u64]) -> Backlog {
+        let limits =
+            Limits { jobs: NonZeroUsize::MIN, budget_bytes: 1 << 30, reservation_bytes: 1 << 20 };
+        let words = ["x".into()];
+        let (template, kind) =
+            (Template::parse(&words, &Syntax::default(), Shell::default()), Kind::of(&words));
+        let options = CommandOptions {
+            uses: tripod_machine::ledger::Uses::default(),
+            priority: Priority::Normal,
+            timeout: None,
+            retries: 0,
+            memory_bytes: None,
+        };
+        let work =
+            Work::Map { template: template.unwrap(), kind: Some(kind), options: Box::new(options) };
+        let mut backlog = Backlog::new(order);
+        for (number, seconds) in (1..).zip(seconds) {
+            let argument = Argument::from(Values::from(OsString::from("x")));
+            let mut job = Job::new(number, argument, Known::default(), &work, limits);
+            let (learner, task) = (Learner::new(), TaskProfile::new("any"));
+            learner.note_duration(&task, Duration::from_secs(*seconds));
+            job.need.expected = learner.forecast(&task);
+            backlog.add(job);
+        }
+        backlog
+    }
+
+    fn order(mut backlog: Backlog) -> Vec<u64> {
+        std::iter::from_fn(|| {
+            let next = backlog.next().map(|job| job.number);
+            let taken = backlog.take().map(|job| job.number);
+            assert_eq!(next, taken);
+            taken
+        })
+        .collect()
+    }
+
+    #[test]
+    fn the_longest_goes_first_and_each_eighth_time_the_oldest() {
+        let seconds = [1, 5, 3, 7, 7, 20, 30, 40, 50, 60];
+        assert_eq!(order(backlog(Order::LongestFirst, &seconds)), [10, 9, 8, 7, 6, 4, 5, 1, 2, 3]);
+        for by_age in [Order::OldestFirst, Order::OneByOne] {
+            assert_eq!(order(backlog(by_age, &seconds)), (1..=10).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_retry_waits_twice_as_long_each_time() {
+        let mut backlog = backlog(Order::LongestFirst, &[1]);
+        let (second, now) = (Duration::from_secs(1), Instant::now());
+        for (attempts, seconds) in [(1, 1), (2, 2), (3, 4)] {
+            let mut job = backlog.take().unwrap();
+            job.attempts = attempts;
+            backlog.add_later(job, second, now);
+            assert_eq!(backlog.next_due(), Some(now + seconds * second));
+            backlog.wake(now + seconds * second - second / 2);
+            assert!(backlog.next().is_none() && !backlog.is_empty());
+            backlog.wake(now + seconds * second);
+            assert!(backlog.next().is_some() && backlog.next_due().is_none());
+        }
+    }
+
+    #[test]
+    fn who_is_run_again_goes_before_all_and_a_new_forecast_counts() {
+        let mut backlog = backlog(Order::LongestFirst, &[1, 5, 3]);
+        let again = backlog.take().unwrap();
+        assert_eq!(again.number, 2);
+        backlog.add_again(again);
+        backlog.reorder(|job| job.need.expected = None);
+        assert_eq!(order(backlog), [2, 1, 3]);
+    }
+}

@@ -1,0 +1,250 @@
+//! `--pipe`: divides standard input or a file into blocks of whole records, one for each command.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
+use std::os::fd::AsRawFd;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+
+use flate2::Crc;
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use crate::batch::template::values::Values;
+
+/// How the input is divided.
+#[derive(Debug, Clone)]
+pub(crate) struct Records {
+    /// A block has as many whole records as fit in so many bytes, and at least one.
+    pub(crate) block_bytes: usize,
+    /// It has so many records, whatever their length.
+    pub(crate) count: Option<usize>,
+    /// The text at the end of a record.
+    pub(crate) end: Vec<u8>,
+    /// The text that the next record begins with; any if it is empty.
+    pub(crate) start: Vec<u8>,
+    /// Whether the first record is the header of all blocks.
+    pub(crate) has_header: bool,
+}
+
+/// The standard input of a command.
+#[derive(Debug)]
+pub(crate) struct Block {
+    /// In memory, and not in that of this process.
+    file: File,
+    pub(super) len: u64,
+    places: Arc<Places>,
+}
+
+/// Limits the number of blocks in memory.
+#[derive(Debug)]
+pub(super) struct Places {
+    free: Mutex<usize>,
+    freed: Condvar,
+}
+
+impl Places {
+    fn take(&self) {
+        let free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
+        let free = self.freed.wait_while(free, |free| *free == 0);
+        *free.unwrap_or_else(PoisonError::into_inner) -= 1;
+    }
+}
+
+impl Drop for Block {
+    fn drop(&mut self) {
+        *self.places.free.lock().unwrap_or_else(PoisonError::into_inner) += 1;
+        self.places.freed.notify_one();
+    }
+}
+
+impl Block {
+    /// A reader of its own, from the beginning.
+    ///
+    /// # Errors
+    /// If there are no file descriptors left.
+    pub(crate) fn reader(&self) -> io::Result<File> {
+        File::open(format!("/proc/self/fd/{}", self.file.as_raw_fd()))
+    }
+}
+
+/// Reads blocks.
+#[derive(Debug)]
+pub(super) struct BlockReader<R> {
+    input: R,
+    records: Records,
+    /// What was read after the last block.
+    rest: Vec<u8>,
+    /// What each block begins with.
+    header: Vec<u8>,
+    is_over: bool,
+    /// Where the next block begins.
+    position: u64,
+    places: Arc<Places>,
+}
+
+impl<R: Read> BlockReader<R> {
+    /// `blocks_max` limits the blocks that wait for commands or are read by them.
+    pub(super) fn new(input: R, records: Records, blocks_max: usize) -> Self {
+        let places = Places { free: Mutex::new(blocks_max.max(1)), freed: Condvar::new() };
+        let places = Arc::new(places);
+        let (rest, header) = (Vec::new(), Vec::new());
+        Self { input, records, rest, header, is_over: false, position: 0, places }
+    }
+
+    /// The next block, and its name: where it is, and a checksum, so that a resumed run knows it.
+    ///
+    /// # Errors
+    /// If the input cannot be read, or there is no memory for the block.
+    pub(super) fn next(&mut self) -> io::Result<Option<(Values, Block)>> {
+        self.places.take();
+        // Gives the place back if nothing comes of it.
+        let mut block = Block { file: memory_file()?, len: 0, places: Arc::clone(&self.places) };
+        if std::mem::take(&mut self.records.has_header) {
+            self.read_header()?;
+        }
+        let len = self.read_block()?;
+        if len == 0 {
+            return Ok(None);
+        }
+        let bytes = &self.rest[..len];
+        block.file.write_all(&self.header)?;
+        block.file.write_all(bytes)?;
+        block.file.rewind()?;
+        block.len = (self.header.len() + len) as u64;
+        let mut checksum = Crc::new();
+        checksum.update(bytes);
+        let (start, end) = (self.position, self.position + len as u64);
+        let name = format!("bytes {start} to {end} ({:08x})", checksum.sum());
+        self.rest.drain(..len);
+        self.position = end;
+        Ok(Some((Values::from(OsString::from(name)), block)))
+    }
+
+    fn read_header(&mut self) -> io::Result<()> {
+        let count = self.records.count.replace(1);
+        let len = self.read_block()?;
+        self.records.count = count;
+        self.header = self.rest.drain(..len).collect();
+        self.position += len as u64;
+        Ok(())
+    }
+
+    /// Reads until there is a block in `rest`, and returns its length; 0 at the end.
+    fn read_block(&mut self) -> io::Result<usize> {
+        let mut wanted = match self.records.count {
+            Some(_) => 1 << 16,
+            None => self.records.block_bytes,
+        };
+        let mut searched = 0;
+        let mut found = 0;
+        loop {
+            if !self.is_over && self.rest.len() < wanted {
+                let missing = (wanted - self.rest.len()) as u64;
+                let len = self.input.by_ref().take(missing).read_to_end(&mut self.rest)?;
+                self.is_over = (len as u64) < missing;
+            }
+            let end = match self.records.count {
+                Some(count) => self.nth_end(count, &mut searched, &mut found),
+                None => self.last_end(),
+            };
+            match end {
+                Some(end) => return Ok(end),
+                None if self.is_over => return Ok(self.rest.len()),
+                None => wanted = self.rest.len().saturating_mul(2),
+            }
+        }
+    }
+
+    /// The end of the last record that fits in a block, or else of the first one; at the end of the
+    /// input, all that fits.
+    fn last_end(&self) -> Option<usize> {
+        let (len, block_bytes) = (self.rest.len(), self.records.block_bytes);
+        if self.is_over && len <= block_bytes {
+            return Some(len);
+        }
+        let fitting = (1..=len.min(block_bytes)).rev().find(|end| self.is_end(*end));
+        fitting.or_else(|| (block_bytes + 1..=len).find(|end| self.is_end(*end)))
+    }
+
+    /// The end of the record number `count`, continuing an earlier search.
+    fn nth_end(&self, count: usize, searched: &mut usize, found: &mut usize) -> Option<usize> {
+        // At the end of what was read, the next record is not yet known.
+        while *searched + 1 + self.records.start.len() <= self.rest.len() {
+            *searched += 1;
+            if self.is_end(*searched) {
+                *found += 1;
+                if *found == count {
+                    return Some(*searched);
+                }
+            }
+        }
+        None
+    }
+
+    /// Whether a record ends before `position`, and another one begins there.
+    fn is_end(&self, position: usize) -> bool {
+        let Records { end, start, .. } = &self.records;
+        self.rest[..position].ends_with(end) && self.rest[position..].starts_with(start)
+    }
+}
+
+fn memory_file() -> io::Result<File> {
+    Ok(memfd_create("tripod-block", MemfdFlags::CLOEXEC)?.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn blocks(text: &str, records: Records) -> Vec<String> {
+        let mut reader = BlockReader::new(text.as_bytes(), records, 3);
+        let next = || reader.next().unwrap();
+        let read = |(_, block): (Values, Block)| io::read_to_string(block.reader().unwrap());
+        std::iter::from_fn(next).map(|block| read(block).unwrap()).collect()
+    }
+
+    fn records(block_bytes: usize, count: Option<usize>) -> Records {
+        Records { block_bytes, count, end: b"\n".to_vec(), start: Vec::new(), has_header: false }
+    }
+
+    #[test]
+    fn a_block_has_as_many_whole_lines_as_fit() {
+        let text = "1\n22\n333\n4444\n55555\n6";
+        assert_eq!(blocks(text, records(6, None)), ["1\n22\n", "333\n", "4444\n", "55555\n", "6"]);
+        assert_eq!(blocks(text, records(2, None)).concat(), text, "a long line is whole");
+        assert_eq!(blocks(text, records(100, None)), [text]);
+        assert_eq!(blocks("", records(100, None)), [""; 0]);
+    }
+
+    #[test]
+    fn a_block_has_so_many_records() {
+        assert_eq!(blocks("1\n2\n3\n4\n5\n", records(1, Some(2))), ["1\n2\n", "3\n4\n", "5\n"]);
+        let long = format!("{}\n", "x".repeat(100_000)).repeat(3);
+        assert_eq!(blocks(&long, records(1, Some(2))).len(), 2);
+    }
+
+    #[test]
+    fn each_block_has_the_header() {
+        let table = Records { has_header: true, ..records(4, None) };
+        assert_eq!(blocks("id\n1\n2\n3\n", table.clone()), ["id\n1\n2\n", "id\n3\n"]);
+        assert_eq!(blocks("id\n", table), [""; 0]);
+    }
+
+    #[test]
+    fn records_can_begin_with_a_text() {
+        let fasta = Records { end: Vec::new(), start: b">".to_vec(), ..records(8, None) };
+        assert_eq!(blocks(">a\nAC\nGT\n>b\nA\n>c\n", fasta), [">a\nAC\nGT\n", ">b\nA\n", ">c\n"]);
+        let both = Records { start: b">".to_vec(), ..records(1, Some(1)) };
+        assert_eq!(blocks(">a\nA>C\n>b\nA\n", both), [">a\nA>C\n", ">b\nA\n"]);
+    }
+
+    #[test]
+    fn a_block_has_the_same_name_each_time_and_another_if_it_has_changed() {
+        let name = |text: &str| {
+            let mut reader = BlockReader::new(text.as_bytes(), records(9, None), 1);
+            reader.next().unwrap().unwrap().0.text().into_owned()
+        };
+        assert_eq!(name("abc"), name("abc"));
+        assert_ne!(name("abc"), name("abd"));
+    }
+}

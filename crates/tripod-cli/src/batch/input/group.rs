@@ -1,0 +1,127 @@
+//! Gives a command several arguments at once.
+
+use std::ffi::OsString;
+use std::io;
+use std::num::NonZeroUsize;
+
+use crate::batch::template::values::Values;
+
+/// How many arguments a command gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Grouping {
+    /// At most so many.
+    pub(crate) count_max: Option<NonZeroUsize>,
+    /// As many as fit in a command line, shared out among so many commands at the end.
+    pub(crate) fits: Option<NonZeroUsize>,
+}
+
+impl Grouping {
+    /// One after the other.
+    pub(crate) const SINGLE: Self = Self { count_max: Some(NonZeroUsize::MIN), fits: None };
+
+    /// The number of arguments of each command but the last, if it is fixed.
+    pub(crate) fn count(&self) -> Option<usize> {
+        self.count_max.filter(|_| self.fits.is_none()).map(NonZeroUsize::get)
+    }
+}
+
+/// The groups that were made, the next one last, and the row that did not fit any more.
+#[derive(Debug, Default)]
+pub(super) struct Groups {
+    made: Vec<Values>,
+    left_over: Option<Values>,
+}
+
+impl Groups {
+    /// The values of the next command, from the rows of `next`.
+    ///
+    /// # Errors
+    /// Those of `next`.
+    pub(super) fn next(
+        &mut self,
+        grouping: Grouping,
+        bytes_max: usize,
+        mut next: impl FnMut() -> io::Result<Option<Vec<OsString>>>,
+    ) -> io::Result<Option<Values>> {
+        if let Some(group) = self.made.pop() {
+            return Ok(Some(group));
+        }
+        let mut next = || Ok::<_, io::Error>(next()?.and_then(Values::new));
+        let count_max = grouping.count_max.map_or(usize::MAX, NonZeroUsize::get);
+        let Some(commands) = grouping.fits else {
+            let Some(mut group) = next()? else { return Ok(None) };
+            for _ in 1..count_max {
+                let Some(row) = next()? else { break };
+                group.append(row);
+            }
+            return Ok(Some(group));
+        };
+        let mut rows: Vec<Values> = self.left_over.take().into_iter().collect();
+        let mut bytes: usize = rows.iter().map(Values::bytes).sum();
+        while rows.len() < count_max {
+            let Some(row) = next()? else {
+                // The last ones: all commands that can run at once get as many.
+                let size = rows.len().div_ceil(commands.get()).max(1);
+                while !rows.is_empty() {
+                    let start = (rows.len() - 1) / size * size;
+                    self.made.extend(joined(rows.split_off(start)));
+                }
+                return Ok(self.made.pop());
+            };
+            bytes += row.bytes();
+            if bytes > bytes_max && !rows.is_empty() {
+                self.left_over = Some(row);
+                break;
+            }
+            rows.push(row);
+        }
+        Ok(joined(rows))
+    }
+
+    /// Whether there is one without reading more.
+    pub(super) fn is_ready(&self) -> bool {
+        !self.made.is_empty()
+    }
+}
+
+fn joined(rows: Vec<Values>) -> Option<Values> {
+    Values::new(rows.into_iter().flatten())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn groups(grouping: Grouping, count: usize, bytes_max: usize) -> Vec<usize> {
+        let mut rows = (0..count).map(|number| vec![OsString::from(number.to_string())]);
+        let mut groups = Groups::default();
+        let mut all = Vec::new();
+        while let Some(group) = groups.next(grouping, bytes_max, || Ok(rows.next())).unwrap() {
+            all.extend(group.iter().map(OsString::from).collect::<Vec<_>>());
+            all.push("|".into());
+        }
+        let order = all.iter().filter(|value| *value != "|");
+        assert!(order.eq(
+            (0..count).map(|number| OsString::from(number.to_string())).collect::<Vec<_>>().iter()
+        ));
+        all.split(|value| value == "|").map(<[_]>::len).filter(|len| *len > 0).collect()
+    }
+
+    #[test]
+    fn each_gets_as_many_as_it_may() {
+        let two = Grouping { count_max: NonZeroUsize::new(2), fits: None };
+        assert_eq!(groups(two, 5, 0), [2, 2, 1]);
+        assert_eq!(groups(Grouping::SINGLE, 3, 0), [1, 1, 1]);
+    }
+
+    #[test]
+    fn as_many_as_fit_are_shared_out_at_the_end() {
+        let size = size_of::<OsString>() + 1;
+        let fits = Grouping { count_max: None, fits: NonZeroUsize::new(2) };
+        assert_eq!(groups(fits, 5, 1 << 20), [3, 2]);
+        assert_eq!(groups(fits, 9, 3 * size), [3, 3, 2, 1]);
+        assert_eq!(groups(fits, 1, 0), [1]);
+        let four = Grouping { count_max: NonZeroUsize::new(4), ..fits };
+        assert_eq!(groups(four, 6, 1 << 20), [4, 1, 1]);
+    }
+}

@@ -1,0 +1,345 @@
+//! Writes the run log, which `--resume` and other verbs read. [`crate::batch::log`] defines its format
+//! and its location.
+//!
+//! The log is consistent at any time, even after `kill -9`: the output of a command is complete in
+//! its files before the event for its end is written. Commands whose end was not yet written run
+//! again. Nothing is synced: after a power failure the last seconds may be missing.
+
+use std::ffi::OsStr;
+use std::io;
+use std::path::{self, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use tripod::scheduler::adaptive::Forecast;
+use tripod_os::private::PrivateFolder;
+use tripod_runner::Limits;
+use tripod_runner::command::{Environment, Stream};
+use tripod_text::units::{Elapsed, unix_ms, whole_ms};
+
+use super::change::Change;
+use super::event::{
+    Ended, Event, Lost, Outdated, Queued, Ready, RunBegan, Skip, Skipped, Started, Summary,
+};
+use super::location::{self, OUTPUT};
+use super::output::Kept;
+use crate::batch::input::Argument;
+use crate::batch::output::capture::Finished;
+use crate::batch::output::console_writer::ConsoleWriter;
+use crate::batch::output::joblog;
+use crate::batch::output::report::CommandReport;
+use crate::batch::tasks::work::Work;
+use crate::batch::template::values::Values;
+pub(crate) use log_dir::{Choice, Resume, Resumed, RunLogDir, RunLogDirError, open_project_dir};
+use output::Copies;
+use previous_run::Reading;
+pub(crate) use previous_run::{Known, PreviousRun};
+use writer::{Files, Writer};
+
+mod log_dir;
+mod old_runs;
+mod output;
+mod previous_run;
+pub(crate) mod variables;
+mod writer;
+
+/// How many reasons to log why a task is not up to date.
+const CHANGES_MAX: usize = 20;
+
+/// The log of a run, if it has one. Clones write to the same log.
+#[derive(Debug, Clone)]
+pub(crate) struct Journal {
+    log: Option<Arc<Log>>,
+}
+
+#[derive(Debug)]
+struct Log {
+    /// Locked until this is dropped.
+    log_dir: RunLogDir,
+    writer: Arc<Writer>,
+    budget_bytes: u64,
+    /// Empty if it has been removed.
+    working_directory: PathBuf,
+    /// The directory of this log, as an absolute path.
+    own: PathBuf,
+    /// The directories that have only logs.
+    only_logs: Vec<PathBuf>,
+    /// Whether an earlier run may have left output here.
+    is_resumed: bool,
+    /// The highest number of a command. Only the thread that runs commands changes it.
+    last_number: AtomicU64,
+}
+
+/// One run of a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Attempt {
+    /// The number of the command in the log.
+    pub(crate) entry: u64,
+    /// The number of the attempt, from 1.
+    pub(crate) number: u32,
+}
+
+impl Journal {
+    /// Creates a log in `log_dir`, or continues an existing one and returns its contents.
+    ///
+    /// # Errors
+    /// If there is a run to resume, or a directory was named, and the log cannot be read or written. Another run
+    /// continues without a log, and prints a note.
+    pub(crate) fn start(
+        log_dir: Option<RunLogDir>,
+        work: &Work,
+        limits: Limits,
+        environment: &Arc<Environment>,
+        stderr: &ConsoleWriter,
+    ) -> io::Result<(Self, PreviousRun)> {
+        let memory = environment.memory.clone();
+        let none = (Self { log: None }, PreviousRun::none(memory.clone()));
+        let Some(log_dir) = log_dir else { return Ok(none) };
+        let (path, files) = (log_dir.path().to_owned(), log_dir.files());
+        let (is_resumed, is_named) = (log_dir.resume() != Resume::No, log_dir.is_named());
+        let begun = Reading::of(&files, work.is_known_by_text()).and_then(|mut reading| {
+            if log_dir.resume() == Resume::Failed {
+                reading.forget_failures();
+            }
+            let has_names = work.has_names();
+            let log = Log::begin(log_dir, &reading, has_names, limits, environment, stderr)?;
+            Ok((Self { log: Some(Arc::new(log)) }, reading.into_previous_run(&files, memory)))
+        });
+        let path = path.display();
+        match begun {
+            Err(error) if !is_resumed && !is_named => {
+                stderr.line(format!("tripod: no run log, cannot write in {path}: {error}"));
+                Ok(none)
+            }
+            Err(error) => {
+                let what = if is_resumed { "resume the run" } else { "write the run log" };
+                let text = format!("cannot {what} in {path}: {error}");
+                Err(io::Error::new(error.kind(), text))
+            }
+            begun => begun,
+        }
+    }
+
+    /// Whether an argument is a file of this log or another one, as `find .` lists them.
+    pub(crate) fn has_file(&self, values: &Values) -> bool {
+        let Some(log) = &self.log else { return false };
+        values.iter().any(|value| {
+            let path = log.working_directory.join(value);
+            // A mere word such as `lock` need not be meant as a file.
+            let is_path = value.as_encoded_bytes().contains(&b'/');
+            log.only_logs.iter().any(|place| path.starts_with(place))
+                || is_path && path.strip_prefix(&log.own).is_ok_and(location::is_log_file)
+        })
+    }
+
+    /// Records command `number` of `work`, which is new.
+    pub(crate) fn queue(
+        &self,
+        argument: &Argument,
+        command: &OsStr,
+        work: &Work,
+        number: u64,
+    ) -> Known {
+        let Some(log) = &self.log else { return Known::default() };
+        let entry = log.last_number.fetch_add(1, Ordering::Relaxed) + 1;
+        let text = argument.values.text();
+        let mut queued = Queued::new(entry, &text, command);
+        (queued.size_bytes, queued.after) = (argument.size_bytes, work.needs(number));
+        queued.traits = work.traits(number);
+        queued.variables_hash = variables::hash(work.variables(number));
+        log.writer.add_with(|lines| {
+            lines.unfinished += 1;
+            Event::Queued(queued)
+        });
+        Known { entry, ..Known::default() }
+    }
+
+    /// Records why a task is not up to date.
+    pub(crate) fn outdated(&self, entry: u64, mut changes: Vec<Change>) {
+        let Some(log) = &self.log else { return };
+        let change_count = changes.len();
+        changes.truncate(CHANGES_MAX);
+        log.writer.add(Event::Outdated(Outdated { number: entry, changes, change_count }));
+    }
+
+    /// Records that a task does not have to run.
+    pub(crate) fn skipped(&self, entry: u64, cause: Skip) {
+        let Some(log) = &self.log else { return };
+        log.writer.add_with(|lines| {
+            lines.unfinished = lines.unfinished.saturating_sub(1);
+            Event::Skipped(Skipped { number: entry, cause })
+        });
+    }
+
+    /// Records that a service has passed its check.
+    pub(crate) fn ready(&self, entry: u64) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::Ready(Ready { number: entry }));
+    }
+
+    /// Records the start of an attempt, which has `waited` for the ledger of the machine.
+    pub(crate) fn started(
+        &self,
+        attempt: Attempt,
+        memory_reserved_bytes: u64,
+        waited: Duration,
+        expected: Option<Forecast>,
+    ) {
+        let Some(log) = &self.log else { return };
+        let started = Started {
+            number: attempt.entry,
+            attempt: attempt.number,
+            memory_reserved_bytes,
+            others_ms: whole_ms(waited),
+            predicted_ms: expected.map(|expected| whole_ms(expected.duration)),
+            predicted_memory_bytes: expected.and_then(|expected| expected.memory_bytes),
+            why: expected.map(|expected| {
+                let plural = if expected.runs == 1 { "" } else { "s" };
+                format!(
+                    "{} such command{plural}, 95 % within {}",
+                    expected.runs,
+                    Elapsed(expected.p95)
+                )
+            }),
+        };
+        log.writer.add(Event::Started(started));
+    }
+
+    /// Writes output of an attempt that has files of its own. Other output is written when the command has its final
+    /// result.
+    pub(crate) async fn keep_output(&self, attempt: Attempt, mut finished: Finished) -> Finished {
+        let Some(log) = &self.log else { return finished };
+        let is_due = match log.log_dir.is_named() {
+            true => log.is_resumed || attempt.number > 1 || !finished.output.is_empty(),
+            false => !output::is_short(&finished.output) || log.writer.is_behind(),
+        };
+        if !is_due || log.writer.is_closed() {
+            return finished;
+        }
+        let log = Arc::clone(log);
+        let kept = tokio::task::spawn_blocking(move || {
+            match output::write(&log.log_dir.files(), attempt.entry, &finished.output) {
+                Ok(()) => finished.output.is_logged = true,
+                Err(error) => log.writer.give_up(&error),
+            }
+            finished
+        });
+        kept.await.expect("writing does not panic, and the runtime ends after it")
+    }
+
+    /// Records the end of an attempt of a command that will run again, in this run or after a
+    /// resume.
+    pub(crate) fn ended(&self, attempt: Attempt, finished: &Finished) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::Ended(log.ended(attempt, finished, false)));
+    }
+
+    /// Records the final result of a command.
+    pub(crate) fn concluded(&self, attempt: Attempt, report: &CommandReport) {
+        let Some(log) = &self.log else { return };
+        let mut ended = log.ended(attempt, &report.finished, true);
+        log.writer.add_with(|lines| {
+            lines.unfinished = lines.unfinished.saturating_sub(1);
+            joblog::write_line(&mut lines.batch.joblog, attempt.entry, report);
+            let output = &report.finished.output;
+            let keep = |copies: &mut Copies, stream| match output.stream(stream) {
+                stored if stored.is_empty() => None,
+                stored if output.is_logged => Some(Kept { bytes: stored.len(), at: None }),
+                stored => Some(copies.add(stored)),
+            };
+            let [out, err] = &mut lines.copies;
+            (ended.stdout, ended.stderr) = (keep(out, Stream::Out), keep(err, Stream::Err));
+            Event::Ended(ended)
+        });
+    }
+
+    /// Takes the final result of a command back, so that a resumed run repeats it.
+    pub(crate) fn retract(&self, entry: u64) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::Lost(Lost { number: entry }));
+    }
+
+    /// Records the end of the run, and waits until everything is written.
+    pub(crate) async fn finish(&self, summary: &Summary) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::Summary(summary.clone()));
+        log.writer.close().await;
+    }
+}
+
+impl Log {
+    fn begin(
+        mut log_dir: RunLogDir,
+        earlier: &Reading,
+        has_names: bool,
+        limits: Limits,
+        environment: &Arc<Environment>,
+        stderr: &ConsoleWriter,
+    ) -> io::Result<Self> {
+        log_dir.sign()?;
+        let place = log_dir.files();
+        PrivateFolder::open(&place.join(OUTPUT)).map_err(io::Error::other)?;
+        let mut files = Files::open(&place)?;
+        let now_unix_ms = unix_ms(SystemTime::now());
+        // It may have been removed.
+        let directory = std::env::current_dir().unwrap_or_default();
+        let mut run = RunBegan::new(
+            log_dir.command(),
+            limits.jobs.get(),
+            limits.budget_bytes,
+            directory.as_os_str(),
+        );
+        run.started_unix_ms = earlier.run.as_ref().map_or(now_unix_ms, |run| run.started_unix_ms);
+        let is_resumed = earlier.run.is_some();
+        run.has_names = has_names;
+        run.resumed = is_resumed;
+        run.reruns_failed = is_resumed && log_dir.resume() == Resume::Failed;
+        // The clock may have been set back.
+        let at_ms = now_unix_ms.saturating_sub(run.started_unix_ms);
+        let at_ms = if is_resumed { at_ms.max(earlier.at_ms + 1) } else { 0 };
+        files.append(Event::Run(run), at_ms)?;
+        for number in &earlier.lost {
+            files.append(Event::Lost(Lost { number: *number }), at_ms)?;
+        }
+        let writer = Arc::new(Writer::new(&files, at_ms, earlier.unfinished(), stderr.clone()));
+        writer.start(files, Arc::clone(environment))?;
+        if let Some(remove) = log_dir.remove_old_runs() {
+            tokio::task::spawn_blocking(remove);
+        }
+        let last_number = AtomicU64::new(earlier.last_number());
+        let own = path::absolute(log_dir.path()).unwrap_or_default();
+        let budget_bytes = limits.budget_bytes;
+        let working_directory = directory;
+        Ok(Self {
+            log_dir,
+            writer,
+            budget_bytes,
+            working_directory,
+            own,
+            only_logs: location::only_logs(),
+            is_resumed,
+            last_number,
+        })
+    }
+
+    fn ended(&self, attempt: Attempt, finished: &Finished, is_final: bool) -> Ended<'static> {
+        let outcome = &finished.outcome;
+        Ended {
+            number: attempt.entry,
+            attempt: attempt.number,
+            outcome: outcome.name().into(),
+            exit_code: outcome.exit_code(),
+            signal: outcome.signal(),
+            reason: (!outcome.is_success()).then(|| finished.reason(self.budget_bytes)),
+            is_final,
+            wall_ms: whole_ms(finished.wall_time),
+            user_ms: whole_ms(finished.user_time),
+            system_ms: whole_ms(finished.system_time),
+            memory_peak_bytes: finished.memory_peak_bytes,
+            memory_reserved_bytes: finished.memory_reserved_bytes,
+            stdout: None,
+            stderr: None,
+        }
+    }
+}

@@ -1,0 +1,382 @@
+//! Finds the directory of a run log, and locks it for one run at a time.
+//!
+//! It is opened and locked before the process splits into supervisor and runner process, so that both hold the
+//! lock. The lock is free only when both have ended, and with them all their commands. If both were
+//! killed at once, the next run that takes the lock stops their commands.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::fs::{DirBuilder, File, TryLockError};
+use std::io::{self, BufRead, BufReader, Read, Seek, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use tripod_os::private::{self, NotPrivate, PrivateFolder};
+use tripod_runner::monitor;
+use tripod_text::console::say;
+
+use super::old_runs;
+use crate::batch::log::event::{Event, Line, RunBegan, VERSION};
+use crate::batch::log::location::{
+    EVENTS, JOBLOG, LOCK, LogPlace, PROJECT_DIR, RUNS, latest_begun, numbers, of_number,
+};
+use crate::batch::output::joblog;
+use crate::batch::template;
+
+/// How each log begins.
+const FIRST_EVENT: &str = r#"{"type":"run""#;
+/// How much of a file shows whether it belongs to a log.
+const START_BYTES: u64 = 100;
+
+/// How to use an earlier run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resume {
+    /// Nothing: this is a new one.
+    No,
+    /// Continues with the commands that have not ended.
+    Unfinished,
+    /// Like `Unfinished`, and reruns the failed commands.
+    Failed,
+}
+
+/// The directory of a run log. It stays locked while this process or a fork of it has it open.
+#[derive(Debug)]
+pub(crate) struct RunLogDir {
+    /// As people know it.
+    path: PathBuf,
+    handle: File,
+    /// The directory of all runs, unless this one was named.
+    runs: Option<File>,
+    /// How much the others there may take.
+    old_bytes_max: u64,
+    lock: File,
+    resume: Resume,
+    command: Vec<OsString>,
+}
+
+/// Which directory to use.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Choice<'a> {
+    /// By name; otherwise it is a new one, or to resume, the latest.
+    pub(crate) named: Option<&'a Path>,
+    /// Where a new one is created.
+    pub(crate) place: LogPlace,
+    /// How much older runs there may take.
+    pub(crate) old_bytes_max: u64,
+    /// Which one to resume, if none is named.
+    pub(crate) resumed: Resumed,
+}
+
+/// Which run to resume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resumed {
+    /// The latest one of the same command. If there are only others, it is refused.
+    Latest,
+    /// The latest one of the same command, or else a new one.
+    SameCommand,
+    /// None: a new one begins.
+    Nothing,
+}
+
+/// Why the directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub(crate) enum RunLogDirError {
+    #[error(
+        "cannot write the run log in {path}: {error}; \
+         choose another directory with --log, or none with --no-log"
+    )]
+    Unusable { path: PathBuf, error: io::Error },
+    #[error(
+        "there is no place for the run log in your home directory: HOME must name one of yours, and the \
+         working directory must exist; use --logs here, or --no-log"
+    )]
+    NoHome,
+    #[error(
+        "{path} contains the log of another run; resume it with --resume, or choose a new --log \
+         directory"
+    )]
+    Taken { path: PathBuf },
+    #[error(
+        "the run in {path} has another command:\n  {then}\ninstead of\n  {now}\nrepeat that \
+         command to resume it, or leave out --resume to start anew{}", the_own(.own.as_deref())
+    )]
+    OtherCommand { path: PathBuf, then: Words, now: Words, own: Option<PathBuf> },
+    #[error(
+        "{path} is not of a run log, which would replace it; choose another directory with --log"
+    )]
+    OtherFile { path: PathBuf },
+    #[error(
+        "the log in {path} has version {version}, but this tripod reads up to {VERSION}; use a newer tripod"
+    )]
+    Newer { path: PathBuf, version: u32 },
+}
+
+/// How to resume the latest run of the command itself.
+fn the_own(log: Option<&Path>) -> String {
+    log.map(|log| format!("; to resume the latest run of this one, add --log {}", log.display()))
+        .unwrap_or_default()
+}
+
+impl From<NotPrivate> for RunLogDirError {
+    fn from(error: NotPrivate) -> Self {
+        Self::Unusable { path: RUNS.into(), error: io::Error::other(error) }
+    }
+}
+
+/// The words of a command, as a person would type them.
+#[derive(Debug)]
+pub(crate) struct Words(Vec<OsString>);
+
+impl RunLogDir {
+    /// Opens the directory. Waits until a run that still uses it has ended.
+    ///
+    /// # Errors
+    /// If it cannot be written, or contains a run that this one cannot resume.
+    pub(crate) fn open(
+        choice: Choice<'_>,
+        resume: Resume,
+        command: &[OsString],
+    ) -> Result<Self, RunLogDirError> {
+        let resumed = match choice.resumed {
+            _ if resume == Resume::No => None,
+            Resumed::Latest => latest_of(command).or_else(latest_begun),
+            Resumed::SameCommand => latest_of(command),
+            Resumed::Nothing => None,
+        };
+        let directory = match (choice.named, resumed) {
+            (Some(path), _) => Directory::named(path)?,
+            (None, Some(latest)) => Directory::of_run(latest)?,
+            (None, None) => Directory::create(choice.place, numbers().last().copied())?,
+        };
+        let Directory { path, handle, runs } = directory;
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(false);
+        let lock = private::open_own(&private::path_of(&handle).join(LOCK), &mut options);
+        let lock = lock.map_err(|error| RunLogDirError::Unusable { path: path.clone(), error })?;
+        let (old_bytes_max, command) = (choice.old_bytes_max, command.to_vec());
+        let mut log_dir = Self { path, handle, runs, old_bytes_max, lock, resume, command };
+        log_dir.take_lock()?;
+        log_dir.check()?;
+        log_dir.stop_leftovers();
+        Ok(log_dir)
+    }
+
+    /// The path for people.
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The path for opening files, which stays valid if the directory is renamed.
+    pub(super) fn files(&self) -> PathBuf {
+        private::path_of(&self.handle)
+    }
+
+    /// Whether the user has chosen this directory by name.
+    pub(super) fn is_named(&self) -> bool {
+        self.runs.is_none()
+    }
+
+    /// Removes the oldest runs next to this one; may take long.
+    pub(super) fn remove_old_runs(&self) -> Option<impl FnOnce() + Send + 'static> {
+        let (runs, bytes_max) = (self.runs.as_ref()?.try_clone().ok()?, self.old_bytes_max);
+        Some(move || old_runs::remove(&runs, bytes_max))
+    }
+
+    /// The words of the template.
+    pub(super) fn command(&self) -> &[OsString] {
+        &self.command
+    }
+
+    pub(super) fn resume(&self) -> Resume {
+        self.resume
+    }
+
+    /// Records the process that will run commands, for [`Self::stop_leftovers`].
+    pub(super) fn sign(&mut self) -> io::Result<()> {
+        self.lock.set_len(0)?;
+        self.lock.rewind()?;
+        writeln!(self.lock, "{}", std::process::id())
+    }
+
+    fn take_lock(&self) -> Result<(), RunLogDirError> {
+        let locked = match self.lock.try_lock() {
+            Err(TryLockError::WouldBlock) if self.resume == Resume::No => {
+                return Err(RunLogDirError::Taken { path: self.path.clone() });
+            }
+            Err(TryLockError::WouldBlock) => {
+                // Otherwise it would wait for nothing, and for ever if that run waits for this one.
+                self.find_begun()?;
+                say(format_args!("waiting until the run in {} ends", self.path.display()));
+                self.lock.lock()
+            }
+            Err(TryLockError::Error(error)) => Err(error),
+            Ok(()) => Ok(()),
+        };
+        locked.map_err(|error| RunLogDirError::Unusable { path: self.path.clone(), error })
+    }
+
+    /// Refuses a log that this run cannot continue, and files that are not of a log.
+    fn check(&self) -> Result<(), RunLogDirError> {
+        if self.find_begun()? {
+            return Ok(());
+        }
+        if let Some(name) = foreign_file(&self.files()) {
+            return Err(RunLogDirError::OtherFile { path: self.path.join(name) });
+        }
+        if self.resume != Resume::No {
+            say("there is no run to resume; starting a new one");
+        }
+        Ok(())
+    }
+
+    /// Whether there is a run that this one continues.
+    ///
+    /// # Errors
+    /// If there is one that it cannot continue.
+    fn find_begun(&self) -> Result<bool, RunLogDirError> {
+        let path = self.path.clone();
+        let Some(run) = first_run(&self.files()) else { return Ok(false) };
+        if self.resume == Resume::No {
+            return Err(RunLogDirError::Taken { path });
+        }
+        if run.v > VERSION {
+            return Err(RunLogDirError::Newer { path, version: run.v });
+        }
+        match run.words().unwrap_or_default() {
+            then if then == self.command => Ok(true),
+            then => {
+                let (then, now) = (Words(then), Words(self.command.clone()));
+                let own = latest_of(&self.command).map(of_number);
+                Err(RunLogDirError::OtherCommand { path, then, now, own })
+            }
+        }
+    }
+
+    /// Kills the commands of the previous run, if both of its processes were killed at once.
+    fn stop_leftovers(&mut self) {
+        let runner = io::read_to_string(&self.lock).ok().and_then(|text| text.trim().parse().ok());
+        monitor::kill_leftovers_of(runner);
+    }
+}
+
+/// The name of a file in `path` that a log would replace, if it is not of one. A run that was killed early has left
+/// nothing, or the beginning of its first lines.
+fn foreign_file(path: &Path) -> Option<&'static str> {
+    let start = |name: &str| {
+        let mut start = Vec::new();
+        let file = File::open(path.join(name)).ok()?;
+        file.take(START_BYTES).read_to_end(&mut start).ok()?;
+        Some(start)
+    };
+    let begins_like = |name: &str, known: &str| {
+        start(name).is_none_or(|start| {
+            let len = start.len().min(known.len());
+            start[..len] == known.as_bytes()[..len]
+        })
+    };
+    let is_number = |start: Vec<u8>| start.trim_ascii().iter().all(u8::is_ascii_digit);
+    match () {
+        () if !begins_like(EVENTS, FIRST_EVENT) => Some(EVENTS),
+        () if !begins_like(JOBLOG, joblog::HEADER) => Some(JOBLOG),
+        () if !start(LOCK).is_none_or(is_number) => Some(LOCK),
+        () => None,
+    }
+}
+
+/// The first event of the log in `path`, if there is one.
+pub(super) fn first_run(path: &Path) -> Option<RunBegan> {
+    let mut line = String::new();
+    BufReader::new(File::open(path.join(EVENTS)).ok()?).read_line(&mut line).ok()?;
+    match serde_json::from_str(line.strip_suffix('\n')?).ok()? {
+        Line { event: Event::Run(run), .. } => Some(run),
+        _ => None,
+    }
+}
+
+fn latest_of(command: &[OsString]) -> Option<u64> {
+    let words = |number: &u64| first_run(&of_number(*number)).and_then(|run| run.words());
+    numbers().into_iter().rev().find(|number| words(number).as_deref() == Some(command))
+}
+
+/// A directory for a log, before it is locked.
+struct Directory {
+    path: PathBuf,
+    handle: File,
+    runs: Option<File>,
+}
+
+impl Directory {
+    fn named(path: &Path) -> Result<Self, RunLogDirError> {
+        // An existing directory keeps its mode: it may also have other uses.
+        let opened = private::create_folders(path).and_then(|()| File::open(path));
+        let handle =
+            opened.map_err(|error| RunLogDirError::Unusable { path: path.to_owned(), error })?;
+        Ok(Self { path: path.to_owned(), handle, runs: None })
+    }
+
+    fn create(place: LogPlace, latest: Option<u64>) -> Result<Self, RunLogDirError> {
+        let path = place.runs().ok_or(RunLogDirError::NoHome)?;
+        let unusable = |error| RunLogDirError::Unusable { path: path.clone(), error };
+        match place {
+            LogPlace::Here => open_project_dir()?,
+            LogPlace::Home => private::create_folders(&path).map_err(unusable)?,
+        }
+        let runs = PrivateFolder::open(&path)?.handle;
+        let number = create_next(&runs, latest).map_err(unusable)?;
+        Self::in_runs(path.join(number.to_string()), runs)
+    }
+
+    fn of_run(number: u64) -> Result<Self, RunLogDirError> {
+        let path = of_number(number);
+        let runs = path.parent().unwrap_or(&path);
+        if runs == Path::new(RUNS) {
+            open_project_dir()?;
+        }
+        let runs = PrivateFolder::open_existing(runs)?.handle;
+        Self::in_runs(path, runs)
+    }
+
+    fn in_runs(path: PathBuf, runs: File) -> Result<Self, RunLogDirError> {
+        let handle = PrivateFolder::open_existing(&path)?.handle;
+        Ok(Self { path, handle, runs: Some(runs) })
+    }
+}
+
+/// Creates the directory of Tripod below the working directory, or makes it private.
+pub(crate) fn open_project_dir() -> Result<(), RunLogDirError> {
+    let home = PrivateFolder::open(Path::new(PROJECT_DIR))?;
+    if home.was_open {
+        say(format_args!(
+            "other users had access to the run logs in {PROJECT_DIR} until now; made them private"
+        ));
+    }
+    let ignore = private::path_of(&home.handle).join(".gitignore");
+    // Without this file, git would list the logs. Errors do no harm.
+    let _ = File::create_new(ignore).and_then(|mut file| file.write_all(b"*\n"));
+    Ok(())
+}
+
+/// Creates a directory for the run after `latest`, and returns its number.
+fn create_next(runs: &File, latest: Option<u64>) -> io::Result<u64> {
+    let runs = private::path_of(runs);
+    let mut number = latest.map_or(1, |latest| latest + 1);
+    loop {
+        let mut log_dir = DirBuilder::new();
+        match log_dir.mode(private::FOLDER_MODE).create(runs.join(number.to_string())) {
+            // Another run has started at the same moment.
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
+            created => return created.map(|()| number),
+        }
+    }
+}
+
+impl fmt::Display for Words {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let quoted = self.0.iter().map(|word| template::quote(word.as_bytes()));
+        let words: Vec<_> =
+            quoted.map(|word| String::from_utf8_lossy(&word).into_owned()).collect();
+        f.write_str(&words.join(" "))
+    }
+}

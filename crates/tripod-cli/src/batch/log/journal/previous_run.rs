@@ -1,0 +1,383 @@
+//! Reads from the log of an earlier run which commands are already done.
+//!
+//! A command is identified by its argument, and among equal arguments by their order, so new
+//! arguments and another order do no harm. If the template has `{#}`, the number must match as
+//! well, and so must the variables of a task.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use tripod::MemoryManager;
+use tripod_os::private;
+use tripod_os::process::reaper::ExitStatus;
+use tripod_runner::command::Outcome;
+
+use super::variables::{self, Variables};
+use crate::batch::log::event::{Ended, Event, Line, Lost, Queued, RunBegan};
+use crate::batch::log::location::{EVENTS, JOBLOG};
+use crate::batch::log::output::{Outputs, Section};
+use crate::batch::output::capture::{Capture, Finished};
+
+/// The commands of an earlier run that have not yet appeared in this one.
+#[derive(Debug)]
+pub(crate) struct PreviousRun {
+    memory: MemoryManager,
+    path: PathBuf,
+    has_numbers: bool,
+    /// By [`key`], sorted by their numbers.
+    commands: HashMap<Vec<u8>, VecDeque<Record>>,
+}
+
+/// The state of a command in the log.
+#[derive(Debug, Default)]
+pub(crate) struct Known {
+    /// Its number in the log, which is also its number in the input unless that has changed.
+    pub(crate) entry: u64,
+    /// Whether the resumed run had it, with the same command and variables.
+    pub(crate) is_resumed: bool,
+    /// The number of attempts, except interrupted ones.
+    pub(crate) attempts: u32,
+    /// How many of them were killed for memory.
+    pub(crate) memory_stops: u32,
+    /// The final result with its output, if there is one.
+    pub(crate) finished: Option<Finished>,
+}
+
+impl Known {
+    /// The number of retries, including one that is still due.
+    pub(crate) fn retries(&self) -> u32 {
+        let last_attempts = u32::from(self.finished.is_some());
+        self.attempts.saturating_sub(self.memory_stops + last_attempts)
+    }
+}
+
+/// The events of a command, combined.
+#[derive(Debug, Default)]
+struct Record {
+    number: u64,
+    variables_hash: Option<String>,
+    attempts: u32,
+    memory_stops: u32,
+    ended: Option<Box<Ended<'static>>>,
+    outputs: Outputs,
+    started_unix_ms: u64,
+}
+
+/// The events that were read.
+#[derive(Debug, Default)]
+pub(super) struct Reading {
+    /// The first line.
+    pub(super) run: Option<RunBegan>,
+    /// The time of the last one.
+    pub(super) at_ms: u64,
+    /// The version of the run that wrote them.
+    version: u32,
+    commands: BTreeMap<u64, (Vec<u8>, Record)>,
+    /// The ended commands whose output is gone.
+    pub(super) lost: Vec<u64>,
+    has_numbers: bool,
+}
+
+impl Reading {
+    /// Reads the log in `folder`, and removes an incomplete last line.
+    /// `has_numbers` says whether the number of a command is part of it.
+    ///
+    /// # Errors
+    /// If a file cannot be read or truncated, or has an invalid line.
+    pub(super) fn of(folder: &Path, has_numbers: bool) -> io::Result<Self> {
+        let mut reading = Self { has_numbers, ..Self::default() };
+        for_each_line(&folder.join(JOBLOG), |_| Ok(()))?;
+        for_each_line(&folder.join(EVENTS), |line| {
+            reading.add(serde_json::from_slice(line)?);
+            Ok(())
+        })?;
+        reading.forget_lost(folder);
+        Ok(reading)
+    }
+
+    /// Marks commands as not done whose output is not there any more, as after a power failure. The log has to say so
+    /// before more output is added, which would take the place of theirs.
+    fn forget_lost(&mut self, folder: &Path) {
+        for (number, (_, record)) in &mut self.commands {
+            if matches!(record.outputs, Outputs::Known(_)) && record.ended.is_some() {
+                let outputs = record.outputs.sections(folder, *number);
+                if !outputs.iter().flatten().all(Section::is_whole) {
+                    record.ended = None;
+                    self.lost.push(*number);
+                }
+            }
+        }
+    }
+
+    /// Marks all failed commands as not done.
+    pub(super) fn forget_failures(&mut self) {
+        for (_, record) in self.commands.values_mut() {
+            if record.ended.as_ref().is_some_and(|ended| ended.outcome != "succeeded") {
+                let variables_hash = record.variables_hash.take();
+                *record = Record { number: record.number, variables_hash, ..Record::default() };
+            }
+        }
+    }
+
+    pub(super) fn last_number(&self) -> u64 {
+        self.commands.last_key_value().map_or(0, |(number, _)| *number)
+    }
+
+    /// The number of commands without a final result.
+    pub(super) fn unfinished(&self) -> usize {
+        self.commands.values().filter(|(_, record)| record.ended.is_none()).count()
+    }
+
+    pub(super) fn into_previous_run(self, folder: &Path, memory: MemoryManager) -> PreviousRun {
+        let mut commands = HashMap::<_, VecDeque<_>>::new();
+        for (key, record) in self.commands.into_values() {
+            commands.entry(key).or_default().push_back(record);
+        }
+        PreviousRun { memory, path: folder.to_owned(), has_numbers: self.has_numbers, commands }
+    }
+
+    fn add(&mut self, line: Line<'static>) {
+        self.at_ms = line.at_ms;
+        match line.event {
+            Event::Run(run) => {
+                if run.reruns_failed {
+                    self.forget_failures();
+                }
+                self.version = run.v;
+                self.run.get_or_insert(run);
+            }
+            Event::Queued(queued) => self.add_queued(queued),
+            Event::Ended(ended) => self.add_ended(ended),
+            Event::Lost(Lost { number }) => {
+                if let Some((_, record)) = self.commands.get_mut(&number) {
+                    record.ended = None;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn add_queued(&mut self, queued: Queued<'_>) {
+        let (argument, command) = (queued.argument(), queued.command());
+        let [argument, command] = [argument, command].map(Option::unwrap_or_default);
+        let key = key(&argument, &command, self.has_numbers);
+        let Queued { number, variables_hash, .. } = queued;
+        let record = Record { number, variables_hash, ..Record::default() };
+        self.commands.insert(number, (key, record));
+    }
+
+    fn add_ended(&mut self, ended: Ended<'static>) {
+        let started_unix_ms = self.run.as_ref().map_or(0, |run| run.started_unix_ms);
+        let Some((_, record)) = self.commands.get_mut(&ended.number) else { return };
+        let was_cut_short = ended.outcome == "killed";
+        record.attempts = ended.attempt.saturating_sub(u32::from(was_cut_short));
+        record.memory_stops += u32::from(ended.outcome == "out_of_memory" && !ended.is_final);
+        record.started_unix_ms = (started_unix_ms + self.at_ms).saturating_sub(ended.wall_ms);
+        record.outputs = Outputs::of(&ended, self.version);
+        record.ended = ended.is_final.then(|| Box::new(ended));
+    }
+}
+
+impl PreviousRun {
+    /// That of a run without one.
+    pub(super) fn none(memory: MemoryManager) -> Self {
+        Reading::default().into_previous_run(Path::new(""), memory)
+    }
+
+    /// Removes and returns the state of the next command with this argument; `None` if it is new.
+    pub(crate) fn take(
+        &mut self,
+        argument: &OsStr,
+        command: &OsStr,
+        variables: &Variables,
+    ) -> Option<Known> {
+        if self.commands.is_empty() {
+            return None;
+        }
+        let records = self.commands.get_mut(&key(argument, command, self.has_numbers))?;
+        let is_it = |record: &Record| variables::is_of(record.variables_hash.as_deref(), variables);
+        let record = records.remove(records.iter().position(is_it)?)?;
+        Some(Known {
+            entry: record.number,
+            is_resumed: true,
+            attempts: record.attempts,
+            memory_stops: record.memory_stops,
+            finished: self.finished(&record),
+        })
+    }
+
+    fn finished(&self, record: &Record) -> Option<Finished> {
+        let ended = record.ended.as_deref()?;
+        Some(Finished {
+            outcome: outcome(ended),
+            output: Capture::of_log(
+                self.memory.clone(),
+                record.outputs.sections(&self.path, record.number),
+            ),
+            started: UNIX_EPOCH + Duration::from_millis(record.started_unix_ms),
+            wall_time: Duration::from_millis(ended.wall_ms),
+            user_time: Duration::from_millis(ended.user_ms),
+            system_time: Duration::from_millis(ended.system_ms),
+            memory_peak_bytes: ended.memory_peak_bytes,
+            memory_reserved_bytes: ended.memory_reserved_bytes,
+            has_cut_work: false,
+        })
+    }
+}
+
+/// Identifies a command in both runs.
+fn key(argument: &OsStr, command: &OsStr, has_numbers: bool) -> Vec<u8> {
+    let mut key = argument.as_bytes().to_vec();
+    if has_numbers {
+        key.push(0);
+        key.extend_from_slice(command.as_bytes());
+    }
+    key
+}
+
+fn outcome(ended: &Ended<'_>) -> Outcome {
+    match (&*ended.outcome, ended.exit_code, ended.signal) {
+        (_, Some(code), _) => Outcome::Exited(ExitStatus::Code(code)),
+        (_, _, Some(signal)) => Outcome::Exited(ExitStatus::Signal(signal)),
+        ("timed_out", ..) => Outcome::TimedOut,
+        ("out_of_memory", ..) => Outcome::OutOfMemory,
+        _ => Outcome::Error(ended.reason.clone().unwrap_or_default()),
+    }
+}
+
+/// Passes each line of the file to `take`, if the file exists. Removes an incomplete last line,
+/// because the next event would be appended to it.
+fn for_each_line(path: &Path, mut take: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+    let name = path.file_name().unwrap_or_default().display();
+    let describe = |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
+    let file = match private::open_own(path, File::options().read(true).write(true)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        opened => opened.map_err(describe)?,
+    };
+    let mut reader = BufReader::with_capacity(1 << 16, &file);
+    let (mut line, mut whole_bytes) = (Vec::new(), 0);
+    loop {
+        line.clear();
+        let len = reader.read_until(b'\n', &mut line).map_err(describe)?;
+        if line.last() != Some(&b'\n') {
+            return if len == 0 { Ok(()) } else { file.set_len(whole_bytes).map_err(describe) };
+        }
+        take(&line).map_err(describe)?;
+        whole_bytes += len as u64;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BEGAN: &str = r#"{"type":"run","v":1,"started_unix_ms":1000,"command":["f"],"jobs":1,"memory_budget_bytes":1,"resumed":false,"reruns_failed":false,"at_ms":0}"#;
+
+    fn queued(number: u64, argument: &str) -> String {
+        format!(
+            r#"{{"type":"queued","number":{number},"argument":"{argument}","command":"f {number}","at_ms":1}}"#
+        )
+    }
+
+    fn ended(number: u64, attempt: u32, outcome: &str, is_final: bool) -> String {
+        let code = ["succeeded", "failed"].iter().position(|name| *name == outcome);
+        let code = serde_json::json!(code);
+        format!(
+            r#"{{"type":"ended","number":{number},"attempt":{attempt},"outcome":"{outcome}","exit_code":{code},"signal":null,"is_final":{is_final},"wall_ms":2,"user_ms":0,"system_ms":0,"memory_peak_bytes":null,"memory_reserved_bytes":0,"at_ms":9}}"#
+        )
+    }
+
+    fn read(lines: &[String], tail: &str, has_numbers: bool) -> (tempfile::TempDir, Reading) {
+        let folder = tempfile::tempdir().unwrap();
+        let text = format!("{BEGAN}\n{}\n{tail}", lines.join("\n"));
+        std::fs::write(folder.path().join(EVENTS), text).unwrap();
+        let reading = Reading::of(folder.path(), has_numbers).unwrap();
+        (folder, reading)
+    }
+
+    fn previous_run(lines: &[String], has_numbers: bool) -> PreviousRun {
+        let (folder, reading) = read(lines, "", has_numbers);
+        reading.into_previous_run(folder.path(), MemoryManager::builder().build().unwrap())
+    }
+
+    /// The number in the log, and whether the command is done.
+    fn take(previous_run: &mut PreviousRun, argument: &str, command: &str) -> Option<(u64, bool)> {
+        let known = previous_run.take(OsStr::new(argument), OsStr::new(command), &[])?;
+        Some((known.entry, known.finished.is_some()))
+    }
+
+    #[test]
+    fn a_command_is_known_by_its_argument_and_its_place_among_equal_ones() {
+        let lines = [
+            queued(1, "a"),
+            queued(2, "b"),
+            queued(3, "a"),
+            ended(3, 1, "succeeded", true),
+            ended(2, 1, "failed", true),
+        ];
+        let mut previous_run = previous_run(&lines, false);
+        assert_eq!(take(&mut previous_run, "new", "f 1"), None);
+        assert_eq!(take(&mut previous_run, "b", "f 2"), Some((2, true)));
+        assert_eq!(take(&mut previous_run, "a", "f 3"), Some((1, false)));
+        assert_eq!(take(&mut previous_run, "a", "f 4"), Some((3, true)));
+        assert_eq!(take(&mut previous_run, "a", "f 5"), None);
+    }
+
+    #[test]
+    fn where_the_number_is_a_part_of_the_command_it_has_to_be_the_same() {
+        let lines = [queued(1, "a"), ended(1, 1, "succeeded", true)];
+        let mut previous_run = previous_run(&lines, true);
+        assert_eq!(take(&mut previous_run, "a", "f 2"), None);
+        assert_eq!(take(&mut previous_run, "a", "f 1"), Some((1, true)));
+    }
+
+    #[test]
+    fn attempts_count_unless_they_were_cut_short() {
+        let lines = [
+            queued(1, "a"),
+            ended(1, 1, "failed", false),
+            ended(1, 2, "out_of_memory", false),
+            ended(1, 3, "killed", false),
+        ];
+        let known = previous_run(&lines, false).take(OsStr::new("a"), OsStr::new(""), &[]).unwrap();
+        assert_eq!((known.attempts, known.memory_stops), (2, 1));
+        assert!(known.finished.is_none());
+    }
+
+    #[test]
+    fn failures_that_were_to_be_run_again_stay_so_when_that_is_interrupted() {
+        let again = BEGAN.replace(r#""reruns_failed":false"#, r#""reruns_failed":true"#);
+        let lines = [
+            queued(1, "a"),
+            queued(2, "b"),
+            ended(1, 3, "failed", true),
+            ended(2, 1, "succeeded", true),
+            again,
+        ];
+        let mut previous_run = previous_run(&lines, false);
+        let known = previous_run.take(OsStr::new("a"), OsStr::new(""), &[]).unwrap();
+        assert_eq!((known.entry, known.attempts, known.finished.is_some()), (1, 0, false));
+        assert_eq!(take(&mut previous_run, "b", ""), Some((2, true)));
+    }
+
+    #[test]
+    fn a_torn_last_line_is_cut_off() {
+        let (folder, reading) = read(&[queued(1, "a")], r#"{"type":"ended","numb"#, false);
+        assert_eq!((reading.last_number(), reading.unfinished()), (1, 1));
+        let left = std::fs::read_to_string(folder.path().join(EVENTS)).unwrap();
+        assert_eq!(left, format!("{BEGAN}\n{}\n", queued(1, "a")));
+    }
+
+    #[test]
+    fn a_line_of_somebody_else_is_refused_by_name() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join(EVENTS), "something\n").unwrap();
+        let error = Reading::of(folder.path(), false).unwrap_err().to_string();
+        assert!(error.starts_with("events.jsonl: expected value"), "{error}");
+    }
+}

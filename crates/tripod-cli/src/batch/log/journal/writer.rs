@@ -1,0 +1,252 @@
+//! Appends to the files of a run log, on a separate thread.
+//!
+//! Lines are collected for some milliseconds and written together, so that a run of short commands
+//! wakes the thread a hundred times a second instead of thousands of times. If the process is
+//! killed, the commands that ended in that time run again.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tokio::sync::Notify;
+use tripod_os::private;
+use tripod_runner::command::Environment;
+use tripod_text::units::whole_ms;
+
+use super::output::{Copies, SharedFiles};
+use crate::batch::log::event::{Event, Line, Sample};
+use crate::batch::log::location::{EVENTS, JOBLOG};
+use crate::batch::output::console_writer::ConsoleWriter;
+use crate::batch::output::joblog;
+
+/// How long lines gather.
+const GATHER: Duration = Duration::from_millis(10);
+const SAMPLE_EVERY: Duration = Duration::from_secs(1);
+
+/// The lines to write, and the state of the writer thread.
+#[derive(Debug)]
+pub(super) struct Writer {
+    lines: Mutex<Lines>,
+    /// Notified after the first line, and at the end.
+    woken: Condvar,
+    /// Started when the time of the log was `began_ms`.
+    clock: Instant,
+    began_ms: u64,
+    stderr: ConsoleWriter,
+    /// Notified when the thread has written the last line.
+    written: Notify,
+}
+
+#[derive(Debug)]
+pub(super) struct Lines {
+    pub(super) batch: Batch,
+    /// Short outputs on standard output and standard error, to be written with the batch.
+    pub(super) copies: [Copies; 2],
+    /// The number of commands without a final result.
+    pub(super) unfinished: usize,
+    /// Whether the log is closed.
+    is_closed: bool,
+    /// Whether a write has failed; it is reported once.
+    has_failed: bool,
+}
+
+/// What is written together.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    events: Vec<u8>,
+    pub(super) joblog: Vec<u8>,
+}
+
+/// The open files of the log.
+#[derive(Debug)]
+pub(super) struct Files {
+    folder: PathBuf,
+    events: File,
+    joblog: File,
+    outputs: SharedFiles,
+    /// The lengths of the shared files when they were opened.
+    output_ends: [u64; 2],
+}
+
+impl Files {
+    pub(super) fn open(folder: &Path) -> io::Result<Self> {
+        let open =
+            |name| private::open_own(&folder.join(name), File::options().append(true).create(true));
+        let (events, joblog) = (open(EVENTS)?, open(JOBLOG)?);
+        let (outputs, output_ends) = SharedFiles::open(folder)?;
+        let mut files = Self { folder: folder.to_owned(), events, joblog, outputs, output_ends };
+        if files.joblog.metadata()?.len() == 0 {
+            files.joblog.write_all(joblog::HEADER.as_bytes())?;
+        }
+        Ok(files)
+    }
+
+    /// Appends one event at once.
+    pub(super) fn append(&mut self, event: Event<'_>, at_ms: u64) -> io::Result<()> {
+        let mut line = Vec::new();
+        add_line(&mut line, event, at_ms);
+        self.events.write_all(&line)
+    }
+
+    /// Write the events last, because they refer to the other files.
+    fn write(&mut self, batch: &Batch, outputs: &[Vec<u8>; 2]) -> io::Result<()> {
+        self.outputs.append(&self.folder, outputs)?;
+        self.joblog.write_all(&batch.joblog)?;
+        self.events.write_all(&batch.events)
+    }
+}
+
+impl Writer {
+    /// `began_ms` is the current time of the log, and `unfinished` the number of commands that an
+    /// earlier run has left.
+    pub(super) fn new(
+        files: &Files,
+        began_ms: u64,
+        unfinished: usize,
+        stderr: ConsoleWriter,
+    ) -> Self {
+        let lines = Lines {
+            batch: Batch::default(),
+            copies: files.output_ends.map(Copies::after),
+            unfinished,
+            is_closed: false,
+            has_failed: false,
+        };
+        let (lines, woken) = (Mutex::new(lines), Condvar::new());
+        Self { lines, woken, clock: Instant::now(), began_ms, stderr, written: Notify::new() }
+    }
+
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// If the system refuses a thread.
+    pub(super) fn start(
+        self: &Arc<Self>,
+        mut files: Files,
+        environment: Arc<Environment>,
+    ) -> io::Result<()> {
+        let writer = Arc::clone(self);
+        std::thread::Builder::new().name("journal".to_owned()).spawn(move || {
+            if let Err(error) = writer.write_until_closed(&mut files, &environment) {
+                writer.give_up(&error);
+            }
+            writer.written.notify_one();
+        })?;
+        Ok(())
+    }
+
+    pub(super) fn add(&self, event: Event<'_>) {
+        self.add_with(|_| event);
+    }
+
+    /// Adds the event that `make` returns, with what it adds itself.
+    pub(super) fn add_with<'a>(&self, make: impl FnOnce(&mut Lines) -> Event<'a>) {
+        let mut lines = self.lock();
+        if lines.is_closed {
+            return;
+        }
+        let is_first = lines.batch.events.is_empty();
+        let event = make(&mut lines);
+        add_line(&mut lines.batch.events, event, self.now_ms());
+        drop(lines);
+        if is_first {
+            self.woken.notify_one();
+        }
+    }
+
+    /// Closes the log, and waits until the thread has written everything.
+    pub(super) async fn close(&self) {
+        self.lock().is_closed = true;
+        self.woken.notify_one();
+        self.written.notified().await;
+    }
+
+    /// Whether the queue is so long that nothing should be added.
+    pub(super) fn is_behind(&self) -> bool {
+        self.lock().copies.iter().any(Copies::are_many)
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.lock().is_closed
+    }
+
+    /// Stops writing. The log stays consistent, and the run continues without it.
+    pub(super) fn give_up(&self, error: &io::Error) {
+        let mut lines = self.lock();
+        lines.is_closed = true;
+        if !std::mem::replace(&mut lines.has_failed, true) {
+            self.stderr.line(format!(
+                "tripod: cannot write the run log: {error}; the run continues, but --resume will \
+                 rerun the commands that end from now on"
+            ));
+        }
+        lines.batch = Batch::default();
+        let _ = lines.copies.each_mut().map(Copies::take);
+        self.woken.notify_one();
+    }
+
+    /// The current time of the log.
+    fn now_ms(&self) -> u64 {
+        self.began_ms + whole_ms(self.clock.elapsed())
+    }
+
+    fn write_until_closed(&self, files: &mut Files, environment: &Environment) -> io::Result<()> {
+        let mut last_sample = None;
+        let mut sample_due = Instant::now() + SAMPLE_EVERY;
+        loop {
+            let mut lines = self.gather(sample_due);
+            let mut batch = std::mem::take(&mut lines.batch);
+            let outputs = lines.copies.each_mut().map(Copies::take);
+            let (unfinished, is_closed, now_ms) =
+                (lines.unfinished, lines.is_closed, self.now_ms());
+            // The monitor may take a moment to respond, and no lock may be held meanwhile.
+            drop(lines);
+            if Instant::now() >= sample_due {
+                sample_due = Instant::now() + SAMPLE_EVERY;
+                let sample = sample(environment, unfinished);
+                if last_sample.as_ref() != Some(&sample) {
+                    add_line(&mut batch.events, Event::Sample(sample.clone()), now_ms);
+                    last_sample = Some(sample);
+                }
+            }
+            files.write(&batch, &outputs)?;
+            if is_closed {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Waits for the first line, or until `due`, and then a little longer for more lines.
+    fn gather(&self, due: Instant) -> MutexGuard<'_, Lines> {
+        let patience = due.saturating_duration_since(Instant::now());
+        let is_idle = |lines: &mut Lines| lines.batch.events.is_empty() && !lines.is_closed;
+        let waited = self.woken.wait_timeout_while(self.lock(), patience, is_idle);
+        let (lines, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let waited = self.woken.wait_timeout_while(lines, GATHER, |lines| !lines.is_closed);
+        waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Lines> {
+        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn add_line(events: &mut Vec<u8>, event: Event<'_>, at_ms: u64) {
+    // Writing to memory cannot fail, and all fields can be serialized.
+    let _ = serde_json::to_writer(&mut *events, &Line { event, at_ms });
+    events.push(b'\n');
+}
+
+fn sample(environment: &Environment, unfinished: usize) -> Sample {
+    let running = environment.monitor.running().len();
+    let budget = environment.memory.root();
+    Sample {
+        running,
+        waiting: unfinished.saturating_sub(running),
+        memory_used_bytes: environment.monitor.totals().used_bytes,
+        memory_reserved_bytes: budget.used_bytes(),
+        memory_budget_bytes: budget.limit_bytes(),
+    }
+}

@@ -1,0 +1,93 @@
+//! Where the log keeps the output of commands.
+//!
+//! Short outputs follow each other in one file for each stream; a long one has a file of its own, as every output
+//! has in version 1.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom, Take};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::event::Ended;
+use super::location;
+
+/// The first version in which events say where output is.
+const SINCE: u32 = 2;
+
+/// One output of a command, as its last event describes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Kept {
+    pub(crate) bytes: u64,
+    /// Where it begins in the shared file; if absent, it has a file of its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) at: Option<u64>,
+}
+
+/// The standard output and the standard error of a command that has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Outputs {
+    /// Each is in a file of its own, if there is one.
+    #[default]
+    Files,
+    Known([Option<Kept>; 2]),
+}
+
+/// One output of a command: a part of a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Section {
+    pub(crate) path: PathBuf,
+    pub(crate) start: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Outputs {
+    /// Those of a command that ended in a run of this version.
+    pub(crate) fn of(ended: &Ended<'_>, version: u32) -> Self {
+        if version < SINCE { Self::Files } else { Self::Known([ended.stdout, ended.stderr]) }
+    }
+
+    /// Where they are, in the log in `directory`; `None` for a command that wrote nothing.
+    pub(crate) fn sections(self, directory: &Path, number: u64) -> [Option<Section>; 2] {
+        let own = location::outputs(directory, number);
+        match self {
+            Self::Files => own.map(|path| {
+                let bytes = path.symlink_metadata().ok()?.len();
+                Some(Section { path, start: 0, bytes })
+            }),
+            Self::Known(kept) => {
+                let [out, err] = location::shared_outputs(directory);
+                let [own_out, own_err] = own;
+                let section = |kept: Option<Kept>, shared, own| {
+                    kept.map(|Kept { bytes, at }| match at {
+                        Some(start) => Section { path: shared, start, bytes },
+                        None => Section { path: own, start: 0, bytes },
+                    })
+                };
+                [section(kept[0], out, own_out), section(kept[1], err, own_err)]
+            }
+        }
+    }
+}
+
+impl Section {
+    /// Whether its file has all of it: after a power failure, the end may be missing.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.path.symlink_metadata().is_ok_and(|file| file.len() >= self.start + self.bytes)
+    }
+
+    /// Its last `bytes`.
+    pub(crate) fn tail(self, bytes: u64) -> Self {
+        let cut = self.bytes.saturating_sub(bytes);
+        Self { start: self.start + cut, bytes: self.bytes - cut, ..self }
+    }
+
+    /// Reads it from its file, which the caller has opened.
+    ///
+    /// # Errors
+    /// If the system cannot move in the file.
+    pub(crate) fn read_from(&self, mut file: File) -> io::Result<Take<File>> {
+        file.seek(SeekFrom::Start(self.start))?;
+        Ok(file.take(self.bytes))
+    }
+}

@@ -1,0 +1,400 @@
+//! The history of a run, built from its events.
+//!
+//! The run may still be running, or may have been killed or resumed. All times count only while the
+//! run was active: the time between its end and its resumption is left out, so that a pause
+//! overnight does not distort charts.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::path::{self, Path, PathBuf};
+use std::time::SystemTime;
+
+use serde::Serialize;
+use tripod_text::units::unix_ms;
+
+use super::event::{Ended, Event, Line, Outdated, Sample, Skip, Started, Summary, Traits, VERSION};
+use super::lanes;
+use super::location::{self, EVENTS};
+use super::output::Outputs;
+
+/// The history of a run.
+#[derive(Debug, Default)]
+pub(crate) struct Log {
+    pub(crate) directory: PathBuf,
+    /// The words of the template.
+    pub(crate) template: Vec<String>,
+    /// Whether the arguments are the names of the commands.
+    pub(crate) has_names: bool,
+    pub(crate) jobs: u64,
+    pub(crate) memory_budget_bytes: u64,
+    pub(crate) periods: Vec<ActivePeriod>,
+    /// By the number of the command.
+    pub(crate) commands: BTreeMap<u64, Command>,
+    /// In the order in which they started.
+    pub(crate) attempts: Vec<Attempt>,
+    /// Samples with their times in milliseconds; each is valid until the next.
+    pub(crate) memory: Vec<(u64, Sample)>,
+    /// Missing if the run was killed.
+    pub(crate) summary: Option<Summary>,
+    pub(crate) end_ms: u64,
+    is_live: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum State {
+    /// It ended by itself.
+    Ended,
+    /// The run is still running.
+    Running,
+    /// The run has ended without a summary.
+    Killed,
+}
+
+/// A period in which the run was active: from its start or a resume.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ActivePeriod {
+    pub(crate) start_ms: u64,
+    pub(crate) start_unix_ms: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Command {
+    pub(crate) argument: String,
+    /// As a person would type it.
+    pub(crate) text: String,
+    pub(crate) queued_ms: u64,
+    /// The size of the file that the argument names.
+    pub(crate) size_bytes: Option<u64>,
+    /// The names of its dependencies.
+    pub(crate) after: Vec<String>,
+    /// When it could run: after it was read and all its dependencies had succeeded.
+    pub(crate) ready_ms: Option<u64>,
+    /// The outcome and the time of its last attempt.
+    pub(crate) end: Option<End>,
+    pub(crate) end_ms: u64,
+    pub(crate) outputs: Outputs,
+    pub(crate) traits: Traits,
+    /// Why it did not have to run. It then has no `end`, and `end_ms` is when that was found out.
+    pub(crate) skip: Option<Skip>,
+    /// Why it was not up to date.
+    pub(crate) outdated: Outdated,
+    /// When the service passed its check.
+    serving_ms: Option<u64>,
+}
+
+/// One run of a command.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Attempt {
+    /// That of the command.
+    #[serde(skip)]
+    pub(crate) number: u64,
+    pub(crate) start_ms: u64,
+    /// How long it waited for the ledger of the machine, up to its start.
+    #[serde(skip)]
+    pub(crate) others_ms: u64,
+    pub(crate) wall_ms: u64,
+    pub(crate) processor_ms: u64,
+    #[serde(skip)]
+    pub(crate) lane: u32,
+    pub(crate) end: End,
+    /// Why it did not succeed; empty if it did.
+    pub(crate) reason: String,
+    pub(crate) memory_peak_bytes: Option<u64>,
+    /// The reservation at the start.
+    pub(crate) memory_asked_bytes: u64,
+    /// The current or final reservation.
+    pub(crate) memory_reserved_bytes: u64,
+    pub(crate) predicted_ms: Option<u64>,
+    pub(crate) predicted_memory_bytes: Option<u64>,
+    /// The source of the prediction.
+    pub(crate) predicted_from: Option<String>,
+}
+
+/// The outcome of an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum End {
+    Succeeded,
+    /// For good.
+    Failed,
+    /// And was run again.
+    Retried,
+    /// It was killed for memory, and rerun with more.
+    StoppedForMemory,
+    /// The run ended or was killed before the command did, or is still running.
+    Unfinished,
+}
+
+impl End {
+    fn of(ended: &Ended<'_>) -> Self {
+        match (&*ended.outcome, ended.is_final) {
+            ("succeeded", _) => Self::Succeeded,
+            ("killed", _) => Self::Unfinished,
+            (_, true) => Self::Failed,
+            ("out_of_memory", false) => Self::StoppedForMemory,
+            (_, false) => Self::Retried,
+        }
+    }
+}
+
+/// Why a log could not be read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub(crate) enum LogError {
+    #[error("cannot read {}: {error}; give the number or the log directory of a run", path.display())]
+    Read { path: PathBuf, error: io::Error },
+    #[error("{} is not a run log: it does not begin with a `run` event", path.display())]
+    NoLog { path: PathBuf },
+    #[error(
+        "{} has version {version}, but this tripod reads version {VERSION}; use a newer tripod",
+        path.display()
+    )]
+    Version { path: PathBuf, version: u32 },
+}
+
+impl Log {
+    /// Reads the log in `directory`.
+    ///
+    /// Lines that are not valid events are skipped: a killed process may leave an incomplete one.
+    ///
+    /// # Errors
+    /// [`LogError`] if there is no log, or one of another version.
+    pub(crate) fn read(directory: &Path) -> Result<Self, LogError> {
+        // If the run ends meanwhile, its log says so.
+        let is_live = location::is_live(directory);
+        let events = directory.join(EVENTS);
+        let failed = |error| LogError::Read { path: events.clone(), error };
+        let file = File::open(&events).map_err(failed)?;
+        let mut reader = Reader::default();
+        for line in BufReader::new(file).split(b'\n') {
+            let Ok(line) = serde_json::from_slice::<Line>(&line.map_err(failed)?) else { continue };
+            match line.event {
+                Event::Run(run) if run.v > VERSION => {
+                    return Err(LogError::Version { path: events, version: run.v });
+                }
+                _ => reader.take(line),
+            }
+        }
+        let Some(period) = reader.log.periods.last() else {
+            return Err(LogError::NoLog { path: events });
+        };
+        if is_live && reader.log.summary.is_none() {
+            // The last event may be long ago.
+            let now_ms =
+                period.start_ms + unix_ms(SystemTime::now()).saturating_sub(period.start_unix_ms);
+            reader.log.end_ms = reader.log.end_ms.max(now_ms);
+        }
+        // The page may be read on another machine.
+        let directory = path::absolute(directory).map_err(failed)?;
+        Ok(Self { is_live, directory, ..reader.finish() })
+    }
+
+    pub(crate) fn state(&self) -> State {
+        match self.summary {
+            Some(_) => State::Ended,
+            None if self.is_live => State::Running,
+            None => State::Killed,
+        }
+    }
+
+    /// The name of a command in messages, or else its number.
+    pub(crate) fn title(&self, number: u64) -> String {
+        match self.commands.get(&number) {
+            Some(command) if self.has_names => command.argument.clone(),
+            _ => format!("#{number}"),
+        }
+    }
+
+    /// The attempts of a command, in their order.
+    pub(crate) fn attempts_of(&self, number: u64) -> impl Iterator<Item = &Attempt> {
+        self.attempts.iter().filter(move |attempt| attempt.number == number)
+    }
+
+    /// Whether the attempt is still running.
+    pub(crate) fn is_running(&self, attempt: &Attempt) -> bool {
+        let resumed_ms = self.periods.last().map_or(0, |period| period.start_ms);
+        // An attempt that was stopped with the run has a reason.
+        self.state() == State::Running
+            && (attempt.end, attempt.reason.as_str()) == (End::Unfinished, "")
+            && attempt.start_ms >= resumed_ms
+    }
+}
+
+/// Applies the events in order.
+#[derive(Debug, Default)]
+struct Reader {
+    log: Log,
+    /// The total time in which the run was inactive.
+    pauses_ms: u64,
+    /// The running attempts, by the number of their command.
+    running: HashMap<u64, usize>,
+    /// That of the last `run` event.
+    version: u32,
+}
+
+impl Reader {
+    fn take(&mut self, line: Line<'_>) {
+        if let Event::Run(_) = line.event {
+            self.close_running();
+            self.pauses_ms = line.at_ms.saturating_sub(self.log.end_ms);
+        }
+        let now_ms = line.at_ms.saturating_sub(self.pauses_ms);
+        self.log.end_ms = self.log.end_ms.max(now_ms);
+        match line.event {
+            Event::Run(run) => {
+                let first = self.log.periods.first();
+                let run_unix_ms = first.map_or(run.started_unix_ms, |first| first.start_unix_ms);
+                let start_unix_ms = run_unix_ms + line.at_ms;
+                self.log.periods.push(ActivePeriod { start_ms: now_ms, start_unix_ms });
+                self.version = run.v;
+                self.log.has_names = run.has_names;
+                self.log.jobs = run.jobs as u64;
+                self.log.memory_budget_bytes = run.memory_budget_bytes;
+                self.log.template =
+                    run.words().unwrap_or_default().iter().map(for_people).collect();
+                self.log.summary = None;
+            }
+            Event::Queued(queued) => {
+                let [argument, text] = [queued.argument(), queued.command()]
+                    .map(|text| for_people(&text.unwrap_or_default()));
+                let (queued_ms, size_bytes, after) = (now_ms, queued.size_bytes, queued.after);
+                let traits = queued.traits;
+                let command = Command {
+                    argument,
+                    text,
+                    queued_ms,
+                    size_bytes,
+                    after,
+                    traits,
+                    ..Command::default()
+                };
+                self.log.commands.insert(queued.number, command);
+            }
+            Event::Started(started) => self.start(now_ms, started),
+            Event::Ended(ended) => self.end(now_ms, ended),
+            Event::Sample(sample) => self.log.memory.push((now_ms, sample)),
+            Event::Summary(summary) => self.log.summary = Some(summary),
+            Event::Outdated(outdated) => {
+                let command = self.command(outdated.number);
+                (command.outdated, command.skip) = (outdated, None);
+            }
+            Event::Skipped(skipped) => {
+                let command = self.command(skipped.number);
+                (command.skip, command.end_ms) = (Some(skipped.cause), now_ms);
+                command.outdated = Outdated::default();
+            }
+            Event::Ready(ready) => self.command(ready.number).serving_ms = Some(now_ms),
+            Event::Lost(_) | Event::Unknown => {}
+        }
+    }
+
+    fn command(&mut self, number: u64) -> &mut Command {
+        self.log.commands.entry(number).or_default()
+    }
+
+    fn start(&mut self, now_ms: u64, started: Started) {
+        self.command(started.number).skip = None;
+        self.running.insert(started.number, self.log.attempts.len());
+        self.log.attempts.push(Attempt {
+            number: started.number,
+            start_ms: now_ms,
+            wall_ms: 0,
+            processor_ms: 0,
+            lane: 0,
+            end: End::Unfinished,
+            reason: String::new(),
+            memory_peak_bytes: None,
+            others_ms: started.others_ms,
+            memory_asked_bytes: started.memory_reserved_bytes,
+            memory_reserved_bytes: started.memory_reserved_bytes,
+            predicted_ms: started.predicted_ms,
+            predicted_memory_bytes: started.predicted_memory_bytes,
+            predicted_from: started.why,
+        });
+    }
+
+    fn end(&mut self, now_ms: u64, ended: Ended<'_>) {
+        // A command that could not be started has also ended.
+        if !self.running.contains_key(&ended.number) {
+            let started = Started { number: ended.number, ..Started::default() };
+            self.start(now_ms.saturating_sub(ended.wall_ms), started);
+        }
+        let Some(index) = self.running.remove(&ended.number) else { return };
+        self.command(ended.number).outputs = Outputs::of(&ended, self.version);
+        let attempt = &mut self.log.attempts[index];
+        attempt.end = End::of(&ended);
+        attempt.wall_ms = ended.wall_ms;
+        attempt.processor_ms = ended.user_ms + ended.system_ms;
+        attempt.memory_peak_bytes = ended.memory_peak_bytes;
+        attempt.memory_reserved_bytes = ended.memory_reserved_bytes;
+        attempt.reason = ended.reason.unwrap_or_default();
+    }
+
+    /// Commands that were running at the end of the log count as running until then.
+    fn close_running(&mut self) {
+        for (_, index) in self.running.drain() {
+            let attempt = &mut self.log.attempts[index];
+            attempt.wall_ms = self.log.end_ms.saturating_sub(attempt.start_ms);
+        }
+    }
+
+    fn finish(mut self) -> Log {
+        self.close_running();
+        let Log { attempts, commands, .. } = &mut self.log;
+        attempts.sort_by_key(|attempt| attempt.start_ms);
+        let spans = attempts.iter().map(|a| (a.start_ms, a.start_ms + a.wall_ms));
+        for (lane, attempt) in lanes::pack(spans).into_iter().zip(attempts) {
+            attempt.lane = lane;
+            let command = commands.entry(attempt.number).or_default();
+            if command.skip.is_none() {
+                command.end = Some(attempt.end);
+                command.end_ms = attempt.start_ms + attempt.wall_ms;
+            }
+        }
+        note_ready(commands);
+        self.log
+    }
+}
+
+impl Command {
+    /// From when on the tasks that depend on it could run.
+    fn frees_ms(&self) -> Option<u64> {
+        let has_failed_freely = self.end == Some(End::Failed) && self.traits.may_fail;
+        let is_done = self.end == Some(End::Succeeded) || self.skip.is_some() || has_failed_freely;
+        self.serving_ms.or(is_done.then_some(self.end_ms))
+    }
+}
+
+/// From when on the tasks that always run could. Their own services end only after one of them.
+fn finale_ms(commands: &BTreeMap<u64, Command>) -> u64 {
+    let always = commands.values().filter(|c| c.traits.always && c.end.is_some());
+    let first_end_ms = always.map(|command| command.end_ms).min().unwrap_or(u64::MAX);
+    let is_before =
+        |c: &&Command| !c.traits.always && (!c.traits.service || c.end_ms < first_end_ms);
+    commands.values().filter(is_before).map(|command| command.end_ms).max().unwrap_or(0)
+}
+
+/// Computes when each command could run.
+fn note_ready(commands: &mut BTreeMap<u64, Command>) {
+    let frees = commands.values().filter_map(|c| Some((c.argument.clone(), c.frees_ms()?)));
+    let frees: HashMap<_, _> = frees.collect();
+    let finale_ms = finale_ms(commands);
+    for command in commands.values_mut().filter(|command| command.skip.is_none()) {
+        let mut needed = command.after.iter().map(|name| frees.get(name).copied());
+        command.ready_ms = match command.traits.always {
+            true => needed.flatten().chain([command.queued_ms, finale_ms]).max(),
+            false => needed.try_fold(command.queued_ms, |ready, end| Some(ready.max(end?))),
+        };
+    }
+}
+
+/// Converts invalid UTF-8 to replacement characters.
+fn for_people(text: &OsString) -> String {
+    text.to_string_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests;

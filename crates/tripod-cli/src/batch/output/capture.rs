@@ -1,0 +1,412 @@
+//! The output of a command: in pooled buffers that count against the budget, or in a temporary file
+//! if it exceeds [`MEMORY_BYTES_MAX`] or the budget has no room.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+use tripod::{Buffer, MemoryManager};
+use tripod_os::private;
+use tripod_runner::command::{self, Outcome, Output, Stream};
+use tripod_runner::gate::Gate;
+
+use super::live::{Live, Tag};
+use crate::batch::log::output::Section;
+use crate::batch::tasks::readiness::Lookout;
+
+/// The maximum output of a command to keep in memory, for both streams together.
+pub(crate) const MEMORY_BYTES_MAX: usize = 1 << 20;
+
+/// The first buffer of a stream is small, because most commands print little.
+const FIRST_BUFFER_BYTES: usize = 4 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// A command that has ended, with its output.
+pub(crate) type Finished = command::Finished<Capture>;
+
+/// The output of a command.
+#[derive(Debug)]
+pub(crate) struct Capture {
+    memory: MemoryManager,
+    out: Stored,
+    err: Stored,
+    /// Whether it is already in the run log.
+    pub(crate) is_logged: bool,
+    /// Prints it while the command runs.
+    live: Option<Live>,
+    /// If it is only printed, and not kept: the bytes of each stream so far.
+    passed_bytes: Option<[u64; 2]>,
+    /// What this command may close by its end.
+    closing: Option<Closing>,
+    /// Waits for the text that says that a service is ready.
+    pub(crate) lookout: Option<Box<Lookout>>,
+}
+
+/// The ends of a command after which no other may start.
+#[derive(Debug)]
+pub(crate) struct Closing {
+    pub(crate) gate: Arc<Gate>,
+    /// Whether a failure is such an end, and not only an interrupt.
+    pub(crate) at_failure: bool,
+}
+
+impl Capture {
+    pub(crate) fn new(memory: MemoryManager) -> Self {
+        let (out, err) = (Stored::default(), Stored::default());
+        Self {
+            memory,
+            out,
+            err,
+            is_logged: false,
+            live: None,
+            passed_bytes: None,
+            closing: None,
+            lookout: None,
+        }
+    }
+
+    /// Output of an earlier run, in its log.
+    pub(crate) fn of_log(memory: MemoryManager, sections: [Option<Section>; 2]) -> Self {
+        let [out, err] = sections.map(|past| Stored { past, ..Stored::default() });
+        Self { is_logged: true, out, err, ..Self::new(memory) }
+    }
+
+    /// Prints it while the command runs.
+    pub(crate) fn printed_by(self, live: Option<Live>) -> Self {
+        Self { live, ..self }
+    }
+
+    /// Keeps nothing, because it is printed while the command runs.
+    pub(crate) fn passed_on(self) -> Self {
+        Self { passed_bytes: Some([0; 2]), ..self }
+    }
+
+    /// Takes the `files` to which the command has written its two streams.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    pub(crate) fn adopt(&mut self, files: [&File; 2]) -> io::Result<()> {
+        for (stored, file) in [&mut self.out, &mut self.err].into_iter().zip(files) {
+            // Few results can wait in files.
+            match usize::try_from(file.metadata()?.len()) {
+                Ok(len @ ..=BUFFER_BYTES) => {
+                    let mut bytes = vec![0; len];
+                    file.read_exact_at(&mut bytes, 0)?;
+                    stored.append(&self.memory, &bytes)?;
+                }
+                _ => stored.file = Some(file.try_clone()?),
+            }
+        }
+        Ok(())
+    }
+
+    /// The length of a stream, whether or not that was kept.
+    pub(crate) fn written_bytes(&self, stream: Stream) -> u64 {
+        self.passed_bytes.map_or_else(|| self.stream(stream).len(), |bytes| bytes[stream as usize])
+    }
+
+    pub(crate) fn closing(self, closing: Option<Closing>) -> Self {
+        Self { closing, ..self }
+    }
+
+    /// Whether it was printed while the command ran.
+    pub(crate) fn is_printed(&self) -> bool {
+        self.live.is_some()
+    }
+
+    /// Whether nothing was written.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.out.is_empty() && self.err.is_empty()
+    }
+
+    /// Moves the output from memory to temporary files.
+    ///
+    /// # Errors
+    /// If they cannot be written.
+    pub(crate) fn spill(&mut self) -> io::Result<()> {
+        self.out.spill()?;
+        self.err.spill()
+    }
+
+    /// Whether some of it is in a temporary file.
+    pub(crate) fn is_in_files(&self) -> bool {
+        self.out.file.is_some() || self.err.file.is_some()
+    }
+
+    /// The bytes of pooled buffers in use.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.out.memory_bytes() + self.err.memory_bytes()
+    }
+
+    pub(crate) fn stream(&self, stream: Stream) -> &Stored {
+        match stream {
+            Stream::Out => &self.out,
+            Stream::Err => &self.err,
+        }
+    }
+}
+
+impl Output for Capture {
+    /// # Errors
+    /// If a temporary file is needed and cannot be written, as on a full disk.
+    fn append(&mut self, stream: Stream, bytes: &[u8]) -> io::Result<()> {
+        if self.memory_bytes() + bytes.len() > MEMORY_BYTES_MAX {
+            self.spill()?;
+        }
+        let stored = match stream {
+            Stream::Out => &mut self.out,
+            Stream::Err => &mut self.err,
+        };
+        if let Some(live) = &mut self.live {
+            live.write(stream, bytes);
+        }
+        if let Some(lookout) = &mut self.lookout {
+            lookout.read(stream, bytes);
+        }
+        if let Some(passed_bytes) = &mut self.passed_bytes {
+            passed_bytes[stream as usize] += bytes.len() as u64;
+            return Ok(());
+        }
+        stored.append(&self.memory, bytes)
+    }
+
+    async fn ready(&mut self) {
+        if let Some(live) = &self.live {
+            live.ready().await;
+        }
+    }
+
+    fn ended(&mut self, outcome: &Outcome) {
+        if let Some(live) = &mut self.live {
+            live.finish();
+        }
+        let has_failed = !outcome.is_success() && !outcome.is_shortage();
+        if let Some(Closing { gate, at_failure }) = &self.closing
+            && (outcome.is_interrupt() || (*at_failure && has_failed))
+        {
+            gate.close();
+        }
+    }
+}
+
+/// The bytes of one stream.
+#[derive(Debug, Default)]
+pub(crate) struct Stored {
+    /// Full buffers, then the one that is being filled.
+    buffers: Vec<Buffer>,
+    /// The number of bytes used in the last buffer.
+    last_len: usize,
+    /// The file with the output, if it was spilled; then there are no buffers.
+    file: Option<File>,
+    /// What an earlier run has kept. Not opened yet, because thousands may be waiting to be printed.
+    past: Option<Section>,
+}
+
+impl Stored {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.buffers.is_empty() && self.file.is_none() && self.past.is_none()
+    }
+
+    /// The number of bytes captured in this run.
+    pub(crate) fn len(&self) -> u64 {
+        let in_file = self.file.as_ref().and_then(|file| file.metadata().ok());
+        let in_memory: usize = self.chunks().map(<[u8]>::len).sum();
+        in_memory as u64 + in_file.map_or(0, |file| file.len())
+    }
+
+    /// Copies the output of this run to a file.
+    ///
+    /// # Errors
+    /// If it cannot be written, or a temporary file cannot be read.
+    pub(crate) fn copy_to(&self, mut copy: File) -> io::Result<()> {
+        if let Some(mut file) = self.file.as_ref() {
+            file.rewind()?;
+            // The kernel copies the data, and some file systems share it instead.
+            io::copy(&mut file, &mut copy)?;
+        }
+        self.chunks().try_for_each(|chunk| copy.write_all(chunk))
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.buffers.iter().map(Buffer::capacity).sum()
+    }
+
+    fn append(&mut self, memory: &MemoryManager, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            if let Some(file) = &mut self.file {
+                return file.write_all(bytes);
+            }
+            let room = self.buffers.last().map_or(0, |buffer| buffer.len() - self.last_len);
+            if room == 0 && !self.add_buffer(memory) {
+                self.spill()?;
+                if self.file.is_none() {
+                    self.file = Some(tempfile::tempfile()?);
+                }
+                continue;
+            }
+            let buffer = self.buffers.last_mut().expect("there is room in it");
+            let len = bytes.len().min(buffer.len() - self.last_len);
+            buffer[self.last_len..self.last_len + len].copy_from_slice(&bytes[..len]);
+            self.last_len += len;
+            bytes = &bytes[len..];
+        }
+        Ok(())
+    }
+
+    /// Adds a buffer, if the budget has room.
+    fn add_buffer(&mut self, memory: &MemoryManager) -> bool {
+        let len = if self.buffers.is_empty() { FIRST_BUFFER_BYTES } else { BUFFER_BYTES };
+        let Ok(buffer) = memory.acquire(len) else { return false };
+        self.buffers.push(buffer);
+        self.last_len = 0;
+        true
+    }
+
+    /// Moves the output to a file, unless there is none.
+    fn spill(&mut self) -> io::Result<()> {
+        if !self.buffers.is_empty() {
+            let mut file = tempfile::tempfile()?;
+            for chunk in self.chunks() {
+                file.write_all(chunk)?;
+            }
+            self.file = Some(file);
+            self.buffers.clear();
+        }
+        Ok(())
+    }
+
+    /// The output that is in memory.
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = &[u8]> {
+        let last = self.buffers.len().saturating_sub(1);
+        self.buffers.iter().enumerate().map(move |(index, buffer)| {
+            if index == last { &buffer[..self.last_len] } else { &buffer[..] }
+        })
+    }
+
+    /// The last `bytes` of the output.
+    ///
+    /// # Errors
+    /// If its file cannot be read.
+    pub(crate) fn tail(&self, bytes: u64) -> io::Result<Vec<u8>> {
+        let (start, mut tail) = (self.len().saturating_sub(bytes), Vec::new());
+        if let Some(section) = &self.past {
+            let file = private::open_own(&section.path, File::options().read(true))?;
+            section.clone().tail(bytes).read_from(file)?.read_to_end(&mut tail)?;
+        } else if let Some(mut file) = self.file.as_ref() {
+            file.seek(io::SeekFrom::Start(start))?;
+            file.read_to_end(&mut tail)?;
+        } else {
+            tail.extend(self.chunks().flatten().skip(start as usize));
+        }
+        Ok(tail)
+    }
+
+    /// Writes all output, with `tag` before each line.
+    ///
+    /// # Errors
+    /// Those of `to`, and of reading a temporary file.
+    pub(crate) fn write_to(&self, tag: Option<Tag>, to: &mut impl Write) -> io::Result<()> {
+        match tag {
+            Some(mut tag) => self.for_each_chunk(|chunk| tag.write(chunk, to)),
+            None => self.for_each_chunk(|chunk| to.write_all(chunk)),
+        }
+    }
+
+    /// Passes all output to `take`, in pieces.
+    ///
+    /// # Errors
+    /// Those of `take`, and of reading a temporary file.
+    pub(crate) fn for_each_chunk(
+        &self,
+        mut take: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        for chunk in self.chunks() {
+            take(chunk)?;
+        }
+        if let Some(section) = &self.past {
+            let file = private::open_own(&section.path, File::options().read(true))?;
+            return read_chunks(section.read_from(file)?, take);
+        }
+        let Some(mut file) = self.file.as_ref() else { return Ok(()) };
+        file.rewind()?;
+        read_chunks(file, take)
+    }
+}
+
+fn read_chunks(
+    mut from: impl Read,
+    mut take: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut chunk = vec![0; BUFFER_BYTES];
+    loop {
+        match from.read(&mut chunk)? {
+            0 => return Ok(()),
+            len => take(&chunk[..len])?,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn memory(budget_bytes: u64) -> MemoryManager {
+        MemoryManager::builder().budget_bytes(budget_bytes).build().unwrap()
+    }
+
+    fn contents(capture: &Capture, stream: Stream) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let mut take = |chunk: &[u8]| bytes.write_all(chunk);
+        capture.stream(stream).for_each_chunk(&mut take).unwrap();
+        bytes
+    }
+
+    fn pattern(len: usize) -> Vec<u8> {
+        (0..len).map(|i| (i % 251) as u8).collect()
+    }
+
+    #[test]
+    fn what_is_written_in_any_pieces_comes_back_in_order() {
+        let memory = memory(64 << 20);
+        for piece in [1, 4095, 4096, 4097, 70_000] {
+            let bytes = pattern(200_000);
+            let mut capture = Capture::new(memory.clone());
+            for chunk in bytes.chunks(piece) {
+                capture.append(Stream::Out, chunk).unwrap();
+                capture.append(Stream::Err, &chunk[..1]).unwrap();
+            }
+            assert_eq!(contents(&capture, Stream::Out), bytes);
+            assert_eq!(contents(&capture, Stream::Err).len(), bytes.chunks(piece).len());
+            assert!(capture.memory_bytes() > 0, "small output stays in memory");
+        }
+    }
+
+    #[test]
+    fn beyond_a_mebibyte_it_is_in_a_file_and_its_memory_is_back() {
+        let memory = memory(64 << 20);
+        let bytes = pattern(3 * MEMORY_BYTES_MAX);
+        let mut capture = Capture::new(memory.clone());
+        for chunk in bytes.chunks(65_536) {
+            capture.append(Stream::Out, chunk).unwrap();
+            assert!(capture.memory_bytes() <= MEMORY_BYTES_MAX + BUFFER_BYTES);
+        }
+        assert_eq!(capture.memory_bytes(), 0);
+        assert_eq!(memory.stats().used_bytes, 0);
+        assert_eq!(contents(&capture, Stream::Out), bytes);
+        assert_eq!(contents(&capture, Stream::Out), bytes, "it can be read again");
+    }
+
+    #[test]
+    fn without_room_in_the_budget_nothing_is_lost() {
+        let memory = memory(100 << 10);
+        let _rest = memory.try_reserve(90 << 10).unwrap();
+        let bytes = pattern(50_000);
+        let mut capture = Capture::new(memory.clone());
+        for chunk in bytes.chunks(1000) {
+            capture.append(Stream::Err, chunk).unwrap();
+        }
+        assert_eq!(contents(&capture, Stream::Err), bytes);
+        assert_eq!(capture.memory_bytes(), 0);
+    }
+}

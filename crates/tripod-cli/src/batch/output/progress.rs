@@ -1,0 +1,340 @@
+//! Shows progress on standard error: as a bar with the running commands below it, or as a line
+//! every few seconds.
+
+use std::fmt;
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use console::truncate_str;
+use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use rustix::fs::FileType;
+use tripod_runner::eta::Eta;
+use tripod_runner::throttle::Shortage;
+use tripod_text::units::{Elapsed, Size};
+
+use super::console_writer::ConsoleWriter;
+use crate::verbs::map::args::ProgressMode;
+use bar_screen::{BarScreen, MARGIN};
+
+mod bar_screen;
+
+/// How often the bar is redrawn, and a line written.
+const BAR_EVERY: Duration = Duration::from_millis(100);
+const LINE_EVERY: Duration = Duration::from_secs(10);
+/// The maximum number of running commands to show.
+const RUNNING_LINES_MAX: usize = 8;
+const BAR_WIDTH: usize = 20;
+const DRAWS_PER_SECOND: u8 = 20;
+
+/// A snapshot of a run.
+#[derive(Debug, Clone)]
+pub(crate) struct View {
+    /// The number of arguments read so far, and whether there are more.
+    pub(crate) total: u64,
+    pub(crate) is_total_final: bool,
+    pub(crate) done: u64,
+    pub(crate) failed: u64,
+    pub(crate) elapsed: Duration,
+    pub(crate) eta: Option<Eta>,
+    pub(crate) memory_used_bytes: u64,
+    pub(crate) memory_budget_bytes: u64,
+    /// The system memory that commands are waiting for.
+    pub(crate) shortage: Option<Shortage>,
+    pub(crate) running: Vec<RunningLine>,
+}
+
+/// A running command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RunningLine {
+    /// `None` if the label is the name of the command.
+    pub(crate) number: Option<u64>,
+    pub(crate) label: String,
+    pub(crate) elapsed: Duration,
+    pub(crate) used_bytes: u64,
+}
+
+/// Shows the progress of a run.
+#[derive(Debug)]
+pub(crate) struct Progress {
+    kind: Kind,
+}
+
+#[derive(Debug)]
+enum Kind {
+    None,
+    Lines,
+    Bar(Bar),
+}
+
+#[derive(Debug)]
+struct Bar {
+    multi: MultiProgress,
+    main: ProgressBar,
+    running: Vec<ProgressBar>,
+}
+
+impl Progress {
+    pub(crate) fn new(mode: ProgressMode) -> Self {
+        let kind = match mode {
+            ProgressMode::None => Kind::None,
+            ProgressMode::Lines => Kind::Lines,
+            ProgressMode::Bar => Kind::Bar(Bar::new()),
+            ProgressMode::Auto if has_terminal_for_itself() => Kind::Bar(Bar::new()),
+            ProgressMode::Auto => Kind::Lines,
+        };
+        Self { kind }
+    }
+
+    /// The time between two updates; `None` if nothing is shown.
+    pub(crate) fn interval(&self) -> Option<Duration> {
+        match self.kind {
+            Kind::None => None,
+            Kind::Lines => Some(LINE_EVERY),
+            Kind::Bar(_) => Some(BAR_EVERY),
+        }
+    }
+
+    /// How long the labels of commands may be to fit on the terminal, with all that stands before them.
+    pub(crate) fn label_width_max(&self) -> usize {
+        const BEFORE: usize = 30;
+        const LEAST: usize = 20;
+        const MOST: usize = 100;
+        match self.kind {
+            Kind::Bar(_) => {
+                let (_, columns) = console::Term::stderr().size();
+                usize::from(columns).saturating_sub(BEFORE).clamp(LEAST, MOST)
+            }
+            Kind::None | Kind::Lines => MOST,
+        }
+    }
+
+    /// The bar, for the writer of other messages.
+    pub(crate) fn bar(&self) -> Option<MultiProgress> {
+        match &self.kind {
+            Kind::Bar(bar) => Some(bar.multi.clone()),
+            Kind::None | Kind::Lines => None,
+        }
+    }
+
+    /// Shows `view`.
+    pub(crate) fn update(&mut self, view: &View, stderr: &ConsoleWriter) {
+        match &mut self.kind {
+            Kind::None => {}
+            Kind::Lines => stderr.printable(format!("tripod: {view}")),
+            // In the background, the terminal belongs to others.
+            Kind::Bar(bar) if is_in_foreground() => bar.draw(view),
+            Kind::Bar(_) => {}
+        }
+    }
+
+    /// Takes the bar away until the next update, so that others can write in its place.
+    pub(crate) fn suspend(&self) {
+        if let Kind::Bar(bar) = &self.kind {
+            // A terminal that is gone needs no clearing.
+            let _ = bar.multi.clear();
+        }
+    }
+
+    /// Takes the bar away.
+    pub(crate) fn finish(&mut self) {
+        if let Kind::Bar(bar) = &mut self.kind {
+            for line in bar.running.drain(..) {
+                line.finish_and_clear();
+            }
+            bar.main.finish_and_clear();
+        }
+    }
+}
+
+/// Whether standard error is a terminal on which nobody else writes: the reader of a pipe, such as `tee`, may do so,
+/// and the bar would hide its lines.
+fn has_terminal_for_itself() -> bool {
+    let is_pipe = rustix::fs::fstat(std::io::stdout()).is_ok_and(|file| {
+        matches!(FileType::from_raw_mode(file.st_mode), FileType::Fifo | FileType::Socket)
+    });
+    std::io::stderr().is_terminal() && !is_pipe
+}
+
+/// Whether the shell has not moved this program to the background.
+fn is_in_foreground() -> bool {
+    tripod_os::process::groups::is_in_front(std::io::stderr()).unwrap_or(true)
+}
+
+impl Bar {
+    fn new() -> Self {
+        let target = match std::io::stderr().is_terminal() {
+            true => {
+                ProgressDrawTarget::term_like_with_hz(Box::new(BarScreen::new()), DRAWS_PER_SECOND)
+            }
+            false => ProgressDrawTarget::hidden(),
+        };
+        let multi = MultiProgress::with_draw_target(target);
+        let main = multi.add(ProgressBar::new(0));
+        let style = ProgressStyle::with_template(&format!("{{bar:{BAR_WIDTH}.green/dim}} {{msg}}"));
+        let style =
+            style.expect("the template is valid").progress_chars("\u{2501}\u{2578}\u{2500}");
+        main.set_style(style);
+        Self { multi, main, running: Vec::new() }
+    }
+
+    fn draw(&mut self, view: &View) {
+        self.main.set_length(view.total.max(1));
+        self.main.set_position(view.done);
+        let (_, columns) = console::Term::stderr().size();
+        // A line that wraps would leave a part of itself behind.
+        let width = usize::from(columns).saturating_sub(MARGIN);
+        self.main.set_message(view.fitting(width.saturating_sub(BAR_WIDTH + 1)));
+        let shown = view.running.len().min(RUNNING_LINES_MAX);
+        while self.running.len() > shown {
+            if let Some(line) = self.running.pop() {
+                line.finish_and_clear();
+                self.multi.remove(&line);
+            }
+        }
+        while self.running.len() < shown {
+            let line = self.multi.add(ProgressBar::new_spinner());
+            let style = ProgressStyle::with_template("  {msg:.dim}");
+            line.set_style(style.expect("the template is valid"));
+            self.running.push(line);
+        }
+        for (line, command) in self.running.iter().zip(&view.running) {
+            let text = command.to_string();
+            line.set_message(truncate_str(&text, width.saturating_sub(2), "\u{2026}").into_owned());
+        }
+    }
+}
+
+impl View {
+    /// What is shown, the most useful first.
+    fn parts(&self) -> Vec<String> {
+        let open = if self.is_total_final { "" } else { "+" };
+        let elapsed = Elapsed(self.elapsed);
+        let mut parts = vec![
+            format!("{}/{}{open} done in {elapsed}", self.done, self.total),
+            format!("{} running", self.running.len()),
+        ];
+        if self.failed > 0 {
+            let failed = console::style(format!("{} failed", self.failed)).red().for_stderr();
+            parts.push(failed.to_string());
+        }
+        if let Some(shortage) = self.shortage {
+            parts.push(format!("system memory is low: nothing starts {shortage}"));
+        }
+        if let Some(Eta { earliest, latest }) = self.eta {
+            let [earliest, latest] = [earliest, latest].map(|time| Elapsed(time).to_string());
+            parts.push(match earliest == latest {
+                true => format!("ETA {latest}"),
+                false => format!("ETA {earliest} to {latest}"),
+            });
+        }
+        let (used, budget) = (Size(self.memory_used_bytes), Size(self.memory_budget_bytes));
+        parts.push(format!("memory {used} of {budget}"));
+        parts
+    }
+
+    /// As many parts as fit into `width`: half a number would be a wrong one.
+    fn fitting(&self, width: usize) -> String {
+        let mut text = String::new();
+        for part in self.parts() {
+            let separator = if text.is_empty() { "" } else { ", " };
+            let longer = format!("{text}{separator}{part}");
+            if !text.is_empty() && console::measure_text_width(&longer) > width {
+                break;
+            }
+            text = longer;
+        }
+        text
+    }
+}
+
+impl fmt::Display for View {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.parts().join(", "))?;
+        let named = self.running.iter().filter(|line| line.number.is_none());
+        let names: Vec<&str> = named.map(|line| line.label.as_str()).collect();
+        match names.split_at_checked(RUNNING_LINES_MAX) {
+            _ if names.is_empty() => Ok(()),
+            Some((shown, rest @ [_, ..])) => {
+                write!(f, "; running: {} and {} more", shown.join(", "), rest.len())
+            }
+            _ => write!(f, "; running: {}", names.join(", ")),
+        }
+    }
+}
+
+impl fmt::Display for RunningLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { number, label, elapsed, used_bytes } = self;
+        if let Some(number) = number {
+            write!(f, "#{number} ")?;
+        }
+        write!(f, "{} {} {label}", Elapsed(*elapsed), Size(*used_bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn view() -> View {
+        View {
+            total: 200,
+            is_total_final: true,
+            done: 50,
+            failed: 0,
+            elapsed: Duration::from_secs(20),
+            eta: None,
+            memory_used_bytes: 300 << 20,
+            memory_budget_bytes: 1 << 30,
+            shortage: None,
+            running: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn the_end_is_expected_within_a_range() {
+        let eta = |earliest, latest| {
+            let [earliest, latest] = [earliest, latest].map(Duration::from_secs);
+            View { eta: Some(Eta { earliest, latest }), ..view() }.to_string()
+        };
+        let (done, memory) = ("50/200 done in 20.0 s, 0 running, ETA", "memory 300 MiB of 1 GiB");
+        assert_eq!(eta(30, 75), format!("{done} 30.0 s to 1m 15s, {memory}"));
+        assert_eq!(eta(75, 75), format!("{done} 1m 15s, {memory}"));
+        let unread = View { is_total_final: false, ..view() };
+        assert_eq!(
+            unread.to_string(),
+            "50/200+ done in 20.0 s, 0 running, memory 300 MiB of 1 GiB"
+        );
+    }
+
+    #[test]
+    fn a_narrow_terminal_shows_fewer_numbers_and_each_whole() {
+        assert_eq!(view().fitting(100), view().to_string());
+        assert_eq!(view().fitting(40), "50/200 done in 20.0 s, 0 running");
+        assert_eq!(view().fitting(10), "50/200 done in 20.0 s");
+    }
+
+    #[test]
+    fn a_line_names_the_tasks_that_run() {
+        let line = |count, number| {
+            let (elapsed, used_bytes) = (Duration::ZERO, 0);
+            let running =
+                |label: char| RunningLine { number, label: label.into(), elapsed, used_bytes };
+            View { running: ('a'..).take(count).map(running).collect(), ..view() }.to_string()
+        };
+        assert!(line(2, None).ends_with("1 GiB; running: a, b"));
+        assert!(line(10, None).ends_with("g, h and 2 more"));
+        assert!(line(2, Some(1)).ends_with("1 GiB"), "arguments of `map` are no names");
+    }
+
+    #[test]
+    fn a_running_command_shows_its_age_and_memory() {
+        let line = RunningLine {
+            number: Some(7),
+            label: "big.iso".to_owned(),
+            elapsed: Duration::from_secs(75),
+            used_bytes: 96 << 20,
+        };
+        assert_eq!(line.to_string(), "#7 1m 15s 96 MiB big.iso");
+    }
+}

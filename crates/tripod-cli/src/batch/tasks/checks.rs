@@ -1,0 +1,131 @@
+//! Checks and records the files of tasks on other threads, a few tasks at a time.
+
+use std::collections::{BTreeMap, HashSet};
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::spawn_blocking;
+use tripod_text::printable::one_line;
+
+use super::freshness::{Claim, Tracked, Verdict};
+use super::job::Job;
+use crate::batch::output::console_writer::ConsoleWriter;
+
+/// The time between two tries to lock a task that another run has.
+const LOCK_PAUSE: Duration = Duration::from_millis(100);
+const NO_PANIC: &str = "hashing does not panic, and the runtime ends after it";
+
+/// The jobs of which it is not yet known whether they are up to date.
+pub(crate) struct Checks {
+    jobs: BTreeMap<u64, Job>,
+    /// Those of them that wait for another run.
+    locked: HashSet<u64>,
+    /// One for each thread. They are given in the order in which jobs were added.
+    permits: Arc<Semaphore>,
+    verdicts: FuturesUnordered<BoxFuture<'static, (u64, Verdict)>>,
+    recorder: Recorder,
+    abandon: watch::Sender<bool>,
+}
+
+/// Records the files of tasks that have succeeded.
+#[derive(Debug, Clone)]
+pub(crate) struct Recorder {
+    stderr: ConsoleWriter,
+    is_abandoned: watch::Receiver<bool>,
+}
+
+impl Checks {
+    pub(crate) fn new(running_max: NonZeroUsize, stderr: ConsoleWriter) -> Self {
+        let (abandon, is_abandoned) = watch::channel(false);
+        Self {
+            jobs: BTreeMap::new(),
+            locked: HashSet::new(),
+            permits: Arc::new(Semaphore::new(running_max.get().min(Semaphore::MAX_PERMITS))),
+            verdicts: FuturesUnordered::new(),
+            recorder: Recorder { stderr, is_abandoned },
+            abandon,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.jobs.is_empty()
+    }
+
+    /// Whether a verdict will come without the help of another run. Two runs that each held back
+    /// their tasks for those of the other would wait for ever.
+    pub(crate) fn is_comparing(&self) -> bool {
+        self.jobs.len() > self.locked.len()
+    }
+
+    pub(crate) fn add(&mut self, job: Job, task: Tracked) {
+        let (number, has_succeeded) = (job.number, job.finished.is_some());
+        let permits = Arc::clone(&self.permits);
+        self.jobs.insert(number, job);
+        self.verdicts
+            .push(Box::pin(async move { (number, check(task, has_succeeded, &permits).await) }));
+    }
+
+    /// Checks a job that was [locked](Verdict::Locked) again and again, until it is not.
+    pub(crate) fn add_locked(&mut self, job: Job, task: Tracked) {
+        let (number, has_succeeded) = (job.number, job.finished.is_some());
+        let permits = Arc::clone(&self.permits);
+        self.jobs.insert(number, job);
+        self.locked.insert(number);
+        self.verdicts.push(Box::pin(async move {
+            loop {
+                tokio::time::sleep(LOCK_PAUSE).await;
+                match check(task.clone(), has_succeeded, &permits).await {
+                    Verdict::Locked => {}
+                    verdict => return (number, verdict),
+                }
+            }
+        }));
+    }
+
+    /// Waits for the next verdict; `None` if no job is being checked. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Option<(Job, Verdict)> {
+        let (number, verdict) = self.verdicts.next().await?;
+        self.locked.remove(&number);
+        Some((self.jobs.remove(&number)?, verdict))
+    }
+
+    /// Gives all jobs back without waiting for their verdicts.
+    pub(crate) fn drain(&mut self) -> impl Iterator<Item = Job> {
+        self.verdicts.clear();
+        self.locked.clear();
+        std::mem::take(&mut self.jobs).into_values()
+    }
+
+    pub(crate) fn recorder(&self) -> Recorder {
+        self.recorder.clone()
+    }
+
+    /// Lets no recorder wait any longer: hashing large outputs takes minutes.
+    pub(crate) fn abandon(&self) {
+        self.abandon.send_replace(true);
+    }
+}
+
+async fn check(task: Tracked, has_succeeded: bool, permits: &Semaphore) -> Verdict {
+    let _permit = permits.acquire().await;
+    spawn_blocking(move || task.check(has_succeeded)).await.expect(NO_PANIC)
+}
+
+impl Recorder {
+    pub(crate) async fn remember(mut self, claim: Claim) {
+        let name = one_line(claim.name());
+        tokio::select! {
+            remembered = spawn_blocking(move || claim.remember()) => {
+                if let Err(reason) = remembered.expect(NO_PANIC) {
+                    self.stderr.line(format!("tripod: {name} will run again next time: {reason}"));
+                }
+            }
+            _ = self.is_abandoned.wait_for(|is_abandoned| *is_abandoned) => {}
+        }
+    }
+}

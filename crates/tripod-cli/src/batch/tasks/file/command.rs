@@ -1,0 +1,151 @@
+//! Turns a command of the file into a script for the shell.
+
+use std::collections::BTreeSet;
+use std::env;
+use std::ffi::OsString;
+
+use serde_json::Value;
+use tripod_runner::command::SLOT;
+use tripod_runner::monitor::MARKER;
+
+use super::reference::{self, ExpandError, Part, split_name};
+use super::value::{self, FieldError, Pairs, is_name};
+use super::vars::Scope;
+use crate::batch::template::{interpreter_of, quote};
+
+/// Variables that a command does not inherit: its shell or its run sets them.
+const SET_ANEW: [&str; 6] = ["_", "OLDPWD", "PWD", "SHLVL", SLOT, MARKER];
+
+/// A shell that lacks the option would end at it, so a subshell tries it first.
+const PIPEFAIL: &str = "(set -o pipefail) 2>/dev/null && set -o pipefail; ";
+
+/// The field `command`.
+#[derive(Debug, Default)]
+pub(crate) struct Command {
+    /// What the shell runs, once it has the variables.
+    text: String,
+    /// The variables of the file and of the matrix that it gets.
+    vars: Pairs,
+    stops_on_error: bool,
+}
+
+impl Command {
+    /// A string is a shell program; a list is a program and its arguments.
+    ///
+    /// # Errors
+    /// A phrase that says what to write instead.
+    pub(crate) fn read(
+        value: &Value,
+        scope: Scope<'_>,
+        stops_on_error: bool,
+    ) -> Result<Self, FieldError> {
+        let text = match value {
+            Value::Array(_) => of_words(&value::texts(value)?, scope)?,
+            value => value::text(value)?,
+        };
+        if text.trim().is_empty() {
+            let remedy = "write for example \"make -j4\" or [\"make\", \"-j4\"]";
+            return Err(format!("it is empty; {remedy}").into());
+        }
+        let stops_on_error = stops_on_error && !value.is_array();
+        Ok(Self { vars: scope.for_script(&text), text, stops_on_error })
+    }
+
+    /// The variables of the environment that it names as `$NAME`, `${NAME}` or `$((NAME + 1))`.
+    pub(crate) fn inherited(&self) -> impl Iterator<Item = (OsString, OsString)> {
+        let starts = self.text.split('$').skip(1).map(|rest| rest.trim_start_matches(['{', '#']));
+        let sums = self.text.split("((").skip(1).filter_map(|rest| rest.split("))").next());
+        let operands =
+            sums.flat_map(|sum| sum.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
+        let names = starts.map(|rest| split_name(rest).0).chain(operands);
+        let is_own = |name: &str| self.vars.iter().any(|(own, _)| own == name);
+        let names = names.filter(|name| is_name(name) && !SET_ANEW.contains(name) && !is_own(name));
+        let names: BTreeSet<_> = names.collect();
+        names.into_iter().filter_map(|name| Some((name.into(), env::var_os(name)?)))
+    }
+
+    /// The program for `sh -c`, as a person would type it. It changes to `directory`, and runs
+    /// `exports` before the command.
+    pub(crate) fn script(&self, directory: Option<&str>, exports: &str) -> String {
+        let mut script = String::new();
+        if let Some(directory) = directory {
+            // A leading slash prevents `cd` from parsing it as an option or searching CDPATH.
+            let here = if directory.starts_with('/') { "" } else { "./" };
+            script += &format!("cd {} || exit; ", quoted(&format!("{here}{directory}")));
+        }
+        script += exports;
+        script.extend(self.vars.iter().map(|(name, value)| export(name, value)));
+        if self.stops_on_error {
+            if self.text.replace("||", "").contains('|') {
+                script += PIPEFAIL;
+            }
+            script += "set -e; ";
+        }
+        script + &self.text
+    }
+}
+
+pub(crate) fn export(name: &str, value: &str) -> String {
+    format!("export {name}={}; ", quoted(value))
+}
+
+fn of_words(written: &[String], scope: Scope<'_>) -> Result<String, FieldError> {
+    let find = &mut |name: &str, form| Ok(scope.find(name, form));
+    let expanded: Vec<_> = written.iter().map(|word| reference::parts(word, find)).collect();
+    let value = |(word, parts): (&String, &Result<Vec<Part<'_>>, ExpandError>)| match parts {
+        Ok(parts) => parts.iter().map(|part| part.text.as_str()).collect(),
+        Err(_) => word.clone(),
+    };
+    let values: Vec<String> = written.iter().zip(&expanded).map(value).collect();
+    let mut words = Vec::new();
+    for (place, (word, parts)) in written.iter().zip(expanded).enumerate() {
+        let marked = values[..place].iter().map(|it| (it.as_str(), false)).chain([(&**word, true)]);
+        words.push(match word.contains("${").then(|| interpreter_of(marked)).flatten() {
+            Some(interpreter) => program_text(word, interpreter, scope)?,
+            None => shell_word(&parts?, scope),
+        });
+    }
+    Ok(words.join(" "))
+}
+
+/// The references in program text are left to its interpreter, which knows only the environment.
+fn program_text(word: &str, interpreter: &str, scope: Scope<'_>) -> Result<String, String> {
+    let mut names = word.split("${").skip(1).map(split_name);
+    match names.any(|(name, rest)| rest.starts_with('}') && scope.var(name).is_some()) {
+        true => Err(format!(
+            "a variable is inside the program text of `{interpreter}`, which would run its value \
+             as code; pass it as a further argument, or write the command as one text"
+        )),
+        false => Ok(quoted(word)),
+    }
+}
+
+/// The shell inserts the variables of the environment: the script is logged, and they may be secret.
+fn shell_word(parts: &[Part<'_>], scope: Scope<'_>) -> String {
+    let is_in_environment = |name: &&str| scope.var(name).is_none() && !SET_ANEW.contains(name);
+    let (mut word, mut text) = (String::new(), String::new());
+    for part in parts {
+        match part.name.filter(is_in_environment) {
+            Some(name) if text.is_empty() => word += &format!("\"${{{name}}}\""),
+            Some(name) => word += &format!("{}\"${{{name}}}\"", quoted(&std::mem::take(&mut text))),
+            None => text += &part.text,
+        }
+    }
+    if word.is_empty() || !text.is_empty() { word + &quoted(&text) } else { word }
+}
+
+fn quoted(word: &str) -> String {
+    String::from_utf8_lossy(&quote(word.as_bytes())).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variable_in_arithmetic_is_named_without_a_dollar() {
+        let command = |text: &str| Command { text: text.to_owned(), ..Command::default() };
+        assert_eq!(command("echo $((1+PATH))").inherited().count(), 1);
+        assert_eq!(command("echo $((1)) PATH").inherited().count(), 0);
+    }
+}

@@ -1,0 +1,188 @@
+//! Sorts tasks so that each one comes after its dependencies, and selects those of a run.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet};
+
+use super::syntax::Problem;
+use super::task::Task;
+use super::{PROBLEMS_MAX, suggest};
+
+/// Tasks with the positions of their dependencies, which come first.
+pub(crate) type Ordered = Vec<(Task, Vec<usize>)>;
+
+/// Sorts `tasks` by their dependencies; otherwise they keep their order, except that those
+/// that always run come last.
+///
+/// # Errors
+/// All duplicate and unknown names, or else a cycle.
+pub(crate) fn sort(tasks: Vec<Task>) -> Result<Ordered, Vec<Problem>> {
+    let needs = needs(&tasks)?;
+    let mut dependents = vec![Vec::new(); tasks.len()];
+    for (task, needs) in needs.iter().enumerate() {
+        needs.iter().for_each(|need| dependents[*need].push(task));
+    }
+    let mut missing: Vec<usize> = needs.iter().map(HashSet::len).collect();
+    let rank = |task: usize| Reverse((tasks[task].is_always, task));
+    let ready = |(task, missing): (usize, &usize)| (*missing == 0).then(|| rank(task));
+    let mut ready: BinaryHeap<_> = missing.iter().enumerate().filter_map(ready).collect();
+    let mut places = HashMap::new();
+    while let Some(Reverse((_, task))) = ready.pop() {
+        places.insert(task, places.len());
+        for dependent in &dependents[task] {
+            missing[*dependent] -= 1;
+            if missing[*dependent] == 0 {
+                ready.push(rank(*dependent));
+            }
+        }
+    }
+    if let Some(first) = missing.iter().position(|missing| *missing > 0) {
+        return Err(vec![cycle(&tasks, &needs, &missing, first)]);
+    }
+    let mut ordered: Vec<_> = tasks.into_iter().zip(needs).enumerate().collect();
+    ordered.sort_by_key(|(task, _)| places[task]);
+    let place = |(_, (task, needs)): (usize, (Task, HashSet<usize>))| {
+        (task, needs.iter().map(|need| places[need]).collect())
+    };
+    let mut ordered: Ordered = ordered.into_iter().map(place).collect();
+    look_through_groups(&mut ordered);
+    Ok(ordered)
+}
+
+/// Replaces each dependency without a command by its own. So a task behind it uses its services.
+fn look_through_groups(ordered: &mut Ordered) {
+    for place in 0..ordered.len() {
+        let members = |need: &usize| match &ordered[*need] {
+            (task, members) if task.is_group => members.clone(),
+            _ => vec![*need],
+        };
+        let needs: BTreeSet<usize> = ordered[place].1.iter().flat_map(members).collect();
+        ordered[place].1 = needs.into_iter().collect();
+    }
+}
+
+/// The positions of the tasks that each name stands for: a task, or all tasks of a matrix.
+fn places<'a>(tasks: impl Iterator<Item = &'a Task>) -> BTreeMap<&'a str, Vec<usize>> {
+    let mut places = BTreeMap::<_, Vec<_>>::new();
+    for (place, task) in tasks.enumerate() {
+        for name in task.family.iter().chain([&task.name]) {
+            places.entry(name.as_str()).or_default().push(place);
+        }
+    }
+    places
+}
+
+/// The tasks whose name is already taken.
+fn duplicates(tasks: &[Task], places: &BTreeMap<&str, Vec<usize>>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (name, places) in places {
+        let first = &tasks[places[0]];
+        let is_sibling = |task: &Task| task.line == first.line && task.name != **name;
+        for task in places[1..].iter().map(|place| &tasks[*place]).filter(|task| !is_sibling(task))
+        {
+            let text = format!("task `{name}` already exists in line {}", first.line);
+            problems.push(Problem { line: task.line, text: text + "; rename one of them" });
+        }
+    }
+    problems
+}
+
+/// The dependencies of each task, as positions in the file.
+fn needs(tasks: &[Task]) -> Result<Vec<HashSet<usize>>, Vec<Problem>> {
+    let places = places(tasks.iter());
+    let (mut needs, mut problems) = (Vec::new(), duplicates(tasks, &places));
+    for Task { name, family, after, after_line: line, is_always, .. } in tasks {
+        let (mut found, name) = (HashSet::new(), family.as_ref().unwrap_or(name));
+        for need in after {
+            match places.get(need.as_str()) {
+                Some(places) if tasks[places[0]].is_always && !is_always => {
+                    let text = format!(
+                        "task `{name}`: after: `{need}` runs at the very end; add always = true here as well"
+                    );
+                    problems.push(Problem { line: *line, text });
+                }
+                Some(places) => found.extend(places),
+                None => {
+                    // Each suggestion compares all names, so only the errors that are shown get
+                    // one.
+                    let remedy = match problems.len() < PROBLEMS_MAX {
+                        true => suggest(need, places.keys().copied()),
+                        false => String::new(),
+                    };
+                    let text = format!("task `{name}`: after: there is no task `{need}`; {remedy}");
+                    problems.push(Problem { line: *line, text });
+                }
+            }
+        }
+        needs.push(found);
+    }
+    if problems.is_empty() { Ok(needs) } else { Err(problems) }
+}
+
+/// Follows unmet dependencies from `task` on, until a task appears again.
+fn cycle(tasks: &[Task], needs: &[HashSet<usize>], missing: &[usize], task: usize) -> Problem {
+    let mut path = vec![task];
+    let start = loop {
+        let last = path[path.len() - 1];
+        let next = needs[last].iter().filter(|need| missing[**need] > 0).min();
+        let next = *next.expect("who misses something needs one that does");
+        if let Some(start) = path.iter().position(|task| *task == next) {
+            break start;
+        }
+        path.push(next);
+    };
+    let cycle = path[start..].iter().chain([&path[start]]);
+    let names: Vec<&str> = cycle.map(|task| tasks[*task].name.as_str()).collect();
+    let text = format!("dependency cycle: {}; remove one `after`", names.join(" -> "));
+    Problem { line: tasks[path[start]].after_line, text }
+}
+
+/// Keeps the tasks with `names` and all their dependencies, or all without names, but none that has
+/// no command. A task that always runs is kept if it depends on one of those, or on nothing; its
+/// other dependencies are dropped.
+///
+/// # Errors
+/// The first unknown name, with a remedy.
+pub(crate) fn select(mut ordered: Ordered, names: &[String]) -> Result<Ordered, String> {
+    let mut is_wanted = vec![names.is_empty(); ordered.len()];
+    for place in asked_for(&ordered, names)? {
+        (is_wanted[place], ordered[place].0.is_asked_for) = (true, true);
+    }
+    // Every dependency comes before the tasks that need it.
+    for (place, (_, needs)) in ordered.iter().enumerate().rev() {
+        if is_wanted[place] {
+            needs.iter().for_each(|need| is_wanted[*need] = true);
+        }
+    }
+    for (place, (task, needs)) in ordered.iter().enumerate() {
+        let follows = needs.is_empty() || needs.iter().any(|need| is_wanted[*need]);
+        is_wanted[place] = !task.is_group && (is_wanted[place] || (task.is_always && follows));
+    }
+    Ok(keep(ordered, &is_wanted))
+}
+
+/// The places of the tasks with `names`, and of the members of those without a command.
+fn asked_for(ordered: &Ordered, names: &[String]) -> Result<Vec<usize>, String> {
+    let (named, mut asked) = (places(ordered.iter().map(|(task, _)| task)), Vec::new());
+    for name in names {
+        let places = named.get(name.as_str()).ok_or_else(|| {
+            format!("there is no task `{name}`; {}", suggest(name, named.keys().copied()))
+        })?;
+        let groups = places.iter().map(|place| &ordered[*place]).filter(|(task, _)| task.is_group);
+        asked.extend(places.iter().chain(groups.flat_map(|(_, members)| members)));
+    }
+    Ok(asked)
+}
+
+fn keep(ordered: Ordered, is_wanted: &[bool]) -> Ordered {
+    let places = is_wanted.iter().scan(0, |next, is_wanted| {
+        let place = *next;
+        *next += usize::from(*is_wanted);
+        Some(place)
+    });
+    let places: Vec<usize> = places.collect();
+    let kept = ordered.into_iter().enumerate().filter(|(place, _)| is_wanted[*place]);
+    let moved = |needs: Vec<usize>| {
+        needs.into_iter().filter(|need| is_wanted[*need]).map(|need| places[need]).collect()
+    };
+    kept.map(|(_, (task, needs))| (task, moved(needs))).collect()
+}

@@ -1,0 +1,92 @@
+//! Finds and reads the task file: the one that the command line names, or the nearest `tasks.toml`.
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal};
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use tripod_os::private;
+use tripod_text::console::say;
+use tripod_text::text_file;
+
+use super::syntax::{self, Contents};
+use crate::verbs::run::RunError;
+
+const DEFAULT: &str = "tasks.toml";
+/// Room for a million tasks.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+
+#[derive(Debug)]
+pub(crate) struct TaskFile {
+    /// Relative to the directory in which the tasks run.
+    pub(crate) path: PathBuf,
+    /// That directory, unless it is the working directory.
+    pub(crate) directory: Option<PathBuf>,
+    pub(crate) contents: Contents,
+}
+
+impl TaskFile {
+    /// Reads the file that `words` mean, and returns it with those that are names of tasks.
+    ///
+    /// The first word is a file if that has tasks. Other files do not hide a task, which often makes
+    /// a file of its own name.
+    pub(crate) fn of(words: &[OsString]) -> Result<(Self, &[OsString]), RunError> {
+        let Some((first, rest)) = words.split_first() else {
+            return Ok((Self::nearest().ok_or(RunError::NoFile)??, words));
+        };
+        let path = Path::new(first);
+        let named =
+            read(path).map(|contents| Self { path: path.into(), directory: None, contents });
+        if first == "-" || named.as_ref().is_ok_and(|file| !file.contents.entries.is_empty()) {
+            return Ok((named?, rest));
+        }
+        match Self::nearest() {
+            Some(Ok(file)) if first.to_str().is_some_and(|name| file.has(name)) => {
+                Ok((file, words))
+            }
+            Some(file) if !is_like_a_file(path) => Ok((file?, words)),
+            None if !is_like_a_file(path) => Err(RunError::NoFileFor(path.into())),
+            _ => Ok((named?, rest)),
+        }
+    }
+
+    /// The path for messages.
+    pub(crate) fn shown(&self) -> PathBuf {
+        self.directory.as_deref().unwrap_or(Path::new("")).join(&self.path)
+    }
+
+    fn nearest() -> Option<Result<Self, RunError>> {
+        let here = env::current_dir().ok()?;
+        // Below `/tmp`, any user could create tasks for others.
+        let is_usable = |path: PathBuf| path.is_file() && !private::is_planted(&path);
+        let found = here.ancestors().find(|directory| is_usable(directory.join(DEFAULT)))?;
+        let directory = (found != here).then(|| found.to_owned());
+        let file = Self { path: DEFAULT.into(), directory, contents: Contents::default() };
+        Some(read(&file.shown()).map(|contents| Self { contents, ..file }))
+    }
+
+    /// Whether it has such a task, or one whose matrix may have it.
+    fn has(&self, name: &str) -> bool {
+        let mut rests = self.contents.entries.iter().filter_map(|it| name.strip_prefix(&it.name));
+        rests.any(|rest| rest.is_empty() || rest.starts_with(':'))
+    }
+}
+
+fn is_like_a_file(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|found| !found.is_dir())
+        || path.components().count() > 1
+        || path.extension().is_some()
+}
+
+fn read(path: &Path) -> Result<Contents, RunError> {
+    let is_stdin = path == Path::new("-");
+    if is_stdin && io::stdin().is_terminal() {
+        say("reading tasks from the terminal; end with Ctrl-D");
+    }
+    let text = match is_stdin {
+        true => text_file::read_from(io::stdin(), FILE_BYTES_MAX),
+        false => text_file::read(path, FILE_BYTES_MAX),
+    };
+    let text = text.map_err(|error| RunError::Read { file: path.into(), error })?;
+    syntax::read(&text).map_err(|problem| RunError::tasks(path, vec![problem]))
+}

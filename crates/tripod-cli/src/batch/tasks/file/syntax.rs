@@ -1,0 +1,193 @@
+//! Reads a task file: TOML with a table `[task.NAME]` for each task, or JSON objects.
+//!
+//! JSON can be an object per line or a list of objects. Both formats produce the same entries;
+//! [`super::task`] interprets their fields, and [`super::preamble`] the keys for the whole file.
+
+use serde_json::Value;
+use serde_json::value::RawValue;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+use tripod_text::text_file::{Lines, lookalike};
+
+use super::object::Object;
+use super::preamble::KEYS;
+
+/// An error in the file.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Problem {
+    pub(crate) line: usize,
+    pub(crate) text: String,
+}
+
+/// The contents of a file, in its order.
+#[derive(Debug, Default)]
+pub(crate) struct Contents {
+    /// The keys for the whole file.
+    pub(crate) preamble: Vec<Field>,
+    pub(crate) entries: Vec<Entry>,
+}
+
+/// A task as written in the file.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) name: String,
+    pub(crate) line: usize,
+    pub(crate) fields: Vec<Field>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Field {
+    pub(crate) name: String,
+    pub(crate) line: usize,
+    pub(crate) value: Value,
+}
+
+/// # Errors
+/// If it is neither TOML nor JSON, or contains anything but tasks and the keys of a file.
+pub(crate) fn read(text: &str) -> Result<Contents, Problem> {
+    let lines = Lines::of(text);
+    let start = behind_comments(text);
+    // No TOML file begins with a brace, or has a brace or bracket after its first bracket.
+    let is_list =
+        start.strip_prefix('[').is_some_and(|rest| behind_comments(rest).starts_with(['{', ']']));
+    match (start.starts_with('{'), is_list) {
+        (false, false) => read_toml(text, &lines),
+        (_, is_list) => read_json(text, &lines, is_list),
+    }
+}
+
+/// The format, detected from the first line that is not a comment.
+fn behind_comments(text: &str) -> &str {
+    let mut rest = text.trim_start();
+    while is_comment(rest) {
+        rest = rest.split_once('\n').map_or("", |(_, rest)| rest).trim_start();
+    }
+    rest
+}
+
+/// Whether `text` begins with a TOML comment, or one that users write in JSON.
+fn is_comment(text: &str) -> bool {
+    text.starts_with('#') || text.starts_with("//")
+}
+
+fn read_json(text: &str, lines: &Lines, is_list: bool) -> Result<Contents, Problem> {
+    let bad = |error: &serde_json::Error| {
+        let line = error.line().max(1);
+        let text = match text.lines().nth(line - 1).is_some_and(|line| is_comment(line.trim())) {
+            true => "JSON has no comments; remove this line".to_owned(),
+            false => format!("this is not valid JSON: {error}{}", lookalike(text, line)),
+        };
+        Problem { line, text }
+    };
+    let objects: Vec<&RawValue> = match is_list {
+        true => serde_json::from_str(text).map_err(|error| bad(&error))?,
+        false => {
+            let objects = serde_json::Deserializer::from_str(text).into_iter();
+            objects.collect::<Result<_, _>>().map_err(|error| bad(&error))?
+        }
+    };
+    let line = |object: &RawValue| lines.at(object.get().as_ptr().addr() - text.as_ptr().addr());
+    let mut contents = Contents::default();
+    for object in objects {
+        add_json(&mut contents, object.get(), line(object))?;
+    }
+    Ok(contents)
+}
+
+/// Adds a task, or an object that has only keys for the whole file.
+fn add_json(contents: &mut Contents, text: &str, line: usize) -> Result<(), Problem> {
+    let problem = |text| Problem { line, text };
+    let Object(fields) = serde_json::from_str(text)
+        .map_err(|error| problem(format!("this is not a task: {error}")))?;
+    // Programs write unset fields as null.
+    let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
+    let mut fields: Vec<_> = fields.map(|(name, value)| Field { name, line, value }).collect();
+    if !fields.is_empty() && fields.iter().all(|field| KEYS.contains(&field.name.as_str())) {
+        if let Some(Field { line, .. }) = contents.preamble.first() {
+            return Err(problem(format!("line {line} already has the keys for the whole file")));
+        }
+        contents.preamble = fields;
+        return Ok(());
+    }
+    let name = fields.iter().position(|field| field.name == "name");
+    let Some(Value::String(name)) = name.map(|place| fields.remove(place).value) else {
+        return Err(problem(
+            "the task has no name; add for example \"name\": \"build\"".to_owned(),
+        ));
+    };
+    contents.entries.push(Entry { name, line, fields });
+    Ok(())
+}
+
+fn read_toml(text: &str, lines: &Lines) -> Result<Contents, Problem> {
+    let table = DeTable::parse(text).map_err(|error| {
+        let line = lines.at(error.span().map_or(0, |span| span.start));
+        let text = format!("this is not valid TOML: {}{}", error.message(), lookalike(text, line));
+        Problem { line, text }
+    })?;
+    let Contents { mut preamble, mut entries } = Contents::default();
+    for (key, value) in table.get_ref() {
+        let tasks = match value.get_ref() {
+            DeValue::Table(tasks) if key.get_ref() == "task" => tasks,
+            _ if KEYS.contains(&key.get_ref().as_ref()) => {
+                preamble.push(field_of_toml(key, value, lines));
+                continue;
+            }
+            _ => {
+                let text = format!(
+                    "`{}` is not a task; a task begins with [task.NAME], and the keys for the whole \
+                     file are {}",
+                    key.get_ref(),
+                    KEYS.join(", ")
+                );
+                return Err(Problem { line: lines.at(key.span().start), text });
+            }
+        };
+        for (name, task) in tasks {
+            entries.push(entry_of_toml(name, task, lines)?);
+        }
+    }
+    // The parser has them by name.
+    entries.sort_by_key(|entry| entry.line);
+    Ok(Contents { preamble, entries })
+}
+
+fn entry_of_toml(
+    name: &Spanned<impl ToString>,
+    task: &Spanned<DeValue<'_>>,
+    lines: &Lines,
+) -> Result<Entry, Problem> {
+    let (name, line) = (name.get_ref().to_string(), lines.at(name.span().start));
+    let DeValue::Table(fields) = task.get_ref() else {
+        let text =
+            format!("`{name}` is not a task; write [task.{name}], and its fields below that");
+        return Err(Problem { line, text });
+    };
+    let fields = fields.iter().map(|(name, value)| field_of_toml(name, value, lines));
+    Ok(Entry { name, line, fields: fields.collect() })
+}
+
+fn field_of_toml(
+    name: &Spanned<impl ToString>,
+    value: &Spanned<DeValue<'_>>,
+    lines: &Lines,
+) -> Field {
+    let line = lines.at(name.span().start);
+    Field { name: name.get_ref().to_string(), line, value: json(value.get_ref()) }
+}
+
+/// Numbers are converted to their text.
+fn json(value: &DeValue<'_>) -> Value {
+    match value {
+        DeValue::String(text) => text.to_string().into(),
+        DeValue::Integer(number) => number.to_string().into(),
+        DeValue::Float(number) => number.to_string().into(),
+        DeValue::Boolean(is_on) => (*is_on).into(),
+        DeValue::Datetime(time) => time.to_string().into(),
+        DeValue::Array(values) => values.iter().map(|value| json(value.get_ref())).collect(),
+        DeValue::Table(table) => {
+            let pairs = table.iter().map(|(k, v)| (k.get_ref().to_string(), json(v.get_ref())));
+            Value::Object(pairs.collect())
+        }
+    }
+}

@@ -1,0 +1,328 @@
+//! The fields of a task.
+
+use std::ffi::OsString;
+
+use serde_json::Value;
+use tripod_machine::ledger::{self, Request, Uses};
+use tripod_runner::{Limits, RESERVATION_BYTES_MIN};
+use tripod_text::units::{Size, parse_duration, parse_size};
+
+use super::command::{Command, export};
+use super::preamble::Preamble;
+use super::ready::Ready;
+use super::reference::ExpandError;
+use super::syntax::{Entry, Field, Problem};
+use super::value::{self, FieldError, Pairs, switch, text, texts};
+use super::vars::Scope;
+use super::{hint, matrix};
+use crate::batch::tasks::freshness::{FileSet, Files, Recipe, Tracking};
+use crate::batch::tasks::readiness::Readiness;
+use crate::batch::tasks::work::{CommandOptions, NamedTask, Role, Service};
+use crate::batch::template::Shell;
+
+const FIELDS: &[&str] = &[
+    "command",
+    "after",
+    "priority",
+    "memory",
+    "use",
+    "timeout",
+    "retries",
+    "directory",
+    "env",
+    "matrix",
+    "inputs",
+    "outputs",
+    "service",
+    "ready",
+    "always",
+    "may_fail",
+    "description",
+];
+
+/// The fields that mean something without a command.
+const GROUP_FIELDS: [&str; 4] = ["after", "always", "description", "matrix"];
+
+/// What all tasks of a run have in common.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Context<'a> {
+    pub(crate) preamble: &'a Preamble,
+    /// The defaults of the command line.
+    pub(crate) options: CommandOptions,
+    pub(crate) limits: Limits,
+    pub(crate) ledger: &'a ledger::Settings,
+}
+
+/// A task of a file.
+#[derive(Debug)]
+pub(crate) struct Task {
+    pub(crate) name: String,
+    /// The name that all tasks of its matrix share.
+    pub(crate) family: Option<String>,
+    pub(crate) line: usize,
+    /// The names of its dependencies, and their line.
+    pub(crate) after: Vec<String>,
+    pub(crate) after_line: usize,
+    pub(crate) options: CommandOptions,
+    pub(crate) description: String,
+    /// Whether it has no command, and so only stands for its dependencies.
+    pub(crate) is_group: bool,
+    /// Whether the command line names it, or a group that it is in.
+    pub(crate) is_asked_for: bool,
+    pub(crate) is_service: bool,
+    pub(crate) is_always: bool,
+    pub(crate) may_fail: bool,
+    /// The fields that name a variable without a value. They are errors only if it is to run.
+    pub(crate) unset: Vec<Problem>,
+    ready: Option<Ready>,
+    /// An empty list says that it reads no files.
+    inputs: Option<FileSet>,
+    outputs: FileSet,
+    command: Command,
+    directory: Option<String>,
+    env: Pairs,
+}
+
+impl Task {
+    /// Parses `entry`: one task, or one for each combination of its matrix.
+    ///
+    /// # Errors
+    /// All invalid fields.
+    pub(crate) fn read(entry: &Entry, context: Context<'_>) -> Result<Vec<Self>, Vec<Problem>> {
+        let scope = context.preamble.scope();
+        let combinations = match entry.fields.iter().find(|field| field.name == "matrix") {
+            Some(field) => matrix::combinations(&field.value, scope)
+                .map_err(|text| vec![problem(entry, field, &text)])?,
+            None => vec![Pairs::new()],
+        };
+        let read = |combination: &Pairs| Self::one(entry, Scope { combination, ..scope }, context);
+        combinations.iter().map(read).collect()
+    }
+
+    fn one(entry: &Entry, scope: Scope<'_>, context: Context<'_>) -> Result<Self, Vec<Problem>> {
+        let Entry { name, line, fields } = entry;
+        let mut task = Self {
+            name: matrix::name(name, scope.combination),
+            family: (!scope.combination.is_empty()).then(|| name.clone()),
+            line: *line,
+            after: Vec::new(),
+            after_line: *line,
+            options: context.options,
+            description: String::new(),
+            is_group: !fields.iter().any(|field| field.name == "command"),
+            is_asked_for: false,
+            is_service: false,
+            is_always: false,
+            may_fail: false,
+            unset: Vec::new(),
+            ready: None,
+            inputs: None,
+            outputs: FileSet::default(),
+            command: Command::default(),
+            directory: None,
+            env: Vec::new(),
+        };
+        let mut problems = Vec::new();
+        let mut refuse = |text: String| problems.push(Problem { line: *line, text });
+        if name.is_empty() || task.name.contains(char::is_control) {
+            refuse(format!("invalid task name {:?}; use one line of text", task.name));
+        }
+        let needs_command = |name: &&str| FIELDS.contains(name) && !GROUP_FIELDS.contains(name);
+        let mut names = fields.iter().map(|field| field.name.as_str());
+        if let Some(field) = names.find(needs_command).filter(|_| task.is_group) {
+            refuse(format!("task `{name}` has no command, but `{field}`; add command = \"...\""));
+        }
+        problems.extend(task.set_all(entry, scope, context));
+        if task.is_service && !fields.iter().any(|field| field.name == "use") {
+            // It would keep the units of `--use` from the tasks that it serves.
+            task.options.uses = Uses::default();
+        }
+        if let Some(text) = task.contradiction() {
+            problems.push(Problem { line: *line, text: format!("task `{name}`: {text}") });
+        }
+        if problems.is_empty() { Ok(task) } else { Err(problems) }
+    }
+
+    fn contradiction(&self) -> Option<&'static str> {
+        match (self.is_service, self.is_always) {
+            (false, _) if self.ready.is_some() => {
+                Some("`ready` is for services; add service = true")
+            }
+            (true, true) => Some("a service cannot be `always`; remove one of them"),
+            (true, _) if !self.outputs.is_empty() => {
+                Some("a service is never up to date; remove `outputs`")
+            }
+            (_, true) if self.has_files() => {
+                Some("a task with `always` is never up to date; remove `inputs` and `outputs`")
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the invalid fields.
+    fn set_all(&mut self, entry: &Entry, scope: Scope<'_>, context: Context<'_>) -> Vec<Problem> {
+        let (mut problems, mut own_env) = (Vec::new(), Pairs::new());
+        // The other fields see the variables of `env`.
+        let (env, others): (Vec<_>, Vec<_>) = entry.fields.iter().partition(|it| it.name == "env");
+        for field in env.into_iter().chain(others) {
+            match self.set(field, Scope { own_env: &own_env, ..scope }, context) {
+                Ok(()) if field.name == "env" => own_env.clone_from(&self.env),
+                Ok(()) => {}
+                Err(FieldError::Expand(error @ ExpandError::Unset(_))) if field.name != "after" => {
+                    self.unset.push(problem(entry, field, &error.to_string()));
+                }
+                Err(error) => problems.push(problem(entry, field, &error.to_string())),
+            }
+        }
+        problems
+    }
+
+    fn set(
+        &mut self,
+        field: &Field,
+        scope: Scope<'_>,
+        context: Context<'_>,
+    ) -> Result<(), FieldError> {
+        let stops_on_error = context.preamble.stops_on_error;
+        match field.name.as_str() {
+            "matrix" => {}
+            "description" => self.description = text(&field.value)?,
+            "env" => self.env = scope.fill_env(value::variables(&field.value)?)?,
+            "command" => self.command = Command::read(&field.value, scope, stops_on_error)?,
+            "ready" => self.ready = Some(Ready::read(&field.value, scope, stops_on_error)?),
+            "after" => {
+                (self.after, self.after_line) = (texts(&scope.fill(&field.value)?)?, field.line)
+            }
+            name if FIELDS.contains(&name) => {
+                self.set_plain(name, &scope.fill(&field.value)?, context)?
+            }
+            name => return Err(hint::unknown_field(name, FIELDS).into()),
+        }
+        Ok(())
+    }
+
+    /// Sets a field in which the variables are already replaced.
+    fn set_plain(&mut self, name: &str, value: &Value, context: Context<'_>) -> Result<(), String> {
+        match name {
+            "priority" => {
+                self.options.priority = text(value)?.parse().map_err(|error| format!("{error}"))?;
+            }
+            "memory" => self.options.memory_bytes = Some(memory(&text(value)?, context.limits)?),
+            "use" => self.options.uses = context.ledger.uses(&requests(value)?)?,
+            "timeout" => self.options.timeout = Some(parse_duration(&text(value)?)?),
+            "retries" => {
+                let retries = text(value)?;
+                let number = retries.parse();
+                self.options.retries = number
+                    .map_err(|_| format!("invalid number {retries:?}; write for example 2"))?;
+            }
+            "directory" => self.directory = Some(text(value)?),
+            "inputs" => self.inputs = Some(FileSet::parse(texts(value)?)?),
+            "outputs" => self.outputs = FileSet::parse(texts(value)?)?,
+            "service" => self.is_service = switch(value)?,
+            "always" => self.is_always = switch(value)?,
+            "may_fail" => self.may_fail = switch(value)?,
+            _ => unreachable!("`set` has all other fields"),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn role(&self) -> Role {
+        let readiness = match &self.ready {
+            _ if self.is_always => return Role::Always,
+            _ if !self.is_service => return Role::Ordinary,
+            None => Readiness::Started,
+            Some(Ready::Command(command)) => {
+                Readiness::Command(command.script(self.directory.as_deref(), "").into())
+            }
+            Some(Ready::Other(readiness)) => readiness.clone(),
+        };
+        Role::Service(Service { readiness, is_asked_for: self.is_asked_for })
+    }
+
+    fn has_files(&self) -> bool {
+        self.inputs.as_ref().is_some_and(|inputs| !inputs.is_empty()) || !self.outputs.is_empty()
+    }
+
+    pub(crate) fn tracking(&self) -> Tracking {
+        match self {
+            Self { is_service: true, .. } => Tracking::Transparent,
+            _ if self.has_files() => Tracking::Recorded,
+            // Without a record, its fingerprint would be the same after a failure.
+            Self { inputs: Some(_), may_fail: false, .. } => Tracking::Transparent,
+            _ => Tracking::Opaque,
+        }
+    }
+
+    /// `named` is the same task, and `after` are the places of its dependencies.
+    pub(crate) fn into_recipe(self, named: &NamedTask, shell: &Shell, after: Vec<usize>) -> Recipe {
+        let is_own = |name: &OsString| named.variables.iter().any(|(own, _)| own == name);
+        let (tracking, directory) = (self.tracking(), self.directory.as_deref());
+        Recipe {
+            name: self.name,
+            tracking,
+            shell: shell.name(),
+            script: named.script.clone(),
+            variables: named.variables.clone(),
+            inherited: self.command.inherited().filter(|(name, _)| !is_own(name)).collect(),
+            files: Files::new(directory, self.inputs.unwrap_or_default(), self.outputs),
+            after,
+        }
+    }
+
+    /// The variables that are added to the environment: those of the file, and its own.
+    pub(crate) fn variables(&self, preamble: &Preamble) -> Vec<(OsString, OsString)> {
+        let is_own = |name: &String| self.env.iter().any(|(own, _)| own == name);
+        let shared = preamble.env.iter().filter(|(name, _)| !is_own(name));
+        let all = shared.chain(self.env.iter().map(|(name, value)| (name, value)));
+        all.map(|(name, value)| (name.into(), value.into())).collect()
+    }
+
+    /// The program for `sh -c`. It exports the variables of `env` by name.
+    ///
+    /// Their values are only in the environment: every user can read the arguments of a process,
+    /// and the script is shown and logged.
+    pub(crate) fn script(&self) -> OsString {
+        self.script_with(|name, _| format!("export {name}; "))
+    }
+
+    /// The same with the values, which is what the run logs of version 0.1.0 have; `None` without variables.
+    pub(crate) fn script_with_values(&self) -> Option<OsString> {
+        (!self.env.is_empty()).then(|| self.script_with(export))
+    }
+
+    fn script_with(&self, export: impl Fn(&str, &str) -> String) -> OsString {
+        let exports: String = self.env.iter().map(|(name, value)| export(name, value)).collect();
+        self.command.script(self.directory.as_deref(), &exports).into()
+    }
+}
+
+fn problem(entry: &Entry, field: &Field, text: &str) -> Problem {
+    Problem { line: field.line, text: format!("task `{}`: {}: {text}", entry.name, field.name) }
+}
+
+/// `"gpu=1"`, a list of such, or `{ gpu = 1 }`.
+fn requests(value: &Value) -> Result<Vec<Request>, String> {
+    match value {
+        Value::Object(counts) => {
+            counts.iter().map(|(name, count)| format!("{name}={}", text(count)?).parse()).collect()
+        }
+        value => texts(value)?.iter().map(|request| request.parse()).collect(),
+    }
+}
+
+fn memory(text: &str, limits: Limits) -> Result<u64, String> {
+    match parse_size(text)? {
+        bytes if bytes < RESERVATION_BYTES_MIN => Err(format!(
+            "{} is less than the smallest reservation of {}; write for example \"512M\"",
+            Size(bytes),
+            Size(RESERVATION_BYTES_MIN)
+        )),
+        bytes if bytes > limits.budget_bytes => Err(format!(
+            "the task needs {}, but the budget is {}; lower `memory` or raise --mem",
+            Size(bytes),
+            Size(limits.budget_bytes)
+        )),
+        bytes => Ok(bytes),
+    }
+}

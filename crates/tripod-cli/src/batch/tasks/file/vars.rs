@@ -1,0 +1,170 @@
+//! What a name means where it is referred to: in `vars`, in an `env`, and in the fields of a task.
+//!
+//! Nothing is replaced in a script: the shell gets the variables and expands them, so that a value
+//! never becomes code.
+
+use std::collections::BTreeMap;
+use std::env;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::reference::{self, DEPTH_MAX, ExpandError, Form};
+use super::value::{Pairs, is_in_name};
+
+/// Values by name.
+pub(crate) type Table = BTreeMap<String, String>;
+
+/// The value of a variable in the environment of this process.
+pub(crate) fn inherited(name: &str) -> Option<String> {
+    let value = env::var(name).ok();
+    if name != "PWD" {
+        return value;
+    }
+    // Only a shell keeps it right.
+    let id = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+    let is_here = |path: &String| id(path.as_ref()) == id(".".as_ref());
+    value.filter(is_here).or_else(|| env::current_dir().ok()?.into_os_string().into_string().ok())
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Key {
+    Vars,
+    Env,
+}
+
+/// Expands the entries of `vars` and of an `env` on demand, since they may refer to each other.
+pub(crate) struct Resolver<'a> {
+    vars: &'a Table,
+    env: &'a Table,
+    /// What a name means outside of both.
+    outer: &'a dyn Fn(&str) -> Option<String>,
+    done: BTreeMap<(Key, String), String>,
+    /// The entries that are being expanded, outermost first.
+    open: Vec<(Key, String)>,
+}
+
+impl<'a> Resolver<'a> {
+    /// The values of `given` are taken literally, in place of those of `vars`.
+    pub(crate) fn new(
+        [vars, env]: [&'a Table; 2],
+        given: &[(String, String)],
+        outer: &'a dyn Fn(&str) -> Option<String>,
+    ) -> Self {
+        let done = given.iter().map(|(name, value)| ((Key::Vars, name.clone()), value.clone()));
+        Self { vars, env, outer, done: done.collect(), open: Vec::new() }
+    }
+
+    /// All entries of one table.
+    pub(crate) fn table(&mut self, key: Key) -> Result<Table, ExpandError> {
+        let names = self.written(key).keys();
+        names.map(|name| Ok((name.clone(), self.entry(key, name)?))).collect()
+    }
+
+    pub(crate) fn expand(&mut self, text: &str) -> Result<String, ExpandError> {
+        reference::expand(text, &mut |name, form| self.find(name, form))
+    }
+
+    fn written(&self, key: Key) -> &'a Table {
+        match key {
+            Key::Vars => self.vars,
+            Key::Env => self.env,
+        }
+    }
+
+    fn entry(&mut self, key: Key, name: &str) -> Result<String, ExpandError> {
+        let entry = (key, name.to_owned());
+        if let Some(value) = self.done.get(&entry) {
+            return Ok(value.clone());
+        } else if self.open.contains(&entry) {
+            return Err(ExpandError::Circle(entry.1));
+        } else if self.open.len() == DEPTH_MAX {
+            return Err(ExpandError::TooDeep);
+        }
+        self.open.push(entry.clone());
+        let value = self.expand(&self.written(key)[name])?;
+        self.open.pop();
+        self.done.insert(entry, value.clone());
+        Ok(value)
+    }
+
+    /// An entry that names itself means the value from outside. In `env`, it may do so without
+    /// braces: `PATH = "bin:$PATH"` is never meant as text.
+    fn find(&mut self, name: &str, form: Form) -> Result<Option<String>, ExpandError> {
+        let from = self.open.last();
+        let (key, is_self) = (from.map(|from| from.0), from.is_some_and(|from| from.1 == name));
+        let (outer, is_in_env) = ((self.outer)(name), key == Some(Key::Env));
+        if form == Form::Bare && !(is_self && is_in_env) {
+            Ok(None)
+        } else if self.vars.contains_key(name) && (is_in_env || !is_self) {
+            self.entry(Key::Vars, name).map(Some)
+        } else if is_self || (is_in_env && outer.is_some()) || !self.env.contains_key(name) {
+            Ok(outer)
+        } else {
+            self.entry(Key::Env, name).map(Some)
+        }
+    }
+}
+
+/// The variables that one task sees. Those of an earlier field hide those of a later one, and all
+/// hide the environment of this process.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Scope<'a> {
+    /// Its values of the matrix.
+    pub(crate) combination: &'a [(String, String)],
+    pub(crate) vars: &'a Table,
+    pub(crate) own_env: &'a [(String, String)],
+    /// The variables of `env` and `dotenv` of the file.
+    pub(crate) env: &'a Table,
+}
+
+impl Scope<'_> {
+    /// The value of a variable of the matrix or of `vars`.
+    pub(crate) fn var(&self, name: &str) -> Option<String> {
+        value_in(self.combination, name).or_else(|| self.vars.get(name).cloned())
+    }
+
+    pub(crate) fn find(&self, name: &str, form: Form) -> Option<String> {
+        let of_env = || value_in(self.own_env, name).or_else(|| self.env.get(name).cloned());
+        (form == Form::Braced)
+            .then(|| self.var(name).or_else(of_env).or_else(|| inherited(name)))?
+    }
+
+    /// Replaces the variables in all texts of `value`.
+    pub(crate) fn fill(&self, value: &Value) -> Result<Value, ExpandError> {
+        match value {
+            Value::String(text) => {
+                reference::expand(text, &mut |name, form| Ok(self.find(name, form)))
+                    .map(Value::from)
+            }
+            Value::Array(values) => values.iter().map(|value| self.fill(value)).collect(),
+            Value::Object(table) => {
+                table.iter().map(|(name, value)| Ok((name.clone(), self.fill(value)?))).collect()
+            }
+            other => Ok(other.clone()),
+        }
+    }
+
+    /// Replaces the variables in the `env` of a task.
+    pub(crate) fn fill_env(&self, written: Pairs) -> Result<Pairs, ExpandError> {
+        let (none, env) = (Table::new(), written.iter().cloned().collect());
+        let outer = |name: &str| self.find(name, Form::Braced);
+        let mut resolver = Resolver::new([&none, &env], &[], &outer);
+        let fill = |(name, _): (String, _)| Ok((name.clone(), resolver.entry(Key::Env, &name)?));
+        written.into_iter().map(fill).collect()
+    }
+
+    /// The variables to give to `script`: the values of the matrix, and the others that it names.
+    /// So a changed variable changes only the tasks that use it.
+    pub(crate) fn for_script(&self, script: &str) -> Pairs {
+        let words = script.split(|letter| !is_in_name(letter));
+        let names = words.chain(self.combination.iter().map(|(name, _)| name.as_str()));
+        let found = names.filter_map(|name| self.var(name).map(|value| (name.to_owned(), value)));
+        found.collect::<Table>().into_iter().collect()
+    }
+}
+
+fn value_in(pairs: &[(String, String)], name: &str) -> Option<String> {
+    pairs.iter().find(|(own, _)| own == name).map(|(_, value)| value.clone())
+}

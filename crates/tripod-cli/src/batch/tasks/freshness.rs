@@ -1,0 +1,327 @@
+//! Decides whether a task with `inputs` or `outputs` is up to date.
+//!
+//! It is if its fingerprint and its outputs are those of its last success. The fingerprint covers
+//! its command, its variables, its inputs, and the outputs and fingerprints of its dependencies,
+//! and so everything before it. A task has none if it is unknown what it has done, and then no task
+//! behind it has one.
+//!
+//! The record is removed before the task runs, so a task that fails or is killed has none. It is
+//! written only if no file that the task may have read has changed meanwhile. The task is locked
+//! against other runs from its check until then. Everything here may block for long.
+
+use std::collections::HashSet;
+use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use tripod_text::printable::one_line;
+
+use crate::batch::log::change::{Change, ChangeKind};
+use digest::Snapshot;
+pub(crate) use file_set::FileSet;
+use file_set::Unreadable;
+pub(crate) use record::RecordStore;
+use record::{Lock, Record};
+use survey::Survey;
+
+mod digest;
+mod file_set;
+mod record;
+mod survey;
+
+/// The files of a task.
+#[derive(Debug)]
+pub(crate) struct Files {
+    directory: PathBuf,
+    inputs: FileSet,
+    outputs: FileSet,
+}
+
+/// What decides about the result of a task.
+#[derive(Debug)]
+pub(crate) struct Recipe {
+    pub(crate) name: String,
+    pub(crate) tracking: Tracking,
+    pub(crate) shell: Arc<OsStr>,
+    pub(crate) script: OsString,
+    /// Those of `env` and `dotenv`.
+    pub(crate) variables: Vec<(OsString, OsString)>,
+    /// The other variables of the environment that the script names.
+    pub(crate) inherited: Vec<(OsString, OsString)>,
+    pub(crate) files: Files,
+    /// The places of its dependencies, which come first.
+    pub(crate) after: Vec<usize>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tracking {
+    /// It has a record, and is skipped when it is up to date.
+    Recorded,
+    /// It is never up to date, but has a fingerprint for the tasks behind it.
+    Transparent,
+    /// It may read any file, so it has no fingerprint.
+    Opaque,
+}
+
+/// A task that has a record, or whose fingerprint such a task needs.
+#[derive(Debug, Clone)]
+pub(crate) struct Tracked {
+    graph: Arc<Graph>,
+    place: usize,
+}
+
+/// The tasks of a run. They refer to each other by place, since a chain of them can be long.
+#[derive(Debug)]
+struct Graph {
+    nodes: Vec<Node>,
+    records: RecordStore,
+    /// Whether tasks run even if they are up to date.
+    is_forced: bool,
+}
+
+#[derive(Debug)]
+struct Node {
+    recipe: Recipe,
+    /// Whether a task with a record comes behind it.
+    is_needed: bool,
+    /// The place of an opaque task that it is, or is behind without a record in between.
+    opaque: Option<usize>,
+    /// Set before its dependents are checked, if it is needed and has a fingerprint.
+    state: OnceLock<State>,
+}
+
+/// What the tasks behind a task know of it.
+#[derive(Debug)]
+struct State {
+    fingerprint: String,
+    /// Whether neither it nor a task before it has run since records have had `after`.
+    is_migrated: bool,
+    inputs: Snapshot,
+    outputs: Snapshot,
+}
+
+/// The result of a check.
+#[derive(Debug)]
+pub(crate) enum Verdict {
+    /// The task is transparent, so there is nothing to decide.
+    Passed,
+    UpToDate,
+    /// Another run has the task.
+    Locked,
+    Outdated {
+        changes: Vec<Change>,
+        /// Why the task can never be up to date, if it has no claim.
+        claim: Result<Box<Claim>, Change>,
+    },
+    /// The task is transparent, but has no fingerprint.
+    Obstructed(Change),
+}
+
+/// A task that has to run: its lock, and what to record once it has succeeded.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    task: Tracked,
+    before: Survey,
+    _lock: Lock,
+}
+
+impl Files {
+    /// The patterns are relative to `directory`.
+    pub(crate) fn new(directory: Option<&str>, inputs: FileSet, outputs: FileSet) -> Self {
+        let directory = record::without_dots(Path::new(directory.unwrap_or_default()));
+        Self { directory, inputs, outputs }
+    }
+}
+
+impl Tracked {
+    /// One for each of `recipes`; `None` for a task that need not be checked.
+    pub(crate) fn all(
+        recipes: Vec<Recipe>,
+        records: RecordStore,
+        is_forced: bool,
+    ) -> impl Iterator<Item = Option<Self>> {
+        let mut nodes = Vec::<Node>::with_capacity(recipes.len());
+        for (place, recipe) in recipes.into_iter().enumerate() {
+            let opaque = match recipe.tracking {
+                Tracking::Recorded => None,
+                Tracking::Transparent => recipe.after.iter().find_map(|need| nodes[*need].opaque),
+                Tracking::Opaque => Some(place),
+            };
+            nodes.push(Node { recipe, is_needed: false, opaque, state: OnceLock::new() });
+        }
+        for place in (0..nodes.len()).rev() {
+            let (before, rest) = nodes.split_at_mut(place);
+            if rest[0].is_checked() {
+                rest[0].recipe.after.iter().for_each(|need| before[*need].is_needed = true);
+            }
+        }
+        let graph = Arc::new(Graph { nodes, records, is_forced });
+        (0..graph.nodes.len()).map(move |place| {
+            graph.nodes[place].is_checked().then(|| Self { graph: Arc::clone(&graph), place })
+        })
+    }
+
+    fn name(&self) -> &str {
+        &self.node().recipe.name
+    }
+
+    /// Whether the task would be skipped now; ask for its dependencies first. Writes nothing.
+    pub(crate) fn is_up_to_date(&self) -> bool {
+        if self.node().recipe.tracking == Tracking::Transparent {
+            self.pass();
+            return false;
+        }
+        let old = self.graph.records.read(self.name()).filter(|_| !self.graph.is_forced);
+        let Some(old) = old else { return false };
+        let current =
+            self.survey(Some(&old)).ok().filter(|new| new.changes(&old, false).is_empty());
+        current.map(|new| self.publish(new)).is_some()
+    }
+
+    /// Checks a task that runs next unless it is up to date.
+    ///
+    /// If it `has_succeeded` in the run that this one resumes, no dependency has run since. Then
+    /// they need no fingerprints, and `--force` does not apply.
+    pub(crate) fn check(&self, has_succeeded: bool) -> Verdict {
+        if self.node().recipe.tracking == Tracking::Transparent {
+            return self.pass();
+        }
+        let records = &self.graph.records;
+        let Some(lock) = records.lock(self.name()) else { return Verdict::Locked };
+        let old = records.read(self.name());
+        let new = self.survey(old.as_ref());
+        let mut changes = match (&old, &new) {
+            (_, Err(obstacle)) => vec![obstacle.clone()],
+            (None, Ok(_)) => vec![ChangeKind::NoRecord.into()],
+            (Some(old), Ok(new)) => new.changes(old, has_succeeded),
+        };
+        if self.graph.is_forced && !has_succeeded {
+            changes.insert(0, ChangeKind::Forced.into());
+        }
+        match (old, new) {
+            (Some(old), Ok(new)) if changes.is_empty() => {
+                // With new stamps, the next check need not read the files.
+                if old != new.record {
+                    self.warn(records.write(&new.record));
+                }
+                self.publish(new);
+                Verdict::UpToDate
+            }
+            (_, new) => {
+                self.warn(records.remove(self.name()).map(drop));
+                let claim = |before| Box::new(Claim { task: self.clone(), before, _lock: lock });
+                Verdict::Outdated { changes, claim: new.map(claim) }
+            }
+        }
+    }
+
+    /// The opaque task that keeps this one from ever being up to date.
+    pub(crate) fn opaque_dependency(&self) -> Option<&str> {
+        let place = self.dependencies().find_map(|need| need.opaque)?;
+        Some(&self.graph.nodes[place].recipe.name)
+    }
+
+    fn pass(&self) -> Verdict {
+        match self.survey(None) {
+            Ok(mut survey) => {
+                survey.record.migrated = self.node().recipe.files.inputs.is_empty()
+                    && self.dependencies().all(Node::is_migrated);
+                self.publish(survey);
+                Verdict::Passed
+            }
+            Err(obstacle) => Verdict::Obstructed(obstacle),
+        }
+    }
+
+    fn survey(&self, old: Option<&Record>) -> Result<Survey, Change> {
+        Survey::take(&self.node().recipe, &self.dependencies().collect::<Vec<_>>(), old)
+    }
+
+    /// Gives the tasks behind this one its fingerprint.
+    fn publish(&self, survey: Survey) {
+        let node = self.node();
+        if let Some(state) = node.is_needed.then(|| survey.into_state()).flatten() {
+            // A task ends once in a run.
+            let _ = node.state.set(state);
+        }
+    }
+
+    /// A file that an earlier task has read, and that has changed since. Those in `own` do not count.
+    fn change_upstream(&self, own: &Survey) -> Option<PathBuf> {
+        let (mut open, mut seen) = (self.node().recipe.after.clone(), HashSet::new());
+        while let Some(place) = open.pop() {
+            let node = &self.graph.nodes[place];
+            let files = node.state.get().into_iter().flat_map(|state| &state.inputs);
+            let mut files = files.filter(|(path, _)| !own.has(path));
+            if let Some((path, _)) = files.find(|(path, file)| !file.is_still_at(path)) {
+                return Some(path.clone());
+            }
+            open.extend(node.recipe.after.iter().filter(|need| seen.insert(**need)));
+        }
+        None
+    }
+
+    fn node(&self) -> &Node {
+        &self.graph.nodes[self.place]
+    }
+
+    fn dependencies(&self) -> impl Iterator<Item = &Node> {
+        self.node().recipe.after.iter().map(|need| &self.graph.nodes[*need])
+    }
+
+    fn warn(&self, updated: std::io::Result<()>) {
+        if let Err(error) = updated {
+            tracing::warn!(%error, task = self.name(), "cannot update the record of a task");
+        }
+    }
+}
+
+impl Node {
+    fn is_checked(&self) -> bool {
+        match self.recipe.tracking {
+            Tracking::Recorded => true,
+            Tracking::Transparent => self.is_needed,
+            Tracking::Opaque => false,
+        }
+    }
+
+    fn is_migrated(&self) -> bool {
+        self.state.get().is_some_and(|state| state.is_migrated)
+    }
+}
+
+impl Claim {
+    pub(crate) fn name(&self) -> &str {
+        self.task.name()
+    }
+
+    /// Records the task, which has succeeded.
+    ///
+    /// # Errors
+    /// A phrase that says why it will not be up to date.
+    pub(crate) fn remember(self) -> Result<(), String> {
+        let Self { task, before, _lock } = self;
+        let records = &task.graph.records;
+        // Only on a file system without locks.
+        if records.remove(task.name()).unwrap_or(false) {
+            return Err("another run has run it at the same time".to_owned());
+        }
+        let mut after = task.survey(Some(&before.record)).map_err(|change| change.to_string())?;
+        if let Some(pattern) = after.missing_outputs.first() {
+            return Err(ChangeKind::OutputMissing.of(pattern).to_string());
+        }
+        if let Some(path) = after.change_since(&before).or_else(|| task.change_upstream(&after)) {
+            return Err(format!("{} changed while it ran", one_line(path)));
+        }
+        after.record.migrated = false;
+        let written = records.write(&after.record);
+        task.publish(after);
+        written.map_err(|error| format!("cannot record its files: {error}"))
+    }
+}
+
+impl From<Unreadable> for Change {
+    fn from(error: Unreadable) -> Self {
+        ChangeKind::Unreadable.of(error.to_string())
+    }
+}

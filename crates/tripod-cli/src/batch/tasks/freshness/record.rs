@@ -1,0 +1,145 @@
+//! The file that says with what a task has last succeeded: a [`Record`] as JSON.
+//!
+//! It is `.tripod/tasks/KEY.json`, or `tripod/tasks/NAME-HASH/KEY.json` below `$XDG_STATE_HOME`
+//! with `--logs home`. `KEY` is the start of the SHA-256 of the path of the task file and the name
+//! of the task. An older record that lacks fields holds as long as its other fields match and no
+//! task before it has run, and gets the missing ones when the task is skipped.
+//!
+//! It is replaced as a whole, but not synced: without a readable record, the task runs.
+//! Runs in the same directory lock their tasks by one byte each of a common file.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufReader, Write};
+use std::path::{Component, Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use serde::{Deserialize, Serialize};
+use tripod_os::byte_lock;
+use tripod_os::private::{self, PrivateFolder};
+
+use super::digest::{self, Digests};
+use crate::batch::log::journal::open_project_dir;
+use crate::batch::log::location::LogPlace;
+
+pub(super) const VERSION: u32 = 1;
+const NAME_DIGITS: usize = 32;
+const LOCKS: &str = "lock";
+/// How much of its name gives the byte of a task: an offset has a sign.
+const LOCK_DIGITS: usize = usize::BITS as usize / 4 - 1;
+
+/// A salted hash for each name; the values may be secret.
+pub(super) type Hashes = BTreeMap<String, String>;
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) v: u32,
+    pub(super) task: String,
+    pub(super) command_sha256: String,
+    pub(super) variables: Hashes,
+    #[serde(default)]
+    pub(super) inherited: Hashes,
+    /// The fingerprints of its dependencies. Records that lack them lack `inherited` as well.
+    pub(super) after: Option<Hashes>,
+    /// Whether it comes from such a record, and the task has not run since.
+    #[serde(default)]
+    pub(super) migrated: bool,
+    pub(super) inputs: Digests,
+    pub(super) outputs: Digests,
+}
+
+/// Where the records of one task file are.
+#[derive(Debug)]
+pub(crate) struct RecordStore {
+    place: LogPlace,
+    /// The task file, the same however its path was written.
+    file: PathBuf,
+    /// `None` if it cannot be opened.
+    locks: OnceLock<Option<Arc<File>>>,
+}
+
+/// Keeps other runs from a task until it is dropped, where the file system can.
+#[derive(Debug)]
+pub(super) struct Lock(Option<(Arc<File>, usize)>);
+
+impl RecordStore {
+    pub(crate) fn of(file: &Path, place: LogPlace) -> Self {
+        let here = std::env::current_dir().unwrap_or_default();
+        let file = without_dots(file.strip_prefix(here).unwrap_or(file));
+        Self { place, file, locks: OnceLock::new() }
+    }
+
+    /// `None` if another run has the task.
+    pub(super) fn lock(&self, task: &str) -> Option<Lock> {
+        let locks = self.locks.get_or_init(|| self.open_locks().ok().map(Arc::new));
+        let Some(file) = locks else { return Some(Lock(None)) };
+        let byte = usize::from_str_radix(&self.name(task)[..LOCK_DIGITS], 16).unwrap_or_default();
+        match byte_lock::lock(file, byte, 1) {
+            Ok(is_free) => is_free.then(|| Lock(Some((Arc::clone(file), byte)))),
+            Err(_) => Some(Lock(None)),
+        }
+    }
+
+    /// `None` if there is none, or it is damaged, of another user or of a later version.
+    pub(super) fn read(&self, task: &str) -> Option<Record> {
+        let path = self.folder().ok()?.join(self.name(task));
+        let file = private::open_own(&path, File::options().read(true)).ok()?;
+        let record: Record = serde_json::from_reader(BufReader::new(file)).ok()?;
+        (record.v == VERSION).then_some(record)
+    }
+
+    pub(super) fn write(&self, record: &Record) -> io::Result<()> {
+        let handle = self.open_folder()?;
+        let folder = private::path_of(&handle);
+        let mut file = tempfile::NamedTempFile::new_in(&folder)?;
+        file.write_all(&serde_json::to_vec(record)?)?;
+        file.persist(folder.join(self.name(&record.task)))?;
+        Ok(())
+    }
+
+    /// Returns whether there was one.
+    pub(super) fn remove(&self, task: &str) -> io::Result<bool> {
+        match fs::remove_file(self.folder()?.join(self.name(task))) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            removed => removed.map(|()| true),
+        }
+    }
+
+    fn open_locks(&self) -> io::Result<File> {
+        let folder = self.open_folder()?;
+        let path = private::path_of(&folder).join(LOCKS);
+        private::open_own(&path, File::options().write(true).create(true))
+    }
+
+    /// Creates it if necessary.
+    fn open_folder(&self) -> io::Result<File> {
+        let folder = self.folder()?;
+        match self.place {
+            LogPlace::Here => open_project_dir().map_err(io::Error::other)?,
+            LogPlace::Home => private::create_folders(&folder)?,
+        }
+        Ok(PrivateFolder::open(&folder).map_err(io::Error::other)?.handle)
+    }
+
+    fn folder(&self) -> io::Result<PathBuf> {
+        self.place.tasks().ok_or_else(|| io::Error::other("there is no home; use --logs here"))
+    }
+
+    fn name(&self, task: &str) -> String {
+        let key = [self.file.as_os_str().as_encoded_bytes(), task.as_bytes()].join(&0);
+        format!("{}.json", &digest::of_bytes(&key)[..NAME_DIGITS])
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        if let Some((file, byte)) = &self.0 {
+            // At the latest, the end of the run releases it.
+            byte_lock::unlock(file, *byte, 1);
+        }
+    }
+}
+
+pub(super) fn without_dots(path: &Path) -> PathBuf {
+    path.components().filter(|name| *name != Component::CurDir).collect()
+}

@@ -1,0 +1,213 @@
+//! Decides when services start and stop, and holds back their users until they are ready.
+//!
+//! The users of a service are the tasks that name it in `after`. It starts when the first of them
+//! has to run, and is stopped when the last one has ended. This is a plain state machine: its
+//! decisions are [`Step`]s.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::job::Job;
+use super::step::{Effect, Step, Steps};
+use super::work::{NamedTask, Role};
+use crate::batch::log::event::Skip;
+use crate::batch::output::omission::Cause;
+
+const NOT_NEEDED: Cause = Cause::Skipped(Skip::NotNeeded);
+
+#[derive(Debug, Default)]
+pub(crate) struct Services {
+    /// The services that have not ended.
+    nodes: BTreeMap<u64, Node>,
+    /// The tasks with services that have not ended.
+    users: HashMap<u64, User>,
+    /// The jobs that wait until a service is ready.
+    parked: BTreeMap<u64, Job>,
+}
+
+#[derive(Debug)]
+struct Node {
+    phase: Phase,
+    /// Its job, from when it could start until it is needed.
+    dormant: Option<Job>,
+    /// Those that have not ended.
+    users: BTreeSet<u64>,
+    /// Whether the run has no user for it at all, so that it starts without one.
+    is_alone: bool,
+    /// Whether it then runs until the run is stopped.
+    stays: bool,
+}
+
+#[derive(Debug)]
+struct User {
+    services: Vec<u64>,
+    /// Whether it runs even without them.
+    is_always: bool,
+    /// Why one of them is gone.
+    obstacle: Option<Cause>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// No task has asked for it yet.
+    Idle,
+    Starting,
+    Ready,
+    /// It is being stopped because it did not get ready, with the reason.
+    Unready(String),
+    /// It is being stopped because nothing needs it any more.
+    Retiring,
+}
+
+impl Services {
+    pub(crate) fn of(tasks: &[NamedTask]) -> Self {
+        let mut all = Self::default();
+        for (task, number) in tasks.iter().zip(1..) {
+            let mut services = Vec::new();
+            for needed in &task.after {
+                let Some(node) = all.nodes.get_mut(needed) else { continue };
+                node.users.insert(number);
+                (node.is_alone, node.stays) = (false, false);
+                services.push(*needed);
+            }
+            if !services.is_empty() {
+                let is_always = task.role == Role::Always;
+                all.users.insert(number, User { services, is_always, obstacle: None });
+            }
+            if let Some(service) = task.service() {
+                let (phase, users, stays) = (Phase::Idle, BTreeSet::new(), service.is_asked_for);
+                all.nodes
+                    .insert(number, Node { phase, dormant: None, users, is_alone: true, stays });
+            }
+        }
+        all
+    }
+
+    /// The services that have not ended.
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
+        self.nodes.keys().copied()
+    }
+
+    /// `None` if it is no service, or has ended.
+    pub(crate) fn phase(&self, number: u64) -> Option<&Phase> {
+        self.nodes.get(&number).map(|node| &node.phase)
+    }
+
+    /// Whether a service runs until the run is stopped.
+    pub(crate) fn stays(&self, number: u64) -> bool {
+        self.nodes.get(&number).is_some_and(|node| node.stays)
+    }
+
+    /// Whether each service that has not ended has a user that has not.
+    pub(crate) fn are_all_needed(&self) -> bool {
+        self.nodes.values().all(|node| !node.users.is_empty())
+    }
+
+    /// Why a job must not start or go on.
+    pub(crate) fn obstacle(&self, number: u64) -> Option<Cause> {
+        match self.phase(number) {
+            Some(Phase::Retiring) => Some(NOT_NEEDED),
+            _ => self.users.get(&number)?.obstacle,
+        }
+    }
+
+    /// Takes the job of a service that could start now.
+    pub(crate) fn offer(&mut self, job: Job, steps: &mut Steps) {
+        let Some(node) = self.nodes.get_mut(&job.number) else { return };
+        if node.is_alone {
+            node.phase = Phase::Starting;
+            steps.push_back(Step::Admit(job));
+        } else if node.users.is_empty() {
+            steps.push_back(Step::Omit(job, NOT_NEEDED));
+        } else {
+            node.dormant = Some(job);
+        }
+    }
+
+    /// Takes a job that has to run, and starts its services.
+    pub(crate) fn admit(&mut self, job: Job, steps: &mut Steps) {
+        if let Some(cause) = self.obstacle(job.number) {
+            return steps.push_back(Step::Omit(job, cause));
+        }
+        let mut has_to_wait = false;
+        for service in self.users.get(&job.number).iter().flat_map(|user| &user.services) {
+            let Some(node) = self.nodes.get_mut(service) else { continue };
+            if let Some(service) = node.dormant.take() {
+                node.phase = Phase::Starting;
+                steps.push_back(Step::Admit(service));
+            }
+            has_to_wait |= node.phase != Phase::Ready;
+        }
+        match has_to_wait {
+            true => drop(self.parked.insert(job.number, job)),
+            false => steps.push_back(Step::Queue(job)),
+        }
+    }
+
+    /// Records whether a service that is starting has got ready, or else why not.
+    pub(crate) fn probed(&mut self, number: u64, result: Result<(), String>, steps: &mut Steps) {
+        let Some(node) = self.nodes.get_mut(&number) else { return };
+        match result {
+            Ok(()) if node.is_alone && !node.stays => self.retire(number, steps),
+            Ok(()) => {
+                node.phase = Phase::Ready;
+                steps.extend(
+                    node.users.iter().filter_map(|user| self.parked.remove(user)).map(Step::Admit),
+                );
+            }
+            Err(reason) => {
+                node.phase = Phase::Unready(reason);
+                steps.push_back(Step::Cancel(number));
+            }
+        }
+    }
+
+    /// Returns whether a job that has ended may be started again, and prepares for that. A service
+    /// that was ready may not: its users would not notice that it has lost its state.
+    pub(crate) fn restart(&mut self, number: u64) -> bool {
+        if self.obstacle(number).is_some() || self.phase(number) == Some(&Phase::Ready) {
+            return false;
+        }
+        self.nodes.entry(number).and_modify(|node| node.phase = Phase::Starting);
+        true
+    }
+
+    /// Records the end of any job.
+    pub(crate) fn ended(&mut self, number: u64, effect: Effect, steps: &mut Steps) {
+        for number in self.nodes.remove(&number).into_iter().flat_map(|node| node.users) {
+            let user = self.users.get_mut(&number).filter(|user| !user.is_always);
+            if let (Some(user), Effect::Blocks(cause)) = (user, effect) {
+                user.obstacle.get_or_insert(cause);
+                steps.push_back(Step::Cancel(number));
+            }
+            steps.extend(self.parked.remove(&number).map(Step::Admit));
+        }
+        for service in self.users.remove(&number).into_iter().flat_map(|user| user.services) {
+            let Some(node) = self.nodes.get_mut(&service) else { continue };
+            node.users.remove(&number);
+            if node.users.is_empty() {
+                self.retire(service, steps);
+            }
+        }
+    }
+
+    /// Gives up what has not started, because the run was stopped.
+    pub(crate) fn give_up(&mut self, steps: &mut Steps) {
+        let dormant = self.nodes.values_mut().filter_map(|node| node.dormant.take());
+        let waiting = dormant.chain(std::mem::take(&mut self.parked).into_values());
+        steps.extend(waiting.map(|job| Step::Omit(job, Cause::Stopped)));
+        let alone = self.nodes.iter().filter(|(_, node)| node.is_alone);
+        for number in alone.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.retire(number, steps);
+        }
+    }
+
+    fn retire(&mut self, number: u64, steps: &mut Steps) {
+        let Some(node) = self.nodes.get_mut(&number) else { return };
+        if let Some(job) = node.dormant.take().or_else(|| self.parked.remove(&number)) {
+            steps.push_back(Step::Omit(job, NOT_NEEDED));
+        } else if matches!(node.phase, Phase::Starting | Phase::Ready) {
+            node.phase = Phase::Retiring;
+            steps.push_back(Step::Cancel(number));
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! The commands of a run: the same one for each argument, or named tasks.
+//!
+//! The arguments of tasks are their names.
+
+use std::ffi::{OsStr, OsString};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tripod::Priority;
+use tripod_machine::estimates::Kind;
+use tripod_machine::ledger::Uses;
+use tripod_runner::command::Program;
+
+use super::freshness::Tracked;
+use super::readiness::Readiness;
+use crate::batch::log::event::Traits;
+use crate::batch::template::values::Values;
+use crate::batch::template::{Shell, Template};
+
+/// The options of a single command.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CommandOptions {
+    pub(crate) priority: Priority,
+    pub(crate) timeout: Option<Duration>,
+    /// How often to retry it after a failure.
+    pub(crate) retries: u32,
+    /// The initial reservation, if the user has specified it.
+    pub(crate) memory_bytes: Option<u64>,
+    pub(crate) uses: Uses,
+}
+
+#[derive(Debug)]
+pub(crate) enum Work {
+    Map {
+        template: Template,
+        /// `None` if each command is a program of its own.
+        kind: Option<Kind>,
+        options: Box<CommandOptions>,
+    },
+    /// Sorted by their numbers; dependencies come first.
+    Tasks { tasks: Vec<NamedTask>, shell: Shell },
+}
+
+#[derive(Debug)]
+pub(crate) struct NamedTask {
+    pub(crate) name: String,
+    /// The program for the shell.
+    pub(crate) script: OsString,
+    /// The script as in the run logs of version 0.1.0, if it has variables.
+    pub(crate) script_with_values: Option<OsString>,
+    /// Variables to add to the environment.
+    pub(crate) variables: Vec<(OsString, OsString)>,
+    pub(crate) options: CommandOptions,
+    pub(crate) kind: Kind,
+    /// The numbers of its dependencies.
+    pub(crate) after: Vec<u64>,
+    pub(crate) role: Role,
+    /// Whether the run goes on after its failure as after a success.
+    pub(crate) may_fail: bool,
+    /// `None` if neither it nor a task behind it can be up to date.
+    pub(crate) tracked: Option<Tracked>,
+}
+
+/// When a task runs.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// After its dependencies have succeeded.
+    Ordinary,
+    /// While the tasks that depend on it do.
+    Service(Service),
+    /// After all tasks of the other roles, whatever has become of them.
+    Always,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Service {
+    pub(crate) readiness: Readiness,
+    /// Whether `--only` names it.
+    pub(crate) is_asked_for: bool,
+}
+
+impl NamedTask {
+    pub(crate) fn service(&self) -> Option<&Service> {
+        match &self.role {
+            Role::Service(service) => Some(service),
+            Role::Ordinary | Role::Always => None,
+        }
+    }
+}
+
+impl Work {
+    /// The named tasks; none for `tripod map`.
+    pub(crate) fn tasks(&self) -> &[NamedTask] {
+        match self {
+            Self::Map { .. } => &[],
+            Self::Tasks { tasks, .. } => tasks,
+        }
+    }
+
+    /// `None` for `tripod map`.
+    pub(crate) fn task(&self, number: u64) -> Option<&NamedTask> {
+        self.tasks().get(place_of(number))
+    }
+
+    /// The numbers of the services.
+    pub(crate) fn services(&self) -> impl Iterator<Item = u64> {
+        let numbered = self.tasks().iter().zip(1..);
+        numbered.filter_map(|(task, number)| task.service().map(|_| number))
+    }
+
+    pub(crate) fn traits(&self, number: u64) -> Traits {
+        self.task(number).map_or_else(Traits::default, |task| Traits {
+            service: task.service().is_some(),
+            always: task.role == Role::Always,
+            may_fail: task.may_fail,
+        })
+    }
+
+    pub(crate) fn has_names(&self) -> bool {
+        matches!(self, Self::Tasks { .. })
+    }
+
+    /// The names of a command's dependencies.
+    pub(crate) fn needs(&self, number: u64) -> Vec<String> {
+        match self {
+            Self::Map { .. } => Vec::new(),
+            Self::Tasks { tasks, .. } => {
+                let needed = task(tasks, number).after.iter();
+                needed.map(|number| task(tasks, *number).name.clone()).collect()
+            }
+        }
+    }
+
+    /// Whether a resumed run must compare the text of a command, and not only its argument.
+    pub(crate) fn is_known_by_text(&self) -> bool {
+        match self {
+            Self::Map { template, .. } => template.is_known_by_text(),
+            Self::Tasks { .. } => true,
+        }
+    }
+
+    pub(crate) fn options(&self, number: u64) -> CommandOptions {
+        match self {
+            Self::Map { options, .. } => **options,
+            Self::Tasks { tasks, .. } => task(tasks, number).options,
+        }
+    }
+
+    pub(crate) fn kind_of(&self, values: &Values, number: u64) -> Arc<str> {
+        match self {
+            Self::Map { kind: Some(kind), .. } => Arc::clone(&kind.text),
+            Self::Map { kind: None, .. } => Kind::of_line(&values.text()),
+            Self::Tasks { tasks, .. } => Arc::clone(&task(tasks, number).kind.text),
+        }
+    }
+
+    /// The variables to add to the environment of a command.
+    pub(crate) fn variables(&self, number: u64) -> &[(OsString, OsString)] {
+        match self {
+            Self::Map { .. } => &[],
+            Self::Tasks { tasks, .. } => &task(tasks, number).variables,
+        }
+    }
+
+    /// The program of command `number`.
+    pub(crate) fn program(&self, values: &Values, number: u64) -> Program {
+        match self {
+            Self::Map { template, .. } => template.program(values, number),
+            Self::Tasks { tasks, shell } => program(shell, &task(tasks, number).script),
+        }
+    }
+
+    /// The program for another script of a task; `None` for `tripod map`.
+    pub(crate) fn shell_program(&self, script: &OsStr) -> Option<Program> {
+        match self {
+            Self::Map { .. } => None,
+            Self::Tasks { shell, .. } => Some(program(shell, script)),
+        }
+    }
+
+    /// The command as a person would type it.
+    pub(crate) fn display(&self, values: &Values, number: u64) -> OsString {
+        match self {
+            Self::Map { template, .. } => template.display(values, number),
+            Self::Tasks { tasks, .. } => task(tasks, number).script.clone(),
+        }
+    }
+
+    /// The command as in the run logs of version 0.1.0, if that differs from
+    /// [`display`](Self::display).
+    pub(crate) fn display_with_values(&self, number: u64) -> Option<&OsStr> {
+        match self {
+            Self::Map { .. } => None,
+            Self::Tasks { tasks, .. } => task(tasks, number).script_with_values.as_deref(),
+        }
+    }
+}
+
+fn program(shell: &Shell, script: &OsStr) -> Program {
+    shell.program(script.to_owned(), Vec::new())
+}
+
+fn task(tasks: &[NamedTask], number: u64) -> &NamedTask {
+    &tasks[place_of(number)]
+}
+
+/// The place of a command among the [tasks](Work::tasks).
+pub(crate) fn place_of(number: u64) -> usize {
+    usize::try_from(number - 1).unwrap_or(usize::MAX)
+}

@@ -1,0 +1,209 @@
+//! The placeholders, and what replaces them.
+
+use std::borrow::Cow;
+use std::ffi::{OsStr, OsString};
+use std::fmt;
+use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
+
+use super::values::Values;
+
+/// The placeholders and what replaces them, as the help and messages list them.
+pub(crate) const PLACEHOLDERS: [(&str, &str); 9] = [
+    ("{}", "the argument"),
+    ("{.}", "without its extension"),
+    ("{..}", "without two extensions"),
+    ("{/}", "its last path component"),
+    ("{//}", "its directory"),
+    ("{/.}", "its last component without extension"),
+    ("{#}", "the number of the command, from 1"),
+    ("{%}", "its job slot: commands that run at once have different ones"),
+    ("{2}", "from the second list or column; also {2.}, {2/}, {2//}, {2/.}"),
+];
+
+/// A reference to the values or the number of a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Placeholder {
+    /// `{}`, `{.}`, `{2}`, `{2/.}`: values, or parts of them.
+    Value { which: Which, part: Part },
+    /// `{#}`: the number of the command, from 1.
+    Number,
+    /// `{%}`: the number of its job slot, from 1: no two that run at once have the same.
+    Slot,
+}
+
+/// The values that a placeholder refers to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Which {
+    All,
+    None,
+    /// A position from 1, or from the end if it is negative.
+    At(i32),
+}
+
+/// The part of a value, as a path. The number says how many extensions are removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Part {
+    /// `{}`, `{.}`, `{..}`.
+    Path(u8),
+    /// `{/}`, `{/.}`: the last component.
+    Name(u8),
+    /// `{//}`.
+    Directory,
+}
+
+impl Placeholder {
+    /// `{}`.
+    pub(crate) const ALL: Self = Self::Value { which: Which::All, part: Part::Path(0) };
+
+    /// Whether only Tripod determines the text, so that it is harmless anywhere.
+    pub(super) fn is_number(self) -> bool {
+        matches!(self, Self::Number | Self::Slot)
+    }
+
+    /// Whether it stands for all values of a command.
+    pub(super) fn is_of_all(self) -> bool {
+        matches!(self, Self::Value { which: Which::All, .. })
+    }
+
+    /// Which of its [texts](Self::texts) replace it in the repetition of a word for the value at `index`.
+    pub(super) fn range(self, count: usize, index: Option<usize>) -> Range<usize> {
+        match index.filter(|_| self.is_of_all()) {
+            Some(index) => index..index + 1,
+            None => 0..self.texts_count(count),
+        }
+    }
+
+    /// The texts that replace it in the repetition of a word for the value at `index`, or else all.
+    pub(super) fn texts_at(self, values: &Values, index: Option<usize>) -> Vec<OsString> {
+        match (self, index) {
+            (Self::Value { which: Which::All, part }, Some(index)) => {
+                values.iter().nth(index).map(|value| part.of(value)).into_iter().collect()
+            }
+            _ => self.texts(values),
+        }
+    }
+
+    /// The texts that replace it: one for each value that it refers to, and that there is.
+    pub(super) fn texts(self, values: &Values) -> Vec<OsString> {
+        match self {
+            Self::Value { which: Which::All, part } => {
+                values.iter().map(|value| part.of(value)).collect()
+            }
+            Self::Value { which: Which::At(position), part } => {
+                values.at(position).map(|value| part.of(value)).into_iter().collect()
+            }
+            Self::Value { which: Which::None, .. } | Self::Number | Self::Slot => Vec::new(),
+        }
+    }
+
+    /// The number of those texts, for a command with `count` values.
+    pub(super) fn texts_count(self, count: usize) -> usize {
+        match self {
+            Self::Value { which: Which::All, .. } => count,
+            Self::Value { which: Which::At(position), .. } => {
+                usize::from(position.unsigned_abs() as usize <= count)
+            }
+            Self::Value { which: Which::None, .. } | Self::Number | Self::Slot => 0,
+        }
+    }
+}
+
+impl fmt::Display for Placeholder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (which, part) = match self {
+            Self::Value { which, part } => (which, part),
+            Self::Number => return f.write_str("{#}"),
+            Self::Slot => return f.write_str("{%}"),
+        };
+        f.write_str("{")?;
+        if let Which::At(position) = which {
+            write!(f, "{position}")?;
+        }
+        let (slashes, extensions) = match part {
+            Part::Path(extensions) => ("", *extensions),
+            Part::Name(extensions) => ("/", *extensions),
+            Part::Directory => ("//", 0),
+        };
+        write!(f, "{slashes}{:.<1$}}}", "", usize::from(extensions))
+    }
+}
+
+impl Part {
+    fn of(self, value: &OsStr) -> OsString {
+        let value = &*guard_leading_dash(value, value);
+        let bytes = value.as_bytes();
+        // If the value is too long or was cut, do not use any part of it: the command must fail
+        // instead of processing another file.
+        if bytes.len() >= argument_bytes_max() {
+            return value.to_owned();
+        }
+        let part = match self {
+            Self::Path(extensions) => without_extensions(bytes, extensions),
+            Self::Name(extensions) => {
+                let name = OsStr::from_bytes(without_extensions(basename(bytes), extensions));
+                return guard_leading_dash(name, value).into_owned();
+            }
+            Self::Directory => dirname(bytes),
+        };
+        OsStr::from_bytes(part).to_owned()
+    }
+}
+
+/// Prevents a file name from being parsed as an option.
+///
+/// `-rf` becomes `./-rf` if it is a part of `value`, and that is a file. Other values, such as the
+/// number `-5`, stay unchanged.
+fn guard_leading_dash<'a>(part: &'a OsStr, value: &OsStr) -> Cow<'a, OsStr> {
+    if part.as_bytes().starts_with(b"-") && std::fs::symlink_metadata(value).is_ok() {
+        let mut guarded = OsString::from("./");
+        guarded.push(part);
+        return guarded.into();
+    }
+    part.into()
+}
+
+/// The length from which on the kernel refuses an argument: including its NUL byte it may have 32
+/// pages (`MAX_ARG_STRLEN`, execve(2)), which is 128 KiB on most machines.
+pub(crate) fn argument_bytes_max() -> usize {
+    32 * rustix::param::page_size()
+}
+
+fn without_extensions(path: &[u8], count: u8) -> &[u8] {
+    (0..count).fold(path, |path, _| without_extension(path))
+}
+
+/// `a/b.tar.gz` -> `a/b.tar`; a leading dot is part of the name, not the start of an extension.
+fn without_extension(path: &[u8]) -> &[u8] {
+    let name_start = path.iter().rposition(|b| *b == b'/').map_or(0, |slash| slash + 1);
+    match path[name_start..].iter().rposition(|b| *b == b'.') {
+        None | Some(0) => path,
+        Some(dot) => &path[..name_start + dot],
+    }
+}
+
+/// `a/b.txt` -> `b.txt`, `a/b/` -> `b`, `/` -> `/`, as basename(1).
+fn basename(path: &[u8]) -> &[u8] {
+    let path = trim_trailing_slashes(path);
+    match path.iter().rposition(|b| *b == b'/') {
+        Some(slash) if path.len() > 1 => &path[slash + 1..],
+        _ => path,
+    }
+}
+
+/// `a/b.txt` -> `a`, `b.txt` -> `.`, `/b` -> `/`, as dirname(1).
+fn dirname(path: &[u8]) -> &[u8] {
+    let path = trim_trailing_slashes(path);
+    match path.iter().rposition(|b| *b == b'/') {
+        None => b".",
+        Some(slash) => match trim_trailing_slashes(&path[..slash]) {
+            b"" => b"/",
+            directory => directory,
+        },
+    }
+}
+
+fn trim_trailing_slashes(path: &[u8]) -> &[u8] {
+    let kept = path.iter().rposition(|b| *b != b'/').map_or(path.len().min(1), |last| last + 1);
+    &path[..kept]
+}
