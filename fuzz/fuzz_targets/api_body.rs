@@ -21,7 +21,7 @@ use tripod_api::{
 
 use limits::Limits;
 
-#[path = "../../crates/tripod-cli/src/serve/limits.rs"]
+#[path = "../../crates/tripod-server/src/http/limits.rs"]
 #[allow(dead_code, reason = "the server checks more than bodies")]
 mod limits;
 

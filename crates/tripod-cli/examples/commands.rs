@@ -14,7 +14,6 @@
 //! | `{"capacity": null}` | `{"capacity": 6}`, once it is above 0 |
 //! | `{"running": null}` | `{"running": [1]}` |
 //! | `{"stop_ms": 500}` | `{"stopped": [2]}`; then the process ends |
-#![allow(dead_code, reason = "these are modules of the binary, which uses more of them")]
 
 use std::io::{self, BufRead, Write};
 use std::num::NonZeroUsize;
@@ -28,13 +27,7 @@ use tripod_machine::ledger;
 use tripod_os::process::supervisor::{self, Role};
 use tripod_runner::Limits;
 use tripod_runner::signals::Signals;
-
-use serve::commands::{Attempt, CommandEnd, CommandTask, Commands, Program, Settings};
-
-#[path = "../src/serve"]
-mod serve {
-    pub(crate) mod commands;
-}
+use tripod_server::commands::{Attempt, CommandEnd, CommandTask, Commands, Program, Settings};
 
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 const GRACE: Duration = Duration::from_secs(1);

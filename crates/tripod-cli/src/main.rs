@@ -20,24 +20,8 @@ use crate::verbs::{Verb, map, parallel, xargs};
 
 mod allocator;
 mod batch;
-#[cfg(feature = "serve")]
-mod client;
-#[cfg(feature = "serve")]
-mod cluster;
-#[cfg(feature = "serve")]
-mod data;
 mod help;
-#[cfg(feature = "serve")]
-mod pem;
-#[cfg(feature = "serve")]
-mod serve;
 mod settings;
-#[cfg(feature = "serve")]
-mod socket;
-#[cfg(feature = "serve")]
-mod time;
-#[cfg(feature = "serve")]
-mod token;
 mod verbs;
 
 #[global_allocator]

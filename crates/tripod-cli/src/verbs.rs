@@ -13,20 +13,57 @@ use tracing::level_filters::LevelFilter;
 use tripod_text::console::{LogFormat, start_log};
 
 #[cfg(feature = "serve")]
-use crate::{client, cluster, data, serve, token};
-
+mod add;
+#[cfg(feature = "serve")]
+mod cancel;
+#[cfg(feature = "serve")]
+mod cluster;
 mod config;
+#[cfg(feature = "serve")]
+mod dashboard;
+#[cfg(feature = "serve")]
+mod data;
 mod front_end;
 #[cfg(feature = "seal")]
 mod key;
+#[cfg(feature = "serve")]
+mod log;
+#[cfg(feature = "serve")]
+mod ls;
 mod manual;
 pub(crate) mod map;
 pub(crate) mod parallel;
+#[cfg(feature = "serve")]
+mod pause;
+#[cfg(feature = "serve")]
+mod prune;
+#[cfg(feature = "serve")]
+mod queues;
+#[cfg(feature = "serve")]
+mod remote;
 mod replay;
 mod report;
+#[cfg(feature = "serve")]
+mod reschedule;
+#[cfg(feature = "serve")]
+mod resume;
+#[cfg(feature = "serve")]
+mod retry;
 pub(crate) mod run;
+#[cfg(feature = "serve")]
+mod schedules;
 #[cfg(feature = "seal")]
 mod seal;
+#[cfg(feature = "serve")]
+mod serve;
+#[cfg(feature = "serve")]
+mod show;
+#[cfg(feature = "serve")]
+mod token;
+#[cfg(feature = "serve")]
+mod top;
+#[cfg(feature = "serve")]
+mod wait;
 mod why;
 pub(crate) mod xargs;
 
@@ -55,7 +92,7 @@ pub(crate) enum Verb {
     Key(key::KeyArgs),
     #[cfg(feature = "serve")]
     #[command(flatten)]
-    Client(client::Verb),
+    Tasks(TaskVerb),
     Config(config::ConfigArgs),
     Completions(manual::CompletionsArgs),
     Man(manual::ManArgs),
@@ -77,11 +114,11 @@ impl Verb {
             Self::Replay(args) => replay::main(&args),
             Self::Why(args) => why::main(&args),
             #[cfg(feature = "serve")]
-            Self::Serve(args) => serve::main(&args),
+            Self::Serve(args) => serve::main(args),
             #[cfg(feature = "serve")]
-            Self::Token(args) => token::main(&args),
+            Self::Token(args) => remote::run(token::run(&args)),
             #[cfg(feature = "serve")]
-            Self::Cluster(args) => cluster::main(&args),
+            Self::Cluster(args) => remote::run(cluster::run(&args)),
             #[cfg(feature = "serve")]
             Self::Data(args) => data::main(&args),
             #[cfg(feature = "seal")]
@@ -91,10 +128,54 @@ impl Verb {
             #[cfg(feature = "seal")]
             Self::Key(args) => key::main(&args),
             #[cfg(feature = "serve")]
-            Self::Client(verb) => client::main(&verb),
+            Self::Tasks(verb) => remote::run(verb.run()),
             Self::Config(args) => config::main(&args, settable_options()),
             Self::Completions(args) => manual::print_completions(&args, definition()),
             Self::Man(args) => manual::write_pages(&args, definition()),
+        }
+    }
+}
+
+/// The verbs for the tasks of a server. They share the module [`remote`].
+#[cfg(feature = "serve")]
+#[derive(Debug, Subcommand)]
+pub(crate) enum TaskVerb {
+    Add(Box<add::AddArgs>),
+    Ls(ls::LsArgs),
+    Show(show::ShowArgs),
+    Log(log::LogArgs),
+    Wait(wait::WaitArgs),
+    Cancel(cancel::CancelArgs),
+    Retry(retry::RetryArgs),
+    Prune(prune::PruneArgs),
+    Reschedule(reschedule::RescheduleArgs),
+    Pause(pause::PauseArgs),
+    Resume(resume::ResumeArgs),
+    Queues(queues::QueuesArgs),
+    Schedules(schedules::SchedulesArgs),
+    Top(top::TopArgs),
+    Dashboard(dashboard::DashboardArgs),
+}
+
+#[cfg(feature = "serve")]
+impl TaskVerb {
+    async fn run(&self) -> remote::Done {
+        match self {
+            Self::Add(args) => add::run(args).await,
+            Self::Ls(args) => ls::run(args).await,
+            Self::Show(args) => show::run(args).await,
+            Self::Log(args) => log::run(args).await,
+            Self::Wait(args) => wait::run(args).await,
+            Self::Cancel(args) => cancel::run(args).await,
+            Self::Retry(args) => retry::run(args).await,
+            Self::Prune(args) => prune::run(args).await,
+            Self::Reschedule(args) => reschedule::run(args).await,
+            Self::Pause(args) => pause::run(args).await,
+            Self::Resume(args) => resume::run(args).await,
+            Self::Queues(args) => queues::run(args).await,
+            Self::Schedules(args) => schedules::run(args).await,
+            Self::Top(args) => top::run(args).await,
+            Self::Dashboard(args) => dashboard::run(args).await,
         }
     }
 }

@@ -9,6 +9,8 @@
 
 pub mod console;
 pub mod failure;
+#[cfg(feature = "pem")]
+pub mod pem;
 pub mod printable;
 pub mod table;
 pub mod text_file;

@@ -9,7 +9,7 @@ use super::manifests::{Crate, members, workspace};
 use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
-const LAYERS: [(&str, &[&str]); 18] = [
+const LAYERS: [(&str, &[&str]); 20] = [
     ("tripod-history", &[]),
     ("tripod-metrics", &["tripod-history"]),
     ("tripod-memory", &["tripod-metrics"]),
@@ -36,8 +36,23 @@ const LAYERS: [(&str, &[&str]); 18] = [
     ("tripod-runner", &["tripod", "tripod-api", "tripod-os", "tripod-text", "tripod-machine"]),
     ("tripod-share", &["tripod-model", "tripod-os", "tripod-text", "tripod-machine"]),
     (
+        "tripod-server",
+        &[
+            "tripod",
+            "tripod-api",
+            "tripod-dashboard",
+            "tripod-os",
+            "tripod-text",
+            "tripod-machine",
+            "tripod-runner",
+        ],
+    ),
+    ("tripod-client", &["tripod-api", "tripod-os", "tripod-text"]),
+    (
         "tripod-cli",
         &[
+            "tripod-client",
+            "tripod-server",
             "tripod-share",
             "tripod-runner",
             "tripod-machine",

@@ -15,16 +15,18 @@ use tripod_machine::estimates::{Kind, Learning};
 use tripod_text::console::say;
 use tripod_text::units::Elapsed;
 
+#[cfg(feature = "serve")]
+use super::remote::{self, ServerArgs};
 use crate::batch::log::location::{self, RunError};
 use crate::batch::log::{Log, LogError};
-#[cfg(feature = "serve")]
-use crate::client::{self, ServerArgs};
 use command::CommandExplanation;
 use run::RunExplanation;
 
 mod command;
 mod limits;
 mod run;
+#[cfg(feature = "serve")]
+mod task;
 
 /// The version of the JSON records.
 const VERSION: u32 = 1;
@@ -85,7 +87,7 @@ enum WhyError {
 pub(crate) fn main(args: &WhyArgs) -> ExitCode {
     #[cfg(feature = "serve")]
     if let Some(id) = args.task() {
-        return client::why::main(&args.server, id, args.json);
+        return remote::run(task::explain(&args.server, id, args.json));
     }
     match explain(args) {
         Ok(()) => ExitCode::SUCCESS,

@@ -142,7 +142,7 @@ fn a_member_records_the_result_of_a_command_when_there_is_space() {
     let mount =
         format!("{SMALL_DISK} && '{tripod}' cluster new tasks --name a --address {address}");
     let Some(mut command) = in_own_mounts(&bench, &mount) else { return };
-    let server = Server::of(command.env("TRIPOD_LOG", "info,tripod::serve::worker=debug"), &bench);
+    let server = Server::of(command.env("TRIPOD_LOG", "info,tripod_server::worker=debug"), &bench);
     let command = json!({ "command": { "script": "cat fifo" } });
     assert_eq!(server.post_at_socket("/v1/tasks", &command).status, 201);
     let input = within_deadline(move || File::create(fifo).unwrap());

@@ -1,0 +1,19 @@
+//! `tripod cancel`: cancels tasks.
+
+use clap::Args;
+use tripod_api::BulkAction;
+
+use super::remote::Done;
+use super::remote::bulk::{AFTER_HELP, TaskArgs};
+
+/// Cancel tasks, and stop those that are running.
+#[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct CancelArgs {
+    #[command(flatten)]
+    tasks: TaskArgs,
+}
+
+pub(super) async fn run(args: &CancelArgs) -> Done {
+    args.tasks.change(BulkAction::Cancel).await
+}

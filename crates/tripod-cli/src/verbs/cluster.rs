@@ -1,0 +1,227 @@
+//! `tripod cluster`: makes a directory the first member of a cluster, and shows and changes its members.
+
+use std::io::{self, IsTerminal, Write};
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use tripod::queue::cluster::Seed;
+use tripod_api::{Cluster, Invitation, Member, Queues};
+use tripod_client::segment;
+use tripod_server::members::{
+    Founder, MemberError, Recovery, new_cluster, parse_address, parse_name,
+};
+use tripod_text::console::say;
+use tripod_text::failure::Failure;
+use tripod_text::printable::one_line;
+use tripod_text::table::{Cell, Table};
+
+use super::remote::display::Tasks;
+use super::remote::{Done, ServerArgs, print, write_json};
+
+const AFTER_HELP: &str = "\
+Three members go on when one fails, five when two do. Without a command, this lists the members.
+
+Exit codes: 0 done, 1 refused, 2 bad usage, 3 server unreachable or without a majority.
+
+Examples:
+  tripod cluster new ~/tasks --address a.example
+  tripod cluster invite
+  tripod serve ~/tasks --address b.example --join INVITATION
+  tripod serve ~/tasks --peers a.example,b.example,c.example --secret-file secret";
+
+/// Keep the tasks of a server on three or five machines.
+#[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP, args_conflicts_with_subcommands = true)]
+pub(crate) struct ClusterArgs {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+
+    /// Print a JSON object instead
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Make the directory of a stopped server the first member, with all its tasks and tokens
+    New {
+        /// Data directory of the server; created if it does not exist
+        directory: PathBuf,
+        /// Where the other members reach this one; the default port is 8748
+        #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_address)]
+        address: String,
+        /// Name of the member [default: that of this machine]
+        #[arg(long, value_parser = parse_name)]
+        name: Option<String>,
+    },
+    /// Print an invitation, with which one server can join within an hour
+    Invite(ServerArgs),
+    /// Remove a member for good
+    Remove(Named),
+    /// Make a member the leader
+    Lead(Named),
+    /// Begin a new cluster from a stopped member, after a majority is lost for good
+    ///
+    /// Changes that only the lost members had are gone, so tasks may be missing or run again. If several members are
+    /// left, choose the one with the highest term, and of those the one with the highest entry; this shows both before
+    /// it asks. It takes what is intact of damaged files, says what is lost, and keeps the files.
+    /// The others join anew, with empty directories. Make sure that
+    /// the lost members stay off: together they would go on as a second cluster. If this is interrupted, run it again.
+    Recover {
+        /// Data directory of the member
+        directory: PathBuf,
+        /// Its new address [default: the old one]
+        #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_address)]
+        address: Option<String>,
+        /// Its new name [default: the old one]
+        #[arg(long, value_parser = parse_name)]
+        name: Option<String>,
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Named {
+    /// Name of the member
+    name: String,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0} is unchanged")]
+struct Declined(PathBuf);
+
+pub(crate) async fn run(args: &ClusterArgs) -> Done {
+    let member_path = |name| format!("/v1/cluster/members/{}", segment(name));
+    match &args.verb {
+        None => return list(&args.server, args.json).await,
+        Some(Verb::Invite(server)) => {
+            let Invitation { invitation } =
+                server.client()?.post("/v1/cluster/invitations", &()).await?;
+            print(|out| writeln!(out, "{}", one_line(&invitation)))?;
+            say(
+                "within an hour, run on the new machine: tripod serve DIR --address HOST --join INVITATION",
+            );
+        }
+        Some(Verb::Remove(Named { name, server })) => {
+            server.client()?.delete(&member_path(name)).await?;
+            say(format_args!("{name} is removed; its directory can be deleted"));
+        }
+        Some(Verb::Lead(Named { name, server })) => {
+            server.client()?.trigger(&format!("{}/lead", member_path(name))).await?;
+            say(format_args!("{name} leads the cluster"));
+        }
+        Some(Verb::New { directory, address, name }) => {
+            let founder = new_cluster(directory, address, name.as_deref());
+            announce(directory, &founder.map_err(member_failure)?);
+        }
+        Some(Verb::Recover { directory, address, name, yes }) => {
+            let recovery = Recovery::prepare(directory, address.as_deref(), name.as_deref());
+            recover(directory, recovery.map_err(member_failure)?, *yes)?;
+        }
+    }
+    Ok(true)
+}
+
+/// Adds to an error what the user can do about it.
+pub(super) fn member_failure(error: MemberError) -> Failure {
+    let hint = match error {
+        MemberError::LostKey { .. } => {
+            "remove the member with `tripod cluster remove`, and add a new one with an empty directory. If no \
+             majority is left, use `tripod cluster recover`"
+        }
+        MemberError::LostName(_) => "give them with --name and --address",
+        MemberError::QueuesCollide { .. } => {
+            "let the commands of the first end and remove its schedules, or choose another --name"
+        }
+        _ => return Failure::usage(error),
+    };
+    Failure::usage(error).hint(hint)
+}
+
+async fn list(server: &ServerArgs, is_json: bool) -> Done {
+    let client = server.client()?;
+    let cluster: Cluster = client.get("/v1/cluster").await?;
+    print(|out| if is_json { write_json(out, &cluster) } else { write_members(out, &cluster) })?;
+    if cluster.spare.is_none() {
+        // Without a majority this request is refused, and the refusal says what is safe and what to do.
+        client.get::<Queues>("/v1/queues").await?;
+    }
+    Ok(true)
+}
+
+fn write_members(out: &mut dyn Write, cluster: &Cluster) -> io::Result<()> {
+    let row = |own: &Member| {
+        [&own.name, &own.role, &own.address, &own.version, &own.behind.to_string(), &own.health()]
+            .map(Cell::from)
+    };
+    let rows: Vec<_> = cluster.members.iter().map(row).collect();
+    let table =
+        Table::begin(out, ["MEMBER", "ROLE", "ADDRESS", "VERSION", "BEHIND", "HEALTH"], &rows)?;
+    rows.iter().try_for_each(|row| table.write_row(out, row))?;
+    writeln!(out, "{}", one_line(cluster.verdict()))?;
+    if cluster.members.iter().any(|member| member.role == "learner") {
+        writeln!(
+            out,
+            "A learner votes once it has caught up and all members answer; remove those that are lost."
+        )?;
+    }
+    Ok(())
+}
+
+fn announce(directory: &Path, Founder { name, tasks }: &Founder) {
+    say(format_args!(
+        "{name} is the first member, with {}; start it with `tripod serve {}`, then add others with `tripod cluster invite`",
+        Tasks(*tasks),
+        directory.display()
+    ));
+}
+
+fn recover(directory: &Path, recovery: Recovery, is_sure: bool) -> Result<(), Failure> {
+    describe(&recovery.seed, recovery.name());
+    if recovery.is_locked {
+        say(
+            "no token is left; only the socket accepts requests until `tripod token add` or `tripod token open`",
+        );
+    }
+    if !is_sure && !agrees() {
+        return Err(
+            Failure::usage(Declined(directory.into())).hint("--yes recovers it without asking")
+        );
+    }
+    if let Some(folder) = recovery.seed.keeps_files_in() {
+        say(format_args!("the present files are kept in {}", one_line(&folder)));
+    }
+    announce(directory, &recovery.finish(directory).map_err(member_failure)?);
+    Ok(())
+}
+
+fn describe(seed: &Seed, name: &str) {
+    seed.findings().damage.iter().for_each(|damage| say(one_line(damage)));
+    seed.findings().losses.iter().for_each(|loss| say(format_args!("lost: {loss}")));
+    let ((term, entry), index) = (seed.rank(), seed.index());
+    let time = tripod_api::Time::from_ms(seed.table().now().as_ms());
+    say(format_args!(
+        "the last change that {name} has is number {index}, of {time}; later ones will be lost"
+    ));
+    say(format_args!(
+        "{name} has term {term}, entry {entry}; of several members, recover the one with the highest term, then entry"
+    ));
+}
+
+fn agrees() -> bool {
+    if !io::stdin().is_terminal() {
+        return false;
+    }
+    say("begin a new cluster from this copy? Type yes");
+    io::stdin()
+        .lines()
+        .next()
+        .is_some_and(|line| line.is_ok_and(|line| line.trim().eq_ignore_ascii_case("yes")))
+}

@@ -1,0 +1,203 @@
+//! `tripod data`: checks and repairs the data directory of a stopped server, and makes and restores backups.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use tripod::queue::log::{self, Damage, LogError, Report};
+use tripod_server::directory::is_in_use;
+use tripod_text::console::{EXIT_USAGE, say};
+use tripod_text::failure::Failure;
+use tripod_text::printable::one_line;
+
+use super::remote::exit_code;
+
+mod backup;
+mod member;
+
+/// The exit code for a damaged log.
+const EXIT_DAMAGED: u8 = 1;
+
+/// Back up, restore, check or repair the data of a server.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Exit codes: 0 done or intact, 1 the log or the backup is damaged, 2 it is in use or cannot be read, 3 server unreachable."
+)]
+pub(crate) struct DataArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Save the tasks, queues, schedules and tokens of a running server or cluster in one file
+    ///
+    /// The file has the state of one moment, with every change that was acknowledged before. It lacks the output of
+    /// commands, the history of metrics, and the members of a cluster with their keys. It is not encrypted.
+    Backup(backup::BackupArgs),
+    /// Make a new data directory from a backup, for a single server or the first member of a new cluster
+    Restore(backup::RestoreArgs),
+    /// Read the whole log, or all files of a member of a cluster, and report damage; changes nothing
+    Check {
+        /// Data directory of the server
+        directory: PathBuf,
+        /// Print a JSON object
+        #[arg(long)]
+        json: bool,
+    },
+    /// Make the damaged log of a single server usable again
+    Repair {
+        /// Data directory of the server
+        directory: PathBuf,
+        /// Discard the first damaged entry and everything after it; the original files are kept next to the log
+        #[arg(long, required = true)]
+        truncate: bool,
+    },
+}
+
+pub(crate) fn main(args: &DataArgs) -> ExitCode {
+    let done = match &args.verb {
+        Verb::Backup(args) => return exit_code(backup::backup(args)),
+        Verb::Restore(args) => return exit_code(backup::restore(args)),
+        Verb::Check { directory, json } => check(directory, *json),
+        Verb::Repair { directory, .. } => repair(directory),
+    };
+    done.unwrap_or_else(|error| Failure::usage(error).report())
+}
+
+fn check(directory: &Path, json: bool) -> Result<ExitCode, LogError> {
+    let member = member::examine(existing(directory)?)?;
+    let report = match &member {
+        Some(member) => log::check(&member.log)?,
+        None => log::check(directory)?,
+    };
+    let problems = member.as_ref().map_or(&[][..], |member| &member.problems);
+    let is_used = is_in_use(directory);
+    let mut out = io::stdout().lock();
+    if json {
+        let record = Record { problems, ..Record::from(&report) };
+        serde_json::to_writer(&mut out, &record).map_err(io::Error::from)?;
+        writeln!(out)?;
+    } else {
+        print(&report, member.as_ref(), &mut out)?;
+    }
+    if is_used {
+        say("a server is using the log, so this report may be incomplete; stop the server and \
+             check again");
+        return Ok(ExitCode::from(EXIT_USAGE));
+    }
+    let is_intact = report.damage.is_none() && problems.is_empty();
+    Ok(ExitCode::from(if is_intact { 0 } else { EXIT_DAMAGED }))
+}
+
+fn repair(directory: &Path) -> Result<ExitCode, LogError> {
+    if member::directory_of(directory).is_some() {
+        say(format_args!(
+            "a member must not give up entries that it has confirmed; {}",
+            member::ADVICE
+        ));
+        return Ok(ExitCode::from(EXIT_USAGE));
+    }
+    let Some(repaired) = log::repair_truncate(existing(directory)?)? else {
+        println_out(format_args!("the log is intact; nothing was changed"))?;
+        return Ok(ExitCode::SUCCESS);
+    };
+    let Damage { index, intact_after, .. } = repaired.damage;
+    println_out(format_args!(
+        "discarded entry {index} and {intact_after} intact entries after it; originals kept in"
+    ))?;
+    for file in &repaired.set_aside {
+        println_out(format_args!("  {}", one_line(file)))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Refuse a mistyped directory instead of reporting an empty log.
+fn existing(directory: &Path) -> io::Result<&Path> {
+    if directory.is_dir() {
+        return Ok(directory);
+    }
+    let text = format!("directory {} does not exist", directory.display());
+    Err(io::Error::new(io::ErrorKind::NotFound, text))
+}
+
+fn print(
+    report: &Report,
+    member: Option<&member::Examined>,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    let Report { segments, bytes, first, next, .. } = report;
+    writeln!(
+        out,
+        "{} entries from {first} to {} in {segments} files of {bytes} bytes",
+        next - first,
+        next - 1
+    )?;
+    if let Some(torn) = &report.torn {
+        writeln!(
+            out,
+            "incomplete last write at byte {} of {}; the next start discards it",
+            torn.offset,
+            one_line(&torn.file)
+        )?;
+    }
+    if let Some(member) = member.filter(|member| !member.problems.is_empty()) {
+        member.problems.iter().try_for_each(|problem| writeln!(out, "{}", one_line(problem)))?;
+        return writeln!(out, "{}", one_line(&member.advice));
+    }
+    match &report.damage {
+        Some(damage) => writeln!(out, "{}", one_line(damage.to_string())),
+        None => writeln!(out, "the log is intact"),
+    }
+}
+
+fn println_out(line: std::fmt::Arguments<'_>) -> io::Result<()> {
+    writeln!(io::stdout().lock(), "{line}")
+}
+
+/// What `--json` prints.
+#[derive(Serialize)]
+struct Record<'a> {
+    v: u32,
+    r#type: &'static str,
+    segments: usize,
+    bytes: u64,
+    first: u64,
+    entries: u64,
+    is_torn: bool,
+    damage: Option<DamageRecord>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    problems: &'a [String],
+}
+
+#[derive(Serialize)]
+struct DamageRecord {
+    file: String,
+    offset: u64,
+    entry: u64,
+    intact_after: u64,
+}
+
+impl From<&Report> for Record<'_> {
+    fn from(report: &Report) -> Self {
+        let damage = report.damage.as_ref().map(|damage| DamageRecord {
+            file: damage.file.display().to_string(),
+            offset: damage.offset,
+            entry: damage.index,
+            intact_after: damage.intact_after,
+        });
+        Self {
+            v: 1,
+            r#type: "log",
+            segments: report.segments,
+            bytes: report.bytes,
+            first: report.first,
+            entries: report.entries(),
+            is_torn: report.torn.is_some(),
+            damage,
+            problems: &[],
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! `tripod data backup` and `restore`.
+
+use std::fs::File;
+use std::io::{self, BufReader, IsTerminal, Read, Write};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use tripod::queue::backup::{BackupError, Contents, verify};
+use tripod::queue::cluster::is_member;
+use tripod_api::{COMMAND_QUEUE, is_command_queue};
+use tripod_client::Download;
+use tripod_os::output_file::{Output, is_stdout};
+use tripod_os::private;
+use tripod_server::backup::{self, BackupDirectoryError};
+use tripod_text::console::say;
+use tripod_text::failure::Failure;
+use tripod_text::printable::one_line;
+
+use crate::verbs::remote::display::Tasks;
+use crate::verbs::remote::{Done, RemoteError, ServerArgs, runtime};
+
+#[derive(Debug, Args)]
+pub(super) struct BackupArgs {
+    /// File to write, or - for standard output; an old one is replaced once the new one is complete
+    file: PathBuf,
+
+    /// Read this directory of a stopped server instead of asking a running one
+    #[arg(long, value_name = "DIRECTORY", conflicts_with_all = ["server", "token_file", "stale"])]
+    directory: Option<PathBuf>,
+
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RestoreArgs {
+    /// The backup, or - for standard input
+    file: PathBuf,
+
+    /// Data directory for the server; it must be empty, or is created
+    directory: PathBuf,
+}
+
+/// Why the file of a backup cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum FileError {
+    #[error("{0} is a directory; name the file to write, and a stopped server with --directory")]
+    Directory(PathBuf),
+    #[error("a backup is not text; name a file")]
+    Terminal,
+    #[error("cannot use {0}: {1}")]
+    Open(PathBuf, io::Error),
+    #[error("cannot use the backup {}: {}", one_line(.0), .1)]
+    Contents(PathBuf, BackupError),
+}
+
+impl From<FileError> for RemoteError {
+    fn from(error: FileError) -> Self {
+        Self::Verb(match error {
+            FileError::Contents(_, BackupError::Damaged { .. }) => Failure::new(error),
+            _ => Failure::usage(error),
+        })
+    }
+}
+
+impl From<BackupDirectoryError> for RemoteError {
+    fn from(error: BackupDirectoryError) -> Self {
+        Self::Verb(match error {
+            BackupDirectoryError::InUse(_) => Failure::usage(error)
+                .hint("leave out --directory to ask its server, which --server can name"),
+            _ => Failure::usage(error),
+        })
+    }
+}
+
+/// Tells an error of the download from one of the file.
+fn failure(file: &Path, error: BackupError) -> RemoteError {
+    let of_file = |error| FileError::Contents(file.into(), error).into();
+    match error {
+        BackupError::Io(error) => {
+            error.downcast().map_or_else(|error| of_file(error.into()), RemoteError::Client)
+        }
+        error => of_file(error),
+    }
+}
+
+pub(super) fn backup(args: &BackupArgs) -> Done {
+    let failed = |error| failure(&args.file, error);
+    let mut output = create(&args.file)?;
+    let tasks = match &args.directory {
+        Some(directory) => {
+            let (seed, tokens) = backup::read(directory)?;
+            if is_member(directory) {
+                say(
+                    "this is the copy of one member; it lacks what the others have done without it",
+                );
+            }
+            let tasks = seed.table().len();
+            let write = |part: Result<Vec<u8>, _>| Ok(output.write_all(&part?)?);
+            seed.into_backup(&tokens).try_for_each(write).map_err(failed)?;
+            tasks
+        }
+        None => {
+            let download = Download::begin(&args.server.client()?, "/v1/backup", runtime()?)?;
+            let copying = Copying { from: download, to: &mut output };
+            usize::try_from(verify(copying).map_err(failed)?).unwrap_or(usize::MAX)
+        }
+    };
+    output.keep().map_err(|error| failed(error.into()))?;
+    say(format_args!(
+        "saved {}, with queues, schedules and tokens; the output of commands is left out",
+        Tasks(tasks)
+    ));
+    Ok(true)
+}
+
+fn create(file: &Path) -> Result<Output, FileError> {
+    if file.is_dir() {
+        return Err(FileError::Directory(file.into()));
+    }
+    if is_stdout(file) && io::stdout().is_terminal() {
+        return Err(FileError::Terminal);
+    }
+    let output =
+        if is_stdout(file) { Output::stdout() } else { Output::create(file, private::FILE_MODE) };
+    output.map_err(|error| FileError::Open(file.into(), error))
+}
+
+/// Writes what is read.
+struct Copying<R, W> {
+    from: R,
+    to: W,
+}
+
+impl<R: Read, W: Write> Read for Copying<R, W> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let len = self.from.read(buffer)?;
+        self.to.write_all(&buffer[..len]).map(|()| len)
+    }
+}
+
+pub(super) fn restore(RestoreArgs { file, directory }: &RestoreArgs) -> Done {
+    backup::check_empty(directory)?;
+    let contents = if file.as_os_str() == "-" {
+        Contents::read(io::stdin().lock())
+    } else {
+        let opened = File::open(file).map_err(|error| FileError::Open(file.clone(), error))?;
+        Contents::read(BufReader::new(opened))
+    };
+    let contents = contents.map_err(|error| failure(file, error))?;
+    let (table, shown) = (contents.table(), one_line(directory));
+    let (tasks, time) = (Tasks(table.len()), tripod_api::Time::from_ms(table.now().as_ms()));
+    let names = table.queues().map(|queue| queue.name);
+    let of_members =
+        Vec::from_iter(names.filter(|own| is_command_queue(own) && **own != *COMMAND_QUEUE));
+
+    backup::restore(contents, directory)?;
+    say(format_args!(
+        "restored {tasks} as of {time}; start a single server with `tripod serve {shown}`, or a new cluster with \
+         `tripod cluster new {shown}`"
+    ));
+    if !of_members.is_empty() {
+        let queues = of_members.join(", ");
+        say(format_args!(
+            "the commands in {} run only in a cluster with such members",
+            one_line(&queues)
+        ));
+    }
+    Ok(true)
+}

@@ -1,0 +1,93 @@
+//! `tripod ls`: lists or counts tasks.
+
+use std::io::{self, Write};
+
+use clap::Args;
+use tripod_api::{Summary, Task, TaskState, Time};
+use tripod_client::Pages;
+use tripod_text::printable::one_line;
+use tripod_text::table::{Cell, Table};
+
+use super::remote::display::{self, between, is_waiting, task_note};
+use super::remote::filter::TaskFilterArgs;
+use super::remote::{Done, EXIT_CODES, ServerArgs, print, write_json};
+
+/// List tasks, newest first.
+#[derive(Debug, Args)]
+#[command(after_help = EXIT_CODES)]
+pub(crate) struct LsArgs {
+    #[command(flatten)]
+    filter: TaskFilterArgs,
+
+    /// Maximum number of tasks to list [default: all]
+    #[arg(short = 'n', long = "limit", value_name = "N")]
+    limit: Option<usize>,
+
+    /// Count the tasks instead: by state, by what they wait for, and by error
+    #[arg(long, conflicts_with = "limit")]
+    count: bool,
+
+    /// Print a JSON object for each task instead
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+pub(super) async fn run(args: &LsArgs) -> Done {
+    let client = args.server.client()?;
+    let search = args.filter.to_search();
+    if args.count {
+        let summary = client.get(&format!("/v1/tasks/summary?{}", search.to_query())).await?;
+        print(
+            |out| if args.json { write_json(out, &summary) } else { write_summary(out, &summary) },
+        )?;
+        return Ok(true);
+    }
+    let mut pages = Pages::new(&client, search, args.limit);
+    let mut table = None;
+    while let Some(tasks) = pages.next().await? {
+        print(|out| {
+            if args.json {
+                return tasks.iter().try_for_each(|task| write_json(out, task));
+            }
+            let now = display::now();
+            let rows: Vec<_> = tasks.iter().map(|task| row(now, task)).collect();
+            if table.is_none() && !rows.is_empty() {
+                table = Some(Table::begin(
+                    out,
+                    ["TASK", "STATE", "QUEUE", "KIND", "AGE", "NOTE"],
+                    &rows,
+                )?);
+            }
+            let Some(table) = &table else { return Ok(()) };
+            rows.iter().try_for_each(|row| table.write_row(out, row))
+        })?;
+    }
+    Ok(true)
+}
+
+fn row(now: Time, task: &Task) -> [Cell; 6] {
+    [
+        task.id.to_string().into(),
+        display::state(if is_waiting(task) { TaskState::Queued } else { task.state }),
+        (&task.queue).into(),
+        (&task.kind).into(),
+        between(task.added_at, now).to_string().into(),
+        task_note(now, task).into(),
+    ]
+}
+
+fn write_summary(out: &mut dyn Write, summary: &Summary) -> io::Result<()> {
+    for state in TaskState::ALL {
+        writeln!(out, "{:>9} {}", summary.counts.of(state), state.as_str())?;
+    }
+    for count in &summary.reasons {
+        writeln!(out, "{:>9} waiting for {}", count.tasks, count.reason.awaited())?;
+    }
+    for count in &summary.errors {
+        writeln!(out, "{:>9} failed with: {}", count.tasks, one_line(&count.error))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,40 @@
+//! `tripod pause`: stops a queue from starting tasks.
+
+use clap::Args;
+
+use super::remote::{Done, EXIT_CODES, ServerArgs, print_json};
+
+/// Pause a queue: it still accepts tasks, but starts none.
+#[derive(Debug, Args)]
+#[command(after_help = EXIT_CODES)]
+pub(crate) struct PauseArgs {
+    #[command(flatten)]
+    queue: QueueArgs,
+}
+
+pub(super) async fn run(args: &PauseArgs) -> Done {
+    args.queue.switch("pause").await
+}
+
+#[derive(Debug, Args)]
+pub(super) struct QueueArgs {
+    /// Name of the queue
+    queue: String,
+
+    /// Print the queue as a JSON object
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+impl QueueArgs {
+    pub(super) async fn switch(&self, action: &str) -> Done {
+        let queue = self.server.client()?.switch_queue(&self.queue, action).await?;
+        if self.json {
+            print_json(&queue)?;
+        }
+        Ok(true)
+    }
+}

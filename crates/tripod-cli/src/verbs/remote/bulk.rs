@@ -1,0 +1,148 @@
+//! Changes many tasks at once, for `tripod cancel`, `retry`, `reschedule` and `prune`.
+
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal, Write};
+
+use clap::Args;
+use tripod_api::limits::TASKS_MAX;
+use tripod_api::{BulkAction, Preview, PreviewRequest, TaskQuery, TaskState};
+use tripod_client::{Client, ClientError, Pages};
+use tripod_text::console::say;
+use tripod_text::failure::Failure;
+
+use super::display::Tasks;
+use super::filter::TaskFilterArgs;
+use super::{Done, RemoteError, ServerArgs, print, print_json};
+
+pub(crate) const AFTER_HELP: &str = "\
+Filter options instead of IDs select all tasks that match every filter. You are asked to confirm their number, \
+unless you pass --yes. Tasks that come or stop matching meanwhile are left alone.
+
+Exit codes: 0 done, 1 a task failed or was not found, 2 bad usage, 3 server unreachable.";
+
+/// The tasks to change.
+#[derive(Debug, Args)]
+pub(crate) struct TaskArgs {
+    /// IDs of the tasks
+    #[arg(value_name = "ID", conflicts_with_all = ["queue", "states", "kind", "labels", "since", "search", "error"])]
+    ids: Vec<u64>,
+
+    #[command(flatten)]
+    filter: TaskFilterArgs,
+
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+
+    /// Print a JSON object for each task instead
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum SelectionError {
+    #[error("no tasks selected; give their IDs, or filter options such as --queue")]
+    Missing,
+    #[error("this would {action} {tasks}; confirm with --yes")]
+    Unconfirmed { action: &'static str, tasks: Tasks },
+}
+
+impl TaskArgs {
+    /// Applies an action to the selected tasks, and prints the results.
+    pub(crate) async fn change(&self, action: BulkAction) -> Done {
+        let client = self.server.client()?;
+        let mut search = self.filter.to_search();
+        if !self.ids.is_empty() {
+            return apply(&client, action, &self.ids, &search, self.json).await;
+        }
+        if self.filter.is_all() {
+            return Err(Failure::usage(SelectionError::Missing).into());
+        }
+        if search.filter.states.is_empty() {
+            search.filter.states = action.states();
+        }
+        let ids = find(&client, &search).await?;
+        if !self.yes && !ids.is_empty() && !confirm(&client, action, &search, ids.len()).await? {
+            return Ok(false);
+        }
+        apply(&client, action, &ids, &search, self.json).await
+    }
+}
+
+async fn apply(
+    client: &Client,
+    action: BulkAction,
+    ids: &[u64],
+    search: &TaskQuery,
+    is_json: bool,
+) -> Done {
+    let (mut states, mut failures, mut left) = (BTreeMap::new(), 0, ids.len());
+    for ids in ids.chunks(TASKS_MAX) {
+        for answer in client.apply(action, ids, search).await?.answers {
+            left = left.saturating_sub(1);
+            if is_json {
+                print_json(&answer)?;
+            }
+            if let Some(problem) = &answer.problem {
+                failures += 1;
+                say(&problem.detail);
+            }
+            if let Some(state) = answer.state {
+                *states.entry(state).or_insert(0) += 1;
+            }
+        }
+    }
+    if left > 0 {
+        say(format_args!("{} changed meanwhile, and left alone", Tasks(left)));
+    }
+    let is_summary = !is_json && (!states.is_empty() || failures == 0);
+    if is_summary && action == BulkAction::Prune {
+        print(|out| writeln!(out, "{} deleted", Tasks(states.values().sum())))?;
+    } else if is_summary {
+        print(|out| summarize(out, &states))?;
+    }
+    Ok(failures == 0)
+}
+
+/// Finds the tasks that match. They are then changed by ID, so that only counted tasks are affected.
+async fn find(client: &Client, search: &TaskQuery) -> Result<Vec<u64>, ClientError> {
+    let (mut pages, mut ids) = (Pages::new(client, search.clone(), None), Vec::new());
+    while let Some(tasks) = pages.next().await? {
+        ids.extend(tasks.iter().map(|task| task.id));
+    }
+    Ok(ids)
+}
+
+async fn confirm(
+    client: &Client,
+    action: BulkAction,
+    search: &TaskQuery,
+    count: usize,
+) -> Result<bool, RemoteError> {
+    let (name, tasks) = (action.name(), Tasks(count));
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return Err(Failure::usage(SelectionError::Unconfirmed { action: name, tasks }).into());
+    }
+    // An older server has no preview, so only the general warning is given.
+    let path = format!("/v1/tasks/preview?{}", search.to_query());
+    let preview: Preview = client.post(&path, &PreviewRequest::default()).await.unwrap_or_default();
+    for warning in preview.warnings(action, |count| Tasks(count as usize).to_string()) {
+        writeln!(io::stderr(), "{warning}")?;
+    }
+    write!(io::stderr(), "{name} {tasks}? [y/N] ")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+}
+
+/// `2 tasks: 1 cancelled, 1 stopping`.
+fn summarize(out: &mut dyn Write, states: &BTreeMap<TaskState, usize>) -> io::Result<()> {
+    let count = states.values().sum();
+    let parts = states.iter().map(|(state, count)| format!("{count} {}", state.as_str()));
+    let parts = parts.collect::<Vec<_>>().join(", ");
+    let colon = if parts.is_empty() { "" } else { ": " };
+    writeln!(out, "{}{colon}{parts}", Tasks(count))
+}

@@ -1,0 +1,81 @@
+//! Finds the address of the server and the access token: on the command line, in the environment, or by default the
+//! socket of the user's own server.
+
+use std::env;
+use std::path::PathBuf;
+
+use clap::Args;
+use tripod_client::{Address, Client};
+use tripod_os::{secret, socket};
+use tripod_text::console::say;
+use tripod_text::failure::Failure;
+use tripod_text::text_file::{self, TextFileError};
+
+use super::client_failure;
+
+/// An upper limit for the length of a token.
+const TOKEN_FILE_BYTES_MAX: u64 = 1 << 20;
+
+const HEADING: &str = "Server";
+
+/// The options that select a server, for all client verbs.
+#[derive(Debug, Args)]
+pub(crate) struct ServerArgs {
+    /// Server to use: http://HOST:PORT, https://HOST or unix:PATH; comma-separated for members of a cluster [default: $TRIPOD_URL, or the socket of your own server]
+    #[arg(long, value_name = "URL", help_heading = HEADING)]
+    server: Option<String>,
+
+    /// File with the access token [default: the token in $TRIPOD_TOKEN]
+    #[arg(long, value_name = "FILE", help_heading = HEADING)]
+    token_file: Option<PathBuf>,
+
+    /// In a cluster: read the copy of this member, which may be old, even without a majority
+    #[arg(long, help_heading = HEADING)]
+    stale: bool,
+}
+
+/// Why the token cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum TokenFileError {
+    #[error("cannot read the token from {path}: {error}")]
+    Read { path: PathBuf, error: TextFileError },
+    #[error(
+        "the token has several lines; TRIPOD_TOKEN or the token file must contain nothing else"
+    )]
+    SeveralLines,
+}
+
+impl ServerArgs {
+    /// A client for the selected server.
+    pub(crate) fn client(&self) -> Result<Client, Failure> {
+        let addresses = match self.server.clone().or_else(|| variable("TRIPOD_URL")) {
+            Some(text) => Address::parse_list(&text).map_err(Failure::usage)?,
+            None => vec![Address::Socket(socket::default_path())],
+        };
+        let token = self.token().map_err(Failure::usage)?;
+        Client::new(addresses, token.as_deref(), self.stale).map_err(client_failure)
+    }
+
+    fn token(&self) -> Result<Option<String>, TokenFileError> {
+        let text = match &self.token_file {
+            None => variable("TRIPOD_TOKEN"),
+            Some(path) => Some(
+                secret::open(path, say)
+                    .map_err(TextFileError::from)
+                    .and_then(|file| text_file::read_from(file, TOKEN_FILE_BYTES_MAX))
+                    .map_err(|error| TokenFileError::Read { path: path.clone(), error })?,
+            ),
+        };
+        // If a shell has read the variable from a file, it can contain a byte-order mark.
+        let text = text.map(|text| text.trim_start_matches('\u{feff}').trim().to_owned());
+        match text.filter(|text| !text.is_empty()) {
+            Some(text) if text.contains(char::is_control) => Err(TokenFileError::SeveralLines),
+            token => Ok(token),
+        }
+    }
+}
+
+fn variable(name: &str) -> Option<String> {
+    let value = env::var_os(name).filter(|value| !value.is_empty())?;
+    Some(value.to_string_lossy().into_owned())
+}

@@ -1,0 +1,94 @@
+//! Parses times on the command line.
+
+use std::error::Error;
+use std::time::SystemTime;
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use tripod_api::Time;
+use tripod_text::units::parse_duration;
+
+/// The length of `2026-12-17`.
+const DATE_LEN: usize = 10;
+
+const EXAMPLES: &str = "write for example 2026-12-17T09:30, or 2026-12-17T09:30:00Z for UTC";
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TimeError {
+    #[error("invalid time {0:?}; {EXAMPLES}")]
+    Invalid(String),
+    #[error("{0}; or a time: {EXAMPLES}")]
+    InvalidAge(Box<dyn Error + Send + Sync>),
+    #[error("the time is too far in the past")]
+    TooOld,
+}
+
+/// Parses a time. Without an offset it is local time, and without a time of day midnight.
+pub(crate) fn parse_time(text: &str) -> Result<Time, TimeError> {
+    parse_time_in(text.trim(), TimeZone::system())
+}
+
+fn parse_time_in(text: &str, zone: TimeZone) -> Result<Time, TimeError> {
+    if let Ok(time) = text.parse() {
+        return Ok(time);
+    }
+    let no_time = || TimeError::Invalid(text.to_owned());
+    // Jiff ignores offsets and time zones here, so refuse them.
+    let has_offset = text.get(DATE_LEN..).is_some_and(|behind| behind.contains('-'));
+    let is_local =
+        !has_offset && text.bytes().all(|byte| byte.is_ascii_digit() || b"-:.Tt ".contains(&byte));
+    let date = text.parse::<DateTime>().ok().filter(|_| is_local).ok_or_else(no_time)?;
+    // Times that the clocks skip or repeat are resolved as in RFC 5545.
+    let moment = date.to_zoned_datetime(zone).map_err(|_| no_time())?.timestamp();
+    Ok(Time::from_ms(u64::try_from(moment.as_millisecond()).unwrap_or(0)))
+}
+
+/// Parses a time, or a duration before now.
+pub(crate) fn parse_time_or_age(text: &str) -> Result<Time, TimeError> {
+    let looks_like_date = text.trim().get(..5).is_some_and(|start| start.ends_with('-'));
+    if looks_like_date {
+        return parse_time(text);
+    }
+    let age = parse_duration(text).map_err(|error| TimeError::InvalidAge(error.into()))?;
+    let time = SystemTime::now().checked_sub(age).ok_or(TimeError::TooOld)?;
+    Ok(time.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(text: &str, expected: &str) {
+        let zone = TimeZone::get("Europe/Berlin").unwrap();
+        assert_eq!(parse_time_in(text, zone).unwrap().to_string(), expected);
+    }
+
+    #[test]
+    fn a_time_without_an_offset_is_local() {
+        check("2026-12-24T10:00", "2026-12-24T09:00:00.000Z");
+        check("2026-07-24 10:00:30", "2026-07-24T08:00:30.000Z");
+        check("2026-12-24", "2026-12-23T23:00:00.000Z");
+        check("2026-12-24T10:00:00+0200", "2026-12-24T08:00:00.000Z");
+        check("2026-12-24T10:00Z", "2026-12-24T10:00:00.000Z");
+    }
+
+    #[test]
+    fn invalid_times_are_refused_with_an_example() {
+        for text in [
+            "tomorrow",
+            "24.12.2026",
+            "2026-13-01",
+            "10:00",
+            "2026-12-24T10:00 CET",
+            "2026-12-24 10:00-05",
+            "",
+        ] {
+            let refused = parse_time(text).unwrap_err().to_string();
+            assert!(refused.contains("2026-12-17T09:30"), "{text}: {refused}");
+        }
+        assert!(parse_time_or_age("5M").unwrap_err().to_string().contains("minutes or months"));
+        assert!(parse_time_or_age("2h").unwrap() < SystemTime::now().into());
+        assert!(parse_time_or_age("2026-12-24").is_ok());
+    }
+}

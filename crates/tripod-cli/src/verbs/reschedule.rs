@@ -1,0 +1,24 @@
+//! `tripod reschedule`: changes when waiting tasks start.
+
+use clap::Args;
+use tripod_api::{BulkAction, Time};
+
+use super::remote::Done;
+use super::remote::bulk::{AFTER_HELP, TaskArgs};
+use super::remote::time::parse_time;
+
+/// Change when waiting tasks start.
+#[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct RescheduleArgs {
+    /// Earliest start, such as 2026-12-17T09:30 [default: now]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<Time>,
+
+    #[command(flatten)]
+    tasks: TaskArgs,
+}
+
+pub(super) async fn run(args: &RescheduleArgs) -> Done {
+    args.tasks.change(BulkAction::Reschedule(args.at)).await
+}

@@ -1,0 +1,19 @@
+//! `tripod retry`: retries dead or cancelled tasks.
+
+use clap::Args;
+use tripod_api::BulkAction;
+
+use super::remote::Done;
+use super::remote::bulk::{AFTER_HELP, TaskArgs};
+
+/// Retry dead or cancelled tasks with a fresh set of attempts.
+#[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct RetryArgs {
+    #[command(flatten)]
+    tasks: TaskArgs,
+}
+
+pub(super) async fn run(args: &RetryArgs) -> Done {
+    args.tasks.change(BulkAction::Retry).await
+}

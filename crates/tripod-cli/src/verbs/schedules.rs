@@ -1,0 +1,86 @@
+//! `tripod schedules`: lists schedules, and runs, pauses or removes one. `tripod add --cron` creates them.
+
+use std::io::{self, Write};
+
+use clap::Args;
+use tripod_api::{Added, ScheduleState, ScheduleStates, Time};
+use tripod_client::segment;
+use tripod_text::console::say;
+use tripod_text::table::{Cell, Table};
+
+use super::remote::display::{self, between};
+use super::remote::{Done, EXIT_CODES, ServerArgs, print, write_json};
+
+/// List the schedules that `tripod add --cron` has created.
+#[derive(Debug, Args)]
+#[command(after_help = EXIT_CODES)]
+pub(crate) struct SchedulesArgs {
+    /// Add the task of this schedule now, too
+    #[arg(long, value_name = "NAME")]
+    run: Option<String>,
+
+    /// Remove this schedule first; tasks that it has added stay
+    #[arg(long, value_name = "NAME", conflicts_with = "run")]
+    remove: Option<String>,
+
+    /// Pause this schedule first: it skips its times
+    #[arg(long, value_name = "NAME")]
+    pause: Option<String>,
+
+    /// Resume this schedule first
+    #[arg(long, value_name = "NAME")]
+    resume: Option<String>,
+
+    /// Print a JSON object for each schedule instead
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+pub(super) async fn run(args: &SchedulesArgs) -> Done {
+    let client = args.server.client()?;
+    if let Some(name) = &args.run {
+        let path = format!("/v1/schedules/{}/run", segment(name));
+        let Added { id, .. } = client.post(&path, &()).await?;
+        say(format_args!("{name} has added task {id}"));
+    }
+    for (name, verb) in [(&args.pause, "pause"), (&args.resume, "resume")] {
+        if let Some(name) = name {
+            client.trigger(&format!("/v1/schedules/{}/{verb}", segment(name))).await?;
+        }
+    }
+    if let Some(name) = &args.remove {
+        client.delete(&format!("/v1/schedules/{}", segment(name))).await?;
+    }
+    let ScheduleStates { schedules } = client.get("/v1/schedules").await?;
+    print(|out| match args.json {
+        true => schedules.iter().try_for_each(|schedule| write_json(out, schedule)),
+        false => write_schedules(out, &schedules),
+    })?;
+    Ok(true)
+}
+
+fn write_schedules(out: &mut dyn Write, schedules: &[ScheduleState]) -> io::Result<()> {
+    let now = display::now();
+    let rows: Vec<_> = schedules.iter().map(|schedule| row(now, schedule)).collect();
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let table = Table::begin(out, ["SCHEDULE", "CRON", "ZONE", "QUEUE", "NEXT"], &rows)?;
+    rows.iter().try_for_each(|row| table.write_row(out, row))
+}
+
+fn row(now: Time, schedule: &ScheduleState) -> [Cell; 5] {
+    [
+        (&schedule.name).into(),
+        (&schedule.cron).into(),
+        (&schedule.zone).into(),
+        (&schedule.queue).into(),
+        match schedule.is_paused {
+            true => "paused".to_owned().into(),
+            false => format!("in {}", between(now, schedule.next)).into(),
+        },
+    ]
+}

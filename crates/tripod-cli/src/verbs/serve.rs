@@ -1,0 +1,225 @@
+//! `tripod serve`: runs a task server.
+//!
+//! Like `tripod map`, it is two processes (see [`tripod_os::process`]), so that its commands end with it.
+
+use std::error::Error;
+use std::net::SocketAddr;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::{ArgGroup, Args};
+use tripod_os::process::supervisor::{self, Role};
+use tripod_os::socket::{self, SocketError};
+use tripod_server::members::{FirstToken, Invitation, JoinError, Peers, parse_address, parse_name};
+use tripod_server::{MemberOptions, Options, Requirement, ServeError};
+use tripod_text::console::{LogFormat, say};
+use tripod_text::failure::Failure;
+use tripod_text::units::{parse_duration, parse_memory};
+
+use super::cluster::member_failure;
+
+const AFTER_HELP: &str = "\
+Only your user can connect to the socket, so it needs no token. The loopback address needs none \
+either, until `tripod token add` creates the first one; then every request to an address needs a token.
+
+Exit codes: 0 stopped by SIGTERM or SIGINT, 1 failed, 2 bad usage or the directory is in use.
+
+Examples:
+  tripod serve ~/tasks
+  tripod serve /var/lib/tripod --listen 0.0.0.0:8747 --tls-cert cert.pem --tls-key key.pem";
+
+const CONNECTIONS: &str = "Connections";
+const CLUSTER: &str = "Cluster";
+const LIMITS: &str = "Limits";
+
+/// Run a task server that stores its tasks in DIRECTORY.
+#[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct ServeArgs {
+    /// Where to store the tasks; created if it does not exist
+    directory: PathBuf,
+
+    /// Address to listen on; port 0 selects a free port
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        default_value_t = SocketAddr::from(([127, 0, 0, 1], tripod_api::DEFAULT_PORT)),
+        help_heading = CONNECTIONS
+    )]
+    listen: SocketAddr,
+
+    /// Unix socket to listen on [default: $XDG_RUNTIME_DIR/tripod/tripod.sock]
+    #[arg(long, value_name = "PATH", help_heading = CONNECTIONS)]
+    socket: Option<PathBuf>,
+
+    /// Enable TLS 1.3 with this certificate chain (PEM)
+    #[arg(long, value_name = "FILE", requires = "tls_key", help_heading = CONNECTIONS)]
+    tls_cert: Option<PathBuf>,
+
+    /// Private key of the certificate (PEM)
+    #[arg(long, value_name = "FILE", requires = "tls_cert", help_heading = CONNECTIONS)]
+    tls_key: Option<PathBuf>,
+
+    /// Accept requests for any host without TLS or tokens; only for use behind a proxy that provides both
+    #[arg(long, help_heading = CONNECTIONS)]
+    allow_insecure: bool,
+
+    /// Memory budget for all commands together, such as 2G or 50% of the available memory [default: 80%]
+    #[arg(long, value_name = "SIZE", value_parser = parse_memory, help_heading = LIMITS)]
+    mem: Option<u64>,
+
+    /// Maximum number of commands to run at once [default: the number of processors]
+    #[arg(short, long, value_name = "N", help_heading = LIMITS)]
+    jobs: Option<NonZeroUsize>,
+
+    /// Memory for the tasks in the queues; the server refuses new tasks beyond it [default: 50%]
+    #[arg(long, value_name = "SIZE", value_parser = parse_memory, help_heading = LIMITS)]
+    queue_mem: Option<u64>,
+
+    /// Refuse to start unless DIRECTORY has this already, in case its volume is not mounted
+    #[arg(long, value_name = "WHAT", value_parser = requirements())]
+    require: Option<Requirement>,
+
+    /// Format of the log on standard error; TRIPOD_LOG sets its level, such as `debug`
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
+    pub(crate) log_format: LogFormat,
+
+    #[command(flatten)]
+    member: MemberArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("entry").args(["join", "peers"]))]
+struct MemberArgs {
+    /// Form a cluster with these servers, or rejoin it; the same comma-separated list on all, with this one in it
+    #[arg(long, value_name = "HOST[:PORT],...", value_parser = Peers::parse, requires = "secret_file", help_heading = CLUSTER)]
+    peers: Option<Peers>,
+
+    /// File with the secret of --peers, 32 or more random characters; whoever knows it can become a member
+    #[arg(long, value_name = "FILE", requires = "peers", help_heading = CLUSTER)]
+    secret_file: Option<PathBuf>,
+
+    /// Give a cluster that --peers begins the token in FILE, with this role and name; repeatable
+    #[arg(long, value_name = "ROLE=FILE", value_parser = FirstToken::parse, requires = "peers", help_heading = CLUSTER)]
+    first_token: Vec<FirstToken>,
+
+    /// Join a cluster, with the text from `tripod cluster invite`; can stay for later starts
+    #[arg(long, value_name = "INVITATION", value_parser = Invitation::parse, requires = "address", help_heading = CLUSTER)]
+    join: Option<Invitation>,
+
+    /// Where the other members reach the new one; the default port is 8748 [default with --peers: its entry]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_address, requires = "entry", help_heading = CLUSTER)]
+    address: Option<String>,
+
+    /// Name of the new member [default: that of this machine, or from its entry in --peers]
+    #[arg(long, value_parser = parse_name, requires = "entry", help_heading = CLUSTER)]
+    name: Option<String>,
+
+    /// Listen for members here, as behind NAT [default: at its address; on all interfaces if that is a name]
+    #[arg(long, value_name = "ADDRESS", help_heading = CLUSTER)]
+    cluster_listen: Option<SocketAddr>,
+
+    /// How long a silent leader stays, from 200ms to 1m; slow disks and networks add to it
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_election_timeout, help_heading = CLUSTER)]
+    election_timeout: Duration,
+}
+
+fn requirements() -> impl TypedValueParser<Value = Requirement> {
+    let data = PossibleValue::new("data").help("The tasks of a single server or of a member");
+    let member = PossibleValue::new("member").help("A member of a cluster");
+    PossibleValuesParser::new([data, member])
+        .map(|name| if name == "data" { Requirement::Data } else { Requirement::Member })
+}
+
+fn parse_election_timeout(text: &str) -> Result<Duration, Box<dyn Error + Send + Sync>> {
+    let timeout = parse_duration(text)?;
+    let is_usable = (Duration::from_millis(200)..=Duration::from_secs(60)).contains(&timeout);
+    Ok(is_usable.then_some(timeout).ok_or("it must be from 200ms to 1m")?)
+}
+
+impl From<ServeArgs> for Options {
+    fn from(args: ServeArgs) -> Self {
+        let MemberArgs {
+            peers,
+            secret_file,
+            first_token,
+            join,
+            address,
+            name,
+            cluster_listen,
+            election_timeout,
+        } = args.member;
+        Self {
+            directory: args.directory,
+            listen: args.listen,
+            socket: args.socket.unwrap_or_else(socket::default_path),
+            tls_files: args.tls_cert.zip(args.tls_key),
+            allow_insecure: args.allow_insecure,
+            command_memory_bytes: args.mem,
+            jobs: args.jobs,
+            queue_memory_bytes: args.queue_mem,
+            require: args.require,
+            member: MemberOptions {
+                peers,
+                secret_file,
+                first_tokens: first_token,
+                invitation: join,
+                address,
+                name,
+                listen: cluster_listen,
+                election_timeout,
+            },
+        }
+    }
+}
+
+pub(crate) fn main(args: ServeArgs) -> ExitCode {
+    let (log_format, options) = (args.log_format, Options::from(args));
+    let served = match supervisor::split() {
+        Ok(Role::Supervisor(code)) => return code,
+        Ok(Role::Runner(signals)) => tripod_server::run(&options, signals, |url| {
+            announce(&options.directory, url, &options.socket, log_format)
+        }),
+        Err(error) => Err(error.into()),
+    };
+    served.map_or_else(|error| failure(error).report(), |()| ExitCode::SUCCESS)
+}
+
+/// Prints the address of the server, and a command to try.
+fn announce(directory: &Path, address: &str, socket: &Path, log_format: LogFormat) {
+    let (directory, socket) = (directory.display(), socket.display());
+    match log_format {
+        LogFormat::Text => say(format_args!(
+            "serving {directory} at {address} and {socket}; try: curl {address}/v1/queues"
+        )),
+        LogFormat::Json => tracing::info!(%directory, address, %socket, "serving"),
+    }
+}
+
+fn failure(error: ServeError) -> Failure {
+    let hint = match error {
+        ServeError::System(_) | ServeError::Failed(_) => return Failure::new(error),
+        ServeError::Member(error) | ServeError::Join(JoinError::Member(error)) => {
+            return member_failure(error);
+        }
+        ServeError::Socket(SocketError::Shared { .. }) => "remove it, or choose another --socket",
+        ServeError::Socket(SocketError::NoSocket { .. }) => "choose another --socket",
+        ServeError::Socket(SocketError::InUse { .. }) => "stop it, or choose another --socket",
+        ServeError::Listen { .. } => "choose another address with --listen",
+        ServeError::BudgetTooSmall => "set --mem to 1M or more",
+        ServeError::Unmarked(_) => "start it with `--require member`, which restores that file",
+        ServeError::Insecure { is_new_cluster: true, .. } => {
+            "--first-token gives a new cluster its tokens"
+        }
+        ServeError::Join(JoinError::NoLocalPeer) => "say with --address which one it is",
+        ServeError::Join(JoinError::AlreadyMember(_)) => {
+            "join with an empty directory, or leave out --join"
+        }
+        ServeError::Join(JoinError::Listen { .. }) => "see --address and --cluster-listen",
+        _ => return Failure::usage(error),
+    };
+    Failure::usage(error).hint(hint)
+}

@@ -1,0 +1,156 @@
+//! `tripod show`: prints all details of a task.
+
+use std::io::{self, Write};
+
+use clap::Args;
+use serde::Serialize;
+use tripod_api::{Dependents, FailedAttempt, FailedAttempts, RawValue, Task, Time};
+use tripod_text::printable::one_line;
+
+use super::remote::display::{between, command_line, now, progress_text, state};
+use super::remote::{Done, EXIT_CODES, ServerArgs, print, print_json};
+
+/// Show a task in detail.
+#[derive(Debug, Args)]
+#[command(after_help = EXIT_CODES)]
+pub(crate) struct ShowArgs {
+    /// ID of the task
+    id: u64,
+
+    /// Print a JSON object instead
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+pub(super) async fn run(args: &ShowArgs) -> Done {
+    let client = args.server.client()?;
+    let task = client.task(args.id).await?;
+    let path = |part| format!("/v1/tasks/{}/{part}", args.id);
+    let FailedAttempts { failures } =
+        client.get_if_known(&path("failures")).await?.unwrap_or_default();
+    let Dependents { tasks } = client.get_if_known(&path("dependents")).await?.unwrap_or_default();
+    let details = Details { task, failures, needed_by: tasks };
+    match args.json {
+        true => print_json(&details)?,
+        false => print(|out| details.write(out, now()))?,
+    }
+    Ok(true)
+}
+
+/// A task, with what the server tells of it by other routes.
+#[derive(Debug, Serialize)]
+struct Details {
+    #[serde(flatten)]
+    task: Task,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    failures: Vec<FailedAttempt>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    needed_by: Vec<u64>,
+}
+
+impl Details {
+    fn write(&self, out: &mut dyn Write, now: Time) -> io::Result<()> {
+        write(out, now, &self.task)?;
+        if !self.needed_by.is_empty() {
+            let ids: Vec<_> = self.needed_by.iter().map(u64::to_string).collect();
+            writeln!(out, "needed by {}", ids.join(", "))?;
+        }
+        self.failures.iter().try_for_each(|FailedAttempt { attempt, at, error, .. }| {
+            writeln!(
+                out,
+                "failed    attempt {attempt}, {} ago: {}",
+                between(*at, now),
+                one_line(error)
+            )
+        })
+    }
+}
+
+fn write(out: &mut dyn Write, now: Time, task: &Task) -> io::Result<()> {
+    let mut line = |name: &str, value: String| match value.is_empty() {
+        true => Ok(()),
+        false => writeln!(out, "{name:<9} {value}"),
+    };
+    let at = |time: Time| match time <= now {
+        true => format!("{time}, {} ago", between(time, now)),
+        false => format!("{time}, in {}", between(now, time)),
+    };
+    let when = |time: Option<Time>| time.map(at).unwrap_or_default();
+    let (lease, end) = (task.lease.as_ref(), task.end.as_ref());
+    let progress = lease.and_then(|lease| lease.progress.as_deref());
+    line("task", task.id.to_string())?;
+    line("state", state(task.state).to_string())?;
+    line("queue", one_line(&task.queue))?;
+    line("kind", one_line(&task.kind))?;
+    line("priority", format!("{:?}", task.priority).to_lowercase())?;
+    line("command", task.command.as_ref().map(command_line).unwrap_or_default())?;
+    line("payload", json(task.payload.as_deref()))?;
+    line("added", at(task.added_at))?;
+    line("starts", when((task.run_at > now).then_some(task.run_at)))?;
+    line("attempts", format!("{} of {}", task.attempts, task.attempts_max))?;
+    line("started", when(lease.map(|lease| lease.started_at)))?;
+    line("worker", lease.map(|lease| one_line(&lease.worker)).unwrap_or_default())?;
+    line("progress", progress.map(progress_text).unwrap_or_default())?;
+    line("ended", when(end.map(|end| end.at)))?;
+    line("error", end.and_then(|end| end.error.as_deref()).map(one_line).unwrap_or_default())?;
+    line("result", json(end.and_then(|end| end.result.as_deref())))?;
+    line("key", task.key.as_deref().map(one_line).unwrap_or_default())?;
+    line("unique", task.unique_key.as_deref().map(one_line).unwrap_or_default())?;
+    line("after", task.after.iter().map(u64::to_string).collect::<Vec<_>>().join(", "))?;
+    let labels = task.labels.iter().map(|(name, value)| format!("{name}={value}"));
+    line("labels", one_line(labels.collect::<Vec<_>>().join(" ")))
+}
+
+fn json(value: Option<&RawValue>) -> String {
+    value.map(|value| one_line(value.get())).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use tripod_api::{Command, Priority, TaskState};
+
+    use super::*;
+
+    #[test]
+    fn missing_details_are_omitted() {
+        let task = Task {
+            why: Vec::new(),
+            id: 7,
+            queue: "commands".into(),
+            kind: "ls".into(),
+            state: TaskState::Queued,
+            priority: Priority::High,
+            payload: None,
+            command: Some(Command { argv: vec!["ls".into(), "a b".into()], ..Command::default() }),
+            added_at: Time::from_ms(1_000),
+            run_at: Time::from_ms(1_000),
+            attempts: 0,
+            attempts_max: 1,
+            timeout_ms: None,
+            lease: None,
+            end: None,
+            key: None,
+            unique_key: None,
+            after: vec![5, 6],
+            labels: [("team".into(), "a".into())].into(),
+        };
+        let mut text = Vec::new();
+        write(&mut text, Time::from_ms(3_000), &task).unwrap();
+        let expected = "\
+task      7
+state     queued
+queue     commands
+kind      ls
+priority  high
+command   ls 'a b'
+added     1970-01-01T00:00:01.000Z, 2.0 s ago
+attempts  0 of 1
+after     5, 6
+labels    team=a
+";
+        assert_eq!(String::from_utf8(text).unwrap(), expected);
+    }
+}

@@ -1,0 +1,179 @@
+//! `tripod top`: shows queues, running and dead tasks on the whole terminal, with keys to change
+//! them.
+//!
+//! [`state`] holds the displayed data and handles keys, and [`draw`] renders it; both are pure.
+//! [`watch`] polls the server, and [`screen`] controls the terminal. This file connects them.
+
+use std::io::{self, IsTerminal};
+use std::pin::pin;
+
+use clap::Args;
+use futures_util::StreamExt;
+use ratatui::Terminal;
+use ratatui::backend::TermionBackend;
+use ratatui::termion::event::Key;
+use ratatui::termion::input::TermRead;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tripod_api::{BulkAction, Filter, Incident, Missed, TaskState};
+use tripod_client::{Client, Event, retry_during_outage};
+use tripod_text::failure::Failure;
+
+use super::remote::display::now;
+use super::remote::{Done, ServerArgs, client_failure, print_json};
+use screen::Screen;
+use state::{Action, Snapshot, Top};
+
+mod draw;
+mod screen;
+mod state;
+#[cfg(test)]
+mod tests;
+mod watch;
+
+const AFTER_HELP: &str = "\
+Keys: Tab selects the next list, the arrows or j and k a line in it. c cancels a running task, r retries a dead one, \
+p pauses or resumes a queue, q quits.
+
+Exit codes: 0 done, 2 bad usage, 3 server unreachable.";
+
+/// Watch queues, running tasks and dead tasks live.
+#[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct TopArgs {
+    /// Print a JSON object for each change of a task instead
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// An event for the user interface.
+#[derive(Debug)]
+enum UiEvent {
+    Key(Key),
+    Snapshot(Box<Snapshot>),
+    /// An error, or the result of an action.
+    Note(String),
+    Incidents(Vec<Incident>),
+    /// The terminal is gone.
+    Hangup,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("`tripod top` needs a terminal")]
+struct NoTerminal;
+
+pub(super) async fn run(args: &TopArgs) -> Done {
+    let client = args.server.client()?;
+    if args.json {
+        return print_events(&client).await;
+    }
+    if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
+        return Err(Failure::usage(NoTerminal)
+            .hint("`tripod queues` and `tripod ls` do not")
+            .into());
+    }
+    // If there is no server, report that before the screen changes.
+    let first = watch::snapshot(&client).await?;
+    show(client, first).await
+}
+
+/// Prints events as JSON. With several members, it continues with the next member when a stream ends.
+async fn print_events(client: &Client) -> Done {
+    let mut events = client.events().await?;
+    loop {
+        match events.next().await {
+            Some(Ok(Event::Task(task))) => print_json(&task)?,
+            Some(Ok(Event::Missed(missed))) => print_json(&missed)?,
+            Some(Err(error)) if !error.is_outage() || !client.has_several() => {
+                return Err(error.into());
+            }
+            None if !client.has_several() => return Ok(true),
+            Some(Err(_)) | None => {
+                events = retry_during_outage(|| client.events()).await?;
+                // The number of missed events is unknown.
+                print_json(&Missed { missed: 0 })?;
+            }
+        }
+    }
+}
+
+/// Shows the server until the user quits.
+async fn show(client: Client, first: Snapshot) -> Done {
+    let mut end = pin!(end_signal()?);
+    let mut resized = signal(SignalKind::window_change())?;
+    let (sender, mut events) = unbounded_channel();
+    tokio::spawn(watch::watch(client.clone(), sender.clone()));
+    tokio::spawn(watch::watch_incidents(client.clone(), sender.clone()));
+    let keys = sender.clone();
+    std::thread::spawn(move || read_keys(&keys));
+
+    let mut top = Top::new(client.address().to_string(), first);
+    let _screen = Screen::take()?;
+    let mut terminal = Terminal::new(TermionBackend::new(io::stdout()))?;
+    loop {
+        terminal.draw(|frame| draw::draw(frame, &top, now()))?;
+        let heard = tokio::select! {
+            heard = events.recv() => heard,
+            _ = resized.recv() => continue,
+            () = &mut end => return Ok(true),
+        };
+        match heard {
+            Some(UiEvent::Key(key)) => match top.press(key) {
+                Some(Action::Quit) => return Ok(true),
+                Some(action) => {
+                    drop(tokio::spawn(carry_out(client.clone(), action, sender.clone())))
+                }
+                None => {}
+            },
+            Some(UiEvent::Snapshot(snapshot)) => top.update(*snapshot),
+            Some(UiEvent::Incidents(incidents)) => top.incidents = incidents,
+            Some(UiEvent::Note(note)) => top.note = note,
+            Some(UiEvent::Hangup) | None => return Ok(true),
+        }
+    }
+}
+
+/// Completes after a signal to end the process, so that the terminal can be restored first.
+fn end_signal() -> io::Result<impl Future<Output = ()>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            _ = hangup.recv() => {}
+        }
+    })
+}
+
+fn read_keys(events: &UnboundedSender<UiEvent>) {
+    for key in io::stdin().keys().map_while(Result::ok) {
+        if events.send(UiEvent::Key(key)).is_err() {
+            return;
+        }
+    }
+    let _ = events.send(UiEvent::Hangup);
+}
+
+async fn carry_out(client: Client, action: Action, events: UnboundedSender<UiEvent>) {
+    let change = async |change, id: u64, states: Vec<TaskState>| {
+        let search = Filter { states, ..Filter::default() }.into();
+        let answers = client.apply(change, &[id], &search).await?.answers;
+        let left = || format!("task {id} has changed meanwhile, and is left alone");
+        Ok(if answers.is_empty() { left() } else { action.done() })
+    };
+    let switch = async |queue, verb| client.switch_queue(queue, verb).await.map(|_| action.done());
+    let done = match &action {
+        Action::Cancel(id) => change(BulkAction::Cancel, *id, BulkAction::Cancel.states()).await,
+        Action::Retry(id) => change(BulkAction::Retry, *id, vec![TaskState::Dead]).await,
+        Action::Pause(queue) => switch(queue, "pause").await,
+        Action::Resume(queue) => switch(queue, "resume").await,
+        Action::Quit => return,
+    };
+    let note = done.unwrap_or_else(|error| client_failure(error).to_string());
+    let _ = events.send(UiEvent::Note(note));
+}

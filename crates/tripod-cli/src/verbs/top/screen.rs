@@ -1,0 +1,49 @@
+//! Takes over the terminal, and restores it afterwards, even after a panic.
+
+use std::io::{self, Stdout, Write};
+use std::panic;
+use std::sync::Arc;
+
+use ratatui::termion::cursor::Show;
+use ratatui::termion::raw::{IntoRawMode, RawTerminal};
+use ratatui::termion::screen::{ToAlternateScreen, ToMainScreen};
+
+/// Uses the alternate screen of the terminal, and reads single keys. Restored on drop.
+pub(super) struct Screen {
+    terminal: Arc<RawTerminal<Stdout>>,
+}
+
+impl Screen {
+    pub(super) fn take() -> io::Result<Self> {
+        let screen = Self { terminal: Arc::new(io::stdout().into_raw_mode()?) };
+        write!(io::stdout(), "{ToAlternateScreen}")?;
+        screen.release_on_panic();
+        Ok(screen)
+    }
+
+    /// The message of a panic would be lost on the alternate screen.
+    fn release_on_panic(&self) {
+        let (terminal, say) = (Arc::clone(&self.terminal), panic::take_hook());
+        panic::set_hook(Box::new(move |info| {
+            release(&terminal);
+            say(info);
+        }));
+    }
+}
+
+impl Drop for Screen {
+    fn drop(&mut self) {
+        // After a panic, the terminal is already restored. Doing it twice would overwrite the
+        // message.
+        if !std::thread::panicking() {
+            release(&self.terminal);
+        }
+    }
+}
+
+/// Restores the terminal. There is no way to report an error.
+fn release(terminal: &RawTerminal<Stdout>) {
+    let mut out = io::stdout();
+    let _ = write!(out, "{ToMainScreen}{Show}").and_then(|()| out.flush());
+    let _ = terminal.suspend_raw_mode();
+}

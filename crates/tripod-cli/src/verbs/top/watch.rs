@@ -1,0 +1,103 @@
+//! Polls the server every second, and counts its events in between.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::BoxStream;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::time::Instant;
+use tripod_api::{Filter, Incidents, Queues, TaskState};
+use tripod_client::{Client, ClientError, Event};
+
+use super::UiEvent;
+use super::state::Snapshot;
+use crate::verbs::remote::client_failure;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How many tasks to request for each list: more than fit on most screens.
+const RUNNING_MAX: u32 = 30;
+const DEAD_MAX: u32 = 100;
+
+/// Polls the server until the receiver is gone.
+pub(super) async fn watch(client: Client, events: UnboundedSender<UiEvent>) {
+    let mut feed = Feed::default();
+    loop {
+        let ended = feed.listen(&client).await;
+        let heard = match snapshot(&client).await {
+            Ok(snapshot) => UiEvent::Snapshot(Box::new(Snapshot { ended, ..snapshot })),
+            Err(error) => UiEvent::Note(client_failure(error).to_string()),
+        };
+        if events.send(heard).is_err() {
+            return;
+        }
+    }
+}
+
+/// Polls for incidents until the receiver is gone; less often if that takes the server long.
+pub(super) async fn watch_incidents(client: Client, events: UnboundedSender<UiEvent>) {
+    loop {
+        let begin = Instant::now();
+        // The other poll reports a server that does not answer.
+        if let Ok(Incidents { incidents }) = client.get("/v1/incidents").await
+            && events.send(UiEvent::Incidents(incidents)).is_err()
+        {
+            return;
+        }
+        tokio::time::sleep((100 * begin.elapsed()).clamp(2 * POLL_INTERVAL, 30 * POLL_INTERVAL))
+            .await;
+    }
+}
+
+/// Reads the state of the server, except the speed.
+pub(super) async fn snapshot(client: &Client) -> Result<Snapshot, ClientError> {
+    let of = |states: &[TaskState], limit| Filter {
+        states: states.to_vec(),
+        limit: Some(limit),
+        ..Filter::default()
+    };
+    let Queues { queues } = client.get("/v1/queues").await?;
+    let running = of(&[TaskState::Running, TaskState::Stopping], RUNNING_MAX);
+    let running = client.tasks(&running.into()).await?.tasks;
+    // Lists do not include the progress of tasks.
+    let details = join_all(running.iter().map(|task| client.task(task.id))).await;
+    let running = running.into_iter().zip(details).map(|(task, all)| all.unwrap_or(task)).collect();
+    let dead = client.tasks(&of(&[TaskState::Dead], DEAD_MAX).into()).await?.tasks;
+    Ok(Snapshot { queues, running, dead, ended: BTreeMap::new() })
+}
+
+/// The event stream of the server, which is opened again when it ends.
+#[derive(Default)]
+struct Feed {
+    events: Option<BoxStream<'static, Result<Event, ClientError>>>,
+}
+
+impl Feed {
+    /// Counts events until the next poll is due; returns how many tasks have ended, by queue.
+    async fn listen(&mut self, client: &Client) -> BTreeMap<String, u32> {
+        let mut ended = BTreeMap::new();
+        let due = Instant::now() + POLL_INTERVAL;
+        // If the timeout interrupts an event, the next call continues it.
+        let _ = tokio::time::timeout_at(due, self.count(client, &mut ended)).await;
+        ended
+    }
+
+    async fn count(&mut self, client: &Client, ended: &mut BTreeMap<String, u32>) {
+        if self.events.is_none() {
+            self.events = client.events().await.ok();
+        }
+        while let Some(events) = &mut self.events {
+            match events.next().await {
+                Some(Ok(Event::Task(task))) if task.state.is_final() => {
+                    *ended.entry(task.queue).or_insert(0) += 1
+                }
+                Some(Ok(_)) => {}
+                Some(Err(_)) | None => self.events = None,
+            }
+        }
+        // Without a stream, wait for the next poll.
+        std::future::pending().await
+    }
+}

@@ -1,0 +1,38 @@
+//! `tripod why` for a task of a server: explains why it is not running.
+
+use tripod_api::{TaskState, WAITS_IN_LINE, Why};
+use tripod_text::printable::one_line;
+
+use crate::verbs::remote::display::{describe_end, is_waiting, now, progress_text, task_note};
+use crate::verbs::remote::{Done, ServerArgs, print, print_json};
+
+pub(super) async fn explain(server: &ServerArgs, id: u64, is_json: bool) -> Done {
+    let client = server.client()?;
+    let why: Why = client.get(&format!("/v1/tasks/{id}/why")).await?;
+    if is_json {
+        print_json(&why)?;
+        return Ok(true);
+    }
+    let text = match (why.state, &why.reasons[..]) {
+        (state, []) => {
+            let task = client.task(id).await?;
+            match state {
+                _ if is_waiting(&task) => format!("task {id} is queued: {WAITS_IN_LINE}"),
+                TaskState::Running | TaskState::Stopping => {
+                    let progress = task.lease.as_ref().and_then(|lease| lease.progress.as_deref());
+                    let progress =
+                        progress.map(|progress| format!(", {}", progress_text(progress)));
+                    let (note, progress) = (task_note(now(), &task), progress.unwrap_or_default());
+                    format!("task {id} is {}: {note}{progress}", state.as_str())
+                }
+                _ => describe_end(&task),
+            }
+        }
+        (state, reasons) => {
+            let reasons: Vec<&str> = reasons.iter().map(|reason| reason.detail.as_str()).collect();
+            format!("task {id} is {}: {}", state.as_str(), reasons.join("; "))
+        }
+    };
+    print(|out| writeln!(out, "{}", one_line(&text)))?;
+    Ok(true)
+}

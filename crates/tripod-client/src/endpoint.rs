@@ -1,0 +1,227 @@
+//! Sends a request to one address: over a socket, TCP, or TLS, with a new connection for each.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{env, io};
+
+use axum::body::{Body, Bytes};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use axum::http::{Method, Request, Response, StatusCode};
+use futures_util::StreamExt;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, RootCertStore};
+use serde::de::DeserializeOwned;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
+use tripod_api::{Problem, ProblemKind};
+use tripod_os::socket;
+use tripod_text::pem::{self, PemError};
+
+use crate::ClientError;
+use crate::address::Address;
+
+/// How long a server may take to show that it is alive, with the connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long connecting may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The certificates that the system trusts: Debian and Alpine, Fedora, SUSE.
+const TRUSTED: [&str; 3] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+];
+
+/// A single server, or one member of a cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Endpoint {
+    pub(crate) address: Address,
+    pub(crate) token: Option<String>,
+    /// For an address with `https`.
+    pub(crate) tls: Option<Arc<ClientConfig>>,
+    pub(crate) reads_stale: bool,
+}
+
+impl Endpoint {
+    /// Sends a request; a problem in the response is an error.
+    pub(crate) async fn ask(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Response<Body>, ClientError> {
+        let stale = match (self.reads_stale && method == Method::GET, path.contains('?')) {
+            (false, _) => "",
+            (true, false) => "?stale=true",
+            (true, true) => "&stale=true",
+        };
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("{}{path}{stale}", self.address.prefix()))
+            .header(HOST, self.address.authority())
+            .header(CONTENT_TYPE, "application/json");
+        let request = match &self.token {
+            Some(token) => request.header(AUTHORIZATION, format!("Bearer {token}")),
+            None => request,
+        };
+        let answer = self.send(request.body(body.into())?).await?;
+        match answer.status() {
+            status if status.is_success() => Ok(answer),
+            status => Err(self.refusal(status, answer.into_body()).await),
+        }
+    }
+
+    /// Checks that it answers at all.
+    pub(crate) async fn probe(&self) -> Result<(), ClientError> {
+        let request = Request::get(format!("{}/healthz", self.address.prefix()));
+        let request = request.header(HOST, self.address.authority()).body(Body::empty())?;
+        let problem = match tokio::time::timeout(PROBE_TIMEOUT, self.send(request)).await {
+            Ok(answer) => match answer?.status() {
+                // A proxy answers for it.
+                status if status.is_server_error() => status.to_string(),
+                _ => return Ok(()),
+            },
+            Err(_) => format!("no answer for {} s", PROBE_TIMEOUT.as_secs()),
+        };
+        Err(ClientError::Unreachable { address: self.address.clone(), problem })
+    }
+
+    async fn send(&self, request: Request<Body>) -> Result<Response<Body>, ClientError> {
+        let connect = tokio::time::timeout(CONNECT_TIMEOUT, self.connect());
+        let connected = connect.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let stream = connected.map_err(|error| self.unreachable_server(&error))?;
+        let (mut requests, connection) = http1::handshake(TokioIo::new(stream))
+            .await
+            .map_err(|error| self.connection_lost(&error))?;
+        // This task ends after the response.
+        tokio::spawn(connection);
+        let answer =
+            requests.send_request(request).await.map_err(|error| self.connection_lost(&error))?;
+        Ok(answer.map(Body::new))
+    }
+
+    async fn connect(&self) -> io::Result<Box<dyn Duplex>> {
+        let (host, port) = match &self.address {
+            Address::Socket(path) => return Ok(Box::new(connect_socket(path).await?)),
+            Address::Network { host, port, .. } => (host, *port),
+        };
+        let stream = TcpStream::connect((host.as_str(), port)).await?;
+        stream.set_nodelay(true)?;
+        let Some(config) = &self.tls else { return Ok(Box::new(stream)) };
+        let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
+        Ok(Box::new(TlsConnector::from(Arc::clone(config)).connect(name, stream).await?))
+    }
+
+    pub(crate) async fn read<T: DeserializeOwned>(
+        &self,
+        answer: Response<Body>,
+    ) -> Result<T, ClientError> {
+        let body = self.collect(answer.into_body()).await?;
+        serde_json::from_slice(&body).map_err(|error| self.unexpected(error.to_string()))
+    }
+
+    async fn collect(&self, body: Body) -> Result<Vec<u8>, ClientError> {
+        let mut parts = body.into_data_stream();
+        let mut all = Vec::new();
+        while let Some(part) = parts.next().await {
+            all.extend_from_slice(&part.map_err(|error| self.connection_lost(&error))?);
+        }
+        Ok(all)
+    }
+
+    async fn refusal(&self, status: StatusCode, body: Body) -> ClientError {
+        let body = self.collect(body).await.unwrap_or_default();
+        match serde_json::from_slice::<Problem>(&body) {
+            Ok(problem) if problem.kind == ProblemKind::Unauthorized && self.token.is_none() => {
+                ClientError::NoToken
+            }
+            Ok(problem) => ClientError::Refused(problem),
+            // The response may come from a proxy.
+            Err(_) => self.unexpected(status.to_string()),
+        }
+    }
+
+    fn unreachable_server(&self, error: &io::Error) -> ClientError {
+        let address = self.address.clone();
+        match error.kind() {
+            _ if error.get_ref().is_some_and(|inner| inner.is::<ForeignSocket>()) => {
+                ClientError::ForeignSocket(address)
+            }
+            io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
+                ClientError::NoServer(address)
+            }
+            // rustls reports certificate errors with this kind.
+            io::ErrorKind::InvalidData => {
+                let problem = format!("{error}; set SSL_CERT_FILE to the certificates to trust");
+                ClientError::Unreachable { address, problem }
+            }
+            _ => ClientError::Unreachable { address, problem: error.to_string() },
+        }
+    }
+
+    /// An error of an established connection.
+    pub(crate) fn connection_lost(&self, error: &dyn std::error::Error) -> ClientError {
+        let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+        ClientError::Unreachable {
+            address: self.address.clone(),
+            problem: format!("{error}{cause}"),
+        }
+    }
+
+    fn unexpected(&self, problem: String) -> ClientError {
+        ClientError::Unexpected { address: self.address.clone(), problem }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the socket may belong to another user")]
+struct ForeignSocket;
+
+/// Connects to a socket. The user has not chosen the default path, so there the server must belong to a trusted user.
+async fn connect_socket(path: &Path) -> io::Result<UnixStream> {
+    if path != socket::default_path() {
+        return UnixStream::connect(path).await;
+    }
+    let owner = socket::trusted_owner()?.ok_or_else(|| io::Error::other(ForeignSocket))?;
+    let stream = UnixStream::connect(path).await?;
+    // The directory may have been replaced since the check.
+    if stream.peer_cred()?.uid() == owner {
+        Ok(stream)
+    } else {
+        Err(io::Error::other(ForeignSocket))
+    }
+}
+
+trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
+
+/// Trusts the certificates of the system, or those in `SSL_CERT_FILE`.
+pub(crate) fn tls_config(address: &Address) -> Result<ClientConfig, ClientError> {
+    let asked = env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()).map(PathBuf::from);
+    let usual = || TRUSTED.map(PathBuf::from).into_iter().find(|path| path.exists());
+    let path = asked.or_else(usual).ok_or(ClientError::NoCertificates)?;
+    let trusted = File::open(&path).map_err(PemError::from).and_then(pem::certificates);
+    let trusted = trusted.map_err(|error| match error {
+        // Without certificates, no server can be trusted.
+        PemError::NoCertificate => {
+            let problem = format!("{}: {error}; set SSL_CERT_FILE to another file", path.display());
+            ClientError::Unreachable { address: address.clone(), problem }
+        }
+        error => ClientError::Certificates { path, error },
+    })?;
+    let mut roots = RootCertStore::empty();
+    // Some certificates of the system may be too old to parse; skip them.
+    roots.add_parsable_certificates(trusted);
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .expect("the provider supports TLS 1.3");
+    Ok(config.with_root_certificates(roots).with_no_client_auth())
+}

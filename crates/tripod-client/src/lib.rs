@@ -1,0 +1,25 @@
+//! The client of a task server, or of the members of a cluster.
+//!
+//! A [`Client`] sends each request to one of its [`Address`]es, and tries the next when a member fails. The crate prints
+//! nothing, and knows neither options nor exit codes.
+#![allow(
+    missing_docs,
+    clippy::missing_errors_doc,
+    clippy::missing_panics_doc,
+    reason = "a part of the program `tripod`, without a stable API"
+)]
+
+pub use address::{Address, InvalidAddress};
+pub use client::{Client, segment};
+pub use download::Download;
+pub use error::ClientError;
+pub use events::Event;
+pub use tasks::{Pages, retry_during_outage};
+
+mod address;
+mod client;
+mod download;
+mod endpoint;
+mod error;
+mod events;
+mod tasks;

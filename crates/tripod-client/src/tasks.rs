@@ -1,0 +1,112 @@
+//! The requests for tasks and queues that several verbs send.
+
+use std::time::{Duration, Instant};
+
+use tripod_api::{
+    BulkAction, Queue, Rescheduling, Selection, Task, TaskAnswers, TaskPage, TaskQuery,
+};
+
+use crate::{Client, ClientError, segment};
+
+/// The maximum number of tasks in a response.
+const PAGE: u32 = 1_000;
+
+/// How long the server may be unreachable, for example during a restart.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+
+/// How long to wait before the next attempt.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+impl Client {
+    /// Returns all details of a task.
+    pub async fn task(&self, id: u64) -> Result<Task, ClientError> {
+        self.get(&format!("/v1/tasks/{id}")).await
+    }
+
+    /// Returns a page of the tasks that match.
+    pub async fn tasks(&self, search: &TaskQuery) -> Result<TaskPage, ClientError> {
+        self.get(&format!("/v1/tasks?{}", search.to_query())).await
+    }
+
+    /// Waits until a task has ended, even across a server restart.
+    pub async fn wait(&self, id: u64) -> Result<Task, ClientError> {
+        // A member that is cut off from the others reports that only to a new request.
+        let timeout_ms = if self.has_several() { 5_000 } else { 60_000 };
+        let path = format!("/v1/tasks/{id}/wait?timeout_ms={timeout_ms}");
+        loop {
+            let task = retry_during_outage(|| self.get::<Task>(&path)).await?;
+            if task.state.is_final() {
+                return Ok(task);
+            }
+        }
+    }
+
+    /// Applies an action to those of the tasks that still match `search`. The response has a result for each of them.
+    pub async fn apply(
+        &self,
+        action: BulkAction,
+        ids: &[u64],
+        search: &TaskQuery,
+    ) -> Result<TaskAnswers, ClientError> {
+        let path = format!("/v1/tasks/{}?{}", action.name(), search.to_query());
+        let tasks = Some(ids.to_vec());
+        match action {
+            BulkAction::Reschedule(run_at) => {
+                self.post(&path, &Rescheduling { tasks, filter: None, run_at }).await
+            }
+            _ => self.post(&path, &Selection { tasks, filter: None }).await,
+        }
+    }
+
+    /// Changes the state of a queue; `action` is `pause`, `resume`, `close` or `open`.
+    pub async fn switch_queue(&self, queue: &str, action: &str) -> Result<Queue, ClientError> {
+        self.post(&format!("/v1/queues/{}/{action}", segment(queue)), &()).await
+    }
+}
+
+/// Repeats a request for up to a minute while the server is unreachable.
+pub async fn retry_during_outage<T, F: Future<Output = Result<T, ClientError>>>(
+    ask: impl Fn() -> F,
+) -> Result<T, ClientError> {
+    let mut away_since = None;
+    loop {
+        match ask().await {
+            Err(error) if error.is_outage() => {
+                if away_since.get_or_insert_with(Instant::now).elapsed() > OUTAGE_MAX {
+                    return Err(error);
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            answer => return answer,
+        }
+    }
+}
+
+/// Reads all tasks that match a filter, page by page.
+#[derive(Debug)]
+pub struct Pages<'a> {
+    client: &'a Client,
+    search: TaskQuery,
+    /// How many more tasks to return.
+    left: usize,
+    is_over: bool,
+}
+
+impl<'a> Pages<'a> {
+    pub fn new(client: &'a Client, search: TaskQuery, limit: Option<usize>) -> Self {
+        Self { client, search, left: limit.unwrap_or(usize::MAX), is_over: false }
+    }
+
+    pub async fn next(&mut self) -> Result<Option<Vec<Task>>, ClientError> {
+        if self.is_over || self.left == 0 {
+            return Ok(None);
+        }
+        self.search.filter.limit =
+            Some(u32::try_from(self.left).map_or(PAGE, |left| left.min(PAGE)));
+        let page = self.client.tasks(&self.search).await?;
+        self.left = self.left.saturating_sub(page.tasks.len());
+        self.is_over = page.next.is_none();
+        self.search.filter.cursor = page.next;
+        Ok(Some(page.tasks))
+    }
+}

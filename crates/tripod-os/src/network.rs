@@ -1,0 +1,38 @@
+//! The name and the addresses of this machine, and the options of TCP that are not portable.
+
+use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use socket2::SockRef;
+
+/// The name of this machine; empty if it is unknown.
+pub fn host_name() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
+}
+
+/// Whether this machine has the address. No packet is sent.
+pub fn is_local(address: SocketAddr) -> bool {
+    let source = || {
+        let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
+        socket.connect(address)?;
+        socket.local_addr()
+    };
+    let family = if address.is_ipv4() { "ipv4" } else { "ipv6" };
+    let setting = std::fs::read_to_string(format!("/proc/sys/net/{family}/ip_nonlocal_bind"));
+    // Where any address can be bound, the route tells, though not of the second address in a subnet.
+    match setting.is_ok_and(|value| value.trim() != "0") {
+        true => address.ip().is_loopback() || source().is_ok_and(|own| own.ip() == address.ip()),
+        false => UdpSocket::bind((address.ip(), 0)).is_ok(),
+    }
+}
+
+/// Makes the system close a connection whose other end accepts no data for this long, where it can.
+pub fn limit_stall(connection: &impl AsFd, timeout: Duration) {
+    let _ = SockRef::from(connection).set_tcp_user_timeout(Some(timeout));
+}
+
+/// Limits the data that the system accepts for a connection before it can send them, where it can.
+pub fn limit_unsent(connection: &impl AsFd, bytes: u32) {
+    let _ = SockRef::from(connection).set_tcp_notsent_lowat(bytes);
+}

@@ -1,0 +1,320 @@
+//! Decides who may send a request, by its listener and its token, and for how long.
+//!
+//! Only the owner can open the socket, so its clients may do everything. While the loopback address
+//! needs no token, browser pages must be kept out: DNS rebinding is detected by `Host`, and pages
+//! of other sites by `Origin`.
+
+use std::sync::Arc;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use axum::body::{Body, HttpBody};
+use axum::http::header::{AUTHORIZATION, HOST, HeaderName, ORIGIN};
+use axum::http::{HeaderMap, HeaderValue};
+use futures_util::{StreamExt, stream};
+use tripod_api::{Problem, ProblemKind};
+
+use origin::{is_from, is_loopback};
+use tokens::sessions::Sponsor;
+use tokens::{Role, Token, Tokens};
+
+mod origin;
+pub mod tokens;
+
+/// The relation between the server and the page that sent the request, as the browser reports it.
+const SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+
+/// A token, for clients that cannot use `Authorization`.
+const TOKEN: HeaderName = HeaderName::from_static("x-tripod-token");
+
+const NO_TOKEN: &str =
+    "send the header `Authorization: Bearer TOKEN`; `tripod token add` creates a token";
+const UNKNOWN_TOKEN: &str =
+    "the token is unknown or was removed; `tripod token add` creates a new one";
+pub(crate) const ALL_REMOVED: &str = "the last token was removed, and requests still need one; `tripod token add` creates a new \
+     one, and `tripod token open` allows requests without";
+
+/// The listener that a request came through.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ListenerKind {
+    /// The Unix socket.
+    Socket,
+    /// An address that only this machine can reach.
+    Loopback,
+    /// An address that other machines can reach: every request needs a token.
+    Network,
+    /// The same, with --allow-insecure.
+    Insecure,
+}
+
+/// The sender of a request.
+///
+/// Tokens can change while a request is open. So the rights of a caller are looked up each time,
+/// and [`expired`](Self::expired) completes when the request is no longer allowed.
+#[derive(Clone, Debug)]
+pub(crate) struct Caller {
+    tokens: Arc<Tokens>,
+    identity: Identity,
+    /// The role that the request needs; `None` if every client may send it.
+    needed: Option<Role>,
+}
+
+#[derive(Clone, Debug)]
+enum Identity {
+    /// The owner of the server, through the socket.
+    Owner,
+    /// A client without a token.
+    Anonymous,
+    /// The client with this token, which may have changed since the request arrived.
+    Token(Arc<Token>),
+    /// The browser of the owner, by the hash of its token.
+    Session(Arc<str>),
+}
+
+impl Caller {
+    /// Checks whether the sender has the role `needed`.
+    pub(crate) fn admit(
+        listener_kind: ListenerKind,
+        tokens: &Arc<Tokens>,
+        headers: &HeaderMap,
+        needed: Role,
+    ) -> Result<Self, Problem> {
+        let identity = match bearer(headers) {
+            _ if listener_kind == ListenerKind::Socket => Identity::Owner,
+            Some(text) => match tokens.find_session(text) {
+                Some(hash) => Identity::Session(hash),
+                None => {
+                    Identity::Token(tokens.find(text).ok_or_else(|| unauthorized(UNKNOWN_TOKEN))?)
+                }
+            },
+            None if listener_kind == ListenerKind::Network => return Err(unauthorized(NO_TOKEN)),
+            None => Identity::Anonymous,
+        };
+        let caller = Self { tokens: Arc::clone(tokens), identity, needed: Some(needed) };
+        caller.check()?;
+        if matches!(caller.identity, Identity::Anonymous) {
+            refuse_pages(listener_kind, headers)?;
+        }
+        Ok(caller)
+    }
+
+    /// The sender of a request that needs no role.
+    pub(crate) fn anonymous(tokens: &Arc<Tokens>) -> Self {
+        Self { tokens: Arc::clone(tokens), identity: Identity::Anonymous, needed: None }
+    }
+
+    /// Whether the caller may run commands on the server's machine: through the socket, or with the
+    /// role admin. A local connection is not enough.
+    pub(crate) fn may_run_commands(&self) -> bool {
+        match &self.identity {
+            Identity::Owner | Identity::Session(_) => true,
+            Identity::Anonymous => false,
+            Identity::Token(token) => {
+                self.tokens.renew(token).is_some_and(|token| token.roles.contains(&Role::Admin))
+            }
+        }
+    }
+
+    /// Whether the caller may send requests that need this role.
+    pub(crate) fn has(&self, needed: Role) -> bool {
+        match &self.identity {
+            Identity::Owner | Identity::Anonymous | Identity::Session(_) => true,
+            Identity::Token(token) => self
+                .tokens
+                .renew(token)
+                .is_some_and(|token| token.roles.iter().any(|role| role.allows(needed))),
+        }
+    }
+
+    /// Who answers for a browser that this caller signs in; `None` if it may not.
+    ///
+    /// The browser may run commands, so a local connection is not enough. Nor is another browser, which would else stay
+    /// signed in for ever.
+    pub(crate) fn sponsor(&self) -> Option<Sponsor> {
+        match &self.identity {
+            Identity::Owner => Some(Sponsor::Owner),
+            Identity::Token(token) if self.may_run_commands() => {
+                Some(Sponsor::Token(token.hash().into()))
+            }
+            _ => None,
+        }
+    }
+
+    /// The owner of the leases that this caller takes; empty without a token, since such callers
+    /// cannot be told apart.
+    ///
+    /// It is derived from the name of the token, so that a new token of the same name can replace
+    /// it while a worker has tasks.
+    pub(crate) fn lease_owner(&self) -> Option<u64> {
+        match &self.identity {
+            Identity::Owner => Some(lease_owner("socket")),
+            Identity::Session(_) => Some(lease_owner("dashboard")),
+            Identity::Anonymous => None,
+            Identity::Token(token) => Some(lease_owner(&format!("token {}", token.name))),
+        }
+    }
+
+    /// Completes when the caller may no longer send its request, with the reason.
+    pub(crate) async fn expired(&self) -> Problem {
+        let mut changes = self.tokens.changes();
+        loop {
+            if let Err(problem) = self.check() {
+                return problem;
+            }
+            if changes.changed().await.is_err() {
+                unreachable!("the sender is as old as the tokens, which are held here");
+            }
+        }
+    }
+
+    /// Ends `body` with an error once the caller may no longer read it, so that the client knows
+    /// that it is incomplete. A body that is already complete stays unchanged.
+    pub(crate) fn hold(&self, body: Body) -> Body {
+        if body.size_hint().exact().is_some() {
+            return body;
+        }
+        let caller = self.clone();
+        let expired = Box::pin(async move { caller.expired().await });
+        let open = Some((body.into_data_stream(), expired));
+        Body::from_stream(stream::unfold(open, async |open| {
+            let (mut parts, mut expired) = open?;
+            tokio::select! {
+                biased;
+                problem = &mut expired => Some((Err(axum::Error::new(problem)), None)),
+                part = parts.next() => Some((part?, Some((parts, expired)))),
+            }
+        }))
+    }
+
+    fn check(&self) -> Result<(), Problem> {
+        let Some(needed) = self.needed else { return Ok(()) };
+        match &self.identity {
+            Identity::Owner => Ok(()),
+            Identity::Session(hash) if self.tokens.has_session(hash) => Ok(()),
+            Identity::Session(_) => Err(unauthorized(UNKNOWN_TOKEN)),
+            Identity::Anonymous if self.tokens.is_open() => Ok(()),
+            Identity::Anonymous if self.tokens.is_empty() => Err(unauthorized(ALL_REMOVED)),
+            Identity::Anonymous => Err(unauthorized(NO_TOKEN)),
+            Identity::Token(token) => match self.tokens.renew(token) {
+                Some(token) => allow(&token.roles, needed),
+                None => Err(unauthorized(UNKNOWN_TOKEN)),
+            },
+        }
+    }
+}
+
+/// Derives the owner of a lease: the first 8 bytes of the SHA-256 of `name`. The queue stores it,
+/// so this must not change.
+pub(crate) fn lease_owner(name: &str) -> u64 {
+    let hash = digest(&SHA256, name.as_bytes());
+    hash.as_ref().iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+fn allow(roles: &[Role], needed: Role) -> Result<(), Problem> {
+    if roles.iter().any(|role| role.allows(needed)) {
+        return Ok(());
+    }
+    let roles: Vec<_> = roles.iter().map(|role| role.as_str()).collect();
+    let (roles, needed) = (roles.join(" and "), needed.as_str());
+    let detail = format!("the token has the role {roles}, but this request needs {needed}");
+    Err(Problem::new(ProblemKind::Forbidden, detail))
+}
+
+fn unauthorized(detail: &str) -> Problem {
+    Problem::new(ProblemKind::Unauthorized, detail)
+}
+
+/// Refuses requests that a browser sends for a page of another site.
+fn refuse_pages(listener_kind: ListenerKind, headers: &HeaderMap) -> Result<(), Problem> {
+    let mut hosts = headers.get_all(HOST).iter().map(HeaderValue::as_bytes);
+    if listener_kind == ListenerKind::Loopback
+        && let Some(host) = hosts.find(|host| !host.is_empty() && !is_loopback(host))
+    {
+        let host = String::from_utf8_lossy(host);
+        let detail =
+            format!("the host {host:?} is not allowed without a token; use localhost or 127.0.0.1");
+        return Err(Problem::new(ProblemKind::Forbidden, detail));
+    }
+    let host = headers.get(HOST).map_or(&b""[..], HeaderValue::as_bytes);
+    let is_from_here = headers.get_all(ORIGIN).iter().all(|origin| is_from(origin.as_bytes(), host))
+        // Browsers also send it for embedded resources such as scripts, which have no origin.
+        && headers.get(SITE).is_none_or(|site| site == "same-origin" || site == "none");
+    if !is_from_here {
+        let detail = "a request from a page of another site needs a token";
+        return Err(Problem::new(ProblemKind::Forbidden, detail));
+    }
+    Ok(())
+}
+
+/// The token of a request. Behind a proxy that asks for a password, `Authorization` belongs to the proxy.
+fn bearer(headers: &HeaderMap) -> Option<&str> {
+    if let Some(token) = text(headers, TOKEN) {
+        return Some(token.trim());
+    }
+    let (scheme, token) = text(headers, AUTHORIZATION)?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+fn text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
+    headers.get(name)?.to_str().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks the status of the least privileged request; 200 if it is allowed.
+    #[track_caller]
+    fn check(listener_kind: ListenerKind, headers: &[(HeaderName, &str)], expected: u16) {
+        let directory = tempfile::tempdir().unwrap();
+        let tokens = Arc::new(Tokens::open(directory.path()).unwrap());
+        let value = |text: &str| HeaderValue::from_bytes(text.as_bytes()).unwrap();
+        let headers = headers.iter().map(|(name, text)| (name.clone(), value(text)));
+        let admitted = Caller::admit(listener_kind, &tokens, &headers.collect(), Role::Read);
+        assert_eq!(admitted.map_or_else(|problem| problem.status, |_| 200), expected);
+    }
+
+    #[test]
+    fn without_tokens_only_local_requests_are_allowed() {
+        for host in ["localhost", "LOCALHOST:8747", "127.0.0.1:8747", "127.9.9.9", "[::1]:80"] {
+            check(ListenerKind::Loopback, &[(HOST, host)], 200);
+        }
+        for host in [
+            "evil.example:8747",
+            "localhost.evil.example",
+            "10.0.0.1",
+            "[::2]",
+            "127.0.0.1.nip.io",
+            "localhost:x@evil.example",
+            "[::1]evil.example",
+            "löcalhost",
+        ] {
+            check(ListenerKind::Loopback, &[(HOST, host)], 403);
+            check(ListenerKind::Loopback, &[(HOST, "localhost"), (HOST, host)], 403);
+        }
+        check(ListenerKind::Insecure, &[(HOST, "tasks.example")], 200);
+        check(ListenerKind::Network, &[(HOST, "localhost")], 401);
+        check(ListenerKind::Socket, &[(HOST, "anything"), (ORIGIN, "null")], 200);
+    }
+
+    #[test]
+    fn only_pages_of_the_server_itself_are_allowed() {
+        let host = (HOST, "localhost:8747");
+        check(ListenerKind::Loopback, &[host.clone(), (ORIGIN, "http://localhost:8747")], 200);
+        for origin in ["https://evil.example", "http://localhost:3000", "null", ""] {
+            check(ListenerKind::Loopback, &[host.clone(), (ORIGIN, origin)], 403);
+            check(ListenerKind::Insecure, &[host.clone(), (ORIGIN, origin)], 403);
+        }
+        for (site, expected) in [("none", 200), ("same-origin", 200), ("cross-site", 403)] {
+            check(ListenerKind::Loopback, &[host.clone(), (SITE, site)], expected);
+        }
+    }
+
+    #[test]
+    fn an_unknown_token_is_refused_even_if_none_is_needed() {
+        for token in [(AUTHORIZATION, "Bearer wrong"), (TOKEN, "wrong")] {
+            check(ListenerKind::Loopback, &[(HOST, "localhost"), token], 401);
+        }
+        // That of a proxy is none of ours.
+        check(ListenerKind::Loopback, &[(HOST, "localhost"), (AUTHORIZATION, "Basic YTpi")], 200);
+    }
+}

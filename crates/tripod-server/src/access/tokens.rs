@@ -1,0 +1,301 @@
+//! The access tokens of a server and their roles, in `tokens.json` in its directory. Only hashes
+//! are stored. A token is `tripod_` and 32 random bytes; they and the hash are written in base64url
+//! without padding.
+//!
+//! `tripod token` writes the file, and a running server reads it again when it has changed
+//! ([`current`]). A cluster keeps the same text in its log ([`cluster`]).
+
+use std::fs::File;
+use std::io::{self, BufReader};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::rand;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+use tripod_api::Time;
+use tripod_os::private;
+
+pub use cluster::Replacement;
+pub(crate) use cluster::{export, export_with};
+pub(crate) use current::{AGE_MAX, Tokens};
+
+mod cluster;
+mod current;
+pub(crate) mod sessions;
+
+/// The file, in the directory of a server.
+pub const FILE: &str = "tokens.json";
+
+/// Its text when there is no token, and requests need one.
+pub(crate) const NONE: &str = r#"{"tokens":[]}"#;
+
+/// The role of a token. The help of `tripod token add` says what each allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    Read,
+    Submit,
+    Work,
+    Admin,
+}
+
+impl Role {
+    pub const ALL: [Self; 4] = [Self::Read, Self::Submit, Self::Work, Self::Admin];
+
+    /// Ignores letter case.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|role| role.as_str().eq_ignore_ascii_case(name))
+    }
+
+    pub(crate) fn allows(self, needed: Self) -> bool {
+        self == needed || self == Self::Admin || needed == Self::Read
+    }
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Submit => "submit",
+            Self::Work => "work",
+            Self::Admin => "admin",
+        }
+    }
+}
+
+/// The stored data of a token.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Token {
+    pub name: String,
+    pub roles: Vec<Role>,
+    pub added_at: Time,
+    /// SHA-256 of the text. A slow hash is only needed for passwords, and this has 256 random bits.
+    sha256: String,
+}
+
+impl Token {
+    pub(crate) fn hash(&self) -> &str {
+        &self.sha256
+    }
+}
+
+/// The content of the file.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TokenSet {
+    pub tokens: Vec<Token>,
+    /// Whether requests need no token while there is none. Without this flag, a file without tokens
+    /// refuses requests: removing the last token must not open the server.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_open: bool,
+}
+
+/// Why tokens cannot be read or changed.
+#[derive(Debug, thiserror::Error)]
+
+pub enum TokenError {
+    #[error("cannot use {}: {error}", path.display())]
+    File { path: PathBuf, error: io::Error },
+    #[error("{} belongs to another user, who may know its tokens; remove it", path.display())]
+    Foreign { path: PathBuf },
+    #[error("token {name:?} already exists; remove it first, or choose another name")]
+    Taken { name: String },
+    #[error("there is no token {name:?}")]
+    Unknown { name: String },
+    #[error("requests need a token while there are any")]
+    InUse,
+    #[error("{} is gone", path.display())]
+    Gone { path: PathBuf },
+    #[error("the system gives no random numbers")]
+    NoRandomness,
+
+    #[error("cannot read the tokens of the cluster: {0}")]
+    Unreadable(#[from] serde_json::Error),
+}
+
+impl TokenSet {
+    /// The state of a directory without the file, where no token was ever created.
+    const NEVER: Self = Self { tokens: Vec::new(), is_open: true };
+
+    /// Reads the tokens of a single server.
+    pub fn read(directory: &Path) -> Result<Self, TokenError> {
+        directory.metadata().map_err(|error| TokenError::File { path: directory.into(), error })?;
+        Ok(read(&path(directory))?.unwrap_or(Self::NEVER))
+    }
+
+    /// Creates a token and returns its text, which is not stored.
+    pub fn add(&mut self, name: &str, roles: &[Role]) -> Result<String, TokenError> {
+        if self.tokens.iter().any(|token| token.name == name) {
+            return Err(TokenError::Taken { name: name.to_owned() });
+        }
+        let text = new_text()?;
+        self.insert(name, roles, &text);
+        Ok(text)
+    }
+
+    fn insert(&mut self, name: &str, roles: &[Role], text: &str) {
+        let (name, roles) = (name.to_owned(), roles.to_vec());
+        self.tokens.push(Token {
+            name,
+            roles,
+            added_at: SystemTime::now().into(),
+            sha256: hash(text),
+        });
+        self.is_open = false;
+    }
+
+    /// Removes a token, and returns how many are left.
+    pub fn remove(&mut self, name: &str) -> Result<usize, TokenError> {
+        let index = self.tokens.iter().position(|token| token.name == name);
+        self.tokens.remove(index.ok_or_else(|| TokenError::Unknown { name: name.to_owned() })?);
+        Ok(self.tokens.len())
+    }
+
+    /// Allows requests without a token, until one is created.
+    pub fn allow_without_token(&mut self) -> Result<(), TokenError> {
+        if !self.tokens.is_empty() {
+            return Err(TokenError::InUse);
+        }
+        self.is_open = true;
+        Ok(())
+    }
+}
+
+/// A random text, with a prefix by which secret scanners recognize it.
+fn new_text() -> Result<String, TokenError> {
+    let mut random = [0; 32];
+    rand::fill(&mut random).map_err(|_| TokenError::NoRandomness)?;
+    Ok(format!("tripod_{}", URL_SAFE_NO_PAD.encode(random)))
+}
+
+/// Whether a text as that of the file has a token.
+pub(crate) fn has_any(text: &[u8]) -> bool {
+    serde_json::from_slice(text).is_ok_and(|stored: TokenSet| !stored.tokens.is_empty())
+}
+
+/// Gives the directory of a single server the tokens of a backup.
+///
+/// # Errors
+/// [`TokenError`], if the text is not that of tokens, or the file cannot be written.
+pub(crate) fn import(directory: &Path, text: &[u8]) -> Result<(), TokenError> {
+    let stored: TokenSet = serde_json::from_slice(text)?;
+    private::write_json(directory, &path(directory), &stored)
+        .map_err(|error| TokenError::File { path: path(directory), error })
+}
+
+/// Changes the tokens of a single server, unless `change` fails.
+pub fn change_file<T>(
+    directory: &Path,
+    change: impl Fn(&mut TokenSet) -> Result<T, TokenError>,
+) -> Result<T, TokenError> {
+    let path = path(directory);
+    let failed = |error| TokenError::File { path: path.clone(), error };
+    let folder = File::open(directory).map_err(failed)?;
+    // Otherwise, one of two simultaneous changes could be lost. The lock ends with the file handle.
+    folder.lock().map_err(failed)?;
+    let mut stored = read(&path)?.unwrap_or(TokenSet::NEVER);
+    let changed = change(&mut stored)?;
+    private::write_json(directory, &path, &stored).map_err(failed)?;
+    Ok(changed)
+}
+
+fn path(directory: &Path) -> PathBuf {
+    directory.join(FILE)
+}
+
+/// Reads the file; `None` if it does not exist.
+fn read(path: &Path) -> Result<Option<TokenSet>, TokenError> {
+    let failed = |error| TokenError::File { path: path.to_owned(), error };
+    let file = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file.map_err(failed)?,
+    };
+    let metadata = file.metadata().map_err(failed)?;
+    // A user who can write this file can run commands as the server. The owner of the directory can
+    // do so anyway.
+    let directory = path.parent().unwrap_or(path).metadata().map_err(failed)?;
+    if !private::is_own(&metadata) && ![0, directory.uid()].contains(&metadata.uid()) {
+        return Err(TokenError::Foreign { path: path.to_owned() });
+    }
+    serde_json::from_reader(BufReader::new(file)).map(Some).map_err(|error| failed(error.into()))
+}
+
+fn hash(text: &str) -> String {
+    URL_SAFE_NO_PAD.encode(digest(&SHA256, text.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    fn add(directory: &Path, name: &str, roles: &[Role]) -> Result<String, TokenError> {
+        change_file(directory, |tokens| tokens.add(name, roles))
+    }
+
+    fn remove(directory: &Path, name: &str) -> Result<usize, TokenError> {
+        change_file(directory, |tokens| tokens.remove(name))
+    }
+
+    #[test]
+    fn a_token_is_valid_until_removed_and_its_text_is_not_stored() {
+        let directory = tempfile::tempdir().unwrap();
+        let text = add(directory.path(), "ci", &[Role::Submit, Role::Work]).unwrap();
+        let tokens = Tokens::open(directory.path()).unwrap();
+        assert_eq!(tokens.find(&text).unwrap().roles, [Role::Submit, Role::Work]);
+        assert!(tokens.find(&text[1..]).is_none());
+        assert!(!fs::read_to_string(path(directory.path())).unwrap().contains(&text[7..]));
+        assert!(matches!(add(directory.path(), "ci", &[]), Err(TokenError::Taken { .. })));
+
+        remove(directory.path(), "ci").unwrap();
+        assert!(matches!(remove(directory.path(), "ci"), Err(TokenError::Unknown { .. })));
+        while tokens.find(&text).is_some() {
+            std::thread::yield_now();
+        }
+    }
+
+    #[test]
+    fn removing_the_last_token_does_not_open_the_server() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let is_open = || Tokens::open(directory).unwrap().is_open();
+        assert!(is_open(), "no token was ever made");
+        add(directory, "ci", &[Role::Read]).unwrap();
+        assert!(matches!(
+            change_file(directory, TokenSet::allow_without_token),
+            Err(TokenError::InUse)
+        ));
+        assert!(!is_open());
+        assert_eq!(remove(directory, "ci").unwrap(), 0);
+        assert!(!is_open());
+        change_file(directory, TokenSet::allow_without_token).unwrap();
+        assert!(is_open());
+        add(directory, "ci", &[Role::Read]).unwrap();
+        assert!(!is_open());
+
+        // The format of release 0.1.0.
+        fs::write(path(directory), r#"{ "tokens": [] }"#).unwrap();
+        assert!(!is_open());
+    }
+
+    #[test]
+    fn losing_the_file_does_not_open_the_server() {
+        let directory = tempfile::tempdir().unwrap();
+        let text = add(directory.path(), "ci", &[Role::Read]).unwrap();
+        let tokens = Tokens::open(directory.path()).unwrap();
+        fs::remove_file(path(directory.path())).unwrap();
+        tokens.reload();
+        assert!(!tokens.is_open() && tokens.find(&text).is_some());
+    }
+
+    #[test]
+    fn roles_include_read_and_admin_includes_all() {
+        let allowed = Role::ALL.map(|role| Role::ALL.map(|needed| role.allows(needed)));
+        let [no, yes] = [false, true];
+        let expected =
+            [[yes, no, no, no], [yes, yes, no, no], [yes, no, yes, no], [yes, yes, yes, yes]];
+        assert_eq!(allowed, expected);
+    }
+}

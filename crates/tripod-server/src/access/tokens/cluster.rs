@@ -1,0 +1,57 @@
+//! The tokens of a cluster, which are its settings. `tripod token` changes them through the socket of a member.
+
+use std::path::Path;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Role, TokenError, TokenSet, path, read};
+
+/// Enough for 5,000 tokens.
+const CHARS_MAX: usize = 1 << 20;
+
+/// A change of the tokens of a cluster.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Replacement {
+    /// The text that was read. If the cluster has another by now, nothing changes.
+    #[schemars(length(max = CHARS_MAX))]
+    pub(crate) old: String,
+    /// The new text, as in the file `tokens.json`.
+    #[schemars(length(max = CHARS_MAX))]
+    pub(crate) new: String,
+}
+
+impl Replacement {
+    /// Applies `change` to the text that was read; also returns its result.
+    pub fn of<T>(
+        old: String,
+        change: impl Fn(&mut TokenSet) -> Result<T, TokenError>,
+    ) -> Result<(Self, T), TokenError> {
+        let mut tokens = serde_json::from_str(&old)?;
+        let changed = change(&mut tokens)?;
+        Ok((Self { old, new: serde_json::to_string(&tokens)? }, changed))
+    }
+
+    pub(crate) fn check(&self) -> serde_json::Result<()> {
+        serde_json::from_str::<TokenSet>(&self.new).map(drop)
+    }
+}
+
+/// The tokens of a single server, for its cluster.
+pub(crate) fn export(directory: &Path) -> Result<Vec<u8>, TokenError> {
+    export_with(directory, &[])
+}
+
+/// The same with more tokens, which are named for their roles.
+pub(crate) fn export_with(
+    directory: &Path,
+    more: &[(Role, String)],
+) -> Result<Vec<u8>, TokenError> {
+    let mut stored = read(&path(directory))?.unwrap_or(TokenSet::NEVER);
+    for (role, text) in more {
+        stored.tokens.retain(|token| token.name != role.as_str());
+        stored.insert(role.as_str(), &[*role], text);
+    }
+    Ok(serde_json::to_vec(&stored)?)
+}

@@ -1,0 +1,225 @@
+//! The server's copy of the tokens in its directory.
+//!
+//! A new request sees changes of the file after at most 0.1 s. An open request waits for
+//! [`Tokens::changes`], for which [`Tokens::follow`] reads the file even without new requests.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::time::{Duration, Instant, SystemTime};
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use tokio::sync::watch;
+use tripod::queue::cluster::Cluster;
+
+use super::sessions::{Sessions, Sponsor};
+use super::{Role, Token, TokenError, TokenSet, hash, path, read};
+
+/// How old the server's copy of the tokens may be when it checks a request.
+pub(crate) const AGE_MAX: Duration = Duration::from_millis(100);
+
+/// How often to check the file for changes while requests are open.
+const FOLLOW_EVERY: Duration = Duration::from_millis(250);
+
+/// The current tokens of a directory.
+#[derive(Debug)]
+pub(crate) struct Tokens {
+    source: Source,
+    known: RwLock<Known>,
+    changes: watch::Sender<()>,
+    /// Browsers that have signed in without any of these tokens.
+    pub(crate) sessions: Sessions,
+}
+
+#[derive(Debug)]
+struct Known {
+    tokens: Vec<Arc<Token>>,
+    is_open: bool,
+    version: Option<Version>,
+    looked_at: Instant,
+    /// Whether an unreadable file was already logged.
+    is_reported: bool,
+}
+
+#[derive(Debug)]
+enum Source {
+    File(PathBuf),
+    Cluster(Cluster),
+}
+
+/// Identifies the contents.
+#[derive(Debug, PartialEq, Eq)]
+enum Version {
+    /// Every change creates a new file.
+    File(u64, SystemTime),
+    Settings(Arc<[u8]>),
+}
+
+impl Source {
+    fn version(&self) -> Option<Version> {
+        match self {
+            Self::File(path) => fs::metadata(path)
+                .and_then(|file| Ok(Version::File(file.ino(), file.modified()?)))
+                .ok(),
+            Self::Cluster(cluster) => {
+                Some(cluster.settings()).filter(|text| !text.is_empty()).map(Version::Settings)
+            }
+        }
+    }
+
+    fn read(&self) -> Result<TokenSet, TokenError> {
+        match self {
+            // Losing the file, perhaps with its directory, must not open the server.
+            Self::File(path) => read(path)?.ok_or_else(|| TokenError::Gone { path: path.clone() }),
+            Self::Cluster(cluster) => Ok(serde_json::from_slice(&cluster.settings())?),
+        }
+    }
+}
+
+impl Tokens {
+    pub(crate) fn open(directory: &Path) -> Result<Self, TokenError> {
+        let source = Source::File(path(directory));
+        // Before the contents, so that a change in between is noticed next time.
+        let version = source.version();
+        Ok(Self::new(
+            source,
+            Known::new(read(&path(directory))?.unwrap_or(TokenSet::NEVER), version),
+        ))
+    }
+
+    /// Those of a cluster. Until they have arrived, nobody is admitted.
+    pub(crate) fn of(cluster: Cluster) -> Self {
+        Self::new(
+            Source::Cluster(cluster),
+            Known::new(TokenSet { tokens: Vec::new(), is_open: false }, None),
+        )
+    }
+
+    fn new(source: Source, known: Known) -> Self {
+        Self {
+            source,
+            known: RwLock::new(known),
+            changes: watch::Sender::new(()),
+            sessions: Sessions::default(),
+        }
+    }
+
+    /// Their latest state, as in the file.
+    pub(crate) fn export(&self) -> Vec<u8> {
+        self.reload();
+        let known = self.read_lock();
+        let tokens = known.tokens.iter().map(|token| Token::clone(token)).collect();
+        serde_json::to_vec(&TokenSet { tokens, is_open: known.is_open })
+            .expect("its keys are texts")
+    }
+
+    /// Whether there are no tokens.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.known().tokens.is_empty()
+    }
+
+    /// Whether requests need no token: there never was one, or the owner has allowed it.
+    pub(crate) fn is_open(&self) -> bool {
+        self.known().is_open
+    }
+
+    /// Returns the token with this text.
+    pub(crate) fn find(&self, text: &str) -> Option<Arc<Token>> {
+        self.find_hash(&hash(text))
+    }
+
+    /// Returns the hash of the token of a browser that has signed in; `None` if this is none.
+    pub(crate) fn find_session(&self, text: &str) -> Option<Arc<str>> {
+        let hash = hash(text);
+        self.sessions.sponsor(&hash).map(|_| hash.into())
+    }
+
+    /// Whether a browser is still signed in, by the hash of its token.
+    pub(crate) fn has_session(&self, hash: &str) -> bool {
+        match self.sessions.sponsor(hash) {
+            Some(Sponsor::Owner) => true,
+            Some(Sponsor::Token(hash)) => {
+                self.find_hash(&hash).is_some_and(|token| token.roles.contains(&Role::Admin))
+            }
+            None => false,
+        }
+    }
+
+    /// Returns the current state of a token; `None` if it was removed.
+    pub(crate) fn renew(&self, token: &Token) -> Option<Arc<Token>> {
+        self.find_hash(&token.sha256)
+    }
+
+    fn find_hash(&self, hash: &str) -> Option<Arc<Token>> {
+        // Takes constant time, so that response times reveal nothing about a hash.
+        let is_it = |known: &str| verify_slices_are_equal(known.as_bytes(), hash.as_bytes());
+        let known = self.known();
+        known.tokens.iter().find(|token| is_it(&token.sha256).is_ok()).cloned()
+    }
+
+    /// Receives all changes from now on, while [`follow`](Self::follow) runs.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Checks the file for changes; never completes.
+    pub(crate) async fn follow(&self) {
+        loop {
+            tokio::time::sleep(FOLLOW_EVERY).await;
+            self.reload();
+        }
+    }
+
+    fn known(&self) -> RwLockReadGuard<'_, Known> {
+        let known = self.read_lock();
+        let is_current = match self.source {
+            Source::File(_) => known.looked_at.elapsed() < AGE_MAX,
+            Source::Cluster(_) => known.version == self.source.version(),
+        };
+        if is_current {
+            return known;
+        }
+        drop(known);
+        self.reload();
+        self.read_lock()
+    }
+
+    fn read_lock(&self) -> RwLockReadGuard<'_, Known> {
+        self.known.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn reload(&self) {
+        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let version = self.source.version();
+        known.looked_at = Instant::now();
+        if version == known.version {
+            return;
+        }
+        match self.source.read() {
+            Ok(stored) => {
+                *known = Known::new(stored, version);
+                drop(known);
+                self.changes.send_replace(());
+            }
+            Err(error) if !known.is_reported => {
+                known.is_reported = true;
+                tracing::warn!(%error,
+                    "cannot read the changed tokens; the previous ones stay valid");
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+impl Known {
+    fn new(stored: TokenSet, version: Option<Version>) -> Self {
+        Self {
+            is_open: stored.is_open && stored.tokens.is_empty(),
+            tokens: stored.tokens.into_iter().map(Arc::new).collect(),
+            version,
+            looked_at: Instant::now(),
+            is_reported: false,
+        }
+    }
+}

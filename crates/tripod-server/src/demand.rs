@@ -1,0 +1,83 @@
+//! Which workers ask for the tasks of which queue. It is kept in memory only.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
+
+use tripod::queue::DurableQueue;
+use tripod_api::{Demand, LeaseRequest, Time, Workers};
+use tripod_text::units::unix_ms;
+
+/// How many names to keep for each queue.
+pub(crate) const WORKERS_MAX: usize = 10;
+
+#[derive(Debug)]
+pub(crate) struct Demands {
+    since: Time,
+    queues: Mutex<BTreeMap<String, Demand>>,
+}
+
+/// A request that counts as waiting until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Asking<'a> {
+    demands: &'a Demands,
+    queues: Vec<&'a str>,
+}
+
+impl Demands {
+    /// The requests to this server.
+    pub(crate) fn list(&self) -> Workers {
+        Workers { since: self.since, queues: self.lock().values().cloned().collect() }
+    }
+
+    pub(crate) fn new() -> Self {
+        Self { since: now(), queues: Mutex::default() }
+    }
+
+    /// Notes a request, for those of its queues that exist.
+    pub(crate) fn begin<'a>(
+        &'a self,
+        queue: &DurableQueue,
+        request: &'a LeaseRequest,
+    ) -> Asking<'a> {
+        let (mut demands, mut queues) = (self.lock(), Vec::new());
+        for name in &request.queues {
+            if !demands.contains_key(name) && queue.look(|table| table.queue(name).is_some()) {
+                demands.insert(name.clone(), Demand { queue: name.clone(), ..Demand::default() });
+            }
+            let Some(demand) = demands.get_mut(name) else { continue };
+            (demand.waiting, demand.asked_at) = (demand.waiting + 1, now());
+            match demand.workers.iter().position(|worker| *worker == request.worker) {
+                Some(place) => demand.workers[..=place].rotate_right(1),
+                None => demand.workers.insert(0, request.worker.clone()),
+            }
+            demand.workers.truncate(WORKERS_MAX);
+            queues.push(name.as_str());
+        }
+        Asking { demands: self, queues }
+    }
+
+    /// Forgets a queue that was removed.
+    pub(crate) fn forget(&self, queue: &str) {
+        self.lock().remove(queue);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Demand>> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Asking<'_> {
+    fn drop(&mut self) {
+        let mut demands = self.demands.lock();
+        for name in &self.queues {
+            if let Some(demand) = demands.get_mut(*name) {
+                (demand.waiting, demand.asked_at) = (demand.waiting.saturating_sub(1), now());
+            }
+        }
+    }
+}
+
+fn now() -> Time {
+    Time::from_ms(unix_ms(SystemTime::now()))
+}

@@ -1,0 +1,181 @@
+//! The data directory of a server: whether a server uses it, and who may read it.
+//!
+//! The directory contains payloads and hashes of tokens, so new files are created private. [`close`] handles
+//! directories that other users can still access, such as copies, or those of older versions.
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use tripod::queue::cluster::{FOLDER, is_member};
+use tripod_os::private::{self, open_folder, open_plain, path_of};
+
+use crate::access::tokens;
+use crate::commands::output_log;
+
+/// The folder with the output of commands.
+pub(crate) const OUTPUT: &str = "output";
+
+/// Why the directory of a stopped server cannot be changed or read.
+#[derive(Debug, thiserror::Error)]
+pub enum DirectoryError {
+    #[error("{0} belongs to another user; run this as that user")]
+    Foreign(PathBuf),
+    #[error("{0} is in use; stop its server first")]
+    InUse(PathBuf),
+}
+
+/// Whether a server is running on the directory.
+pub fn is_in_use(directory: &Path) -> bool {
+    let lock = File::open(directory.join("log.lock"));
+    lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
+/// Refuses a directory that is in use, and that of another user, whose server could not read new files.
+pub(crate) fn check_own(directory: &Path) -> Result<(), DirectoryError> {
+    if private::is_planted(directory)
+        || directory.metadata().is_ok_and(|metadata| !private::is_own(&metadata))
+    {
+        return Err(DirectoryError::Foreign(directory.into()));
+    }
+    if is_in_use(directory) {
+        return Err(DirectoryError::InUse(directory.into()));
+    }
+    Ok(())
+}
+
+/// The socket of the member that is running on a directory. Once the member has stopped, another server may have its
+/// socket, so there is none.
+pub fn member_socket(directory: &Path) -> Option<PathBuf> {
+    fs::read_link(link(directory)).ok().filter(|_| is_in_use(directory))
+}
+
+/// Notes in the directory of a member where its socket is.
+pub(crate) fn link_socket(directory: &Path, socket: &Path) -> io::Result<()> {
+    let _ = fs::remove_file(link(directory));
+    std::os::unix::fs::symlink(std::path::absolute(socket)?, link(directory))
+}
+
+fn link(directory: &Path) -> PathBuf {
+    directory.join(FOLDER).join("socket")
+}
+
+/// The previous access of other users to the directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Closed {
+    /// They had none, or the directory does not exist yet.
+    Already,
+    /// They had access, which was removed.
+    Now,
+    /// They can still list it, because it contains other files or belongs to another user.
+    FilesOnly,
+}
+
+/// Removes the access of other users to a directory and to the server's files in it.
+///
+/// # Errors
+/// If the directory cannot be read.
+pub(crate) fn close(directory: &Path) -> io::Result<Closed> {
+    let folder = match File::open(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Closed::Already),
+        folder => folder?,
+    };
+    if !private::is_open_to_others(&folder.metadata()?) {
+        return Ok(Closed::Already);
+    }
+    let mut has_other_things = false;
+    for entry in fs::read_dir(directory)? {
+        let name = entry?.file_name();
+        match name.to_str() {
+            Some(OUTPUT) => close_outputs(&folder)?,
+            Some(FOLDER) if is_member(directory) => {
+                private::close_to_others(&open_folder(&path_of(&folder).join(FOLDER))?)?;
+            }
+            Some(name) if is_server_file(name) => close_file(&folder, name)?,
+            _ => has_other_things = true,
+        }
+    }
+    if !has_other_things {
+        private::close_to_others(&folder)?;
+    }
+    match private::is_open_to_others(&folder.metadata()?) {
+        true => Ok(Closed::FilesOnly),
+        false => Ok(Closed::Now),
+    }
+}
+
+/// Whether this is the name of a server's file.
+fn is_server_file(name: &str) -> bool {
+    let begins = ["log-", "spare-", "snapshot-", "log.lock", tokens::FILE, ".tmp"];
+    begins.iter().any(|begin| name.starts_with(begin))
+}
+
+fn close_outputs(folder: &File) -> io::Result<()> {
+    // Skip a link, for example to a larger disk; its owner is responsible for the target.
+    let Ok(outputs) = open_folder(&path_of(folder).join(OUTPUT)) else { return Ok(()) };
+    for entry in fs::read_dir(path_of(&outputs))? {
+        let name = entry?.file_name();
+        if let Some(name) = name.to_str().filter(|name| output_log::task_of(name).is_some()) {
+            close_file(&outputs, name)?;
+        }
+    }
+    private::close_to_others(&outputs).map(drop)
+}
+
+fn close_file(folder: &File, name: &str) -> io::Result<()> {
+    match open_plain(&path_of(folder).join(name)) {
+        Ok(file) => private::close_to_others(&file).map(drop),
+        // Skip links and pipes, which the server has not created, and files that were removed.
+        Err(_) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+
+    use super::*;
+
+    /// A directory that was created with a umask of 022, with the additional file `more`.
+    fn open_directory(more: &str) -> tempfile::TempDir {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
+        fs::create_dir(at(OUTPUT)).unwrap();
+        for name in ["log-1.tql", "tokens.json", "output/1.1.log", more] {
+            fs::write(at(name), "").unwrap();
+            fs::set_permissions(at(name), Permissions::from_mode(0o644)).unwrap();
+        }
+        for folder in [at(OUTPUT), at("")] {
+            fs::set_permissions(folder, Permissions::from_mode(0o755)).unwrap();
+        }
+        directory
+    }
+
+    fn mode(directory: &tempfile::TempDir, name: &str) -> u32 {
+        directory.path().join(name).metadata().unwrap().mode() & 0o777
+    }
+
+    #[test]
+    fn a_server_directory_becomes_private() {
+        let directory = open_directory("log.lock");
+        assert_eq!(close(directory.path()).unwrap(), Closed::Now);
+        for name in ["log-1.tql", "tokens.json", "output/1.1.log", "log.lock"] {
+            assert_eq!(mode(&directory, name), 0o600, "{name}");
+        }
+        assert_eq!((mode(&directory, ""), mode(&directory, OUTPUT)), (0o700, 0o700));
+        assert_eq!(close(directory.path()).unwrap(), Closed::Already);
+        assert_eq!(close(&directory.path().join("none")).unwrap(), Closed::Already);
+    }
+
+    #[test]
+    fn a_directory_with_other_files_stays_open() {
+        let directory = open_directory("notes.txt");
+        let elsewhere = open_directory("log.lock");
+        symlink(elsewhere.path().join("log.lock"), directory.path().join("log-2.tql")).unwrap();
+        assert_eq!(close(directory.path()).unwrap(), Closed::FilesOnly);
+        assert_eq!((mode(&directory, ""), mode(&directory, "notes.txt")), (0o755, 0o644));
+        assert_eq!((mode(&directory, "log-1.tql"), mode(&directory, OUTPUT)), (0o600, 0o700));
+        assert_eq!(mode(&elsewhere, "log.lock"), 0o644);
+    }
+}

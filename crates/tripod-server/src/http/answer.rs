@@ -1,0 +1,106 @@
+//! JSON responses, whose memory is counted until the client has read them.
+
+use axum::body::{Body, Bytes};
+use axum::http::header::{CONTENT_TYPE, HeaderValue};
+use axum::response::Response;
+use serde::Serialize;
+use tripod::{Budget, Reservation};
+use tripod_api::{Problem, ProblemKind};
+
+use crate::memory::{SMALL_BYTES, busy};
+
+/// The approximate maximum length of a list in a response. Clients get the rest with further
+/// requests.
+const LIST_BYTES_MAX: usize = 16 << 20;
+
+pub(crate) const JSON: &str = "application/json";
+
+/// The text of a response with its reservation, if the budget had room.
+struct Text {
+    bytes: Vec<u8>,
+    _memory: Option<Reservation>,
+}
+
+impl AsRef<[u8]> for Text {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Serializes `value` as a response. The memory of a large one is reserved in `budget`.
+///
+/// If the budget has no room, a request that has changed nothing is refused. After a change, the
+/// response is sent without a reservation, because the client must learn of the change.
+pub(crate) fn json(
+    value: &impl Serialize,
+    budget: &Budget,
+    has_changed: bool,
+) -> Result<Response, Problem> {
+    let bytes = serde_json::to_vec(value).map_err(|error| {
+        Problem::new(
+            ProblemKind::Unavailable,
+            format_args!("cannot serialize the response: {error}"),
+        )
+    })?;
+    let body = match bytes.len() > SMALL_BYTES {
+        true => {
+            // There is no await since the text was created, so each thread has at most one that is
+            // not counted.
+            let memory = match budget.try_reserve(bytes.capacity() as u64) {
+                Err(_) if !has_changed => return Err(busy()),
+                memory => memory.ok(),
+            };
+            Body::from(Bytes::from_owner(Text { bytes, _memory: memory }))
+        }
+        false => Body::from(bytes),
+    };
+    let mut response = Response::new(body);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
+    Ok(response)
+}
+
+/// Splits off the items that do not fit in one response. The first item always stays.
+pub(crate) fn split_off_rest<T>(items: &mut Vec<T>, bytes: impl Fn(&T) -> usize) -> Vec<T> {
+    let mut all_bytes = 0;
+    let is_beyond = |item| {
+        all_bytes += bytes(item);
+        all_bytes > LIST_BYTES_MAX
+    };
+    let end = items.iter().position(is_beyond).unwrap_or(items.len());
+    items.split_off(end.max(1).min(items.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use tripod::MemoryManager;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_large_response_reserves_memory_until_it_is_sent() {
+        let memory = MemoryManager::builder().budget_bytes(6 << 20).build().unwrap();
+        let large = "x".repeat(2 << 20);
+        let first = json(&large, memory.root(), false).unwrap();
+        assert!(memory.root().used_bytes() > 2 << 20);
+        let refused = json(&large, memory.root(), false).unwrap_err();
+        assert_eq!(refused.kind, ProblemKind::Unavailable);
+        assert!(json(&large, memory.root(), true).is_ok(), "the client has to learn of the change");
+        assert!(json(&"small", memory.root(), false).is_ok());
+        let text = axum::body::to_bytes(first.into_body(), usize::MAX).await.unwrap();
+        assert!(memory.root().used_bytes() > 2 << 20);
+        drop(text);
+        assert_eq!(memory.root().used_bytes(), 0);
+    }
+
+    #[test]
+    fn a_long_list_is_split_but_keeps_its_first_item() {
+        let split = |sizes: &[usize]| {
+            let mut items = sizes.to_vec();
+            (split_off_rest(&mut items, |size| *size).len(), items.len())
+        };
+        assert_eq!(split(&[]), (0, 0));
+        assert_eq!(split(&[LIST_BYTES_MAX + 1]), (0, 1));
+        assert_eq!(split(&[LIST_BYTES_MAX + 1, 0]), (1, 1));
+        assert_eq!(split(&[LIST_BYTES_MAX / 2; 3]), (1, 2));
+    }
+}

@@ -1,0 +1,41 @@
+//! Checks the lengths of the parameters in the path, the query and the headers of a request.
+
+use axum::http::request::Parts;
+
+use super::limits::Excess;
+use super::route::Parameter;
+
+/// Checks the parameters of a request; `named` is the value of the path parameter.
+pub(crate) fn check(
+    parameters: &[Parameter],
+    head: &Parts,
+    named: Option<&str>,
+) -> Result<(), Excess> {
+    for parameter in parameters {
+        match parameter.place {
+            "path" => parameter.limits.check_text(parameter.name, named.unwrap_or_default())?,
+            "header" => {
+                let values = head.headers.get_all(parameter.name).iter();
+                for value in values.filter_map(|value| value.to_str().ok()) {
+                    parameter.limits.check_text(parameter.name, value)?;
+                }
+            }
+            _ => {}
+        }
+    }
+    head.uri.query().map_or(Ok(()), |query| check_query(parameters, query))
+}
+
+/// Checks the parameters of a query. The values of a repeated parameter form a list.
+fn check_query(parameters: &[Parameter], query: &str) -> Result<(), Excess> {
+    let mut counts = vec![0; parameters.len()];
+    for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+        let is_it = |known: &Parameter| known.place == "query" && known.name == name;
+        // Unknown parameters are refused later, when the query is parsed.
+        let Some(place) = parameters.iter().position(is_it) else { continue };
+        counts[place] += 1;
+        parameters[place].limits.of_each().check_text(&name, &value)?;
+    }
+    let mut counted = parameters.iter().zip(counts);
+    counted.try_for_each(|(known, count)| known.limits.check_count(known.name, count))
+}

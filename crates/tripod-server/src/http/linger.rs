@@ -1,0 +1,84 @@
+//! Reads the rest of a request body after the response was sent.
+//!
+//! Many clients, such as Python's `urllib`, send the whole body before they read. If a refusal
+//! closed the connection, they would report a broken pipe instead of the reason (RFC 9112, 9.6).
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::http::HeaderMap;
+use axum::http::header::EXPECT;
+use futures_util::future::poll_fn;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use tokio::runtime::Handle;
+
+use crate::server::Server;
+
+/// Stop reading after this time, or after this number of bytes.
+const PATIENCE: Duration = Duration::from_secs(10);
+const BYTES_MAX: usize = 64 << 20;
+
+/// A request body. If it is dropped early, the rest is read in the background.
+#[derive(Debug)]
+pub(crate) struct Lingering(Option<Incoming>, Arc<Server>);
+
+impl Lingering {
+    pub(crate) fn new(body: Incoming, server: &Arc<Server>) -> Self {
+        Self(Some(body), Arc::clone(server))
+    }
+
+    /// Whether the client sends the body without being asked. With `Expect: 100-continue`, reading
+    /// would request it.
+    pub(crate) fn is_needed(headers: &HeaderMap) -> bool {
+        !headers.contains_key(EXPECT)
+    }
+}
+
+impl Body for Lingering {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        match &mut self.0 {
+            Some(body) => Pin::new(body).poll_frame(context),
+            None => Poll::Ready(None),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.as_ref().is_none_or(Body::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.as_ref().map_or_else(SizeHint::default, Body::size_hint)
+    }
+}
+
+impl Drop for Lingering {
+    fn drop(&mut self) {
+        let unread = self.0.take().filter(|body| !body.is_end_stream());
+        if let (Some(body), Ok(runtime)) = (unread, Handle::try_current()) {
+            let server = Arc::clone(&self.1);
+            runtime.spawn(async move {
+                tokio::select! {
+                    () = drain(body) => {}
+                    () = server.sleep(PATIENCE) => {}
+                }
+            });
+        }
+    }
+}
+
+async fn drain(mut body: Incoming) {
+    let mut left = BYTES_MAX;
+    while let Some(Ok(frame)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
+        let Some(rest) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { return };
+        left = rest;
+    }
+}

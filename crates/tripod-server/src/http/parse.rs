@@ -1,0 +1,208 @@
+//! Parses the JSON of a body. Errors name the field, the value and the allowed values.
+
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::error::Category;
+use serde_json::{Deserializer, Error};
+use tripod_api::{Problem, ProblemKind, RawValue};
+
+/// How much text to quote before an error, and of a value in place of a name.
+const CONTEXT_BYTES: usize = 40;
+
+/// Parses `text` as a `T`.
+pub(crate) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, Problem> {
+    serde_json::from_slice(text).map_err(|error| {
+        let (line, end) = position(&error, text);
+        if let Some(what) = no_name::<T>(&error, text, end) {
+            return Problem::new(ProblemKind::Invalid, what);
+        }
+        let near = String::from_utf8_lossy(&text[line.max(end.saturating_sub(CONTEXT_BYTES))..end]);
+        let (kind, place) = match error.classify() {
+            Category::Data => (ProblemKind::Invalid, place(&text[..end])),
+            _ => (ProblemKind::Malformed, String::new()),
+        };
+        let what = to_json_terms(&error.to_string());
+        Problem::new(kind, format_args!("{place}{what}, behind `{}`", near.trim()))
+    })
+}
+
+/// The offsets of the beginning of the line with an error, and of the end of the error.
+fn position(error: &Error, text: &[u8]) -> (usize, usize) {
+    let lines = text.split_inclusive(|byte| *byte == b'\n');
+    let line = lines.take(error.line().saturating_sub(1)).map(<[u8]>::len).sum();
+    (line, (line + error.column()).min(text.len()))
+}
+
+/// Reports a value of another type where one of several names is required.
+///
+/// serde reports that as an error in the JSON, and lists the names only for a wrong string. So the
+/// value is parsed again as a string.
+fn no_name<T: DeserializeOwned>(error: &Error, text: &[u8], end: usize) -> Option<String> {
+    if error.classify() != Category::Syntax || serde_json::from_slice::<IgnoredAny>(text).is_err() {
+        return None;
+    }
+    // The error ends after the first byte of the value.
+    let (before, rest) = text.split_at(end.checked_sub(1)?);
+    let given = Deserializer::from_slice(rest).into_iter::<&RawValue>().next()?.ok()?.get();
+    let shown = match given.len() > CONTEXT_BYTES {
+        true => format!("{}...", &given[..given.floor_char_boundary(CONTEXT_BYTES)]),
+        false => given.to_owned(),
+    };
+    let as_text = serde_json::to_vec(&shown).ok()?;
+    let text = [before, &as_text, &rest[given.len()..]].concat();
+    let error = serde_json::from_slice::<T>(&text).err().filter(Error::is_data)?.to_string();
+    let what = error.rsplit_once(" at line ").map_or(&*error, |(what, _)| what);
+    Some(place(before) + &to_json_terms(what))
+}
+
+/// Translates the error messages of serde from Rust's terms to those of JSON.
+fn to_json_terms(what: &str) -> String {
+    const WORDS: [(&str, &str); 6] = [
+        ("expected u64", "expected a whole number from 0"),
+        ("expected u32", "expected a whole number from 0 to 4294967295"),
+        ("expected a sequence", "expected a list"),
+        ("expected a map", "expected an object"),
+        ("unit variant, expected newtype variant", "a name alone, expected {\"name\": value}"),
+        ("unknown variant", "unknown value"),
+    ];
+    let what = WORDS.iter().fold(what.to_owned(), |all, (from, to)| all.replace(from, to));
+    match what.split_once("expected struct ") {
+        Some((before, name)) => {
+            let behind = name.trim_start_matches(char::is_alphanumeric);
+            format!("{before}expected an object{behind}")
+        }
+        None => what,
+    }
+}
+
+/// A step from a value to one in it.
+enum Step<'a> {
+    /// The name of the field; `None` before its colon, where an error belongs to the object.
+    Field(Option<&'a [u8]>),
+    Item(usize),
+}
+
+/// The path of the value at which `text`, an incomplete JSON text, ends: `` `tasks[1].priority`:
+/// ``. Empty for the outermost value.
+fn place(text: &[u8]) -> String {
+    let (mut steps, mut last, mut rest) = (Vec::new(), &[][..], text);
+    while let Some((byte, behind)) = rest.split_first() {
+        rest = behind;
+        match (byte, steps.last_mut()) {
+            (b'"', _) => (last, rest) = split_string(behind),
+            (b'{', _) => steps.push(Step::Field(None)),
+            (b'[', _) => steps.push(Step::Item(0)),
+            (b'}' | b']', _) => drop(steps.pop()),
+            (b':', Some(Step::Field(name))) => *name = Some(last),
+            (b',', Some(Step::Field(name))) => *name = None,
+            (b',', Some(Step::Item(number))) => *number += 1,
+            _ => {}
+        }
+    }
+    let mut place = String::new();
+    for step in steps {
+        match step {
+            Step::Field(None) => {}
+            Step::Field(Some(name)) => {
+                let dot = if place.is_empty() { "" } else { "." };
+                place += &format!("{dot}{}", String::from_utf8_lossy(name));
+            }
+            Step::Item(number) => place += &format!("[{number}]"),
+        }
+    }
+    if place.is_empty() { place } else { format!("`{place}`: ") }
+}
+
+/// Splits `text`, which begins inside a string, at the end of that string.
+fn split_string(text: &[u8]) -> (&[u8], &[u8]) {
+    let mut is_escaped = false;
+    let end = text.iter().position(|byte| {
+        let is_end = *byte == b'"' && !is_escaped;
+        is_escaped = *byte == b'\\' && !is_escaped;
+        is_end
+    });
+    end.map_or((text, &[]), |end| (&text[..end], &text[end + 1..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use tripod_api::{Failures, Filter, Submission};
+
+    use super::*;
+
+    #[track_caller]
+    fn check<T: DeserializeOwned>(text: &str, kind: ProblemKind, detail: &str) {
+        let problem = parse::<T>(text.as_bytes()).err().unwrap();
+        assert_eq!((problem.kind, problem.detail.as_str()), (kind, detail));
+    }
+
+    #[test]
+    fn errors_name_the_field_and_the_position() {
+        use ProblemKind::{Invalid, Malformed};
+        check::<Submission>(
+            "{\"payload\": [1,\n  2,]}",
+            Malformed,
+            "expected value at line 2 column 5, behind `2,]`",
+        );
+        check::<Submission>(
+            "",
+            Malformed,
+            "EOF while parsing a value at line 1 column 0, behind ``",
+        );
+        check::<Submission>(
+            r#"{5: 1}"#,
+            Malformed,
+            "key must be a string at line 1 column 2, behind `{5`",
+        );
+        check::<Submission>(
+            r#"{"delay_ms": -5}"#,
+            Invalid,
+            "`delay_ms`: invalid value: integer `-5`, expected a whole number from 0 at line 1 column 15, \
+             behind `{\"delay_ms\": -5`",
+        );
+        check::<Failures>(
+            r#"{"claims": [{"task": 7}]}"#,
+            Invalid,
+            "`claims[0]`: missing field `token` at line 1 column 23, behind `{\"claims\": [{\"task\": 7}`",
+        );
+        check::<Submission>(
+            r#"{"backoff": 5}"#,
+            Invalid,
+            "`backoff`: invalid type: integer `5`, expected an object at line 1 column 13, \
+             behind `{\"backoff\": 5`",
+        );
+        check::<Submission>(
+            r#"{"command": {"argv": ["a\"", 5]}}"#,
+            Invalid,
+            "`command.argv`: expected a text or {\"base64\": \"...\"} at line 1 column 31, \
+             behind `{\"command\": {\"argv\": [\"a\\\"\", 5]`",
+        );
+    }
+
+    #[test]
+    fn errors_list_the_allowed_names() {
+        const PRIORITIES: &str = "expected one of `low`, `normal`, `high`, `critical`, `emergency`";
+        for given in ["5", "null", "[\"high\"]"] {
+            check::<Submission>(
+                &format!(r#"{{"labels": {{"a": "b"}}, "priority": {given}}}"#),
+                ProblemKind::Invalid,
+                &format!("`priority`: unknown value `{given}`, {PRIORITIES}"),
+            );
+        }
+        check::<Submission>(
+            &format!(r#"{{"tasks": [{{}}, {{"priority": [{}]}}]}}"#, "1,".repeat(99) + "1"),
+            ProblemKind::Invalid,
+            &format!("`tasks[1].priority`: unknown value `[{}1...`, {PRIORITIES}", "1,".repeat(19)),
+        );
+        check::<Filter>(
+            r#"{"states": ["dead", 5]}"#,
+            ProblemKind::Invalid,
+            "`states[1]`: unknown value `5`, expected one of `blocked`, `queued`, `running`, `stopping`, \
+             `succeeded`, `dead`, `cancelled`",
+        );
+        check::<Failures>(
+            r#"{"claims": [{"task": 1, "token": 1, "retry": 5000}]}"#,
+            ProblemKind::Invalid,
+            "`claims[0].retry`: unknown value `5000`, expected one of `backoff`, `never`, `after_ms`",
+        );
+    }
+}

@@ -1,0 +1,455 @@
+//! A route: its path, the required role, and its request, response and errors.
+//!
+//! The router and the OpenAPI document are generated from the same routes, and the schemas from the
+//! types of the handlers, so the document always matches the server.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use axum::RequestExt;
+use axum::body::Body;
+use axum::extract::{RawPathParams, Request};
+use axum::http::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::{Method, StatusCode, request};
+use axum::response::Response;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tripod::Reservation;
+use tripod::queue::cluster::Cluster;
+use tripod_api::limits::BODY_BYTES_MAX;
+use tripod_api::{Problem, ProblemKind};
+
+use super::answer::{JSON, json};
+use super::limits::Limits;
+use super::openapi::{self, schema_of};
+use super::{body, freshness, head};
+use crate::access::tokens::{self, Role};
+use crate::access::{Caller, ListenerKind};
+use crate::memory::{COPIES, SMALL_BYTES};
+use crate::server::Server;
+use crate::wire;
+
+type Answer = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
+pub(crate) type MakeSchema = fn(&mut SchemaGenerator) -> Schema;
+
+/// A request that has passed the access check.
+#[derive(Debug)]
+pub(crate) struct AuthorizedRequest {
+    pub(crate) server: Arc<Server>,
+    pub(crate) caller: Caller,
+    pub(crate) head: request::Parts,
+    /// The value of the path parameter in braces.
+    named: Option<String>,
+    /// The reservation for the body, until the request is answered.
+    pub(crate) memory: Option<Reservation>,
+}
+
+impl AuthorizedRequest {
+    pub(crate) fn query(&self) -> &str {
+        self.head.uri.query().unwrap_or_default()
+    }
+
+    /// The value of the path parameter.
+    pub(crate) fn name(&self) -> &str {
+        self.named.as_deref().unwrap_or_default()
+    }
+}
+
+/// A parameter in the query, the path or the headers.
+#[derive(Debug)]
+pub(crate) struct Parameter {
+    pub(crate) name: &'static str,
+    pub(crate) place: &'static str,
+    pub(crate) about: &'static str,
+    pub(crate) schema: serde_json::Value,
+    /// The limits in the schema.
+    pub(crate) limits: Limits,
+}
+
+/// The response of a route if it succeeds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ResponseSpec {
+    pub(crate) status: StatusCode,
+    pub(crate) content_type: &'static str,
+    pub(crate) schema: Option<MakeSchema>,
+}
+
+pub(crate) struct Route {
+    pub(crate) method: Method,
+    pub(crate) path: &'static str,
+    /// `None` if no token is needed.
+    pub(crate) role: Option<Role>,
+    pub(crate) about: &'static str,
+    pub(crate) parameters: Vec<Parameter>,
+    pub(crate) body: Option<MakeSchema>,
+    /// The limits of its body.
+    pub(crate) limits: Arc<Limits>,
+    pub(crate) response: ResponseSpec,
+    /// The errors of this route, besides those that [`problems`](Self::problems) adds.
+    errors: &'static [ProblemKind],
+    /// Whether the response can be dropped at any time, because the request changes nothing or is
+    /// undone.
+    is_abortable: bool,
+    /// Whether a member of a cluster answers without asking the others.
+    is_local: bool,
+    /// Whether its answer comes from its own entry in the log, which follows all acknowledged changes anyway.
+    only_writes: bool,
+    pub(crate) answer: Box<dyn Fn(AuthorizedRequest, Body) -> Answer + Send + Sync>,
+}
+
+/// How long the rest of a body may take once the server is stopping.
+const BODY_GRACE: Duration = Duration::from_secs(1);
+
+impl Route {
+    /// A route without a request body, with a JSON response.
+    pub(crate) fn json<R, F>(
+        method: Method,
+        path: &'static str,
+        role: Role,
+        answer: fn(AuthorizedRequest) -> F,
+    ) -> Self
+    where
+        R: Serialize + JsonSchema,
+        F: Future<Output = Result<R, Problem>> + Send + 'static,
+    {
+        let response = ResponseSpec {
+            status: StatusCode::OK,
+            content_type: JSON,
+            schema: Some(schema_of::<R>),
+        };
+        Self::new(method, path, Some(role), response, move |call, _| {
+            let server = Arc::clone(&call.server);
+            let has_changed = call.head.method != Method::GET;
+            let answer = answer(call);
+            Box::pin(async move { json(&answer.await?, &server.memory.answers, has_changed) })
+        })
+    }
+
+    /// A route with a JSON body and a JSON response; without a role, no token is needed.
+    pub(crate) fn with_body<T, R, F>(
+        method: Method,
+        path: &'static str,
+        role: impl Into<Option<Role>>,
+        answer: fn(AuthorizedRequest, T) -> F,
+    ) -> Self
+    where
+        T: DeserializeOwned + JsonSchema + Send + 'static,
+        R: Serialize + JsonSchema + 'static,
+        F: Future<Output = Result<R, Problem>> + Send + 'static,
+    {
+        let response = ResponseSpec {
+            status: StatusCode::OK,
+            content_type: JSON,
+            schema: Some(schema_of::<R>),
+        };
+        let (limits, role) = (Arc::new(openapi::limits(schema_of::<T>)), role.into());
+        let known = Arc::clone(&limits);
+        let route = Self::new(method, path, role, response, move |call, body| {
+            let limits = Arc::clone(&known);
+            Box::pin(async move { read_and_answer(call, body, &limits, role, answer).await })
+        });
+        Self { body: Some(schema_of::<T>), limits, ..route }
+    }
+
+    /// A route whose response is not JSON.
+    pub(crate) fn raw<F>(
+        path: &'static str,
+        role: Option<Role>,
+        content_type: &'static str,
+        answer: fn(AuthorizedRequest) -> F,
+    ) -> Self
+    where
+        F: Future<Output = Result<Response, Problem>> + Send + 'static,
+    {
+        let response = ResponseSpec { status: StatusCode::OK, content_type, schema: None };
+        Self::new(Method::GET, path, role, response, move |call, _| Box::pin(answer(call)))
+    }
+
+    fn new(
+        method: Method,
+        path: &'static str,
+        role: Option<Role>,
+        response: ResponseSpec,
+        answer: impl Fn(AuthorizedRequest, Body) -> Answer + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            is_abortable: method == Method::GET,
+            only_writes: false,
+            is_local: role.is_none() || !path.starts_with("/v1/"),
+            method,
+            path,
+            role,
+            about: "",
+            parameters: Vec::new(),
+            body: None,
+            limits: Arc::default(),
+            response,
+            errors: &[],
+            answer: Box::new(answer),
+        }
+    }
+
+    /// Describes the route in a sentence.
+    pub(crate) fn about(self, about: &'static str) -> Self {
+        Self { about, ..self }
+    }
+
+    /// Adds errors that only some routes have.
+    pub(crate) fn errors(self, errors: &'static [ProblemKind]) -> Self {
+        Self { errors, ..self }
+    }
+
+    /// Declares that the change is undone if the response is dropped.
+    pub(crate) fn abortable(self) -> Self {
+        Self { is_abortable: true, ..self }
+    }
+
+    /// Declares that it works without a majority.
+    pub(crate) fn local(self) -> Self {
+        Self { is_local: true, ..self }
+    }
+
+    /// Declares that it reads nothing before it writes.
+    pub(crate) fn only_writing(self) -> Self {
+        Self { only_writes: true, ..self }
+    }
+
+    /// Adds the parameter `stale` to a route that reads the state of a cluster.
+    pub(crate) fn allowing_stale(self) -> Self {
+        if self.is_local || self.method != Method::GET {
+            return self;
+        }
+        let about = "In a cluster: answer from this member's copy, which may be old, even without a majority.";
+        self.parameter("query", "stale", about, serde_json::json!({ "type": "boolean" }))
+    }
+
+    pub(crate) fn status(mut self, status: StatusCode) -> Self {
+        self.response.status = status;
+        self
+    }
+
+    pub(crate) fn parameter(
+        mut self,
+        place: &'static str,
+        name: &'static str,
+        about: &'static str,
+        schema: serde_json::Value,
+    ) -> Self {
+        let limits = Limits::of(&schema, &serde_json::Value::Null);
+        self.parameters.push(Parameter { name, place, about, schema, limits });
+        self
+    }
+
+    /// All errors of the route.
+    pub(crate) fn problems(&self) -> Vec<ProblemKind> {
+        let mut problems = self.errors.to_vec();
+        if self.role.is_some() {
+            problems.extend([ProblemKind::Unauthorized, ProblemKind::Forbidden]);
+        }
+        if !self.parameters.is_empty() {
+            problems.push(ProblemKind::Malformed);
+        }
+        if self.parameters.iter().any(|parameter| parameter.limits.is_any()) {
+            problems.extend([ProblemKind::TooLarge, ProblemKind::Invalid]);
+        }
+        if self.response.schema.is_some() {
+            problems.push(ProblemKind::Unavailable);
+        }
+        if self.method != Method::GET {
+            problems.extend([ProblemKind::DiskFull, ProblemKind::Unconfirmed]);
+        }
+        if !self.is_local {
+            problems.extend([ProblemKind::NoMajority, ProblemKind::Unavailable]);
+        }
+        if self.body.is_some() {
+            problems.extend([
+                ProblemKind::Malformed,
+                ProblemKind::TooSlow,
+                ProblemKind::TooLarge,
+                ProblemKind::NotJson,
+                ProblemKind::Invalid,
+            ]);
+        }
+        problems.sort_unstable();
+        problems.dedup();
+        problems
+    }
+
+    pub(crate) async fn serve<F>(
+        &self,
+        server: &Arc<Server>,
+        listener_kind: ListenerKind,
+        request: Request,
+        answer: impl FnOnce(AuthorizedRequest, Body) -> F,
+    ) -> Response
+    where
+        F: Future<Output = Result<Response, Problem>>,
+    {
+        let begin = (self.method == Method::GET).then(Instant::now);
+        match self.try_serve(server, listener_kind, request, answer).await {
+            Ok(mut response) => {
+                response.headers_mut().extend(begin.map(timing));
+                if self.response.status != StatusCode::OK {
+                    *response.status_mut() = self.response.status;
+                }
+                response
+            }
+            Err(problem) => {
+                debug_assert!(
+                    self.problems().contains(&problem.kind),
+                    "{} {} does not declare {problem:?}",
+                    self.method,
+                    self.path
+                );
+                if problem.kind == ProblemKind::DiskFull {
+                    server.is_disk_full.store(true, Ordering::Relaxed);
+                }
+                refuse(&problem)
+            }
+        }
+    }
+
+    /// Waits until a member has all acknowledged changes, if this route needs them.
+    async fn catch_up(&self, cluster: &Cluster) -> Result<(), Problem> {
+        // Its tokens may be as old as those of a single server.
+        if self.is_local
+            || (self.only_writes && cluster.staleness().is_some_and(|age| age < tokens::AGE_MAX))
+        {
+            return Ok(());
+        }
+        cluster.catch_up().await.map_err(|error| wire::problem(&error))
+    }
+
+    /// Handles a request. A waiting request ends when its token is removed.
+    async fn try_serve<F>(
+        &self,
+        server: &Arc<Server>,
+        listener_kind: ListenerKind,
+        mut request: Request,
+        answer: impl FnOnce(AuthorizedRequest, Body) -> F,
+    ) -> Result<Response, Problem>
+    where
+        F: Future<Output = Result<Response, Problem>>,
+    {
+        let is_stale = match self.method == Method::GET && !self.is_local {
+            true => freshness::take_stale(request.uri_mut()),
+            false => Ok(false),
+        };
+        let caught_up = match server.cluster() {
+            Some(cluster) if matches!(is_stale, Ok(false)) => self.catch_up(cluster).await,
+            _ => Ok(()),
+        };
+        let caller = match self.role {
+            Some(role) => Caller::admit(listener_kind, &server.tokens, request.headers(), role)?,
+            None => Caller::anonymous(&server.tokens),
+        };
+        // Only now, since the text names the members.
+        let is_stale = caught_up.and(is_stale)?;
+        let mut named = match self.path.contains('{') {
+            true => named(&mut request).await?,
+            false => None,
+        };
+        let (head, body) = request.into_parts();
+        let checked = head::check(&self.parameters, &head, named.as_deref());
+        checked.map_err(|excess| body::too_long(&excess))?;
+        if let Some(queue) = named.as_mut().filter(|_| self.path.starts_with("/v1/queues/")) {
+            server.resolve(queue);
+        }
+        let call = AuthorizedRequest {
+            server: Arc::clone(server),
+            caller: caller.clone(),
+            head,
+            named,
+            memory: None,
+        };
+        let mut response = tokio::select! {
+            biased;
+            response = answer(call, body) => response?,
+            problem = caller.expired(), if self.is_abortable => return Err(problem),
+        };
+        if let Some(cluster) = server.cluster() {
+            freshness::describe(cluster, is_stale, response.headers_mut());
+        }
+        Ok(response.map(|body| caller.hold(body)))
+    }
+}
+
+impl std::fmt::Debug for Route {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.method, self.path)
+    }
+}
+
+pub(crate) async fn read_and_answer<T, R, F>(
+    mut call: AuthorizedRequest,
+    body: Body,
+    limits: &Limits,
+    role: Option<Role>,
+    answer: impl FnOnce(AuthorizedRequest, T) -> F,
+) -> Result<Response, Problem>
+where
+    T: DeserializeOwned,
+    R: Serialize,
+    F: Future<Output = Result<R, Problem>>,
+{
+    let server = Arc::clone(&call.server);
+    let budget = server.memory.requests(role);
+    // Whoever needs no token must not take memory from others.
+    let bytes_max = if role.is_some() { BODY_BYTES_MAX } else { SMALL_BYTES / COPIES };
+    let (body, memory) = tokio::select! {
+        biased;
+        read = body::read(&call.head.headers, body, limits, budget, bytes_max) => read?,
+        problem = call.caller.expired() => return Err(problem),
+        problem = interrupted(&call.server) => return Err(problem),
+    };
+    call.memory = memory;
+    json(&answer(call, body).await?, &server.memory.answers, true)
+}
+
+/// Tells how long an answer took, so that a client can ask less often for an expensive one (W3C Server Timing).
+fn timing(begin: Instant) -> (HeaderName, HeaderValue) {
+    let value = format!("tripod;dur={:.1}", begin.elapsed().as_secs_f64() * 1e3);
+    (HeaderName::from_static("server-timing"), value.try_into().expect("it is ASCII"))
+}
+
+/// Completes soon after the server begins to stop, to end the wait for a body.
+pub(crate) async fn interrupted(server: &Server) -> Problem {
+    server.stopping().await;
+    tokio::time::sleep(BODY_GRACE).await;
+    Problem::new(ProblemKind::Unavailable, "the server is stopping, and the request is incomplete")
+}
+
+async fn named(request: &mut Request) -> Result<Option<String>, Problem> {
+    let parameters = request.extract_parts::<RawPathParams>().await;
+    let parameters = parameters.map_err(|error| Problem::new(ProblemKind::Malformed, error))?;
+    Ok(parameters.iter().next().map(|(_, value)| value.to_owned()))
+}
+
+/// Creates the response for a problem.
+pub(crate) fn refuse(problem: &Problem) -> Response {
+    let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    // An outage would add a line for each request; the log has its beginning.
+    if status.is_server_error() && problem.kind != ProblemKind::NoMajority {
+        tracing::warn!(%status, "{problem}");
+    }
+    let mut response = Response::new(Body::from(serde_json::to_vec(problem).unwrap_or_default()));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+    match problem.kind {
+        ProblemKind::Unauthorized => {
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        ProblemKind::QueueFull
+        | ProblemKind::MemoryFull
+        | ProblemKind::Unavailable
+        | ProblemKind::NoMajority => {
+            headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        _ => {}
+    }
+    response
+}

@@ -1,0 +1,59 @@
+//! The server of `tripod serve`: stores tasks in a directory, serves them to clients and workers over HTTP, and runs
+//! the tasks that are commands.
+//!
+//! Each module uses only those below it in this table.
+//!
+//! | module | job |
+//! |---|---|
+//! | `lifecycle` | opens the directory and the listeners, and stops on a signal; [`run`] is its entry |
+//! | `routes` | one module for each group of routes, with their handlers |
+//! | `worker` | leases command tasks, and records their results |
+//! | `http` | what all routes share: limits, bodies, responses, the OpenAPI document |
+//! | `server` | the state that requests and background tasks share |
+//! | [`members`] | keys, joining and the network of a cluster; Raft is in `tripod::queue::cluster` |
+//! | [`directory`] | the files of a server, and who may read them |
+//! | [`commands`] | runs commands within the memory budget |
+//! | [`access`] | tokens, and what the sender of a request may do |
+//!
+//! The crate writes a log, but prints nothing.
+#![allow(
+    missing_docs,
+    clippy::missing_errors_doc,
+    clippy::missing_panics_doc,
+    reason = "a part of the program `tripod`, without a stable API"
+)]
+
+use std::io;
+use std::time::Duration;
+
+pub use error::{ServeError, TlsError};
+pub use lifecycle::run;
+pub use options::{MemberOptions, Options, Requirement};
+
+pub mod access;
+pub mod backup;
+pub mod commands;
+mod demand;
+pub mod directory;
+mod error;
+mod http;
+mod lifecycle;
+pub mod members;
+mod memory;
+mod options;
+mod routes;
+mod server;
+mod wire;
+mod worker;
+
+/// How long to wait if the system has no resources for another connection.
+const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
+
+/// Waits if the system lacks resources for another connection. Other errors, such as a client that
+/// has disconnected, need no wait.
+async fn wait_on_shortage(error: &io::Error) {
+    if tripod_os::process::is_shortage(error) {
+        tracing::warn!(%error, "cannot accept connections for now");
+        tokio::time::sleep(SHORTAGE_PAUSE).await;
+    }
+}

@@ -1,0 +1,349 @@
+//! The life of a server: it checks its directory, joins a cluster if it is to, opens its queue and its listeners, and
+//! serves until a signal or a failure stops it.
+
+use std::convert::Infallible;
+use std::io;
+use std::num::NonZeroUsize;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::thread::available_parallelism;
+use std::time::{Duration, Instant};
+
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
+use tripod::MetricsCollector;
+use tripod::metrics::process;
+use tripod::metrics::runtime::RuntimeMetrics;
+use tripod::queue::log::LogError;
+use tripod::queue::{DurableQueue, OpenError};
+use tripod_machine::ledger;
+use tripod_os::signal::SIGTSTP;
+use tripod_os::{capacity, private, systemd};
+use tripod_runner::signals::Signals;
+use tripod_runner::{Limits, RESERVATION_BYTES_MIN, monitor};
+
+use crate::access::tokens::Tokens;
+use crate::access::{self, ListenerKind};
+use crate::commands::{self, Commands};
+use crate::directory::{self, Closed, OUTPUT};
+use crate::http::openapi;
+use crate::http::route::Route;
+use crate::members::{self, MemberError, Membership, Secret};
+use crate::memory::Memory;
+use crate::routes::{self, RequestHandler, health, history};
+use crate::server::Server;
+use crate::{Options, ServeError, demand, worker};
+use listeners::{ConnectionContext, Listeners, listener_kind};
+
+mod joining;
+mod leftovers;
+mod listeners;
+
+/// How long to wait for the lock of a killed server, and between two attempts.
+const LOCK_PATIENCE: Duration = Duration::from_secs(5);
+const LOCK_PAUSE: Duration = Duration::from_millis(20);
+
+/// How long open requests may take when the server stops.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long running commands may take when the server stops, and the time between SIGTERM and
+/// SIGKILL. Stopped commands run again after the next start.
+const COMMAND_PATIENCE: Duration = Duration::from_secs(3);
+const COMMAND_GRACE: Duration = Duration::from_secs(5);
+
+/// How long a member may take to prepare its queues of commands before it serves.
+const TAKE_OVER_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Runs a server until a signal stops it. `on_ready` gets its URL once it accepts requests.
+///
+/// The caller is the runner process of [`split`](tripod_os::process::supervisor::split), which provides `signals`. A
+/// second signal ends that process at once.
+pub fn run(
+    options: &Options,
+    signals: OwnedFd,
+    on_ready: impl FnOnce(&str),
+) -> Result<(), ServeError> {
+    if private::is_planted(&options.directory) {
+        return Err(ServeError::Planted(options.directory.clone()));
+    }
+    joining::check_directory(options)?;
+    let closed = directory::close(&options.directory);
+    let note = DirectoryNote { directory: &options.directory, closed };
+    let last = leftovers::last_server(&options.directory);
+    // Before the address is bound, so that a second server on the same directory reports that
+    // conflict first.
+    joining::join(options)?;
+    let secret = options.member.secret_file.as_deref().map(Secret::read).transpose()?;
+    if !joining::form(options, secret.as_ref(), &signals)? {
+        return Ok(());
+    }
+    let opened = open_queue(options)?;
+    monitor::kill_leftovers_of(last);
+    // Leave one processor to the writer thread, which clients that add tasks wait for.
+    let workers = available_parallelism().map_or(1, NonZeroUsize::get).saturating_sub(1).max(1);
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(workers).enable_all().build()?;
+    runtime.block_on(async {
+        let signals = Signals::listen(signals)?;
+        let queue = opened.membership.as_ref().map(|_| opened.queue.clone());
+        let served = serve(options, opened, secret, signals, note, on_ready).await;
+        // Even if it has not come to serve, since its own thread has a handle too.
+        if let Some(queue) = queue {
+            queue.close().await;
+        }
+        served
+    })
+}
+
+/// Tries the options, as far as that needs no tasks.
+fn rehearse(options: &Options, has_tokens: bool) -> Result<(), ServeError> {
+    limits(options)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime
+        .block_on(Listeners::open(options, has_tokens))
+        .map(|listeners| listeners.socket_name.remove())
+}
+
+struct Opened {
+    queue: DurableQueue,
+    membership: Option<Arc<Membership>>,
+    metrics: MetricsCollector,
+}
+
+/// Opens the queue in a directory. A server that was just killed may still hold the lock for a
+/// moment.
+fn open_queue(options: &Options) -> Result<Opened, ServeError> {
+    let (directory, start) = (&options.directory, Instant::now());
+    let memory_bytes_max =
+        options.queue_memory_bytes.or_else(|| Some(capacity::own_memory_bytes()? / 2));
+    let memory_bytes_max = memory_bytes_max.unwrap_or(u64::MAX);
+    loop {
+        let metrics = MetricsCollector::new();
+        let queue = DurableQueue::builder(directory).metrics(&metrics);
+        let queue = queue.election_timeout(options.member.election_timeout);
+        match Membership::open(directory, queue.memory_bytes_max(memory_bytes_max)) {
+            Err(MemberError::Open(OpenError::Log(LogError::InUse { .. })))
+                if leftovers::is_ending(directory) && start.elapsed() < LOCK_PATIENCE =>
+            {
+                std::thread::sleep(LOCK_PAUSE);
+            }
+            opened => {
+                let (queue, membership) = opened?;
+                return Ok(Opened { queue, membership: membership.map(Arc::new), metrics });
+            }
+        }
+    }
+}
+
+async fn serve(
+    options: &Options,
+    opened: Opened,
+    secret: Option<Secret>,
+    mut signals: Signals,
+    note: DirectoryNote<'_>,
+    on_ready: impl FnOnce(&str),
+) -> Result<(), ServeError> {
+    let routes = routes::all();
+    let _runtime_metrics = report_on_process(&opened.metrics);
+    let server = Arc::new(create_server(options, opened, &routes)?);
+    if let Some(membership) = &server.membership {
+        members::metrics::register(&server.metrics, &membership.cluster);
+        tokio::select! {
+            started = joining::connect(&server, membership, &options.member, secret) => started?,
+            _ = wait_for_end(&mut signals) => return Ok(()),
+        }
+        // The first token may be newer than its copy.
+        if listener_kind(options, !server.tokens.is_empty()).is_err() {
+            let _ = membership.cluster.catch_up().await;
+        }
+    }
+    let listeners = Listeners::open(options, !server.tokens.is_empty()).await?;
+    let (url, socket) = (listeners.url()?, listeners.socket_name.clone());
+    let _is_first = server.url.set(listeners.local_url()?);
+    if server.membership.is_some()
+        && let Err(error) = directory::link_socket(&options.directory, &socket.path)
+    {
+        tracing::warn!(%error, "`tripod token` will not find this member");
+    }
+    let all_closed = start(&server, &routes, listeners).await;
+    on_ready(&url);
+    drop(note);
+    if server.tokens.is_empty() && !server.tokens.is_open() {
+        tracing::warn!("{}", access::ALL_REMOVED);
+    }
+    systemd::notify("READY=1");
+
+    // A queue whose disk has failed must be opened again, by another server.
+    let failure = tokio::select! {
+        _ = wait_for_end(&mut signals) => None,
+        failure = failure(&server) => Some(failure),
+    };
+    systemd::notify("STOPPING=1");
+    tracing::info!("stopping after the open requests are answered");
+    tokio::select! {
+        () = stop(&server, all_closed) => {}
+        // Acknowledged changes are already on disk, and the supervisor kills the running commands,
+        // so only the next start takes longer. If the supervisor is dead, nothing else ends this
+        // process.
+        Some(signal) = wait_for_end(&mut signals) => std::process::exit(128 + signal),
+    }
+    socket.remove();
+    failure.map_or(Ok(()), Err)
+}
+
+/// Creates the state of the server. Must be called before there are connections, because the thread
+/// for commands would keep them open.
+fn create_server(
+    options: &Options,
+    Opened { queue, membership, metrics }: Opened,
+    routes: &[Arc<Route>],
+) -> Result<Server, ServeError> {
+    let tokens = Arc::new(match &membership {
+        Some(membership) => Tokens::of(membership.cluster.clone()),
+        None => Tokens::open(&options.directory)?,
+    });
+    let output = options.directory.join(OUTPUT);
+    let (limits, ledger) = limits(options)?;
+    let commands = Commands::start(commands::Settings {
+        limits,
+        ledger,
+        folder: output.clone(),
+        output_bytes_max: commands::OUTPUT_BYTES_MAX,
+        grace: COMMAND_GRACE,
+        remembers: true,
+        metrics: metrics.clone(),
+    })?;
+    Ok(Server {
+        queue,
+        membership,
+        sampler: history::record(&metrics),
+        tokens,
+        metrics,
+        commands,
+        output,
+        url: OnceLock::new(),
+        openapi: openapi::document(routes.iter().map(AsRef::as_ref)).to_string(),
+        memory: Memory::new(capacity::own_memory_bytes().unwrap_or(0) / 8),
+        is_stopping: watch::Sender::new(false),
+        commands_held: Mutex::new(None),
+        demands: demand::Demands::new(),
+        is_disk_full: AtomicBool::new(false),
+    })
+}
+
+/// Starts the listeners and the worker. The returned receiver closes when all connections and
+/// commands have ended.
+async fn start(
+    server: &Arc<Server>,
+    routes: &[Arc<Route>],
+    listeners: Listeners,
+) -> mpsc::Receiver<Infallible> {
+    let Listeners { listener, listener_kind, tls, socket, .. } = listeners;
+    let (is_open, all_closed) = mpsc::channel(1);
+    let context = |listener_kind, tls| ConnectionContext {
+        server: Arc::clone(server),
+        handler: Arc::new(RequestHandler::new(server, routes, listener_kind)),
+        tls,
+        _is_open: is_open.clone(),
+    };
+    // Before there are connections, because the first request may add a command.
+    // A member has to answer even without a majority, so it does not wait long.
+    let patience = if server.membership.is_some() { TAKE_OVER_PATIENCE } else { Duration::MAX };
+    let has_taken_over =
+        tokio::time::timeout(patience, worker::take_over(server)).await == Ok(true);
+    tokio::spawn(context(listener_kind, tls).accept_at_address(listener));
+    tokio::spawn(context(ListenerKind::Socket, None).accept_at_socket(socket));
+    tokio::spawn(worker::work(Arc::clone(server), has_taken_over, is_open));
+    tokio::spawn(worker::sweep_output(Arc::clone(server)));
+    tokio::spawn(worker::orphans::watch(Arc::clone(server)));
+    tokio::spawn(follow_tokens(Arc::clone(server)));
+    all_closed
+}
+
+/// Waits until the queue has failed for good, or this member was removed.
+async fn failure(server: &Server) -> ServeError {
+    match &server.membership {
+        Some(membership) => {
+            membership.removal().await.map_or_else(ServeError::Failed, |()| ServeError::Removed)
+        }
+        None => ServeError::Failed(health::until_broken(&server.queue).await),
+    }
+}
+
+/// Watches the tokens for changes, so that the open requests of a removed token end.
+async fn follow_tokens(server: Arc<Server>) {
+    tokio::select! {
+        () = server.tokens.follow() => {}
+        () = server.stopping() => {}
+    }
+}
+
+/// Finishes the open requests, stops the commands and closes the queue.
+async fn stop(server: &Server, mut all_closed: mpsc::Receiver<Infallible>) {
+    server.is_stopping.send_replace(true);
+    let closed = tokio::time::timeout(DRAIN_TIMEOUT, all_closed.recv());
+    if tokio::join!(closed, server.commands.stop(COMMAND_PATIENCE)).0.is_err() {
+        tracing::warn!("some requests were not answered in time");
+    }
+    server.queue.close().await;
+}
+
+/// Registers the metrics of the process, and those of the runtime until the returned value is
+/// dropped. The server also runs without them.
+fn report_on_process(metrics: &MetricsCollector) -> Option<RuntimeMetrics> {
+    if let Err(error) = process::register(metrics) {
+        tracing::warn!(%error, "cannot report metrics of the process");
+    }
+    let runtime = RuntimeMetrics::register(metrics, "serve", &Handle::current());
+    runtime.inspect_err(|error| tracing::warn!(%error, "cannot report metrics of the runtime")).ok()
+}
+
+/// The memory and concurrency limits for commands, and the ledger that they share.
+fn limits(options: &Options) -> Result<(Limits, ledger::Settings), ServeError> {
+    let ledger = ledger::Settings::load().map_err(|error| ServeError::Settings(error.into()))?;
+    let budget_bytes =
+        options.command_memory_bytes.or_else(|| tripod_runner::default_budget_bytes(&ledger));
+    let budget_bytes = budget_bytes.filter(|bytes| *bytes >= RESERVATION_BYTES_MIN);
+    let jobs = options.jobs.unwrap_or_else(capacity::processors);
+    Ok((Limits::in_equal_shares(jobs, budget_bytes.ok_or(ServeError::BudgetTooSmall)?), ledger))
+}
+
+/// Logs on drop whether other users had access to the tasks. That is after the greeting, which
+/// scripts read first, and also if the server fails to start. The server runs anyway, since the
+/// directory may be on a file system without permissions.
+struct DirectoryNote<'a> {
+    directory: &'a Path,
+    closed: io::Result<Closed>,
+}
+
+impl Drop for DirectoryNote<'_> {
+    fn drop(&mut self) {
+        let path = self.directory.display();
+        match &self.closed {
+            Ok(Closed::Already) => {}
+            Ok(Closed::Now) => {
+                tracing::warn!("other users had access to {path} until now; made it private");
+            }
+            Ok(Closed::FilesOnly) => {
+                tracing::warn!(
+                    "other users can list {path}; use a separate directory for the server"
+                );
+            }
+            Err(error) => tracing::warn!(%error, "cannot check whether {path} is private"),
+        }
+    }
+}
+
+/// Waits for a signal to stop, and returns it; `None` if the supervisor is dead, because signals
+/// would no longer arrive.
+async fn wait_for_end(signals: &mut Signals) -> Option<i32> {
+    loop {
+        match signals.next().await {
+            // The supervisor suspends itself; this process continues.
+            Some(SIGTSTP) => {}
+            end => return end,
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The steps of a start that concern a cluster: becoming a member, and connecting to the other members.
+
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tripod::queue::cluster::{Cluster, Standing, is_member, restore_mark};
+use tripod_runner::signals::Signals;
+
+use super::{failure, rehearse, wait_for_end};
+use crate::members::{self, Formation, JoinError, MemberError, Membership, Secret};
+use crate::routes::MemberRoutes;
+use crate::server::Server;
+use crate::{MemberOptions, Options, Requirement, ServeError};
+
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// Refuses a directory that lacks what is required, and a member that would start as a single server.
+pub(super) fn check_directory(options: &Options) -> Result<(), ServeError> {
+    let Options { directory, require, member, .. } = options;
+    match (Standing::of(directory), *require) {
+        (Standing::Member, _) | (Standing::Single, Some(Requirement::Data)) => Ok(()),
+        (Standing::Unmarked, _) => {
+            members::check_key(directory)?;
+            if member.invitation.is_some()
+                || member.peers.is_some()
+                || *require == Some(Requirement::Member)
+            {
+                return Ok(restore_mark(directory).map_err(MemberError::from)?);
+            }
+            Err(ServeError::Unmarked(directory.clone()))
+        }
+        (_, Some(Requirement::Member)) => Err(ServeError::MemberRequired(directory.clone())),
+        (_, Some(Requirement::Data)) => Err(ServeError::DataRequired(directory.clone())),
+        (_, None) => Ok(()),
+    }
+}
+
+/// Accepts the invitation in the options, unless the server is a member already.
+pub(super) fn join(options: &Options) -> Result<(), ServeError> {
+    let Options { directory, member, .. } = options;
+    let (Some(invitation), Some(address)) = (&member.invitation, &member.address) else {
+        return Ok(());
+    };
+    if is_member(directory) {
+        return Ok(invitation.check_accepted(directory)?);
+    }
+    // Wrong options must not use up the invitation, and leave a member that does not run.
+    rehearse(options, true)?;
+    drop(members::bind(address, member.listen)?);
+    Ok(invitation.accept(directory, member.name.as_deref(), address)?)
+}
+
+/// Forms a cluster with the peers in the options, unless the server is a member already. Returns false if a signal
+/// came first.
+pub(super) fn form(
+    options: &Options,
+    secret: Option<&Secret>,
+    signals: &OwnedFd,
+) -> Result<bool, ServeError> {
+    let Options { directory, member, .. } = options;
+    let wanted = member.peers.as_ref().zip(secret).filter(|_| !is_member(directory));
+    let Some((peers, secret)) = wanted else { return Ok(true) };
+    rehearse(options, true)?;
+    let formation = Formation {
+        directory,
+        peers,
+        secret,
+        address: member.address.as_deref(),
+        listen: member.listen,
+        name: member.name.as_deref(),
+        tokens: &member.first_tokens,
+        needs_tokens: matches!(rehearse(options, false), Err(ServeError::Insecure { .. })),
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let formed = runtime.block_on(async {
+        let mut signals = Signals::listen(signals.try_clone()?)?;
+        tokio::select! {
+            formed = formation.run() => match formed {
+                Err(JoinError::NoTokens) => {
+                    Err(ServeError::Insecure { address: options.listen, is_new_cluster: true })
+                }
+                formed => Ok(formed.map(|()| true)?),
+            },
+            _ = wait_for_end(&mut signals) => Ok(false),
+        }
+    });
+    // This closes the port, but does not wait for a name server.
+    runtime.shutdown_background();
+    formed
+}
+
+/// Begins to talk to the other members. A new member waits for their state, which includes the tokens.
+pub(super) async fn connect(
+    server: &Arc<Server>,
+    membership: &Arc<Membership>,
+    options: &MemberOptions,
+    secret: Option<Secret>,
+) -> Result<(), ServeError> {
+    let (cluster, address) = (&membership.cluster, &membership.cluster.own().address);
+    let routes = MemberRoutes {
+        server: Arc::clone(server),
+        membership: Arc::clone(membership),
+        secret: secret.map(Arc::new),
+    };
+    membership.listen(members::bind(address, options.listen)?, routes)?;
+    let joined = async {
+        let unreached = format!(
+            "still waiting for the tasks; the other members must be able to reach {address}"
+        );
+        wait_until(|| cluster.has_joined(), &unreached).await;
+        let unformed = "serving no clients until a majority of --peers has joined";
+        wait_until(|| is_formed(options, cluster), unformed).await;
+    };
+    tokio::select! {
+        () = joined => Ok(()),
+        error = failure(server) => Err(error),
+    }
+}
+
+/// Logs the warning after three seconds, and then once a minute.
+async fn wait_until(is_done: impl Fn() -> bool, warning: &str) {
+    for turn in (0_u64..).take_while(|_| !is_done()) {
+        if turn % 600 == 30 {
+            tracing::warn!("{warning}");
+        }
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+}
+
+/// Whether a majority of the peers votes. Before that, the loss of one disk could lead to a second cluster. A cluster
+/// that was recovered or has shrunk is small on purpose, and counts as formed.
+fn is_formed(options: &MemberOptions, cluster: &Cluster) -> bool {
+    options.peers.as_ref().filter(|_| cluster.has_only_grown()).is_none_or(|peers| {
+        2 * cluster.status().members.iter().filter(|member| member.votes).count() > peers.0.len()
+    })
+}

@@ -1,0 +1,164 @@
+//! A server as a member of a cluster. Raft is in `tripod::queue::cluster`; these modules provide what it asks of a
+//! program: keys (`identity`) and a network (`transport`).
+//!
+//! A directory becomes a member by `founding` a cluster, by an `invitation`, by the `formation` of several peers, or by
+//! `recovery`.
+
+use std::io;
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tripod::queue::cluster::{Call, Cluster, FOLDER, Member, MemberStatus, Transport, is_member};
+use tripod::queue::{DurableQueue, DurableQueueBuilder, QueueError};
+
+pub use error::{JoinError, MemberError, SecretError, SyntaxError};
+pub use formation::FirstToken;
+pub(crate) use formation::Formation;
+pub use founding::{Founder, new_cluster};
+pub(crate) use greeting::Secret;
+use identity::{Card, Identity};
+pub use identity::{check_key, parse_address, parse_name};
+pub use invitation::Invitation;
+pub use peers::Peers;
+pub use recovery::Recovery;
+pub(crate) use transport::bind;
+use transport::{Answerer, Links, REMOVED, Topic};
+
+mod error;
+mod formation;
+mod founding;
+mod greeting;
+mod identity;
+pub(crate) mod invitation;
+pub(crate) mod metrics;
+mod peers;
+mod recovery;
+pub(crate) mod transport;
+
+/// The file with the addresses that have worked.
+const ADDRESSES: &str = "addresses.json";
+
+/// How long another member may take for what a client waits for.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub(crate) struct Membership {
+    pub(crate) cluster: Cluster,
+    network: Arc<Network>,
+    /// For the requests of clients, which have another runtime.
+    links: Links,
+}
+
+#[derive(Debug)]
+struct Network {
+    links: Links,
+    /// Not before the thread for commands has started, which would keep connections open.
+    is_up: watch::Sender<bool>,
+    /// Whether a member has said so.
+    is_removed: AtomicBool,
+}
+
+impl Transport for Network {
+    fn call<'a>(&'a self, to: &'a Member, message: Vec<u8>) -> Call<'a> {
+        Box::pin(async move {
+            drop(self.is_up.subscribe().wait_for(|is_up| *is_up).await);
+            self.links.ask(to, Topic::Raft, &message).await.inspect_err(|error| {
+                self.is_removed.fetch_or(error.to_string() == REMOVED, Ordering::Relaxed);
+            })
+        })
+    }
+
+    fn since_flow(&self, member: &Member) -> Option<Duration> {
+        self.links.since_flow(member)
+    }
+}
+
+impl Membership {
+    /// Opens the queue of a member, or that of a single server.
+    pub(crate) fn open(
+        directory: &Path,
+        queue: DurableQueueBuilder,
+    ) -> Result<(DurableQueue, Option<Self>), MemberError> {
+        if !is_member(directory) {
+            return Ok((queue.open()?, None));
+        }
+        let identity = Identity::read(directory)?;
+        let network = Arc::new(Network {
+            links: Links::new(&identity)
+                .map_err(MemberError::at(directory))?
+                .remembering(directory.join(FOLDER).join(ADDRESSES)),
+            is_up: watch::Sender::new(false),
+            is_removed: false.into(),
+        });
+        let peers = identity.peers.iter().map(Card::member).collect();
+        let (queue, cluster) =
+            queue.open_member(identity.own.member(), peers, Arc::<Network>::clone(&network))?;
+        Ok((queue, Some(Self { cluster, links: network.links.twin(), network })))
+    }
+
+    /// Begins to answer the other members, and lets Raft call them.
+    pub(crate) fn listen(&self, listener: TcpListener, answerer: impl Answerer) -> io::Result<()> {
+        listener.set_nonblocking(true)?;
+        let _runtime = self.cluster.runtime().enter();
+        tokio::spawn(self.links.listen(listener.try_into()?, answerer));
+        self.network.is_up.send_replace(true);
+        Ok(())
+    }
+
+    /// Answers a server that asks to join, with the secret of the peers or with an invitation.
+    pub(crate) async fn admit(
+        &self,
+        secret: Option<&Secret>,
+        key: &[u8],
+        question: &[u8],
+    ) -> io::Result<Vec<u8>> {
+        match (serde_json::from_slice(question), secret) {
+            (Ok(signed), Some(secret)) => {
+                greeting::answer_as_member(secret, &self.cluster, &self.network.links, key, &signed)
+                    .await
+            }
+            (Ok(_), None) => {
+                Err(io::Error::other("it is a member that runs without --secret-file"))
+            }
+            (Err(_), _) => invitation::admit(&self.cluster, key, question).await,
+        }
+    }
+
+    /// Waits until this member was removed from its cluster; returns an error if it fails first.
+    pub(crate) async fn removal(&self) -> Result<(), QueueError> {
+        loop {
+            sleep(CHECK_EVERY).await;
+            if let Some(failure) = self.cluster.failure() {
+                return Err(failure);
+            }
+            // The others may need its vote until they stop talking to it.
+            if self.network.is_removed.load(Ordering::Relaxed)
+                || (self.cluster.has_removed(&self.cluster.own().key)
+                    && self.cluster.catch_up().await.is_err())
+            {
+                return Ok(());
+            }
+        }
+    }
+
+    pub(crate) async fn ask(
+        &self,
+        to: &Member,
+        topic: Topic,
+        question: &[u8],
+    ) -> io::Result<Vec<u8>> {
+        timeout(ASK_TIMEOUT, self.links.ask(to, topic, question)).await?
+    }
+}
+
+/// How a member sees itself.
+pub(crate) fn own_status(cluster: &Cluster) -> Option<MemberStatus> {
+    cluster.status().members.into_iter().find(|own| own.member == *cluster.own())
+}

@@ -1,0 +1,243 @@
+//! How servers with the same `--peers` and secret become one cluster.
+//!
+//! A server that is no member asks all others. If one is a member, it joins through that one. Otherwise only the first of
+//! the list founds a cluster, and only once every other has said that it is no member either. So silence never leads to
+//! a second cluster.
+//!
+//! Each attempt has a new key: with an old one, a member that has lost its data would get its vote back.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+use tripod::queue::cluster::Seed;
+use tripod_os::network;
+use tripod_text::printable::one_line;
+
+use super::greeting::{self, Answer, Ends, Question, Secret};
+use super::identity::{Card, Identity};
+use super::peers::Peers;
+use super::transport::{Answerer, Links, Topic, bind};
+use super::{JoinError, MemberError, SyntaxError, founding, invitation};
+use crate::access::tokens::{self, Role};
+
+pub(super) const LOOK_TIMEOUT: Duration = Duration::from_secs(6);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The pause between two attempts doubles from the first to the second.
+const PAUSE: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
+
+/// A token that a new cluster has from its beginning.
+#[derive(Clone, Debug)]
+pub struct FirstToken {
+    role: Role,
+    file: PathBuf,
+}
+
+impl FirstToken {
+    pub fn parse(text: &str) -> Result<Self, SyntaxError> {
+        let parts = text.split_once('=').filter(|(_, file)| !file.is_empty());
+        parts
+            .and_then(|(role, file)| Some(Self { role: Role::from_name(role)?, file: file.into() }))
+            .ok_or(SyntaxError::FirstToken)
+    }
+}
+
+/// The options of a server that is no member yet.
+pub(crate) struct Formation<'a> {
+    pub(crate) directory: &'a Path,
+    pub(crate) peers: &'a Peers,
+    pub(crate) secret: &'a Secret,
+    pub(crate) address: Option<&'a str>,
+    pub(crate) name: Option<&'a str>,
+    pub(crate) tokens: &'a [FirstToken],
+    /// Whether the listener for clients is allowed only with tokens.
+    pub(crate) needs_tokens: bool,
+    /// Where to listen for members, if not at the address.
+    pub(crate) listen: Option<SocketAddr>,
+}
+
+/// What one round of questions has shown.
+enum Outcome {
+    Admitted(Vec<Card>),
+    AllBlank,
+    /// What stands in the way, by address.
+    Wait(BTreeMap<String, String>),
+}
+
+impl Formation<'_> {
+    /// Makes the directory a member, however long that takes. It can be dropped or killed at any time.
+    pub(crate) async fn run(&self) -> Result<(), JoinError> {
+        let mut seed = Seed::read(self.directory).map_err(MemberError::from)?;
+        let tokens = self.read_tokens()?;
+        let (address, listener) = self.find_self().await?;
+        let may_join = invitation::check_empty(self.directory, &seed).is_ok();
+        if !may_join && address != self.peers.0[0] {
+            return Err(JoinError::NotFirstPeer(self.directory.into()));
+        }
+        let name = self.name.map(str::to_owned).or_else(|| self.peers.name_of(&address));
+        let mut identity = Identity::new(name.as_deref(), &address)?;
+        identity.write(self.directory)?;
+        let links = self.listen(&identity, listener).map_err(MemberError::at(self.directory))?;
+        let (mut told, mut pause) = (BTreeMap::new(), PAUSE[0]);
+        loop {
+            match self.ask_all(&links, &identity.own, may_join).await? {
+                Outcome::Admitted(members) => {
+                    identity.peers = members;
+                    return Ok(invitation::enter(self.directory, seed, identity)?);
+                }
+                Outcome::AllBlank => break,
+                Outcome::Wait(obstacles) => {
+                    for (at, why) in
+                        obstacles.iter().filter(|(at, why)| told.get(*at) != Some(*why))
+                    {
+                        tracing::warn!("waiting for {at}: {}", one_line(why));
+                    }
+                    told = obstacles;
+                }
+            }
+            sleep(pause).await;
+            pause = (2 * pause).min(PAUSE[1]);
+        }
+        let settings = tokens::export_with(self.directory, &tokens).map_err(MemberError::from)?;
+        if self.needs_tokens && !tokens::has_any(&settings) {
+            return Err(JoinError::NoTokens);
+        }
+        seed.set_settings(&settings);
+        founding::convert(self.directory, seed, &identity)?;
+        tracing::info!("{} has begun a new cluster", identity.own.name);
+        Ok(())
+    }
+
+    fn read_tokens(&self) -> Result<Vec<(Role, String)>, JoinError> {
+        let mut all: Vec<(Role, String)> = Vec::new();
+        for FirstToken { role, file } in self.tokens {
+            let text = greeting::read_text(file)?;
+            if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+                return Err(JoinError::TokenNotAscii(file.clone()));
+            }
+            if self.secret.is(&text) || all.iter().any(|other| other.0 == *role || other.1 == text)
+            {
+                return Err(JoinError::TokenReused(file.clone()));
+            }
+            all.push((*role, text));
+        }
+        Ok(all)
+    }
+
+    /// Returns the entry of the list that this server is, with its port open.
+    async fn find_self(&self) -> Result<(String, TcpListener), JoinError> {
+        if let Some(address) = self.address {
+            if !self.peers.0.iter().any(|own| own == address) {
+                return Err(JoinError::NotAPeer(address.to_owned()));
+            }
+            return Ok((address.to_owned(), bind(address, self.listen)?));
+        }
+        // Several on one machine take the first free port, and keep it.
+        let earlier = Identity::read(self.directory).ok().map(|identity| identity.own.address);
+        let mut has_told = false;
+        loop {
+            let mut found = self.peers.candidates(&network::host_name()).await;
+            found.local.sort_by_key(|own| Some(*own) != earlier.as_deref());
+            let mut error = JoinError::NoLocalPeer;
+            for address in &found.local {
+                match bind(address, self.listen) {
+                    Ok(listener) => return Ok(((*address).to_owned(), listener)),
+                    Err(refusal) => error = refusal,
+                }
+            }
+            if found.unresolved.is_empty() || !found.local.is_empty() {
+                return Err(error);
+            }
+            if !std::mem::replace(&mut has_told, true) {
+                let names = found.unresolved.join(", ");
+                tracing::warn!(
+                    "waiting for the addresses of {names}, to learn which one this server is"
+                );
+            }
+            sleep(PAUSE[1]).await;
+        }
+    }
+
+    /// Answers the others until the runtime ends.
+    fn listen(&self, identity: &Identity, listener: TcpListener) -> io::Result<Links> {
+        let (links, own) = (Links::new(identity)?, identity.own.clone());
+        let blank = Blank(Arc::new((self.secret.clone(), own, self.peers.clone())));
+        listener.set_nonblocking(true)?;
+        tokio::spawn(links.listen(listener.try_into()?, blank));
+        Ok(links)
+    }
+
+    async fn ask_all(
+        &self,
+        links: &Links,
+        own: &Card,
+        may_join: bool,
+    ) -> Result<Outcome, JoinError> {
+        let ask = async |address: &str, question, patience| {
+            timeout(patience, self.secret.ask(links, &own.key.0, address, &question)).await?
+        };
+        let others = self.peers.0.iter().filter(|other| **other != own.address);
+        let looks =
+            join_all(others.clone().map(|other| ask(other, Question::Look, LOOK_TIMEOUT))).await;
+        let mut obstacles = BTreeMap::new();
+        for (other, look) in others.zip(looks) {
+            let answer = match look {
+                Ok(Answer::Member) if !may_join => {
+                    return Err(JoinError::ClusterExists {
+                        directory: self.directory.into(),
+                        peer: other.clone(),
+                    });
+                }
+                Ok(Answer::Member) => {
+                    let Card { name, address, .. } = own.clone();
+                    ask(other, Question::Join { name, address }, JOIN_TIMEOUT).await
+                }
+                look => look,
+            };
+            let why = match answer {
+                Ok(Answer::Admitted { members }) => return Ok(Outcome::Admitted(members)),
+                Ok(Answer::Blank { peers, .. }) if peers != self.peers.0 => {
+                    format!("it has --peers {}; all need the same list", peers.join(","))
+                }
+                Ok(Answer::Blank { address, .. }) if address != *other => {
+                    format!("it takes itself for {address}")
+                }
+                Ok(Answer::Blank { .. }) => continue,
+                Ok(Answer::Member) => "it has not admitted this server".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            obstacles.insert(other.clone(), why);
+        }
+        let founds = obstacles.is_empty() && own.address == self.peers.0[0];
+        Ok(if founds { Outcome::AllBlank } else { Outcome::Wait(obstacles) })
+    }
+}
+
+/// The side of a server that is no member.
+#[derive(Clone)]
+struct Blank(Arc<(Secret, Card, Peers)>);
+
+impl Answerer for Blank {
+    fn knows(&self, _: &[u8]) -> bool {
+        false
+    }
+
+    fn has_removed(&self, _: &[u8]) -> bool {
+        false
+    }
+
+    async fn answer(&self, key: &[u8], _: Topic, question: &[u8]) -> io::Result<Vec<u8>> {
+        let (secret, own, peers) = &*self.0;
+        let question = serde_json::from_slice(question)
+            .map_err(|_| io::Error::other("it is no member of a cluster yet"))?;
+        let answer = Answer::Blank { address: own.address.clone(), peers: peers.0.clone() };
+        let ends = Ends { asker: key, answerer: &own.key.0 };
+        secret.answer(ends, &question, |_| std::future::ready(Ok(answer))).await
+    }
+}

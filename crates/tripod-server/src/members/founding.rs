@@ -1,0 +1,72 @@
+//! Makes a directory the first member of a cluster.
+
+use std::path::Path;
+
+use tripod::queue::cluster::{Seed, is_member};
+use tripod_api::{COMMAND_QUEUE, command_queue_of};
+
+use super::MemberError;
+use super::identity::Identity;
+use crate::access::tokens;
+use crate::directory::check_own;
+
+/// The first member of a new cluster.
+#[derive(Debug)]
+pub struct Founder {
+    pub name: String,
+    /// How many tasks it brings along.
+    pub tasks: usize,
+}
+
+/// Makes the directory of a stopped server the first member, with all its tasks and tokens.
+pub fn new_cluster(
+    directory: &Path,
+    address: &str,
+    name: Option<&str>,
+) -> Result<Founder, MemberError> {
+    if is_member(directory) {
+        return Err(MemberError::AlreadyMember(directory.into()));
+    }
+    check_own(directory)?;
+    let (identity, mut seed) = (Identity::new(name, address)?, Seed::read(directory)?);
+    seed.set_settings(&tokens::export(directory)?);
+    convert(directory, seed, &identity)
+}
+
+/// Makes a single server, or an empty directory, the first member.
+pub(super) fn convert(
+    directory: &Path,
+    mut seed: Seed,
+    identity: &Identity,
+) -> Result<Founder, MemberError> {
+    adopt(&mut seed, &identity.own.name)?;
+    let founder = found(directory, seed, identity)?;
+    // The tokens are in the log of the cluster now.
+    let _ = std::fs::remove_file(directory.join(tokens::FILE));
+    Ok(founder)
+}
+
+/// Makes the commands of a single server those of the first member.
+fn adopt(seed: &mut Seed, name: &str) -> Result<(), MemberError> {
+    let (table, own) = (seed.table(), command_queue_of(name));
+    let counts = table.queue(COMMAND_QUEUE).into_iter().flat_map(|queue| queue.counts);
+    let has_work = counts.into_iter().any(|(state, count)| count > 0 && !state.is_final())
+        || table.schedules().any(|schedule| *schedule.queue == *COMMAND_QUEUE);
+    // After a restore, a single server has the queues of members too.
+    if has_work && table.queue(&own).is_some() {
+        return Err(MemberError::QueuesCollide { own });
+    }
+    seed.rename_queue(COMMAND_QUEUE, &own);
+    Ok(())
+}
+
+pub(super) fn found(
+    directory: &Path,
+    seed: Seed,
+    identity: &Identity,
+) -> Result<Founder, MemberError> {
+    let founder = Founder { name: identity.own.name.clone(), tasks: seed.table().len() };
+    identity.write(directory)?;
+    seed.found(&identity.own.member()).map_err(MemberError::at(directory))?;
+    Ok(founder)
+}

@@ -1,0 +1,216 @@
+//! What servers with the same secret ask each other before they are members of one cluster.
+//!
+//! The secret is never sent. A message has an HMAC of its text and of the keys that both sides have proved to own in
+//! TLS, so it is of no use to anybody else. A message is JSON with `text` and `proof`. The proof is the HMAC-SHA-256,
+//! in base64url, of [`QUESTION`] or [`ANSWER`], the keys of the asker and the answerer, and the text.
+
+use std::io;
+use std::path::Path;
+
+use aws_lc_rs::hmac;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tripod::queue::cluster::{Cluster, Member};
+use tripod_text::text_file::{self, TextFileError};
+
+use super::identity::{Card, Key, parse_address, parse_name};
+use super::transport::{Links, Topic};
+use super::{JoinError, SecretError};
+
+/// Whoever has seen a message can try secrets at leisure, so a password will not do.
+const SECRET_CHARS_MIN: usize = 32;
+
+const QUESTION: &[u8] = b"tripod question 1";
+const ANSWER: &[u8] = b"tripod answer 1";
+
+#[derive(Clone, Debug)]
+pub(crate) struct Secret(hmac::Key);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase", tag = "type")]
+pub(super) enum Question {
+    /// Asks whether the other is a member.
+    Look,
+    /// Asks a member for admission, in place of whoever had the address.
+    Join { name: String, address: String },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase", tag = "type")]
+pub(super) enum Answer {
+    /// It is no member of any cluster, and has these options.
+    Blank {
+        address: String,
+        peers: Vec<String>,
+    },
+    Member,
+    Admitted {
+        members: Vec<Card>,
+    },
+}
+
+/// A question or an answer on its way.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Signed {
+    text: String,
+    proof: Key,
+}
+
+/// The keys of a connection.
+#[derive(Clone, Copy)]
+pub(super) struct Ends<'a> {
+    pub(super) asker: &'a [u8],
+    pub(super) answerer: &'a [u8],
+}
+
+/// Reads a secret or a token, without the white space around it.
+pub(super) fn read_text(path: &Path) -> Result<String, JoinError> {
+    let read = || {
+        let file = tripod_os::secret::open(path, |exposed| tracing::warn!("{exposed}"));
+        let text = text_file::read_from(file.map_err(TextFileError::from)?, 1 << 20)?;
+        match text.trim().chars().count() {
+            SECRET_CHARS_MIN.. => Ok(text.trim().to_owned()),
+            chars => Err(SecretError::Short { chars, chars_min: SECRET_CHARS_MIN }),
+        }
+    };
+    read().map_err(|error| JoinError::Secret { path: path.into(), error })
+}
+
+impl Secret {
+    pub(crate) fn read(path: &Path) -> Result<Self, JoinError> {
+        Ok(Self::of(&read_text(path)?))
+    }
+
+    /// Lines may be wrapped in any way.
+    fn of(text: &str) -> Self {
+        Self(hmac::Key::new(hmac::HMAC_SHA256, text.replace(char::is_whitespace, "").as_bytes()))
+    }
+
+    pub(super) fn is(&self, text: &str) -> bool {
+        hmac::verify(&self.0, b"", hmac::sign(&Self::of(text).0, b"").as_ref()).is_ok()
+    }
+
+    /// Asks whoever is at an address, as the owner of `key`. The caller limits the time.
+    pub(super) async fn ask(
+        &self,
+        links: &Links,
+        key: &[u8],
+        address: &str,
+        question: &Question,
+    ) -> io::Result<Answer> {
+        let other = links.meet(address).await?;
+        let ends = Ends { asker: key, answerer: &other.key };
+        let answer = links.ask(&other, Topic::Join, &self.sign(QUESTION, ends, question)?).await?;
+        self.open(ANSWER, ends, &serde_json::from_slice(&answer)?)
+    }
+
+    /// Answers a question, if its sender knows the secret.
+    pub(super) async fn answer<F: Future<Output = io::Result<Answer>>>(
+        &self,
+        ends: Ends<'_>,
+        question: &Signed,
+        answer: impl FnOnce(Question) -> F,
+    ) -> io::Result<Vec<u8>> {
+        let question = self.open(QUESTION, ends, question)?;
+        self.sign(ANSWER, ends, &answer(question).await?)
+    }
+
+    fn sign(&self, role: &[u8], ends: Ends<'_>, message: &impl Serialize) -> io::Result<Vec<u8>> {
+        let text = serde_json::to_string(message)?;
+        let proof = Key(hmac::sign(&self.0, &ends.with(role, &text)).as_ref().to_vec());
+        Ok(serde_json::to_vec(&Signed { text, proof })?)
+    }
+
+    fn open<T: DeserializeOwned>(
+        &self,
+        role: &[u8],
+        ends: Ends<'_>,
+        signed: &Signed,
+    ) -> io::Result<T> {
+        hmac::verify(&self.0, &ends.with(role, &signed.text), &signed.proof.0).map_err(|_| {
+            io::Error::other(
+                "the secrets differ; --secret-file must have the same text on all members",
+            )
+        })?;
+        Ok(serde_json::from_str(&signed.text)?)
+    }
+}
+
+impl Ends<'_> {
+    /// Keys have a fixed length.
+    fn with(self, role: &[u8], text: &str) -> Vec<u8> {
+        [role, self.asker, self.answerer, text.as_bytes()].concat()
+    }
+}
+
+/// Answers the owner of `key` for a running member.
+pub(super) async fn answer_as_member(
+    secret: &Secret,
+    cluster: &Cluster,
+    links: &Links,
+    key: &[u8],
+    question: &Signed,
+) -> io::Result<Vec<u8>> {
+    let answer = async |question| {
+        let Question::Join { name, address } = question else { return Ok(Answer::Member) };
+        let name = parse_name(&name).map_err(io::Error::other)?.into();
+        let address = parse_address(&address).map_err(io::Error::other)?.into();
+        let members = admit(cluster, links, Member { name, address, key: key.into() }).await?;
+        Ok(Answer::Admitted { members: members.iter().map(Card::of).collect() })
+    };
+    secret.answer(Ends { asker: key, answerer: &cluster.own().key }, question, answer).await
+}
+
+/// Admits a server in place of the member that had its address. That takes a majority without the old member, and so
+/// one that has all acknowledged changes.
+async fn admit(cluster: &Cluster, links: &Links, new: Member) -> io::Result<Vec<Member>> {
+    cluster.catch_up().await.map_err(|error| {
+        io::Error::other(format!(
+            "{error}; if the majority is lost for good, see `tripod cluster recover`"
+        ))
+    })?;
+    // A server that is wrong about its address must not oust the one that has it.
+    let found =
+        tokio::time::timeout(super::formation::LOOK_TIMEOUT, links.meet(&new.address)).await;
+    match found.map_err(io::Error::from).flatten() {
+        Ok(found) if found.key == new.key => {}
+        Ok(_) => {
+            return Err(io::Error::other(format!("it finds another server at {}", new.address)));
+        }
+        Err(error) => {
+            return Err(io::Error::other(format!("it cannot reach {}: {error}", new.address)));
+        }
+    }
+    let mut members = cluster.status().members.into_iter().map(|status| status.member);
+    if let Some(old) = members.find(|old| old.address == new.address && old.key != new.key) {
+        cluster.remove_member(old.clone()).await.map_err(io::Error::other)?;
+        tracing::warn!("{} has come back without its data, and joins as a new member", old.name);
+    }
+    // An invitation that never leaves this process.
+    let mut secret = [0; 32];
+    aws_lc_rs::rand::fill(&mut secret).map_err(|_| io::Error::other("it has no random numbers"))?;
+    cluster.invite(&secret).await.map_err(io::Error::other)?;
+    cluster.admit(&secret, new).await.map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proof_holds_only_for_its_secret_its_keys_and_its_direction() {
+        let (secret, ends) = (Secret::of("one two"), Ends { asker: &[1; 32], answerer: &[2; 32] });
+        let mut signed: Signed =
+            serde_json::from_slice(&secret.sign(QUESTION, ends, &1).unwrap()).unwrap();
+        let opens = |secret: &str, role, ends, signed: &Signed| {
+            Secret::of(secret).open::<u8>(role, ends, signed).is_ok()
+        };
+        assert!(opens("one\ntwo", QUESTION, ends, &signed));
+        assert!(!opens("one three", QUESTION, ends, &signed));
+        assert!(!opens("one two", ANSWER, ends, &signed));
+        assert!(!opens("one two", QUESTION, Ends { asker: &[3; 32], ..ends }, &signed));
+        assert!(!opens("one two", QUESTION, Ends { answerer: &[3; 32], ..ends }, &signed));
+        signed.text = "2".to_owned();
+        assert!(!opens("one two", QUESTION, ends, &signed));
+    }
+}

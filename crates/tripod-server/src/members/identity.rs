@@ -1,0 +1,190 @@
+//! Who a member is: its name, address and key, in the file `cluster/member.json`.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::{fmt, fs, io};
+
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+use tripod::queue::cluster::{FOLDER, IDENTITY, Member};
+use tripod_api::ANY_MEMBER;
+use tripod_os::{network, private};
+
+use super::{MemberError, SyntaxError};
+
+const DEFAULT_PORT: u16 = 8748;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Identity {
+    pub(crate) own: Card,
+    /// Ed25519, in PKCS #8.
+    pub(super) private_key: Key,
+    /// The members at the time it joined.
+    pub(crate) peers: Vec<Card>,
+    /// Whether the key has never been that of a running member. Only such a key may ask to join: any other would get
+    /// its vote back, without what it has confirmed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_applying: bool,
+    /// Of the name and the address, in all but the oldest files.
+    checksum: Option<u32>,
+}
+
+/// What others know of a member.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Card {
+    pub(crate) name: String,
+    pub(crate) address: String,
+    pub(super) key: Key,
+}
+
+/// Bytes that are written in base64, and never logged.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(crate) struct Key(pub(super) Vec<u8>);
+
+impl From<Key> for String {
+    fn from(key: Key) -> Self {
+        URL_SAFE_NO_PAD.encode(key.0)
+    }
+}
+
+impl TryFrom<String> for Key {
+    type Error = base64::DecodeError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        URL_SAFE_NO_PAD.decode(text).map(Self)
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Key")
+    }
+}
+
+impl Card {
+    pub(super) fn of(member: &Member) -> Self {
+        Self {
+            name: member.name.to_string(),
+            address: member.address.to_string(),
+            key: Key(member.key.to_vec()),
+        }
+    }
+
+    fn checksum(&self) -> u32 {
+        crc32c::crc32c(format!("{} {}", self.name, self.address).as_bytes())
+    }
+
+    pub(crate) fn member(&self) -> Member {
+        Member {
+            name: self.name[..].into(),
+            address: self.address[..].into(),
+            key: self.key.0[..].into(),
+        }
+    }
+}
+
+impl Identity {
+    /// Creates a key.
+    pub(super) fn new(name: Option<&str>, address: &str) -> Result<Self, MemberError> {
+        let name =
+            parse_name(name.unwrap_or(&network::host_name())).map_err(|_| MemberError::NoName)?;
+        let failed = |_| MemberError::NoKey;
+        let pair = Ed25519KeyPair::generate().map_err(failed)?;
+        let key = Key(pair.public_key().as_ref().to_vec());
+        let own = Card { name, address: address.to_owned(), key };
+        Ok(Self {
+            checksum: Some(own.checksum()),
+            own,
+            private_key: Key(pair.to_pkcs8v1().map_err(failed)?.as_ref().to_vec()),
+            peers: Vec::new(),
+            is_applying: false,
+        })
+    }
+
+    pub(crate) fn read(directory: &Path) -> Result<Self, MemberError> {
+        let path = path(directory);
+        let lost = |how| MemberError::LostKey { path: path.clone(), how };
+        let file = match private::open_own(&path, fs::OpenOptions::new().read(true)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(lost("gone")),
+            file => file.map_err(MemberError::at(&path))?,
+        };
+        let identity = serde_json::from_reader(io::BufReader::new(file));
+        identity.ok().filter(Self::is_whole).ok_or_else(|| lost("damaged"))
+    }
+
+    fn is_whole(&self) -> bool {
+        let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&self.private_key.0);
+        pair.is_ok_and(|pair| *pair.public_key().as_ref() == *self.own.key.0)
+            && self.checksum.is_none_or(|checksum| checksum == self.own.checksum())
+    }
+
+    pub(super) fn write(&self, directory: &Path) -> Result<(), MemberError> {
+        let (folder, path) = (directory.join(FOLDER), path(directory));
+        private::create_folders(&folder)
+            .and_then(|()| private::write_json(&folder, &path, self))
+            .map_err(MemberError::at(&path))
+    }
+}
+
+/// Checks that a member still has its key.
+pub fn check_key(directory: &Path) -> Result<(), MemberError> {
+    Identity::read(directory).map(drop)
+}
+
+fn path(directory: &Path) -> PathBuf {
+    directory.join(FOLDER).join(IDENTITY)
+}
+
+fn is_plain(text: &str, len_max: usize) -> bool {
+    text.len() <= len_max
+        && text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+pub fn parse_name(text: &str) -> Result<String, SyntaxError> {
+    (is_plain(text, 64) && text != ANY_MEMBER).then(|| text.to_owned()).ok_or(SyntaxError::Name)
+}
+
+/// Returns the address with its port.
+pub fn parse_address(text: &str) -> Result<String, SyntaxError> {
+    let bare = || {
+        text.trim_matches(['[', ']']).parse().map(|ip: IpAddr| SocketAddr::new(ip, DEFAULT_PORT))
+    };
+    let address = match text.parse::<SocketAddr>().or_else(|_| bare()) {
+        Ok(address) => {
+            (!address.ip().is_unspecified() && address.port() != 0).then(|| address.to_string())
+        }
+        Err(_) => {
+            let (host, port) = text
+                .split_once(':')
+                .map_or((text, Some(DEFAULT_PORT)), |(host, port)| (host, port.parse().ok()));
+            port.filter(|port| *port != 0 && is_plain(host, 253))
+                .map(|port| format!("{}:{port}", host.to_ascii_lowercase()))
+        }
+    };
+    address.ok_or(SyntaxError::Address)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_one_that_others_can_reach() {
+        for (text, expected) in [
+            ("A.example", "a.example:8748"),
+            ("a:1", "a:1"),
+            ("10.0.0.1", "10.0.0.1:8748"),
+            ("::1", "[::1]:8748"),
+            ("[::1]:9", "[::1]:9"),
+        ] {
+            assert_eq!(parse_address(text).unwrap(), expected);
+        }
+        for text in ["", "0.0.0.0", "[::]:1", "a:0", "a:", "http://a", "a b", ":8748"] {
+            assert!(parse_address(text).is_err(), "{text}");
+        }
+    }
+}

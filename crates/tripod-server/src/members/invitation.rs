@@ -1,0 +1,146 @@
+//! How a server joins. An invitation has the address and the key of a member, so the newcomer knows whom it talks to,
+//! and a secret, so that member does. Its text is `tripod_join_`, the key and the secret in base64url, `@`, and the
+//! address.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+use tripod::queue::QueueError;
+use tripod::queue::cluster::{Cluster, Member, Seed};
+
+use super::identity::{Card, Identity, Key, parse_address, parse_name};
+use super::transport::{Links, Topic};
+use super::{JoinError, MemberError, SyntaxError};
+use crate::access::tokens;
+
+const PREFIX: &str = "tripod_join_";
+const KEY_BYTES: usize = 32;
+const SECRET_BYTES: usize = 16;
+
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Clone, Debug)]
+pub struct Invitation {
+    host: Member,
+    secret: Key,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    name: String,
+    address: String,
+    secret: Key,
+}
+
+/// Returns the text of a new invitation. The cluster stores only a hash.
+pub(crate) async fn invite(cluster: &Cluster) -> Result<String, QueueError> {
+    let mut secret = [0; SECRET_BYTES];
+    aws_lc_rs::rand::fill(&mut secret)
+        .expect("the member has made keys for TLS with random numbers");
+    cluster.invite(digest(&SHA256, &secret).as_ref()).await?;
+    let Member { address, key, .. } = cluster.own();
+    Ok(format!("{PREFIX}{}@{address}", String::from(Key([key, &secret[..]].concat()))))
+}
+
+/// Answers the owner of `key`, who asks to join.
+pub(crate) async fn admit(cluster: &Cluster, key: &[u8], request: &[u8]) -> io::Result<Vec<u8>> {
+    let Request { name, address, secret } = serde_json::from_slice(request)?;
+    let member = Member {
+        name: parse_name(&name).map_err(io::Error::other)?.into(),
+        address: parse_address(&address).map_err(io::Error::other)?.into(),
+        key: key.into(),
+    };
+    let all = cluster
+        .admit(digest(&SHA256, &secret.0).as_ref(), member)
+        .await
+        .map_err(io::Error::other)?;
+    Ok(serde_json::to_vec(&Vec::from_iter(all.iter().map(Card::of)))?)
+}
+
+/// Refuses a directory that would lose something by joining.
+pub(super) fn check_empty(directory: &Path, seed: &Seed) -> Result<(), JoinError> {
+    let is_empty = seed.table().is_empty()
+        && seed.table().schedules().next().is_none()
+        && !directory.join(tokens::FILE).exists();
+
+    if is_empty { Ok(()) } else { Err(JoinError::NotEmpty(directory.into())) }
+}
+
+/// Makes the directory a member, after the cluster has admitted its key.
+pub(super) fn enter(
+    directory: &Path,
+    seed: Seed,
+    mut identity: Identity,
+) -> Result<(), MemberError> {
+    identity.write(directory)?;
+    seed.join().map_err(MemberError::at(directory))?;
+    identity.is_applying = false;
+    identity.write(directory)?;
+    tracing::info!("joined as {}; waiting for the tasks", identity.own.name);
+    Ok(())
+}
+
+impl Invitation {
+    pub fn parse(text: &str) -> Result<Self, SyntaxError> {
+        let parse = || {
+            // It may come from a file, or from a terminal that has wrapped it.
+            let text = text.replace(|own: char| own.is_whitespace() || own == '\u{feff}', "");
+            let (bytes, address) = text.strip_prefix(PREFIX)?.split_once('@')?;
+            let Key(bytes) = Key::try_from(bytes.to_owned())
+                .ok()
+                .filter(|key| key.0.len() == KEY_BYTES + SECRET_BYTES)?;
+            let (key, secret) = bytes.split_at(KEY_BYTES);
+            let host = Member {
+                address: parse_address(address).ok()?.into(),
+                key: key.into(),
+                ..Member::default()
+            };
+            Some(Self { host, secret: Key(secret.to_vec()) })
+        };
+        parse().ok_or(SyntaxError::Invitation)
+    }
+
+    /// Refuses the directory of a member that has not joined by this invitation's host.
+    pub(crate) fn check_accepted(&self, directory: &Path) -> Result<(), JoinError> {
+        let knows_host =
+            Identity::read(directory)?.peers.iter().any(|peer| peer.key.0 == *self.host.key);
+        if knows_host { Ok(()) } else { Err(JoinError::AlreadyMember(directory.into())) }
+    }
+
+    /// Makes an empty directory a member. After an error, it can be tried again.
+    pub(crate) fn accept(
+        &self,
+        directory: &Path,
+        name: Option<&str>,
+        address: &str,
+    ) -> Result<(), JoinError> {
+        let seed = Seed::read(directory).map_err(MemberError::from)?;
+        check_empty(directory, &seed)?;
+        let new = Identity::new(name, address)?;
+        // An earlier attempt may have been admitted without hearing of it.
+        let earlier = Identity::read(directory).ok().filter(|old| {
+            old.is_applying && old.own.name == new.own.name && old.own.address == address
+        });
+        let mut identity = earlier.unwrap_or(new);
+        identity.is_applying = true;
+        identity.write(directory)?;
+        let refused = |error| JoinError::Refused { address: self.host.address.to_string(), error };
+        identity.peers = self.ask(&identity).map_err(refused)?;
+        Ok(enter(directory, seed, identity)?)
+    }
+
+    fn ask(&self, identity: &Identity) -> io::Result<Vec<Card>> {
+        let Card { name, address, .. } = identity.own.clone();
+        let request = serde_json::to_vec(&Request { name, address, secret: self.secret.clone() })?;
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let links = Links::new(identity)?;
+            let answer =
+                tokio::time::timeout(JOIN_TIMEOUT, links.ask(&self.host, Topic::Join, &request))
+                    .await??;
+            Ok(serde_json::from_slice(&answer)?)
+        })
+    }
+}

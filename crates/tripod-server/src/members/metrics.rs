@@ -1,0 +1,68 @@
+//! The metrics of a cluster, as one member sees it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tripod::MetricsCollector;
+use tripod::queue::cluster::{Cluster, MemberStatus};
+
+use super::own_status;
+
+/// Registers the metrics. The server also runs without them.
+pub(crate) fn register(metrics: &MetricsCollector, cluster: &Cluster) {
+    let gauge = |name: &str, help: &str, read: fn(&Cluster) -> Option<f64>| {
+        let (gauge, cluster) = (metrics.gauge(name, help).register(), cluster.clone());
+        if !gauge.is_ok_and(|gauge| {
+            gauge.observe(&[], move || Some(read(&cluster).unwrap_or(f64::NAN))).is_ok()
+        }) {
+            tracing::warn!("cannot report {name}");
+        }
+    };
+    gauge("tripod_cluster_members", "Members of the cluster.", |own| {
+        Some(own.status().members.len() as f64)
+    });
+    gauge(
+        "tripod_cluster_spare_members",
+        "How many more members may fail; -1 without a majority.",
+        |own| Some(own.status().spare().map_or(-1.0, |spare| spare as f64)),
+    );
+    gauge("tripod_cluster_leader", "1 if this member leads, else 0.", |own| {
+        Some(own_status(own)?.leads.into())
+    });
+    gauge("tripod_cluster_term", "The term of Raft, which grows with each election.", |own| {
+        Some(own.status().term as f64)
+    });
+    gauge("tripod_cluster_changes_behind", "Changes that this member has yet to apply.", |own| {
+        Some(own_status(own)?.behind as f64)
+    });
+    cluster.runtime().spawn(report_members(metrics.clone(), cluster.clone()));
+}
+
+/// Adds the series of each member that appears. Those of a removed one are omitted.
+async fn report_members(metrics: MetricsCollector, cluster: Cluster) {
+    let family = |name, help| metrics.gauge(name, help).labels(["member"]).register();
+    let behind =
+        family("tripod_cluster_member_changes_behind", "Changes that a member has yet to apply.");
+    let healthy =
+        family("tripod_cluster_member_healthy", "1 if a member answers and saves changes, else 0.");
+    let (Ok(behind), Ok(healthy)) = (behind, healthy) else {
+        return tracing::warn!("cannot report the members");
+    };
+    let reads: [fn(MemberStatus) -> f64; 2] =
+        [|own| own.behind as f64, |own| own.trouble.is_none().into()];
+    let mut known = BTreeSet::new();
+    loop {
+        let names = cluster.status().members.into_iter().map(|own| own.member.name);
+        for name in names.filter(|name| known.insert(Arc::clone(name))) {
+            for (family, read) in [&behind, &healthy].into_iter().zip(reads) {
+                let (cluster, own) = (cluster.clone(), Arc::clone(&name));
+                let find =
+                    move || cluster.status().members.into_iter().find(|it| it.member.name == own);
+                // The collector counts a series that it has no room for.
+                let _ = family.observe(&[&name], move || find().map(read));
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+}

@@ -1,0 +1,419 @@
+//! Connections between members. Each carries one question at a time, so a large one holds up no heartbeat.
+//!
+//! A frame is a tag of one byte, a length of four (little-endian), and so many bytes. The tag of a question is its
+//! [`Topic`], and each question gets one answer.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{self, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use futures_util::future::select_ok;
+use futures_util::stream::FuturesUnordered;
+use rustls::{ClientConfig, ServerConfig};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tripod::queue::cluster::Member;
+use tripod_os::network;
+
+use super::JoinError;
+use super::identity::Identity;
+use crate::wait_on_shortage;
+use addresses::Addresses;
+
+mod addresses;
+mod tls;
+
+/// The tag of a question.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Topic {
+    Raft = 0,
+    /// The only one for those who are not members.
+    Join = 1,
+    Output = 2,
+    Workers = 3,
+}
+
+const TOPICS: [Topic; 4] = [Topic::Raft, Topic::Join, Topic::Output, Topic::Workers];
+
+/// The tags of an answer, and of the text of an error.
+const DONE: u8 = 0;
+const FAILED: u8 = 1;
+
+/// The error for a member that was removed, by which that one learns of it.
+pub(crate) const REMOVED: &str = "it has removed this server";
+
+const NO_ADDRESS: &str = "its name has no address";
+
+/// What a connection gets until it has shown the key of a member.
+const STRANGERS_MAX: usize = 128;
+const STRANGER_BYTES_MAX: u32 = 4 << 10;
+const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How many unused connections to keep to a member, and for how long.
+const IDLE_MAX: usize = 8;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// A longer message is sent in such parts, and its flow is noted.
+const PART_BYTES: usize = 16 << 10;
+
+/// The side of a member that answers.
+pub(crate) trait Answerer: Clone + Send + Sync + 'static {
+    fn knows(&self, key: &[u8]) -> bool;
+
+    fn has_removed(&self, key: &[u8]) -> bool;
+
+    fn answer(
+        &self,
+        key: &[u8],
+        topic: Topic,
+        question: &[u8],
+    ) -> impl Future<Output = io::Result<Vec<u8>>> + Send;
+}
+
+type Idle = HashMap<Arc<[u8]>, Vec<TlsStream<TcpStream>>>;
+
+/// When a part of a long message of Raft has last moved to or from each member.
+#[derive(Debug, Default)]
+struct Flows(Mutex<HashMap<Vec<u8>, Instant>>);
+
+impl Flows {
+    fn all(&self) -> MutexGuard<'_, HashMap<Vec<u8>, Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns what to call with the tag and the length of a frame, whenever a part of it has moved.
+    fn of(&self, key: &[u8]) -> impl Fn(u8, usize) {
+        move |tag, len| {
+            if tag == Topic::Raft as u8 && len > PART_BYTES {
+                self.all().insert(key.to_vec(), Instant::now());
+            }
+        }
+    }
+}
+
+/// The connections of one runtime.
+#[derive(Debug)]
+pub(crate) struct Links {
+    client: Arc<ClientConfig>,
+    server: Arc<ServerConfig>,
+    idle: Mutex<Idle>,
+    addresses: Arc<Addresses>,
+    flows: Arc<Flows>,
+}
+
+impl Links {
+    pub(crate) fn new(identity: &Identity) -> io::Result<Self> {
+        let (client, server) = tls::configs(identity).map_err(io::Error::other)?;
+        let (idle, addresses, flows) = Default::default();
+        Ok(Self { client: client.into(), server: server.into(), idle, addresses, flows })
+    }
+
+    /// Keeps the addresses that have worked in a file.
+    pub(crate) fn remembering(self, file: PathBuf) -> Self {
+        Self { addresses: Arc::new(Addresses::in_file(file)), ..self }
+    }
+
+    /// The same for another runtime.
+    pub(crate) fn twin(&self) -> Self {
+        Self {
+            client: Arc::clone(&self.client),
+            server: Arc::clone(&self.server),
+            idle: Mutex::default(),
+            addresses: Arc::clone(&self.addresses),
+            flows: Arc::clone(&self.flows),
+        }
+    }
+
+    pub(crate) fn since_flow(&self, member: &Member) -> Option<Duration> {
+        self.flows.all().get(&*member.key).map(Instant::elapsed)
+    }
+
+    /// Asks the owner of a member's key, perhaps twice. The caller limits the time.
+    pub(crate) async fn ask(
+        &self,
+        to: &Member,
+        topic: Topic,
+        question: &[u8],
+    ) -> io::Result<Vec<u8>> {
+        let used = self.idle().get_mut(&to.key).and_then(Vec::pop);
+        if let Some(stream) = used {
+            match self.exchange(to, stream, topic, question).await {
+                Ok(answer) => return answer,
+                // It has closed the connection, and probably the older ones.
+                Err(_) => drop(self.idle().remove(&to.key)),
+            }
+        }
+        self.exchange(to, Box::pin(self.connect(to)).await?, topic, question).await?
+    }
+
+    /// Finds out whose key is at an address. The caller limits the time.
+    pub(crate) async fn meet(&self, address: &str) -> io::Result<Member> {
+        // Not where it was earlier: another server may be there now.
+        let found = self.addresses.look_up(address).await?;
+        let attempts = Vec::from_iter(found.into_iter().map(|own| Box::pin(self.shake_hands(own))));
+        if attempts.is_empty() {
+            return Err(io::Error::other(NO_ADDRESS));
+        }
+        let key = tls::key_of(select_ok(attempts).await?.0.get_ref().1)?.into();
+        Ok(Member { address: address.into(), key, ..Member::default() })
+    }
+
+    /// Tries the addresses that are known and those that a look-up brings, all at once. The key tells which is right.
+    async fn connect(&self, to: &Member) -> io::Result<TlsStream<TcpStream>> {
+        let known = self.addresses.known(&to.address);
+        let attempt = async |address| (address, self.connect_at(to, address).await);
+        let mut attempts: FuturesUnordered<_> = known.iter().copied().map(attempt).collect();
+        let mut look_up = std::pin::pin!(self.addresses.look_up(&to.address));
+        let (mut is_looking, mut failure) = (true, None);
+        loop {
+            tokio::select! {
+                found = &mut look_up, if is_looking => {
+                    is_looking = false;
+                    match found {
+                        Ok(found) => attempts.extend(found.into_iter().filter(|new| !known.contains(new)).map(attempt)),
+                        Err(error) => failure = failure.or(Some(error)),
+                    }
+                }
+                Some((address, connected)) = attempts.next() => match connected {
+                    Ok(stream) => {
+                        self.addresses.note_worked(&to.address, address);
+                        return Ok(stream);
+                    }
+                    Err(error) => failure = Some(error),
+                },
+                else => return Err(failure.unwrap_or_else(|| io::Error::other(NO_ADDRESS))),
+            }
+        }
+    }
+
+    async fn connect_at(
+        &self,
+        to: &Member,
+        address: SocketAddr,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let stream = self.shake_hands(address).await?;
+        if *tls::key_of(stream.get_ref().1)? != *to.key {
+            return Err(io::Error::other("a server with another key is at its address"));
+        }
+        Ok(stream)
+    }
+
+    async fn shake_hands(&self, address: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        // Otherwise the system takes megabytes at once, and nobody sees whether they move.
+        network::limit_unsent(&stream, 4 * PART_BYTES as u32);
+        TlsConnector::from(Arc::clone(&self.client)).connect(address.ip().into(), stream).await
+    }
+
+    /// The inner result is that of the other member.
+    async fn exchange(
+        &self,
+        to: &Member,
+        mut stream: TlsStream<TcpStream>,
+        topic: Topic,
+        question: &[u8],
+    ) -> io::Result<io::Result<Vec<u8>>> {
+        write(&mut stream, topic as u8, question, self.flows.of(&to.key)).await?;
+        let (tag, answer) = read(&mut stream, u32::MAX, |_, _| ()).await?;
+        let mut idle = self.idle();
+        let idle = idle.entry(Arc::clone(&to.key)).or_default();
+        idle.truncate(IDLE_MAX - 1);
+        idle.push(stream);
+        Ok(if tag == DONE {
+            Ok(answer)
+        } else {
+            Err(io::Error::other(String::from_utf8_lossy(&answer)))
+        })
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Idle> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Answers all who connect; never completes.
+    pub(crate) fn listen<A: Answerer>(
+        &self,
+        listener: TcpListener,
+        answerer: A,
+    ) -> impl Future<Output = ()> + use<A> {
+        let (tls, strangers) =
+            (TlsAcceptor::from(Arc::clone(&self.server)), Arc::new(Semaphore::new(STRANGERS_MAX)));
+        let flows = Arc::clone(&self.flows);
+        async move {
+            while let Ok(permit) = Arc::clone(&strangers).acquire_owned().await {
+                match listener.accept().await {
+                    Ok((stream, _)) => {
+                        let sides = (answerer.clone(), Arc::clone(&flows));
+                        tokio::spawn(serve(tls.clone(), stream, sides, permit));
+                    }
+                    Err(error) => wait_on_shortage(&error).await,
+                }
+            }
+        }
+    }
+}
+
+/// Opens the port of the member with this address, or `listen` if that is given.
+pub(crate) fn bind(
+    address: &str,
+    listen: Option<SocketAddr>,
+) -> Result<net::TcpListener, JoinError> {
+    let port = address.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(0);
+    let bound = match listen.or_else(|| address.parse().ok()) {
+        Some(address) => net::TcpListener::bind(address),
+        None if address.starts_with("localhost:") => net::TcpListener::bind(address),
+        // On many machines, their own name resolves to a loopback address.
+        None => net::TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))
+            .or_else(|_| net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))),
+    };
+    let address = listen.map_or_else(|| address.to_owned(), |listen| listen.to_string());
+    bound.map_err(|error| JoinError::Listen { address, error })
+}
+
+async fn serve(
+    tls: TlsAcceptor,
+    stream: TcpStream,
+    (answerer, flows): (impl Answerer, Arc<Flows>),
+    permit: OwnedSemaphorePermit,
+) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let mut stream = timeout(STRANGER_TIMEOUT, tls.accept(stream)).await??;
+    let key = tls::key_of(stream.get_ref().1)?.to_vec();
+    let stranger = (!answerer.knows(&key)).then_some(permit);
+    let (patience, bytes_max) = if stranger.is_some() {
+        (STRANGER_TIMEOUT, STRANGER_BYTES_MAX)
+    } else {
+        (IDLE_TIMEOUT, u32::MAX)
+    };
+    loop {
+        let (tag, question) =
+            timeout(patience, read(&mut stream, bytes_max, flows.of(&key))).await??;
+        // It may have been removed since it connected.
+        let is_member = answerer.knows(&key);
+        let answer = match TOPICS.get(usize::from(tag)) {
+            Some(&topic) if is_member || topic == Topic::Join => {
+                answerer.answer(&key, topic, &question).await
+            }
+            Some(_) if answerer.has_removed(&key) => Err(io::Error::other(REMOVED)),
+            Some(_) => Err(io::Error::other("it does not know this server as a member")),
+            None => Err(io::Error::other("its version of tripod is too old")),
+        };
+        let (tag, answer) =
+            answer.map_or_else(|error| (FAILED, error.to_string().into()), |answer| (DONE, answer));
+        timeout(patience, write(&mut stream, tag, &answer, |_, _| ())).await??;
+        if stranger.is_some() || !is_member {
+            return Ok(());
+        }
+    }
+}
+
+async fn write(
+    stream: &mut (impl AsyncWrite + Unpin),
+    tag: u8,
+    bytes: &[u8],
+    moved: impl Fn(u8, usize),
+) -> io::Result<()> {
+    let len = u32::try_from(bytes.len()).map_err(io::Error::other)?;
+    for part in [&[tag][..], &len.to_le_bytes(), bytes].concat().chunks(PART_BYTES) {
+        stream.write_all(part).await?;
+        moved(tag, bytes.len());
+    }
+    stream.flush().await
+}
+
+async fn read(
+    stream: &mut (impl AsyncRead + Unpin),
+    bytes_max: u32,
+    moved: impl Fn(u8, usize),
+) -> io::Result<(u8, Vec<u8>)> {
+    // The text of rustls is for programmers.
+    let tag = stream.read_u8().await.map_err(|error| error.kind())?;
+    let len = stream.read_u32_le().await?;
+    if len > bytes_max {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut bytes = vec![0; len as usize];
+    for part in bytes.chunks_mut(PART_BYTES) {
+        stream.read_exact(part).await?;
+        moved(tag, len as usize);
+    }
+    Ok((tag, bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Knows one member, and repeats the question.
+    #[derive(Clone)]
+    struct Echo(Member);
+
+    impl Answerer for Echo {
+        fn knows(&self, key: &[u8]) -> bool {
+            *self.0.key == *key
+        }
+
+        fn has_removed(&self, _: &[u8]) -> bool {
+            false
+        }
+
+        async fn answer(&self, _: &[u8], _: Topic, question: &[u8]) -> io::Result<Vec<u8>> {
+            Ok(question.to_vec())
+        }
+    }
+
+    #[tokio::test]
+    async fn both_sides_must_own_the_keys_that_are_pinned() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let [host, friend, mut stranger] =
+            ["a", "b", "c"].map(|name| Identity::new(Some(name), &address).unwrap());
+        tokio::spawn(Links::new(&host).unwrap().listen(listener, Echo(friend.own.member())));
+        let ask = async |from: &Identity, to: &Identity, topic, len| {
+            let answer =
+                Links::new(from).unwrap().ask(&to.own.member(), topic, &vec![7; len]).await;
+            answer.map(|answer| answer.len()).map_err(|error| error.to_string())
+        };
+        assert_eq!(ask(&friend, &host, Topic::Raft, 1 << 20).await, Ok(1 << 20));
+        assert!(ask(&friend, &stranger, Topic::Raft, 1).await.unwrap_err().contains("another key"));
+        for topic in [Topic::Raft, Topic::Output, Topic::Workers] {
+            assert!(ask(&stranger, &host, topic, 1).await.unwrap_err().contains("does not know"));
+        }
+        assert_eq!(ask(&stranger, &host, Topic::Join, 100).await, Ok(100));
+        assert!(ask(&stranger, &host, Topic::Join, 5_000).await.is_err());
+        stranger.own.key = friend.own.key;
+        assert!(ask(&stranger, &host, Topic::Raft, 1).await.is_err(), "it only shows the key");
+    }
+
+    #[tokio::test]
+    async fn a_member_is_reached_where_it_was_while_its_name_does_not_resolve() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let name = format!("localhost:{}", listener.local_addr().unwrap().port());
+        let [host, friend] = ["a", "b"].map(|own| Identity::new(Some(own), &name).unwrap());
+        tokio::spawn(Links::new(&host).unwrap().listen(listener, Echo(friend.own.member())));
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("addresses.json");
+        let start = || Links::new(&friend).unwrap().remembering(file.clone());
+        let (links, mut member) = (start(), host.own.member());
+        links.ask(&member, Topic::Raft, &[7; PART_BYTES]).await.unwrap();
+        assert!(links.since_flow(&member).is_none());
+        links.ask(&member, Topic::Raft, &[7; 3 * PART_BYTES]).await.unwrap();
+        assert!(links.since_flow(&member).is_some());
+
+        // The system refuses this name without asking a server.
+        member.address = name.replace("localhost", "no..name").into();
+        assert!(start().ask(&member, Topic::Raft, b"").await.is_err());
+        let text = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(&file, text.replace("localhost", "no..name")).unwrap();
+        start().ask(&member, Topic::Raft, b"").await.unwrap();
+    }
+}

@@ -1,0 +1,38 @@
+//! The route for backups. Their notes are the tokens, as in `tokens.json`.
+
+use axum::body::Body;
+use axum::http::header::{CONTENT_TYPE, HeaderValue};
+use axum::response::Response;
+use futures_util::{StreamExt, stream};
+use tripod_api::{Problem, ProblemKind};
+
+use super::events::UNBUFFERED;
+use crate::access::tokens::Role;
+use crate::http::route::{AuthorizedRequest, Route};
+
+const BYTES: &str = "application/octet-stream";
+
+pub(crate) fn route() -> Route {
+    Route::raw("/v1/backup", Some(Role::Admin), BYTES, backup).about(
+        "Get a backup of all tasks, queues, schedules and tokens, for `tripod data restore`.",
+    )
+}
+
+async fn backup(call: AuthorizedRequest) -> Result<Response, Problem> {
+    // It has the environments of commands, so a local connection is not enough.
+    if call.caller.sponsor().is_none() {
+        let detail =
+            "a backup is made through the socket of a server, or with a token for the role admin";
+        return Err(Problem::new(ProblemKind::Forbidden, detail));
+    }
+    let backup = call.server.queue.backup(&call.server.tokens.export());
+    // Other requests have their turn between two parts.
+    let parts = stream::iter(backup).then(async |part| {
+        tokio::task::yield_now().await;
+        part
+    });
+    let mut response = Response::new(Body::from_stream(parts));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(BYTES));
+    response.headers_mut().insert(UNBUFFERED, HeaderValue::from_static("no"));
+    Ok(response)
+}

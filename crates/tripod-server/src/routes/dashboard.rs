@@ -1,0 +1,154 @@
+//! What the dashboard needs besides the routes for tasks: what its user may do, numbers of tasks, and live metrics.
+//!
+//! Its files need no token, so that a link opens, and then asks for one.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::Method;
+use axum::response::Response;
+use futures_util::StreamExt;
+use tripod::metrics::http::{self, SUBSCRIBERS_MAX};
+use tripod::queue::{self, Summary as Found};
+use tripod_api::{
+    Access, ErrorCount, Problem, ProblemKind, ReasonCount, Session, SignIn, SignInCode,
+    StateCounts, Summary, Workload,
+};
+use tripod_dashboard::Host;
+use tripod_text::units::whole_ms;
+
+use super::tasks::{self, aside};
+use super::why;
+use crate::access::tokens::sessions::SESSION_AGE;
+use crate::access::tokens::{Role, TokenError};
+use crate::http::route::{AuthorizedRequest, Route};
+use crate::server::Server;
+use crate::wire;
+
+const FRAMES: &str = "application/octet-stream";
+
+/// How many errors to list.
+const ERRORS_MAX: usize = 20;
+
+/// With more waiting commands, their end is not estimated.
+const ESTIMATED_MAX: usize = 20_000;
+
+pub(crate) fn files() -> Router {
+    tripod_dashboard::router(Host { has_tasks: true, has_queries: true, has_run: false })
+}
+
+pub(crate) fn routes() -> Vec<Route> {
+    let summary = Route::json(Method::GET, "/v1/tasks/summary", Role::Read, summary)
+        .about("Count the tasks that match, by state, by error and by what they wait for.")
+        .errors(&[ProblemKind::UnknownQueue]);
+    vec![
+        Route::json(Method::GET, "/v1/access", Role::Read, access)
+            .about("Get what the caller may do.")
+            .local(),
+        Route::json(Method::POST, "/v1/access/codes", Role::Admin, code)
+            .about("Create a code to sign in to the dashboard with, as the owner of the server.")
+            .local(),
+        Route::with_body(Method::POST, "/v1/access/tokens", None, sign_in)
+            .about("Exchange a code for a token.")
+            .errors(&[ProblemKind::Unauthorized]),
+        tasks::matching(summary),
+        Route::json(Method::GET, "/v1/commands", Role::Read, commands)
+            .about("List the running commands, and estimate when all will be done."),
+        Route::raw("/metrics/live", Some(Role::Read), FRAMES, live)
+            .about(
+                "Stream the changes of all metrics, for dashboards; `docs/formats` has the format.",
+            )
+            .errors(&[ProblemKind::Unavailable]),
+    ]
+}
+
+async fn access(call: AuthorizedRequest) -> Result<Access, Problem> {
+    Ok(Access {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        submits: call.caller.has(Role::Submit),
+        works: call.caller.has(Role::Work),
+        manages: call.caller.has(Role::Admin),
+        runs_commands: call.caller.may_run_commands(),
+        member: call.server.name().map(str::to_owned),
+    })
+}
+
+async fn code(call: AuthorizedRequest) -> Result<SignInCode, Problem> {
+    let sponsor = call.caller.sponsor().ok_or_else(|| {
+        let detail =
+            "codes are given through the socket of the server, or for a token with the role admin";
+        Problem::new(ProblemKind::Forbidden, detail)
+    })?;
+    let code = call.server.tokens.sessions.new_code(sponsor);
+    let code = code.map_err(|error| unavailable(&error))?;
+    Ok(SignInCode { code, url: call.server.url.get().cloned().unwrap_or_default() })
+}
+
+async fn sign_in(call: AuthorizedRequest, SignIn { code }: SignIn) -> Result<Session, Problem> {
+    let token = call.server.tokens.sessions.redeem(&code).map_err(|error| unavailable(&error))?;
+    let token = token.ok_or_else(|| {
+        let detail =
+            "the code was used before, or is older than 30 s; `tripod dashboard` creates a new one";
+        Problem::new(ProblemKind::Unauthorized, detail)
+    })?;
+    Ok(Session { token, age_max_ms: whole_ms(SESSION_AGE) })
+}
+
+fn unavailable(error: &TokenError) -> Problem {
+    Problem::new(ProblemKind::Unavailable, error)
+}
+
+async fn commands(call: AuthorizedRequest) -> Result<Workload, Problem> {
+    let own = call.server.command_queue();
+    let states = vec![queue::TaskState::Queued, queue::TaskState::Blocked];
+    let filter =
+        queue::Filter { queue: Some(own.as_str().into()), states, ..queue::Filter::default() };
+    let waiting = aside(&call, move |queue| queue.tasks(&filter, None, ESTIMATED_MAX)).await?;
+    let is_paused =
+        call.server.queue.look(|table| table.queue(&own).is_some_and(|queue| queue.paused));
+    let now = SystemTime::now().into();
+    let due = waiting.tasks.into_iter().filter(|task| !is_paused && task.run_at <= now);
+    let mut workload = call.server.commands.workload(due.map(|task| task.kind).collect()).await;
+    workload.left.take_if(|_| waiting.next.is_some());
+    Ok(workload)
+}
+
+async fn summary(call: AuthorizedRequest) -> Result<Summary, Problem> {
+    let search = tasks::permitted(&call, &tasks::query(&call)?);
+    Ok(to_api(&aside(&call, move |queue| queue.summary(&search, ERRORS_MAX)).await?))
+}
+
+fn to_api(found: &Found) -> Summary {
+    let error = |count: &queue::ErrorCount| ErrorCount {
+        error: count.error.to_string(),
+        tasks: count.tasks,
+        latest: count.latest.get(),
+        latest_at: wire::time(count.latest_at),
+    };
+    let reason = |&(obstacle, tasks)| ReasonCount { reason: why::kind(obstacle), tasks };
+    Summary {
+        counts: StateCounts::new(|state| found.count(wire::state_in(state))),
+        errors: found.errors.iter().map(error).collect(),
+        reasons: found.obstacles.iter().map(reason).collect(),
+    }
+}
+
+async fn live(call: AuthorizedRequest) -> Result<Response, Problem> {
+    let Some(sampler) = &call.server.sampler else {
+        return Err(Problem::new(ProblemKind::Unavailable, "the server cannot record its metrics"));
+    };
+    if sampler.subscriber_count() >= SUBSCRIBERS_MAX {
+        let detail = format!("{SUBSCRIBERS_MAX} clients follow the metrics already");
+        return Err(Problem::new(ProblemKind::Unavailable, detail));
+    }
+    let server = Arc::clone(&call.server);
+    Ok(http::follow(sampler).map(|body| until_stop(server, body)))
+}
+
+/// Ends a body when the server begins to stop.
+fn until_stop(server: Arc<Server>, body: Body) -> Body {
+    let stopping = Box::pin(async move { server.stopping().await });
+    Body::from_stream(body.into_data_stream().take_until(stopping))
+}

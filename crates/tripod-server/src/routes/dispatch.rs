@@ -1,0 +1,93 @@
+//! Finds the route of a request.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::Method;
+use axum::http::header::ALLOW;
+use axum::response::Response;
+use axum::routing::{MethodFilter, on};
+use hyper::body::Incoming;
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+use tripod_api::{Problem, ProblemKind};
+
+use super::{dashboard, history, tasks};
+use crate::access::ListenerKind;
+use crate::http::linger::Lingering;
+use crate::http::route::{Route, read_and_answer, refuse};
+use crate::server::Server;
+
+/// Handles the requests of a listener.
+pub(crate) struct RequestHandler {
+    server: Arc<Server>,
+    listener_kind: ListenerKind,
+    add: Arc<Route>,
+    router: TowerToHyperService<Router>,
+}
+
+impl RequestHandler {
+    pub(crate) fn new(
+        server: &Arc<Server>,
+        routes: &[Arc<Route>],
+        listener_kind: ListenerKind,
+    ) -> Self {
+        let add =
+            routes.iter().find(|route| route.method == Method::POST && route.path == tasks::PATH);
+        Self {
+            server: Arc::clone(server),
+            listener_kind,
+            add: Arc::clone(add.expect("tasks can be added")),
+            router: TowerToHyperService::new(router(server, routes, listener_kind)),
+        }
+    }
+
+    /// Handles a request.
+    ///
+    /// Adding tasks is the most frequent request. It bypasses the router and its boxed future,
+    /// which saves about a sixth of the processor time of a small task.
+    pub(crate) async fn answer(&self, request: Request<Incoming>) -> Result<Response, Infallible> {
+        let lingers = Lingering::is_needed(request.headers());
+        let request = request.map(|body| match lingers {
+            true => Body::new(Lingering::new(body, &self.server)),
+            false => Body::new(body),
+        });
+        if request.method() != Method::POST || request.uri().path() != tasks::PATH {
+            return self.router.call(request).await;
+        }
+        let (limits, role) = (&*self.add.limits, self.add.role);
+        let add = |call, body| read_and_answer(call, body, limits, role, tasks::add);
+        Ok(self.add.serve(&self.server, self.listener_kind, request, add).await)
+    }
+}
+
+fn router(server: &Arc<Server>, routes: &[Arc<Route>], listener_kind: ListenerKind) -> Router {
+    let router = routes.iter().fold(Router::new(), |router, route| {
+        let filter = MethodFilter::try_from(route.method.clone()).expect("a method of HTTP");
+        let (server, route) = (Arc::clone(server), Arc::clone(route));
+        let path = route.path;
+        let answer = move |request: Request| {
+            let (server, route) = (Arc::clone(&server), Arc::clone(&route));
+            async move { route.serve(&server, listener_kind, request, &route.answer).await }
+        };
+        router.route(path, on(filter, answer))
+    });
+    let router = router.merge(history::router(server, listener_kind)).merge(dashboard::files());
+    router.fallback(no_route).method_not_allowed_fallback(wrong_method)
+}
+
+async fn no_route(request: Request) -> Response {
+    let detail = format!("no route {}; /v1/openapi.json lists the routes", request.uri().path());
+    refuse(&Problem::new(ProblemKind::NoRoute, detail))
+}
+
+/// Refuses an unsupported method; the router adds the header `Allow`.
+async fn wrong_method(request: Request) -> Response {
+    let (method, path) = (request.method(), request.uri().path());
+    let detail =
+        format!("{path} does not support {method}; the header {ALLOW} lists the supported methods");
+    refuse(&Problem::new(ProblemKind::WrongMethod, detail))
+}

@@ -1,0 +1,138 @@
+//! The stream of task changes, as server-sent events.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue};
+use axum::response::Response;
+use futures_util::stream;
+use serde::Serialize;
+use serde_json::json;
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::watch;
+use tripod::queue::Change;
+use tripod::queue::cluster::Cluster;
+use tripod_api::limits::QUEUE_CHARS_MAX;
+use tripod_api::{EventFilter, Missed, Problem, ProblemKind, TaskEvent};
+
+use crate::access::tokens::Role;
+use crate::http::route::{AuthorizedRequest, Route};
+use crate::server::Server;
+use crate::wire::{self, malformed};
+
+const STREAM: &str = "text/event-stream";
+
+/// Tells nginx to forward each part immediately.
+pub(crate) const UNBUFFERED: HeaderName = HeaderName::from_static("x-accel-buffering");
+
+/// The longest silence on a stream, shorter than the timeouts of usual proxies.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+pub(crate) fn routes() -> Vec<Route> {
+    let events = Route::raw("/v1/events", Some(Role::Read), STREAM, events)
+        .about(
+            "Stream an event `task` for each change of a task, and `missed` if events were \
+             dropped.",
+        )
+        .parameter(
+            "query",
+            "queue",
+            "Only events of tasks in this queue.",
+            json!({ "type": "string", "maxLength": QUEUE_CHARS_MAX }),
+        )
+        .parameter(
+            "query",
+            "task",
+            "Only events of this task.",
+            json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX }),
+        )
+        .errors(&[ProblemKind::UnknownQueue]);
+    vec![events]
+}
+
+fn covers(filter: &EventFilter, change: &Change) -> bool {
+    filter.queue.as_ref().is_none_or(|queue| **queue == *change.queue)
+        && filter.task.is_none_or(|task| task == change.task.get())
+}
+
+async fn events(call: AuthorizedRequest) -> Result<Response, Problem> {
+    let mut filter = EventFilter::from_query(call.query()).map_err(|error| malformed(&error))?;
+    if let Some(queue) = &mut filter.queue {
+        call.server.resolve(queue);
+        super::queues::find(&call.server.queue, queue)?;
+    }
+    let gaps = call.server.cluster().map_or_else(|| watch::channel(()).1, Cluster::gaps);
+    let listener =
+        Listener { gaps, changes: call.server.queue.changes(), filter, server: call.server };
+    // Tells the client that it receives all events from now on.
+    let begin = match call.head.headers.contains_key("last-event-id") {
+        // The client has reconnected, and earlier events are not stored.
+        true => event("missed", None, &Missed { missed: 0 }),
+        false => Bytes::from_static(b": every change from now on\n\n"),
+    };
+    let events = stream::unfold((Some(begin), listener), async |(begin, mut listener)| {
+        let event = match begin {
+            Some(begin) => begin,
+            None => listener.next().await?,
+        };
+        Some((Ok::<_, Infallible>(event), (None, listener)))
+    });
+    let mut response = Response::new(Body::from_stream(events));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(STREAM));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(UNBUFFERED, HeaderValue::from_static("no"));
+    Ok(response)
+}
+
+struct Listener {
+    changes: Receiver<Change>,
+    /// Closed on a single server.
+    gaps: watch::Receiver<()>,
+    filter: EventFilter,
+    server: Arc<Server>,
+}
+
+impl Listener {
+    /// Waits for the next event, or a comment that keeps the connection alive; `None` if the server
+    /// stops or is cut off.
+    async fn next(&mut self) -> Option<Bytes> {
+        let mut silence = std::pin::pin!(self.server.sleep_in_touch(SILENCE_MAX));
+        loop {
+            let change = tokio::select! {
+                change = self.changes.recv() => change,
+                Ok(()) = self.gaps.changed() => Err(RecvError::Lagged(0)),
+                slept = &mut silence => {
+                    let is_over = slept.is_err() || self.server.is_stopping();
+                    return (!is_over).then(|| Bytes::from_static(b":\n\n"));
+                }
+            };
+            match change {
+                Ok(change) if covers(&self.filter, &change) => {
+                    let event_data = TaskEvent {
+                        index: change.index,
+                        at: wire::time(change.at),
+                        task: change.task.get(),
+                        queue: change.queue.to_string(),
+                        state: wire::state(change.state),
+                    };
+                    return Some(event("task", Some(change.index), &event_data));
+                }
+                Ok(_) => {}
+                Err(RecvError::Lagged(missed)) => {
+                    return Some(event("missed", None, &Missed { missed }));
+                }
+                Err(RecvError::Closed) => return None,
+            }
+        }
+    }
+}
+
+fn event(kind: &str, id: Option<u64>, data: &impl Serialize) -> Bytes {
+    let data = serde_json::to_string(data).unwrap_or_default();
+    let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+    format!("event: {kind}\n{id}data: {data}\n\n").into()
+}

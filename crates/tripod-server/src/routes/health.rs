@@ -1,0 +1,121 @@
+//! Routes for monitoring: metrics, health, and the description of the API.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::header::{CONTENT_TYPE, HeaderValue};
+use axum::response::Response;
+use tripod::metrics::http;
+use tripod::queue::{Claim, DurableQueue, LeaseRequest, QueueError, TaskId};
+use tripod_api::{Problem, ProblemKind};
+
+use crate::access::tokens::Role;
+use crate::http::route::{AuthorizedRequest, Route};
+use crate::members::own_status;
+use crate::server::Server;
+
+const TEXT: &str = "text/plain; charset=utf-8";
+const JSON: &str = "application/json";
+
+/// How often to check whether the disk has failed. Requests that write notice it immediately.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// The size of the test write: larger than most tasks in the log.
+const SMALL_TASK_BYTES: usize = 1024;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::raw("/v1/openapi.json", None, JSON, openapi).about("Get this document."),
+        Route::raw("/metrics", Some(Role::Read), "text/plain", metrics)
+            .about("Get the metrics, in the format that the scraper accepts."),
+        Route::raw("/healthz", None, TEXT, alive).about("Check whether the server is alive."),
+        Route::raw("/readyz", None, TEXT, ready)
+            .about("Check whether the server accepts tasks.")
+            .errors(&[ProblemKind::Unavailable, ProblemKind::NoMajority]),
+    ]
+}
+
+async fn openapi(call: AuthorizedRequest) -> Result<Response, Problem> {
+    Ok(text(JSON, call.server.openapi.clone()))
+}
+
+async fn metrics(call: AuthorizedRequest) -> Result<Response, Problem> {
+    Ok(http::answer(&call.server.metrics, &call.head.headers).await)
+}
+
+async fn alive(_: AuthorizedRequest) -> Result<Response, Problem> {
+    Ok(text(TEXT, "alive\n"))
+}
+
+async fn ready(call: AuthorizedRequest) -> Result<Response, Problem> {
+    if call.server.is_stopping() {
+        return Err(Problem::new(ProblemKind::Unavailable, "the server is stopping"));
+    }
+    if let Some(cluster) = call.server.cluster() {
+        return match cluster.check() {
+            Ok(()) => Ok(text(TEXT, "ready\n")),
+            // The route needs no token, so it does not name the others.
+            Err(_) => Err(match own_status(cluster).and_then(|own| own.trouble) {
+                Some(trouble) if cluster.status().spare().is_some() => {
+                    Problem::new(ProblemKind::Unavailable, trouble)
+                }
+                _ => Problem::new(
+                    ProblemKind::NoMajority,
+                    "this member reaches no majority, or is behind",
+                ),
+            }),
+        };
+    }
+    let asked = check_disk(&call.server).await.and(check_writer(&call.server.queue).await);
+    asked.map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
+    Ok(text(TEXT, "ready\n"))
+}
+
+/// Checks whether the disk of a single server is still full. Members report theirs with their status.
+pub(crate) async fn check_disk(server: &Server) -> Result<(), QueueError> {
+    // A test write adds an entry to the log, so only do it after the disk was full.
+    if server.cluster().is_none() && server.is_disk_full.load(Ordering::Relaxed) {
+        test_write(&server.queue).await?;
+        server.is_disk_full.store(false, Ordering::Relaxed);
+    }
+    Ok(())
+}
+
+/// Checks whether the disk has space for a small task.
+async fn test_write(queue: &DurableQueue) -> Result<(), QueueError> {
+    // No client can have leased this task, so the request is written to the log and then refused.
+    let nothing = Claim { task: TaskId::new(0), token: 0 };
+    unless_refused(queue.progress(nothing, [0; SMALL_TASK_BYTES], Duration::ZERO).await)
+}
+
+/// Checks whether the writer of the queue is running.
+async fn check_writer(queue: &DurableQueue) -> Result<(), QueueError> {
+    // No queue has this name. The refusal shows that the writer is running, and adds no entry to
+    // the log.
+    let nothing = LeaseRequest::new([""], "", Duration::ZERO);
+    unless_refused(queue.try_lease(&nothing).await)
+}
+
+fn unless_refused<T>(answer: Result<T, QueueError>) -> Result<(), QueueError> {
+    match answer {
+        Ok(_) | Err(QueueError::Refused(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Waits until the queue has failed permanently, and returns the error.
+pub(crate) async fn until_broken(queue: &DurableQueue) -> QueueError {
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        if let Err(error @ QueueError::Broken(_)) = check_writer(queue).await {
+            return error;
+        }
+    }
+}
+
+fn text(kind: &'static str, text: impl Into<Body>) -> Response {
+    let mut response = Response::new(text.into());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response
+}

@@ -1,0 +1,88 @@
+//! The last hours of the server's own metrics, for Grafana and whoever speaks PromQL.
+//!
+//! The routes below `/api/v1` are those of Prometheus, with its own errors, so they are no part of the API of tasks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::middleware::{self, Next};
+use tripod::MetricsCollector;
+use tripod::metrics::Sampler;
+use tripod::metrics::history::{Store, StoreConfig};
+use tripod::metrics::http::{self, Engine, Limits};
+use tripod_api::{Problem, ProblemKind};
+
+use crate::access::tokens::Role;
+use crate::access::{Caller, ListenerKind};
+use crate::http::route::{interrupted, refuse};
+use crate::server::Server;
+
+/// A query may hold 32 MB of points, and there is one at a time for each listener.
+const SAMPLES_MAX: usize = 2_000_000;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
+
+const FORM_BYTES_MAX: usize = 64 << 10;
+const FORM_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The memory for the history. A thousand series take some 10 MiB.
+const BYTES_MAX: usize = 32 << 20;
+
+/// Records the metrics every second. The server also runs without.
+pub(crate) fn record(metrics: &MetricsCollector) -> Option<Sampler> {
+    let mut config = StoreConfig::default();
+    config.memory_bytes_max = BYTES_MAX;
+    config.select_points_max = SAMPLES_MAX;
+    let store = Store::in_memory(config).inspect_err(|error| {
+        tracing::warn!(%error, "cannot keep a history of the metrics");
+    });
+    let sampler = metrics.sampler().history(Arc::new(store.ok()?)).start();
+    sampler.inspect_err(|error| tracing::warn!(%error, "cannot record the metrics")).ok()
+}
+
+/// The routes of Prometheus for queries, for callers with the role `read`.
+pub(crate) fn router(server: &Arc<Server>, listener_kind: ListenerKind) -> Router {
+    let metrics = server.metrics.clone();
+    let server = Arc::clone(server);
+    let admit = move |request: Request, next: Next| {
+        let server = Arc::clone(&server);
+        async move {
+            let headers = request.headers();
+            let caller = match Caller::admit(listener_kind, &server.tokens, headers, Role::Read) {
+                Ok(caller) => caller,
+                Err(problem) => return refuse(&problem),
+            };
+            match read_form(&server, &caller, request).await {
+                Ok(request) => next.run(request).await.map(|body| caller.hold(body)),
+                Err(problem) => refuse(&problem),
+            }
+        }
+    };
+    let limits = Limits { samples_max: SAMPLES_MAX, ..Limits::default() };
+    http::query_router_with(metrics, |api| {
+        api.with_engine(Engine::new(limits)).with_timeout(QUERY_TIMEOUT).with_queries_max(1)
+    })
+    .layer(middleware::from_fn(admit))
+}
+
+/// Reads the whole body, a short form, so that a slow client does not keep the server from stopping.
+async fn read_form(server: &Server, caller: &Caller, request: Request) -> Result<Request, Problem> {
+    let (head, body) = request.into_parts();
+    let form = tokio::select! {
+        form = tokio::time::timeout(FORM_TIMEOUT, to_bytes(body, FORM_BYTES_MAX)) => form,
+        problem = caller.expired() => return Err(problem),
+        problem = interrupted(server) => return Err(problem),
+    };
+    let too_slow = |_| {
+        let detail = format!("the form did not arrive within {} s", FORM_TIMEOUT.as_secs());
+        Problem::new(ProblemKind::TooSlow, detail)
+    };
+    let too_large = |_| {
+        let detail = format!("the form is cut off, or longer than {FORM_BYTES_MAX} bytes");
+        Problem::new(ProblemKind::TooLarge, detail)
+    };
+    let form = form.map_err(too_slow)?.map_err(too_large)?;
+    Ok(Request::from_parts(head, Body::from(form)))
+}

@@ -1,0 +1,151 @@
+//! The route that says what needs attention, for the dashboard and `tripod top`.
+
+use std::sync::PoisonError;
+use std::time::{Duration, SystemTime};
+
+use axum::http::Method;
+use tripod::queue::{QueueInfo, TaskState, Timestamp, Trouble};
+use tripod_api::{Incident, IncidentKind, Incidents, Problem, Workers, is_command_queue};
+use tripod_text::units::{Elapsed, Size};
+
+use super::{health, tasks, workers};
+use crate::access::tokens::Role;
+use crate::http::route::{AuthorizedRequest, Route};
+use crate::wire;
+
+/// How long tasks may wait while none runs before somebody should look.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+pub(crate) fn route() -> Route {
+    Route::json(Method::GET, "/v1/incidents", Role::Read, list)
+        .about("List what needs attention: queues that fail, stall or fall behind, schedules, memory and disk.")
+}
+
+async fn list(call: AuthorizedRequest) -> Result<Incidents, Problem> {
+    let server = &call.server;
+    let troubles = tasks::aside(&call, |queue| Ok(queue.troubles())).await?;
+    let (workers, now) = (workers::all(server).await, Timestamp::from(SystemTime::now()));
+    let held = server.commands_held.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let own = server.command_queue();
+    let stalled = server.queue.queues().into_iter().filter_map(|queue| {
+        let why = match held.as_ref().filter(|_| *queue.name == *own) {
+            Some(error) => format!("and the server cannot run commands: {error}"),
+            None => neglect(now, &queue, &workers)?,
+        };
+        let detail = format!("has {}, {why}", many(queue.count(TaskState::Queued), "waiting task"));
+        Some(new(IncidentKind::Stalled, Some(&queue.name), detail))
+    });
+    let mut incidents: Vec<_> = stalled.collect();
+    let stalled: Vec<_> = incidents.iter().map(|incident| incident.name.clone()).collect();
+    // Of course the backlog of such a queue grows.
+    let is_news =
+        |own: &Incident| own.kind != IncidentKind::Growing || !stalled.contains(&own.name);
+    incidents.extend(troubles.into_iter().filter_map(|own| describe(now, own)).filter(is_news));
+    if let Err(error) = health::check_disk(server).await {
+        incidents.push(new(
+            IncidentKind::DiskFull,
+            None,
+            format!("The server takes no changes: {error}"),
+        ));
+    }
+    incidents.sort_by_key(|incident| incident.kind);
+    Ok(Incidents { incidents })
+}
+
+fn new(kind: IncidentKind, name: Option<&str>, detail: String) -> Incident {
+    Incident { kind, name: name.map(str::to_owned), detail, error: None, task: None }
+}
+
+fn many(count: u32, one: &str) -> String {
+    format!("{count} {one}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Says that tasks could start, but nothing works on them.
+fn neglect(now: Timestamp, queue: &QueueInfo, workers: &Workers) -> Option<String> {
+    let is_idle = queue.count(TaskState::Running) + queue.count(TaskState::Stopping) == 0;
+    let waited = now.since(queue.ready_at.filter(|at| is_idle && *at <= now)?);
+    // The server runs commands itself.
+    let silence = workers.silent_since(&queue.name).filter(|_| !is_command_queue(&queue.name));
+    match silence.map(|since| now.since(wire::time_in(since))) {
+        Some(silence) if silence >= PATIENCE || workers.of(&queue.name).is_none() => {
+            Some(format!("and no worker has asked for {}", Elapsed(silence)))
+        }
+        _ => (waited >= PATIENCE)
+            .then(|| format!("the oldest ready to start for {}", Elapsed(waited))),
+    }
+}
+
+fn describe(now: Timestamp, trouble: Trouble) -> Option<Incident> {
+    Some(match trouble {
+        Trouble::Failing { queue, tasks, succeeded_at, error } => {
+            let last =
+                succeeded_at.map(|at| format!(", last success {} ago", Elapsed(now.since(at))));
+            let detail = format!(
+                "is failing, with {} to retry{}",
+                many(tasks, "task"),
+                last.unwrap_or_default()
+            );
+            let error = error.as_deref().map(str::to_owned);
+            Incident { error, ..new(IncidentKind::Failing, Some(&queue), detail) }
+        }
+        Trouble::Growing { queue, tasks, due_at } => {
+            let (tasks, waited) = (many(tasks, "task"), Elapsed(now.since(due_at)));
+            let detail = format!("has a growing backlog of {tasks}, the oldest due for {waited}");
+            new(IncidentKind::Growing, Some(&queue), detail)
+        }
+        Trouble::QueueFull { queue, tasks_max } => {
+            let detail =
+                format!("is full with {}, and refuses more", many(tasks_max, "unfinished task"));
+            new(IncidentKind::QueueFull, Some(&queue), detail)
+        }
+        Trouble::MemoryFull { bytes, bytes_max } => {
+            let (used, limit) = (Size(bytes), Size(bytes_max));
+            let detail = format!(
+                "The memory for tasks is full, with {used} of {limit}: new tasks are refused if they do not fit (--queue-mem)"
+            );
+            new(IncidentKind::MemoryFull, None, detail)
+        }
+        Trouble::ScheduleRefused { schedule, refusal } => {
+            new(IncidentKind::Schedule, Some(&schedule), format!("cannot add its task: {refusal}"))
+        }
+        Trouble::ScheduleFails { schedule, task, error } => Incident {
+            error: error.as_deref().map(str::to_owned),
+            task: Some(task.get()),
+            ..new(IncidentKind::Schedule, Some(&schedule), format!("has failed in task {task}"))
+        },
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tripod::queue::{DurableQueue, NewTask};
+    use tripod_api::Demand;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_queue_is_neglected_if_no_worker_has_ever_asked_or_none_for_a_minute() {
+        let directory = tempfile::tempdir().unwrap();
+        let queue = DurableQueue::open(directory.path()).unwrap();
+        queue.enqueue(NewTask::new("default", "")).await.unwrap();
+        let start = queue.queues()[0].ready_at.unwrap();
+        let says = |seconds, waiting: Option<u32>| {
+            let (since, name) = (wire::time(start), "default".to_owned());
+            let demand = waiting.map(|waiting| Demand {
+                queue: name,
+                waiting,
+                asked_at: since,
+                workers: Vec::new(),
+            });
+            let workers = Workers { since, queues: Vec::from_iter(demand) };
+            neglect(start + Duration::from_secs(seconds), &queue.queues()[0], &workers)
+        };
+        assert_eq!(says(1, None).unwrap(), "and no worker has asked for 1.0 s");
+        assert_eq!(says(59, Some(0)), None);
+        assert_eq!(says(60, Some(0)).unwrap(), "and no worker has asked for 1m 00s");
+        assert_eq!(says(60, Some(1)).unwrap(), "the oldest ready to start for 1m 00s");
+        queue.pause("default", true).await.unwrap();
+        assert_eq!(says(60, None), None);
+    }
+}

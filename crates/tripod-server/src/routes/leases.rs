@@ -1,0 +1,259 @@
+//! The routes for workers: lease tasks, extend leases, and report results.
+//!
+//! The token of a lease is easy to guess: it only grows, and events show it. So a lease also has an
+//! owner, the access token or the socket that took it, and requests of other clients are refused.
+
+use std::time::Duration;
+
+use axum::http::Method;
+use futures_util::future::{Either, join_all, select};
+use tripod::queue::{self, Answers, Claim, QueueError, Refusal, Table, TaskId};
+use tripod_api::{
+    Completions, Failures, Heartbeats, LeaseRequest, Leases, Problem, ProblemKind, Releases,
+    TaskAnswers, is_command_queue,
+};
+
+use super::tasks::{WAIT_LONGEST, WAIT_MAX, combine};
+use crate::access::tokens::Role;
+use crate::http::answer::split_off_rest;
+use crate::http::route::{AuthorizedRequest, Route};
+use crate::memory::busy;
+use crate::server::Server;
+use crate::wire;
+
+/// The maximum number of tasks in a lease request.
+const TASKS_MAX: u32 = 1_000;
+
+pub(crate) fn routes() -> Vec<Route> {
+    const HELD: &[ProblemKind] = &[ProblemKind::UnknownTask, ProblemKind::LeaseLost];
+    let all = [
+        Route::with_body(Method::POST, "/v1/leases", Role::Work, lease)
+            .about("Lease tasks; if there are none, wait up to `wait_ms` for one.")
+            .errors(&[ProblemKind::UnknownQueue])
+            // If the response is dropped, the queue releases the leases.
+            .abortable(),
+        Route::with_body(Method::POST, "/v1/leases/heartbeat", Role::Work, heartbeat)
+            .about("Extend leases; the state `stopping` asks the worker to stop.")
+            .errors(HELD),
+        Route::with_body(Method::POST, "/v1/leases/complete", Role::Work, complete)
+            .about("Report tasks as succeeded.")
+            .errors(HELD),
+        Route::with_body(Method::POST, "/v1/leases/fail", Role::Work, fail)
+            .about("Report attempts as failed.")
+            .errors(HELD),
+        Route::with_body(Method::POST, "/v1/leases/release", Role::Work, release)
+            .about("Return tasks to the queue, without using up an attempt.")
+            .errors(HELD),
+    ];
+    all.map(Route::only_writing).into()
+}
+
+async fn lease(call: AuthorizedRequest, request: LeaseRequest) -> Result<Leases, Problem> {
+    let wait = Duration::from_millis(request.wait_ms);
+    if request.queues.is_empty() || !(1..=TASKS_MAX).contains(&request.tasks_max) || wait > WAIT_MAX
+    {
+        let detail =
+            "give at least one of `queues`, `tasks_max` from 1 to 1000, and `wait_ms` up to 60000";
+        return Err(Problem::new(ProblemKind::Invalid, detail));
+    }
+    if request.queues.iter().any(|queue| is_command_queue(queue)) {
+        let detail = "the queue `commands` is reserved for the server itself";
+        return Err(Problem::new(ProblemKind::Invalid, detail));
+    }
+    if call.server.is_stopping() {
+        return Err(Problem::new(ProblemKind::Unavailable, "the server is stopping; retry later"));
+    }
+    // The memory of the body is not needed while waiting for tasks.
+    drop(call.memory);
+    let duration = Duration::from_millis(request.duration_ms);
+    let wanted = queue::LeaseRequest::new(
+        request.queues.iter().map(String::as_str),
+        request.worker.as_str(),
+        duration,
+    )
+    .tasks_max(request.tasks_max);
+    let wanted = match call.caller.lease_owner() {
+        Some(owner) => wanted.owner(owner),
+        None => wanted,
+    };
+    let queue = &call.server.queue;
+    let _asking = call.server.demands.begin(queue, &request);
+    // A cluster may take longer than a short wait to grant a task that is ready.
+    let at_once = match wait.is_zero() || call.server.membership.is_some() {
+        true => queue.try_lease(&wanted).await,
+        false => Ok(Vec::new()),
+    };
+    let leases = if wait.is_zero() || !at_once.as_ref().is_ok_and(Vec::is_empty) {
+        at_once
+    } else {
+        let leased = std::pin::pin!(queue.lease(&wanted));
+        match select(leased, std::pin::pin!(call.server.sleep_in_touch(wait.min(WAIT_LONGEST))))
+            .await
+        {
+            Either::Left((leases, _)) => leases,
+            Either::Right((slept, _)) => slept.map(|()| Ok(Vec::new()))?,
+        }
+    };
+    let leases = leases.map_err(|error| wire::problem(&error))?;
+    let leases = release_excess(&call.server, leases).await?;
+    Ok(Leases { leases: leases.iter().map(wire::lease).collect() })
+}
+
+/// Releases the leases whose payloads do not fit in one response or in the memory for responses.
+async fn release_excess(
+    server: &Server,
+    mut leases: Vec<queue::Lease>,
+) -> Result<Vec<queue::Lease>, Problem> {
+    let payload_bytes = |lease: &queue::Lease| lease.task.payload.len();
+    // The response contains two copies of each payload: the value and its text.
+    let has_room = |leases: &[queue::Lease]| {
+        server.memory.has_room(2 * leases.iter().map(payload_bytes).sum::<usize>())
+    };
+    let mut rest = split_off_rest(&mut leases, payload_bytes);
+    while !has_room(&leases) {
+        rest.extend(leases.split_off(leases.len() / 2));
+    }
+    let is_busy = leases.is_empty() && !rest.is_empty();
+    if !rest.is_empty() {
+        let claims: Vec<_> = rest.iter().map(|lease| lease.claim).collect();
+        server.queue.release(&claims).await.map_err(|error| wire::problem(&error))?;
+    }
+    if is_busy { Err(busy()) } else { Ok(leases) }
+}
+
+async fn heartbeat(call: AuthorizedRequest, request: Heartbeats) -> Result<TaskAnswers, Problem> {
+    let duration = Duration::from_millis(request.duration_ms);
+    let queue = &call.server.queue;
+    let claims =
+        Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
+    if request.claims.iter().all(|held| held.progress.is_none()) {
+        return claims.answered(vec![queue.heartbeat(&claims.own, duration).await]);
+    }
+    // Requests that are sent together share one write.
+    let answers = join_all(claims.own.iter().zip(&request.claims).map(async |(claim, held)| {
+        match &held.progress {
+            Some(progress) => single(queue.progress(*claim, progress.get(), duration).await),
+            None => queue.heartbeat(&[*claim], duration).await,
+        }
+    }));
+    claims.answered(answers.await)
+}
+
+async fn complete(call: AuthorizedRequest, request: Completions) -> Result<TaskAnswers, Problem> {
+    let claims =
+        Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
+    let results = claims.own.iter().zip(request.claims).map(|(claim, held)| {
+        let result = held.result.map(|result| Box::<str>::from(result).into_string());
+        (*claim, result.unwrap_or_default().into_bytes())
+    });
+    claims.answered(vec![call.server.queue.complete_all(results.collect()).await])
+}
+
+async fn fail(call: AuthorizedRequest, request: Failures) -> Result<TaskAnswers, Problem> {
+    let queue = &call.server.queue;
+    let claims =
+        Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
+    let answers = join_all(claims.own.iter().zip(&request.claims).map(async |(claim, held)| {
+        single(queue.fail(*claim, &held.error, wire::retry(held.retry)).await)
+    }));
+    claims.answered(answers.await)
+}
+
+async fn release(call: AuthorizedRequest, request: Releases) -> Result<TaskAnswers, Problem> {
+    let claims =
+        Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
+    claims.answered(vec![call.server.queue.release(&claims.own).await])
+}
+
+/// The leases in a request.
+struct Claims {
+    /// The claims that the worker has sent.
+    sent: Vec<Claim>,
+    /// The claims for the queue. Leases of other callers have the token 0, which no lease has, so
+    /// the queue refuses them even if a guessed lease begins at this moment.
+    own: Vec<Claim>,
+}
+
+impl Claims {
+    async fn new(
+        call: &AuthorizedRequest,
+        sent: impl Iterator<Item = (u64, u64)>,
+    ) -> Result<Self, Problem> {
+        let sent: Vec<_> =
+            sent.map(|(task, token)| Claim { task: TaskId::new(task), token }).collect();
+        // A token is the number of the command that has granted the lease, perhaps through another member.
+        if let Some(cluster) = call.server.cluster()
+            && sent.iter().map(|claim| claim.token).max() > Some(cluster.index())
+        {
+            cluster.catch_up().await.map_err(|error| wire::problem(&error))?;
+        }
+        let caller = call.caller.lease_owner();
+        let queue = &call.server.queue;
+        let own = queue.look(|table| sent.iter().map(|claim| own(table, *claim, caller)).collect());
+        Ok(Self { sent, own })
+    }
+
+    fn answered(&self, answers: Vec<Result<Answers, QueueError>>) -> Result<TaskAnswers, Problem> {
+        let answers: Result<Vec<_>, _> = answers.into_iter().collect();
+        let answers = answers.map_err(|error| wire::problem(&error))?.into_iter().flatten();
+        let answers = self.sent.iter().zip(answers).map(|(claim, answer)| {
+            let answer = answer.map_err(|refusal| match refusal {
+                Refusal::LeaseLost { task, .. } => Refusal::LeaseLost { task, token: claim.token },
+                other => other,
+            });
+            wire::answer(claim.task, answer)
+        });
+        combine(answers.collect())
+    }
+}
+
+/// Returns `claim` if its lease belongs to `caller`, or to nobody because it was taken without an
+/// access token. Otherwise returns a claim that matches no lease.
+fn own(table: &Table, claim: Claim, caller: Option<u64>) -> Claim {
+    let is_own = match table.lease_of(claim) {
+        Some(lease) => lease.owner.is_none() || lease.owner == caller,
+        // Workers may resend a result, in case the first response was lost.
+        None => table.has_ended(claim),
+    };
+    if is_own { claim } else { Claim { token: 0, ..claim } }
+}
+
+/// Converts the result for one task to a list of results.
+fn single(answer: Result<queue::TaskState, QueueError>) -> Result<Answers, QueueError> {
+    match answer {
+        Ok(state) => Ok(vec![Ok(state)]),
+        Err(QueueError::Refused(refusal)) => Ok(vec![Err(refusal)]),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tripod::queue::{DurableQueue, LeaseRequest, NewTask};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_owner_of_a_lease_can_claim_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let queue = DurableQueue::open(directory.path()).unwrap();
+        let id = queue.enqueue(NewTask::new("default", "")).await.unwrap().id;
+        let request = LeaseRequest::new(["default"], "one", Duration::from_secs(600)).owner(7);
+        let claim = queue.lease(&request).await.unwrap().remove(0).claim;
+        let counts = |claim: Claim, caller| queue.look(|table| own(table, claim, caller)) == claim;
+        assert_eq!(
+            [Some(7), Some(8), None].map(|caller| counts(claim, caller)),
+            [true, false, false]
+        );
+        // A guess of the next lease is refused, even if that lease begins before the queue gets the
+        // claim.
+        for guess in [
+            Claim { token: claim.token + 1, ..claim },
+            Claim { task: TaskId::new(id.get() + 1), ..claim },
+        ] {
+            assert!(!counts(guess, Some(7)));
+        }
+        queue.complete(claim, "").await.unwrap();
+        assert!(counts(claim, Some(8)), "a result can be resent");
+    }
+}

@@ -1,0 +1,119 @@
+//! The routes that show and change a cluster.
+
+use axum::http::{Method, StatusCode};
+use serde_json::json;
+use tripod::queue::cluster::{Cluster, MemberStatus};
+use tripod_api::{Invitation, Member, Problem, ProblemKind};
+
+use crate::access::tokens::sessions::Sponsor;
+use crate::access::tokens::{Replacement, Role};
+use crate::http::route::{AuthorizedRequest, Route};
+use crate::members::invitation;
+use crate::wire;
+
+const TOKENS: &str = "/v1/cluster/tokens";
+
+pub(crate) fn routes() -> Vec<Route> {
+    let named = |route: Route| {
+        let name = json!({ "type": "string", "maxLength": 64 });
+        route
+            .parameter("path", "name", "The name of the member.", name)
+            .status(StatusCode::NO_CONTENT)
+    };
+    let all = [
+        Route::json(Method::GET, "/v1/cluster", Role::Read, show)
+            .about("List the members, as this one sees them.")
+            .local(),
+        Route::json(Method::POST, "/v1/cluster/invitations", Role::Admin, invite)
+            .about("Let one server join within an hour."),
+        named(Route::json(Method::DELETE, "/v1/cluster/members/{name}", Role::Admin, remove))
+            .about("Remove a member for good."),
+        named(Route::json(Method::POST, "/v1/cluster/members/{name}/lead", Role::Admin, lead))
+            .about("Make a member the leader."),
+        Route::json(Method::GET, TOKENS, Role::Admin, show_tokens)
+            .about("Get the hashes of all tokens, for `tripod token`; only through the socket."),
+        Route::with_body(Method::PUT, TOKENS, Role::Admin, replace_tokens)
+            .about("Replace the tokens, for `tripod token`; only through the socket."),
+    ];
+    all.into_iter().map(|route| route.errors(&[ProblemKind::Membership])).collect()
+}
+
+fn cluster(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
+    let detail = "this server is not a member of a cluster; stop it, and run `tripod cluster new`";
+    call.server.cluster().ok_or_else(|| Problem::new(ProblemKind::Membership, detail))
+}
+
+/// A member can run commands on all others, so a local connection is not enough to add one.
+fn managed(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
+    let detail =
+        "members are changed through the socket of a server, or with a token for the role admin";
+    call.caller
+        .sponsor()
+        .map_or_else(|| Err(Problem::new(ProblemKind::Forbidden, detail)), |_| cluster(call))
+}
+
+fn owned(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
+    match call.caller.sponsor() {
+        Some(Sponsor::Owner) => cluster(call),
+        _ => Err(Problem::new(
+            ProblemKind::Forbidden,
+            "tokens are managed with `tripod token`, on the machine of a member",
+        )),
+    }
+}
+
+async fn show(call: AuthorizedRequest) -> Result<tripod_api::Cluster, Problem> {
+    let cluster = cluster(&call)?;
+    cluster.probe().await;
+    let status = cluster.status();
+    Ok(tripod_api::Cluster {
+        member: cluster.own().name.to_string(),
+        term: status.term,
+        spare: status.spare().and_then(|spare| spare.try_into().ok()),
+        members: status.members.into_iter().map(member).collect(),
+    })
+}
+
+fn member(status: MemberStatus) -> Member {
+    let role = match (status.leads, status.votes) {
+        (true, _) => "leader",
+        (false, true) => "follower",
+        (false, false) => "learner",
+    };
+    Member {
+        name: status.member.name.to_string(),
+        address: status.member.address.to_string(),
+        role: role.to_owned(),
+        behind: status.behind,
+        clock_ahead_ms: status.clock_ahead_ms,
+        version: status.version.to_string(),
+        trouble: status.trouble,
+    }
+}
+
+async fn invite(call: AuthorizedRequest) -> Result<Invitation, Problem> {
+    let invitation =
+        invitation::invite(managed(&call)?).await.map_err(|error| wire::problem(&error))?;
+    Ok(Invitation { invitation })
+}
+
+async fn remove(call: AuthorizedRequest) -> Result<(), Problem> {
+    managed(&call)?.remove(call.name()).await.map_err(|error| wire::problem(&error))
+}
+
+async fn lead(call: AuthorizedRequest) -> Result<(), Problem> {
+    managed(&call)?.lead(call.name()).await.map_err(|error| wire::problem(&error))
+}
+
+async fn show_tokens(call: AuthorizedRequest) -> Result<String, Problem> {
+    Ok(String::from_utf8_lossy(&owned(&call)?.settings()).into_owned())
+}
+
+async fn replace_tokens(call: AuthorizedRequest, tokens: Replacement) -> Result<(), Problem> {
+    let cluster = owned(&call)?;
+    tokens.check().map_err(|error| Problem::new(ProblemKind::Invalid, error))?;
+    cluster
+        .change_settings(tokens.old.as_bytes(), tokens.new.as_bytes())
+        .await
+        .map_err(|error| wire::problem(&error))
+}

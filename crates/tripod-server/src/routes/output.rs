@@ -1,0 +1,275 @@
+//! Serves the output of commands, optionally while they still write it.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::http::header::{CONTENT_TYPE, HeaderValue};
+use axum::response::Response;
+use futures_util::stream;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tripod::queue::{TaskId, TaskInfo};
+use tripod_api::{ANY_MEMBER, OutputRange, Problem, ProblemKind, Stream, is_command_queue};
+
+use super::events::UNBUFFERED;
+use super::tasks;
+use crate::access::tokens::Role;
+use crate::commands::command_queue::stored_command;
+use crate::commands::{Attempt, output_log};
+use crate::http::route::{AuthorizedRequest, Route};
+use crate::members::transport::Topic;
+use crate::server::Server;
+use crate::wire::malformed;
+use crate::worker;
+
+/// The size of the parts in which files are read.
+const PART_BYTES: usize = 64 << 10;
+
+/// How often to check for new output.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+const BYTES: &str = "application/octet-stream";
+
+pub(crate) fn route() -> Route {
+    let route = Route::raw("/v1/tasks/{id}/output", Some(Role::Read), BYTES, output);
+    tasks::numbered(route)
+        .about("Get the output of the last attempt of a command.")
+        .parameter(
+            "query",
+            "stream",
+            "The stream, if the command splits its output; default: out.",
+            json!({ "enum": ["out", "err"] }),
+        )
+        .parameter(
+            "query",
+            "from",
+            "How many bytes to skip.",
+            json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX }),
+        )
+        .parameter(
+            "query",
+            "follow",
+            "Continue with new output until the task has ended.",
+            json!({ "type": "boolean" }),
+        )
+        .errors(&[ProblemKind::UnknownTask, ProblemKind::WrongState])
+}
+
+async fn output(call: AuthorizedRequest) -> Result<Response, Problem> {
+    let id = tasks::number(&call)?;
+    let range = OutputRange::from_query(call.query()).map_err(|error| malformed(&error))?;
+    let task = call.server.queue.task(id).ok_or_else(|| tasks::unknown(id))?;
+    if !is_command_queue(&task.queue) {
+        let detail = format!("task {id} is not a command, so the server has no output of it");
+        return Err(Problem::new(ProblemKind::WrongState, detail));
+    }
+    let place = Place {
+        task: id.get(),
+        attempt: task.attempts,
+        is_err: range.stream == Stream::Err,
+        from: range.from,
+    };
+    // Once the answer has begun, an error can only cut it off.
+    if call.server.membership.is_some() && task.attempts > 0 {
+        let (part, _) = fetch(&call.server, &task, place)
+            .await
+            .map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
+        let is_joined = stored_command(&task).is_some_and(|stored| !stored.command.splits_output);
+        if part.is_empty()
+            && is_joined
+            && !place.is_err
+            && result(&task)["output_bytes"].as_u64() > Some(place.from)
+        {
+            return Err(Problem::new(
+                ProblemKind::WrongState,
+                "the output was lost with the member that has run the command",
+            ));
+        }
+    }
+    let reader = Reader { server: call.server, place, follows: range.follow, lease: None };
+    let parts = stream::try_unfold(reader, async |mut reader| {
+        let part = reader.next().await?;
+        Ok::<_, io::Error>(part.map(|part| (part, reader)))
+    });
+    let mut response = Response::new(Body::from_stream(parts));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(BYTES));
+    headers.insert(UNBUFFERED, HeaderValue::from_static("no"));
+    Ok(response)
+}
+
+/// A client that reads the output of a task.
+#[derive(Debug)]
+struct Reader {
+    server: Arc<Server>,
+    place: Place,
+    follows: bool,
+    /// The token of the last lease that it has seen.
+    lease: Option<u64>,
+}
+
+/// A position in the output of a task.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Place {
+    task: u64,
+    attempt: u32,
+    is_err: bool,
+    from: u64,
+}
+
+/// Bytes of output, and the position after them.
+type Part = (Vec<u8>, u64);
+
+impl Reader {
+    /// Returns the next part; `None` at the end.
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        loop {
+            // Read the state of the task before the file. Otherwise, output that was written
+            // shortly before its end could be missed.
+            let task = self.server.queue.task(TaskId::new(self.place.task));
+            // A command that was released begins again, as the same attempt.
+            if let Some(task) = &task
+                && let Some(token) = last_token(task)
+                && self.lease.replace(token).is_some_and(|old| old != token)
+                && task.attempts == self.place.attempt
+            {
+                self.place.from = 0;
+            }
+            let (part, from) = match &task {
+                Some(task) if task.attempts > 0 && self.server.membership.is_some() => {
+                    match fetch(&self.server, task, self.place).await {
+                        // Its member may return, or another may take over.
+                        Err(_) if self.follows && !task.state.is_final() => {
+                            (Vec::new(), self.place.from)
+                        }
+                        fetched => fetched?,
+                    }
+                }
+                _ => self.place.read(&self.server).await?,
+            };
+            self.place.from = from;
+            if !part.is_empty() {
+                return Ok(Some(part.into()));
+            }
+            if !self.follows || !self.may_continue(task.as_ref()) || self.server.is_stopping() {
+                return Ok(None);
+            }
+            let slept = self.server.sleep_in_touch(CHECK_EVERY).await;
+            slept.map_err(|problem| io::Error::other(problem.detail))?;
+        }
+    }
+
+    /// Whether more output may follow, perhaps of another attempt.
+    fn may_continue(&mut self, task: Option<&TaskInfo>) -> bool {
+        let Some(task) = task else { return false };
+        if task.attempts > self.place.attempt {
+            (self.place.attempt, self.place.from) = (task.attempts, 0);
+            return true;
+        }
+        !task.state.is_final()
+    }
+}
+
+/// The token of a task's lease, or of the one that has ended its last attempt: a short lease is easily missed.
+fn last_token(task: &TaskInfo) -> Option<u64> {
+    let ended = task.end.as_ref().map(|end| end.token).filter(|token| *token != 0);
+    task.lease.as_ref().map(|lease| lease.token).or(ended)
+}
+
+impl Place {
+    async fn read(mut self, server: &Server) -> io::Result<Part> {
+        let attempt = Attempt { id: self.task, number: self.attempt };
+        let files = |is_joined| output_log::files(&server.output, attempt, is_joined).into_iter();
+        // The stream is in its own file, or in the one for both.
+        let files: Vec<_> = match self.is_err {
+            false => files(true).chain(files(false).take(1)).collect(),
+            true => files(false).skip(1).collect(),
+        };
+        tokio::task::spawn_blocking(move || Ok((read(&files, &mut self.from)?, self.from))).await?
+    }
+}
+
+/// Reads from the member that has run a command.
+async fn fetch(server: &Server, task: &TaskInfo, place: Place) -> io::Result<Part> {
+    let Some(membership) = &server.membership else { return place.read(server).await };
+    let members = membership.cluster.status().members;
+    let ask = async |name: &str| {
+        if server.name() == Some(name) {
+            return place.read(server).await;
+        }
+        let status = members
+            .iter()
+            .find(|status| *status.member.name == *name)
+            .ok_or_else(|| io::Error::other("it was removed"))?;
+        let answer =
+            membership.ask(&status.member, Topic::Output, &serde_json::to_vec(&place)?).await?;
+        let (from, part) = answer.split_first_chunk().ok_or(io::ErrorKind::InvalidData)?;
+        Ok((part.to_vec(), u64::from_le_bytes(*from)))
+    };
+    if let Some(name) = runner(server, task) {
+        return ask(&name).await.map_err(|error| {
+            io::Error::other(format!(
+                "cannot get the output from member {name}, which has run the command: {error}"
+            ))
+        });
+    }
+    for status in &members {
+        if status.trouble.is_none()
+            && let Ok(part) = ask(&status.member.name).await
+            && !part.0.is_empty()
+        {
+            return Ok(part);
+        }
+    }
+    Ok((Vec::new(), place.from))
+}
+
+/// The member of the last attempt. A cancelled command does not tell.
+fn runner(server: &Server, task: &TaskInfo) -> Option<String> {
+    let pinned =
+        task.queue.split_once('@').map(|(_, member)| member).filter(|member| *member != ANY_MEMBER);
+    let failure = server.queue.look(|table| {
+        table.failures(task.id)?.last().filter(|last| last.attempt == task.attempts).cloned()
+    });
+    let result = result(task);
+    let member = pinned
+        .or_else(|| worker::member_of(&task.lease.as_ref()?.worker))
+        .or_else(|| result["member"].as_str())
+        .or_else(|| worker::member_of(&failure.as_ref()?.worker));
+    member.map(str::to_owned)
+}
+
+fn result(task: &TaskInfo) -> Value {
+    task.end.as_ref().and_then(|end| serde_json::from_slice(&end.result).ok()).unwrap_or_default()
+}
+
+/// Answers [`fetch`] of another member.
+pub(crate) async fn answer(server: &Server, question: &[u8]) -> io::Result<Vec<u8>> {
+    let (part, from) = serde_json::from_slice::<Place>(question)?.read(server).await?;
+    Ok([&from.to_le_bytes()[..], &part].concat())
+}
+
+/// Reads the next part of the first of `files` that exists, and advances `from`; empty at the end
+/// of the file.
+fn read(files: &[PathBuf], from: &mut u64) -> io::Result<Vec<u8>> {
+    let file = files.iter().map(File::open).find(|opened| !is_missing(opened));
+    let Some(file) = file.transpose()? else { return Ok(Vec::new()) };
+    if file.metadata()?.len() < *from {
+        // The command was restarted with more memory, so its output begins again.
+        *from = 0;
+    }
+    let mut part = vec![0; PART_BYTES];
+    let len = file.read_at(&mut part, *from)?;
+    part.truncate(len);
+    *from += len as u64;
+    Ok(part)
+}
+
+fn is_missing(opened: &io::Result<File>) -> bool {
+    opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}

@@ -1,0 +1,67 @@
+//! The route that says which tasks a change would touch, and what else it would do.
+
+use axum::http::Method;
+use tripod::queue::{DurableQueue, QueueError, QueueInfo, Search, TaskId, TaskState};
+use tripod_api::{Overflow, Preview, PreviewRequest, Problem, ProblemKind};
+
+use super::tasks;
+use crate::access::tokens::Role;
+use crate::http::route::{AuthorizedRequest, Route};
+use crate::memory;
+
+/// How many tasks to list.
+const TASKS_MAX: usize = 1_000_000;
+
+/// The approximate length of an ID in the response.
+const ID_BYTES: usize = 16;
+
+pub(crate) fn route() -> Route {
+    let route = Route::with_body(Method::POST, "/v1/tasks/preview", Role::Read, preview)
+        .about("List the IDs of the tasks that match, and what else it would change to cancel them. Changes nothing.")
+        .abortable()
+        .errors(&[ProblemKind::UnknownQueue]);
+    tasks::matching(route)
+}
+
+async fn preview(call: AuthorizedRequest, request: PreviewRequest) -> Result<Preview, Problem> {
+    let search = tasks::permitted(&call, &tasks::query(&call)?);
+    let preview = tasks::aside(&call, move |queue| find(queue, &search, request)).await?;
+    match call.server.memory.has_room(preview.tasks.len() * ID_BYTES) {
+        true => Ok(preview),
+        false => Err(memory::busy()),
+    }
+}
+
+fn find(
+    queue: &DurableQueue,
+    search: &Search,
+    request: PreviewRequest,
+) -> Result<Preview, QueueError> {
+    let mut ids = match request.tasks {
+        Some(mut ids) => {
+            ids.sort_unstable();
+            ids.dedup();
+            queue.matching(search, &ids.into_iter().rev().map(TaskId::new).collect::<Vec<_>>())?
+        }
+        None => queue.ids(search, TASKS_MAX + 1)?,
+    };
+    let has_more = ids.len() > TASKS_MAX;
+    ids.truncate(TASKS_MAX);
+    let reach = queue.reach(&ids);
+    let overflow = |queue: &QueueInfo| overflow(queue, *reach.queues.get(&queue.name)?);
+    Ok(Preview {
+        tasks: ids.into_iter().map(TaskId::get).collect(),
+        has_more,
+        dependents: reach.dependents,
+        overflows: queue.queues().iter().filter_map(overflow).collect(),
+    })
+}
+
+/// What leaves the history of a queue if so many tasks enter it.
+fn overflow(queue: &QueueInfo, tasks: u32) -> Option<Overflow> {
+    let tasks_max = queue.settings.history.tasks_max;
+    let kept = queue.count(TaskState::Succeeded) + queue.count(TaskState::Cancelled);
+    let earlier = kept.saturating_sub(tasks_max.saturating_sub(tasks));
+    let (queue, cancelled) = (queue.name.to_string(), tasks.saturating_sub(tasks_max));
+    (earlier > 0 || cancelled > 0).then_some(Overflow { queue, tasks_max, earlier, cancelled })
+}

@@ -1,0 +1,469 @@
+//! The routes for tasks: add, list, show and change them.
+
+use std::time::{Duration, SystemTime};
+
+use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
+use serde_json::json;
+use tripod::queue::{self, Answers, DurableQueue, QueueError, Table, TaskId, TaskInfo, Timestamp};
+use tripod_api::{
+    Added, AddedTasks, BulkAction, COMMAND_QUEUE, NewTask, Problem, ProblemKind, QueryError,
+    Rescheduling, Selection, Submission, Task, TaskAnswer, TaskAnswers, TaskPage, TaskQuery,
+    is_command_queue, limits,
+};
+
+use crate::access::tokens::Role;
+use crate::commands::command_queue;
+use crate::http::answer::split_off_rest;
+use crate::http::route::{AuthorizedRequest, Route};
+use crate::wire::{self, malformed};
+use crate::worker;
+
+/// How many tasks to list by default, and at most.
+const LIMIT: u32 = 100;
+const LIMIT_MAX: u32 = 1_000;
+
+/// How long a request waits by default, and at most: shorter than the timeouts of usual proxies.
+const WAIT: Duration = Duration::from_secs(30);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The longest actual wait: proxies such as nginx give up after a minute by default.
+pub(crate) const WAIT_LONGEST: Duration = Duration::from_secs(55);
+
+const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
+static IDEMPOTENCY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// The path to add and list tasks.
+pub(crate) const PATH: &str = "/v1/tasks";
+
+/// How long an `Idempotency-Key` stays in use.
+const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
+
+pub(crate) fn routes() -> Vec<Route> {
+    let add = Route::with_body(Method::POST, PATH, Role::Submit, add)
+        .about("Add a task, or several: all or none.")
+        .status(StatusCode::CREATED)
+        .only_writing()
+        .parameter(
+            "header",
+            IDEMPOTENCY_KEY,
+            "Makes it safe to resend a request: within a day, the same key in the same queue \
+             returns the existing task.",
+            json!({ "type": "string", "minLength": 1, "maxLength": 255 }),
+        )
+        .errors(&[
+            ProblemKind::UnknownQueue,
+            ProblemKind::UnknownTask,
+            ProblemKind::WrongState,
+            ProblemKind::QueueClosed,
+            ProblemKind::QueueFull,
+            ProblemKind::MemoryFull,
+        ]);
+    let list = Route::json(Method::GET, PATH, Role::Read, list)
+        .about("List tasks, newest first.")
+        .errors(&[ProblemKind::UnknownQueue, ProblemKind::Unavailable]);
+    let show = Route::json(Method::GET, "/v1/tasks/{id}", Role::Read, show)
+        .about(
+            "Get a task with its payload and result. Only `admin` and the socket see the values \
+             in the `environment` of a command; for others they are empty.",
+        )
+        .errors(&[ProblemKind::UnknownTask]);
+    let wait = Route::json(Method::GET, "/v1/tasks/{id}/wait", Role::Read, wait)
+        .about(
+            "Wait until a task has ended or the timeout has passed, then return it like \
+             `/v1/tasks/{id}`.",
+        )
+        .parameter(
+            "query",
+            "timeout_ms",
+            "How long to wait; default: 30 s.",
+            json!({ "type": "integer", "minimum": 0, "maximum": WAIT_MAX.as_millis() as u64 }),
+        )
+        .errors(&[ProblemKind::UnknownTask]);
+    let batch = |path, answer: fn(AuthorizedRequest, Selection) -> _, about| {
+        matching(Route::with_body(Method::POST, path, Role::Submit, answer))
+            .about(about)
+            .errors(SELECTED)
+    };
+    vec![
+        add,
+        filtered(list),
+        numbered(show),
+        numbered(wait),
+        batch(
+            "/v1/tasks/cancel",
+            |call, all| change(call, all, BulkAction::Cancel),
+            "Cancel tasks; workers that run them are asked to stop.",
+        ),
+        batch(
+            "/v1/tasks/retry",
+            |call, all| change(call, all, BulkAction::Retry),
+            "Retry dead or cancelled tasks with a fresh set of attempts.",
+        ),
+        batch(
+            "/v1/tasks/prune",
+            |call, all| change(call, all, BulkAction::Prune),
+            "Delete ended tasks before their retention ends.",
+        ),
+        matching(Route::with_body(Method::POST, "/v1/tasks/reschedule", Role::Submit, reschedule))
+            .about("Change the earliest start time of tasks that have not started.")
+            .errors(SELECTED),
+    ]
+}
+
+/// The errors for a selection of tasks.
+const SELECTED: &[ProblemKind] =
+    &[ProblemKind::UnknownQueue, ProblemKind::UnknownTask, ProblemKind::WrongState];
+
+pub(crate) fn numbered(route: Route) -> Route {
+    let schema = json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX });
+    route.parameter("path", "id", "The ID of the task.", schema)
+}
+
+/// The parameters of [`TaskQuery::from_query`] for a page of tasks.
+fn filtered(route: Route) -> Route {
+    let limit = json!({ "type": "integer", "minimum": 1, "maximum": LIMIT_MAX });
+    let cursor = json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX });
+    matching(route)
+        .parameter("query", "limit", "The maximum number of tasks; default: 100.", limit)
+        .parameter("query", "cursor", "The `next` of the previous page.", cursor)
+}
+
+/// The parameters of [`TaskQuery::from_query`] that select tasks.
+pub(crate) fn matching(route: Route) -> Route {
+    let text = |chars_max| json!({ "type": "string", "maxLength": chars_max });
+    let time =
+        || json!({ "type": "string", "format": "date-time", "maxLength": limits::TIME_CHARS_MAX });
+    let states = json!({ "enum": tripod_api::TaskState::ALL });
+    let states = json!({ "type": "array", "maxItems": limits::STATES_MAX, "items": states });
+    // A name, a colon and a value.
+    let label_chars_max = 2 * limits::NAME_CHARS_MAX + 1;
+    let label = json!({ "type": "string", "pattern": "^[^:]*:", "maxLength": label_chars_max });
+    let labels = json!({ "type": "array", "maxItems": limits::LABELS_MAX, "items": label });
+    route
+        .parameter("query", "queue", "In this queue.", text(limits::QUEUE_CHARS_MAX))
+        .parameter("query", "state", "Only tasks in this state; repeatable.", states)
+        .parameter("query", "kind", "Of this kind.", text(limits::NAME_CHARS_MAX))
+        .parameter(
+            "query",
+            "label",
+            "Only tasks with this label, as name:value; repeatable.",
+            labels,
+        )
+        .parameter(
+            "query",
+            "search",
+            "Only tasks with this text in their kind, keys, labels, command, payload, progress, result, or \
+             the worker or error of an attempt. Letter case and the escapes and spacing of JSON do not matter.",
+            text(limits::NAME_CHARS_MAX),
+        )
+        .parameter(
+            "query",
+            "error",
+            "Only tasks whose last error is of the same group as this one, as in the summary.",
+            text(limits::NAME_CHARS_MAX),
+        )
+        .parameter("query", "added_from", "Only tasks added at this time or later.", time())
+        .parameter("query", "added_before", "Added before.", time())
+}
+
+pub(crate) async fn add(
+    call: AuthorizedRequest,
+    submission: Submission,
+) -> Result<AddedTasks, Problem> {
+    let key = idempotency_key(&call.head.headers)?;
+    let queue = &call.server.queue;
+    let accept = |task| accept_at(&call, task);
+    let tasks = match submission {
+        Submission::One(task) => vec![add_one(queue, accept(*task)?, key).await?],
+        Submission::All(all) if key.is_none() => {
+            let tasks: Result<Vec<_>, _> = all.tasks.into_iter().map(accept).collect();
+            add_all(queue, &tasks?).await?
+        }
+        Submission::All(_) => {
+            let detail = format!(
+                "{IDEMPOTENCY_KEY} works for a single task; give each task a `unique` key instead"
+            );
+            return Err(Problem::new(ProblemKind::Invalid, detail));
+        }
+    };
+    Ok(AddedTasks { tasks })
+}
+
+/// Checks a new task. A command that names no member is for this one.
+pub(crate) fn accept_at(call: &AuthorizedRequest, task: NewTask) -> Result<NewTask, Problem> {
+    let mut task = command_queue::accept(&call.caller, task)?;
+    call.server.resolve(&mut task.queue);
+    Ok(task)
+}
+
+async fn add_one(queue: &DurableQueue, task: NewTask, key: Option<&str>) -> Result<Added, Problem> {
+    let queue = queue.with(wire::durability(task.durability));
+    let new = wire::new_task(&task);
+    let Some(key) = key else {
+        let added = queue.enqueue(new).await.map_err(|error| wire::problem(&error))?;
+        return Ok(Added { id: added.id.get(), is_new: added.is_new });
+    };
+    if task.unique.is_some() {
+        let detail = format!("use either {IDEMPOTENCY_KEY} or `unique`, not both");
+        return Err(Problem::new(ProblemKind::Invalid, detail));
+    }
+    let new = new.unique(format!("{IDEMPOTENCY_KEY}: {key}"), IDEMPOTENCY_WINDOW);
+    let added = queue.enqueue(new).await.map_err(|error| wire::problem(&error))?;
+    if !added.is_new && queue.task(added.id).is_some_and(|first| !is_same(&first, &task)) {
+        let detail = format!(
+            "{IDEMPOTENCY_KEY} {key:?} was already used for another request, which added task {}; \
+             use a new key",
+            added.id
+        );
+        return Err(Problem::new(ProblemKind::Invalid, detail));
+    }
+    Ok(Added { id: added.id.get(), is_new: added.is_new })
+}
+
+/// Whether a task matches the request, as far as its fields are still stored.
+fn is_same(first: &TaskInfo, task: &NewTask) -> bool {
+    let kind = task.kind.as_ref().unwrap_or(&task.queue);
+    let is_kept = !first.payload.is_empty();
+    *first.kind == **kind && (!is_kept || *first.payload == *task.payload.get().as_bytes())
+}
+
+async fn add_all(queue: &DurableQueue, tasks: &[NewTask]) -> Result<Vec<Added>, Problem> {
+    let Some(durability) = tasks.iter().map(|task| task.durability).max() else {
+        return Err(Problem::new(ProblemKind::Invalid, "`tasks` is empty; give at least one"));
+    };
+    let queue = queue.with(wire::durability(durability));
+    let added = queue.enqueue_all(tasks.iter().map(wire::new_task).collect()).await;
+    let added = added.map_err(|error| wire::problem(&error))?;
+    Ok(added.iter().map(|added| Added { id: added.id.get(), is_new: added.is_new }).collect())
+}
+
+fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
+    let Some(key) = headers.get(&IDEMPOTENCY_HEADER) else { return Ok(None) };
+    match key.to_str() {
+        Ok(text) if (1..=255).contains(&text.len()) => Ok(Some(text)),
+        _ => {
+            let detail = format!("{IDEMPOTENCY_KEY} must be 1 to 255 ASCII characters");
+            Err(Problem::new(ProblemKind::Malformed, detail))
+        }
+    }
+}
+
+async fn list(call: AuthorizedRequest) -> Result<TaskPage, Problem> {
+    let (mut tasks, mut next) = find(&call, &query(&call)?).await?;
+    if !split_off_rest(&mut tasks, wire::outline_bytes).is_empty() {
+        next = tasks.last().map(|task| task.id.get());
+    }
+    let mut tasks: Vec<_> = tasks.iter().map(wire::outline).collect();
+    worker::mark_waiting(&call.server, &mut tasks).await;
+    Ok(TaskPage { tasks, next })
+}
+
+/// A page of the tasks that match a filter, and the cursor of the next page.
+async fn find(
+    call: &AuthorizedRequest,
+    search: &TaskQuery,
+) -> Result<(Vec<TaskInfo>, Option<u64>), Problem> {
+    let limit = search.filter.limit.unwrap_or(LIMIT);
+    if !(1..=LIMIT_MAX).contains(&limit) {
+        let error = QueryError::invalid("limit", &limit.to_string(), "it must be from 1 to 1000");
+        return Err(malformed(&error));
+    }
+    let (below, search) = (search.filter.cursor.map(TaskId::new), permitted(call, search));
+    let page = aside(call, move |queue| queue.search(&search, below, limit as usize)).await?;
+    Ok((page.tasks, page.next.map(TaskId::get)))
+}
+
+/// Runs a search, which takes about 30 ms for a million tasks and would block the other requests of this thread.
+pub(crate) async fn aside<T: Send + 'static>(
+    call: &AuthorizedRequest,
+    search: impl FnOnce(&DurableQueue) -> Result<T, QueueError> + Send + 'static,
+) -> Result<T, Problem> {
+    let queue = call.server.queue.clone();
+    let found = tokio::task::spawn_blocking(move || search(&queue)).await;
+    let found = found.map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
+    found.map_err(|error| wire::problem(&error))
+}
+
+pub(crate) fn query(call: &AuthorizedRequest) -> Result<TaskQuery, Problem> {
+    TaskQuery::from_query(call.query()).map_err(|error| malformed(&error))
+}
+
+/// The search as far as the caller may make it: the payload of a command has the values of its variables.
+pub(crate) fn permitted(call: &AuthorizedRequest, search: &TaskQuery) -> queue::Search {
+    let mut filter = search.filter.clone();
+    filter.queue.iter_mut().for_each(|queue| call.server.resolve(queue));
+    let found = queue::Search::from(wire::filter(&filter)).containing(&search.text);
+    let search = search.error.iter().fold(found, |found, error| found.failed_with(error));
+    let search = search.showing_payloads_of(is_command_queue, command_queue::shown);
+    if call.caller.may_run_commands() {
+        search
+    } else {
+        search.except_payloads_of(is_command_queue)
+    }
+}
+
+pub(crate) fn number(call: &AuthorizedRequest) -> Result<TaskId, Problem> {
+    let number = call.name().parse().map_err(|_| {
+        Problem::new(
+            ProblemKind::Malformed,
+            format!("invalid task ID {:?}; write a whole number", call.name()),
+        )
+    })?;
+    Ok(TaskId::new(number))
+}
+
+fn look_up(call: &AuthorizedRequest, id: TaskId) -> Result<Task, Problem> {
+    let now = Timestamp::from(SystemTime::now());
+    let seen = call.server.queue.look(|table| Some((table.task(id)?, table.why(id, now)?)));
+    let (info, why) = seen.ok_or_else(|| unknown(id))?;
+    let why = why.iter().map(ToString::to_string).collect();
+    let mut task = Task { why, ..wire::task(&info) };
+    if !call.caller.may_run_commands() {
+        command_queue::hide_values(&mut task);
+    }
+    Ok(task)
+}
+
+pub(crate) fn unknown(id: TaskId) -> Problem {
+    let detail = format!("there is no task {id}, or it is no longer stored");
+    Problem::new(ProblemKind::UnknownTask, detail)
+}
+
+async fn show(call: AuthorizedRequest) -> Result<Task, Problem> {
+    let id = number(&call)?;
+    let mut task = look_up(&call, id)?;
+    if let Some(holder) = task
+        .lease
+        .as_mut()
+        .filter(|holder| task.command.is_some() && holder.worker == worker::name(&call.server))
+    {
+        holder.progress = worker::progress(&call.server, id).await;
+    }
+    Ok(task)
+}
+
+async fn wait(call: AuthorizedRequest) -> Result<Task, Problem> {
+    let id = number(&call)?;
+    let timeout = timeout(call.query()).map_err(|error| malformed(&error))?;
+    let ended = call.server.queue.wait(id);
+    tokio::select! {
+        biased;
+        _ = ended => {}
+        slept = call.server.sleep_in_touch(timeout.min(WAIT_LONGEST)) => slept?,
+    }
+    look_up(&call, id)
+}
+
+fn timeout(query: &str) -> Result<Duration, QueryError> {
+    let Some((name, value)) = query.split_once('=') else {
+        return match query {
+            "" => Ok(WAIT),
+            name => Err(QueryError::Unknown { name: name.to_owned(), known: "timeout_ms" }),
+        };
+    };
+    if name != "timeout_ms" {
+        return Err(QueryError::Unknown { name: name.to_owned(), known: "timeout_ms" });
+    }
+    let timeout = value.parse().map(Duration::from_millis);
+    timeout.ok().filter(|timeout| *timeout <= WAIT_MAX).ok_or_else(|| {
+        let problem = format!("it must be a number from 0 to {}", WAIT_MAX.as_millis());
+        QueryError::invalid(name, value, problem)
+    })
+}
+
+async fn reschedule(
+    call: AuthorizedRequest,
+    request: Rescheduling,
+) -> Result<TaskAnswers, Problem> {
+    let Rescheduling { tasks, filter, run_at } = request;
+    change(call, Selection { tasks, filter }, BulkAction::Reschedule(run_at)).await
+}
+
+async fn apply(
+    action: BulkAction,
+    queue: &DurableQueue,
+    ids: &[TaskId],
+) -> Result<Answers, QueueError> {
+    match action {
+        BulkAction::Cancel => queue.cancel(ids).await,
+        BulkAction::Retry => queue.retry(ids).await,
+        BulkAction::Reschedule(run_at) => {
+            queue.reschedule(ids, run_at.map(wire::time_in).unwrap_or_default()).await
+        }
+        BulkAction::Prune => queue.prune(ids).await,
+    }
+}
+
+async fn change(
+    call: AuthorizedRequest,
+    all: Selection,
+    action: BulkAction,
+) -> Result<TaskAnswers, Problem> {
+    let queue = &call.server.queue;
+    let (ids, next) = match (all.tasks, all.filter) {
+        (Some(tasks), None) => (tasks.into_iter().map(TaskId::new).collect(), None),
+        (None, Some(mut filter)) => {
+            if filter.states.is_empty() {
+                filter.states = action.states();
+            }
+            let (tasks, next) = find(&call, &filter.into()).await?;
+            (tasks.iter().map(|task| task.id).collect::<Vec<_>>(), next)
+        }
+        _ => {
+            let detail = "give either `tasks` or `filter`";
+            return Err(Problem::new(ProblemKind::Invalid, detail));
+        }
+    };
+    let ids = still_matching(&call, ids).await?;
+    let refused = refused(&call, &ids);
+    let allowed = ids.iter().zip(&refused).filter(|(_, problem)| problem.is_none());
+    let allowed: Vec<_> = allowed.map(|(id, _)| *id).collect();
+    let answers = match allowed.is_empty() {
+        true => Vec::new(),
+        false => apply(action, queue, &allowed).await.map_err(|error| wire::problem(&error))?,
+    };
+    let mut answers = answers.into_iter();
+    let answers = ids.iter().zip(refused).filter_map(|(id, problem)| match problem {
+        None => Some(wire::answer(*id, answers.next()?)),
+        problem => Some(TaskAnswer { task: id.get(), state: None, problem }),
+    });
+    Ok(TaskAnswers { next, ..combine(answers.collect())? })
+}
+
+/// Leaves out the tasks that do not match the query, if there is one: they have changed since somebody chose them.
+async fn still_matching(
+    call: &AuthorizedRequest,
+    ids: Vec<TaskId>,
+) -> Result<Vec<TaskId>, Problem> {
+    // Released clients may send any other parameter.
+    let is_known =
+        |pair: &&str| !matches!(TaskQuery::from_query(pair), Err(QueryError::Unknown { .. }));
+    let known = call.query().split('&').filter(is_known).collect::<Vec<_>>().join("&");
+    if known.is_empty() {
+        return Ok(ids);
+    }
+    let search =
+        permitted(call, &TaskQuery::from_query(&known).map_err(|error| malformed(&error))?);
+    aside(call, move |queue| queue.matching(&search, &ids)).await
+}
+
+/// For each task, the reason why the caller may not change it.
+fn refused(call: &AuthorizedRequest, ids: &[TaskId]) -> Vec<Option<Problem>> {
+    let Err(problem) = command_queue::allow_change(&call.caller, COMMAND_QUEUE) else {
+        return vec![None; ids.len()];
+    };
+    let refuse = |table: &Table, id| match table.state_of(id) {
+        Some((queue, _)) => is_command_queue(queue).then(|| problem.clone()),
+        // The task may have become a command meanwhile, so the check does not depend on the queue.
+        None => Some(unknown(id)),
+    };
+    call.server.queue.look(|table| ids.iter().map(|id| refuse(table, *id)).collect())
+}
+
+/// Combines the results for several tasks. A problem with a single task is returned as an error.
+pub(crate) fn combine(mut answers: Vec<TaskAnswer>) -> Result<TaskAnswers, Problem> {
+    match &mut answers[..] {
+        [only] if only.problem.is_some() => Err(only.problem.take().expect("just looked at")),
+        _ => Ok(TaskAnswers { answers, next: None }),
+    }
+}

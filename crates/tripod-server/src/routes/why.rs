@@ -1,0 +1,102 @@
+//! The routes that explain why a task is not running, how it has failed, and what waits for it.
+
+use std::sync::PoisonError;
+use std::time::SystemTime;
+
+use axum::http::Method;
+use tripod::queue::{self, Obstacle, TaskId, Timestamp};
+use tripod_api::{
+    Dependents, FailedAttempt, FailedAttempts, Problem, ProblemKind, Reason, ReasonKind, Why,
+    command_queue_of,
+};
+
+use super::tasks;
+use crate::access::tokens::Role;
+use crate::http::route::{AuthorizedRequest, Route};
+use crate::wire;
+
+/// How many tasks to list that wait for another.
+const DEPENDENTS_MAX: usize = 100;
+
+pub(crate) fn routes() -> Vec<Route> {
+    let why = Route::json(Method::GET, "/v1/tasks/{id}/why", Role::Read, why)
+        .about("Explain why a task is not running.");
+    let dependents = Route::json(Method::GET, "/v1/tasks/{id}/dependents", Role::Read, dependents)
+        .about("List the tasks that wait for this one.");
+    let failures = Route::json(Method::GET, "/v1/tasks/{id}/failures", Role::Read, failures)
+        .about("List the failed attempts of a task, with their errors.");
+    let all = [why, dependents, failures].into_iter();
+    all.map(|route| tasks::numbered(route).errors(&[ProblemKind::UnknownTask])).collect()
+}
+
+async fn dependents(call: AuthorizedRequest) -> Result<Dependents, Problem> {
+    let id = tasks::number(&call)?;
+    let found = call
+        .server
+        .queue
+        .look(|table| table.state_of(id).map(|_| table.needed_by(id, DEPENDENTS_MAX)));
+    let tasks = found.ok_or_else(|| tasks::unknown(id))?;
+    Ok(Dependents { tasks: tasks.into_iter().map(TaskId::get).collect() })
+}
+
+async fn failures(call: AuthorizedRequest) -> Result<FailedAttempts, Problem> {
+    let id = tasks::number(&call)?;
+    let found = call.server.queue.look(|table| table.failures(id).map(<[_]>::to_vec));
+    let failures =
+        found.ok_or_else(|| tasks::unknown(id))?.into_iter().map(|failure| FailedAttempt {
+            attempt: failure.attempt,
+            worker: failure.worker.to_string(),
+            at: wire::time(failure.at),
+            duration_ms: failure.duration_ms,
+            error: failure.error.to_string(),
+        });
+    Ok(FailedAttempts { failures: failures.collect() })
+}
+
+async fn why(call: AuthorizedRequest) -> Result<Why, Problem> {
+    let id = tasks::number(&call)?;
+    let now = Timestamp::from(SystemTime::now());
+    let found = call.server.queue.look(|table| Some((table.task(id)?, table.why(id, now)?)));
+    let (task, reasons) = found.ok_or_else(|| tasks::unknown(id))?;
+    let (state, is_command) = (task.state, *task.queue == *call.server.command_queue());
+    let mut reasons: Vec<_> = reasons.iter().map(reason).collect();
+    let held = call.server.commands_held.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    // If commands cannot run, a running task is still leased by an earlier server.
+    let is_due = matches!(state, queue::TaskState::Queued | queue::TaskState::Running);
+    if let Some(error) = held.filter(|_| is_command && is_due) {
+        let detail = format!("waiting until the server can run commands: {error}");
+        reasons.insert(0, Reason { kind: ReasonKind::Other, detail, until: None });
+    }
+    for status in call.server.cluster().into_iter().flat_map(|cluster| cluster.status().members) {
+        let name = &status.member.name;
+        if let Some(trouble) =
+            status.trouble.filter(|_| is_due && *task.queue == *command_queue_of(name))
+        {
+            let detail = format!("waiting for member {name}: {trouble}");
+            reasons.insert(0, Reason { kind: ReasonKind::Other, detail, until: None });
+        }
+    }
+    Ok(Why { task: id.get(), state: wire::state(state), reasons })
+}
+
+fn reason(reason: &queue::Reason) -> Reason {
+    let until = match reason {
+        queue::Reason::NotDue { at, .. } | queue::Reason::Rate { open_at: at, .. } => {
+            Some(wire::time(*at))
+        }
+        _ => None,
+    };
+    Reason { kind: kind(reason.obstacle()), detail: reason.to_string(), until }
+}
+
+pub(crate) fn kind(obstacle: Obstacle) -> ReasonKind {
+    match obstacle {
+        Obstacle::After => ReasonKind::After,
+        Obstacle::NotDue => ReasonKind::NotDue,
+        Obstacle::Paused => ReasonKind::Paused,
+        Obstacle::Full => ReasonKind::Full,
+        Obstacle::Rate => ReasonKind::Rate,
+        Obstacle::InLine => ReasonKind::InLine,
+        _ => ReasonKind::Other,
+    }
+}

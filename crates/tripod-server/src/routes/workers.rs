@@ -1,0 +1,50 @@
+//! The route that lists which workers ask for tasks, at this server and at the other members.
+
+use axum::http::Method;
+use futures_util::future::join_all;
+use tripod_api::{Problem, Workers};
+
+use crate::access::tokens::Role;
+use crate::demand::WORKERS_MAX;
+use crate::http::route::{AuthorizedRequest, Route};
+use crate::members::transport::Topic;
+use crate::server::Server;
+
+pub(crate) fn route() -> Route {
+    Route::json(Method::GET, "/v1/workers", Role::Read, list)
+        .about("List the queues that workers have asked for tasks.")
+}
+
+async fn list(call: AuthorizedRequest) -> Result<Workers, Problem> {
+    Ok(all(&call.server).await)
+}
+
+/// The requests to this server and to the other members of its cluster.
+pub(crate) async fn all(server: &Server) -> Workers {
+    let mut all = server.demands.list();
+    let Some(membership) = &server.membership else { return all };
+    let mut others = membership.cluster.status().members;
+    others.retain(|other| other.trouble.is_none() && other.member != *membership.cluster.own());
+    let answers =
+        join_all(others.iter().map(|other| membership.ask(&other.member, Topic::Workers, b"")))
+            .await;
+    for other in
+        answers.iter().flatten().filter_map(|answer| serde_json::from_slice::<Workers>(answer).ok())
+    {
+        all.since = all.since.max(other.since);
+        all.queues.extend(other.queues);
+    }
+    all.queues
+        .sort_by(|one, other| one.queue.cmp(&other.queue).then(other.asked_at.cmp(&one.asked_at)));
+    all.queues.dedup_by(|earlier, latest| {
+        let is_same = earlier.queue == latest.queue;
+        if is_same {
+            latest.waiting += earlier.waiting;
+            earlier.workers.retain(|worker| !latest.workers.contains(worker));
+            latest.workers.append(&mut earlier.workers);
+            latest.workers.truncate(WORKERS_MAX);
+        }
+        is_same
+    });
+    all
+}

@@ -1,0 +1,98 @@
+//! The state of a server.
+
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tripod::MetricsCollector;
+use tripod::metrics::Sampler;
+use tripod::queue::DurableQueue;
+use tripod::queue::cluster::Cluster;
+use tripod_api::{COMMAND_QUEUE, Problem, command_queue_of};
+
+use crate::access::tokens::Tokens;
+use crate::commands::Commands;
+use crate::demand::Demands;
+use crate::members::Membership;
+use crate::memory::Memory;
+
+/// The state of the server that requests and background tasks share.
+#[derive(Debug)]
+pub(crate) struct Server {
+    pub(crate) queue: DurableQueue,
+    /// `None` for a single server.
+    pub(crate) membership: Option<Arc<Membership>>,
+    pub(crate) tokens: Arc<Tokens>,
+    pub(crate) metrics: MetricsCollector,
+    /// Records the metrics, and streams them to dashboards; `None` if it could not be started.
+    pub(crate) sampler: Option<Sampler>,
+    /// Runs the command tasks.
+    pub(crate) commands: Commands,
+    pub(crate) output: PathBuf,
+    pub(crate) demands: Demands,
+    /// The address for a browser on this machine.
+    pub(crate) url: OnceLock<String>,
+    pub(crate) openapi: String,
+    /// Budgets for large requests and responses.
+    pub(crate) memory: Memory,
+    pub(crate) is_stopping: watch::Sender<bool>,
+    /// Why commands cannot run; `None` if they can.
+    pub(crate) commands_held: Mutex<Option<String>>,
+    /// Whether a write has failed because the disk was full, and none has succeeded since.
+    pub(crate) is_disk_full: AtomicBool,
+}
+
+impl Server {
+    pub(crate) fn cluster(&self) -> Option<&Cluster> {
+        self.membership.as_ref().map(|membership| &membership.cluster)
+    }
+
+    /// Its name in its cluster.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.cluster().map(|cluster| &*cluster.own().name)
+    }
+
+    /// The queue of the commands that only this server runs.
+    pub(crate) fn command_queue(&self) -> String {
+        self.name().map_or_else(|| COMMAND_QUEUE.to_owned(), command_queue_of)
+    }
+
+    /// Lets the name `commands` stand for that queue.
+    pub(crate) fn resolve(&self, queue: &mut String) {
+        if queue == COMMAND_QUEUE {
+            *queue = self.command_queue();
+        }
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        *self.is_stopping.borrow()
+    }
+
+    /// Waits until the server begins to stop.
+    pub(crate) async fn stopping(&self) {
+        // An error would mean that the sender is gone, but `self` holds it.
+        let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
+    }
+
+    /// Sleeps for a client that waits for a change.
+    ///
+    /// # Errors
+    /// As soon as this member is cut off, and would not hear of it.
+    pub(crate) async fn sleep_in_touch(&self, duration: Duration) -> Result<(), Problem> {
+        let Some(cluster) = self.cluster() else {
+            self.sleep(duration).await;
+            return Ok(());
+        };
+        tokio::select! {
+            () = self.sleep(duration) => Ok(()),
+            outage = cluster.cut_off() => Err(crate::wire::problem(&outage)),
+        }
+    }
+
+    /// Waits for `duration`, or until the server begins to stop.
+    pub(crate) async fn sleep(&self, duration: Duration) {
+        let _ = tokio::time::timeout(duration, self.stopping()).await;
+    }
+}

@@ -1,0 +1,451 @@
+//! Converts between the types of the API and those of the queue.
+//!
+//! Enums are matched without a wildcard, and requests and settings are destructured in full. So a new variant or field
+//! does not compile until it is converted here.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use tripod::queue::{
+    self, AfterFailure, EndInfo, LeaseInfo, QueueError, QueueInfo, Refusal, ScheduleInfo, TaskId,
+    TaskInfo, Timestamp,
+};
+use tripod_api::{
+    Backoff, Durability, End, Filter, Holder, Lease, NewTask, Priority, Problem, ProblemKind,
+    QueryError, Queue, QueueSettings, Rate, RawValue, Retention, Retry, ScheduleState, StateCounts,
+    Task, TaskAnswer, TaskState, Time, Unique,
+};
+use tripod_text::units::whole_ms;
+
+use crate::commands::command_queue::stored_command;
+
+const WITHOUT_MAJORITY: &str = "\
+All acknowledged tasks are safe as long as a majority has its disks, and work goes on when that is back.
+Old data can be read with --stale, or ?stale=true. If those members or their disks are lost: tripod cluster recover --help";
+
+/// Converts a task that [`accept`](crate::commands::command_queue::accept) has checked.
+pub(crate) fn new_task(task: &NewTask) -> queue::NewTask {
+    let NewTask {
+        queue,
+        kind,
+        payload,
+        // It is stored in the payload.
+        command: _,
+        priority,
+        run_at,
+        delay_ms,
+        attempts,
+        backoff,
+        timeout_ms,
+        key,
+        unique,
+        after,
+        after_earlier,
+        labels,
+        // It applies to the whole request.
+        durability: _,
+    } = task;
+    let mut new = queue::NewTask::new(queue.as_str(), payload.get())
+        .priority(priority_in(*priority))
+        .delay(Duration::from_millis(*delay_ms));
+    if let Some(kind) = kind {
+        new = new.kind(kind.as_str());
+    }
+    if let Some(run_at) = run_at {
+        new = new.run_at(time_in(*run_at));
+    }
+    if let Some(attempts) = attempts {
+        new = new.attempts(*attempts);
+    }
+    if let Some(Backoff { initial_ms, max_ms }) = *backoff {
+        new = new.backoff(
+            Duration::from_millis(initial_ms.into()),
+            Duration::from_millis(max_ms.into()),
+        );
+    }
+    if let Some(timeout_ms) = timeout_ms.filter(|ms| *ms > 0) {
+        new = new.timeout(Duration::from_millis(timeout_ms));
+    }
+    if let Some(key) = key {
+        new = new.key(key.as_str());
+    }
+    if let Some(Unique { key, window_ms }) = unique {
+        new = new.unique(key.as_str(), Duration::from_millis(*window_ms));
+    }
+    new = after.iter().fold(new, |new, id| new.after(TaskId::new(*id)));
+    new = after_earlier.iter().fold(new, |new, index| new.after_earlier(*index));
+    labels.iter().fold(new, |new, (name, value)| new.label(name.as_str(), value.as_str()))
+}
+
+/// A task with all its details.
+pub(crate) fn task(info: &TaskInfo) -> Task {
+    let stored = stored_command(info);
+    let timeout_ms = stored.as_ref().and_then(|stored| stored.timeout_ms);
+    Task {
+        payload: if stored.is_none() { json(&info.payload) } else { None },
+        timeout_ms: timeout_ms.or(info.timeout.map(whole_ms)),
+        command: stored.map(|stored| stored.command),
+        lease: info
+            .lease
+            .as_ref()
+            .map(|lease| Holder { progress: json(&lease.progress), ..holder(lease) }),
+        end: info.end.as_ref().map(|info| End { result: json(&info.result), ..end(info) }),
+        ..outline(info)
+    }
+}
+
+/// A task without its potentially long fields.
+pub(crate) fn outline(info: &TaskInfo) -> Task {
+    Task {
+        id: info.id.get(),
+        queue: info.queue.to_string(),
+        kind: info.kind.to_string(),
+        state: state(info.state),
+        why: Vec::new(),
+        priority: priority(info.priority),
+        payload: None,
+        command: None,
+        added_at: time(info.added_at),
+        run_at: time(info.run_at),
+        attempts: info.attempts,
+        attempts_max: info.attempts_max,
+        timeout_ms: info.timeout.map(whole_ms),
+        lease: info.lease.as_ref().map(holder),
+        end: info.end.as_ref().map(end),
+        key: info.key.as_deref().map(str::to_owned),
+        unique_key: info.unique_key.as_deref().map(str::to_owned),
+        after: info.after.iter().map(|id| id.get()).collect(),
+        labels: info.labels.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect(),
+    }
+}
+
+/// The approximate length of an outline, without its short fields.
+pub(crate) fn outline_bytes(info: &TaskInfo) -> usize {
+    let labels = info.labels.iter().map(|(name, value)| name.len() + value.len());
+    let error = info.end.as_ref().map_or(0, |end| end.error.len());
+    let worker = info.lease.as_ref().map_or(0, |lease| lease.worker.len());
+    labels.sum::<usize>() + error + worker + size_of::<TaskId>() * info.after.len()
+}
+
+fn holder(lease: &LeaseInfo) -> Holder {
+    Holder {
+        worker: lease.worker.to_string(),
+        started_at: time(lease.started_at),
+        until: time(lease.until),
+        progress: None,
+    }
+}
+
+fn end(end: &EndInfo) -> End {
+    let error = (!end.error.is_empty()).then(|| end.error.to_string());
+    End { at: time(end.at), result: None, error }
+}
+
+pub(crate) fn lease(lease: &queue::Lease) -> Lease {
+    let task = &lease.task;
+    Lease {
+        task: task.id.get(),
+        token: lease.claim.token,
+        until: task.lease.as_ref().map_or(Time::default(), |lease| time(lease.until)),
+        queue: task.queue.to_string(),
+        kind: task.kind.to_string(),
+        payload: json(&task.payload).unwrap_or_else(|| RawValue::NULL.to_owned()),
+        priority: priority(task.priority),
+        attempt: task.attempts,
+        attempts_max: task.attempts_max,
+        timeout_ms: task.timeout.map(whole_ms),
+        key: task.key.as_deref().map(str::to_owned),
+        labels: task.labels.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect(),
+    }
+}
+
+/// Payloads that were sent through this API are JSON, but another program may have written others
+/// to the directory.
+fn json(bytes: &[u8]) -> Option<Box<RawValue>> {
+    let Ok(text) = std::str::from_utf8(bytes) else {
+        let bytes = serde_json::json!({ "base64": STANDARD.encode(bytes) });
+        return tripod_api::to_raw(&bytes).ok();
+    };
+    if text.is_empty() {
+        return None;
+    }
+    RawValue::from_string(text.to_owned()).or_else(|_| tripod_api::to_raw(text)).ok()
+}
+
+pub(crate) fn retry(retry: Retry) -> AfterFailure {
+    match retry {
+        Retry::Backoff => AfterFailure::Backoff,
+        Retry::Never => AfterFailure::Never,
+        Retry::AfterMs(delay_ms) => AfterFailure::After { delay_ms },
+    }
+}
+
+pub(crate) fn durability(durability: Durability) -> queue::Durability {
+    match durability {
+        Durability::None => queue::Durability::None,
+        Durability::Written => queue::Durability::Written,
+        Durability::Fsync => queue::Durability::Fsync,
+    }
+}
+
+pub(crate) fn filter(filter: &Filter) -> queue::Filter {
+    let Filter {
+        queue,
+        states,
+        kind,
+        labels,
+        added_from,
+        added_before,
+        // They select a page.
+        limit: _,
+        cursor: _,
+    } = filter;
+    let text = |text: &Option<String>| text.as_deref().map(Arc::from);
+    let labels = labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    queue::Filter {
+        queue: text(queue),
+        states: states.iter().map(|state| state_in(*state)).collect(),
+        kind: text(kind),
+        labels: labels.map(|(name, value)| (name.into(), value.into())).collect(),
+        added_from: added_from.map(time_in),
+        added_before: added_before.map(time_in),
+    }
+}
+
+pub(crate) fn queue(info: &QueueInfo) -> Queue {
+    Queue {
+        name: info.name.to_string(),
+        settings: settings(&info.settings),
+        is_paused: info.paused,
+        is_closed: info.closed,
+        counts: StateCounts::new(|state| info.count(state_in(state))),
+        ready_at: info.ready_at.map(time),
+    }
+}
+
+fn settings(settings: &queue::QueueSettings) -> QueueSettings {
+    let from_rate =
+        |rate: queue::Rate| Rate { tasks: rate.tasks(), period_ms: whole_ms(rate.period()) };
+    let from_retention = |queue::Retention { tasks_max, age_ms }| Retention { tasks_max, age_ms };
+    let queue::QueueSettings {
+        concurrency,
+        rate,
+        key_concurrency,
+        key_rate,
+        tasks_max,
+        history,
+        dead,
+    } = *settings;
+    QueueSettings {
+        concurrency,
+        rate: rate.map(from_rate),
+        key_concurrency,
+        key_rate: key_rate.map(from_rate),
+        tasks_max,
+        history: from_retention(history),
+        dead: from_retention(dead),
+    }
+}
+
+pub(crate) fn settings_in(settings: &QueueSettings) -> queue::QueueSettings {
+    let to_rate =
+        |Rate { tasks, period_ms }| queue::Rate::new(tasks, Duration::from_millis(period_ms));
+    let to_retention = |Retention { tasks_max, age_ms }| queue::Retention { tasks_max, age_ms };
+    let QueueSettings { concurrency, rate, key_concurrency, key_rate, tasks_max, history, dead } =
+        *settings;
+    queue::QueueSettings {
+        concurrency,
+        rate: rate.map(to_rate),
+        key_concurrency,
+        key_rate: key_rate.map(to_rate),
+        tasks_max,
+        history: to_retention(history),
+        dead: to_retention(dead),
+    }
+}
+
+pub(crate) fn schedule(info: &ScheduleInfo) -> ScheduleState {
+    ScheduleState {
+        name: info.name.to_string(),
+        cron: info.cron.to_string(),
+        zone: info.zone.to_string(),
+        queue: info.queue.to_string(),
+        next: time(info.next),
+        later: info.times().skip(1).take(4).map(time).collect(),
+        is_paused: info.paused,
+    }
+}
+
+pub(crate) fn time(time: Timestamp) -> Time {
+    Time::from_ms(time.as_ms())
+}
+
+pub(crate) fn time_in(time: Time) -> Timestamp {
+    Timestamp::from_ms(time.as_ms())
+}
+
+fn priority(priority: tripod::Priority) -> Priority {
+    match priority {
+        tripod::Priority::Low => Priority::Low,
+        tripod::Priority::Normal => Priority::Normal,
+        tripod::Priority::High => Priority::High,
+        tripod::Priority::Critical => Priority::Critical,
+        tripod::Priority::Emergency => Priority::Emergency,
+    }
+}
+
+fn priority_in(priority: Priority) -> tripod::Priority {
+    match priority {
+        Priority::Low => tripod::Priority::Low,
+        Priority::Normal => tripod::Priority::Normal,
+        Priority::High => tripod::Priority::High,
+        Priority::Critical => tripod::Priority::Critical,
+        Priority::Emergency => tripod::Priority::Emergency,
+    }
+}
+
+pub(crate) fn state(state: queue::TaskState) -> TaskState {
+    match state {
+        queue::TaskState::Blocked => TaskState::Blocked,
+        queue::TaskState::Queued => TaskState::Queued,
+        queue::TaskState::Running => TaskState::Running,
+        queue::TaskState::Stopping => TaskState::Stopping,
+        queue::TaskState::Succeeded => TaskState::Succeeded,
+        queue::TaskState::Dead => TaskState::Dead,
+        queue::TaskState::Cancelled => TaskState::Cancelled,
+    }
+}
+
+pub(crate) fn state_in(state: TaskState) -> queue::TaskState {
+    match state {
+        TaskState::Blocked => queue::TaskState::Blocked,
+        TaskState::Queued => queue::TaskState::Queued,
+        TaskState::Running => queue::TaskState::Running,
+        TaskState::Stopping => queue::TaskState::Stopping,
+        TaskState::Succeeded => queue::TaskState::Succeeded,
+        TaskState::Dead => queue::TaskState::Dead,
+        TaskState::Cancelled => queue::TaskState::Cancelled,
+    }
+}
+
+/// The result for one task of a request.
+pub(crate) fn answer(task: TaskId, answer: Result<queue::TaskState, Refusal>) -> TaskAnswer {
+    let (state, problem) = match answer {
+        Ok(now) => (Some(state(now)), None),
+        Err(refusal) => (None, Some(refused(&refusal))),
+    };
+    TaskAnswer { task: task.get(), state, problem }
+}
+
+/// Converts an error of the queue.
+pub(crate) fn problem(error: &QueueError) -> Problem {
+    let kind = match error {
+        QueueError::Refused(refusal) => return refused(refusal),
+        QueueError::DiskFull(_) => ProblemKind::DiskFull,
+        QueueError::NoMajority(outage) => {
+            return Problem::new(
+                ProblemKind::NoMajority,
+                format_args!("{outage}\n{WITHOUT_MAJORITY}"),
+            );
+        }
+        QueueError::Unconfirmed => ProblemKind::Unconfirmed,
+        QueueError::TooLarge { .. } => ProblemKind::TooLarge,
+        QueueError::MemoryFull { .. } => ProblemKind::MemoryFull,
+        QueueError::BadName { .. } | QueueError::Recurrence(_) => ProblemKind::Invalid,
+        _ => ProblemKind::Unavailable,
+    };
+    Problem::new(kind, error)
+}
+
+/// Converts an error in the query of a request.
+pub(crate) fn malformed(error: &QueryError) -> Problem {
+    Problem::new(ProblemKind::Malformed, error)
+}
+
+fn refused(refusal: &Refusal) -> Problem {
+    let kind = match refusal {
+        Refusal::UnknownQueue { .. } => ProblemKind::UnknownQueue,
+        Refusal::QueueClosed { .. } => ProblemKind::QueueClosed,
+        Refusal::QueueFull { .. } => ProblemKind::QueueFull,
+        Refusal::QueueInUse { .. } => ProblemKind::QueueInUse,
+        Refusal::UnknownTask { .. } => ProblemKind::UnknownTask,
+        Refusal::LeaseLost { .. } => ProblemKind::LeaseLost,
+        Refusal::NeedsCancelled { .. }
+        | Refusal::NeedsLost { .. }
+        | Refusal::StillNeeded { .. }
+        | Refusal::WrongState { .. } => ProblemKind::WrongState,
+        Refusal::Cluster { .. } => ProblemKind::Membership,
+        Refusal::UnknownSchedule { .. } => ProblemKind::UnknownSchedule,
+        _ => ProblemKind::Invalid,
+    };
+    Problem::new(kind, refusal)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_priority_and_state_round_trips_under_the_same_name() {
+        assert_eq!(tripod::Priority::ALL.map(priority), Priority::ALL);
+        for engine in tripod::Priority::ALL {
+            assert_eq!(priority_in(priority(engine)), engine);
+            assert_eq!(priority(engine).as_str(), engine.as_str());
+        }
+        assert_eq!(queue::TaskState::ALL.map(state), TaskState::ALL);
+        for engine in queue::TaskState::ALL {
+            assert_eq!(state_in(state(engine)), engine);
+            assert_eq!(state(engine).as_str(), engine.as_str());
+            assert_eq!(state(engine).is_final(), engine.is_final());
+        }
+    }
+
+    #[test]
+    fn queue_settings_round_trip() {
+        let limits = queue::QueueSettings {
+            concurrency: Some(1),
+            rate: Some(queue::Rate::new(2, Duration::from_millis(3))),
+            key_concurrency: Some(4),
+            key_rate: Some(queue::Rate::new(5, Duration::from_millis(6))),
+            tasks_max: 7,
+            history: queue::Retention { tasks_max: 8, age_ms: 9 },
+            dead: queue::Retention { tasks_max: 10, age_ms: 11 },
+        };
+        assert_eq!(settings_in(&settings(&limits)), limits);
+    }
+
+    #[test]
+    fn the_api_and_the_queue_have_the_same_defaults() {
+        let defaults = queue::QueueSettings::default();
+        assert_eq!(settings(&defaults), QueueSettings::default());
+        assert_eq!(settings_in(&QueueSettings::default()), defaults);
+        let task = NewTask { backoff: Some(Backoff::default()), ..NewTask::default() };
+        assert_eq!(new_task(&task), queue::NewTask::new("default", "null"));
+    }
+
+    #[test]
+    fn payloads_that_are_not_json_are_converted() {
+        for (bytes, expected) in [
+            (&b"{\"a\": 1.0}"[..], Some("{\"a\": 1.0}")),
+            (b"resize 7.png", Some("\"resize 7.png\"")),
+            (b"\xff\x00", Some("{\"base64\":\"/wA=\"}")),
+            (b"", None),
+        ] {
+            assert_eq!(json(bytes).as_deref().map(RawValue::get), expected);
+        }
+    }
+
+    #[test]
+    fn disk_and_memory_errors_have_their_own_status() {
+        for (error, status) in [
+            (QueueError::DiskFull("no space left".into()), 507),
+            (QueueError::Broken("fdatasync failed".into()), 503),
+            (QueueError::Closed, 503),
+            (QueueError::MemoryFull { bytes: 2, bytes_max: 1 }, 429),
+        ] {
+            assert_eq!(problem(&error).status, status);
+        }
+    }
+}

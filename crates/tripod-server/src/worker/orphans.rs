@@ -1,0 +1,58 @@
+//! What the leader does for the commands of a member that has stopped renewing their leases.
+//!
+//! A lease that ended would cost a command its attempt, and most have only one. So a command that only the lost member can
+//! run keeps its lease: it may be running still. Any other returns to its queue, after that member has stopped it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tripod::queue::cluster::Cluster;
+use tripod::queue::{Claim, QueueError, Table};
+use tripod_api::{command_queue_of, is_command_queue};
+
+use super::{LEASE, leases_in};
+use crate::members::own_status;
+use crate::server::Server;
+
+/// How often a member renews a lease.
+pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(4);
+
+/// After this long without a renewal, it stops a command that others can run. That takes up to 5 s.
+pub(crate) const STOP_AFTER: Duration = Duration::from_secs(20);
+
+/// After this long, the leader renews or releases the lease.
+const RELEASE_AFTER: Duration = Duration::from_secs(30);
+
+pub(crate) async fn watch(server: Arc<Server>) {
+    while let Some(cluster) = server.cluster().filter(|_| !server.is_stopping()) {
+        if own_status(cluster).is_some_and(|own| own.leads)
+            && let Err(error) = look_after(&server, cluster).await
+        {
+            tracing::debug!(%error, "cannot look after the commands of other members");
+        }
+        server.sleep(RENEW_EVERY).await;
+    }
+}
+
+async fn look_after(server: &Server, cluster: &Cluster) -> Result<(), QueueError> {
+    cluster.catch_up().await?;
+    let pinned: Vec<_> = cluster
+        .status()
+        .members
+        .iter()
+        .map(|status| command_queue_of(&status.member.name))
+        .collect();
+    let queue = &server.queue;
+    for name in queue.queues().into_iter().map(|own| own.name).filter(|name| is_command_queue(name))
+    {
+        let (is_pinned, now) = (pinned.iter().any(|own| **own == *name), queue.look(Table::now));
+        let claims: Vec<Claim> =
+            leases_in(queue, &name, |lease| lease.until + RELEASE_AFTER <= now + LEASE)?;
+        match is_pinned {
+            _ if claims.is_empty() => continue,
+            true => queue.heartbeat(&claims, LEASE).await?,
+            false => queue.release(&claims).await?,
+        };
+    }
+    Ok(())
+}
