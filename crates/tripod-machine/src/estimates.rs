@@ -146,6 +146,15 @@ impl Learning {
     }
 }
 
+/// The memory to reserve for a command with this `forecast`. One that may be killed when it needs more gets a wide
+/// margin, 10 % and 50 MiB. One that is at worst paused gets 3 %.
+pub fn need_bytes(forecast: &Forecast, may_be_killed: bool) -> Option<u64> {
+    if may_be_killed {
+        return forecast.memory_bytes;
+    }
+    forecast.memory_peak_bytes.map(|peak_bytes| peak_bytes + peak_bytes / 32)
+}
+
 impl UnsavedEstimates {
     /// Merges the results into the file, which other runs may have changed meanwhile. May block.
     ///

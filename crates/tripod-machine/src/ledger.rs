@@ -1,7 +1,7 @@
 //! The ledger: one account of memory, processors and named resources for all commands of a machine.
 //!
-//! `tripod share`, `map`, `run` and `serve` are its **members**. It has no owner: it is a file with an [`Entry`] for
-//! each command, and each member writes only its own entries. A member reads all entries, applies the same [`rules`] as
+//! `tripod share`, `map`, `run` and `serve` are its **members**. It has no owner: it is a file with an [entry](crate::rules::Entry) for
+//! each command, and each member writes only its own entries. A member reads all entries, applies the same [rules](crate::rules) as
 //! every other, and acts on its own commands. The kernel releases the lock on an entry when its member ends, however
 //! that happens, and an entry without a lock does not count.
 //!
@@ -11,21 +11,16 @@
 
 pub use tripod_os::clock::now;
 
-pub use entry::{Entry, State};
 pub use member::Member;
-pub use resources::{Request, Uses};
-pub use rules::Ledger;
 pub use settings::Settings;
 pub use viewer::Viewer;
 
 mod doorbell;
-mod entry;
 pub mod label;
 mod member;
 mod nesting;
 pub mod reason;
-mod resources;
-pub mod rules;
+mod record;
 mod seat;
 pub mod settings;
 mod store;

@@ -1,4 +1,10 @@
 //! One budget for all commands of a machine.
+//!
+//! - [`rules`] decides which command starts, is paused or is killed. It is pure, and the only place that decides.
+//! - [`ledger`] is the file through which the processes of a machine show each other their commands.
+//! - [`estimates`] learns what commands need, and [`resources`] names things such as GPUs.
+//!
+//! Two drivers measure commands and carry out the decisions: `tripod-share` for one command, `tripod-runner` for many.
 #![allow(
     missing_docs,
     clippy::missing_errors_doc,
@@ -8,3 +14,5 @@
 
 pub mod estimates;
 pub mod ledger;
+pub mod resources;
+pub mod rules;

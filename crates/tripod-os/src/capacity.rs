@@ -34,22 +34,34 @@ pub struct Memory {
     groups: Vec<MemoryGroup>,
     /// The inode of the control group with the lowest limit.
     tightest: Option<u64>,
+    /// The file that reports stalls for memory: that of this process's control group, or of the machine.
+    pressure: PathBuf,
 }
 
 impl Memory {
     pub fn find() -> Self {
         let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-        let limited = memory_groups(&groups, &mounts)
-            .into_iter()
-            .filter_map(|group| Some((group.tightest()?, group)));
+        let groups = memory_groups(&groups, &mounts);
+        let pressure = groups
+            .iter()
+            .map(|group| group.directory.join("memory.pressure"))
+            .find(|file| file.exists());
+        let pressure = pressure.unwrap_or_else(|| "/proc/pressure/memory".into());
+        let limited = groups.into_iter().filter_map(|group| Some((group.tightest()?, group)));
         let (limits, groups): (Vec<_>, _) = limited.unzip();
-        Self { groups, tightest: limits.into_iter().min().map(|(_, inode)| inode) }
+        Self { groups, tightest: limits.into_iter().min().map(|(_, inode)| inode), pressure }
     }
 
     /// Identifies the control group that limits the memory; 0 if none does.
     pub fn group(&self) -> u64 {
         self.tightest.unwrap_or(0)
+    }
+
+    /// The percentage of the last 10 seconds in which all processes were stalled on memory; 0 if the kernel does not
+    /// report it.
+    pub fn stalled_percent(&self) -> u8 {
+        fs::read_to_string(&self.pressure).ok().and_then(|text| stalled_percent(&text)).unwrap_or(0)
     }
 
     /// As [`available_memory_bytes`].
@@ -68,6 +80,12 @@ pub fn own_memory_bytes() -> Option<u64> {
     let used_bytes = used_pages * rustix::param::page_size() as u64;
     let left = limits.into_iter().flatten().map(|limit| limit.saturating_sub(used_bytes)).min();
     Some(available_memory_bytes()?.min(left.unwrap_or(u64::MAX)))
+}
+
+/// Reads the whole percents of `full avg10=12.34` (Documentation/accounting/psi.rst of Linux).
+fn stalled_percent(pressure: &str) -> Option<u8> {
+    let average = pressure.lines().find_map(|line| line.strip_prefix("full avg10="))?;
+    average.split('.').next()?.parse().ok()
 }
 
 fn meminfo_available_bytes(meminfo: &str) -> Option<u64> {
@@ -181,6 +199,12 @@ fn parse_mount(line: &str, unified: bool) -> Option<(String, PathBuf)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_stalls_of_all_processes_count() {
+        let pressure = "some avg10=55.00 avg60=1.00 avg300=0.00 total=9\nfull avg10=12.94 avg60=0.10 avg300=0.00 total=7\n";
+        assert_eq!((stalled_percent(pressure), stalled_percent("")), (Some(12), None));
+    }
 
     const HYBRID_MOUNTS: &str = "\
 30 23 0:26 / /sys/fs/cgroup/memory rw,relatime - cgroup cgroup rw,memory

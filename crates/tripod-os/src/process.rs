@@ -19,6 +19,7 @@ pub mod ending;
 pub mod groups;
 pub mod job_terminal;
 pub mod pipes;
+pub mod procfs;
 pub mod reaper;
 pub mod signal_queue;
 pub mod supervisor;

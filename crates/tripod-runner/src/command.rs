@@ -15,20 +15,21 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::net::unix::pipe;
 use tokio::sync::{Notify, oneshot};
 use tripod::{MemoryManager, Priority, StopReason, TaskContext};
-use tripod_machine::ledger::Uses;
+use tripod_machine::resources::Uses;
+use tripod_machine::rules::{Entry, State};
 use tripod_os::process::cgroup::{CgroupRoot, CommandGroup};
 use tripod_os::process::groups;
 use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
 use tripod_os::process::terminal::Terminal;
-use tripod_os::process::{is_shortage, spares_leftovers, tree};
-use tripod_os::signal::{self, SIGINT, SIGKILL, Signal};
+use tripod_os::process::{is_shortage, procfs, spares_leftovers};
+use tripod_os::signal::{SIGINT, SIGKILL, Signal};
 use tripod_text::units::{Elapsed, Size};
 
 use super::STOP_GRACE;
 use super::child::Child;
 use super::gate::Gate;
 use super::leftovers::{self, Notes};
-use super::monitor::{MARKER, MemoryMonitor, MonitorHandle, Subject, own_marker};
+use super::monitor::{MARKER, MemoryMonitor, MonitorHandle, NewCommand, own_marker};
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
 
@@ -307,9 +308,10 @@ impl<O> Finished<O> {
 }
 
 /// Runs `spec` until it ends, or until the task that it belongs to ends.
-pub async fn run<O: Output>(
+pub(crate) async fn run<O: Output>(
     environment: &Environment,
     spec: Spec,
+    entry: Entry,
     output: O,
     context: &TaskContext,
 ) -> Finished<O> {
@@ -318,7 +320,7 @@ pub async fn run<O: Output>(
     if let Some(timeout) = spec.timeout {
         context.set_timeout(timeout);
     }
-    finished.outcome = match start(environment, &spec, context).await {
+    finished.outcome = match start(environment, &spec, entry, context).await {
         Ok(started) => follow(&environment.leftovers, started, &spec, context, &mut finished).await,
         Err(error) if is_shortage(&error) => Outcome::Starved(describe_start_error(&spec, &error)),
         Err(error) => Outcome::Error(describe_start_error(&spec, &error)),
@@ -332,7 +334,6 @@ pub async fn run<O: Output>(
 struct Started {
     child: Child,
     watching: MonitorHandle,
-    group: Option<Arc<CommandGroup>>,
     out: pipe::Receiver,
     err: pipe::Receiver,
     slot: Slot,
@@ -341,6 +342,7 @@ struct Started {
 async fn start(
     environment: &Environment,
     spec: &Spec,
+    entry: Entry,
     context: &TaskContext,
 ) -> io::Result<Started> {
     let (out, out_writer) = io::pipe()?;
@@ -375,9 +377,8 @@ async fn start(
     if let Some(group) = &group {
         group.enter_on_exec(&mut command)?;
     }
-    let (number, context) = (spec.number, context.clone());
-    let subject = Subject { number, marker, context, group: group.clone() };
-    let watching = environment.monitor.add(subject);
+    let watching =
+        environment.monitor.add(NewCommand { entry, marker, context: context.clone(), group });
     let turn = environment.gate.start().await;
     let starter = spec.starter.clone();
     let spawn = move || match starter {
@@ -387,15 +388,16 @@ async fn start(
     let child =
         Child::start(&environment.reaper, spawn, Leftovers::Spared, watching.on_start()).await?;
     drop(turn);
-    Ok(Started { child, watching, group, out, err, slot })
+    Ok(Started { child, watching, out, err, slot })
 }
 
 /// Creates a group for the command; it runs without one if the system refuses, for example beyond
 /// `cgroup.max.descendants`.
-fn own_group(groups: &CgroupRoot, marker: &str) -> Option<Arc<CommandGroup>> {
-    let group = groups.command(marker);
-    let group = group.map_err(|error| tracing::debug!(%error, marker, "measuring by /proc"));
-    group.ok().map(Arc::new)
+fn own_group(groups: &CgroupRoot, marker: &str) -> Option<CommandGroup> {
+    groups
+        .command(marker)
+        .map_err(|error| tracing::debug!(%error, marker, "measuring by /proc"))
+        .ok()
 }
 
 fn receiver(reader: io::PipeReader) -> io::Result<pipe::Receiver> {
@@ -428,24 +430,20 @@ async fn follow<O: Output>(
     context: &TaskContext,
     finished: &mut Finished<O>,
 ) -> Outcome {
-    let Started { mut child, watching, group, out, err, slot: _slot } = started;
+    let Started { mut child, watching, out, err, slot: _slot } = started;
     let (mut output_error, has_ended) = (None, Notify::new());
     let end = {
         let mut collected =
             pin!(collect(out, err, &mut finished.output, &mut output_error, &has_ended));
         let mut ended = pin!(async {
             let mut end = wait_or_stop(&mut child, &watching, spec, context).await?;
-            finish_leftovers(&mut end, child.pid, &watching, notes, spec, context).await;
-            watching.exited();
+            watching.reaped(child.pid, end.exit.leaves_group);
+            finish_leftovers(&mut end, &watching, notes, spec, context).await;
+            watching.end();
             if end.has_leftovers {
-                watching.stop_leftovers();
+                watching.leftovers();
             }
-            if end.exit.leaves_group {
-                until_group_is_gone(child.pid).await;
-            }
-            if let Some(group) = &group {
-                until_empty(group).await;
-            }
+            until_empty(&watching).await;
             Ok::<_, &str>(end)
         });
         tokio::select! {
@@ -468,9 +466,9 @@ async fn follow<O: Output>(
     finished.memory_peak_bytes = peak_bytes(&exit, &watching);
     finished.memory_reserved_bytes = context.memory().map_or(0, |reservation| reservation.bytes());
     // A command that has just ended by itself is not rerun.
-    let was_stopped =
-        watching.was_stopped() && (is_cut || exit.status == ExitStatus::Signal(SIGKILL));
-    watching.end();
+    let was_stopped = watching.state() == State::Evicted
+        && (is_cut || exit.status == ExitStatus::Signal(SIGKILL));
+    drop(watching);
     if let Some(terminal) = &spec.terminal {
         terminal.take_back();
         if exit.status != ExitStatus::Code(0) {
@@ -505,7 +503,7 @@ impl End {
     fn of(mut exit: Exit, reason: Option<StopReason>) -> Self {
         let are_spared = reason.is_none() && !exit.wanted_terminal && spares_leftovers();
         exit.leaves_group &= !are_spared;
-        let has_leftovers = !are_spared && (exit.leaves_group || tree::may_have_adopted());
+        let has_leftovers = !are_spared && (exit.leaves_group || procfs::may_have_adopted());
         Self { exit, reason, has_leftovers, is_cut: false, has_cut_work: false, problem: None }
     }
 }
@@ -513,7 +511,6 @@ impl End {
 /// Lets the processes finish that a command has left behind when it ended by itself.
 async fn finish_leftovers(
     end: &mut End,
-    pid: i32,
     watching: &MonitorHandle,
     notes: &Notes,
     spec: &Spec,
@@ -522,46 +519,31 @@ async fn finish_leftovers(
     if !end.has_leftovers || end.reason.is_some() || end.exit.wanted_terminal {
         return;
     }
-    let had_work = !watching.leftovers(pid).is_empty();
+    let had_work = !watching.leftovers().is_empty();
     tokio::select! {
         biased;
-        result = leftovers::finish(pid, watching, notes) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
+        result = leftovers::finish(watching, notes) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
         () = context.cancelled() => end.reason = context.stop_reason(),
     }
     if let Some(grace) = end.reason.and_then(|reason| spec.grace(reason)) {
-        let _ = tokio::time::timeout(grace, leftovers::terminate(pid, watching)).await;
+        let _ = tokio::time::timeout(grace, leftovers::terminate(watching)).await;
     }
-    end.is_cut = had_work && watching.was_stopped();
+    end.is_cut = had_work && watching.state() == State::Evicted;
 }
 
-/// Waits until the process group of a reaped command has released its memory.
-async fn until_group_is_gone(pid: i32) {
-    let gone = async {
-        while groups::has_members(pid) {
-            signal::send(-pid, SIGKILL);
-            tokio::time::sleep(GROUP_LOOK_EVERY).await;
-        }
-    };
+/// Kills the processes that an ended command has left in its groups, and waits until their memory is free.
+async fn until_empty(watching: &MonitorHandle) {
     // A process that does not end in this time is in an uninterruptible sleep.
-    let _ = tokio::time::timeout(GROUP_GRACE, gone).await;
-}
-
-/// Kills the processes that the command left in its control group, in any session, and waits until
-/// their memory is free.
-async fn until_empty(group: &CommandGroup) {
-    let empty = async {
-        while group.is_populated() {
-            group.kill();
-            tokio::time::sleep(GROUP_LOOK_EVERY).await;
-        }
-    };
-    let _ = tokio::time::timeout(GROUP_GRACE, empty).await;
+    let deadline = Instant::now() + GROUP_GRACE;
+    while watching.kill_remains() && Instant::now() < deadline {
+        tokio::time::sleep(GROUP_LOOK_EVERY).await;
+    }
 }
 
 /// The peak memory of the command: the larger of the highest sampled total of its tree and the
 /// kernel's value for its largest process.
 fn peak_bytes(exit: &Exit, watching: &MonitorHandle) -> Option<u64> {
-    let sampled_bytes = Some(watching.usage().peak_bytes).filter(|bytes| *bytes > 0);
+    let sampled_bytes = Some(watching.peak_bytes()).filter(|bytes| *bytes > 0);
     sampled_bytes.max(exit.process_peak_bytes)
 }
 

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use tripod_machine::rules::State;
 use tripod_os::process::pipes::{Ends, Pipe};
-use tripod_os::process::tree::{self, TreeUsage};
+use tripod_os::process::procfs::{self, Processes};
 use tripod_os::process::{groups, own_id, supervisor};
 use tripod_os::signal::{SIGINT, Signal};
 
@@ -23,8 +24,8 @@ const SETTLE: Duration = Duration::from_millis(250);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How long feeders may be idle while their pipes are empty.
 const FEEDER_PATIENCE: Duration = Duration::from_secs(1);
-/// Processes are at work if they use 1 / this of a processor.
-const WORK_FRACTION: u32 = 10;
+/// A second of processor time makes up for this many idle seconds.
+const WORK_WEIGHT: u32 = 10;
 
 /// The messages about leftovers: the first of each kind.
 #[derive(Debug, Default)]
@@ -57,17 +58,17 @@ impl Notes {
 /// A tree of processes that has lost its parent.
 struct Leftover {
     root: i32,
-    usage: TreeUsage,
+    usage: Processes,
     /// It reads only pipes that another tree of the command writes, or wrote.
     ends: Ends,
 }
 
 impl Leftover {
     fn of(root: i32, inherited: &Ends) -> Self {
-        let mut usage = TreeUsage::default();
+        let mut usage = Processes::default();
         // After a shortage the next look sees more, and until then it counts as ending.
         if usage.add_child_tree(root).is_err() {
-            usage = TreeUsage::default();
+            usage = Processes::default();
         }
         let Ends { mut read, written } = Ends::of(&usage.pids);
         read.retain(|pipe, _| !written.contains(pipe) && !inherited.read.contains_key(pipe));
@@ -84,12 +85,12 @@ impl Leftover {
 
     /// Whether it was started with `&`; `None` if all processes look like that.
     fn is_detached(&self) -> Option<bool> {
-        (!supervisor::is_ignored(SIGINT)).then(|| tree::ignores_interrupt(self.root))
+        (!supervisor::is_ignored(SIGINT)).then(|| procfs::ignores_interrupt(self.root))
     }
 
     fn name(&self) -> String {
         // The root is often a shell that waits for the program.
-        self.usage.pids.iter().rev().find_map(|pid| tree::name(*pid)).unwrap_or_default()
+        self.usage.pids.iter().rev().find_map(|pid| procfs::name(*pid)).unwrap_or_default()
     }
 }
 
@@ -122,7 +123,7 @@ impl Watch {
         let ends = all.iter().flat_map(|it| it.ends.read.values());
         let unread_bytes = ends.map(|end| end.unread_bytes()).sum();
         let processor_time: Duration = all.iter().map(|it| it.usage.processor_time()).sum();
-        let work = processor_time.saturating_sub(self.processor_time) * WORK_FRACTION;
+        let work = processor_time.saturating_sub(self.processor_time) * WORK_WEIGHT;
         if unread_bytes != self.unread_bytes {
             self.idle = Duration::ZERO;
         } else if !all.iter().any(|it| it.usage.has_busy) {
@@ -172,28 +173,24 @@ impl Watch {
             self.has_cut_work |= !leftover.is_daemon();
         }
         // Processes that this misses are found again as orphans.
-        let _ = tree::signal_child_tree(leftover.root, Signal::KILL);
+        let _ = procfs::signal_child_tree(leftover.root, Signal::KILL);
         self.stopped.extend(&leftover.usage.pids);
         self.stopped.insert(leftover.root);
     }
 }
 
-/// Waits until the processes that the reaped process `pid` has left behind have ended or were stopped. Cancel-safe.
+/// Waits until the processes that the first process of a command has left behind have ended or were stopped. Cancel-safe.
 /// Returns whether one was stopped that is not a daemon.
 ///
 /// # Errors
 /// A phrase, if the result of the command may be incomplete.
-pub(super) async fn finish(
-    pid: i32,
-    watching: &MonitorHandle,
-    notes: &Notes,
-) -> Result<bool, String> {
+pub(super) async fn finish(watching: &MonitorHandle, notes: &Notes) -> Result<bool, String> {
     let (mut watch, mut interval, mut inherited) = (Watch::default(), Duration::ZERO, None);
-    while !watching.was_stopped() {
-        let mut roots = watching.leftovers(pid);
+    while watching.state() != State::Evicted {
+        let mut roots = watching.leftovers();
         if roots.is_empty() {
             // A process that ends during a scan hides its children from it.
-            roots = watching.leftovers(pid);
+            roots = watching.leftovers();
         }
         roots.retain(|root| !watch.stopped.contains(root));
         if roots.is_empty() {
@@ -201,7 +198,10 @@ pub(super) async fn finish(
         }
         let inherited = inherited.get_or_insert_with(|| Ends::of(&[own_id()]));
         let all: Vec<_> = roots.into_iter().map(|root| Leftover::of(root, inherited)).collect();
-        watch.observe(&all, if watching.is_paused() { Duration::ZERO } else { interval });
+        watch.observe(
+            &all,
+            if watching.state() == State::Paused { Duration::ZERO } else { interval },
+        );
         for leftover in watch.due(&all) {
             watch.stop(leftover, notes);
         }
@@ -221,11 +221,11 @@ pub(super) async fn finish(
     })
 }
 
-/// Asks the leftovers of `pid` to end, and waits until they have.
-pub(super) async fn terminate(pid: i32, watching: &MonitorHandle) {
+/// Asks the leftovers of a command to end, and waits until they have.
+pub(super) async fn terminate(watching: &MonitorHandle) {
     watching.signal(Signal::TERM);
     watching.signal(Signal::CONT);
-    while !watching.leftovers(pid).is_empty() {
+    while !watching.leftovers().is_empty() {
         tokio::time::sleep(LOOK_EVERY_MAX).await;
     }
 }

@@ -1,10 +1,9 @@
 //! Runs commands under a memory budget, for `tripod map`, `tripod run` and `tripod serve`.
 //!
-//! The runner decides how much memory to reserve for a command, when to submit it, and whether to
-//! rerun it with more. The scheduler starts it once the memory is free, [`monitor`] enforces its
-//! reservation, [`throttle`] reacts to low system memory, [`sharing`] agrees with the other commands of
-//! the machine, and [`Learning`] estimates the memory and run time of commands. The caller chooses the
-//! commands, handles retries and reports results.
+//! The runner decides how much memory to reserve for a command, when to submit it, and whether to rerun it with more.
+//! The scheduler starts the command once its reservation fits the run's cap, and [`sharing`] then asks the ledger of the
+//! machine. The [`monitor`] measures the commands, and carries out what the [rules](tripod_machine::rules) decide. The
+//! caller chooses the commands, handles retries and reports results.
 //!
 //! A process can have only one runner, which owns all its child processes.
 #![allow(
@@ -22,11 +21,13 @@ use std::time::{Duration, Instant};
 
 use tripod::scheduler::adaptive::Forecast;
 use tripod::{
-    Drain, MetricsCollector, SubmitError, Task, TaskContext, TaskError, TaskScheduler, TaskStatus,
-    Tripod,
+    Drain, KindLimits, MetricsCollector, SubmitError, Task, TaskContext, TaskError, TaskScheduler,
+    TaskStatus, Tripod,
 };
 use tripod_machine::estimates::{Learning, Measurement};
 use tripod_machine::ledger;
+use tripod_machine::rules::throttle::{Shortage, Throttle};
+use tripod_machine::rules::{Entry, cap};
 use tripod_os::capacity;
 use tripod_os::process::cgroup::CgroupRoot;
 use tripod_os::process::reaper::Reaper;
@@ -35,11 +36,10 @@ use command::{Environment, Finished, Outcome, Output, Spec};
 use gate::Gate;
 use monitor::MemoryMonitor;
 pub use need::Need;
-use sharing::{Sharing, Wish};
+use sharing::Sharing;
 use slots::Slots;
 use submitted::Submitted;
 use telemetry::Telemetry;
-use throttle::{PressureThrottle, Reading, Shortage};
 
 pub mod child;
 pub mod command;
@@ -53,14 +53,12 @@ pub mod signals;
 pub mod slots;
 mod submitted;
 mod telemetry;
-pub mod throttle;
 mod workload;
 
 /// The smallest reservation: less than any process needs.
 pub const RESERVATION_BYTES_MIN: u64 = 1 << 20;
-/// 1 / this of the budget is kept free for output in memory, and for commands that grow between two
-/// measurements.
-pub const SPARE_FRACTION: u64 = 16;
+/// How often the rules for the machine are asked. A command can allocate 100 MiB in that time.
+const TURN_EVERY: Duration = Duration::from_millis(100);
 
 /// How much longer than its own grace a command has before the scheduler drops its task.
 const STOP_GRACE: Duration = Duration::from_secs(10);
@@ -77,7 +75,7 @@ pub struct Limits {
 impl Limits {
     /// Divides the budget equally among the commands, after a part for output in memory.
     pub fn in_equal_shares(jobs: NonZeroUsize, budget_bytes: u64) -> Self {
-        let commands_bytes = budget_bytes - budget_bytes / SPARE_FRACTION;
+        let commands_bytes = budget_bytes - cap::spare_bytes(budget_bytes);
         let reservation_bytes = (commands_bytes / jobs.get() as u64).max(RESERVATION_BYTES_MIN);
         Self { jobs, budget_bytes, reservation_bytes }
     }
@@ -95,7 +93,7 @@ pub fn default_budget_bytes(ledger: &ledger::Settings) -> Option<u64> {
     let shared_bytes = || {
         let viewer = ledger::Viewer::new(ledger.clone());
         viewer
-            .view(|viewer, ledger, _| viewer.budget_bytes(ledger.entries(), ledger.machine()))
+            .view(|viewer, ledger, _| viewer.budget_bytes(ledger.entries(), ledger.readings()))
             .ok()
     };
     Some(ledger.accounts.then(shared_bytes).flatten().unwrap_or(own_bytes))
@@ -128,8 +126,9 @@ pub enum RetryReason {
     Starved,
 }
 
-/// From this duration on, a command is long, and so many of them are submitted ahead.
+/// From this duration on, a command counts as long.
 const LONG: Duration = Duration::from_millis(500);
+/// How many long commands are submitted beyond those that run.
 const AHEAD_MAX_OF_LONG: usize = 2;
 
 /// How a runner runs.
@@ -168,7 +167,7 @@ pub struct Runner {
     /// it.
     submitted_max: usize,
     room_max: usize,
-    throttle: PressureThrottle,
+    throttle: Throttle,
     /// When to check the system memory again.
     sample_due: Instant,
     is_stopping: bool,
@@ -223,10 +222,9 @@ impl Runner {
             leftovers: leftovers::Notes::default(),
         };
         let room_max = limits.jobs.get().saturating_add(queued_max);
-        let available_bytes = capacity::available_memory_bytes().unwrap_or(0);
-        let throttle = PressureThrottle::new(Instant::now(), limits.jobs, available_bytes);
+        let throttle = Throttle::new(limits.jobs, environment.sharing.budget_bytes());
         // Keeps the other commands from the permits of the services.
-        throttle.apply(tripod.scheduler(), name);
+        limit_commands(&tripod, name, throttle.places());
         Ok(Self {
             name,
             limits,
@@ -292,14 +290,14 @@ impl Runner {
     ) -> Result<impl Future<Output = Result<Finished<O>, NoResult>> + Send + use<O, S>, SubmitError>
     {
         let (number, label) = (spec.number, spec.label.clone());
-        let (priority, wish) = (spec.priority, need.wish(&spec, self.limits));
+        let (priority, entry) = (spec.priority, need.entry(&spec, self.limits));
         let grace = STOP_GRACE + spec.cancel_grace.unwrap_or_default();
         let environment = Arc::clone(&self.environment);
         let scheduler = self.tripod.scheduler().clone();
         let slot = Arc::new(Mutex::new(None));
         let result_slot = Arc::clone(&slot);
         let task = Task::with_context(move |context| async move {
-            let finished = run_in_turn(&environment, spec, wish, output, on_start, &context).await;
+            let finished = run_in_turn(&environment, spec, entry, output, on_start, &context).await;
             if finished.is_none() {
                 // Or the metrics would count a command that never started as a success.
                 scheduler.cancel(context.id());
@@ -339,7 +337,7 @@ impl Runner {
             });
         if finished.outcome == Outcome::OutOfMemory {
             need.killed_at_bytes = finished.memory_peak_bytes.max(evicted_at_bytes);
-            // It has made way for another member of the ledger, and may well fit this run's budget.
+            // The command has made way for the rest of the machine, and may well fit this run's cap.
             if evicted_at_bytes.is_some() {
                 need.memory_stops += 1;
                 return RetryDecision { is_news, again: Some(RetryReason::OutOfMemory) };
@@ -438,17 +436,16 @@ impl Runner {
         if self.submitted.is_empty() || now < self.sample_due {
             return None;
         }
-        self.sample_due = now + throttle::SAMPLE_INTERVAL;
-        let monitor = &self.environment.monitor;
-        let running = monitor.running();
-        self.environment.sharing.take_turn(monitor, &running);
-        let reading = Reading::take(self.tripod.memory())?;
-        let demand = self.submitted.demand(&running, self.limits, self.room_bytes());
-        self.throttle.sample(now, reading, demand);
-        self.throttle.apply(self.tripod.scheduler(), self.name);
-        if self.throttle.is_nearly_out(reading, monitor.totals().used_bytes) {
-            monitor.make_room();
+        self.sample_due = now + TURN_EVERY;
+        let ledger = self.environment.sharing.take_turn(self.monitor());
+        // A failed measurement triggers no action.
+        if ledger.readings().available_bytes == u64::MAX {
+            return None;
         }
+        let running = self.monitor().running();
+        let next_bytes = self.submitted.next_need_bytes(&running, self.limits, self.room_bytes());
+        self.throttle.update(&ledger, running.len(), next_bytes);
+        limit_commands(&self.tripod, self.name, self.throttle.places());
         self.throttle.shortage().filter(|_| self.throttle.delay().is_zero())
     }
 
@@ -482,7 +479,7 @@ impl Runner {
         &self.environment.monitor
     }
 
-    pub fn throttle(&self) -> &PressureThrottle {
+    pub fn throttle(&self) -> &Throttle {
         &self.throttle
     }
 
@@ -501,29 +498,36 @@ impl Runner {
     }
 }
 
+/// Lets the scheduler run at most `places` tasks of this `kind`. Waiting ones keep their position, and their timeout has
+/// not begun.
+fn limit_commands(tripod: &Tripod, kind: &'static str, places: usize) {
+    let places = u32::try_from(places).unwrap_or(u32::MAX);
+    tripod.scheduler().limit_kind(kind, KindLimits::new().concurrency(places));
+}
+
 /// Runs a command that the scheduler has started, once the ledger and the gate let it; `None` if they never do.
 async fn run_in_turn<O: Output>(
     environment: &Environment,
     mut spec: Spec,
-    wish: Wish,
+    entry: Entry,
     output: O,
     on_start: impl FnOnce(u64, Duration),
     context: &TaskContext,
 ) -> Option<Finished<O>> {
     let asked = Instant::now();
-    let place = tokio::select! {
+    let admission = tokio::select! {
         biased;
-        place = environment.sharing.enter(wish) => place,
+        admission = environment.sharing.enter(&entry) => admission,
         () = environment.gate.until_closed() => return None,
         () = context.cancelled() => return None,
     };
     let waited = asked.elapsed();
     environment.gate.enter().await.then_some(())?;
     on_start(context.memory().map_or(0, |reservation| reservation.bytes()), waited);
-    Some(match place {
-        Ok(place) => {
-            spec.variables.extend(place.variables());
-            command::run(environment, spec, output, context).await
+    Some(match admission {
+        Ok(admission) => {
+            spec.variables.extend(admission.variables());
+            command::run(environment, spec, entry, output, context).await
         }
         Err(problem) => Finished::without_a_run(output, Outcome::Error(problem)),
     })

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use tripod::scheduler::adaptive::Forecast;
+use tripod_machine::estimates;
+use tripod_machine::rules::Entry;
 
 use super::command::Spec;
-use super::sharing::Wish;
 use super::{Limits, RESERVATION_BYTES_MIN};
 
 /// How often to kill a command for memory and double its reservation, before it runs alone.
 const DOUBLINGS_MAX: u32 = 3;
 /// The most that an unknown command asks of the machine's ledger. It can be run again, so this may be too little.
 const GUESS_BYTES_MAX: u64 = 256 << 20;
-/// Commands that are estimated to need less do not ask it. A learned need has 50 MiB to spare.
+/// Commands that are estimated to need less do not ask the ledger. A learned need has 50 MiB to spare.
 const SMALL_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, Clone)]
@@ -27,7 +28,7 @@ pub struct Need {
     pub expected: Option<Forecast>,
     /// How often it was killed for memory.
     pub memory_stops: u32,
-    /// What is set aside for it.
+    /// The memory that is set aside for the command.
     pub reservation_bytes: u64,
     /// Whether it runs beside the commands that use it, and does not count as one of the jobs.
     pub is_service: bool,
@@ -65,7 +66,8 @@ impl Need {
     /// Sets the reservation from the forecast, unless the user has specified it or the command was
     /// already killed for memory.
     pub(super) fn reserve_learned(&mut self, limits: Limits) {
-        let learned_bytes = self.expected.and_then(|expected| expected.memory_bytes);
+        let learned_bytes =
+            self.expected.and_then(|expected| estimates::need_bytes(&expected, true));
         if let (Some(learned_bytes), None, 0) = (learned_bytes, self.given_bytes, self.memory_stops)
         {
             self.reservation_bytes =
@@ -87,15 +89,16 @@ impl Need {
         true
     }
 
-    /// What the command asks of the machine's ledger: what it needs, where its reservation may be a share of the budget.
-    pub(super) fn wish(&self, spec: &Spec, limits: Limits) -> Wish {
+    /// The command as the rules see it. It asks the machine for what it needs, not for its reservation, which may be
+    /// just an equal share of the cap. A need of 0 means that it is too small to ask.
+    pub(super) fn entry(&self, spec: &Spec, limits: Limits) -> Entry {
         let unless_small = |bytes| if bytes < SMALL_BYTES { 0 } else { bytes };
         let learned_bytes =
             self.expected.map(|expected| unless_small(expected.memory_bytes.unwrap_or(0)));
         let known_bytes =
             self.given_bytes.or(learned_bytes).max(self.killed_at_bytes.map(|bytes| 2 * bytes));
         let guess_bytes = unless_small(GUESS_BYTES_MAX.min(limits.reservation_bytes / 2));
-        Wish {
+        Entry {
             number: spec.number,
             need_bytes: known_bytes.unwrap_or(guess_bytes).min(limits.budget_bytes),
             is_guess: known_bytes.is_none(),
@@ -105,6 +108,8 @@ impl Need {
             may_pause: spec.timeout.is_none() && spec.terminal.is_none() && !self.is_service,
             may_rerun: !self.is_service,
             uses: spec.uses,
+            has_cap: true,
+            ..Entry::default()
         }
     }
 

@@ -1,57 +1,21 @@
 //! The runner as a member of the machine's [ledger](tripod_machine::ledger).
 //!
-//! A command that the runner's own limits let start asks the ledger for what it is expected to need. One that is known
-//! to be small does not ask, which would cost as much as its start; it gets an entry if it is still there at the next
-//! turn. While the runner is the only member, its own budget is all that counts.
+//! A command that the run's cap lets start asks the ledger for what it is expected to need. One that is known to be
+//! small does not ask, which would cost as much as its start; it gets an entry if it is still there at the next turn.
+//! Where nothing is shared, the same rules are applied to the run's own entries in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tripod::Priority;
 use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::reason::{Reason, making_way};
-use tripod_machine::ledger::{self, Entry, Ledger, Member, Settings, State, Uses};
+use tripod_machine::ledger::{self, Member, Settings};
+use tripod_machine::rules::{Entry, Ledger, State};
 
-use super::monitor::{MemoryMonitor, Running};
-
-/// How often to measure the processor time of commands.
-const WORK_EVERY: Duration = Duration::from_secs(5);
-
-/// What a command asks for.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Wish {
-    pub(super) number: u64,
-    /// 0 for a command that is too small to ask.
-    pub(super) need_bytes: u64,
-    pub(super) is_guess: bool,
-    pub(super) expected: Option<Duration>,
-    pub(super) priority: Priority,
-    pub(super) may_pause: bool,
-    pub(super) may_rerun: bool,
-    pub(super) uses: Uses,
-}
-
-impl Wish {
-    fn entry(&self) -> Entry {
-        let Self { number, need_bytes, is_guess, expected, priority, may_pause, may_rerun, uses } =
-            *self;
-        let entry = Entry { has_own_budget: true, arrived: ledger::now(), ..Entry::default() };
-        Entry {
-            number,
-            need_bytes,
-            is_guess,
-            expected,
-            priority,
-            may_pause,
-            may_rerun,
-            uses,
-            ..entry
-        }
-    }
-}
+use super::monitor::MemoryMonitor;
 
 #[derive(Debug)]
 pub struct Sharing(Mutex<Shared>);
@@ -61,12 +25,11 @@ struct Shared {
     member: Member,
     /// Whether the memory and jobs of the commands are for this runner to account for.
     accounts: bool,
-    /// The commands that are about to start, or have started.
-    wishes: BTreeMap<u64, Wish>,
+    /// The budget of the machine when the run began.
+    budget_bytes: u64,
     waiting: BTreeMap<u64, oneshot::Sender<Result<(), String>>>,
     /// How much each evicted command used.
     evicted: BTreeMap<u64, u64>,
-    work_due: Instant,
     /// Why the first waiting command waits, as of the last turn.
     reason: Option<String>,
     /// What to tell the user, and the kinds of news that were told.
@@ -74,9 +37,9 @@ struct Shared {
     told: BTreeSet<&'static str>,
 }
 
-/// The place of a command in the ledger, until dropped.
+/// A command's right to run. Its entry leaves the ledger when this is dropped.
 #[derive(Debug)]
-pub(super) struct Place<'a> {
+pub(super) struct Admission<'a> {
     sharing: &'a Sharing,
     number: u64,
 }
@@ -85,51 +48,60 @@ impl Sharing {
     pub(super) fn new(settings: Settings) -> Self {
         let words = std::env::args_os().skip(1);
         let label = Label::here(["tripod".into()].into_iter().chain(words));
+        let (accounts, member) = (settings.accounts, Member::new(settings, label));
+        let budget_bytes = member.viewer().budget_bytes(&[], member.viewer().readings());
         Self(Mutex::new(Shared {
-            accounts: settings.accounts,
-            member: Member::new(settings, label),
-            wishes: BTreeMap::new(),
+            accounts,
+            budget_bytes,
+            member,
             waiting: BTreeMap::new(),
             evicted: BTreeMap::new(),
-            work_due: Instant::now(),
             reason: None,
             news: Vec::new(),
             told: BTreeSet::new(),
         }))
     }
 
+    /// The budget of the machine when the run began.
+    pub(super) fn budget_bytes(&self) -> u64 {
+        self.lock().budget_bytes
+    }
+
     /// Waits until the command may start. Cancel-safe.
     ///
     /// # Errors
     /// Why it cannot get its resources.
-    pub(super) async fn enter(&self, wish: Wish) -> Result<Place<'_>, String> {
-        let place = Place { sharing: self, number: wish.number };
-        let admitted = self.lock().ask(wish);
+    pub(super) async fn enter(&self, entry: &Entry) -> Result<Admission<'_>, String> {
+        let admission = Admission { sharing: self, number: entry.number };
+        let admitted = self.lock().ask(entry);
         if let Some(admitted) = admitted {
             admitted.await.unwrap_or(Ok(()))?;
         }
-        Ok(place)
+        Ok(admission)
     }
 
-    /// Reports what the commands use, and pauses, resumes, evicts and admits them as the ledger says.
-    pub(super) fn take_turn(&self, monitor: &MemoryMonitor, running: &[Running]) {
+    /// Reports what the commands use, and admits, pauses, resumes and kills them as the rules for the machine say.
+    /// Returns what the rules have seen.
+    pub(super) fn take_turn(&self, monitor: &MemoryMonitor) -> Ledger {
+        // With the lock held, no command that the monitor lists can have left the ledger.
         let mut shared = self.lock();
-        shared.report(monitor, running);
+        let running = monitor.entries();
+        shared.report(&running);
         let ledger = shared.turn();
         if let Some(ledger) = &ledger {
             shared.explain(ledger);
         }
-        // Without news of the others, nothing stays paused.
-        let has_news = ledger.is_some();
-        let of_state =
-            |state| shared.member.entries().filter(move |entry| entry.state == state && has_news);
-        monitor.hold(&of_state(State::Paused).map(|entry| entry.number).collect());
-        let evicted: Vec<_> =
-            of_state(State::Evicted).map(|entry| (entry.number, entry.used_bytes)).collect();
-        for (number, used_bytes) in evicted {
-            shared.evicted.entry(number).or_insert(used_bytes);
-            monitor.evict(number);
+        let (ledger, decided) = match ledger {
+            Some(ledger) if shared.accounts => (ledger, shared.member.entries().copied().collect()),
+            _ => shared.decide_alone(&running),
+        };
+        for entry in decided.iter().filter(|entry| entry.state == State::Evicted) {
+            shared.evicted.entry(entry.number).or_insert(entry.used_bytes);
         }
+        let states: BTreeMap<u64, State> =
+            decided.iter().map(|entry| (entry.number, entry.state)).collect();
+        monitor.obey(|number| states.get(&number).copied().unwrap_or(State::Running));
+        ledger
     }
 
     /// How much a command used when it was evicted, if its last attempt was.
@@ -153,15 +125,14 @@ impl Sharing {
 
 impl Shared {
     /// Returns what to wait for, unless the command may start without asking.
-    fn ask(&mut self, wish: Wish) -> Option<oneshot::Receiver<Result<(), String>>> {
-        let wish = Wish { need_bytes: wish.need_bytes.min(self.beside_services_bytes()), ..wish };
-        self.wishes.insert(wish.number, wish);
-        if wish.uses.is_empty() && (!self.accounts || wish.need_bytes == 0) {
+    fn ask(&mut self, entry: &Entry) -> Option<oneshot::Receiver<Result<(), String>>> {
+        if entry.uses.is_empty() && (!self.accounts || entry.need_bytes == 0) {
             return None;
         }
         let (admit, admitted) = oneshot::channel();
-        self.member.add(wish.entry());
-        self.waiting.insert(wish.number, admit);
+        let need_bytes = entry.need_bytes.min(self.beside_services_bytes());
+        self.member.add(Entry { need_bytes, arrived: ledger::now(), ..*entry });
+        self.waiting.insert(entry.number, admit);
         self.turn();
         Some(admitted)
     }
@@ -174,25 +145,38 @@ impl Shared {
         largest_bytes.saturating_sub(services().map(Entry::held_bytes).sum())
     }
 
-    fn report(&mut self, monitor: &MemoryMonitor, running: &[Running]) {
-        let mut worked = BTreeMap::new();
-        if Instant::now() >= self.work_due && self.accounts {
-            (worked, self.work_due) = (monitor.processor_times(), Instant::now() + WORK_EVERY);
-        }
-        for command in running {
-            if let Some(wish) = self.wishes.get(&command.number).filter(|_| self.accounts)
-                && self.member.entry(command.number).is_none()
-            {
-                let (active, started) =
-                    (ledger::now(), ledger::now().saturating_sub(command.started.elapsed()));
-                self.member.add(Entry { state: State::Running, started, active, ..wish.entry() });
+    fn report(&mut self, running: &[(Entry, Option<Duration>)]) {
+        for (entry, worked) in running {
+            if self.accounts && self.member.entry(entry.number).is_none() {
+                let now = ledger::now();
+                self.member.add(Entry {
+                    state: State::Running,
+                    arrived: now,
+                    active: now,
+                    ..*entry
+                });
             }
-            self.member.observe(
-                command.number,
-                command.used_bytes,
-                worked.get(&command.number).copied(),
-            );
+            self.member.observe(entry.number, entry.used_bytes, *worked);
         }
+    }
+
+    /// Applies the rules to the `running` commands alone. Returns what they have seen, and the entries that change.
+    ///
+    /// Only the ledger keeps track of which commands are idle. Without that, a pause might never end, so there is none.
+    fn decide_alone(&self, running: &[(Entry, Option<Duration>)]) -> (Ledger, Vec<Entry>) {
+        let (member, readings) = (self.member.id(), self.member.viewer().readings());
+        let (group, active, budget_bytes) = (readings.group, readings.now, self.budget_bytes);
+        let own = running.iter().map(|(entry, _)| Entry {
+            member,
+            group,
+            active,
+            budget_bytes,
+            may_pause: false,
+            ..*entry
+        });
+        let ledger = Ledger::new(own.collect(), readings);
+        let decided = ledger.enforce(member);
+        (ledger, decided)
     }
 
     /// Takes a turn if there is an entry, and lets those start that may.
@@ -226,7 +210,7 @@ impl Shared {
         let (viewer, own) = (self.member.viewer(), self.member.id());
         let reason = Reason::of_member(ledger, own);
         self.reason = reason.as_ref().map(|reason| format!("it {}", reason.describe(viewer)));
-        // That its commands wait for each other is no news, unless one is a service, which does not end by itself.
+        // A wait for another command of this run is no news, unless that is a service, which does not end by itself.
         let waits = reason.filter(|reason| {
             reason.rivals.iter().any(|rival| rival.member != own || rival.is_service())
         });
@@ -250,17 +234,16 @@ impl Shared {
     }
 }
 
-impl Place<'_> {
+impl Admission<'_> {
     /// The variables that tell the command its resources, and that it is accounted for.
     pub(super) fn variables(&self) -> Vec<(OsString, OsString)> {
         self.sharing.lock().member.variables(self.number)
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Admission<'_> {
     fn drop(&mut self) {
         let mut shared = self.sharing.lock();
-        shared.wishes.remove(&self.number);
         shared.waiting.remove(&self.number);
         if shared.member.entry(self.number).is_some() {
             shared.member.remove(self.number);

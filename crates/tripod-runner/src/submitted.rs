@@ -7,18 +7,17 @@ use tripod::TaskId;
 use tripod::scheduler::adaptive::Forecast;
 
 use super::monitor::Running;
-use super::throttle::Demand;
 use super::{Limits, Need};
 
-/// By their numbers.
+/// The submitted commands, by their numbers.
 #[derive(Debug, Default)]
 pub(crate) struct Submitted {
-    entries: HashMap<u64, Entry>,
+    entries: HashMap<u64, SubmittedCommand>,
     services: usize,
 }
 
 #[derive(Debug)]
-struct Entry {
+struct SubmittedCommand {
     task: TaskId,
     label: String,
     expected: Option<Forecast>,
@@ -38,7 +37,7 @@ impl Submitted {
         need: &Need,
         limits: Limits,
     ) {
-        let entry = Entry {
+        let entry = SubmittedCommand {
             task,
             label,
             expected: need.expected,
@@ -89,9 +88,7 @@ impl Submitted {
 
     /// The reservation of the command that has waited longest.
     pub(crate) fn next_reservation_bytes(&self, running: &[Running]) -> Option<u64> {
-        let running: HashSet<u64> = running.iter().map(|command| command.number).collect();
-        let waiting = self.entries.iter().filter(|(number, _)| !running.contains(number));
-        waiting.min_by_key(|(_, entry)| entry.since).map(|(_, entry)| entry.reservation_bytes)
+        self.next(running).map(|entry| entry.reservation_bytes)
     }
 
     /// The forecast of each command, and how long it has run.
@@ -107,22 +104,23 @@ impl Submitted {
         })
     }
 
-    /// The memory demand of the submitted commands, if the budget has `room_bytes` left for the
-    /// next one.
-    pub(crate) fn demand(&self, running: &[Running], limits: Limits, room_bytes: u64) -> Demand {
-        let used: HashMap<u64, u64> = running.iter().map(|c| (c.number, c.used_bytes)).collect();
-        let promised = self.entries.iter().filter_map(|(number, entry)| {
-            Some(entry.needs_bytes?.saturating_sub(*used.get(number)?))
-        });
-        let waiting = self.entries.iter().filter(|(number, _)| !used.contains_key(number));
-        let next = waiting.map(|(_, entry)| entry).min_by_key(|entry| entry.since);
-        let may_start = |entry: &&Entry| {
-            running.len() < limits.jobs.get() && entry.reservation_bytes <= room_bytes
-        };
-        Demand {
-            running: running.len(),
-            promised_bytes: promised.sum(),
-            next_bytes: next.filter(may_start).map(|entry| entry.needs_bytes.unwrap_or(0)),
-        }
+    /// The known need of the command that starts next, or 0 if it is unknown. `None` if no command waits, or if the
+    /// jobs or the `room_bytes` of the cap hold it up.
+    pub(crate) fn next_need_bytes(
+        &self,
+        running: &[Running],
+        limits: Limits,
+        room_bytes: u64,
+    ) -> Option<u64> {
+        let next = self.next(running)?;
+        let may_start = running.len() < limits.jobs.get() && next.reservation_bytes <= room_bytes;
+        may_start.then_some(next.needs_bytes.unwrap_or(0))
+    }
+
+    /// The command that has waited longest.
+    fn next(&self, running: &[Running]) -> Option<&SubmittedCommand> {
+        let running: HashSet<u64> = running.iter().map(|command| command.number).collect();
+        let waiting = self.entries.iter().filter(|(number, _)| !running.contains(number));
+        waiting.map(|(_, entry)| entry).min_by_key(|entry| entry.since)
     }
 }

@@ -8,15 +8,13 @@ use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tripod_machine::estimates::{Learning, Measurement};
+use tripod_machine::estimates::{self, Learning, Measurement};
 use tripod_model::Forecast;
 use tripod_os::user_dirs;
 use tripod_text::console::say;
 
 /// The need of an unknown command: a large compiler or linker.
 pub(super) const GUESS_BYTES: u64 = 2 << 30;
-/// A need is 1 / this above the peak. It can be small: a command that outgrows it is at worst paused, not killed.
-const MARGIN_FRACTION: u64 = 32;
 /// The estimates are spread over so many files, because each start reads one.
 const FILES: u32 = 64;
 /// A run that is shorter and smaller than this is not worth a write to the disk, except the first.
@@ -41,9 +39,8 @@ impl Estimate {
         Self { forecast: learning.forecast(&kind, None), kind, learning }
     }
 
-    pub(super) fn memory_bytes(&self) -> Option<u64> {
-        let peak_bytes = self.forecast?.memory_peak_bytes?;
-        Some(peak_bytes + peak_bytes / MARGIN_FRACTION)
+    pub(super) fn memory_bytes(&self, may_be_killed: bool) -> Option<u64> {
+        estimates::need_bytes(&self.forecast?, may_be_killed)
     }
 
     pub(super) fn duration(&self) -> Option<Duration> {

@@ -11,7 +11,8 @@ use std::num::NonZeroUsize;
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
-use tripod_machine::ledger::{self, Entry, Ledger, Member};
+use tripod_machine::ledger::{self, Member};
+use tripod_machine::rules::{Entry, Ledger};
 use tripod_os::fifo;
 
 use super::COMMAND;

@@ -16,7 +16,9 @@ use clap::{Args, Subcommand};
 use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::settings::parse_memory;
 use tripod_machine::ledger::settings::priority_parser;
-use tripod_machine::ledger::{self, Entry, Member, Request, Settings};
+use tripod_machine::ledger::{self, Member, Settings};
+use tripod_machine::resources::Request;
+use tripod_machine::rules::Entry;
 use tripod_model::Priority;
 use tripod_text::console::{EXIT_USAGE, say};
 use tripod_text::units::{parse_duration, parse_jobs};
@@ -25,14 +27,13 @@ use estimate::Estimate;
 use notice::Notices;
 use wait::NotAdmitted;
 
-mod attempt;
 mod estimate;
 mod jobserver;
 mod line;
 mod list;
 mod notice;
 mod stand_in;
-mod usage;
+mod started;
 mod wait;
 mod watch;
 
@@ -160,7 +161,7 @@ fn share(args: ShareArgs, settings: Settings) -> Result<ExitCode, String> {
     }
     let mut member = Member::new(settings, Label::here(&args.words));
     let estimate = Estimate::of(&args.words, !args.no_learn);
-    let need_bytes = args.mem.or(estimate.memory_bytes());
+    let need_bytes = args.mem.or(estimate.memory_bytes(args.rerun));
     let entry = Entry {
         number: COMMAND,
         priority: args.priority,

@@ -9,7 +9,8 @@ use clap::Args;
 use serde_json::{Value, json};
 use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::reason::Reason;
-use tripod_machine::ledger::{Entry, Ledger, Settings, State, Viewer};
+use tripod_machine::ledger::{Settings, Viewer};
+use tripod_machine::rules::{Entry, Ledger, State};
 use tripod_text::console::say;
 use tripod_text::table::{Cell, Table};
 use tripod_text::units::{Elapsed, Size, whole_ms};
@@ -74,7 +75,7 @@ pub(super) fn main(args: &ListArgs, settings: Settings) -> ExitCode {
 }
 
 fn rows(viewer: &Viewer, ledger: &Ledger, absent: &[Entry]) -> Vec<Row> {
-    let (now, starts) = (ledger.machine().now, ledger.starts());
+    let (now, starts) = (ledger.readings().now, ledger.starts());
     let row = |entry: &Entry, state, reason| Row {
         entry: *entry,
         label: viewer.label(entry),
@@ -179,7 +180,7 @@ impl Row {
 
 impl Totals {
     fn of(viewer: &Viewer, ledger: &Ledger) -> Self {
-        let machine = ledger.machine();
+        let readings = ledger.readings();
         let uses = || ledger.holders().flat_map(|entry| entry.uses.iter());
         let resources = viewer.settings().resources.totals().map(|(name, total)| {
             let taken = uses()
@@ -189,10 +190,10 @@ impl Totals {
             (name.to_string(), (taken, total))
         });
         Self {
-            budget_bytes: viewer.budget_bytes(ledger.entries(), machine),
-            reserved_bytes: ledger.holders_in(machine.group).map(Entry::held_bytes).sum(),
-            used_bytes: ledger.used_bytes(machine.group),
-            jobs: (ledger.running_jobs(), machine.jobs),
+            budget_bytes: viewer.budget_bytes(ledger.entries(), readings),
+            reserved_bytes: ledger.holders_in(readings.group).map(Entry::held_bytes).sum(),
+            used_bytes: ledger.used_bytes(readings.group),
+            jobs: (ledger.running_jobs(), readings.jobs),
             resources: resources.collect(),
         }
     }

@@ -7,8 +7,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use tripod_machine::ledger::Viewer;
 use tripod_machine::ledger::reason::{Reason, making_way};
-use tripod_machine::ledger::{Entry, Ledger, Viewer};
+use tripod_machine::rules::{Entry, Ledger};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_text::console::say;
 use tripod_text::units::{Elapsed, Size, whole_ms};

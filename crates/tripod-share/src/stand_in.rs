@@ -8,7 +8,7 @@ use tripod_machine::ledger::Member;
 use tripod_os::fifo;
 use tripod_os::process::reaper::{self, ExitStatus};
 use tripod_os::process::signal_queue::SignalQueue;
-use tripod_os::process::{ending, own_id, supervisor, tree};
+use tripod_os::process::{ending, own_id, procfs, supervisor};
 use tripod_os::signal::{SIGCHLD, SIGKILL};
 use tripod_text::console::say;
 
@@ -28,7 +28,7 @@ pub(super) fn run(mut member: Member, plan: Plan) -> ExitCode {
         Ok((signals, Forked::Parent(watcher, line))) => {
             supervisor::detach_stdio();
             let status = relay(&signals, &line, watcher).unwrap_or_else(|| {
-                tree::kill_all_descendants();
+                procfs::kill_all_descendants();
                 member.remove(COMMAND);
                 ExitStatus::Signal(SIGKILL)
             });

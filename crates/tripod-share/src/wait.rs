@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use tripod_machine::ledger::Member;
 use tripod_machine::ledger::reason::Reason;
-use tripod_machine::ledger::{Entry, Ledger, Member};
+use tripod_machine::rules::{Entry, Ledger};
 
 use super::COMMAND;
 use super::notice::Notices;

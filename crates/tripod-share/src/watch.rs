@@ -4,34 +4,32 @@
 //! lose their parent still count. Those that outlive the command are left alone, as they would be without us.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::os::fd::AsFd;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use tripod_machine::ledger::{self, Entry, Ledger, Member, State};
+use tripod_machine::ledger::{self, Member};
+use tripod_machine::rules::{Entry, Ledger, State};
 use tripod_os::fifo;
 use tripod_os::process::groups::{group_of, own_group};
-use tripod_os::process::job_terminal::JobTerminal;
 use tripod_os::process::reaper::{self, ChildEvent, ExitStatus};
 use tripod_os::process::signal_queue::SignalQueue;
-use tripod_os::process::{supervisor, tree};
+use tripod_os::process::{procfs, supervisor};
 use tripod_os::signal::{
     self, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU,
-    SIGWINCH, Signal,
+    SIGWINCH,
 };
 
-use super::attempt::Attempt;
 use super::jobserver::{self, Jobserver};
 use super::line::{Line, Message};
-use super::usage::signal_all;
+use super::started::StartedCommand;
 use super::{COMMAND, Plan, cannot_start};
 
 /// The time between two turns: shorter for a command that grows while the budget has little room.
 const TURN_EVERY_MIN: Duration = Duration::from_millis(10);
 const TURN_EVERY_MAX: Duration = Duration::from_millis(100);
-/// How fast a command can grow.
-const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
+/// So many processes of the machine are expected to grow into the free budget at once.
+const GROWING_PROCESSES: u64 = 4;
 /// How long a command is not paused after a signal, so that it can clean up and end.
 const SIGNAL_GRACE: Duration = Duration::from_secs(10);
 /// The signals of the terminal. A command must not get them twice, and they go to the whole process group.
@@ -48,7 +46,7 @@ struct Watcher {
     line: Line,
     stand_in: i32,
     /// `None` while the command waits to run again.
-    attempt: Option<Attempt>,
+    started: Option<StartedCommand>,
     /// The signals of the terminal that this process has received, and when.
     received: BTreeMap<i32, Instant>,
     /// How often the stand-in was told to stop and has not yet run again.
@@ -66,7 +64,7 @@ pub(super) fn run(member: Member, plan: Plan, signals: SignalQueue, line: Line, 
         signals,
         line,
         stand_in,
-        attempt: None,
+        started: None,
         received,
         stops: 0,
         turn_due,
@@ -95,12 +93,11 @@ impl Watcher {
             Err(error) => return Some(ExitStatus::Code(cannot_start(&words, &error))),
         };
         self.plan.notices.started(&entry, child.id());
-        let terminal = JobTerminal::open();
+        self.started = Some(StartedCommand::new(child.id().cast_signed(), jobserver));
         if !entry.may_rerun {
             supervisor::detach_stdio();
         }
         self.turn_due = Instant::now() + TURN_EVERY_MIN;
-        self.attempt = Some(Attempt::new(child.id().cast_signed(), jobserver, terminal));
         None
     }
 
@@ -113,7 +110,7 @@ impl Watcher {
                 ended = self.on_message();
             }
             if let Some(jobserver) =
-                self.attempt.as_mut().and_then(|attempt| attempt.jobserver.as_mut())
+                self.started.as_mut().and_then(|started| started.jobserver.as_mut())
             {
                 jobserver.collect();
             }
@@ -129,7 +126,7 @@ impl Watcher {
     /// Waits for a message, a signal, a token that is owed, or the next turn. Returns whether a message has come.
     fn wait_for_news(&self) -> bool {
         let mut sources = vec![self.line.as_fd(), self.signals.as_fd()];
-        let owing = self.attempt.as_ref().and_then(|attempt| attempt.jobserver.as_ref()?.owing());
+        let owing = self.started.as_ref().and_then(|started| started.jobserver.as_ref()?.owing());
         sources.extend(owing.map(AsFd::as_fd));
         let timeout = self.turn_due.saturating_duration_since(Instant::now());
         fifo::wait_for_any(&sources, Some(timeout))[0]
@@ -149,7 +146,7 @@ impl Watcher {
             Some(_) => self.stops = self.stops.saturating_sub(1),
             None => {
                 // The stand-in was killed, which was meant for the command.
-                tree::kill_all_descendants();
+                procfs::kill_all_descendants();
                 self.stops = 0;
                 return Some(ExitStatus::Signal(SIGKILL));
             }
@@ -161,19 +158,19 @@ impl Watcher {
     fn pass_on(&mut self, signal: i32) -> Option<ExitStatus> {
         let was_to_group =
             self.received.remove(&signal).is_some_and(|time| time.elapsed() < REPORTED_WITHIN);
-        let Some(attempt) = &mut self.attempt else {
+        let Some(started) = &mut self.started else {
             return ENDING.contains(&signal).then_some(ExitStatus::Signal(signal));
         };
-        match group_of(attempt.pid) {
-            _ if !was_to_group => signal::send(attempt.pid, signal),
+        match group_of(started.pid) {
+            _ if !was_to_group => signal::send(started.pid, signal),
             Some(group) if Some(group) != own_group() => signal::send(-group, signal),
             _ => {}
         }
         match signal {
             // A paused command cannot react by itself.
-            SIGTSTP if attempt.paused.is_some() => self.suspend(signal),
-            SIGCONT => attempt.end_suspension(),
-            _ if ENDING.contains(&signal) => attempt.signalled = Some(Instant::now()),
+            SIGTSTP if started.is_paused() => self.suspend(signal),
+            SIGCONT => started.end_suspension(),
+            _ if ENDING.contains(&signal) => started.signalled = Some(Instant::now()),
             _ => return None,
         }
         self.turn_due = Instant::now();
@@ -182,8 +179,8 @@ impl Watcher {
 
     /// Stops the stand-in, so that the shell takes over.
     fn suspend(&mut self, signal: i32) {
-        if let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.suspended.is_none()) {
-            (attempt.suspended, attempt.continues_left) = (Some(Instant::now()), 0);
+        if let Some(started) = self.started.as_mut().filter(|started| started.suspended.is_none()) {
+            started.suspended = Some(Instant::now());
             self.stops += 1;
             self.line.send(Message::Stopped(signal));
         }
@@ -192,18 +189,18 @@ impl Watcher {
     /// Reaps all ended children, and returns how the command has ended if it is one of them.
     fn reap(&mut self) -> Option<ExitStatus> {
         while let Some((pid, event)) = reaper::next_event() {
-            let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.pid == pid) else {
+            let Some(started) = self.started.as_mut().filter(|started| started.pid == pid) else {
                 continue;
             };
             match event {
-                ChildEvent::Stopped { signal: SIGSTOP } if attempt.paused.is_some() => {}
+                ChildEvent::Stopped { signal: SIGSTOP } if started.is_paused() => {}
                 ChildEvent::Stopped { signal } => {
                     let wants_terminal = [SIGTTIN, SIGTTOU].contains(&signal);
-                    if !(wants_terminal && attempt.lend_terminal()) {
+                    if !(wants_terminal && started.lend_terminal()) {
                         self.suspend(signal);
                     }
                 }
-                ChildEvent::Continued => attempt.end_suspension(),
+                ChildEvent::Continued => started.end_suspension(),
                 ChildEvent::Ended(status) => return Some(status),
             }
         }
@@ -212,105 +209,91 @@ impl Watcher {
 
     fn take_turn(&mut self) -> Option<ExitStatus> {
         self.turn_due = Instant::now() + TURN_EVERY_MAX;
-        let has_grown = self.report();
+        self.report();
         let turn = self.member.turn();
-        if let Some(attempt) = &self.attempt
-            && attempt.suspended.is_none()
-            && self.stops > 0
+        if self.stops > 0
+            && self.started.as_ref().is_some_and(|started| started.suspended.is_none())
         {
             // Somebody has continued the command alone.
             signal::send(self.stand_in, SIGCONT);
         }
         match turn {
-            Ok(ledger) => self.obey(&ledger, has_grown),
-            Err(error) => self.go_on_without_ledger(&error),
+            Ok(ledger) => return self.obey(&ledger),
+            Err(error) => tracing::warn!(%error, "cannot use the ledger"),
         }
+        // Nothing is known of the others, so nothing keeps the command paused.
+        self.resume();
+        None
     }
 
-    /// Measures the command and updates its entry. Returns whether it has grown.
-    fn report(&mut self) -> bool {
-        let Some(attempt) = &mut self.attempt else { return false };
-        let before_bytes = attempt.usage.used_bytes;
-        if attempt.usage.measure().is_ok() {
-            self.member.observe(COMMAND, attempt.usage.used_bytes, Some(attempt.usage.worked));
-        }
-        if attempt.usage.has_stopped {
-            attempt.lend_terminal();
+    /// Measures the command and updates its entry.
+    fn report(&mut self) {
+        let Some(started) = &mut self.started else { return };
+        if started.measure().is_ok() {
+            self.member.observe(COMMAND, started.tree.used_bytes(), started.tree.processor_time());
         }
         let entry = self.member.entry_mut(COMMAND).expect("it has one until the end");
-        let is_ending = attempt.signalled.is_some_and(|time| time.elapsed() < SIGNAL_GRACE);
-        let is_interactive = attempt.paused.is_none()
-            && attempt
-                .terminal
-                .as_ref()
-                .is_some_and(|terminal| terminal.is_interactive(&attempt.usage.pids));
-        entry.may_pause = self.plan.entry.may_pause && !is_ending && !is_interactive;
-        entry.may_rerun = self.plan.entry.may_rerun && attempt.signalled.is_none();
-        if attempt.suspended.is_some() {
+        let is_ending = started.signalled.is_some_and(|time| time.elapsed() < SIGNAL_GRACE);
+        entry.may_pause = self.plan.entry.may_pause && !is_ending && !started.is_interactive();
+        entry.may_rerun = self.plan.entry.may_rerun && started.signalled.is_none();
+        if started.suspended.is_some() {
             entry.active = Duration::ZERO;
         } else if entry.active.is_zero() {
             entry.active = ledger::now();
         }
-        attempt.jobserver.iter_mut().for_each(|jobserver| jobserver.report(entry));
-        attempt.usage.used_bytes > before_bytes
+        if let Some(jobserver) = &mut started.jobserver {
+            jobserver.report(entry);
+        }
     }
 
-    fn obey(&mut self, ledger: &Ledger, has_grown: bool) -> Option<ExitStatus> {
+    /// Does what the rules have decided in this turn. Returns how the command has ended if it fails to start again.
+    fn obey(&mut self, ledger: &Ledger) -> Option<ExitStatus> {
         let entry = *self.entry();
-        let Some(attempt) = &mut self.attempt else {
+        let Some(started) = &mut self.started else {
             super::wait::tell(&self.member, ledger, &mut self.plan.notices);
             return if entry.is_holder() { self.start() } else { None };
         };
-        attempt.jobserver.iter_mut().for_each(|jobserver| jobserver.follow(ledger, &entry));
+        if let Some(jobserver) = &mut started.jobserver {
+            jobserver.follow(ledger, &entry);
+        }
+        let room_bytes = entry.budget_bytes.saturating_sub(ledger.used_bytes(entry.group));
+        started.tree.limit(entry.used_bytes + room_bytes / GROWING_PROCESSES);
+        if let Some(time) = started.tree.time_to_limit() {
+            self.turn_due = Instant::now() + time.clamp(TURN_EVERY_MIN, TURN_EVERY_MAX);
+        }
         match entry.state {
             State::Evicted => self.evict(ledger, &entry),
-            State::Paused => {
-                if attempt.paused.is_none() {
-                    attempt.paused = Some(Instant::now());
-                    self.plan.notices.paused(self.member.viewer(), ledger, &entry);
-                }
-                // Each time, since it can miss a process, and `fg` continues all.
-                signal_all(Signal::STOP);
+            State::Paused if started.pause() => {
+                self.plan.notices.paused(self.member.viewer(), ledger, &entry);
             }
-            _ => attempt.resume().into_iter().for_each(|paused| self.plan.notices.resumed(paused)),
-        }
-        if has_grown {
-            let room_bytes = entry.budget_bytes.saturating_sub(ledger.used_bytes(entry.group));
-            let until_full = Duration::from_millis(room_bytes / GROWTH_BYTES_PER_MS / 4);
-            self.turn_due = Instant::now() + until_full.clamp(TURN_EVERY_MIN, TURN_EVERY_MAX);
+            State::Paused => {}
+            _ => self.resume(),
         }
         None
     }
 
-    /// Nothing is known of the others, so nothing keeps the command paused.
-    fn go_on_without_ledger(&mut self, error: &io::Error) -> Option<ExitStatus> {
-        tracing::warn!(%error, "cannot use the ledger");
-        let paused = self.attempt.as_mut()?.resume()?;
-        self.plan.notices.resumed(paused);
-        None
+    fn resume(&mut self) {
+        if let Some(paused) = self.started.as_mut().and_then(StartedCommand::resume) {
+            self.plan.notices.resumed(paused);
+        }
     }
 
     /// Kills the command, and lets it wait for twice the memory. It keeps its place in the queue.
     fn evict(&mut self, ledger: &Ledger, entry: &Entry) {
-        tree::kill_all_descendants();
+        procfs::kill_all_descendants();
         self.plan.notices.evicted(self.member.viewer(), ledger, entry);
-        self.attempt = None;
+        self.started = None;
         let need_bytes = entry.share_bytes().max(2 * entry.used_bytes);
         self.member.add(Entry { need_bytes, is_guess: false, ..self.plan.entry });
         self.turn_due = Instant::now();
     }
 
     fn conclude(mut self, status: ExitStatus) {
-        if let Some(mut attempt) = self.attempt.take() {
-            if attempt.paused.is_some() || attempt.continues_left > 0 {
-                // Processes that outlive the command must not stay stopped.
-                signal_all(Signal::CONT);
-                attempt.resume();
-            }
-            let ran = attempt.started.elapsed().saturating_sub(attempt.still);
-            let peak_bytes = attempt.usage.peak_bytes.max(reaper::largest_child_bytes());
+        if let Some(mut started) = self.started.take() {
+            let ran = started.finish();
+            let peak_bytes = started.tree.peak_bytes().max(reaper::largest_child_bytes());
             self.member.remove(COMMAND);
-            if matches!(status, ExitStatus::Code(_)) && attempt.signalled.is_none() {
+            if matches!(status, ExitStatus::Code(_)) && started.signalled.is_none() {
                 self.plan.estimate.learn(ran, peak_bytes);
             }
             self.plan.notices.ended(status, ran, peak_bytes);

@@ -121,7 +121,7 @@ pub(crate) fn carry_out(mut plan: Plan) -> ExitCode {
         Ok(supervisor::Role::Runner(signals)) => {
             let status = crate::batch::engine::main(plan, signals);
             if !process::spares_leftovers() {
-                process::tree::kill_all_descendants();
+                process::procfs::kill_all_descendants();
             }
             process::ending::end_with(status)
         }

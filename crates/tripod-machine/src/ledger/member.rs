@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use super::doorbell::Doorbell;
 use super::label::Label;
-use super::rules::Machine;
 use super::seat::Seat;
 use super::store::{Belonging, Store};
-use super::{Entry, Ledger, Settings, State, Viewer, nesting, now};
+use super::{Settings, Viewer, nesting, now};
+use crate::rules::{Entry, Ledger, Readings, State};
 
 /// How often the first member of the queue looks by itself. For the others this grows with the square of their place.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -100,7 +100,7 @@ impl Member {
         record.into_iter().for_each(|(slot, _)| store.release(slot));
         let entries = self.read().unwrap_or_default();
         if entries.iter().any(|entry| !entry.is_holder()) {
-            self.viewer.wake(&self.ledger(entries, self.viewer.machine()), self.id, true);
+            self.viewer.wake(&self.ledger(entries, self.viewer.readings()), self.id, true);
         }
         if self.seats.is_empty() {
             self.doorbell = None;
@@ -115,15 +115,16 @@ impl Member {
     pub fn turn(&mut self) -> io::Result<Ledger> {
         self.sit_down()?;
         let was_woken = self.doorbell.as_ref().is_some_and(Doorbell::answer);
-        let (machine, mut entries) = (self.viewer.machine(), self.read()?);
-        if machine.available_bytes < u64::MAX || self.entries().any(|entry| entry.budget_bytes == 0)
+        let (readings, mut entries) = (self.viewer.readings(), self.read()?);
+        if readings.available_bytes < u64::MAX
+            || self.entries().any(|entry| entry.budget_bytes == 0)
         {
-            let budget_bytes = self.viewer.budget_bytes(&entries, machine);
+            let budget_bytes = self.viewer.budget_bytes(&entries, readings);
             self.seats.values_mut().for_each(|seat| seat.entry.budget_bytes = budget_bytes);
         }
         self.notice_damage(&entries);
         for steps in 0.. {
-            let ledger = self.ledger(entries, machine);
+            let ledger = self.ledger(entries, readings);
             let next = ledger.step(self.id, steps < CLAIMING_STEPS_MAX);
             for entry in &next {
                 self.entry_mut(entry.number).into_iter().for_each(|own| *own = *entry);
@@ -161,10 +162,10 @@ impl Member {
     }
 
     /// The entries of the others as they were read, and its own as they are.
-    fn ledger(&self, mut entries: Vec<Entry>, machine: Machine) -> Ledger {
+    fn ledger(&self, mut entries: Vec<Entry>, readings: Readings) -> Ledger {
         entries.retain(|entry| entry.member != self.id);
         entries.extend(self.entries());
-        self.viewer.without_absent(entries, machine)
+        self.viewer.without_absent(entries, readings)
     }
 
     /// Opens the ledger, anew if somebody has removed it, and takes a record for each entry.

@@ -4,7 +4,7 @@
 
 use std::ffi::OsString;
 
-use tripod_os::process::{own_namespace, tree};
+use tripod_os::process::{own_namespace, procfs};
 
 /// Holds the ID and the namespace of the process that measures the command.
 const VARIABLE: &str = "TRIPOD_SHARED";
@@ -18,5 +18,5 @@ pub(super) fn is_nested() -> bool {
     let value = std::env::var(VARIABLE).unwrap_or_default();
     let Some((pid, of_pid)) = value.split_once(':') else { return false };
     // A daemon, such as tmux, keeps the variable after the command has ended. A sandbox hides its ancestors.
-    of_pid != own_namespace().to_string() || pid.parse().is_ok_and(tree::is_ancestor)
+    of_pid != own_namespace().to_string() || pid.parse().is_ok_and(procfs::is_ancestor)
 }

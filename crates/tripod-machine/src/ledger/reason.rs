@@ -6,8 +6,8 @@ use std::time::Duration;
 use tripod_text::printable;
 use tripod_text::units::{Elapsed, Size};
 
-use super::rules::Obstacle;
-use super::{Entry, Ledger, Viewer};
+use super::Viewer;
+use crate::rules::{Entry, Ledger, Obstacle};
 
 /// The most characters of a command in a message.
 const COMMAND_WIDTH_MAX: usize = 40;
@@ -27,7 +27,7 @@ impl Obstacle {
     pub fn name(self) -> &'static str {
         match self {
             Self::Memory { .. } => "memory",
-            Self::Machine { .. } => "machine",
+            Self::Machine { .. } | Self::Stalls => "machine",
             Self::Queue => "queue",
             Self::Resource(_) => "resource",
         }
@@ -37,7 +37,7 @@ impl Obstacle {
     pub fn subject(self) -> String {
         match self {
             Self::Memory { .. } => "memory".to_owned(),
-            Self::Machine { .. } => "other programs".to_owned(),
+            Self::Machine { .. } | Self::Stalls => "other programs".to_owned(),
             Self::Queue => "its turn".to_owned(),
             Self::Resource(name) => name.to_string(),
         }
@@ -60,7 +60,7 @@ impl Reason {
     ) -> Self {
         let ahead = || ledger.waiters().take_while(|other| other.id() != entry.id());
         let mut rivals: Vec<Entry> = match obstacle {
-            Obstacle::Memory { .. } | Obstacle::Machine { .. } => {
+            Obstacle::Memory { .. } | Obstacle::Machine { .. } | Obstacle::Stalls => {
                 ledger.holders_in(entry.group).copied().collect()
             }
             Obstacle::Queue => {
@@ -75,10 +75,11 @@ impl Reason {
                 ledger.holders().chain(ahead()).filter(uses_it).copied().collect()
             }
         };
-        if matches!(obstacle, Obstacle::Memory { .. } | Obstacle::Machine { .. }) {
+        if matches!(obstacle, Obstacle::Memory { .. } | Obstacle::Machine { .. } | Obstacle::Stalls)
+        {
             rivals.sort_by_key(|rival| std::cmp::Reverse(rival.held_bytes()));
         }
-        let left = start.map(|start| start.saturating_sub(ledger.machine().now));
+        let left = start.map(|start| start.saturating_sub(ledger.readings().now));
         Self { obstacle, rivals, left, need_bytes: entry.share_bytes() }
     }
 
@@ -90,6 +91,7 @@ impl Reason {
             Obstacle::Machine { free_bytes } => {
                 format!("{need} (other programs leave {})", Size(free_bytes))
             }
+            Obstacle::Stalls => "memory pressure to drop".to_owned(),
             Obstacle::Queue | Obstacle::Resource(_) => self.obstacle.subject(),
         }
     }

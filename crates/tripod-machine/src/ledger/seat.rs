@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Entry, State};
+use crate::rules::{Entry, State};
 
 /// A peak counts for between one and two such periods.
 const PEAK_PERIOD: Duration = Duration::from_secs(30);
@@ -39,7 +39,7 @@ impl Seat {
         entry.peak_bytes = entry.peak_bytes.max(used_bytes);
         entry.used_bytes = used_bytes;
         if entry.is_guess && entry.state == State::Running && now > entry.started + GUESS_LASTS {
-            entry.need_bytes = entry.need_bytes.min(entry.shown_need_bytes());
+            entry.need_bytes = entry.need_bytes.min(entry.observed_need_bytes());
         }
         // It falls when a process is not counted any more.
         if let Some(worked) = worked.filter(|worked| worked.abs_diff(self.worked) >= WORK_MIN) {

@@ -14,7 +14,7 @@ use tripod_text::text_file::{self, Lines, lookalike};
 use tripod_text::units::{Size, parse_jobs, parse_size};
 
 use super::nesting;
-use super::resources::{Name, Request, Resources, UNITS_MAX, Uses};
+use crate::resources::{Name, Request, Resources, UNITS_MAX, Uses};
 
 /// The name of the table.
 pub const TABLE: &str = "share";

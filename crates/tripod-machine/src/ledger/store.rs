@@ -22,8 +22,9 @@ use std::time::Duration;
 use tripod_os::private::{self, NotPrivate, PrivateFolder};
 use tripod_os::{byte_lock, fifo};
 
-use super::entry::{Entry, RECORD_BYTES, Record};
+use super::record::{RECORD_BYTES, Record};
 use super::settings::Place;
+use crate::rules::Entry;
 
 /// With the version of the format.
 const FILE: &str = "ledger-1";

@@ -10,9 +10,9 @@ use tripod_os::capacity::{self, Memory};
 
 use super::doorbell::Door;
 use super::label::Label;
-use super::rules::Machine;
 use super::store::Store;
-use super::{Entry, Ledger, Settings, now};
+use super::{Settings, now};
+use crate::rules::{Entry, Ledger, Readings};
 
 /// How many waiting members a turn wakes at most. Each of them does the same for the next.
 const WOKEN_MAX: usize = 8;
@@ -52,7 +52,7 @@ impl Viewer {
         }
         let is_absent = |entry: &Entry| !entry.is_holder() && self.is_absent(entry.member);
         let (absent, present): (Vec<_>, _) = entries.into_iter().partition(is_absent);
-        let shown = show(&self, &Ledger::new(present, self.machine()), &absent);
+        let shown = show(&self, &Ledger::new(present, self.readings()), &absent);
         self.store.take().into_iter().for_each(Store::close);
         Ok(shown)
     }
@@ -63,11 +63,11 @@ impl Viewer {
     }
 
     /// The budget of this control group: the one in the settings, or else the largest that a member has found.
-    pub fn budget_bytes(&self, entries: &[Entry], machine: Machine) -> u64 {
+    pub fn budget_bytes(&self, entries: &[Entry], readings: Readings) -> u64 {
         self.settings.budget_bytes.unwrap_or_else(|| {
-            let found = entries.iter().filter(|entry| entry.group == machine.group);
+            let found = entries.iter().filter(|entry| entry.group == readings.group);
             let found = found.map(|entry| entry.budget_bytes);
-            found.fold(capacity::default_budget_of(machine.available_bytes), u64::max)
+            found.fold(capacity::default_budget_of(readings.available_bytes), u64::max)
         })
     }
 
@@ -75,10 +75,17 @@ impl Viewer {
         self.memory.group()
     }
 
-    pub(super) fn machine(&self) -> Machine {
+    /// Measures the machine.
+    pub fn readings(&self) -> Readings {
         // A failed measurement triggers no action.
         let available_bytes = self.memory.available_bytes().unwrap_or(u64::MAX);
-        Machine { now: now(), group: self.group(), available_bytes, jobs: self.jobs }
+        Readings {
+            now: now(),
+            group: self.group(),
+            available_bytes,
+            stalled_percent: self.memory.stalled_percent(),
+            jobs: self.jobs,
+        }
     }
 
     /// Reads the entries, and removes those of ended members where it matters to one that `waits`, or runs.
@@ -113,8 +120,8 @@ impl Viewer {
     }
 
     /// The ledger without the waiting entries of members that were woken and do not answer.
-    pub(super) fn without_absent(&self, entries: Vec<Entry>, machine: Machine) -> Ledger {
-        let mut ledger = Ledger::new(entries, machine);
+    pub(super) fn without_absent(&self, entries: Vec<Entry>, readings: Readings) -> Ledger {
+        let mut ledger = Ledger::new(entries, readings);
         loop {
             let mut absent = woken(&ledger, true);
             absent.retain(|member| self.is_absent(*member));
@@ -123,7 +130,7 @@ impl Viewer {
             }
             let counts = |entry: &&Entry| entry.is_holder() || !absent.contains(&entry.member);
             ledger =
-                Ledger::new(ledger.entries().iter().filter(counts).copied().collect(), machine);
+                Ledger::new(ledger.entries().iter().filter(counts).copied().collect(), readings);
         }
     }
 

@@ -170,18 +170,25 @@ impl CommandGroup {
     }
 
     /// The memory that cannot be reclaimed without loss: everything except the page cache.
-    pub fn used_bytes(&self) -> Option<u64> {
+    pub(super) fn used_bytes(&self) -> Option<u64> {
         used_bytes(&fs::read_to_string(self.directory.join("memory.stat")).ok()?)
     }
 
+    /// The processor time of all processes that are or were in the group.
+    pub(super) fn processor_time(&self) -> Option<Duration> {
+        let stat = fs::read_to_string(self.directory.join("cpu.stat")).ok()?;
+        let micros = stat.lines().find_map(|line| line.strip_prefix("usage_usec "))?;
+        micros.parse().ok().map(Duration::from_micros)
+    }
+
     /// Whether the group has processes that have not released their memory.
-    pub fn is_populated(&self) -> bool {
+    pub(super) fn is_populated(&self) -> bool {
         let events = fs::read_to_string(self.directory.join("cgroup.events"));
         events.is_ok_and(|events| events.lines().any(|line| line == "populated 1"))
     }
 
     /// Kills every process in the group.
-    pub fn kill(&self) {
+    pub(super) fn kill(&self) {
         kill_group(&self.directory);
     }
 }
@@ -213,7 +220,7 @@ fn kill_group(directory: &Path) {
     // Before Linux 5.14.
     let processes = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
     for pid in processes.lines().filter_map(|line| line.parse().ok()) {
-        super::tree::kill_process_now(pid);
+        crate::signal::send(pid, crate::signal::SIGKILL);
     }
 }
 

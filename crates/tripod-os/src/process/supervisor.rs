@@ -18,7 +18,7 @@ use rustix::process::{
 };
 
 use super::reaper::ExitStatus;
-use super::{ending, tree};
+use super::{ending, procfs};
 
 /// The signals that the supervisor forwards.
 const FORWARDED: [libc::c_int; 5] =
@@ -166,7 +166,7 @@ pub fn detach_stdio() {
 fn finish(status: libc::c_int) -> ExitCode {
     let is_orderly = !libc::WIFSIGNALED(status) || libc::WTERMSIG(status) == libc::SIGINT;
     let are_spared = is_orderly && super::spares_leftovers();
-    let stopped = if are_spared { 0 } else { tree::kill_all_descendants() };
+    let stopped = if are_spared { 0 } else { procfs::kill_all_descendants() };
     while reap_any().is_some() {}
     match ExitStatus::from_raw(status) {
         ExitStatus::Signal(signal) if signal != libc::SIGINT => {

@@ -1,498 +1,298 @@
-//! Process trees in /proc: their memory, and how to stop them.
+//! The processes of one command: measure, limit, pause, resume and kill them, and see whether any is left.
 //!
-//! A process that has ended uses no memory. But if a process cannot be read for lack of descriptors
-//! or memory, that is an error, because commands are killed based on these measurements.
+//! A [`Tree`] uses the command's [control group](super::cgroup) if it has one, and [/proc](super::procfs) otherwise. It
+//! decides nothing. Its owner measures it now and then, asks the rules, and repeats the pause, resumption or kill after
+//! each measurement, because a signal can miss a process that is being forked.
 
-use std::collections::HashSet;
-use std::fs;
-use std::io::{self, Read};
-use std::time::Duration;
+use std::io;
+use std::time::{Duration, Instant};
 
-use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
-};
+use super::cgroup::CommandGroup;
+use super::groups;
+use super::procfs::{self, Processes};
+use crate::signal::{self, SIGKILL, Signal};
+use growth::GrowthRate;
+use run_state::RunState;
 
-use super::{is_shortage, own_id};
+mod growth;
+mod run_state;
 
-/// The relevant fields of /proc/PID/stat.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stat {
-    pub parent: i32,
-    pub is_zombie: bool,
-    /// Whether it is stopped by a signal such as SIGSTOP.
-    is_stopped: bool,
-    /// Whether it runs, or waits for a processor or a disk.
-    is_busy: bool,
-    /// The processor time of the process and of the children that it has reaped.
-    ticks: u64,
-    threads: u64,
-    rss_pages: u64,
+/// How long a count of shared pages stays valid while the processes run.
+const SHARED_VALID_FOR: Duration = Duration::from_millis(100);
+
+/// The processes of one command. They all descend from this process, which is a child subreaper.
+#[derive(Debug)]
+pub struct Tree {
+    roots: Roots,
+    group: Option<CommandGroup>,
+    /// The process group that has outlived the first process.
+    process_group: Option<i32>,
+    /// As of the last measurement. With a control group they are read only to confirm a resumption.
+    processes: Processes,
+    shared: SharedPages,
+    used_bytes: u64,
+    /// The growth between the last two measurements.
+    grown_bytes: u64,
+    /// The peak before the last measurement, which a count of shared pages may still lower.
+    earlier_peak_bytes: u64,
+    limit_bytes: u64,
+    growth_rate: GrowthRate,
+    /// When the tree was last measured or resumed.
+    measured: Instant,
+    run_state: RunState,
 }
 
-/// The memory of a process tree.
-#[derive(Debug, Default, Clone)]
-pub struct TreeUsage {
-    /// Sum of the resident set sizes, in bytes. Pages shared between the processes count once
-    /// for each of them, so this is an upper bound.
-    pub rss_bytes: u64,
-    /// The processes, the root first.
-    pub pids: Vec<i32>,
-    /// Whether any of them is stopped by a signal.
-    pub has_stopped: bool,
-    /// Whether any of them runs, or waits for a processor or a disk.
-    pub has_busy: bool,
-    ticks: u64,
+/// The children of this process that belong to a tree, with everything below them.
+#[derive(Debug)]
+enum Roots {
+    AllChildren,
+    Chosen { first: Option<i32>, orphans: Vec<i32> },
 }
 
-impl TreeUsage {
-    /// Adds `child` of this process and the tree below it. Skips an ID that is no longer a child's
-    /// because the system has reused it.
-    ///
-    /// # Errors
-    /// If the system lacks a resource. Processes that were read before the error are included.
-    pub fn add_child_tree(&mut self, child: i32) -> io::Result<()> {
-        match read_stat(child)? {
-            Some(stat) if stat.parent == own_id() => self.add_tree(child),
-            _ => Ok(()),
+/// The last count of the pages that resident sizes include more than once.
+#[derive(Debug, Default)]
+struct SharedPages {
+    bytes: u64,
+    /// The processes at that time, in ascending order.
+    pids: Vec<i32>,
+    /// `None` once the count is outdated.
+    counted: Option<Instant>,
+}
+
+impl Tree {
+    /// One of several commands of this process. It is empty until it has a [first process](Self::set_first).
+    pub fn new(group: Option<CommandGroup>, now: Instant) -> Self {
+        Self {
+            roots: Roots::Chosen { first: None, orphans: Vec::new() },
+            group,
+            process_group: None,
+            processes: Processes::default(),
+            shared: SharedPages::default(),
+            used_bytes: 0,
+            grown_bytes: 0,
+            earlier_peak_bytes: 0,
+            limit_bytes: u64::MAX,
+            growth_rate: GrowthRate::FRESH,
+            measured: now,
+            run_state: RunState::Running,
         }
     }
 
-    /// Adds those of the `known` processes that still belong to the tree but were not found: the
-    /// kernel may omit living children from its list while others end (proc_tid_children(5)).
+    /// The only command of this process.
+    pub fn of_all_children(now: Instant) -> Self {
+        Self { roots: Roots::AllChildren, ..Self::new(None, now) }
+    }
+
+    /// Names the process that was started for the command.
+    pub fn set_first(&mut self, pid: i32) {
+        if let Roots::Chosen { first, .. } = &mut self.roots {
+            *first = Some(pid);
+        }
+    }
+
+    /// Records that the first process was reaped, so that its ID may be reused, unless it has left its
+    /// `process_group` behind.
+    pub fn first_has_ended(&mut self, process_group: Option<i32>) {
+        if let Roots::Chosen { first, .. } = &mut self.roots {
+            *first = None;
+        }
+        self.process_group = process_group;
+    }
+
+    /// Names the processes of the command that have lost their parent, and are children of this process now.
+    pub fn set_orphans(&mut self, pids: Vec<i32>) {
+        if let Roots::Chosen { orphans, .. } = &mut self.roots {
+            *orphans = pids;
+        }
+    }
+
+    /// Measures the memory, and sees whether a resumption has reached all processes.
     ///
     /// # Errors
-    /// If the system lacks a resource.
-    pub fn add_missed(&mut self, known: &[i32]) -> io::Result<()> {
-        for pid in known {
-            if self.pids.contains(pid) {
-                continue;
-            }
-            // The ID of an ended process may have been reused.
-            if read_stat(*pid)?.is_some_and(|stat| self.pids.contains(&stat.parent)) {
-                self.add_tree(*pid)?;
-            }
+    /// If the system lacks a resource. The earlier measurement stays valid.
+    pub fn measure(&mut self, now: Instant) -> io::Result<()> {
+        if self.group.is_none() || self.run_state.is_resuming() {
+            self.processes = self.read_processes()?;
+            self.run_state.observe(self.processes.has_stopped);
+        }
+        let used_bytes = match &self.group {
+            Some(group) => group.used_bytes().unwrap_or(self.used_bytes),
+            None => self.processes.rss_bytes.saturating_sub(self.shared.bytes_among(self.pids())),
+        };
+        self.earlier_peak_bytes = self.peak_bytes();
+        self.grown_bytes = used_bytes.saturating_sub(self.used_bytes);
+        self.used_bytes = used_bytes;
+        let since = now.saturating_duration_since(std::mem::replace(&mut self.measured, now));
+        // A command that is paused, or not found yet, shows nothing of its growth.
+        if used_bytes > 0 && !self.run_state.is_paused() {
+            self.growth_rate.observe(self.grown_bytes, since);
         }
         Ok(())
     }
 
-    /// Adds the tree below `root`. Processes that end during the scan are skipped.
-    fn add_tree(&mut self, root: i32) -> io::Result<()> {
-        let mut unvisited = vec![root];
-        while let Some(pid) = unvisited.pop() {
-            let Some(stat) = read_stat(pid)? else { continue };
-            self.rss_bytes += stat.rss_pages * page_bytes();
-            self.has_stopped |= stat.is_stopped;
-            self.has_busy |= stat.is_busy;
-            self.ticks += stat.ticks;
-            self.pids.push(pid);
-            append_children(pid, stat.threads, &mut unvisited)?;
-        }
-        Ok(())
+    /// Whether [`used_bytes`](Self::used_bytes) of a paused tree may count shared pages several times.
+    pub fn may_count_pages_twice(&self) -> bool {
+        let is_counted = self.shared.counted.is_some() && self.shared.pids == sorted(self.pids());
+        self.group.is_none() && !is_counted
     }
 
-    /// The processor time of the processes, including those that they have reaped.
-    pub fn processor_time(&self) -> Duration {
-        Duration::from_millis(self.ticks * 1000 / rustix::param::clock_ticks_per_second())
-    }
-
-    /// Sum of the proportional set sizes, in bytes: shared pages count once. `None` if the kernel
-    /// does not report it.
-    ///
-    /// Costs a walk through the page tables of each process, so use it only when the cheaper upper
-    /// bound would lead to a decision.
+    /// Corrects the last measurement, so that shared pages count once. That is slow: 2 ms for 150 MiB.
     ///
     /// # Errors
     /// If the system lacks a resource.
-    pub fn pss_bytes(&self) -> io::Result<Option<u64>> {
-        let mut sum = None;
-        for pid in &self.pids {
-            // A process of another user, as below `sudo`, tells its resident size only.
-            let rss_bytes =
-                || Ok::<_, io::Error>(read_stat(*pid)?.map(|stat| stat.rss_pages * page_bytes()));
-            if let Some(bytes) = read_pss(*pid)?.map_or_else(rss_bytes, |bytes| Ok(Some(bytes)))? {
-                sum = Some(sum.unwrap_or(0) + bytes);
+    pub fn count_shared_pages_once(&mut self, now: Instant) -> io::Result<()> {
+        let rss_bytes = self.processes.rss_bytes;
+        self.used_bytes = self.processes.pss_bytes()?.map_or(rss_bytes, |pss| pss.min(rss_bytes));
+        let bytes = rss_bytes - self.used_bytes;
+        self.shared = SharedPages { bytes, pids: sorted(self.pids()), counted: Some(now) };
+        Ok(())
+    }
+
+    pub fn used_bytes(&self) -> u64 {
+        self.used_bytes
+    }
+
+    pub fn peak_bytes(&self) -> u64 {
+        self.earlier_peak_bytes.max(self.used_bytes)
+    }
+
+    /// The growth between the last two measurements.
+    pub fn grown_bytes(&self) -> u64 {
+        self.grown_bytes
+    }
+
+    /// Whether the last measurement is higher than all before it.
+    pub fn is_at_new_peak(&self) -> bool {
+        self.used_bytes > self.earlier_peak_bytes
+    }
+
+    /// The processor time so far; `None` if it cannot be read.
+    pub fn processor_time(&self) -> Option<Duration> {
+        match &self.group {
+            Some(group) => group.processor_time(),
+            None => Some(self.processes.processor_time()),
+        }
+    }
+
+    /// The processes as of the last measurement. Those of a control group are not listed.
+    pub fn pids(&self) -> &[i32] {
+        &self.processes.pids
+    }
+
+    /// Whether the last measurement has found a process that a signal has stopped.
+    pub fn has_stopped_process(&self) -> bool {
+        self.processes.has_stopped
+    }
+
+    /// Sets how much the command may use. The owner enforces that by measuring in [time](Self::time_to_limit).
+    pub fn limit(&mut self, bytes: u64) {
+        self.limit_bytes = bytes;
+    }
+
+    /// How soon after the last measurement the command may reach its limit; `None` if it does not grow.
+    pub fn time_to_limit(&self) -> Option<Duration> {
+        if self.run_state.is_paused() || self.run_state.is_killed() {
+            return None;
+        }
+        self.growth_rate.time_to_grow(self.limit_bytes.saturating_sub(self.used_bytes))
+    }
+
+    /// Stops all processes.
+    pub fn pause(&mut self, now: Instant) {
+        if !self.run_state.is_paused() {
+            // Sharing changes only while the processes run. So the counts of paused commands stay valid, however many
+            // commands there are, and in the end all are counted.
+            let is_old = |at: &mut Instant| now.saturating_duration_since(*at) >= SHARED_VALID_FOR;
+            self.shared.counted.take_if(is_old);
+        }
+        self.run_state.pause();
+        self.send_due_signal();
+    }
+
+    /// Continues the processes after a pause. Does nothing once a measurement has seen them all run.
+    pub fn resume(&mut self, now: Instant) {
+        if self.run_state.is_paused() {
+            (self.growth_rate, self.measured) = (GrowthRate::FRESH, now);
+            self.run_state.resume();
+        }
+        self.send_due_signal();
+    }
+
+    /// Kills all processes. The tree can no longer be paused or resumed.
+    pub fn kill(&mut self) {
+        self.run_state.kill();
+        self.send_due_signal();
+    }
+
+    /// Whether the first process has left nothing in its process group or its control group. Killed processes stay
+    /// there until they have freed their memory.
+    pub fn is_empty(&self) -> bool {
+        !self.process_group.is_some_and(groups::has_members)
+            && !self.group.as_ref().is_some_and(CommandGroup::is_populated)
+    }
+
+    /// Sends `signal` to every process.
+    ///
+    /// # Errors
+    /// If the system lacks a resource. Processes that have left the command's process group may then be missed.
+    pub fn signal(&self, signal: Signal) -> io::Result<()> {
+        if signal == Signal::KILL {
+            if let Some(group) = &self.group {
+                group.kill();
+                return Ok(());
+            }
+            if let Some(process_group) = self.process_group {
+                signal::send(-process_group, SIGKILL);
             }
         }
-        Ok(sum)
+        let roots = self.roots.pids()?.into_iter();
+        roots.map(|root| procfs::signal_child_tree(root, signal)).fold(Ok(()), Result::and)
     }
-}
 
-/// The living children of this process.
-///
-/// # Errors
-/// If the system lacks a resource.
-pub fn own_children() -> io::Result<Vec<i32>> {
-    let mut children = Vec::new();
-    append_children(own_id(), u64::MAX, &mut children)?;
-    let mut alive = Vec::with_capacity(children.len());
-    for pid in children {
-        if read_stat(pid)?.is_some_and(|stat| !stat.is_zombie) {
-            alive.push(pid);
+    fn send_due_signal(&mut self) {
+        if let Some(signal) = self.run_state.due() {
+            let has_reached_all = self.signal(signal).is_ok();
+            self.run_state.sent(has_reached_all);
         }
     }
-    Ok(alive)
-}
 
-/// Whether this process may have adopted an orphan. The kernel gives those to the first thread, so this reads one file.
-pub fn may_have_adopted() -> bool {
-    let (pid, mut children) = (own_id(), Vec::new());
-    append_children_of_thread(pid, &pid.to_string(), &mut children).is_err() || !children.is_empty()
-}
-
-/// Whether `pid` ignores SIGINT, as a process does that a script has started with `&`.
-pub fn ignores_interrupt(pid: i32) -> bool {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & (1 << (libc::SIGINT - 1)) != 0)
-}
-
-/// The name of the program that `pid` runs.
-pub fn name(pid: i32) -> Option<String> {
-    Some(fs::read_to_string(format!("/proc/{pid}/comm")).ok()?.trim_end().to_owned())
-}
-
-/// Kills everything below this process with SIGKILL, and returns the number of processes.
-///
-/// The caller is a child subreaper and adopts all orphans, so the rounds end when no process is
-/// left. The caller must reap them.
-pub fn kill_all_descendants() -> usize {
-    kill_all(|| descendants_of(own_id()))
-}
-
-/// Stops every process that was started with a variable `name` whose value begins with `prefix`,
-/// regardless of its parent, and waits until it has ended.
-pub fn kill_marked(name: &str, prefix: &str) {
-    let is_marked =
-        |pid: &i32| environment_variable(*pid, name).is_some_and(|value| value.starts_with(prefix));
-    kill_all(|| all_pids().filter(is_marked).collect());
-}
-
-fn kill_all(find: impl Fn() -> Vec<i32>) -> usize {
-    let mut killed = HashSet::new();
-    // A process may fork during the scan; each round finds those that the last one missed. The
-    // limit is for processes that cannot be killed (uninterruptible sleep).
-    for _ in 0..1000 {
-        let found = find();
-        if found.is_empty() {
-            break;
+    fn read_processes(&self) -> io::Result<Processes> {
+        let mut processes = Processes::default();
+        for root in self.roots.pids()? {
+            processes.add_child_tree(root)?;
         }
-        for pid in found {
-            kill(pid, Signal::KILL);
-            killed.insert(pid);
-        }
-        std::thread::yield_now();
+        processes.add_missed(self.pids())?;
+        Ok(processes)
     }
-    killed.len()
 }
 
-/// Whether there is a process `pid` that has not ended.
-pub fn is_alive(pid: i32) -> bool {
-    matches!(read_stat(pid), Ok(Some(stat)) if !stat.is_zombie)
-}
-
-/// Whether this process descends from the process `pid`.
-pub fn is_ancestor(pid: i32) -> bool {
-    ancestors().any(|ancestor| ancestor == pid)
-}
-
-/// The parent of this process, its parent, and so on.
-pub fn ancestors() -> impl Iterator<Item = i32> {
-    let parent = |pid: &i32| Some(read_stat(*pid).ok()??.parent);
-    std::iter::successors(Some(own_id()), parent).skip(1)
-}
-
-/// Sends `signal` to `child`, if it is a child of this process, and to everything below it.
-///
-/// Signals its process group first: this is atomic, so it reaches processes that are just being
-/// forked, and needs no files.
-///
-/// # Errors
-/// If the system lacks a resource. Some processes outside the group may then be missed.
-pub fn signal_child_tree(child: i32, signal: Signal) -> io::Result<()> {
-    let Some(root) = Pid::from_raw(child).filter(|pid| is_own_child(*pid)) else { return Ok(()) };
-    // List the children before the signal: orphaned processes are no longer below it.
-    let mut tree = TreeUsage::default();
-    let read = tree.add_child_tree(child);
-    let is_of_group = |pid: Pid| super::groups::group_of(pid.as_raw_pid()) == Some(child);
-    let elsewhere: Vec<Pid> = tree
-        .pids
-        .into_iter()
-        .filter_map(Pid::from_raw)
-        .filter(|pid| *pid != root && !is_of_group(*pid))
-        .collect();
-    // They may already have ended.
-    let _ = match is_of_group(root) {
-        true => kill_process_group(root, signal),
-        false => kill_process(root, signal),
-    };
-    for pid in elsewhere {
-        let _ = kill_process(pid, signal);
-    }
-    read
-}
-
-/// Whether `pid` is a child of this process that was not reaped. Needs no file descriptor.
-fn is_own_child(pid: Pid) -> bool {
-    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    waitid(WaitId::Pid(pid), options).is_ok()
-}
-
-/// Kills one process.
-pub fn kill_process_now(pid: i32) {
-    kill(pid, Signal::KILL);
-}
-
-fn all_pids() -> impl Iterator<Item = i32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-}
-
-/// The living processes below `ancestor`, found by one pass over /proc. That is slower than
-/// following children, but needs no kernel option and misses no stopped process.
-fn descendants_of(ancestor: i32) -> Vec<i32> {
-    let processes: Vec<(i32, Stat)> =
-        all_pids().filter_map(|pid| Some((pid, read_stat(pid).ok()??))).collect();
-    let mut family = HashSet::from([ancestor]);
-    loop {
-        let before = family.len();
-        for (pid, stat) in &processes {
-            if family.contains(&stat.parent) {
-                family.insert(*pid);
-            }
-        }
-        if family.len() == before {
-            break;
+impl Roots {
+    fn pids(&self) -> io::Result<Vec<i32>> {
+        match self {
+            Self::AllChildren => procfs::own_children(),
+            Self::Chosen { first, orphans } => Ok(first.iter().chain(orphans).copied().collect()),
         }
     }
-    let alive = processes.iter().filter(|(pid, stat)| *pid != ancestor && !stat.is_zombie);
-    alive.map(|(pid, _)| *pid).filter(|pid| family.contains(pid)).collect()
 }
 
-/// The initial value of `name` in the environment of `pid`.
-pub fn environment_variable(pid: i32, name: &str) -> Option<String> {
-    let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
-    let mut entries = environment.split(|byte| *byte == 0);
-    let value = entries.find_map(|entry| {
-        entry.strip_prefix(name.as_bytes()).and_then(|rest| rest.strip_prefix(b"="))
-    })?;
-    String::from_utf8(value.to_vec()).ok()
-}
-
-fn kill(pid: i32, signal: Signal) {
-    if let Some(pid) = Pid::from_raw(pid) {
-        // It may already have ended.
-        let _ = kill_process(pid, signal);
-    }
-}
-
-fn page_bytes() -> u64 {
-    rustix::param::page_size() as u64
-}
-
-fn append_children(pid: i32, threads: u64, children: &mut Vec<i32>) -> io::Result<()> {
-    if threads == 1 {
-        return append_children_of_thread(pid, &pid.to_string(), children);
-    }
-    let Some(entries) = unless_shortage(fs::read_dir(format!("/proc/{pid}/task")))? else {
-        return Ok(());
-    };
-    for entry in entries.flatten() {
-        if let Some(thread) = entry.file_name().to_str() {
-            append_children_of_thread(pid, thread, children)?;
+impl SharedPages {
+    /// The part of the count that still applies to the processes `pids`. It shrinks as the counted ones end.
+    fn bytes_among(&self, pids: &[i32]) -> u64 {
+        let counted = self.pids.len() as u64;
+        let left = pids.iter().filter(|pid| self.pids.binary_search(pid).is_ok()).count() as u64;
+        if left == counted {
+            self.bytes
+        } else {
+            self.bytes * left.saturating_sub(1) / (counted.max(2) - 1)
         }
     }
-    Ok(())
 }
 
-fn append_children_of_thread(pid: i32, thread: &str, children: &mut Vec<i32>) -> io::Result<()> {
-    let list = unless_shortage(fs::read_to_string(format!("/proc/{pid}/task/{thread}/children")))?;
-    let list = list.unwrap_or_default();
-    children.extend(list.split_ascii_whitespace().filter_map(|id| id.parse::<i32>().ok()));
-    Ok(())
-}
-
-/// The contents; `None` if the process or the file is gone, or access is denied for good.
-///
-/// # Errors
-/// If the system lacks a resource, which says nothing about the process.
-fn unless_shortage<T>(read: io::Result<T>) -> io::Result<Option<T>> {
-    match read {
-        Err(error) if is_shortage(&error) => Err(error),
-        read => Ok(read.ok()),
-    }
-}
-
-fn read_stat(pid: i32) -> io::Result<Option<Stat>> {
-    let mut line = [0; 1024];
-    let read = fs::File::open(format!("/proc/{pid}/stat")).and_then(|mut f| f.read(&mut line));
-    Ok(unless_shortage(read)?.and_then(|len| parse_stat(&line[..len])))
-}
-
-/// Parses proc_pid_stat(5). The name in parentheses may hold anything, so fields are counted from
-/// the last closing one.
-fn parse_stat(line: &[u8]) -> Option<Stat> {
-    let name_end = line.iter().rposition(|byte| *byte == b')')?;
-    let rest = std::str::from_utf8(&line[name_end + 1..]).ok()?;
-    let mut fields = rest.split_ascii_whitespace();
-    let state = fields.next()?;
-    let parent = fields.next()?.parse().ok()?;
-    let ticks = fields.by_ref().skip(9).take(4).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
-    let threads = fields.nth(2)?.parse().ok()?;
-    let rss_pages = fields.nth(3)?.parse().unwrap_or(0);
-    let (is_zombie, is_stopped) = (matches!(state, "Z" | "X"), state == "T");
-    let is_busy = matches!(state, "R" | "D");
-    Some(Stat { parent, is_zombie, is_stopped, is_busy, ticks, threads, rss_pages })
-}
-
-fn read_pss(pid: i32) -> io::Result<Option<u64>> {
-    let rollup = unless_shortage(fs::read_to_string(format!("/proc/{pid}/smaps_rollup")))?;
-    Ok(rollup.as_deref().and_then(parse_pss))
-}
-
-fn parse_pss(rollup: &str) -> Option<u64> {
-    let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"))?;
-    let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kibibytes * 1024)
+fn sorted(pids: &[i32]) -> Vec<i32> {
+    let mut pids = pids.to_vec();
+    pids.sort_unstable();
+    pids
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_with_spaces_and_parentheses_does_not_shift_the_fields() {
-        let line =
-            b"42 (a) b ) R (x) S 7 42 42 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 3 0 99 1000 555 18";
-        let stat = parse_stat(line).expect("a good line");
-        let (is_zombie, is_stopped, is_busy) = (false, false, false);
-        assert_eq!(
-            stat,
-            Stat {
-                parent: 7,
-                is_zombie,
-                is_stopped,
-                is_busy,
-                ticks: 26,
-                threads: 3,
-                rss_pages: 555
-            }
-        );
-        let stopped = String::from_utf8_lossy(line).replace(" S ", " T ");
-        assert!(parse_stat(stopped.as_bytes()).expect("a good line").is_stopped);
-    }
-
-    #[test]
-    fn a_truncated_line_is_refused() {
-        assert_eq!(parse_stat(b"42 (sh) S 7 42"), None);
-        assert_eq!(parse_stat(b""), None);
-    }
-
-    #[test]
-    fn the_proportional_size_is_converted_from_kibibytes() {
-        let rollup = "00400000-7fff [rollup]\nRss:  900 kB\nPss:   123 kB\nPss_Dirty: 5 kB\n";
-        assert_eq!(parse_pss(rollup), Some(123 * 1024));
-        assert_eq!(parse_pss("Rss: 1 kB\n"), None);
-    }
-
-    #[test]
-    fn memory_of_this_process_is_measured() {
-        let mut usage = TreeUsage::default();
-        usage.add_tree(own_id()).expect("there is no shortage");
-        assert!(usage.rss_bytes > 500_000, "{usage:?}");
-        let pss = usage.pss_bytes().expect("there is no shortage").expect("the kernel reports it");
-        assert!(pss > 100_000 && pss <= usage.rss_bytes * 2, "{pss} against {usage:?}");
-    }
-
-    #[test]
-    fn the_initial_environment_of_a_child_is_readable() {
-        let mut child = std::process::Command::new("/bin/sh")
-            .args(["-c", "read line"])
-            .env("TRIPOD_TASK", "one=two")
-            .env("XTRIPOD_TASK", "other")
-            .stdin(std::process::Stdio::piped())
-            .spawn()
-            .expect("a shell starts");
-        let pid = i32::try_from(child.id()).expect("an id fits");
-        // Between fork and exec the child still has this process's environment.
-        let value = std::iter::repeat_with(|| environment_variable(pid, "TRIPOD_TASK"))
-            .find_map(|value| value);
-        assert_eq!(value.as_deref(), Some("one=two"));
-        assert!(own_children().expect("there is no shortage").contains(&pid));
-        signal_child_tree(pid, Signal::KILL).expect("there is no shortage");
-        assert!(!child.wait().expect("it ends").success());
-    }
-
-    #[test]
-    fn known_children_that_the_kernel_omits_are_added() {
-        let mut child = std::process::Command::new("/bin/sh")
-            .args(["-c", "sleep 1000 & wait"])
-            .spawn()
-            .expect("a shell starts");
-        let pid = i32::try_from(child.id()).expect("an id fits");
-        let mut whole = TreeUsage::default();
-        while whole.pids.len() < 2 {
-            whole = TreeUsage::default();
-            whole.add_child_tree(pid).expect("there is no shortage");
-        }
-        let mut partial = TreeUsage { pids: vec![pid], ..TreeUsage::default() };
-        // This process is alive as well, but not part of the tree.
-        let known = [whole.pids.clone(), vec![own_id()]].concat();
-        partial.add_missed(&known).expect("there is no shortage");
-        assert_eq!(partial.pids, whole.pids);
-        signal_child_tree(pid, Signal::KILL).expect("there is no shortage");
-        child.wait().expect("it ends");
-    }
-
-    #[test]
-    fn a_lack_of_resources_does_not_mean_that_a_process_has_ended() {
-        let read = |number| unless_shortage::<()>(Err(io::Error::from_raw_os_error(number)));
-        for shortage in [libc::EMFILE, libc::ENFILE, libc::ENOMEM] {
-            assert_eq!(
-                read(shortage).expect_err("nothing is known").raw_os_error(),
-                Some(shortage)
-            );
-        }
-        for absence in [libc::ENOENT, libc::ESRCH, libc::EACCES] {
-            assert_eq!(read(absence).expect("it is known"), None);
-        }
-    }
-
-    #[test]
-    fn a_signal_reaches_processes_in_and_outside_the_group() {
-        use std::io::{BufRead, BufReader};
-        use std::os::unix::process::CommandExt;
-        let script = "trap '' PIPE; sleep 1000 & setsid sh -c 'echo up; exec sleep 1000' & wait";
-        let mut child = std::process::Command::new("/bin/sh")
-            .args(["-c", script])
-            .stdout(std::process::Stdio::piped())
-            .process_group(0)
-            .spawn()
-            .expect("a shell starts");
-        let mut said = BufReader::new(child.stdout.take().expect("it is piped"));
-        let mut line = String::new();
-        said.read_line(&mut line).expect("it says that it is up");
-        let pid = i32::try_from(child.id()).expect("an id fits");
-        signal_child_tree(pid, Signal::STOP).expect("there is no shortage");
-        let states = || {
-            let mut tree = TreeUsage::default();
-            tree.add_child_tree(pid).expect("there is no shortage");
-            let stats = tree.pids.iter().filter_map(|pid| read_stat(*pid).ok()?);
-            stats.map(|stat| stat.is_stopped).collect::<Vec<_>>()
-        };
-        // A process reacts to a stop signal only when it is scheduled.
-        let become_all = |wanted| {
-            (0..10_000).any(|_| {
-                std::thread::yield_now();
-                states() == [wanted; 3]
-            })
-        };
-        assert!(become_all(true), "{:?}", states());
-        signal_child_tree(pid, Signal::CONT).expect("there is no shortage");
-        assert!(become_all(false), "{:?}", states());
-        signal_child_tree(pid, Signal::KILL).expect("there is no shortage");
-        child.wait().expect("it ends");
-        // Every process holds the pipe, so it closes when the last one ends.
-        assert_eq!(said.read_line(&mut line).expect("it can be read"), 0);
-    }
-}
+mod tests;

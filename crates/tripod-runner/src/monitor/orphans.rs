@@ -8,11 +8,11 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use tripod_os::process::tree;
+use tripod_os::process::procfs;
 use tripod_os::signal::Signal;
 
-use super::monitored_command::{MonitoredCommand, Phase};
-use super::sample_interval::SAMPLE_INTERVAL_MAX;
+use super::command::{MonitoredCommand, Phase};
+use super::commands::SAMPLE_INTERVAL_MAX;
 use super::{MARKER, is_own};
 
 /// The adopted processes as of the last scan.
@@ -36,31 +36,22 @@ enum Origin {
 }
 
 impl Orphans {
-    /// Scans for orphans, unless the last scan was a moment ago.
-    pub(super) fn scan_if_due(
-        &mut self,
-        now: Instant,
-        commands: &[MonitoredCommand],
-        started: u64,
-    ) {
-        let is_due = |last: Instant| now.duration_since(last) >= SAMPLE_INTERVAL_MAX;
-        if self.scanned.is_none_or(is_due) {
-            self.scan(now, commands, started);
-        }
+    pub(super) fn is_scan_due(&self, now: Instant) -> bool {
+        self.scanned.is_none_or(|last| now.duration_since(last) >= SAMPLE_INTERVAL_MAX)
     }
 
-    /// Finds adopted processes, and kills those whose command has ended. Processes that cannot be
+    /// Gives adopted processes to their commands, and kills those whose command has ended. Processes that cannot be
     /// read for lack of resources are left for the next scan.
-    pub(super) fn scan(&mut self, now: Instant, commands: &[MonitoredCommand], started: u64) {
-        let Ok(children) = tree::own_children() else { return };
+    pub(super) fn scan(&mut self, now: Instant, commands: &mut [MonitoredCommand], started: u64) {
+        let Ok(children) = procfs::own_children() else { return };
         self.scanned = Some(now);
-        for command in commands {
-            let marked = command.pids.iter().map(|pid| (*pid, command.marker.clone()));
+        for command in &*commands {
+            let marked = command.tree.pids().iter().map(|pid| (*pid, command.marker.clone()));
             self.members.extend(marked);
         }
         let mut known = HashMap::new();
         for pid in children {
-            if commands.iter().any(|command| command.phase == Phase::Running(pid)) {
+            if commands.iter().any(|command| command.phase() == Phase::Running(pid)) {
                 continue;
             }
             let origin = self.origin(pid, commands, started);
@@ -71,26 +62,30 @@ impl Orphans {
                 // Processes that this misses are found again as orphans.
                 Belongs::Nobody => {
                     self.note_if_stray(pid, &origin);
-                    let _ = tree::signal_child_tree(pid, Signal::KILL);
+                    let _ = procfs::signal_child_tree(pid, Signal::KILL);
                 }
                 Belongs::Running => {}
             }
             known.insert(pid, origin);
         }
-        let is_current = |pid: &i32| commands.iter().any(|command| command.pids.contains(pid));
+        let is_current =
+            |pid: &i32| commands.iter().any(|command| command.tree.pids().contains(pid));
         self.members.retain(|pid, _| known.contains_key(pid) || is_current(pid));
         self.known = known;
+        for command in commands {
+            command.tree.set_orphans(self.of(&command.marker).collect());
+        }
     }
 
-    /// The roots of the adopted trees that belong to `command`.
-    pub(super) fn of(&self, command: &MonitoredCommand) -> impl Iterator<Item = i32> {
-        self.known.iter().filter_map(|(pid, origin)| match origin {
-            Origin::Marked(marker) if *marker == command.marker => Some(*pid),
+    /// The roots of the adopted trees that belong to the command with this marker.
+    pub(super) fn of(&self, own: &str) -> impl Iterator<Item = i32> {
+        self.known.iter().filter_map(move |(pid, origin)| match origin {
+            Origin::Marked(marker) if marker == own => Some(*pid),
             _ => None,
         })
     }
 
-    /// The roots of those that no single command can be charged with.
+    /// The roots of the adopted trees that no single command can be charged with.
     pub(super) fn unattributed(&self) -> impl Iterator<Item = i32> {
         self.known.iter().filter_map(|(pid, origin)| match origin {
             Origin::UpTo(_) => Some(*pid),
@@ -99,13 +94,13 @@ impl Orphans {
     }
 
     fn note_if_stray(&mut self, pid: i32, origin: &Origin) {
-        let mut tree = tree::TreeUsage::default();
+        let mut tree = procfs::Processes::default();
         // A process that is ending by itself has lost its marker together with its memory.
         if matches!(origin, Origin::UpTo(_))
             && tree.add_child_tree(pid).is_ok()
             && tree.rss_bytes > 0
         {
-            self.killed_stray = tree::name(pid);
+            self.killed_stray = procfs::name(pid);
         }
     }
 
@@ -115,7 +110,7 @@ impl Orphans {
             return Origin::Marked(marker);
         }
         // Asked again each time: in the middle of an exec the environment is empty.
-        let marker = tree::environment_variable(pid, MARKER).filter(|marker| is_own(marker));
+        let marker = procfs::environment_variable(pid, MARKER).filter(|marker| is_own(marker));
         let marker = marker.or_else(|| self.members.get(&pid).cloned());
         let marker = marker.or_else(|| marker_of_group(pid, commands));
         marker.map(Origin::Marked).or(before).unwrap_or(Origin::UpTo(started))
@@ -126,7 +121,7 @@ impl Orphans {
 fn marker_of_group(pid: i32, commands: &[MonitoredCommand]) -> Option<String> {
     let group = tripod_os::process::groups::group_of(pid)?;
     let leads = |phase| phase == Phase::Running(group) || phase == Phase::Finishing(group);
-    commands.iter().find(|command| leads(command.phase)).map(|command| command.marker.clone())
+    commands.iter().find(|command| leads(command.phase())).map(|command| command.marker.clone())
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -141,7 +136,7 @@ fn belongs_to(origin: &Origin, commands: &[MonitoredCommand]) -> Belongs {
         Origin::Marked(marker) => command.marker == *marker,
         Origin::UpTo(id) => command.id <= *id,
     };
-    let possible = || commands.iter().filter(comes_from).map(|command| command.phase);
+    let possible = || commands.iter().filter(comes_from).map(|command| command.phase());
     if possible().any(|phase| phase == Phase::Starting) {
         Belongs::Starting
     } else if possible().any(|phase| matches!(phase, Phase::Running(_) | Phase::Finishing(_))) {
@@ -155,7 +150,7 @@ fn belongs_to(origin: &Origin, commands: &[MonitoredCommand]) -> Belongs {
 mod tests {
     use tripod::{Drain, Tripod};
 
-    use super::super::monitored_command::tests::{command, context};
+    use super::super::command::tests::{command, context};
     use super::*;
 
     // Decided on a table, not on processes: the children of other tests are own children too.

@@ -1,33 +1,33 @@
 //! Finds the processes of commands that are being started, before the starting thread reports them.
 //!
 //! That thread needs a processor before it can report the process ID. When commands use every
-//! processor, this took up to 134 ms (2026-11-25), while the command was already running. The
+//! processor, this took up to 134 ms, while the command was already running. The
 //! process is recognized by its marker once it executes its program; before that it uses no memory
 //! of its own.
 
-use tripod_os::process::tree;
+use tripod_os::process::procfs;
 
 use super::MARKER;
-use super::monitored_command::{MonitoredCommand, Phase};
+use super::command::{MonitoredCommand, Phase};
 
 /// Finds the processes of commands that are being started.
 ///
 /// A background process of the command has the same marker and may be mistaken for it, so the ID
 /// that the starting thread reports takes precedence.
 pub(super) fn find(commands: &mut [MonitoredCommand]) {
-    let is_starting = |command: &MonitoredCommand| command.phase == Phase::Starting;
+    let is_starting = |command: &MonitoredCommand| command.phase() == Phase::Starting;
     if !commands.iter().any(is_starting) {
         return;
     }
     // Processes that cannot be read for lack of resources are left for the next sample.
-    for pid in tree::own_children().unwrap_or_default() {
-        if commands.iter().any(|command| command.phase == Phase::Running(pid)) {
+    for pid in procfs::own_children().unwrap_or_default() {
+        if commands.iter().any(|command| command.phase() == Phase::Running(pid)) {
             continue;
         }
-        let Some(marker) = tree::environment_variable(pid, MARKER) else { continue };
+        let Some(marker) = procfs::environment_variable(pid, MARKER) else { continue };
         let mut starting = commands.iter_mut().filter(|command| is_starting(command));
         if let Some(command) = starting.find(|command| command.marker == marker) {
-            command.phase = Phase::Running(pid);
+            command.runs_as(pid);
         }
     }
 }
@@ -38,7 +38,7 @@ mod tests {
 
     use tripod::{Drain, Tripod};
 
-    use super::super::monitored_command::tests::{command, context};
+    use super::super::command::tests::{command, context};
     use super::*;
 
     #[tokio::test]
@@ -58,10 +58,10 @@ mod tests {
         // During an exec the environment is empty, so a sample may miss the process and a later one
         // finds it.
         let mut samples = 0..10_000;
-        while commands[2].phase == Phase::Starting && samples.next().is_some() {
+        while commands[2].phase() == Phase::Starting && samples.next().is_some() {
             find(&mut commands);
         }
-        let found: Vec<_> = commands.iter().map(|command| command.phase).collect();
+        let found: Vec<_> = commands.iter().map(MonitoredCommand::phase).collect();
         assert_eq!(found, [phases[0], phases[1], Phase::Running(pid), phases[3]]);
         drop(child.stdin.take());
         child.wait().unwrap();

@@ -13,9 +13,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tripod::Drain;
 use tripod_api::Workload;
 use tripod_machine::estimates::UnsavedEstimates;
-use tripod_machine::ledger::Uses;
+use tripod_machine::resources::Uses;
+use tripod_os::process::procfs;
 use tripod_os::process::reaper::ExitStatus;
-use tripod_os::process::tree;
 use tripod_runner::command::{Finished, Outcome, Spec};
 use tripod_runner::eta::Rest;
 use tripod_runner::{Need, NoResult, RESERVATION_BYTES_MIN, Runner, Setup};
@@ -364,7 +364,7 @@ impl Driver {
 
     fn finish(mut self) {
         // This includes processes that no longer belong to a command's process tree.
-        tree::kill_all_descendants();
+        procfs::kill_all_descendants();
         save(self.runner.learning().take_lessons());
         let Some(Stopping { replies, stopped, .. }) = self.stopping else { return };
         for reply in replies {

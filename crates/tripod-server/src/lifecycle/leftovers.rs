@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use tripod_os::process::tree;
+use tripod_os::process::procfs;
 
 /// The ID of the process that last used the directory, from the lock file of the queue.
 pub(super) fn last_server(directory: &Path) -> Option<i32> {
@@ -13,5 +13,5 @@ pub(super) fn last_server(directory: &Path) -> Option<i32> {
 
 /// Whether the last server has ended, but the system has not released its lock yet.
 pub(super) fn is_ending(directory: &Path) -> bool {
-    last_server(directory).is_none_or(|server| !tree::is_alive(server))
+    last_server(directory).is_none_or(|server| !procfs::is_alive(server))
 }

@@ -163,7 +163,7 @@ mod tests {
         let (template, kind) =
             (Template::parse(&words, &Syntax::default(), Shell::default()), Kind::of(&words));
         let options = CommandOptions {
-            uses: tripod_machine::ledger::Uses::default(),
+            uses: tripod_machine::resources::Uses::default(),
             priority: Priority::Normal,
             timeout: None,
             retries: 0,

@@ -8,8 +8,8 @@ use std::time::Duration;
 use console::truncate_str;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rustix::fs::FileType;
+use tripod_machine::rules::throttle::Shortage;
 use tripod_runner::eta::Eta;
-use tripod_runner::throttle::Shortage;
 use tripod_text::units::{Elapsed, Size};
 
 use super::console_writer::ConsoleWriter;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tripod::Priority;
 use tripod_machine::estimates::Kind;
-use tripod_machine::ledger::Uses;
+use tripod_machine::resources::Uses;
 use tripod_runner::command::Program;
 
 use super::freshness::Tracked;

@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use tripod_machine::ledger;
 use tripod_machine::ledger::settings::priority_parser;
-use tripod_machine::ledger::{self, Request};
+use tripod_machine::resources::Request;
 use tripod_text::units::{parse_duration, parse_jobs, parse_memory, parse_size};
 
 use super::UsageError;

@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use tripod_os::process::tree;
+use tripod_os::process::procfs;
 
 use crate::batch::template::find_executable;
 
@@ -40,7 +40,7 @@ impl Shell {
     pub(super) fn of_caller() -> Result<Self, String> {
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
         let name = variable("PARALLEL_SHELL")
-            .or_else(|| tree::ancestors().find_map(shell_of))
+            .or_else(|| procfs::ancestors().find_map(shell_of))
             .or_else(|| variable("SHELL"))
             .unwrap_or_else(|| "/bin/sh".into());
         let unusable = |why| format!("the shell {} {why}; set PARALLEL_SHELL", name.display());

@@ -3,7 +3,8 @@
 use std::ffi::OsString;
 
 use serde_json::Value;
-use tripod_machine::ledger::{self, Request, Uses};
+use tripod_machine::ledger;
+use tripod_machine::resources::{Request, Uses};
 use tripod_runner::{Limits, RESERVATION_BYTES_MIN};
 use tripod_text::units::{Size, parse_duration, parse_size};
 

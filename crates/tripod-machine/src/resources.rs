@@ -10,18 +10,18 @@ use std::fmt;
 use std::str::FromStr;
 
 /// The most units of a resource: the bits of [`Use::units`].
-pub(super) const UNITS_MAX: usize = 64;
+pub(crate) const UNITS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 16;
 const CUDA: &str = "CUDA_VISIBLE_DEVICES";
 
 /// The name of a resource, in lower case, filled up with zeros.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Name(pub(super) [u8; NAME_BYTES_MAX]);
+pub struct Name(pub(crate) [u8; NAME_BYTES_MAX]);
 
 impl Name {
     /// # Errors
     /// A description of the problem.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
         if text.is_empty() || text.len() > NAME_BYTES_MAX || !is_plain {
             return Err(format!(
@@ -87,12 +87,12 @@ pub struct Use {
 
 impl Use {
     /// Uses with the same key compete.
-    pub(super) fn key(&self) -> (Name, u8) {
+    pub(crate) fn key(&self) -> (Name, u8) {
         (self.name, self.depth)
     }
 
     /// The lowest units that are not `taken`, if there are enough.
-    pub(super) fn choose(&self, taken: u64) -> Option<u64> {
+    pub(crate) fn choose(&self, taken: u64) -> Option<u64> {
         let free =
             (0..UNITS_MAX).map(|unit| 1 << unit).filter(|unit| self.pool & !taken & unit != 0);
         let units: u64 = free.take(self.count.into()).sum();
@@ -102,10 +102,10 @@ impl Use {
 
 /// All that a command uses.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Uses(pub(super) [Use; Self::MAX]);
+pub struct Uses(pub(crate) [Use; Self::MAX]);
 
 impl Uses {
-    pub(super) const MAX: usize = 4;
+    pub(crate) const MAX: usize = 4;
 
     pub fn iter(&self) -> impl Iterator<Item = &Use> {
         self.0.iter().filter(|used| used.count > 0)
@@ -116,21 +116,21 @@ impl Uses {
     }
 
     /// The same request, without units.
-    pub(super) fn released(self) -> Self {
+    pub(crate) fn released(self) -> Self {
         Self(self.0.map(|used| Use { units: 0, ..used }))
     }
 }
 
 /// What there is: the names of the units of each resource.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Resources(pub(super) BTreeMap<Name, Vec<String>>);
+pub struct Resources(pub(crate) BTreeMap<Name, Vec<String>>);
 
 impl Resources {
     /// Checks requests against what there is. Of two for the same resource, the last counts.
     ///
     /// # Errors
     /// A description of the problem.
-    pub(super) fn uses(&self, requests: &[Request], is_nested: bool) -> Result<Uses, String> {
+    pub(crate) fn uses(&self, requests: &[Request], is_nested: bool) -> Result<Uses, String> {
         let counts: BTreeMap<Name, u8> = requests.iter().map(|it| (it.name, it.count)).collect();
         if counts.len() > Uses::MAX {
             return Err(format!("a command can use at most {} resources", Uses::MAX));
@@ -175,7 +175,7 @@ impl Resources {
     }
 
     /// The variables that tell a command which units it has.
-    pub(super) fn variables(&self, uses: &Uses) -> Vec<(OsString, OsString)> {
+    pub(crate) fn variables(&self, uses: &Uses) -> Vec<(OsString, OsString)> {
         let mut variables = Vec::new();
         for used in uses.iter() {
             let all = self.0.get(&used.name).into_iter().flatten().enumerate();

@@ -6,11 +6,10 @@
 use stateright::{Checker, Model, Property};
 
 use super::tests::{PLENTY, waits, with_gpus};
-use super::{Ledger, Machine};
-use crate::ledger::{Entry, State};
+use super::{Entry, Ledger, Readings, State};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Member {
+struct Participant {
     /// Its entry, which it may not have written yet; `None` once it has ended.
     own: Option<Entry>,
     record: Option<Entry>,
@@ -27,11 +26,11 @@ enum Action {
 
 struct Protocol {
     entries: Vec<Entry>,
-    machine: Machine,
+    readings: Readings,
 }
 
 impl Protocol {
-    fn step(&self, members: &mut [Member], at: usize) -> Option<()> {
+    fn step(&self, members: &mut [Participant], at: usize) -> Option<()> {
         let own = members[at].own?;
         if let Some(other) =
             (0..members.len()).filter(|other| *other != at).nth(members[at].seen.len())
@@ -44,13 +43,13 @@ impl Protocol {
             return Some(());
         }
         let entries = members[at].seen.drain(..).flatten().chain([own]).collect();
-        let next = Ledger::new(entries, self.machine).step(own.member, true).pop().unwrap_or(own);
+        let next = Ledger::new(entries, self.readings).step(own.member, true).pop().unwrap_or(own);
         (members[at].own, members[at].record) = (Some(next), Some(next));
         Some(())
     }
 
     /// Whether turns alone lead to a state in which a command runs, if any is left.
-    fn goes_on(&self, members: &[Member]) -> bool {
+    fn goes_on(&self, members: &[Participant]) -> bool {
         let mut members = members.to_vec();
         for at in (0..members.len()).cycle().take(3 * members.len()) {
             (0..3 * members.len()).for_each(|_| _ = self.step(&mut members, at));
@@ -59,16 +58,16 @@ impl Protocol {
     }
 }
 
-fn running(members: &[Member]) -> impl Iterator<Item = Entry> {
+fn running(members: &[Participant]) -> impl Iterator<Item = Entry> {
     members.iter().filter_map(|member| member.own).filter(|entry| entry.state == State::Running)
 }
 
 impl Model for Protocol {
-    type State = Vec<Member>;
+    type State = Vec<Participant>;
     type Action = Action;
 
     fn init_states(&self) -> Vec<Self::State> {
-        let member = |entry: &Entry| Member {
+        let member = |entry: &Entry| Participant {
             own: Some(*entry),
             record: entry.is_holder().then_some(*entry),
             seen: Vec::new(),
@@ -104,7 +103,7 @@ impl Model for Protocol {
             Property::<Self>::always("no token is doubled", |model, members| {
                 let tokens: u16 = running(members).map(|entry| entry.tokens).sum();
                 tokens == 0
-                    || tokens + running(members).map(|_| 1).sum::<u16>() <= model.machine.jobs
+                    || tokens + running(members).map(|_| 1).sum::<u16>() <= model.readings.jobs
             }),
             Property::<Self>::always("nothing is lost", |model, members| {
                 members.iter().any(|member| !member.seen.is_empty()) || model.goes_on(members)
@@ -117,7 +116,7 @@ impl Model for Protocol {
 }
 
 fn check(jobs: u16, entries: &[Entry]) {
-    let protocol = Protocol { entries: entries.to_vec(), machine: Machine { jobs, ..PLENTY } };
+    let protocol = Protocol { entries: entries.to_vec(), readings: Readings { jobs, ..PLENTY } };
     protocol.checker().spawn_dfs().join().assert_properties();
 }
 

@@ -1,13 +1,18 @@
 //! The rules, case by case. Sizes are in MiB, and the budget is 1,600.
 
-use super::*;
-use crate::ledger::resources::{Name, Use, Uses};
+use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
+use tripod_model::Priority;
+
+use super::entry::IDLE_AFTER;
+use super::*;
+use crate::resources::{Name, Use, Uses};
+
+pub(super) const MIB: u64 = 1 << 20;
 const NOW: Duration = Duration::from_secs(1000);
 
-pub(crate) const PLENTY: Machine =
-    Machine { now: NOW, group: 0, available_bytes: 1 << 40, jobs: 8 };
+pub(crate) const PLENTY: Readings =
+    Readings { now: NOW, group: 0, available_bytes: 1 << 40, stalled_percent: 0, jobs: 8 };
 
 /// A waiting command. Members with lower numbers have come earlier.
 pub(super) fn waits(member: u64, need: u64) -> Entry {
@@ -20,7 +25,7 @@ pub(super) fn waits(member: u64, need: u64) -> Entry {
     Entry { member, arrived: Duration::from_secs(member), need_bytes: need * MIB, ..entry }
 }
 
-fn runs(member: u64, need: u64, used: u64) -> Entry {
+pub(super) fn runs(member: u64, need: u64, used: u64) -> Entry {
     let (started, used_bytes) = (Duration::from_secs(900 + member), used * MIB);
     Entry { state: State::Running, started, active: NOW, used_bytes, ..waits(member, need) }
 }
@@ -35,25 +40,25 @@ pub(super) fn with_gpus(count: u8, units: u64, entry: Entry) -> Entry {
     Entry { uses, ..entry }
 }
 
-fn available(mib: u64) -> Machine {
-    Machine { available_bytes: mib * MIB, ..PLENTY }
+pub(super) fn available(mib: u64) -> Readings {
+    Readings { available_bytes: mib * MIB, ..PLENTY }
 }
 
 /// What each waiting command is told.
 #[track_caller]
-fn check_queue(machine: Machine, entries: &[Entry], expected: &[&str]) {
-    let ledger = Ledger::new(entries.to_vec(), machine);
+fn check_queue(readings: Readings, entries: &[Entry], expected: &[&str]) {
+    let ledger = Ledger::new(entries.to_vec(), readings);
     let told: Vec<_> =
         ledger.queue().map(|(_, claim)| claim.map_or_else(Obstacle::name, |_| "starts")).collect();
     assert_eq!(told, expected);
 }
 
 /// The entries after each member has taken its turn.
-fn settled(machine: Machine, entries: &[Entry]) -> Vec<Entry> {
+fn settled(readings: Readings, entries: &[Entry]) -> Vec<Entry> {
     let mut entries = entries.to_vec();
     for at in 0..entries.len() {
         while let Some(next) =
-            Ledger::new(entries.clone(), machine).step(entries[at].member, true).pop()
+            Ledger::new(entries.clone(), readings).step(entries[at].member, true).pop()
         {
             entries[at] = next;
         }
@@ -62,9 +67,9 @@ fn settled(machine: Machine, entries: &[Entry]) -> Vec<Entry> {
 }
 
 #[track_caller]
-fn check_states(machine: Machine, entries: &[Entry], expected: &[State]) {
+fn check_states(readings: Readings, entries: &[Entry], expected: &[State]) {
     assert_eq!(
-        settled(machine, entries).iter().map(|entry| entry.state).collect::<Vec<_>>(),
+        settled(readings, entries).iter().map(|entry| entry.state).collect::<Vec<_>>(),
         expected
     );
 }
@@ -78,7 +83,7 @@ fn commands_start_while_their_shares_fit() {
     );
     check_queue(PLENTY, &[runs(1, 100, 1000), waits(2, 601)], &["memory"]);
     check_queue(PLENTY, &[runs(1, 50, 50), waits(2, 99_999)], &["starts"]);
-    let urgent = Entry { priority: tripod_model::Priority::High, ..waits(2, 900) };
+    let urgent = Entry { priority: Priority::High, ..waits(2, 900) };
     check_states(PLENTY, &[waits(1, 900), urgent], &[State::Waiting, State::Running]);
 }
 
@@ -127,10 +132,9 @@ fn a_command_that_waits_for_idle_ones_holds_up_nobody() {
 }
 
 #[test]
-fn runs_do_not_wait_for_each_others_services() {
-    let service = |member| Entry { has_own_budget: true, ..runs(member, 900, 900) };
-    let task =
-        Entry { member: 1, number: 1, has_own_budget: true, may_rerun: true, ..waits(3, 600) };
+pub(super) fn runs_do_not_wait_for_each_others_services() {
+    let service = |member| Entry { has_cap: true, ..runs(member, 900, 900) };
+    let task = Entry { member: 1, number: 1, has_cap: true, may_rerun: true, ..waits(3, 600) };
     let ledger = Ledger::new(vec![service(1), service(2), task], PLENTY);
     let claim = ledger.ready().next().unwrap();
     assert!(Ledger::new(vec![service(1), service(2), claim], PLENTY).fits(&claim));
@@ -161,7 +165,7 @@ fn nobody_but_a_nested_command_overtakes_with_a_resource() {
 #[test]
 fn a_run_that_is_alone_keeps_to_its_own_budget() {
     let of_run =
-        |number, entry| Entry { member: 1, number, has_own_budget: true, may_rerun: true, ..entry };
+        |number, entry| Entry { member: 1, number, has_cap: true, may_rerun: true, ..entry };
     let run =
         [of_run(1, runs(1, 1000, 1000)), of_run(2, runs(2, 1000, 1000)), of_run(3, waits(3, 1000))];
     check_queue(PLENTY, &run, &["starts"]);
@@ -213,7 +217,7 @@ fn only_a_command_that_allows_it_is_evicted_and_never_the_oldest() {
     check_states(PLENTY, &[rerun(a), b, c], &[Running, Paused, Paused]);
     check_states(PLENTY, &[a, rerun(b), c], &[Running, Evicted, Paused]);
     check_states(PLENTY, &[a, rerun(b), rerun(c)], &[Running, Paused, Evicted]);
-    let of_run = |need| Entry { has_own_budget: true, ..rerun(runs(3, need, 600)) };
+    let of_run = |need| Entry { has_cap: true, ..rerun(runs(3, need, 600)) };
     check_states(PLENTY, &[a, b, of_run(599)], &[Running, Paused, Evicted]);
     check_states(PLENTY, &[a, b, of_run(600)], &[Running, Paused, Paused]);
 }
@@ -226,6 +230,42 @@ fn a_machine_that_is_short_brakes_all_but_the_oldest() {
     check_states(available(200), &all, &[Running; 3]);
     check_states(available(199), &all, &[Running, Paused, Paused]);
     check_states(available(49), &all, &[Running, Paused, Evicted]);
+}
+
+#[test]
+fn a_run_that_is_alone_makes_way_for_other_programs_by_priority() {
+    use State::{Evicted, Paused, Running};
+    let of_run = |number, priority| Entry {
+        member: 1,
+        number,
+        priority,
+        has_cap: true,
+        may_rerun: true,
+        ..runs(number, 200, 200)
+    };
+    let run = [of_run(1, Priority::Low), of_run(2, Priority::Normal), of_run(3, Priority::High)];
+    let changes = |mib| -> Vec<_> {
+        let next = Ledger::new(run.to_vec(), available(mib)).enforce(1);
+        (1..=3)
+            .map(|number| next.iter().find(|it| it.number == number).map_or(Running, |it| it.state))
+            .collect()
+    };
+    assert_eq!(changes(200), [Running; 3]);
+    assert_eq!(changes(199), [Paused, Paused, Running]);
+    assert_eq!(changes(49), [Evicted, Paused, Running]);
+}
+
+#[test]
+fn commands_that_use_little_are_not_killed_for_other_programs() {
+    let small = [runs(1, 100, 100), Entry { may_rerun: true, ..runs(2, 100, 99) }];
+    check_states(available(0), &small, &[State::Running, State::Paused]);
+}
+
+#[test]
+fn stalls_delay_a_start_only_while_a_command_can_end() {
+    let stalled = Readings { stalled_percent: 10, ..PLENTY };
+    check_queue(stalled, &[waits(1, 100), waits(2, 100)], &["starts", "machine"]);
+    check_queue(stalled, &[idle(runs(1, 100, 100)), waits(2, 100)], &["starts"]);
 }
 
 #[test]

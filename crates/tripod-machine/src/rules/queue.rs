@@ -1,15 +1,15 @@
 //! Who starts next: by priority, then by arrival.
 //!
-//! A command may overtake the first one that waits for memory, but only with memory that this one can do without. So
-//! the first one starts at the latest when all that were ahead of it have ended. One that needs the memory of idle
-//! commands holds up nobody. Nobody overtakes with a resource that
-//! an earlier command waits for.
+//! A command may overtake the first one that waits for memory, but only with memory that the first can do without. So
+//! the first starts at the latest when all commands that were ahead of it have ended. If it needs the memory of idle
+//! commands, which may never end, it holds up nobody. No command overtakes with a resource that an earlier one waits
+//! for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Ledger, SMALL_FRACTION};
-use crate::ledger::resources::{Name, Use, Uses};
-use crate::ledger::{Entry, State};
+use super::entry::kept_for_small_bytes;
+use super::{Entry, Ledger, State};
+use crate::resources::{Name, Use, Uses};
 
 /// Why a command waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +22,9 @@ pub enum Obstacle {
     Machine {
         free_bytes: u64,
     },
-    /// It would delay a command that is ahead of it.
+    /// Memory is free, but the programs of the machine stall for it.
+    Stalls,
+    /// The command would delay one that is ahead of it.
     Queue,
     Resource(Name),
 }
@@ -34,9 +36,9 @@ struct Group {
     promised_bytes: u64,
     /// Whether a holder can be expected to end.
     is_active: bool,
-    /// What the other holders have.
+    /// The memory of the idle holders.
     idle_bytes: u64,
-    /// Behind the first command that waits for memory: how much it can do without.
+    /// How much the first command that waits for memory can do without; `None` until there is one.
     spare_bytes: Option<u64>,
 }
 
@@ -60,8 +62,8 @@ impl Ledger {
         self.waiters().map(move |entry| (entry, pass.serve(entry)))
     }
 
-    /// The entries of `member` with less need, if a command waits for memory and nobody works. The holders may be
-    /// waiting for that command, as in a pipeline, so they give up what they have not used.
+    /// If a command waits for memory and all holders are idle, they may be waiting for that command, as in a pipeline.
+    /// Returns the entries of `member` without the memory that they have not used.
     pub(super) fn give_way(&self, member: u64) -> Vec<Entry> {
         let Some(own) = self.holders().find(|entry| entry.member == member) else {
             return Vec::new();
@@ -73,8 +75,8 @@ impl Ledger {
             return Vec::new();
         }
         let own = self.holders_in(own.group).filter(|entry| entry.member == member);
-        let too_large = own.filter(|entry| entry.need_bytes > entry.shown_need_bytes());
-        too_large.map(|entry| Entry { need_bytes: entry.shown_need_bytes(), ..*entry }).collect()
+        let too_large = own.filter(|entry| entry.need_bytes > entry.observed_need_bytes());
+        too_large.map(|entry| Entry { need_bytes: entry.observed_need_bytes(), ..*entry }).collect()
     }
 
     /// The claims of the commands that may start now.
@@ -85,7 +87,7 @@ impl Ledger {
 
 impl Pass<'_> {
     fn serve(&mut self, entry: &Entry) -> Result<Entry, Obstacle> {
-        let now = self.ledger.machine.now;
+        let now = self.ledger.readings.now;
         let claim = self.choose_units(entry).and_then(|uses| {
             let need_bytes = self.reserve(entry)?;
             Ok(Entry {
@@ -127,16 +129,18 @@ impl Pass<'_> {
             self.groups.entry(entry.group).or_insert_with(|| Group::of(ledger, entry.group));
         let free_bytes = entry.budget_bytes.saturating_sub(group.held_bytes);
         // A guess is no reason to wait for commands that may never end, and a run always makes progress.
-        let is_enough = entry.is_guess && free_bytes > entry.budget_bytes / SMALL_FRACTION;
-        let makes_do = !group.is_active && (is_enough || entry.has_own_budget);
+        let is_enough = entry.is_guess && free_bytes > kept_for_small_bytes(entry.budget_bytes);
+        let makes_do = !group.is_active && (is_enough || entry.has_cap);
         let need_bytes = if makes_do { entry.need_bytes.min(free_bytes) } else { entry.need_bytes };
         let share_bytes = Entry { need_bytes, ..*entry }.share_bytes();
-        let (floor_bytes, available_bytes) = ledger.floor_and_available_bytes(entry);
-        let of_machine_bytes = available_bytes.saturating_sub(floor_bytes + group.promised_bytes);
+        let supply = ledger.supply(entry);
+        let of_machine_bytes = supply.room_bytes(group.promised_bytes);
         let obstacle = if share_bytes > free_bytes {
             Obstacle::Memory { free_bytes }
         } else if share_bytes > of_machine_bytes && group.is_active {
             Obstacle::Machine { free_bytes: of_machine_bytes }
+        } else if supply.is_stalled() && group.is_active {
+            Obstacle::Stalls
         } else if group.spare_bytes.is_some_and(|spare_bytes| share_bytes > spare_bytes) {
             Obstacle::Queue
         } else {
@@ -144,7 +148,7 @@ impl Pass<'_> {
             return Ok(need_bytes);
         };
         if share_bytes + group.idle_bytes > entry.budget_bytes {
-            // It needs memory that may never become free.
+            // The command needs memory that may never become free, so it holds up nobody.
             return Err(obstacle);
         }
         group.spare_bytes.get_or_insert_with(|| {
@@ -163,10 +167,10 @@ impl Group {
         let holders = || ledger.holders_in(group);
         Self {
             held_bytes: holders().map(Entry::held_bytes).sum(),
-            promised_bytes: holders().map(|entry| entry.held_bytes() - entry.used_bytes).sum(),
-            is_active: holders().any(|entry| !entry.is_idle(ledger.machine.now)),
+            promised_bytes: holders().map(Entry::promised_bytes).sum(),
+            is_active: holders().any(|entry| !entry.is_idle(ledger.readings.now)),
             idle_bytes: holders()
-                .filter(|entry| entry.is_idle(ledger.machine.now))
+                .filter(|entry| entry.is_idle(ledger.readings.now))
                 .map(Entry::held_bytes)
                 .sum(),
             spare_bytes: None,

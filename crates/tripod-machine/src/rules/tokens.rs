@@ -3,11 +3,10 @@
 //! Each working command has one job of its own, as in the jobserver protocol of GNU make. The remaining processors are
 //! tokens. A command gets all that are free, and an equal part once others want some too.
 
-use super::Ledger;
-use crate::ledger::{Entry, State};
+use super::{Entry, Ledger, State};
 
 impl Entry {
-    /// How many jobs it runs, if it runs.
+    /// How many jobs a running command has.
     pub fn jobs(&self) -> u32 {
         1 + u32::from(self.tokens.saturating_sub(self.tokens_unused))
     }
@@ -19,7 +18,7 @@ impl Ledger {
         let runs = |entry: &&Entry| matches!(entry.state, State::Claiming | State::Running);
         self.holders()
             .filter(runs)
-            .filter(|entry| !entry.is_nested && !entry.is_idle(self.machine.now))
+            .filter(|entry| !entry.is_nested && !entry.is_idle(self.readings.now))
     }
 
     /// How many jobs run.
@@ -45,7 +44,7 @@ impl Ledger {
             return 0;
         }
         let others = || self.working().filter(|other| other.id() != own.id());
-        let pool = usize::from(self.machine.jobs).saturating_sub(1 + others().count());
+        let pool = usize::from(self.readings.jobs).saturating_sub(1 + others().count());
         let taken =
             others().map(|other| usize::from(other.tokens) + usize::from(other.tokens_claimed));
         let mut allowed = pool.saturating_sub(taken.sum());
@@ -67,7 +66,7 @@ impl Ledger {
         if own.tokens_claimed == 0 {
             return None;
         }
-        let are_free = self.jobs() <= u32::from(self.machine.jobs);
+        let are_free = self.jobs() <= u32::from(self.readings.jobs);
         let more = if are_free { own.tokens_claimed } else { 0 };
         let [tokens, tokens_unused] =
             [own.tokens, own.tokens_unused].map(|count| count.saturating_add(more));

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Ledger;
-use crate::ledger::{Entry, State};
+use super::{Entry, Ledger, State};
 
 /// How many waiting commands get a forecast: its cost grows with the square.
 const WAITERS_MAX: usize = 64;
@@ -13,16 +12,17 @@ impl Ledger {
     /// The start of each waiting command that does not depend on one whose duration is unknown or exceeded.
     pub fn starts(&self) -> BTreeMap<(u64, u64), Duration> {
         let entries = self.holders().chain(self.waiters().take(WAITERS_MAX)).copied().collect();
-        let mut future = Self::new(entries, self.machine);
+        let mut future = Self::new(entries, self.readings);
         let mut starts = BTreeMap::new();
         while future.waiters().next().is_some() {
-            let now = future.machine.now;
+            let now = future.readings.now;
             for claim in future.ready().collect::<Vec<_>>() {
                 starts.insert(claim.id(), now);
-                let entry = future.entries.iter_mut().find(|entry| entry.id() == claim.id());
-                entry
-                    .into_iter()
-                    .for_each(|entry| *entry = Entry { state: State::Running, ..claim });
+                if let Some(entry) =
+                    future.entries.iter_mut().find(|entry| entry.id() == claim.id())
+                {
+                    *entry = Entry { state: State::Running, ..claim };
+                }
             }
             let ends = future
                 .entries
@@ -31,9 +31,9 @@ impl Ledger {
                 .filter_map(|(at, entry)| Some((entry.end()?, at)));
             let Some((end, at)) = ends.filter(|(end, _)| *end >= now).min() else { break };
             let ended = future.entries.remove(at);
-            future.machine.available_bytes =
-                future.machine.available_bytes.saturating_add(ended.used_bytes);
-            future.machine.now = end;
+            future.readings.available_bytes =
+                future.readings.available_bytes.saturating_add(ended.used_bytes);
+            future.readings.now = end;
             for entry in future.entries.iter_mut().filter(|entry| !entry.is_idle(now)) {
                 entry.active = end;
             }

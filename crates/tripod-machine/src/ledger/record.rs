@@ -1,4 +1,4 @@
-//! What the ledger knows of a command, and its record in the file. Times are nanoseconds of `CLOCK_MONOTONIC`.
+//! The record of an [`Entry`] in the file. Times are nanoseconds of `CLOCK_MONOTONIC`.
 //!
 //! ```text
 //!   0  u8      state; 0 in an empty record
@@ -18,69 +18,12 @@ use std::time::Duration;
 
 use tripod_model::Priority;
 
-use super::resources::{Name, Use, Uses};
+use crate::resources::{Name, Use, Uses};
+use crate::rules::{Entry, State};
 
 /// The length of a record. It divides every page size, so the kernel writes a record whole or not at all.
 pub(super) const RECORD_BYTES: usize = 256;
 const CHECKSUM_AT: usize = RECORD_BYTES - 4;
-
-/// Where a command stands.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum State {
-    #[default]
-    Waiting = 1,
-    /// It holds its share, and has yet to see that all fits.
-    Claiming,
-    Running,
-    Paused,
-    /// It is being killed, to run again later.
-    Evicted,
-}
-
-/// A command of a member. Times are those of [`now`](super::now).
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Entry {
-    /// A random number.
-    pub member: u64,
-    /// The number of the command among those of its member.
-    pub number: u64,
-    pub user: u32,
-    pub pid: u32,
-    /// The control group that limits its memory; 0 for none. Each group has a budget of its own.
-    pub group: u64,
-    pub state: State,
-    pub priority: Priority,
-    pub arrived: Duration,
-    pub started: Duration,
-    /// When it last used a processor; zero while the user has stopped it.
-    pub active: Duration,
-    /// How long it is expected to run.
-    pub expected: Option<Duration>,
-    /// The budget of its group.
-    pub budget_bytes: u64,
-    pub need_bytes: u64,
-    /// The most that it has used recently.
-    pub peak_bytes: u64,
-    pub used_bytes: u64,
-    /// Whether its need was neither given nor learned.
-    pub is_guess: bool,
-    pub may_pause: bool,
-    pub may_rerun: bool,
-    /// Whether only its resources count, as for a part of another command.
-    pub is_nested: bool,
-    /// Whether its member keeps a budget of its own, which is all that counts while it is the only member.
-    pub has_own_budget: bool,
-    /// Whether its jobserver has handed out all its tokens.
-    pub wants_tokens: bool,
-    /// How many jobs it may run besides the first.
-    pub tokens: u16,
-    /// How many more it claims.
-    pub tokens_claimed: u16,
-    pub tokens_max: u16,
-    /// How many of its tokens lie in the pipe.
-    pub tokens_unused: u16,
-    pub uses: Uses,
-}
 
 /// What a record holds.
 #[derive(Debug, PartialEq, Eq)]
@@ -103,18 +46,13 @@ impl Record {
 }
 
 impl Entry {
-    /// Identifies it among all entries.
-    pub fn id(&self) -> (u64, u64) {
-        (self.member, self.number)
-    }
-
     pub(super) fn encode(&self) -> [u8; RECORD_BYTES] {
         let flags = [
             self.is_guess,
             self.may_pause,
             self.may_rerun,
             self.is_nested,
-            self.has_own_budget,
+            self.has_cap,
             self.wants_tokens,
         ];
         let flags = flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag));
@@ -184,7 +122,7 @@ impl Entry {
             may_pause: flag(1),
             may_rerun: flag(2),
             is_nested: flag(3),
-            has_own_budget: flag(4),
+            has_cap: flag(4),
             wants_tokens: flag(5),
             tokens,
             tokens_claimed,
@@ -211,8 +149,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::ledger::Ledger;
-    use crate::ledger::rules::tests::PLENTY;
+    use crate::rules::Ledger;
+    use crate::rules::tests::PLENTY;
 
     fn sample() -> Entry {
         let gpu = Use {

@@ -1,4 +1,4 @@
-//! How long to wait until the next sample: the less room a growing command has, the shorter.
+//! How fast a command grows, and so how long it takes at least to use up some memory.
 //!
 //! One sample without growth does not mean that growth has stopped: when commands use every
 //! processor, most of them pause for a few milliseconds only because another one runs. So the
@@ -7,11 +7,6 @@
 
 use std::time::Duration;
 
-/// The longest and shortest time between two samples; the timer cannot do less.
-pub(super) const SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(100);
-pub(super) const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(1);
-/// The longest interval for a command that may be growing.
-const GROWING_SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// The expected growth rate: four times the observed one, at least that of a command which begins
 /// to grow, and at most what one processor can touch.
 const GROWTH_BYTES_PER_SECOND_MAX: u64 = 4 << 30;
@@ -46,19 +41,17 @@ impl GrowthRate {
         self.still_for = if grown_bytes > 0 { Duration::ZERO } else { self.still_for + over };
     }
 
-    /// The time until the next sample for a command that may grow by `slack_bytes`: before it can
-    /// use them up.
-    pub(super) fn next_sample(self, slack_bytes: u64) -> Duration {
+    /// How soon the command may have grown by `slack_bytes`; `None` if it has stopped growing.
+    pub(super) fn time_to_grow(self, slack_bytes: u64) -> Option<Duration> {
         if self.still_for >= STILL_AFTER {
-            return SAMPLE_INTERVAL_MAX;
+            return None;
         }
         let expected_growth = self
             .bytes_per_second
             .saturating_mul(GROWTH_SAFETY)
             .clamp(GROWTH_BYTES_PER_SECOND_MIN, GROWTH_BYTES_PER_SECOND_MAX);
         let nanos = u128::from(slack_bytes) * 1_000_000_000 / u128::from(expected_growth);
-        let until_full = Duration::from_nanos(saturate(nanos));
-        until_full.clamp(SAMPLE_INTERVAL_MIN, GROWING_SAMPLE_INTERVAL_MAX)
+        Some(Duration::from_nanos(saturate(nanos)))
     }
 }
 
@@ -88,53 +81,46 @@ mod tests {
     }
 
     #[test]
-    fn the_less_slack_a_fresh_command_has_the_sooner_it_is_looked_at() {
-        assert_eq!(GrowthRate::FRESH.next_sample(u64::MAX), GROWING_SAMPLE_INTERVAL_MAX);
-        assert_eq!(GrowthRate::FRESH.next_sample(128 * MIB), Duration::from_nanos(31_250_000));
-        assert_eq!(GrowthRate::FRESH.next_sample(0), SAMPLE_INTERVAL_MIN);
+    fn a_fresh_command_is_expected_to_grow_as_fast_as_a_processor_can() {
+        let time = |slack_bytes| GrowthRate::FRESH.time_to_grow(slack_bytes);
+        assert_eq!(time(128 * MIB), Some(Duration::from_nanos(31_250_000)));
+        assert_eq!(time(0), Some(Duration::ZERO));
     }
 
     #[test]
-    fn the_slower_it_grows_the_later_but_a_burst_is_always_reckoned_with() {
+    fn slow_growth_gives_more_time_but_a_burst_is_always_expected() {
         // 100 MiB/s, times four for safety.
-        assert_eq!(steadily(MIB).next_sample(4 * MIB), TICK);
+        assert_eq!(steadily(MIB).time_to_grow(4 * MIB), Some(TICK));
         // 4 KiB per tick: the minimum rate applies.
-        assert_eq!(steadily(4096).next_sample(4 * MIB), Duration::from_nanos(15_625_000));
-        assert_eq!(steadily(1 << 40).next_sample(40 * MIB), Duration::from_nanos(9_765_625));
-    }
-
-    #[test]
-    fn a_command_that_stands_still_is_looked_at_rarely() {
-        assert_eq!(steadily(0).next_sample(0), SAMPLE_INTERVAL_MAX);
+        assert_eq!(steadily(4096).time_to_grow(4 * MIB), Some(Duration::from_nanos(15_625_000)));
+        assert_eq!(steadily(1 << 40).time_to_grow(40 * MIB), Some(Duration::from_nanos(9_765_625)));
     }
 
     // Between two samples 1.4 ms apart, no command may have had a processor to grow on.
     #[test]
-    fn one_that_waits_for_its_turn_is_not_taken_to_stand_still() {
+    fn a_command_that_waits_for_a_processor_still_counts_as_growing() {
         let fast = std::iter::repeat_n(10 * MIB, 100);
-        let grew = steadily(10 * MIB);
-        let waits = after(fast.clone().chain([0]));
-        assert_eq!(grew.next_sample(40 * MIB), TICK);
-        assert!(waits.next_sample(40 * MIB) < TICK * 5 / 4, "{waits:?}");
-        // Nor after several turns of others, but the interval becomes longer.
-        let waits = after(fast.chain([0; 20]));
-        let wait = waits.next_sample(4 * MIB);
-        assert!(wait > TICK / 5 && wait < TICK, "{wait:?} {waits:?}");
+        assert_eq!(steadily(10 * MIB).time_to_grow(40 * MIB), Some(TICK));
+        let time = after(fast.clone().chain([0])).time_to_grow(40 * MIB).unwrap();
+        assert!(time < TICK * 5 / 4, "{time:?}");
+        // Also after several turns of others, but it is given more time.
+        let time = after(fast.chain([0; 20])).time_to_grow(4 * MIB).unwrap();
+        assert!(time > TICK / 5 && time < TICK, "{time:?}");
     }
 
     #[test]
-    fn it_counts_as_still_after_a_quarter_of_a_second_however_often_it_is_looked_at() {
+    fn growth_has_stopped_after_a_quarter_of_a_second_however_often_it_is_sampled() {
         for ticks in [1, 5, 25] {
             let mut growth_rate = steadily(MIB);
             let tick = TICK * 25 / ticks;
             for _ in 1..ticks {
                 growth_rate.observe(0, tick);
             }
-            assert!(growth_rate.next_sample(MIB) < TICK, "{growth_rate:?}");
+            assert!(growth_rate.time_to_grow(MIB).unwrap() < TICK, "{growth_rate:?}");
             growth_rate.observe(0, tick);
-            assert_eq!(growth_rate.next_sample(MIB), SAMPLE_INTERVAL_MAX);
+            assert_eq!(growth_rate.time_to_grow(MIB), None);
             growth_rate.observe(1, tick);
-            assert!(growth_rate.next_sample(MIB) < TICK, "{growth_rate:?}");
+            assert!(growth_rate.time_to_grow(MIB).unwrap() < TICK, "{growth_rate:?}");
         }
     }
 
@@ -142,6 +128,6 @@ mod tests {
     fn a_growth_seen_in_no_time_is_no_division_by_zero() {
         let mut growth_rate = steadily(0);
         growth_rate.observe(u64::MAX, Duration::ZERO);
-        assert_eq!(growth_rate.next_sample(0), SAMPLE_INTERVAL_MIN);
+        assert_eq!(growth_rate.time_to_grow(0), Some(Duration::ZERO));
     }
 }

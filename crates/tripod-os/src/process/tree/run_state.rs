@@ -9,7 +9,7 @@
 //! A command may stop processes of its own. So a process that is still stopped after several
 //! signals that certainly reached all processes is left alone.
 
-use tripod_os::signal::Signal;
+use crate::signal::Signal;
 
 /// How often SIGCONT is sent with all processes of the command in reach.
 const SENT_TO_ALL_MAX: u8 = 3;
@@ -19,11 +19,11 @@ const SENT_TO_ALL_MAX: u8 = 3;
 pub(super) enum RunState {
     /// No signal was ever sent, or a sample has confirmed that the command runs again.
     Running,
-    /// Stopped by SIGSTOP until there is memory for it.
+    /// Stopped by SIGSTOP.
     Paused,
     /// Allowed to run again, but not yet confirmed.
     Resuming { sent_to_all: u8 },
-    /// Killed by SIGKILL to make room for others. Final.
+    /// Killed by SIGKILL. Final.
     Killed,
 }
 
@@ -107,7 +107,7 @@ mod tests {
         is_to_all: bool,
     }
 
-    /// Processes a sample as the monitor does: observe, decide, send.
+    /// Processes a sample as a driver does: observe, decide, send.
     fn sample(run_state: &mut RunState, stands_still: &mut [bool; 3], sample: Sample) {
         if sample.is_read {
             run_state.observe(stands_still.contains(&true));

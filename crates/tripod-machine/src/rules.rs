@@ -1,0 +1,124 @@
+//! The rules for `map`, `run`, `serve` and `share`: which command starts, is paused, or is killed to run again.
+//!
+//! They are pure functions of [entries](Entry), one for each command, and of [readings](Readings) of the machine. Three
+//! things bound the memory of a command, and the strictest decision counts:
+//!
+//! | bound | who starts | who is paused or killed |
+//! |---|---|---|
+//! | the budget of the machine, which all members share | [`queue`] | [`growth`] |
+//! | the memory that other programs leave: [`readings`] | [`queue`]; [`throttle`] for the many commands of a run | [`growth`] |
+//! | the `--mem` of a run, over its own commands | the run's scheduler, by reservation | [`cap`] |
+//!
+//! All of them protect commands in the order of [`Entry::seniority`], and kill the one that [`victim`] chooses.
+//! [`tokens`] divides the processors, and [`forecast`] says when a waiting command will start.
+
+pub use entry::{Entry, Seniority, State};
+pub use queue::Obstacle;
+pub use readings::Readings;
+
+pub mod cap;
+mod entry;
+mod forecast;
+mod growth;
+#[cfg(test)]
+mod model;
+mod queue;
+mod readings;
+#[cfg(test)]
+pub(crate) mod tests;
+pub mod throttle;
+mod tokens;
+mod victim;
+
+/// The entries of all living members, as one of them has read them.
+#[derive(Debug, Clone)]
+pub struct Ledger {
+    /// In the order of the queue: by priority, then by arrival.
+    entries: Vec<Entry>,
+    readings: Readings,
+}
+
+impl Ledger {
+    pub fn new(mut entries: Vec<Entry>, readings: Readings) -> Self {
+        entries.sort_unstable_by_key(Entry::rank);
+        Self { entries, readings }
+    }
+
+    /// All entries, in the order of the queue.
+    pub fn entries(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    pub fn readings(&self) -> Readings {
+        self.readings
+    }
+
+    pub fn holders(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| entry.is_holder())
+    }
+
+    pub fn waiters(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| !entry.is_holder())
+    }
+
+    /// The commands that hold memory of the budget of `group`.
+    pub fn holders_in(&self, group: u64) -> impl Iterator<Item = &Entry> {
+        self.holders().filter(move |entry| entry.group == group && !entry.is_nested)
+    }
+
+    /// The entries that `member` has to write next. It must read the ledger again after each step, until none is left.
+    /// Without `may_claim`, it makes no new claims, so that the steps end.
+    pub fn step(&self, member: u64, may_claim: bool) -> Vec<Entry> {
+        let own = || self.entries.iter().filter(move |entry| entry.member == member);
+        let mut next: Vec<Entry> = own().filter_map(|entry| self.conclude_claim(entry)).collect();
+        if next.is_empty() {
+            next = self.enforce(member);
+        }
+        if next.is_empty() {
+            next = self.give_way(member);
+        }
+        if next.is_empty() && may_claim {
+            if own().any(|entry| !entry.is_holder()) {
+                next.extend(self.ready().filter(|entry| entry.member == member));
+            }
+            next.extend(own().filter_map(|entry| self.claim_tokens(entry)));
+        }
+        next
+    }
+
+    /// Keeps what `entry` claims if it fits beside all other claims, and takes it back otherwise.
+    fn conclude_claim(&self, entry: &Entry) -> Option<Entry> {
+        match entry.state {
+            State::Claiming if self.fits(entry) => Some(Entry { state: State::Running, ..*entry }),
+            State::Claiming => {
+                Some(Entry { state: State::Waiting, uses: entry.uses.released(), ..*entry })
+            }
+            _ => self.conclude_token_claim(entry),
+        }
+    }
+
+    fn fits(&self, claim: &Entry) -> bool {
+        let others = self.holders().filter(|other| other.id() != claim.id());
+        let is_doubled = others.flat_map(|other| other.uses.iter()).any(|theirs| {
+            claim.uses.iter().any(|own| own.key() == theirs.key() && own.units & theirs.units != 0)
+        });
+        let held_bytes: u64 = self.holders_in(claim.group).map(Entry::held_bytes).sum();
+        let has_room =
+            held_bytes <= claim.budget_bytes || claim.need_bytes == 0 || self.is_exempt(claim);
+        has_room && !is_doubled
+    }
+
+    /// Whether the machine's budget does not bind `entry`: it is a part of another command, or of a run that has the
+    /// machine to itself. The cap of such a run may be larger than the budget.
+    fn is_exempt(&self, entry: &Entry) -> bool {
+        let is_rival = |other: &Entry| {
+            other.member != entry.member && other.group == entry.group && !other.is_nested
+        };
+        entry.is_nested || (entry.has_cap && !self.entries.iter().any(is_rival))
+    }
+
+    /// The memory that other programs leave to the group of `entry`.
+    fn supply(&self, entry: &Entry) -> readings::Supply {
+        self.readings.supply(entry.group, entry.budget_bytes)
+    }
+}

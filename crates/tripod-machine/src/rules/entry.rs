@@ -1,0 +1,139 @@
+//! What the rules know of a command.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use tripod_model::Priority;
+
+use crate::resources::Uses;
+
+/// A command that has used no processor for this long is not expected to end soon.
+pub(super) const IDLE_AFTER: Duration = Duration::from_secs(30);
+
+/// Where a command stands.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum State {
+    #[default]
+    Waiting = 1,
+    /// The command has taken its share, and has yet to check that no other has taken it too.
+    Claiming,
+    Running,
+    Paused,
+    /// The command is being killed, to run again later.
+    Evicted,
+}
+
+/// A command, as all members of the ledger see it. Times are those of [`tripod_os::clock`].
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Entry {
+    /// A random number that identifies the process which runs the command.
+    pub member: u64,
+    /// The number of the command among those of its member.
+    pub number: u64,
+    pub user: u32,
+    pub pid: u32,
+    /// The control group that limits the member's memory; 0 for none. Each group has a budget of its own.
+    pub group: u64,
+    pub state: State,
+    pub priority: Priority,
+    pub arrived: Duration,
+    pub started: Duration,
+    /// When the command last used a processor; zero while the user has stopped it.
+    pub active: Duration,
+    /// How long the command is expected to run.
+    pub expected: Option<Duration>,
+    /// The budget of its group.
+    pub budget_bytes: u64,
+    pub need_bytes: u64,
+    /// The most that the command has used recently.
+    pub peak_bytes: u64,
+    pub used_bytes: u64,
+    /// Whether the need was neither given nor learned.
+    pub is_guess: bool,
+    pub may_pause: bool,
+    pub may_rerun: bool,
+    /// Whether the command is a part of another one, which already counts its memory and jobs.
+    pub is_nested: bool,
+    /// Whether the command belongs to a run, which has a [cap](super::cap) on the memory of its own commands.
+    pub has_cap: bool,
+    /// Whether its jobserver has handed out all its tokens.
+    pub wants_tokens: bool,
+    /// How many jobs the command may run besides the first.
+    pub tokens: u16,
+    /// How many more tokens the command claims.
+    pub tokens_claimed: u16,
+    pub tokens_max: u16,
+    /// How many of its tokens lie in the pipe.
+    pub tokens_unused: u16,
+    pub uses: Uses,
+}
+
+/// The order in which running commands are protected: by priority, then by age. The lowest value is the most senior.
+pub type Seniority = (Reverse<Priority>, Duration, (u64, u64));
+
+/// The part of a budget that even the largest command leaves to small ones, such as editors.
+pub(super) fn kept_for_small_bytes(budget_bytes: u64) -> u64 {
+    budget_bytes / 16
+}
+
+impl Entry {
+    /// Identifies the command among all entries.
+    pub fn id(&self) -> (u64, u64) {
+        (self.member, self.number)
+    }
+
+    /// Whether the command holds its share, as all but waiting ones do.
+    pub fn is_holder(&self) -> bool {
+        self.state != State::Waiting
+    }
+
+    /// The memory that the command gets at its start. A guess gets at most half of the budget.
+    pub fn share_bytes(&self) -> u64 {
+        let most_bytes =
+            if self.is_guess { self.budget_bytes / 2 } else { self.largest_share_bytes() };
+        self.need_bytes.min(most_bytes)
+    }
+
+    pub fn largest_share_bytes(&self) -> u64 {
+        self.budget_bytes - kept_for_small_bytes(self.budget_bytes)
+    }
+
+    /// The memory that others cannot count on while the command runs.
+    pub fn held_bytes(&self) -> u64 {
+        self.share_bytes().max(self.peak_bytes).max(self.used_bytes)
+    }
+
+    /// When a running command is expected to end.
+    pub fn end(&self) -> Option<Duration> {
+        self.expected.filter(|_| self.is_holder()).map(|expected| self.started + expected)
+    }
+
+    /// Whether the command is a service of a run, which lasts as long as other commands need it.
+    pub fn is_service(&self) -> bool {
+        self.has_cap && !self.may_rerun
+    }
+
+    pub fn seniority(&self) -> Seniority {
+        (Reverse(self.priority), self.started, self.id())
+    }
+
+    /// The position in the queue: by priority, then by arrival. The lowest value is served first.
+    pub(crate) fn rank(&self) -> impl Ord + use<> {
+        (Reverse(self.priority), self.arrived, self.id())
+    }
+
+    /// The need of the command, judged by what it has used.
+    pub(crate) fn observed_need_bytes(&self) -> u64 {
+        self.peak_bytes + self.peak_bytes / 2
+    }
+
+    /// How much the command is still expected to allocate.
+    pub(super) fn promised_bytes(&self) -> u64 {
+        self.held_bytes() - self.used_bytes
+    }
+
+    pub(super) fn is_idle(&self, now: Duration) -> bool {
+        let rests = self.is_service() || self.active.is_zero() || now > self.active + IDLE_AFTER;
+        self.state == State::Running && rests
+    }
+}

@@ -1,0 +1,66 @@
+//! What a member measures of its machine, and when the machine counts as short of memory.
+
+use std::time::Duration;
+
+/// The machine is short of memory when all its processes stall for memory for this percentage of the time.
+pub(super) const STALLED_PERCENT: u8 = 10;
+
+/// What a member sees outside the ledger.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Readings {
+    pub now: Duration,
+    /// The control group of the member; 0 if none limits its memory.
+    pub group: u64,
+    /// The memory that is available in that group; `u64::MAX` if it could not be read, which triggers no action.
+    pub available_bytes: u64,
+    /// The part of the last 10 seconds in which all processes were stalled on memory.
+    pub stalled_percent: u8,
+    /// How many jobs all commands may run together.
+    pub jobs: u16,
+}
+
+/// The memory that other programs leave.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Supply {
+    pub(super) available_bytes: u64,
+    /// How much has to stay available to other programs.
+    pub(super) floor_bytes: u64,
+    pub(super) stalled_percent: u8,
+}
+
+impl Readings {
+    /// The supply of the control `group` with this budget. Only its own members can measure it, so to others it seems
+    /// plentiful.
+    pub(super) fn supply(&self, group: u64, budget_bytes: u64) -> Supply {
+        // An eighth of a default budget is a tenth of the memory that was available. Less than 32 MiB would not help
+        // other programs, and 4 GiB are enough to react in time.
+        let floor_bytes = (budget_bytes / 8).clamp(32 << 20, 4 << 30);
+        let (available_bytes, stalled_percent) = if group == self.group {
+            (self.available_bytes, self.stalled_percent)
+        } else {
+            (u64::MAX, 0)
+        };
+        Supply { available_bytes, floor_bytes, stalled_percent }
+    }
+}
+
+impl Supply {
+    /// Whether less than the floor is available, after `extra_bytes` more were allocated.
+    pub(super) fn is_short(self, extra_bytes: u64) -> bool {
+        self.available_bytes < self.floor_bytes + extra_bytes
+    }
+
+    pub(super) fn is_stalled(self) -> bool {
+        self.stalled_percent >= STALLED_PERCENT
+    }
+
+    /// Whether the kernel is about to kill, and commands that use `used_bytes` together are worth killing first.
+    pub(super) fn is_nearly_out(self, used_bytes: u64) -> bool {
+        self.available_bytes < self.floor_bytes / 4 && used_bytes >= self.floor_bytes
+    }
+
+    /// The memory for new commands, once the running ones have allocated their `promised_bytes`.
+    pub(super) fn room_bytes(self, promised_bytes: u64) -> u64 {
+        self.available_bytes.saturating_sub(self.floor_bytes + promised_bytes)
+    }
+}

@@ -1,0 +1,479 @@
+//! Reads processes from /proc, and signals those that it finds there. [`Tree`](super::tree::Tree) builds on it.
+//!
+//! A process that has ended uses no memory. But if a process cannot be read for lack of descriptors
+//! or memory, that is an error, because commands are killed based on these measurements.
+
+use std::collections::HashSet;
+use std::fs;
+use std::io::{self, Read};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
+
+use super::groups::group_of;
+use super::{is_shortage, own_id};
+use crate::signal::{self, SIGKILL};
+
+/// The relevant fields of /proc/PID/stat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Stat {
+    parent: i32,
+    is_zombie: bool,
+    /// Whether it is stopped by a signal such as SIGSTOP.
+    is_stopped: bool,
+    /// Whether it runs, or waits for a processor or a disk.
+    is_busy: bool,
+    /// The processor time of the process and of the children that it has reaped.
+    ticks: u64,
+    threads: u64,
+    rss_pages: u64,
+}
+
+/// Some processes at one moment, and their memory.
+#[derive(Debug, Default, Clone)]
+pub struct Processes {
+    /// Sum of the resident set sizes, in bytes. Pages shared between the processes count once
+    /// for each of them, so this is an upper bound.
+    pub rss_bytes: u64,
+    /// The processes, the root first.
+    pub pids: Vec<i32>,
+    /// Whether any of them is stopped by a signal.
+    pub has_stopped: bool,
+    /// Whether any of them runs, or waits for a processor or a disk.
+    pub has_busy: bool,
+    ticks: u64,
+}
+
+impl Processes {
+    /// Adds `child` of this process and the tree below it. Skips an ID that is no longer a child's
+    /// because the system has reused it.
+    ///
+    /// # Errors
+    /// If the system lacks a resource. Processes that were read before the error are included.
+    pub fn add_child_tree(&mut self, child: i32) -> io::Result<()> {
+        match read_stat(child)? {
+            Some(stat) if stat.parent == own_id() => self.add_tree(child),
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds those of the `known` processes that still belong to the tree but were not found: the
+    /// kernel may omit living children from its list while others end (proc_tid_children(5)).
+    ///
+    /// # Errors
+    /// If the system lacks a resource.
+    pub(super) fn add_missed(&mut self, known: &[i32]) -> io::Result<()> {
+        for pid in known {
+            if self.pids.contains(pid) {
+                continue;
+            }
+            // The ID of an ended process may have been reused.
+            if read_stat(*pid)?.is_some_and(|stat| self.pids.contains(&stat.parent)) {
+                self.add_tree(*pid)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the tree below `root`. Processes that end during the scan are skipped.
+    fn add_tree(&mut self, root: i32) -> io::Result<()> {
+        let mut unvisited = vec![root];
+        while let Some(pid) = unvisited.pop() {
+            let Some(stat) = read_stat(pid)? else { continue };
+            self.rss_bytes += stat.rss_pages * page_bytes();
+            self.has_stopped |= stat.is_stopped;
+            self.has_busy |= stat.is_busy;
+            self.ticks += stat.ticks;
+            self.pids.push(pid);
+            append_children(pid, stat.threads, &mut unvisited)?;
+        }
+        Ok(())
+    }
+
+    /// The processor time of the processes, including those that they have reaped.
+    pub fn processor_time(&self) -> Duration {
+        Duration::from_millis(self.ticks * 1000 / rustix::param::clock_ticks_per_second())
+    }
+
+    /// Sum of the proportional set sizes, in bytes: shared pages count once. `None` if the kernel
+    /// does not report it.
+    ///
+    /// Costs a walk through the page tables of each process, so use it only when the cheaper upper
+    /// bound would lead to a decision.
+    ///
+    /// # Errors
+    /// If the system lacks a resource.
+    pub(super) fn pss_bytes(&self) -> io::Result<Option<u64>> {
+        let mut sum = None;
+        for pid in &self.pids {
+            // A process of another user, as below `sudo`, tells its resident size only.
+            let rss_bytes =
+                || Ok::<_, io::Error>(read_stat(*pid)?.map(|stat| stat.rss_pages * page_bytes()));
+            if let Some(bytes) = read_pss(*pid)?.map_or_else(rss_bytes, |bytes| Ok(Some(bytes)))? {
+                sum = Some(sum.unwrap_or(0) + bytes);
+            }
+        }
+        Ok(sum)
+    }
+}
+
+/// The living children of this process.
+///
+/// # Errors
+/// If the system lacks a resource.
+pub fn own_children() -> io::Result<Vec<i32>> {
+    let mut children = Vec::new();
+    append_children(own_id(), u64::MAX, &mut children)?;
+    let mut alive = Vec::with_capacity(children.len());
+    for pid in children {
+        if read_stat(pid)?.is_some_and(|stat| !stat.is_zombie) {
+            alive.push(pid);
+        }
+    }
+    Ok(alive)
+}
+
+/// Whether this process may have adopted an orphan. The kernel gives those to the first thread, so this reads one file.
+pub fn may_have_adopted() -> bool {
+    let (pid, mut children) = (own_id(), Vec::new());
+    append_children_of_thread(pid, &pid.to_string(), &mut children).is_err() || !children.is_empty()
+}
+
+/// Whether `pid` ignores SIGINT, as a process does that a script has started with `&`.
+pub fn ignores_interrupt(pid: i32) -> bool {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (libc::SIGINT - 1)) != 0)
+}
+
+/// The name of the program that `pid` runs.
+pub fn name(pid: i32) -> Option<String> {
+    Some(fs::read_to_string(format!("/proc/{pid}/comm")).ok()?.trim_end().to_owned())
+}
+
+/// Kills everything below this process with SIGKILL, and returns the number of processes.
+///
+/// The caller is a child subreaper and adopts all orphans, so the rounds end when no process is
+/// left. The caller must reap them.
+pub fn kill_all_descendants() -> usize {
+    kill_all(|| descendants_of(own_id()))
+}
+
+/// Stops every process that was started with a variable `name` whose value begins with `prefix`,
+/// regardless of its parent, and waits until it has ended.
+pub fn kill_marked(name: &str, prefix: &str) {
+    let is_marked =
+        |pid: &i32| environment_variable(*pid, name).is_some_and(|value| value.starts_with(prefix));
+    kill_all(|| all_pids().filter(is_marked).collect());
+}
+
+fn kill_all(find: impl Fn() -> Vec<i32>) -> usize {
+    let mut killed = HashSet::new();
+    // A process may fork during the scan; each round finds those that the last one missed. The
+    // limit is for processes that cannot be killed (uninterruptible sleep).
+    for _ in 0..1000 {
+        let found = find();
+        if found.is_empty() {
+            break;
+        }
+        for pid in found {
+            signal::send(pid, SIGKILL);
+            killed.insert(pid);
+        }
+        std::thread::yield_now();
+    }
+    killed.len()
+}
+
+/// Whether there is a process `pid` that has not ended.
+pub fn is_alive(pid: i32) -> bool {
+    matches!(read_stat(pid), Ok(Some(stat)) if !stat.is_zombie)
+}
+
+/// Whether this process descends from the process `pid`.
+pub fn is_ancestor(pid: i32) -> bool {
+    ancestors().any(|ancestor| ancestor == pid)
+}
+
+/// The parent of this process, its parent, and so on.
+pub fn ancestors() -> impl Iterator<Item = i32> {
+    let parent = |pid: &i32| Some(read_stat(*pid).ok()??.parent);
+    std::iter::successors(Some(own_id()), parent).skip(1)
+}
+
+/// Sends `signal` to `child`, if it is a child of this process, and to everything below it.
+///
+/// Signals its process group first: this is atomic, so it reaches processes that are just being
+/// forked, and needs no files.
+///
+/// # Errors
+/// If the system lacks a resource. Some processes outside the group may then be missed.
+pub fn signal_child_tree(child: i32, signal: Signal) -> io::Result<()> {
+    if !Pid::from_raw(child).is_some_and(is_own_child) {
+        return Ok(());
+    }
+    // List the children before the signal: orphaned processes are no longer below it.
+    let mut below = Processes::default();
+    let read = below.add_child_tree(child);
+    let is_of_group = |pid: i32| group_of(pid) == Some(child);
+    below.pids.retain(|pid| *pid != child && !is_of_group(*pid));
+    signal::send(if is_of_group(child) { -child } else { child }, signal.as_raw());
+    for pid in below.pids {
+        signal::send(pid, signal.as_raw());
+    }
+    read
+}
+
+/// Whether `pid` is a child of this process that was not reaped. Needs no file descriptor.
+fn is_own_child(pid: Pid) -> bool {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    waitid(WaitId::Pid(pid), options).is_ok()
+}
+
+fn all_pids() -> impl Iterator<Item = i32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// The living processes below `ancestor`, found by one pass over /proc. That is slower than
+/// following children, but needs no kernel option and misses no stopped process.
+fn descendants_of(ancestor: i32) -> Vec<i32> {
+    let processes: Vec<(i32, Stat)> =
+        all_pids().filter_map(|pid| Some((pid, read_stat(pid).ok()??))).collect();
+    let mut family = HashSet::from([ancestor]);
+    loop {
+        let before = family.len();
+        for (pid, stat) in &processes {
+            if family.contains(&stat.parent) {
+                family.insert(*pid);
+            }
+        }
+        if family.len() == before {
+            break;
+        }
+    }
+    let alive = processes.iter().filter(|(pid, stat)| *pid != ancestor && !stat.is_zombie);
+    alive.map(|(pid, _)| *pid).filter(|pid| family.contains(pid)).collect()
+}
+
+/// The initial value of `name` in the environment of `pid`.
+pub fn environment_variable(pid: i32, name: &str) -> Option<String> {
+    let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
+    let mut entries = environment.split(|byte| *byte == 0);
+    let value = entries.find_map(|entry| {
+        entry.strip_prefix(name.as_bytes()).and_then(|rest| rest.strip_prefix(b"="))
+    })?;
+    String::from_utf8(value.to_vec()).ok()
+}
+
+fn page_bytes() -> u64 {
+    rustix::param::page_size() as u64
+}
+
+fn append_children(pid: i32, threads: u64, children: &mut Vec<i32>) -> io::Result<()> {
+    if threads == 1 {
+        return append_children_of_thread(pid, &pid.to_string(), children);
+    }
+    let Some(entries) = unless_shortage(fs::read_dir(format!("/proc/{pid}/task")))? else {
+        return Ok(());
+    };
+    for entry in entries.flatten() {
+        if let Some(thread) = entry.file_name().to_str() {
+            append_children_of_thread(pid, thread, children)?;
+        }
+    }
+    Ok(())
+}
+
+fn append_children_of_thread(pid: i32, thread: &str, children: &mut Vec<i32>) -> io::Result<()> {
+    let list = unless_shortage(fs::read_to_string(format!("/proc/{pid}/task/{thread}/children")))?;
+    let list = list.unwrap_or_default();
+    children.extend(list.split_ascii_whitespace().filter_map(|id| id.parse::<i32>().ok()));
+    Ok(())
+}
+
+/// The contents; `None` if the process or the file is gone, or access is denied for good.
+///
+/// # Errors
+/// If the system lacks a resource, which says nothing about the process.
+fn unless_shortage<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+    match read {
+        Err(error) if is_shortage(&error) => Err(error),
+        read => Ok(read.ok()),
+    }
+}
+
+fn read_stat(pid: i32) -> io::Result<Option<Stat>> {
+    let mut line = [0; 1024];
+    let read = fs::File::open(format!("/proc/{pid}/stat")).and_then(|mut f| f.read(&mut line));
+    Ok(unless_shortage(read)?.and_then(|len| parse_stat(&line[..len])))
+}
+
+/// Parses proc_pid_stat(5). The name in parentheses may hold anything, so fields are counted from
+/// the last closing one.
+fn parse_stat(line: &[u8]) -> Option<Stat> {
+    let name_end = line.iter().rposition(|byte| *byte == b')')?;
+    let rest = std::str::from_utf8(&line[name_end + 1..]).ok()?;
+    let mut fields = rest.split_ascii_whitespace();
+    let state = fields.next()?;
+    let parent = fields.next()?.parse().ok()?;
+    let ticks = fields.by_ref().skip(9).take(4).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+    let threads = fields.nth(2)?.parse().ok()?;
+    let rss_pages = fields.nth(3)?.parse().unwrap_or(0);
+    let (is_zombie, is_stopped) = (matches!(state, "Z" | "X"), state == "T");
+    let is_busy = matches!(state, "R" | "D");
+    Some(Stat { parent, is_zombie, is_stopped, is_busy, ticks, threads, rss_pages })
+}
+
+fn read_pss(pid: i32) -> io::Result<Option<u64>> {
+    let rollup = unless_shortage(fs::read_to_string(format!("/proc/{pid}/smaps_rollup")))?;
+    Ok(rollup.as_deref().and_then(parse_pss))
+}
+
+fn parse_pss(rollup: &str) -> Option<u64> {
+    let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"))?;
+    let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
+    Some(kibibytes * 1024)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_with_spaces_and_parentheses_does_not_shift_the_fields() {
+        let line =
+            b"42 (a) b ) R (x) S 7 42 42 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 3 0 99 1000 555 18";
+        let stat = parse_stat(line).expect("a good line");
+        let (is_zombie, is_stopped, is_busy) = (false, false, false);
+        assert_eq!(
+            stat,
+            Stat {
+                parent: 7,
+                is_zombie,
+                is_stopped,
+                is_busy,
+                ticks: 26,
+                threads: 3,
+                rss_pages: 555
+            }
+        );
+        let stopped = String::from_utf8_lossy(line).replace(" S ", " T ");
+        assert!(parse_stat(stopped.as_bytes()).expect("a good line").is_stopped);
+    }
+
+    #[test]
+    fn a_truncated_line_is_refused() {
+        assert_eq!(parse_stat(b"42 (sh) S 7 42"), None);
+        assert_eq!(parse_stat(b""), None);
+    }
+
+    #[test]
+    fn the_proportional_size_is_converted_from_kibibytes() {
+        let rollup = "00400000-7fff [rollup]\nRss:  900 kB\nPss:   123 kB\nPss_Dirty: 5 kB\n";
+        assert_eq!(parse_pss(rollup), Some(123 * 1024));
+        assert_eq!(parse_pss("Rss: 1 kB\n"), None);
+    }
+
+    #[test]
+    fn memory_of_this_process_is_measured() {
+        let mut usage = Processes::default();
+        usage.add_tree(own_id()).expect("there is no shortage");
+        assert!(usage.rss_bytes > 500_000, "{usage:?}");
+        let pss = usage.pss_bytes().expect("there is no shortage").expect("the kernel reports it");
+        assert!(pss > 100_000 && pss <= usage.rss_bytes * 2, "{pss} against {usage:?}");
+    }
+
+    #[test]
+    fn the_initial_environment_of_a_child_is_readable() {
+        let mut child = std::process::Command::new("/bin/sh")
+            .args(["-c", "read line"])
+            .env("TRIPOD_TASK", "one=two")
+            .env("XTRIPOD_TASK", "other")
+            .stdin(std::process::Stdio::piped())
+            .spawn()
+            .expect("a shell starts");
+        let pid = i32::try_from(child.id()).expect("an id fits");
+        // Between fork and exec the child still has this process's environment.
+        let value = std::iter::repeat_with(|| environment_variable(pid, "TRIPOD_TASK"))
+            .find_map(|value| value);
+        assert_eq!(value.as_deref(), Some("one=two"));
+        assert!(own_children().expect("there is no shortage").contains(&pid));
+        signal_child_tree(pid, Signal::KILL).expect("there is no shortage");
+        assert!(!child.wait().expect("it ends").success());
+    }
+
+    #[test]
+    fn known_children_that_the_kernel_omits_are_added() {
+        let mut child = std::process::Command::new("/bin/sh")
+            .args(["-c", "sleep 1000 & wait"])
+            .spawn()
+            .expect("a shell starts");
+        let pid = i32::try_from(child.id()).expect("an id fits");
+        let mut whole = Processes::default();
+        while whole.pids.len() < 2 {
+            whole = Processes::default();
+            whole.add_child_tree(pid).expect("there is no shortage");
+        }
+        let mut partial = Processes { pids: vec![pid], ..Processes::default() };
+        // This process is alive as well, but not part of the tree.
+        let known = [whole.pids.clone(), vec![own_id()]].concat();
+        partial.add_missed(&known).expect("there is no shortage");
+        assert_eq!(partial.pids, whole.pids);
+        signal_child_tree(pid, Signal::KILL).expect("there is no shortage");
+        child.wait().expect("it ends");
+    }
+
+    #[test]
+    fn a_lack_of_resources_does_not_mean_that_a_process_has_ended() {
+        let read = |number| unless_shortage::<()>(Err(io::Error::from_raw_os_error(number)));
+        for shortage in [libc::EMFILE, libc::ENFILE, libc::ENOMEM] {
+            assert_eq!(
+                read(shortage).expect_err("nothing is known").raw_os_error(),
+                Some(shortage)
+            );
+        }
+        for absence in [libc::ENOENT, libc::ESRCH, libc::EACCES] {
+            assert_eq!(read(absence).expect("it is known"), None);
+        }
+    }
+
+    #[test]
+    fn a_signal_reaches_processes_in_and_outside_the_group() {
+        use std::io::{BufRead, BufReader};
+        use std::os::unix::process::CommandExt;
+        let script = "trap '' PIPE; sleep 1000 & setsid sh -c 'echo up; exec sleep 1000' & wait";
+        let mut child = std::process::Command::new("/bin/sh")
+            .args(["-c", script])
+            .stdout(std::process::Stdio::piped())
+            .process_group(0)
+            .spawn()
+            .expect("a shell starts");
+        let mut said = BufReader::new(child.stdout.take().expect("it is piped"));
+        let mut line = String::new();
+        said.read_line(&mut line).expect("it says that it is up");
+        let pid = i32::try_from(child.id()).expect("an id fits");
+        signal_child_tree(pid, Signal::STOP).expect("there is no shortage");
+        let states = || {
+            let mut tree = Processes::default();
+            tree.add_child_tree(pid).expect("there is no shortage");
+            let stats = tree.pids.iter().filter_map(|pid| read_stat(*pid).ok()?);
+            stats.map(|stat| stat.is_stopped).collect::<Vec<_>>()
+        };
+        // A process reacts to a stop signal only when it is scheduled.
+        let become_all = |wanted| {
+            (0..10_000).any(|_| {
+                std::thread::yield_now();
+                states() == [wanted; 3]
+            })
+        };
+        assert!(become_all(true), "{:?}", states());
+        signal_child_tree(pid, Signal::CONT).expect("there is no shortage");
+        assert!(become_all(false), "{:?}", states());
+        signal_child_tree(pid, Signal::KILL).expect("there is no shortage");
+        child.wait().expect("it ends");
+        // Every process holds the pipe, so it closes when the last one ends.
+        assert_eq!(said.read_line(&mut line).expect("it can be read"), 0);
+    }
+}

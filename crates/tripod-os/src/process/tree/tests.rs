@@ -1,0 +1,136 @@
+//! Trees of real processes, measured through /proc.
+
+use std::io::{BufRead, BufReader};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+
+use rustix::process::{Pid, Resource, Rlimit, WaitId, WaitIdOptions, getrlimit, setrlimit, waitid};
+
+use super::*;
+use crate::process::descriptors;
+
+const MIB: u64 = 1 << 20;
+
+/// A shell that waits for input, and its measured tree.
+fn shell(now: Instant) -> (Child, Tree) {
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", "echo up; read line"]);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut shell = command.process_group(0).spawn().unwrap();
+    // During an exec, a process uses no memory.
+    BufReader::new(shell.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
+    let mut tree = Tree::new(None, now);
+    tree.set_first(shell.id().cast_signed());
+    tree.measure(now).unwrap();
+    (shell, tree)
+}
+
+fn end(mut shell: Child, mut tree: Tree) {
+    tree.kill();
+    assert!(!shell.wait().unwrap().success());
+}
+
+#[test]
+fn a_resumed_command_is_expected_to_grow_however_long_it_was_paused() {
+    let now = Instant::now();
+    let (shell, mut tree) = shell(now);
+    tree.limit(tree.used_bytes() + 32 * MIB);
+    let fresh = tree.time_to_limit();
+    assert!(fresh.is_some());
+    tree.pause(now);
+    assert_eq!(tree.time_to_limit(), None);
+    let later = now + Duration::from_secs(60);
+    tree.resume(later);
+    tree.measure(later + Duration::from_millis(1)).unwrap();
+    assert!(tree.time_to_limit().is_some());
+    end(shell, tree);
+}
+
+#[test]
+fn a_command_whose_process_is_not_known_yet_is_expected_to_grow() {
+    let now = Instant::now();
+    let mut tree = Tree::new(None, now);
+    tree.limit(64 * MIB);
+    let fresh = tree.time_to_limit();
+    tree.measure(now + Duration::from_secs(3)).unwrap();
+    assert_eq!((tree.time_to_limit(), fresh.is_some()), (fresh, true));
+}
+
+#[test]
+fn shared_pages_are_counted_again_after_the_command_has_run_or_changed() {
+    let now = Instant::now();
+    let (shell, mut tree) = shell(now);
+    tree.pause(now);
+    assert!(tree.may_count_pages_twice());
+    tree.count_shared_pages_once(now).unwrap();
+    assert!(tree.peak_bytes() < tree.processes.rss_bytes, "it shares the C library with this test");
+    for (ran, is_outdated) in [(SHARED_VALID_FOR / 2, false), (SHARED_VALID_FOR, true)] {
+        tree.resume(now);
+        tree.pause(now + ran);
+        assert_eq!(tree.may_count_pages_twice(), is_outdated, "{ran:?}");
+    }
+    // Otherwise many paused commands could take turns at being outdated, and all stay paused.
+    tree.count_shared_pages_once(now).unwrap();
+    tree.pause(now + 9 * SHARED_VALID_FOR);
+    assert!(!tree.may_count_pages_twice());
+    tree.processes.pids.push(0);
+    assert!(tree.may_count_pages_twice());
+    end(shell, tree);
+}
+
+#[test]
+fn pages_stop_counting_as_shared_when_the_processes_that_shared_them_end() {
+    let shared = SharedPages { bytes: 900, pids: vec![1, 2, 3, 4], counted: None };
+    let among =
+        [&[4, 3, 2, 1, 7][..], &[1, 2, 3], &[1, 7], &[]].map(|pids| shared.bytes_among(pids));
+    assert_eq!(among, [900, 600, 0, 0]);
+}
+
+#[test]
+fn a_tree_is_not_empty_while_its_process_group_has_a_member() {
+    let (mut shell, mut tree) = shell(Instant::now());
+    tree.first_has_ended(Some(shell.id().cast_signed()));
+    assert!(!tree.is_empty());
+    tree.kill();
+    shell.wait().unwrap();
+    assert!(tree.is_empty());
+}
+
+/// Runs `work` on a thread whose file descriptors are exhausted.
+fn without_descriptors<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    // Applies to all tests, which need far fewer; otherwise millions would have to be used up.
+    let limit = getrlimit(Resource::Nofile);
+    let current = limit.current.map(|number| number.min(4096));
+    setrlimit(Resource::Nofile, Rlimit { current, ..limit }).unwrap();
+    let in_thread = || {
+        descriptors::own_table().unwrap();
+        let null = std::fs::File::open("/dev/null").unwrap();
+        let _copies: Vec<_> =
+            std::iter::repeat_with(|| null.try_clone()).take_while(io::Result::is_ok).collect();
+        work()
+    };
+    std::thread::scope(|scope| scope.spawn(in_thread).join().unwrap())
+}
+
+// Without descriptors, memory cannot be read and signals cannot be sent: neither may count as no memory, or as a signal
+// that has arrived.
+#[test]
+fn without_descriptors_nothing_is_forgotten_and_a_paused_command_can_go_on() {
+    let now = Instant::now();
+    let (shell, mut tree) = shell(now);
+    let used_bytes = tree.used_bytes();
+    tree.pause(now);
+    // The process stops when it is scheduled.
+    let stops = WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT;
+    waitid(WaitId::Pid(Pid::from_child(&shell)), stops).unwrap();
+    assert!(tree.read_processes().unwrap().has_stopped);
+    let shortage = without_descriptors(|| tree.measure(now)).expect_err("it cannot be read");
+    assert_eq!(shortage.raw_os_error(), Some(libc::EMFILE));
+    assert_eq!((tree.used_bytes(), tree.run_state), (used_bytes, RunState::Paused));
+    without_descriptors(|| tree.resume(now));
+    assert!(!tree.read_processes().unwrap().has_stopped, "its group needs no descriptor");
+    assert!(tree.run_state.is_resuming(), "others may not have been reached");
+    tree.measure(now).unwrap();
+    assert_eq!(tree.run_state, RunState::Running);
+    end(shell, tree);
+}

@@ -1,0 +1,162 @@
+//! A monitored command: its processes, its reservation, and what the rules have decided for it.
+
+use std::time::Instant;
+
+use tripod::{Reservation, TaskContext};
+use tripod_machine::rules::cap::Reserved;
+use tripod_machine::rules::{Entry, State};
+use tripod_os::clock;
+use tripod_os::process::tree::Tree;
+
+use super::NewCommand;
+
+#[derive(Debug)]
+pub(super) struct MonitoredCommand {
+    /// Its position in the order of starts.
+    pub(super) id: u64,
+    pub(super) marker: String,
+    pub(super) started: Instant,
+    pub(super) tree: Tree,
+    /// Its `state` is the strictest decision so far, and so what holds for the processes.
+    pub(super) entry: Entry,
+    /// Whether the rules for the machine keep the command paused, whatever the cap allows.
+    pub(super) is_held: bool,
+    phase: Phase,
+    context: TaskContext,
+    first_reserved_bytes: u64,
+}
+
+/// The life cycle of a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// Its process may exist, but the ID is not known yet.
+    Starting,
+    Running(i32),
+    /// That process was reaped, and those that it left behind may finish their work.
+    Finishing(i32),
+    /// The process was reaped; processes that it left behind may still be ending.
+    Ended,
+}
+
+impl MonitoredCommand {
+    /// A command that is about to start; `id` is its position in the order of starts.
+    pub(super) fn new(id: u64, command: NewCommand, started: Instant) -> Self {
+        let NewCommand { entry, marker, context, group } = command;
+        let now = clock::now();
+        Self {
+            id,
+            marker,
+            started,
+            tree: Tree::new(group, started),
+            entry: Entry { state: State::Running, started: now, active: now, ..entry },
+            is_held: false,
+            phase: Phase::Starting,
+            first_reserved_bytes: context
+                .memory()
+                .map_or(u64::MAX, |reservation| reservation.bytes()),
+            context,
+        }
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    /// Names the first process, unless it was already reaped.
+    pub(super) fn runs_as(&mut self, pid: i32) {
+        if matches!(self.phase, Phase::Starting | Phase::Running(_)) {
+            self.phase = Phase::Running(pid);
+            self.tree.set_first(pid);
+        }
+    }
+
+    /// Records that the first process `pid` was reaped.
+    pub(super) fn finishes(&mut self, pid: i32, leaves_group: bool) {
+        self.phase = Phase::Finishing(pid);
+        self.tree.first_has_ended(leaves_group.then_some(pid));
+    }
+
+    /// Records that the remaining processes are leftovers, to which the rules no longer apply.
+    pub(super) fn ends(&mut self) {
+        self.phase = Phase::Ended;
+    }
+
+    pub(super) fn reservation(&self) -> Option<&Reservation> {
+        self.context.memory()
+    }
+
+    pub(super) fn reserved_bytes(&self) -> u64 {
+        self.reservation().map_or(u64::MAX, Reservation::bytes)
+    }
+
+    /// The command as the rules for the cap see it. An ended one needs nothing more.
+    pub(super) fn as_reserved(&self) -> Reserved {
+        let (used_bytes, grown_bytes) = if self.phase == Phase::Ended {
+            (0, 0)
+        } else {
+            (self.tree.used_bytes(), self.tree.grown_bytes())
+        };
+        let entry = Entry { need_bytes: self.first_reserved_bytes, used_bytes, ..self.entry };
+        Reserved { entry, reserved_bytes: self.reserved_bytes(), grown_bytes }
+    }
+
+    /// Carries out a decision, or repeats its signal. A kill is final.
+    pub(super) fn apply(&mut self, state: State, now: Instant) {
+        if self.phase == Phase::Ended {
+            return;
+        }
+        if self.entry.state != State::Evicted {
+            self.entry.state =
+                if self.is_held && state == State::Running { State::Paused } else { state };
+            if state == State::Evicted {
+                let (used_bytes, reserved_bytes) = (self.tree.used_bytes(), self.reserved_bytes());
+                tracing::debug!(
+                    number = self.entry.number,
+                    used_bytes,
+                    reserved_bytes,
+                    "stopped for memory"
+                );
+            }
+        }
+        match self.entry.state {
+            State::Evicted => self.tree.kill(),
+            State::Paused => self.tree.pause(now),
+            _ => self.tree.resume(now),
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use tripod::{Task, Tripod};
+
+    use super::*;
+
+    /// The context that a task has with `reserved_bytes` reserved for it.
+    pub(crate) async fn context(tripod: &Tripod, reserved_bytes: u64) -> TaskContext {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let task = Task::with_context(|context| async move {
+            let _ = sender.send(context.clone());
+            // The reservation lives as long as the task.
+            context.cancelled().await;
+        });
+        drop(tripod.submit(task.memory_bytes(reserved_bytes)).unwrap());
+        receiver.await.unwrap()
+    }
+
+    /// A command whose marker belongs to no process.
+    pub(crate) fn command(id: u64, context: &TaskContext, phase: Phase) -> MonitoredCommand {
+        let (marker, context) = (format!("marker-{id}"), context.clone());
+        let entry = Entry { number: id, has_cap: true, may_rerun: true, ..Entry::default() };
+        let mut command = MonitoredCommand::new(
+            id,
+            NewCommand { entry, marker, context, group: None },
+            Instant::now(),
+        );
+        if let Phase::Running(pid) = phase {
+            command.runs_as(pid);
+        }
+        command.phase = phase;
+        command
+    }
+}
