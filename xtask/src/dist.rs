@@ -73,7 +73,7 @@ impl Release {
     }
 }
 
-/// Builds the binary with the profile `dist`, and without the names of this machine's folders.
+/// Builds both programs with the profile `dist`, and without the names of this machine's folders.
 fn build(root: &Path) -> Result<PathBuf, TaskError> {
     let home = cargo_home();
     let renamed = [(home.as_path(), "cargo"), (root, "tripod")];
@@ -82,7 +82,7 @@ fn build(root: &Path) -> Result<PathBuf, TaskError> {
     };
     let mut command = Command::new(cargo_program());
     command
-        .args(["build", "--profile=dist", "--locked", "--package=tripod-cli", "--bin=tripod"])
+        .args(["build", "--profile=dist", "--locked", "--package=tripod-cli", "--bins"])
         .env("CARGO_ENCODED_RUSTFLAGS", flags("--remap-path-prefix", "\x1f"))
         .env("CFLAGS", flags("-ffile-prefix-map", " "))
         .current_dir(root);

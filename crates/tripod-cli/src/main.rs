@@ -12,20 +12,21 @@ use std::env;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{Args, Command, CommandFactory, FromArgMatches, Parser};
+use clap::{Command, CommandFactory, FromArgMatches, Parser};
 use tripod_text::console::{EXIT_USAGE, say};
 
 use crate::settings::SettingsError;
 use crate::verbs::{Verb, map, parallel, xargs};
 
-mod allocator;
 mod batch;
 mod help;
 mod settings;
 mod verbs;
 
+/// The threads of a server free most of their memory on other threads than they allocated it on, which costs a quarter
+/// of the time with the system's allocator.
 #[global_allocator]
-static ALLOCATOR: allocator::Allocator = allocator::Allocator;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Run commands in parallel, within a memory budget
 #[derive(Debug, Parser)]
@@ -55,17 +56,6 @@ impl Cli {
     /// Ends the process after `--help` and after usage errors, even if the settings are invalid.
     fn read() -> Result<Self, SettingsError> {
         let mut words: Vec<OsString> = env::args_os().collect();
-        if words.get(1).is_some_and(|verb| verb == SHARE) {
-            // It stands before other commands, so it spares them the time to define all verbs.
-            let verb =
-                tripod_share::ShareArgs::augment_args(Command::new(SHARE).bin_name("tripod share"));
-            let matches = verb.max_term_width(100).try_get_matches_from(&words[1..]);
-            let args =
-                matches.and_then(|matches| tripod_share::ShareArgs::from_arg_matches(&matches));
-            return Ok(Self {
-                command: Verb::Share(args.unwrap_or_else(|error| refuse(error, &words))),
-            });
-        }
         let mut definition = Self::definition();
         if words.iter().any(|word| word == "-h") {
             definition = definition.mut_subcommand(MAP, help::on_a_screen);
@@ -96,7 +86,6 @@ fn refuse(error: clap::Error, words: &[OsString]) -> ! {
     tripod_text::printable::usage_error(error).exit()
 }
 
-const SHARE: &str = "share";
 /// The verbs whose options can be set.
 const MAP: &str = "map";
 const RUN: &str = "run";

@@ -109,7 +109,7 @@ impl Verb {
         match self {
             Self::Map(args) => map::main(*args),
             Self::Run(args) => run::main(*args),
-            Self::Share(args) => tripod_share::main(args),
+            Self::Share(args) => tripod_share::run(args),
             Self::Report(args) => report::main(&args),
             Self::Replay(args) => replay::main(&args),
             Self::Why(args) => why::main(&args),

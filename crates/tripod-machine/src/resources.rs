@@ -1,4 +1,4 @@
-//! Resources with names, such as `gpu` or `licence`: what there is, and what a command uses.
+//! Resources with names, such as `gpu` or `licence`: which there are, and what a command uses.
 //!
 //! A resource consists of numbered units, and a unit belongs to one command at a time. The parts of that command can
 //! divide its units among themselves in the same way, one level deeper.
@@ -14,19 +14,33 @@ pub(crate) const UNITS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 16;
 const CUDA: &str = "CUDA_VISIBLE_DEVICES";
 
+/// Why a command cannot ask for a resource.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ResourceError {
+    #[error("{0:?} is no name of a resource; write up to {NAME_BYTES_MAX} letters, digits or _")]
+    InvalidName(String),
+    #[error("write {0}=N, with N from 1 to {UNITS_MAX}")]
+    InvalidCount(Name),
+    #[error("a command can use at most {} resources", Uses::MAX)]
+    TooMany,
+    #[error(
+        "the settings have no resource `{0}`; say how many there are, such as `{0} = 2` under [share.resources] in \
+         ~/.config/tripod/config.toml"
+    )]
+    Unknown(Name),
+    #[error("{name}={count} can never be free: {limited_by} {units}")]
+    TooFew { name: Name, count: u8, limited_by: &'static str, units: u32 },
+}
+
 /// The name of a resource, in lower case, filled up with zeros.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(pub(crate) [u8; NAME_BYTES_MAX]);
 
 impl Name {
-    /// # Errors
-    /// A description of the problem.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, ResourceError> {
         let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
         if text.is_empty() || text.len() > NAME_BYTES_MAX || !is_plain {
-            return Err(format!(
-                "{text:?} is no name of a resource; write up to {NAME_BYTES_MAX} letters, digits or _"
-            ));
+            return Err(ResourceError::InvalidName(text.to_owned()));
         }
         let mut name = Self::default();
         name.0[..text.len()].copy_from_slice(text.to_ascii_lowercase().as_bytes());
@@ -58,9 +72,9 @@ pub struct Request {
 }
 
 impl FromStr for Request {
-    type Err = String;
+    type Err = ResourceError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ResourceError> {
         let (name, count) = text.split_once('=').unwrap_or((text, "1"));
         let name = Name::parse(name.trim())?;
         let count = count
@@ -68,7 +82,7 @@ impl FromStr for Request {
             .parse()
             .ok()
             .filter(|count| (1..=UNITS_MAX).contains(&usize::from(*count)));
-        let count = count.ok_or_else(|| format!("write {name}=N, with N from 1 to {UNITS_MAX}"))?;
+        let count = count.ok_or(ResourceError::InvalidCount(name))?;
         Ok(Self { name, count })
     }
 }
@@ -78,10 +92,11 @@ impl FromStr for Request {
 pub struct Use {
     pub name: Name,
     pub count: u8,
-    /// How many commands around it hold the units as well.
+    /// How many enclosing commands hold the units as well.
     pub depth: u8,
-    /// A bit for each unit that it could get, and for each that it holds.
+    /// A bit for each unit that the command could get.
     pub pool: u64,
+    /// A bit for each unit that the command holds.
     pub units: u64,
 }
 
@@ -100,7 +115,7 @@ impl Use {
     }
 }
 
-/// All that a command uses.
+/// All resources that a command uses.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Uses(pub(crate) [Use; Self::MAX]);
 
@@ -121,33 +136,31 @@ impl Uses {
     }
 }
 
-/// What there is: the names of the units of each resource.
+/// The resources of the machine: the names of the units of each resource.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Resources(pub(crate) BTreeMap<Name, Vec<String>>);
 
 impl Resources {
-    /// Checks requests against what there is. Of two for the same resource, the last counts.
-    ///
-    /// # Errors
-    /// A description of the problem.
-    pub(crate) fn uses(&self, requests: &[Request], is_nested: bool) -> Result<Uses, String> {
+    /// Checks requests against the resources of the machine. Of two for the same resource, the last counts.
+    pub(crate) fn uses(
+        &self,
+        requests: &[Request],
+        is_nested: bool,
+    ) -> Result<Uses, ResourceError> {
         let counts: BTreeMap<Name, u8> = requests.iter().map(|it| (it.name, it.count)).collect();
         if counts.len() > Uses::MAX {
-            return Err(format!("a command can use at most {} resources", Uses::MAX));
+            return Err(ResourceError::TooMany);
         }
         let mut uses = Uses::default();
         for (used, (name, count)) in uses.0.iter_mut().zip(counts) {
             let Some(units) = self.0.get(&name) else {
-                return Err(format!(
-                    "the settings have no resource `{name}`; say how many there are, such as `{name} = 2` \
-                     under [share.resources] in ~/.config/tripod/config.toml"
-                ));
+                return Err(ResourceError::Unknown(name));
             };
             let [list, depth] =
                 name.variables().map(|variable| env::var(variable).ok().filter(|_| is_nested));
             let depth =
                 depth.and_then(|depth| depth.parse::<u8>().ok()?.checked_add(1)).unwrap_or(0);
-            let (list, source) = match (list, env::var(CUDA).ok().filter(|_| name.is_gpu())) {
+            let (list, limited_by) = match (list, env::var(CUDA).ok().filter(|_| name.is_gpu())) {
                 (Some(list), _) => (Some(list), "the command around this one has"),
                 (None, Some(list)) => {
                     (Some(list), "of those in the settings, CUDA_VISIBLE_DEVICES has")
@@ -164,10 +177,12 @@ impl Resources {
                 .map(|(at, _)| 1 << at)
                 .sum();
             if u32::from(count) > pool.count_ones() {
-                return Err(format!(
-                    "{name}={count} can never be free: {source} {}",
-                    pool.count_ones()
-                ));
+                return Err(ResourceError::TooFew {
+                    name,
+                    count,
+                    limited_by,
+                    units: pool.count_ones(),
+                });
             }
             *used = Use { name, count, depth, pool, units: 0 };
         }

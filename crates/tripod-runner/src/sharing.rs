@@ -184,7 +184,7 @@ impl Shared {
         self.reason = None;
         self.member.entries().next()?;
         let turn = self.member.turn().map_err(|error| {
-            let directory = self.member.viewer().settings().place.path().display();
+            let directory = self.member.viewer().settings().directory.path().display();
             format!("cannot use the ledger in {directory}: {error}")
         });
         for (number, admit) in std::mem::take(&mut self.waiting) {

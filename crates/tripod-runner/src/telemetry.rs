@@ -1,5 +1,6 @@
 //! The metrics of a run, in addition to those of the scheduler and the memory manager.
 
+use std::error::Error;
 use std::sync::Arc;
 
 use tripod::MetricsCollector;
@@ -46,38 +47,35 @@ impl Telemetry {
     /// Registers the metrics with `metrics`, as `tripod_map_...` if `name` is `map`.
     ///
     /// # Errors
-    /// A phrase if a name is taken, which is a bug.
+    /// If a name is taken, which is a bug.
     pub(crate) fn register(
         metrics: &MetricsCollector,
         name: &str,
         monitor: &Arc<MemoryMonitor>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Box<dyn Error + Send + Sync>> {
         let full = |rest: &str| format!("tripod_{name}_{rest}");
-        let text = |error: &dyn std::error::Error| error.to_string();
         let used = metrics.gauge(
             full("memory_used_bytes"),
             "Memory of all running commands, as of the last look.",
         );
         let monitor = Arc::downgrade(monitor);
-        let used = used.register().map_err(|error| text(&error))?;
-        used.observe(&[], move || Some(monitor.upgrade()?.totals().used_bytes as f64))
-            .map_err(|error| text(&error))?;
+        let used = used.register()?;
+        used.observe(&[], move || Some(monitor.upgrade()?.totals().used_bytes as f64))?;
         let attempts = metrics
             .counter(full("attempts_total"), "Commands that have ended, by how they ended.")
             .labels(["outcome"])
-            .register()
-            .map_err(|error| text(&error))?;
+            .register()?;
         // A counter that first appears with a count shows no increase.
         for outcome in Outcome::NAMES {
-            attempts.add(&[outcome], 0).map_err(|error| text(&error))?;
+            attempts.add(&[outcome], 0)?;
         }
         let histogram = |name: &str, help: &str, bounds: &[f64]| {
             let family = metrics.histogram(full(name), help).buckets(bounds).register();
-            family.map(|family| family.plain()).map_err(|error| text(&error))
+            family.map(|family| family.plain())
         };
         let float_counter = |name: &str, help: &str| {
             let family = metrics.float_counter(full(name), help).register();
-            family.map(|family| family.plain()).map_err(|error| text(&error))
+            family.map(|family| family.plain())
         };
         Ok(Self {
             attempts,

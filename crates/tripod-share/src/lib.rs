@@ -12,7 +12,8 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, FromArgMatches, Subcommand};
+use tracing::level_filters::LevelFilter;
 use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::settings::parse_memory;
 use tripod_machine::ledger::settings::priority_parser;
@@ -20,8 +21,10 @@ use tripod_machine::ledger::{self, Member, Settings};
 use tripod_machine::resources::Request;
 use tripod_machine::rules::Entry;
 use tripod_model::Priority;
-use tripod_text::console::{EXIT_USAGE, say};
-use tripod_text::units::{parse_duration, parse_jobs};
+use tripod_text::console::{LogFormat, say, start_log};
+use tripod_text::failure::Failure;
+use tripod_text::printable;
+use tripod_text::units::{DurationError, parse_duration, parse_jobs};
 
 use estimate::Estimate;
 use notice::Notices;
@@ -142,20 +145,31 @@ struct Plan {
     notices: Notices,
 }
 
-/// Runs the verb and returns its exit code.
-pub fn main(args: ShareArgs) -> ExitCode {
-    let run = Settings::load().and_then(|settings| match &args.verb {
-        Some(Verb::Ls(args)) => Ok(list::main(args, settings)),
-        None => share(args, settings),
-    });
-    run.unwrap_or_else(|problem| {
-        say(problem);
-        ExitCode::from(EXIT_USAGE)
-    })
+/// Runs the program called `name` with these arguments, and returns its exit code.
+pub fn main(name: &'static str, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let definition = ShareArgs::augment_args(clap::Command::new(name)).no_binary_name(true);
+    let definition = definition.version(env!("CARGO_PKG_VERSION")).max_term_width(100);
+    let args = definition
+        .try_get_matches_from(arguments)
+        .and_then(|matches| ShareArgs::from_arg_matches(&matches));
+    // Nothing here logs errors, so the log is of use only if the user asks for it.
+    if std::env::var_os("TRIPOD_LOG").is_some() {
+        start_log(LogFormat::Text, LevelFilter::ERROR);
+    }
+    run(args.unwrap_or_else(|error| printable::usage_error(error).exit()))
 }
 
-fn share(args: ShareArgs, settings: Settings) -> Result<ExitCode, String> {
-    let uses = settings.uses(&args.uses)?;
+/// Runs the verb and returns its exit code.
+pub fn run(args: ShareArgs) -> ExitCode {
+    let done = Settings::load().map_err(Failure::usage).and_then(|settings| match &args.verb {
+        Some(Verb::Ls(args)) => list::main(args, settings),
+        None => share(args, settings),
+    });
+    done.unwrap_or_else(Failure::report)
+}
+
+fn share(args: ShareArgs, settings: Settings) -> Result<ExitCode, Failure> {
+    let uses = settings.uses(&args.uses).map_err(Failure::usage)?;
     if uses.is_empty() && !settings.accounts {
         return Ok(replace_with(&args.words, args.jobs));
     }
@@ -201,6 +215,6 @@ fn cannot_start(words: &[OsString], error: &std::io::Error) -> u8 {
     if error.kind() == std::io::ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_CANNOT_RUN }
 }
 
-fn parse_patience(text: &str) -> Result<Duration, String> {
+fn parse_patience(text: &str) -> Result<Duration, DurationError> {
     if ["0", "0s"].contains(&text) { Ok(Duration::ZERO) } else { parse_duration(text) }
 }

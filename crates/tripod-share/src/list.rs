@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::reason::Reason;
 use tripod_machine::ledger::{Settings, Viewer};
 use tripod_machine::rules::{Entry, Ledger, State};
-use tripod_text::console::say;
+use tripod_text::failure::Failure;
 use tripod_text::table::{Cell, Table};
 use tripod_text::units::{Elapsed, Size, whole_ms};
 
@@ -46,32 +47,32 @@ struct Totals {
     resources: BTreeMap<String, (u32, usize)>,
 }
 
-pub(super) fn main(args: &ListArgs, settings: Settings) -> ExitCode {
-    let directory = settings.place.path().to_owned();
-    let read = Viewer::new(settings)
-        .view(|viewer, ledger, absent| (Totals::of(viewer, ledger), rows(viewer, ledger, absent)));
-    let (totals, rows) = match read {
-        Ok(read) => read,
-        Err(error) => {
-            say(format_args!("cannot read the ledger in {}: {error}", directory.display()));
-            return ExitCode::FAILURE;
-        }
-    };
+#[derive(Debug, thiserror::Error)]
+enum ListError {
+    #[error("cannot read the ledger in {}: {error}", directory.display())]
+    Read { directory: PathBuf, error: io::Error },
+    #[error("cannot write the list: {0}")]
+    Write(io::Error),
+}
+
+pub(super) fn main(args: &ListArgs, settings: Settings) -> Result<ExitCode, Failure> {
+    let directory = settings.directory.path().to_owned();
+    let (totals, rows) = Viewer::new(settings)
+        .view(|viewer, ledger, absent| (Totals::of(viewer, ledger), rows(viewer, ledger, absent)))
+        .map_err(|error| Failure::new(ListError::Read { directory, error }))?;
     let mut out = io::BufWriter::new(io::stdout().lock());
-    let printed = match args.json {
-        true => [totals.record()]
-            .into_iter()
-            .chain(rows.iter().map(Row::record))
-            .try_for_each(|record| writeln!(out, "{record}")),
-        false => print_table(&mut out, &totals, &rows),
-    };
-    match printed.and_then(|()| out.flush()) {
+    let print = if args.json { print_records } else { print_table };
+    match print(&mut out, &totals, &rows).and_then(|()| out.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            say(format_args!("cannot write the list: {error}"));
-            ExitCode::FAILURE
+            Err(Failure::new(ListError::Write(error)))
         }
-        _ => ExitCode::SUCCESS,
+        _ => Ok(ExitCode::SUCCESS),
     }
+}
+
+fn print_records(out: &mut dyn Write, totals: &Totals, rows: &[Row]) -> io::Result<()> {
+    writeln!(out, "{}", totals.record())?;
+    rows.iter().try_for_each(|row| writeln!(out, "{}", row.record()))
 }
 
 fn rows(viewer: &Viewer, ledger: &Ledger, absent: &[Entry]) -> Vec<Row> {

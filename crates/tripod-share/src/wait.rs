@@ -30,7 +30,7 @@ pub(super) fn until_admitted(
         let ledger = match member.turn() {
             Ok(ledger) => ledger,
             Err(error) => {
-                notices.unusable(member.viewer().settings().place.path(), &error);
+                notices.unusable(member.viewer().settings().directory.path(), &error);
                 break NotAdmitted::Unusable;
             }
         };

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tripod_os::capacity;
 
-pub use duration::parse_duration;
+pub use duration::{DurationError, parse_duration};
 
 mod duration;
 
@@ -20,29 +20,46 @@ pub fn whole_ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Why a text is no size.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SizeError {
+    #[error("{0:?} does not start with a number; write for example 512M or 2G")]
+    NoNumber(String),
+    #[error("unknown unit {0:?}; write for example 512M, 2G or 1500kB")]
+    UnknownUnit(String),
+    #[error("{0:?} is more than 16 EiB")]
+    TooLarge(String),
+    #[error("{} is too little; a bare number counts bytes, write for example 512M or 6G", Size(*.0))]
+    TooSmall(u64),
+    #[error("invalid share of memory {0:?}; write 1% to 100%")]
+    InvalidShare(String),
+    #[error("cannot tell how much memory is available; write a size such as 2G")]
+    AvailableUnknown,
+}
+
+/// A text that is no number of jobs.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("cannot run {0:?} commands at once; write for example 4, 50% or +2")]
+pub struct JobsError(String);
+
 /// Parses a size such as `2G`, `512M`, `1.5 GiB`, `100kB` or `4096`.
 ///
 /// As in GNU tools, `K`, `M`, `G`, `T` and `KiB` ... are powers of 1024, `kB`, `MB` ... powers of
 /// 1000, and a bare number counts bytes. Case does not matter.
-///
-/// # Errors
-/// A description of the problem.
-pub fn parse_size(text: &str) -> Result<u64, String> {
+pub fn parse_size(text: &str) -> Result<u64, SizeError> {
     let text = text.trim();
     let unit_start = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = (&text[..unit_start], text[unit_start..].trim());
-    let no_number =
-        || format!("{text:?} does not start with a number; write for example 512M or 2G");
+    let no_number = || SizeError::NoNumber(text.to_owned());
     if number.is_empty() {
         return Err(no_number());
     }
-    let scale = unit_scale(unit)
-        .ok_or_else(|| format!("unknown unit {unit:?}; write for example 512M, 2G or 1500kB"))?;
+    let scale = unit_scale(unit).ok_or_else(|| SizeError::UnknownUnit(unit.to_owned()))?;
     let bytes = match number.parse::<u64>() {
         Ok(whole) => whole.checked_mul(scale),
         Err(_) => scale_fraction(number, scale).ok_or_else(no_number)?,
     };
-    bytes.ok_or_else(|| format!("{text:?} is more than 16 EiB"))
+    bytes.ok_or_else(|| SizeError::TooLarge(text.to_owned()))
 }
 
 fn unit_scale(unit: &str) -> Option<u64> {
@@ -77,16 +94,11 @@ fn scale_fraction(number: &str, scale: u64) -> Option<Option<u64>> {
 }
 
 /// Parses a memory budget: a [size](parse_size), or a share of the available memory, such as `50%`.
-///
-/// # Errors
-/// A description of the problem.
-pub fn parse_memory(text: &str) -> Result<u64, String> {
+pub fn parse_memory(text: &str) -> Result<u64, SizeError> {
     let Some(percent) = text.trim().strip_suffix('%') else { return parse_size(text) };
     let part = percent.trim().parse::<f64>().ok().filter(|part| (0.0..=100.0).contains(part));
-    let part = part.ok_or_else(|| format!("invalid share of memory {text:?}; write 1% to 100%"))?;
-    let available = capacity::available_memory_bytes();
-    let available =
-        available.ok_or("cannot tell how much memory is available; write a size such as 2G")?;
+    let part = part.ok_or_else(|| SizeError::InvalidShare(text.to_owned()))?;
+    let available = capacity::available_memory_bytes().ok_or(SizeError::AvailableUnknown)?;
     Ok((available as f64 * part / 100.0) as u64)
 }
 
@@ -95,13 +107,8 @@ pub const JOBS_MAX: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
 
 /// Parses how many commands run at once: a number, a share of the processors such as `50%`, so many
 /// more or less than there are processors, such as `+2` or `-1`, or `0` for as many as fit.
-///
-/// # Errors
-/// A phrase that says what is wrong with the text.
-pub fn parse_jobs(text: &str) -> Result<NonZeroUsize, String> {
-    jobs_on(text.trim(), capacity::processors().get()).ok_or_else(|| {
-        format!("cannot run {text:?} commands at once; write for example 4, 50% or +2")
-    })
+pub fn parse_jobs(text: &str) -> Result<NonZeroUsize, JobsError> {
+    jobs_on(text.trim(), capacity::processors().get()).ok_or_else(|| JobsError(text.to_owned()))
 }
 
 fn jobs_on(text: &str, processors: usize) -> Option<NonZeroUsize> {
@@ -197,7 +204,7 @@ mod tests {
             ("1e3M", "unknown unit"),
         ] {
             let error = parse_size(text).expect_err(text);
-            assert!(error.contains(part), "{text}: {error}");
+            assert!(error.to_string().contains(part), "{text}: {error}");
         }
     }
 
@@ -207,7 +214,10 @@ mod tests {
         assert!(half > 1 << 20 && half < all, "{half} of {all}");
         assert_eq!(parse_memory("2G"), Ok(2 << 30));
         for text in ["101%", "-1%", "%", "x%"] {
-            assert!(parse_memory(text).unwrap_err().contains("write 1% to 100%"), "{text}");
+            assert!(
+                parse_memory(text).unwrap_err().to_string().contains("write 1% to 100%"),
+                "{text}"
+            );
         }
     }
 

@@ -7,11 +7,12 @@ use std::{fs, io};
 use super::{Release, output};
 use crate::error::TaskError;
 
-/// Installs the program below `prefix`, as `/usr`, with its man pages and completions, which it writes itself. Where zsh
-/// looks for completions depends on who installs them.
+/// Installs `tripod`, and the `tripod-share` beside it, below `prefix`, as `/usr`, with the man pages and completions
+/// that the program writes itself. Where zsh looks for completions depends on who installs them.
 pub(super) fn install(release: &Release, prefix: &Path, zsh: &str) -> Result<(), TaskError> {
     let binary = &release.binary;
     copy(binary, &prefix.join("bin/tripod"))?;
+    copy(&binary.with_file_name("tripod-share"), &prefix.join("bin/tripod-share"))?;
     let pages = prefix.join("share/man/man1");
     output(Command::new(binary).arg("man").arg(&pages))?;
     output(Command::new("gzip").args(["-9", "--no-name", "--recursive"]).arg(&pages))?;

@@ -68,6 +68,7 @@ fn packages_work_outside_the_checkout_and_are_the_same_each_time() {
         &debian,
         &[
             "755 usr/bin/tripod",
+            "755 usr/bin/tripod-share",
             "644 usr/lib/systemd/system/tripod.service",
             "644 usr/share/bash-completion/completions/tripod",
             "644 usr/share/doc/tripod/copyright",
@@ -88,6 +89,7 @@ fn packages_work_outside_the_checkout_and_are_the_same_each_time() {
             "644 LICENSES-CRATES",
             "644 README.md",
             "755 bin/tripod",
+            "755 bin/tripod-share",
             "644 share/bash-completion/completions/tripod",
             "644 share/fish/vendor_completions.d/tripod.fish",
             "644 share/man/man1/tripod-map.1.gz",
@@ -115,4 +117,6 @@ fn install_from_git_gives_a_program_that_runs() {
     let program = folder.0.join("bin/tripod");
     let printed = text(program.to_str().unwrap(), &words, &folder.0);
     assert_eq!(printed, fs::read_to_string(&licence).unwrap());
+    let wrapper = folder.0.join("bin/tripod-share");
+    assert_eq!(text(wrapper.to_str().unwrap(), &["--no-learn", "echo", "ran"], &folder.0), "ran\n");
 }

@@ -69,7 +69,7 @@ impl Launch {
     pub(crate) fn new(given: &Given, jobs: NonZeroUsize) -> Result<Self, String> {
         let mut options = options(given)?;
         options.jobs = Some(jobs);
-        let ledger = ledger::Settings::load()?;
+        let ledger = ledger::Settings::load().map_err(|error| error.to_string())?;
         let limits = map::limits(&options, &ledger).map_err(|error| error.to_string())?;
         Ok(Self { options, limits, ledger })
     }

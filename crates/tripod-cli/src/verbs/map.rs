@@ -134,7 +134,8 @@ pub(crate) fn carry_out(mut plan: Plan) -> ExitCode {
 
 fn prepare(args: MapArgs) -> Result<Plan, UsageError> {
     let MapArgs { words: mut command, lists, pipe, ignored: _, wd, options } = args;
-    let ledger = ledger::Settings::load().map_err(UsageError::Ledger)?;
+    let ledger =
+        ledger::Settings::load().map_err(|error| error.to_string()).map_err(UsageError::Ledger)?;
     let mut limits = limits(&options, &ledger)?;
     let given = split_lists(&mut command);
     let records = pipe.records(lists.count_max(), lists.has_header());

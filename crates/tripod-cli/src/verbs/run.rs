@@ -140,7 +140,8 @@ pub(crate) fn main(args: RunArgs) -> ExitCode {
 
 /// `None` if the tasks were only to be listed.
 fn prepare(mut args: RunArgs) -> Result<Option<Plan>, RunError> {
-    let ledger = ledger::Settings::load().map_err(UsageError::Ledger)?;
+    let ledger =
+        ledger::Settings::load().map_err(|error| error.to_string()).map_err(UsageError::Ledger)?;
     let limits = map::limits(&args.options, &ledger)?;
     let (file, names) = TaskFile::of(&args.words)?;
     let names = names.iter().map(|name| name.to_string_lossy().into_owned());

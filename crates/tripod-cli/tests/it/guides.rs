@@ -52,7 +52,7 @@ const PAGES: &[Page] = &[
     Page {
         name: "share",
         setup: "printf 'test:\n\t@echo tested in $$TRIPOD_SHARED\n' > Makefile",
-        changes: &[("exec tripod-share ", "exec tripod share ")],
+        changes: &[],
         prints: &["memory: 0 B of ", "GPU 2, licences 0,1", "large on GPU "],
     },
     Page {
@@ -121,6 +121,11 @@ impl Reader {
         let programs = bench.home().join("bin");
         fs::create_dir(&programs).unwrap();
         std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_tripod"), programs.join("tripod")).unwrap();
+        std::os::unix::fs::symlink(
+            env!("CARGO_BIN_EXE_tripod-share"),
+            programs.join("tripod-share"),
+        )
+        .unwrap();
         // curl fails if the status is 400 or higher.
         fs::write(bench.home().join(".curlrc"), "fail-with-body\nsilent\nnoproxy = *\n").unwrap();
         Self { bench, server: None, variables: String::new(), output: String::new() }

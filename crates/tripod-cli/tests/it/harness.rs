@@ -72,8 +72,15 @@ impl Bench {
 
     /// `tripod` with a verb, in the directory.
     pub(crate) fn tripod(&self, verb: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_tripod"));
-        command.arg(verb).current_dir(self.path());
+        let mut command = self.program(env!("CARGO_BIN_EXE_tripod"));
+        command.arg(verb);
+        command
+    }
+
+    /// One of our programs, in the directory.
+    pub(crate) fn program(&self, path: &str) -> Command {
+        let mut command = Command::new(path);
+        command.current_dir(self.path());
         command.env_remove("TRIPOD_LOG").stdin(Stdio::null());
         command.env("XDG_CONFIG_HOME", self.home()).env("XDG_DATA_HOME", self.home());
         // Each test has a machine of its own, even if the tests run under `tripod share`.

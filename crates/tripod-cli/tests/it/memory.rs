@@ -76,6 +76,28 @@ fn a_command_that_can_never_fit_fails_and_the_others_finish() {
 }
 
 #[test]
+fn the_command_of_lower_priority_is_killed_although_it_is_older() {
+    // The urgent task starts once the other has outgrown its reservation, and both do not fit.
+    let tasks = format!(
+        "[task.background]\npriority = 'low'\nmemory = '20M'\n\
+         command = 'test -s full || \
+             dd if=/dev/zero bs=120M count=1 iflag=fullblock | {{ head -c 1 > full; sleep 1000; }}'\n\
+         [task.gate]\nmemory = '20M'\ncommand = 'until test -s full; do sleep 0.01; done'\n\
+         [task.urgent]\npriority = 'high'\nmemory = '20M'\nafter = 'gate'\ncommand = '{hog} 120 0.1'\n",
+        hog = hog().display()
+    );
+    let bench = Bench::new();
+    std::fs::write(bench.path().join("tasks.toml"), tasks).unwrap();
+    let mut run = bench.tripod("run");
+    run.args(["--json", "-k", "-j", "2", "--mem", "200M", "tasks.toml"]);
+    let output = within_deadline(move || run_on(run, b""));
+    assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
+    let stops: Vec<_> =
+        records(&output).iter().take(3).map(|record| record["memory_stops"].clone()).collect();
+    assert_eq!(stops, [1, 0, 0]);
+}
+
+#[test]
 fn the_memory_of_a_command_is_that_of_its_whole_tree() {
     // Two processes below the shell, and one that has left its process group.
     let hog = hog();

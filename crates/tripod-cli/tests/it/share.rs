@@ -41,9 +41,9 @@ impl Machine {
         fs::write(self.bench.home().join("tripod/config.toml"), settings).unwrap();
     }
 
-    /// `tripod share OPTIONS -- sh -c SCRIPT`, in which `$TRIPOD` is the program.
+    /// `tripod-share OPTIONS -- sh -c SCRIPT`, in which `$TRIPOD` is the large program.
     fn command(&self, options: &str, script: &str) -> Command {
-        let mut command = self.bench.tripod("share");
+        let mut command = self.bench.program(env!("CARGO_BIN_EXE_tripod-share"));
         command.args(options.split_whitespace()).args(["--", "sh", "-c", script]);
         command.env("TRIPOD", env!("CARGO_BIN_EXE_tripod"));
         command

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tripod_os::fifo;
 
-use super::store::{Belonging, Store};
+use super::store::{MemberFile, Store};
 
 /// A member that does not answer for so long keeps its place in the queue, but holds up nobody.
 const ABSENT_AFTER: Duration = Duration::from_secs(2);
@@ -21,7 +21,7 @@ pub(super) struct Doorbell(File);
 
 impl Doorbell {
     pub(super) fn install(store: &Store, member: u64) -> io::Result<Self> {
-        store.create_pipe(member, Belonging::Doorbell).map(Self)
+        store.create_pipe(member, MemberFile::Doorbell).map(Self)
     }
 
     /// Returns whether it has rung.
@@ -47,7 +47,7 @@ pub(super) struct Door(File);
 impl Door {
     /// `None` if the member does not wait.
     pub(super) fn of(store: &Store, member: u64) -> Option<Self> {
-        fifo::open_writer(&store.path(member, Belonging::Doorbell)).ok().map(Self)
+        fifo::open_writer(&store.path(member, MemberFile::Doorbell)).ok().map(Self)
     }
 
     pub(super) fn ring(&self) {

@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use serde::{Deserialize, Serialize};
 use tripod_os::private;
 
-use super::store::{Belonging, Store};
+use super::store::{MemberFile, Store};
 
 /// The most characters of each part.
 const CHARACTERS_MAX: usize = 1000;
@@ -30,14 +30,14 @@ impl Label {
     }
 
     pub(super) fn write(&self, store: &Store, member: u64) -> io::Result<()> {
-        let path = store.path(member, Belonging::Label);
+        let path = store.path(member, MemberFile::Label);
         let mut file = private::open_own(&path, File::options().write(true).create(true))?;
         file.write_all(&serde_json::to_vec(self)?)
     }
 
     /// `None` if it is another user's.
     pub(super) fn read(store: &Store, member: u64) -> Option<Self> {
-        let file = private::open_plain(&store.path(member, Belonging::Label)).ok()?;
+        let file = private::open_plain(&store.path(member, MemberFile::Label)).ok()?;
         private::is_own(&file.metadata().ok()?).then_some(())?;
         let mut bytes = Vec::new();
         file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::doorbell::Doorbell;
 use super::label::Label;
 use super::seat::Seat;
-use super::store::{Belonging, Store};
+use super::store::{MemberFile, Store};
 use super::{Settings, Viewer, nesting, now};
 use crate::rules::{Entry, Ledger, Readings, State};
 
@@ -95,7 +95,7 @@ impl Member {
         let record = self.seats.remove(&number).and_then(|seat| seat.record);
         let Some(store) = &mut self.viewer.store else { return };
         if self.seats.is_empty() {
-            store.remove_belongings(self.id);
+            store.remove_files(self.id);
         }
         record.into_iter().for_each(|(slot, _)| store.release(slot));
         let entries = self.read().unwrap_or_default();
@@ -177,7 +177,7 @@ impl Member {
                 None => {
                     self.seats.values_mut().for_each(|seat| seat.record = None);
                     (self.doorbell, is_new) = (None, true);
-                    Store::open(&self.viewer.settings().place)?
+                    Store::open(&self.viewer.settings().directory)?
                 }
             };
             let store = self.viewer.store.insert(store);
@@ -233,7 +233,7 @@ impl Member {
     /// If the ledger is not open, or the system refuses.
     pub fn create_jobserver(&self) -> io::Result<(File, PathBuf)> {
         let store = self.viewer.store.as_ref().ok_or(io::ErrorKind::NotFound)?;
-        let pipe = store.create_pipe(self.id, Belonging::Jobserver)?;
-        Ok((pipe, store.public_path(self.id, Belonging::Jobserver)))
+        let pipe = store.create_pipe(self.id, MemberFile::Jobserver)?;
+        Ok((pipe, store.public_path(self.id, MemberFile::Jobserver)))
     }
 }

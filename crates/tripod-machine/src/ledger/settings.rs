@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use toml::de::{DeTable, DeValue};
 use tripod_os::user_dirs;
-use tripod_text::text_file::{self, Lines, lookalike};
-use tripod_text::units::{Size, parse_jobs, parse_size};
+use tripod_text::text_file::{self, Lines, TextFileError, lookalike};
+use tripod_text::units::{JobsError, SizeError, parse_jobs, parse_size};
 
 use super::nesting;
-use crate::resources::{Name, Request, Resources, UNITS_MAX, Uses};
+use crate::resources::{Name, Request, ResourceError, Resources, UNITS_MAX, Uses};
 
 /// The name of the table.
 pub const TABLE: &str = "share";
@@ -24,16 +24,52 @@ const BUDGET_BYTES_MIN: u64 = 1 << 20;
 /// The keys with a single value. Each has a variable, such as `TRIPOD_SHARE_DIR`.
 const KEYS: [&str; 4] = ["dir", "enabled", "jobs", "mem"];
 
+/// Why the settings cannot be used, and where.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    #[error("cannot read {}: {}", path.display(), error.or("make the file readable, or remove it"))]
+    Unreadable { path: PathBuf, error: TextFileError },
+    #[error("{}:{line}: {error}", path.display())]
+    InFile { path: PathBuf, line: usize, error: ValueError },
+    #[error("${name}: {error}")]
+    InVariable { name: String, error: ValueError },
+}
+
+/// What is wrong with one setting.
+#[derive(Debug, thiserror::Error)]
+pub enum ValueError {
+    #[error("this is not valid TOML: {0}")]
+    Toml(String),
+    #[error("it is not UTF-8")]
+    NotUtf8,
+    #[error("unknown setting `{0}` in [{TABLE}]; choose one of {keys}, or the table resources", keys = KEYS.join(", "))]
+    UnknownKey(String),
+    #[error("`dir` is {0:?}; write a path that begins with /")]
+    RelativeDirectory(String),
+    #[error("`enabled` is {0:?}; write true or false")]
+    NoBoolean(String),
+    #[error(
+        "write `{0}` as a number up to {UNITS_MAX}, or as a list of different names without commas"
+    )]
+    Units(String),
+    #[error(transparent)]
+    Jobs(#[from] JobsError),
+    #[error(transparent)]
+    Size(#[from] SizeError),
+    #[error(transparent)]
+    Resource(#[from] ResourceError),
+}
+
 /// The directory of the ledger.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
-    /// That of the user, which exists only while it is used.
+pub enum Directory {
+    /// The user's own directory, which exists only while it is used.
     Own(PathBuf),
-    /// One from the settings. Whoever may write in it can be a member.
+    /// A directory from the settings. Whoever may write in it can be a member.
     Given(PathBuf),
 }
 
-impl Place {
+impl Directory {
     pub fn path(&self) -> &Path {
         let (Self::Own(path) | Self::Given(path)) = self;
         path
@@ -43,10 +79,10 @@ impl Place {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// Whether the memory and the jobs of this process's commands count. They do not if sharing is switched off, or if
-    /// it is a part of another command. Resources are shared in any case.
+    /// this process is a part of another command. Resources are shared in any case.
     pub accounts: bool,
     is_nested: bool,
-    pub place: Place,
+    pub directory: Directory,
     pub budget_bytes: Option<u64>,
     pub jobs: Option<NonZeroUsize>,
     pub resources: Resources,
@@ -56,36 +92,42 @@ impl Default for Settings {
     fn default() -> Self {
         // Not by TMPDIR or XDG_RUNTIME_DIR, which differ between the terminals, services and cron jobs of a user.
         let own = format!("/tmp/tripod-share-{}", tripod_os::process::own_user());
-        let (place, resources) = (Place::Own(own.into()), Resources::default());
-        Self { accounts: true, is_nested: false, place, budget_bytes: None, jobs: None, resources }
+        let (directory, resources) = (Directory::Own(own.into()), Resources::default());
+        Self {
+            accounts: true,
+            is_nested: false,
+            directory,
+            budget_bytes: None,
+            jobs: None,
+            resources,
+        }
     }
 }
 
 impl Settings {
-    /// # Errors
-    /// The problem, after the file and line or the variable that has it.
-    pub fn load() -> Result<Self, String> {
+    pub fn load() -> Result<Self, SettingsError> {
         let mut settings = Self::default();
         let user_file = user_dirs::config().map(|folder| folder.join("config.toml"));
         for path in user_file.into_iter().chain([MACHINE_FILE.into()]).filter(|path| path.exists())
         {
-            let text = text_file::read(&path, FILE_BYTES_MAX).map_err(|error| {
-                format!(
-                    "cannot read {}: {}",
-                    path.display(),
-                    error.or("make the file readable, or remove it")
-                )
-            })?;
-            settings.read(&text).map_err(|(offset, problem)| {
-                format!("{}:{}: {problem}", path.display(), Lines::of(&text).at(offset))
+            let text = match text_file::read(&path, FILE_BYTES_MAX) {
+                Ok(text) => text,
+                Err(error) => return Err(SettingsError::Unreadable { path, error }),
+            };
+            settings.read(&text).map_err(|(offset, error)| SettingsError::InFile {
+                path,
+                line: Lines::of(&text).at(offset),
+                error,
             })?;
         }
         for key in KEYS {
-            let variable = format!("TRIPOD_SHARE_{}", key.to_uppercase());
-            if let Some(value) = env::var_os(&variable).filter(|value| !value.is_empty()) {
-                let value = value.to_str().ok_or_else(|| "it is not UTF-8".to_owned());
-                let set = value.and_then(|value| settings.set(key, value));
-                set.map_err(|problem| format!("${variable}: {problem}"))?;
+            let name = format!("TRIPOD_SHARE_{}", key.to_uppercase());
+            if let Some(value) = env::var_os(&name).filter(|value| !value.is_empty()) {
+                let set = value
+                    .to_str()
+                    .ok_or(ValueError::NotUtf8)
+                    .and_then(|value| settings.set(key, value));
+                set.map_err(|error| SettingsError::InVariable { name, error })?;
             }
         }
         settings.is_nested = nesting::is_nested();
@@ -94,19 +136,16 @@ impl Settings {
     }
 
     /// Checks requests against the resources that there are. A part of a command gets its units from those of the command.
-    ///
-    /// # Errors
-    /// A description of the problem.
-    pub fn uses(&self, requests: &[Request]) -> Result<Uses, String> {
+    pub fn uses(&self, requests: &[Request]) -> Result<Uses, ResourceError> {
         self.resources.uses(requests, self.is_nested)
     }
 
     /// Applies the text of a file. An error comes with its offset.
-    fn read(&mut self, text: &str) -> Result<(), (usize, String)> {
+    fn read(&mut self, text: &str) -> Result<(), (usize, ValueError)> {
         let file = DeTable::parse(text).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
             let lookalike = lookalike(text, Lines::of(text).at(offset));
-            (offset, format!("this is not valid TOML: {}{lookalike}", error.message()))
+            (offset, ValueError::Toml(format!("{}{lookalike}", error.message())))
         })?;
         let Some(DeValue::Table(table)) = file.get_ref().get(TABLE).map(|value| value.get_ref())
         else {
@@ -128,26 +167,23 @@ impl Settings {
         Ok(())
     }
 
-    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+    fn set(&mut self, key: &str, value: &str) -> Result<(), ValueError> {
         match key {
-            "dir" if Path::new(value).is_absolute() => self.place = Place::Given(value.into()),
-            "dir" => return Err(format!("`dir` is {value:?}; write a path that begins with /")),
+            "dir" if Path::new(value).is_absolute() => {
+                self.directory = Directory::Given(value.into())
+            }
+            "dir" => return Err(ValueError::RelativeDirectory(value.to_owned())),
             "enabled" if ["true", "1"].contains(&value) => self.accounts = true,
             "enabled" if ["false", "0"].contains(&value) => self.accounts = false,
-            "enabled" => return Err(format!("`enabled` is {value:?}; write true or false")),
+            "enabled" => return Err(ValueError::NoBoolean(value.to_owned())),
             "jobs" => self.jobs = Some(parse_jobs(value)?),
             "mem" => self.budget_bytes = Some(parse_memory(value)?),
-            _ => {
-                let keys = KEYS.join(", ");
-                return Err(format!(
-                    "unknown setting `{key}` in [{TABLE}]; choose one of {keys}, or the table resources"
-                ));
-            }
+            _ => return Err(ValueError::UnknownKey(key.to_owned())),
         }
         Ok(())
     }
 
-    fn add_resource(&mut self, name: &str, units: &DeValue<'_>) -> Result<(), String> {
+    fn add_resource(&mut self, name: &str, units: &DeValue<'_>) -> Result<(), ValueError> {
         let units: Option<Vec<String>> = match units {
             DeValue::Array(names) => names.iter().map(|name| text_of(name.get_ref())).collect(),
             count => text_of(count)
@@ -160,26 +196,16 @@ impl Settings {
             };
             units.len() <= UNITS_MAX && units.iter().enumerate().all(is_new)
         };
-        let units = units.filter(is_valid).ok_or_else(|| {
-            format!("write `{name}` as a number up to {UNITS_MAX}, or as a list of different names without commas")
-        })?;
+        let units = units.filter(is_valid).ok_or_else(|| ValueError::Units(name.to_owned()))?;
         self.resources.0.insert(Name::parse(name)?, units);
         Ok(())
     }
 }
 
 /// Parses a size that is not too small for any command.
-///
-/// # Errors
-/// A description of the problem.
-pub fn parse_memory(text: &str) -> Result<u64, String> {
-    match parse_size(text)? {
-        bytes if bytes < BUDGET_BYTES_MIN => Err(format!(
-            "{} is too little; a bare number counts bytes, write for example 512M or 6G",
-            Size(bytes)
-        )),
-        bytes => Ok(bytes),
-    }
+pub fn parse_memory(text: &str) -> Result<u64, SizeError> {
+    let bytes = parse_size(text)?;
+    if bytes < BUDGET_BYTES_MIN { Err(SizeError::TooSmall(bytes)) } else { Ok(bytes) }
 }
 
 /// A single value as text, as on the command line.
@@ -193,7 +219,7 @@ pub fn text_of(value: &DeValue<'_>) -> Option<String> {
     }
 }
 
-/// It lists the priorities in the help and in its errors.
+/// Parses a priority, and lists the priorities in the help and in its errors.
 pub fn priority_parser() -> impl TypedValueParser<Value = tripod_model::Priority> {
     PossibleValuesParser::new(tripod_model::Priority::ALL.map(tripod_model::Priority::as_str))
         .try_map(|name| name.parse::<tripod_model::Priority>())

@@ -23,7 +23,7 @@ use tripod_os::private::{self, NotPrivate, PrivateFolder};
 use tripod_os::{byte_lock, fifo};
 
 use super::record::{RECORD_BYTES, Record};
-use super::settings::Place;
+use super::settings::Directory;
 use crate::rules::Entry;
 
 /// With the version of the format.
@@ -37,7 +37,7 @@ const TRY_AFTER: Duration = Duration::from_micros(200);
 
 /// A file that a member can have.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Belonging {
+pub(crate) enum MemberFile {
     Label,
     Doorbell,
     Jobserver,
@@ -45,7 +45,7 @@ pub(crate) enum Belonging {
 
 #[derive(Debug)]
 pub(super) struct Store {
-    place: Place,
+    directory: Directory,
     folder: File,
     file: File,
     /// The permissions of what all members write to: those who may write in the directory.
@@ -56,9 +56,9 @@ pub(super) struct Store {
 
 impl Store {
     /// Opens the ledger, or creates it.
-    pub(super) fn open(place: &Place) -> io::Result<Self> {
+    pub(super) fn open(directory: &Directory) -> io::Result<Self> {
         // The last member may remove the file and the directory at any point of this.
-        let tries = (0..TRIES_MAX).map(|_| Self::create(place));
+        let tries = (0..TRIES_MAX).map(|_| Self::create(directory));
         let is_in_vain = |error: &io::Error| {
             matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists)
         };
@@ -66,10 +66,12 @@ impl Store {
         results.next().unwrap_or_else(|| Err(ErrorKind::NotFound.into()))
     }
 
-    fn create(place: &Place) -> io::Result<Self> {
-        let folder = match place {
-            Place::Own(path) => own_folder(PrivateFolder::open(path))?,
-            Place::Given(path) => private::create_folders(path).and_then(|()| File::open(path))?,
+    fn create(directory: &Directory) -> io::Result<Self> {
+        let folder = match directory {
+            Directory::Own(path) => own_folder(PrivateFolder::open(path))?,
+            Directory::Given(path) => {
+                private::create_folders(path).and_then(|()| File::open(path))?
+            }
         };
         let (within, mode) = (private::path_of(&folder), shared_mode(&folder)?);
         let file = match open_file(&within) {
@@ -81,19 +83,31 @@ impl Store {
             }
             opened => opened?,
         };
-        Ok(Self { place: place.clone(), folder, file, shared_mode: mode, own: BTreeSet::new() })
+        Ok(Self {
+            directory: directory.clone(),
+            folder,
+            file,
+            shared_mode: mode,
+            own: BTreeSet::new(),
+        })
     }
 
     /// Opens the ledger if there is one.
-    pub(super) fn open_existing(place: &Place) -> io::Result<Option<Self>> {
-        let folder = match place {
-            Place::Own(path) => own_folder(PrivateFolder::open_existing(path)),
-            Place::Given(path) => File::open(path),
+    pub(super) fn open_existing(directory: &Directory) -> io::Result<Option<Self>> {
+        let folder = match directory {
+            Directory::Own(path) => own_folder(PrivateFolder::open_existing(path)),
+            Directory::Given(path) => File::open(path),
         };
         let store = folder.and_then(|folder| {
             let (file, shared_mode) =
                 (open_file(&private::path_of(&folder))?, shared_mode(&folder)?);
-            Ok(Self { place: place.clone(), folder, file, shared_mode, own: BTreeSet::new() })
+            Ok(Self {
+                directory: directory.clone(),
+                folder,
+                file,
+                shared_mode,
+                own: BTreeSet::new(),
+            })
         });
         match store {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -186,34 +200,34 @@ impl Store {
         // A member that lives has emptied the record itself, and may have others.
         let left = read.ok().and_then(|()| Entry::decode(&record)).map(|entry| entry.member);
         if let Some(member) = member.filter(|member| left == Some(*member)) {
-            self.remove_belongings(member);
+            self.remove_files(member);
         }
         self.release(slot);
         Ok(true)
     }
 
-    pub(super) fn remove_belongings(&self, member: u64) {
-        for belonging in [Belonging::Label, Belonging::Doorbell, Belonging::Jobserver] {
-            let _ = fs::remove_file(self.path(member, belonging));
+    pub(super) fn remove_files(&self, member: u64) {
+        for kind in [MemberFile::Label, MemberFile::Doorbell, MemberFile::Jobserver] {
+            let _ = fs::remove_file(self.path(member, kind));
         }
     }
 
     /// A path that only this process can use, and that nobody can redirect.
-    pub(super) fn path(&self, member: u64, belonging: Belonging) -> PathBuf {
-        private::path_of(&self.folder).join(name(member, belonging))
+    pub(super) fn path(&self, member: u64, kind: MemberFile) -> PathBuf {
+        private::path_of(&self.folder).join(name(member, kind))
     }
 
     /// A path for other processes.
-    pub(super) fn public_path(&self, member: u64, belonging: Belonging) -> PathBuf {
-        self.place.path().join(name(member, belonging))
+    pub(super) fn public_path(&self, member: u64, kind: MemberFile) -> PathBuf {
+        self.directory.path().join(name(member, kind))
     }
 
     /// Creates a named pipe, and opens it for reading and writing without blocking.
-    pub(super) fn create_pipe(&self, member: u64, belonging: Belonging) -> io::Result<File> {
-        let path = self.path(member, belonging);
+    pub(super) fn create_pipe(&self, member: u64, kind: MemberFile) -> io::Result<File> {
+        let path = self.path(member, kind);
         let _ = fs::remove_file(&path);
         let pipe = fifo::create(&path)?;
-        if matches!(belonging, Belonging::Doorbell) {
+        if matches!(kind, MemberFile::Doorbell) {
             pipe.set_permissions(Permissions::from_mode(self.shared_mode))?;
         }
         Ok(pipe)
@@ -233,7 +247,7 @@ impl Store {
                 let _ = fs::remove_file(file.path());
             }
             let _ = fs::remove_file(within.join(FILE));
-            if let Place::Own(path) = &self.place {
+            if let Directory::Own(path) = &self.directory {
                 let _ = fs::remove_dir(path);
             }
         }
@@ -242,11 +256,11 @@ impl Store {
     }
 }
 
-fn name(member: u64, belonging: Belonging) -> String {
-    let extension = match belonging {
-        Belonging::Label => "json",
-        Belonging::Doorbell => "bell",
-        Belonging::Jobserver => "jobs",
+fn name(member: u64, kind: MemberFile) -> String {
+    let extension = match kind {
+        MemberFile::Label => "json",
+        MemberFile::Doorbell => "bell",
+        MemberFile::Jobserver => "jobs",
     };
     format!("{PREFIX}{member:016x}.{extension}")
 }

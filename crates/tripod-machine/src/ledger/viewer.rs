@@ -43,7 +43,7 @@ impl Viewer {
     /// # Errors
     /// If the ledger cannot be read.
     pub fn view<T>(mut self, show: impl FnOnce(&Self, &Ledger, &[Entry]) -> T) -> io::Result<T> {
-        self.store = Store::open_existing(&self.settings.place)?;
+        self.store = Store::open_existing(&self.settings.directory)?;
         let mut entries = Vec::new();
         if let Some(store) = &mut self.store {
             for (slot, entry) in store.read()? {

@@ -6,44 +6,63 @@ use std::time::Duration;
 
 const EXAMPLES: &str = "write for example 90s, 2m30s or 1h";
 
-/// Parses a duration; a number without a unit counts seconds.
-///
-/// # Errors
-/// A description of the problem. Zero is refused.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
+/// Why a text is no duration.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DurationError {
+    #[error("must be longer than zero")]
+    Zero,
+    #[error("the duration is empty; {EXAMPLES}")]
+    Empty,
+    #[error("invalid duration {0:?}; {EXAMPLES}")]
+    OutOfRange(String),
+    #[error("{0:?} does not start with a number; {EXAMPLES}")]
+    NoNumber(String),
+    #[error("invalid number {0:?}")]
+    InvalidNumber(String),
+    #[error("{number} has no unit in {text:?}; {EXAMPLES}")]
+    NoUnit { number: String, text: String },
+    #[error("M could be minutes or months: write m for minutes, or `months`; {EXAMPLES}")]
+    MinutesOrMonths,
+    #[error("unknown unit {0:?}; {EXAMPLES}")]
+    UnknownUnit(String),
+}
+
+/// Parses a duration; a number without a unit counts seconds. Zero is refused.
+pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     let text = text.trim();
     let seconds = match text.parse::<f64>() {
         Ok(seconds) => seconds,
         Err(_) => sum_of_parts(text)?,
     };
     match Duration::try_from_secs_f64(seconds) {
-        Ok(Duration::ZERO) => Err("must be longer than zero".to_owned()),
+        Ok(Duration::ZERO) => Err(DurationError::Zero),
         Ok(duration) => Ok(duration),
-        Err(_) => Err(format!("invalid duration {text:?}; {EXAMPLES}")),
+        Err(_) => Err(DurationError::OutOfRange(text.to_owned())),
     }
 }
 
 /// The sum of all parts of a text such as `1h 30m`, in seconds.
-fn sum_of_parts(text: &str) -> Result<f64, String> {
+fn sum_of_parts(text: &str) -> Result<f64, DurationError> {
     let (mut rest, mut seconds, mut last) = (text, 0.0, None);
     while !rest.is_empty() {
-        let (number, unit, behind) = split_part(rest)
-            .ok_or_else(|| format!("{text:?} does not start with a number; {EXAMPLES}"))?;
+        let (number, unit, behind) =
+            split_part(rest).ok_or_else(|| DurationError::NoNumber(text.to_owned()))?;
         let scale = match (unit, last) {
             // In `1h30`, the last number has the next smaller unit.
             ("", Some(larger)) if behind.is_empty() => smaller(larger),
             ("", _) => None,
-            (unit, _) => Some(scale_of(unit).map_err(|why| format!("{why}; {EXAMPLES}"))?),
+            (unit, _) => Some(scale_of(unit)?),
         };
-        let scale = scale.ok_or_else(|| format!("{number} has no unit in {text:?}; {EXAMPLES}"))?;
-        let value: f64 = number.parse().map_err(|_| format!("invalid number {number:?}"))?;
+        let scale = scale.ok_or_else(|| DurationError::NoUnit {
+            number: number.to_owned(),
+            text: text.to_owned(),
+        })?;
+        let value: f64 =
+            number.parse().map_err(|_| DurationError::InvalidNumber(number.to_owned()))?;
         seconds += value * scale;
         (rest, last) = (behind, Some(scale));
     }
-    match last {
-        Some(_) => Ok(seconds),
-        None => Err(format!("the duration is empty; {EXAMPLES}")),
-    }
+    last.map(|_| seconds).ok_or(DurationError::Empty)
 }
 
 /// Splits off the first number and its unit.
@@ -61,9 +80,9 @@ const HOUR: f64 = 60.0 * MINUTE;
 const DAY: f64 = 24.0 * HOUR;
 
 /// The length of a unit in seconds.
-fn scale_of(unit: &str) -> Result<f64, String> {
+fn scale_of(unit: &str) -> Result<f64, DurationError> {
     if unit == "M" {
-        return Err("M could be minutes or months: write m for minutes, or `months`".to_owned());
+        return Err(DurationError::MinutesOrMonths);
     }
     Ok(match unit.to_lowercase().as_str() {
         "ns" | "nsec" | "nanos" => 1e-9,
@@ -77,7 +96,7 @@ fn scale_of(unit: &str) -> Result<f64, String> {
         // The average, including leap years.
         "month" | "months" => 30.44 * DAY,
         "y" | "yr" | "yrs" | "year" | "years" => 365.25 * DAY,
-        _ => return Err(format!("unknown unit {unit:?}")),
+        _ => return Err(DurationError::UnknownUnit(unit.to_owned())),
     })
 }
 
@@ -136,7 +155,7 @@ mod tests {
             ("0s", "longer than zero"),
         ] {
             let error = parse_duration(text).expect_err(text);
-            assert!(error.contains(part), "{text}: {error}");
+            assert!(error.to_string().contains(part), "{text}: {error}");
         }
     }
 }

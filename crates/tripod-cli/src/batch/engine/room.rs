@@ -3,7 +3,8 @@
 //! A service gives nothing back before its users have ended, so such a wait would never end. A
 //! command gets a smaller reservation instead, and fails if it cannot do with that.
 
-use tripod_runner::{RESERVATION_BYTES_MIN, SPARE_FRACTION};
+use tripod_machine::rules::cap;
+use tripod_runner::RESERVATION_BYTES_MIN;
 
 use super::Run;
 use crate::batch::output::capture::MEMORY_BYTES_MAX;
@@ -55,7 +56,7 @@ impl Run {
         });
         // Results that wait for their turn may take this much.
         let results_bytes = match self.options.output.keep_order {
-            true => self.limits.budget_bytes / SPARE_FRACTION,
+            true => cap::spare_bytes(self.limits.budget_bytes),
             false => 0,
         };
         Some((self.limits.budget_bytes - results_bytes).saturating_sub(held.sum()))

@@ -2,7 +2,8 @@
 
 use std::io;
 
-use tripod_runner::{Limits, Need, SPARE_FRACTION};
+use tripod_machine::rules::cap;
+use tripod_runner::{Limits, Need};
 
 use super::printer::Printer;
 use super::reorder_buffer::ReorderBuffer;
@@ -66,7 +67,7 @@ impl Results {
     }
 
     fn held_bytes_max(&self) -> u64 {
-        self.limits.budget_bytes / SPARE_FRACTION
+        cap::spare_bytes(self.limits.budget_bytes)
     }
 
     /// Prints a result when it is its turn, and buffers it until then.

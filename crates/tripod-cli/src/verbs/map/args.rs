@@ -274,7 +274,10 @@ impl Options {
         ledger: &ledger::Settings,
     ) -> Result<CommandOptions, UsageError> {
         let Self { priority, timeout, retries, .. } = *self;
-        let uses = ledger.uses(&self.uses).map_err(UsageError::Ledger)?;
+        let uses = ledger
+            .uses(&self.uses)
+            .map_err(|error| error.to_string())
+            .map_err(UsageError::Ledger)?;
         Ok(CommandOptions { priority, timeout, retries, memory_bytes: self.task_mem, uses })
     }
 }
@@ -283,6 +286,6 @@ impl Options {
 fn parse_pause(text: &str) -> Result<Duration, String> {
     match text.parse::<f64>().map(Duration::try_from_secs_f64) {
         Ok(Ok(seconds)) => Ok(seconds),
-        _ => parse_duration(text),
+        _ => parse_duration(text).map_err(|error| error.to_string()),
     }
 }

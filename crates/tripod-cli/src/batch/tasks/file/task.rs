@@ -209,8 +209,14 @@ impl Task {
                 self.options.priority = text(value)?.parse().map_err(|error| format!("{error}"))?;
             }
             "memory" => self.options.memory_bytes = Some(memory(&text(value)?, context.limits)?),
-            "use" => self.options.uses = context.ledger.uses(&requests(value)?)?,
-            "timeout" => self.options.timeout = Some(parse_duration(&text(value)?)?),
+            "use" => {
+                self.options.uses =
+                    context.ledger.uses(&requests(value)?).map_err(|error| error.to_string())?
+            }
+            "timeout" => {
+                self.options.timeout =
+                    Some(parse_duration(&text(value)?).map_err(|error| error.to_string())?)
+            }
             "retries" => {
                 let retries = text(value)?;
                 let number = retries.parse();
@@ -304,16 +310,17 @@ fn problem(entry: &Entry, field: &Field, text: &str) -> Problem {
 
 /// `"gpu=1"`, a list of such, or `{ gpu = 1 }`.
 fn requests(value: &Value) -> Result<Vec<Request>, String> {
+    let parse = |text: String| text.parse::<Request>().map_err(|error| error.to_string());
     match value {
         Value::Object(counts) => {
-            counts.iter().map(|(name, count)| format!("{name}={}", text(count)?).parse()).collect()
+            counts.iter().map(|(name, count)| parse(format!("{name}={}", text(count)?))).collect()
         }
-        value => texts(value)?.iter().map(|request| request.parse()).collect(),
+        value => texts(value)?.iter().map(|request| parse(request.to_string())).collect(),
     }
 }
 
 fn memory(text: &str, limits: Limits) -> Result<u64, String> {
-    match parse_size(text)? {
+    match parse_size(text).map_err(|error| error.to_string())? {
         bytes if bytes < RESERVATION_BYTES_MIN => Err(format!(
             "{} is less than the smallest reservation of {}; write for example \"512M\"",
             Size(bytes),

@@ -59,7 +59,7 @@ impl PipeArgs {
 }
 
 fn parse_block(text: &str) -> Result<usize, String> {
-    match usize::try_from(parse_size(text)?) {
+    match usize::try_from(parse_size(text).map_err(|error| error.to_string())?) {
         Ok(bytes) if bytes > 0 => Ok(bytes),
         _ => Err("a block has at least 1 byte".to_owned()),
     }
