@@ -1,170 +1,130 @@
-//! `cargo xtask ci`: the steps that have to hold, in order, up to the first that does not.
+//! `cargo xtask ci`: the steps that have to hold, up to the first that does not.
 //!
-//! The cheap steps come first. Every cargo step that resolves dependencies is `--locked`, so that a
-//! stale `Cargo.lock` fails instead of being rewritten. The alias `xtask` has to be so as well: it
-//! resolves before the first step does.
+//! The cheap steps come first. The tests spend much of their time waiting for commands and servers, so the lints run
+//! beside them, at the lowest priority. Cargo allows that: it unlocks the build folder before it runs tests.
+//!
+//! Every cargo step that resolves dependencies is `--locked`, so that a stale `Cargo.lock` fails instead of being
+//! rewritten. The alias `xtask` has to be so as well: it resolves before the first step does.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
-use std::{env, fmt};
+use std::{env, fmt, thread};
 
 use crate::error::TaskError;
-use crate::{tidy, web};
 
 /// One step: its name and what it runs.
 struct Step {
     name: &'static str,
-    work: Work,
+    /// The arguments of cargo, separated by blanks.
+    arguments: &'static str,
 }
 
-enum Work {
-    /// Arguments of cargo, and the variables set for it.
-    Cargo { arguments: &'static [&'static str], variables: &'static [(&'static str, &'static str)] },
-    /// `cargo xtask tidy`, the same way.
-    Tidy,
-    /// `cargo xtask web --check`, the same way.
-    Web,
-}
+const FIRST: [Step; 3] = [
+    cargo("format", "fmt --all -- --check"),
+    cargo("tidy", "xtask tidy"),
+    cargo("build", "test --workspace --all-features --locked --no-run"),
+];
 
-const STEPS: [Step; 8] = [
-    cargo("format", &["fmt", "--all", "--", "--check"]),
-    Step { name: "tidy", work: Work::Tidy },
-    Step { name: "web", work: Work::Web },
-    cargo(
-        "clippy",
-        &[
-            "clippy",
-            "--workspace",
-            "--all-targets",
-            "--all-features",
-            "--locked",
-            "--",
-            "-D",
-            "warnings",
-        ],
-    ),
+const TEST: Step = cargo("test", "test --workspace --all-features --locked");
+
+const BESIDE_TEST: [Step; 4] = [
+    // It has a build folder of its own, so it does not keep `TEST` from starting.
+    cargo("web", "xtask web --check"),
+    cargo("clippy", "clippy --workspace --all-targets --all-features --locked -- -D warnings"),
     // What is behind a feature must not be needed by what is not.
     cargo(
         "features",
-        &[
-            "clippy",
-            "--package=tripod-metrics",
-            "--package=tripod-history",
-            "--package=tripod-memory",
-            "--package=tripod",
-            "--package=tripod-cli",
-            "--no-default-features",
-            "--locked",
-            "--",
-            "-D",
-            "warnings",
-        ],
+        "clippy --package=tripod-metrics --package=tripod-history --package=tripod-memory --package=tripod \
+         --package=tripod-cli --no-default-features --locked -- -D warnings",
     ),
     // The program turns on features of the libraries, even without its own.
-    cargo("library", &["clippy", "--package=tripod", "--locked", "--", "-D", "warnings"]),
-    cargo("test", &["test", "--workspace", "--all-features", "--locked"]),
-    Step {
-        name: "doc",
-        work: Work::Cargo {
-            arguments: &[
-                "doc",
-                "--workspace",
-                "--all-features",
-                "--no-deps",
-                "--document-private-items",
-                "--locked",
-            ],
-            variables: &[("RUSTDOCFLAGS", "-D warnings")],
-        },
-    },
+    cargo("library", "clippy --package=tripod --locked -- -D warnings"),
 ];
 
-const fn cargo(name: &'static str, arguments: &'static [&'static str]) -> Step {
-    let variables = &[];
-    Step { name, work: Work::Cargo { arguments, variables } }
+const fn cargo(name: &'static str, arguments: &'static str) -> Step {
+    Step { name, arguments }
 }
 
 /// What the step runs, as one would type it.
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.work {
-            Work::Cargo { arguments, variables } => {
-                for (name, value) in variables {
-                    write!(f, "{name}=\"{value}\" ")?;
-                }
-                write!(f, "cargo {}", arguments.join(" "))
-            }
-            Work::Tidy => write!(f, "cargo xtask tidy"),
-            Work::Web => write!(f, "cargo xtask web --check"),
-        }
+        write!(f, "cargo {}", self.arguments)
     }
 }
 
-/// How a step ended, other than well.
-struct Stopped<'a> {
-    step: &'a Step,
-    steps_left: usize,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lane {
+    Foreground,
+    /// At the lowest priority, and with output only after a failure, so that it does not mix with that of the tests.
+    Background,
 }
 
 /// Runs all steps; the exit code is 1 if one of them failed.
 ///
 /// # Errors
-/// If a step could not be started or the tree not be read.
+/// If a step could not be started.
 pub(crate) fn run(root: &Path) -> Result<ExitCode, TaskError> {
     let start = Instant::now();
-    let stopped = run_until_failure(&STEPS, |step| {
+    let failed = run_until_failure(|step, lane| {
         println!("==> {}: {step}", step.name);
         let step_start = Instant::now();
-        let holds = perform(step, root)?;
+        let holds = perform(step, lane, root)?;
         let outcome = if holds { "ok" } else { "FAILED" };
-        let time = Seconds(step_start.elapsed());
-        println!("<== {}: {outcome} in {time}", step.name);
+        println!("<== {}: {outcome} in {}", step.name, Seconds(step_start.elapsed()));
         Ok(holds)
     })?;
     let total = Seconds(start.elapsed());
-    Ok(match stopped {
-        None => {
-            println!("ci: all {} steps hold, {total} in total", STEPS.len());
-            ExitCode::SUCCESS
-        }
-        Some(Stopped { step, steps_left }) => {
-            println!(
-                "ci: FAILED at step `{}` ({step}), {steps_left} steps not run, {total} in total",
-                step.name
-            );
-            ExitCode::FAILURE
-        }
-    })
+    if let Some(step) = failed {
+        println!("ci: FAILED at step `{}` ({step}), {total} in total", step.name);
+        return Ok(ExitCode::FAILURE);
+    }
+    println!("ci: all steps hold, {total} in total");
+    Ok(ExitCode::SUCCESS)
 }
 
-/// Takes the steps in order and stops at the first for which `perform` answers false.
-fn run_until_failure<'a>(
-    steps: &'a [Step],
-    mut perform: impl FnMut(&Step) -> Result<bool, TaskError>,
-) -> Result<Option<Stopped<'a>>, TaskError> {
-    for (index, step) in steps.iter().enumerate() {
-        if !perform(step)? {
-            let steps_left = steps.len() - index - 1;
-            return Ok(Some(Stopped { step, steps_left }));
+/// Returns the first step for which `perform` answers false. No step starts after it.
+fn run_until_failure(
+    perform: impl Fn(&Step, Lane) -> Result<bool, TaskError> + Sync,
+) -> Result<Option<&'static Step>, TaskError> {
+    let failed = OnceLock::new();
+    let run_in_order = |steps: &'static [Step], lane| {
+        for step in steps.iter().take_while(|_| failed.get().is_none()) {
+            if !perform(step, lane)? {
+                failed.get_or_init(|| step);
+            }
         }
-    }
-    Ok(None)
+        Ok(())
+    };
+    run_in_order(&FIRST, Lane::Foreground)?;
+    thread::scope(|scope| {
+        let beside = scope.spawn(|| run_in_order(&BESIDE_TEST, Lane::Background));
+        run_in_order(&[TEST], Lane::Foreground).and(beside.join().expect("no step panics"))
+    })?;
+    Ok(failed.into_inner())
 }
 
-fn perform(step: &Step, root: &Path) -> Result<bool, TaskError> {
-    match step.work {
-        Work::Cargo { arguments, variables } => Command::new(cargo_program())
-            .args(arguments)
-            .envs(variables.iter().copied())
-            .current_dir(root)
-            .stdin(Stdio::null())
-            .status()
-            .map(|status| status.success())
-            .map_err(|source| TaskError::Start { command: step.to_string(), source }),
-        Work::Tidy => tidy::is_tidy(root),
-        Work::Web => web::run(root, true),
+/// Runs a step, and returns whether it holds.
+fn perform(step: &Step, lane: Lane, root: &Path) -> Result<bool, TaskError> {
+    let not_started = |source| TaskError::Start { command: step.to_string(), source };
+    // `cargo xtask` would wait for the lock on the build folder, only to start this program again.
+    let (program, arguments) = match step.arguments.strip_prefix("xtask ") {
+        Some(arguments) => (env::current_exe().map_err(not_started)?, arguments),
+        None => (cargo_program().into(), step.arguments),
+    };
+    let mut command = Command::new("nice");
+    command.args(["-n", if lane == Lane::Background { "19" } else { "0" }]).arg(program);
+    command.args(arguments.split(' '));
+    command.current_dir(root).stdin(Stdio::null());
+    if lane == Lane::Foreground {
+        return Ok(command.status().map_err(not_started)?.success());
     }
+    let output = command.output().map_err(not_started)?;
+    if !output.status.success() {
+        print!("{}", String::from_utf8_lossy(&[output.stderr, output.stdout].concat()));
+    }
+    Ok(output.status.success())
 }
 
 /// The cargo that runs us, so that a step never meets another toolchain than its caller.
@@ -195,36 +155,47 @@ impl fmt::Display for Seconds {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Mutex;
+
     use super::*;
 
-    #[test]
-    fn a_failing_step_is_named_and_nothing_after_it_runs() {
-        let mut ran = Vec::new();
-        let stopped = run_until_failure(&STEPS, |step| {
-            ran.push(step.name);
-            Ok(step.name != "test")
+    fn all_steps() -> impl Iterator<Item = &'static Step> {
+        FIRST.iter().chain([&TEST]).chain(&BESIDE_TEST)
+    }
+
+    /// Runs the steps, of which the one called `failing` fails; returns those that ran, and the one that is reported.
+    fn run_with(failing: &str) -> (Vec<&'static str>, Option<&'static str>) {
+        let ran = Mutex::new(Vec::new());
+        let failed = run_until_failure(|step, _| {
+            ran.lock().unwrap().push(step.name);
+            Ok(step.name != failing)
         });
-        let stopped = stopped.unwrap().expect("the test step failed");
-        assert_eq!(stopped.step.name, "test");
-        assert_eq!(stopped.steps_left, 1);
-        assert_eq!(ran, ["format", "tidy", "web", "clippy", "features", "library", "test"]);
+        (ran.into_inner().unwrap(), failed.unwrap().map(|step| step.name))
+    }
+
+    #[test]
+    fn a_failure_of_any_step_is_reported() {
+        for step in all_steps() {
+            assert_eq!(run_with(step.name).1, Some(step.name));
+        }
+    }
+
+    #[test]
+    fn no_step_starts_after_a_failure() {
+        assert_eq!(run_with("build").0, ["format", "tidy", "build"]);
+        assert!(!run_with("clippy").0.contains(&"features"));
     }
 
     #[test]
     fn all_steps_run_when_all_hold() {
-        let mut ran = 0;
-        let stopped = run_until_failure(&STEPS, |_| {
-            ran += 1;
-            Ok(true)
-        });
-        assert!(stopped.unwrap().is_none());
-        assert_eq!(ran, STEPS.len());
+        let (ran, failed) = run_with("none");
+        assert_eq!((ran.len(), failed), (all_steps().count(), None));
     }
 
     #[test]
     fn the_steps_are_those_that_the_contributing_page_lists() {
         let page = include_str!("../../CONTRIBUTING.md");
-        for step in &STEPS {
+        for step in all_steps() {
             assert!(page.contains(&format!("`{step}`")), "{step} is not listed");
         }
     }

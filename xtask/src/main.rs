@@ -27,7 +27,7 @@ use crate::error::TaskError;
 const USAGE: &str = "\
 usage: cargo xtask <task>
 
-  ci              all that has to hold: format, lints, tests, docs, tidy
+  ci              all that has to hold: format, tidy, tests, lints
   tidy            what the compiler cannot see: layers, links, test modules, ...
   claims [--short] [NAME...]
                   the checks behind the claims of the docs, and bugs that they have to catch;

@@ -71,14 +71,6 @@ const CHECKS: [Check; 11] = [
 /// # Errors
 /// If a file of the tree could not be read.
 pub(crate) fn run(root: &Path) -> Result<ExitCode, TaskError> {
-    Ok(if is_tidy(root)? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-/// Runs every check and prints all findings; true if there are none.
-///
-/// # Errors
-/// If a file of the tree could not be read.
-pub(crate) fn is_tidy(root: &Path) -> Result<bool, TaskError> {
     let tree = Tree::read(root)?;
     let mut findings_count = 0;
     for (name, check) in CHECKS {
@@ -90,7 +82,7 @@ pub(crate) fn is_tidy(root: &Path) -> Result<bool, TaskError> {
     let files_count = tree.paths().count();
     let checks_count = CHECKS.len();
     println!("tidy: {checks_count} checks over {files_count} files, {findings_count} findings");
-    Ok(findings_count == 0)
+    Ok(if findings_count == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Finds module files of the old form, which all bear the same name in an editor.

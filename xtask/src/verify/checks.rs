@@ -127,6 +127,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         of_bench("lints", &["clippy", "--all-targets"], &["--", "-D", "warnings"]),
         of_bench("tests", &["test"], &[]),
         Check::new("models", Load::Machine, cargo(&["xtask", "models"])),
+        rustdoc(),
         packages(),
         install(),
         generated_client(
@@ -339,6 +340,15 @@ fn optimised(package: &str) -> Check {
 fn of_bench(what: &str, command: &[&str], last: &[&str]) -> Check {
     let command = [command, &["--manifest-path=bench/Cargo.toml", "--locked"], last].concat();
     Check::new(&format!("bench-{what}"), Load::Machine, cargo(&command))
+}
+
+/// The documentation of all items builds, and its links lead somewhere.
+fn rustdoc() -> Check {
+    let command = "doc --workspace --all-features --no-deps --document-private-items --locked";
+    Check {
+        variables: vec![("RUSTDOCFLAGS", "-D warnings")],
+        ..Check::new("rustdoc", Load::Machine, cargo(&Vec::from_iter(command.split(' '))))
+    }
 }
 
 /// What `cargo xtask dist` makes, unpacked elsewhere.
