@@ -172,7 +172,7 @@ fn claims(claims_file: &ClaimsFile) -> Vec<Check> {
 }
 
 /// Tests that are short unless a variable says how long they go on.
-fn campaigns() -> [Check; 8] {
+fn campaigns() -> [Check; 9] {
     let campaign = |name: &str, load, package: &str, test, variable| {
         let package = format!("--package={package}");
         let build = ["test", &package, "--all-features", "--test=it", "--release", "--locked"];
@@ -208,6 +208,13 @@ fn campaigns() -> [Check; 8] {
             "tripod-cli",
             "front_ends::drawn_lines_",
             ("TRIPOD_ORACLE_LINES", "20000"),
+        ),
+        campaign(
+            "many-arguments",
+            Load::Processor,
+            "tripod-cli",
+            "input::thousands_of_arguments_each_run_once",
+            ("TRIPOD_ARGUMENTS", "10000"),
         ),
         campaign(
             "killed-servers",

@@ -150,7 +150,7 @@ fn a_link_signs_in_the_owner_who_may_cancel_a_command() {
     };
     let id = client(
         "add",
-        &["--", "sh", "-c", "yes | head -c 10000000; printf '\\033[31mred\\033[0m <b>'; sleep 100"],
+        &["--", "sh", "-c", "seq -f %099g 100000; printf '\\033[31mred\\033[0m <b>'; sleep 100"],
     );
     let link = client("dashboard", &["--print"]);
     let (origin, path) = link.split_once("/#").unwrap();

@@ -18,7 +18,7 @@ fn seeds() -> std::ops::Range<u64> {
         let first = Dice::new().below(1 << 40);
         return first..first + count.parse::<u64>().unwrap() / 2;
     }
-    let range = std::env::var("TRIPOD_ORACLE_SEEDS").unwrap_or_else(|_| "0..100".to_owned());
+    let range = std::env::var("TRIPOD_ORACLE_SEEDS").unwrap_or_else(|_| "0..30".to_owned());
     let (first, end) = range.split_once("..").unwrap();
     first.parse().unwrap()..end.parse().unwrap()
 }

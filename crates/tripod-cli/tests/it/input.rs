@@ -39,11 +39,13 @@ fn no_arguments_are_no_commands() {
     assert_eq!(stdout(&output), "");
 }
 
+/// Has 2,000 arguments, or the number in `TRIPOD_ARGUMENTS`.
 #[test]
-fn ten_thousand_arguments_each_run_once() {
-    let input: String = (0..10_000).map(|i| format!("{i}\n")).collect();
+fn thousands_of_arguments_each_run_once() {
+    let count = std::env::var("TRIPOD_ARGUMENTS").map_or(2000, |count| count.parse().unwrap());
+    let input: String = (0..count).map(|i| format!("{i}\n")).collect();
     let output = Bench::new().run(&["-k", "-j", "4", "echo"], input.as_bytes());
-    // Not assert_eq: nobody wants to read 10,000 numbers twice.
+    // Not assert_eq: nobody wants to read thousands of numbers twice.
     assert!(stdout(&output) == input, "{}", stderr(&output));
 }
 

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use tripod_memory::{MemoryManager, Sharing};
 
-use crate::collected_by_hand;
+use crate::{collected_by_hand, is_filled_with};
 
 const PAGE_BYTES: &str = "TRIPOD_PAGE_BYTES";
 
@@ -79,7 +79,7 @@ fn buffers_keep_their_bytes_while_their_neighbours_are_returned() {
         held.retain(|(number, _)| (number / sizes.len() + round) % 3 == 0);
         memory.trim();
         for (number, buffer) in &held {
-            let kept = buffer.iter().all(|byte| *byte == pattern(*number));
+            let kept = is_filled_with(buffer, pattern(*number));
             assert!(kept, "buffer {number} of {} bytes was changed", buffer.len());
         }
     }

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tripod_memory::{Buffer, MemoryManager, Pooled, Reservation};
 
-use crate::manager;
 use crate::own_process::{alone, touch};
+use crate::{is_filled_with, manager};
 
 const PAGE: u64 = 4096;
 
@@ -242,10 +242,7 @@ fn constant_collecting_and_trimming_loses_no_buffer_in_use() {
                     let mut held =
                         [64, 4096, 5120, 100_000].map(|len| memory.acquire(len).unwrap());
                     held.iter_mut().for_each(|buffer| buffer.fill(mark ^ index as u8));
-                    assert!(
-                        held.iter()
-                            .all(|buffer| buffer.iter().all(|&byte| byte == mark ^ index as u8))
-                    );
+                    assert!(held.iter().all(|buffer| is_filled_with(buffer, mark ^ index as u8)));
                 }
             })
         });

@@ -140,6 +140,6 @@ fn every_failed_heap_allocation_is_an_error() {
             break;
         }
         // One by one at first, where the paths differ.
-        granted += 1 + granted / 100;
+        granted += 1 + granted / if cfg!(debug_assertions) { 20 } else { 100 };
     }
 }

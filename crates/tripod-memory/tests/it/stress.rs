@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use tripod_memory::{Budget, Buffer, MemoryManager, Reservation, Reserve};
 
-use crate::manager;
 use crate::random::Random;
+use crate::{is_filled_with, manager};
 
 struct Unpark(Thread, AtomicBool);
 
@@ -76,10 +76,7 @@ fn work(memory: &MemoryManager, budget: &Budget, held_now: &AtomicU64, seed: u64
                 if let Ok(mut buffer) = budget.acquire(bytes as usize) {
                     buffer.fill(seed as u8);
                     thread::yield_now();
-                    assert!(
-                        buffer.iter().all(|&byte| byte == seed as u8),
-                        "two holders, seed {seed}"
-                    );
+                    assert!(is_filled_with(&buffer, seed as u8), "two holders, seed {seed}");
                 }
             }
         }
@@ -231,7 +228,7 @@ impl Marked {
 
 impl Drop for Marked {
     fn drop(&mut self) {
-        let is_own = self.buffer.iter().all(|&byte| byte == self.mark);
+        let is_own = is_filled_with(&self.buffer, self.mark);
         // Not while unwinding: the first such buffer is enough.
         assert!(is_own || thread::panicking(), "another holder wrote to {:?}", self.buffer);
     }

@@ -290,7 +290,7 @@ fn a_new_manager_finds_no_caches_of_an_earlier_one() {
         }
     });
     let mut kept = None;
-    for round in 0..2000 {
+    for round in 0..if cfg!(debug_assertions) { 400 } else { 2000 } {
         let memory = manager(1 << 20);
         to.send(memory.clone()).unwrap();
         is_done.recv().unwrap();
