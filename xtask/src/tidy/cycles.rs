@@ -10,7 +10,15 @@ use super::Finding;
 use super::imports::Module;
 use super::tree::Tree;
 
-const CRATES: &[&str] = &["tripod-client", "tripod-server", "tripod-os", "tripod-text"];
+const CRATES: &[&str] = &[
+    "tripod-os",
+    "tripod-text",
+    "tripod-machine",
+    "tripod-share",
+    "tripod-runner",
+    "tripod-client",
+    "tripod-server",
+];
 
 /// The path of a module from the root of its crate.
 type Path<'a> = &'a [&'a str];
