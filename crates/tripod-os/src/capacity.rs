@@ -1,11 +1,12 @@
 //! The resources of this machine: processors and available memory.
 
-use std::fs;
 use std::num::NonZeroUsize;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, getrlimit};
+
+use crate::kernel_file;
 
 /// The default budget, as a share of the available memory. The rest is for the page cache and for
 /// other programs.
@@ -40,8 +41,8 @@ pub struct Memory {
 
 impl Memory {
     pub fn find() -> Self {
-        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        let groups = kernel_file::read("/proc/self/cgroup").unwrap_or_default();
+        let mounts = kernel_file::read("/proc/self/mountinfo").unwrap_or_default();
         let groups = memory_groups(&groups, &mounts);
         let pressure = groups
             .iter()
@@ -61,12 +62,12 @@ impl Memory {
     /// The percentage of the last 10 seconds in which all processes were stalled on memory; 0 if the kernel does not
     /// report it.
     pub fn stalled_percent(&self) -> u8 {
-        fs::read_to_string(&self.pressure).ok().and_then(|text| stalled_percent(&text)).unwrap_or(0)
+        kernel_file::read(&self.pressure).ok().and_then(|text| stalled_percent(&text)).unwrap_or(0)
     }
 
     /// As [`available_memory_bytes`].
     pub fn available_bytes(&self) -> Option<u64> {
-        let machine = meminfo_available_bytes(&fs::read_to_string("/proc/meminfo").ok()?)?;
+        let machine = meminfo_available_bytes(&kernel_file::read("/proc/meminfo").ok()?)?;
         Some(self.groups.iter().filter_map(MemoryGroup::available_bytes).fold(machine, u64::min))
     }
 }
@@ -75,7 +76,7 @@ impl Memory {
 /// `ulimit -d`. `None` if the system does not report it.
 pub fn own_memory_bytes() -> Option<u64> {
     let limits = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
-    let sizes = fs::read_to_string("/proc/self/statm").ok()?;
+    let sizes = kernel_file::read("/proc/self/statm").ok()?;
     let used_pages: u64 = sizes.split(' ').next()?.parse().ok()?;
     let used_bytes = used_pages * rustix::param::page_size() as u64;
     let left = limits.into_iter().flatten().map(|limit| limit.saturating_sub(used_bytes)).min();
@@ -136,7 +137,7 @@ impl MemoryGroup {
         limit.or(soft_limit)?;
         let usage = if self.unified { "memory.current" } else { "memory.usage_in_bytes" };
         let usage = read_number(&directory.join(usage))?;
-        let stat = fs::read_to_string(directory.join("memory.stat")).unwrap_or_default();
+        let stat = kernel_file::read(directory.join("memory.stat")).unwrap_or_default();
         let used = usage.saturating_sub(self.droppable_bytes(&stat));
         let free = limit.map(|limit| limit.saturating_sub(used));
         // A group can stay above its soft limit for long and still run.
@@ -159,7 +160,7 @@ impl MemoryGroup {
 }
 
 fn read_number(path: &Path) -> Option<u64> {
-    fs::read_to_string(path).ok()?.trim().parse().ok()
+    kernel_file::read(path).ok()?.trim().parse().ok()
 }
 
 /// The hierarchies that may limit this process's memory, from the texts of /proc/self/cgroup and
@@ -198,6 +199,8 @@ fn parse_mount(line: &str, unified: bool) -> Option<(String, PathBuf)> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -14,6 +14,7 @@ pub mod capacity;
 pub mod clock;
 pub mod descriptor;
 pub mod fifo;
+mod kernel_file;
 pub mod network;
 pub mod output_file;
 pub mod private;

@@ -20,6 +20,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::capacity::{MemoryGroup, memory_groups};
+use crate::kernel_file;
 
 /// The prefix of the name of a run's group, before its process ID.
 const NAME_PREFIX: &str = "tripod-";
@@ -53,8 +54,8 @@ impl CgroupRoot {
     /// # Errors
     /// The reason for each candidate, for the debug log.
     pub fn create() -> Result<Self, String> {
-        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        let groups = kernel_file::read("/proc/self/cgroup").unwrap_or_default();
+        let mounts = kernel_file::read("/proc/self/mountinfo").unwrap_or_default();
         let unified = memory_groups(&groups, &mounts).into_iter().find(|group| group.unified);
         let Some(own) = unified else {
             return Err("no control groups of version 2 are mounted".to_owned());
@@ -115,7 +116,7 @@ fn may_leave(own: &Path) -> io::Result<()> {
         return Err(io::Error::other("the run is itself a command of another one"));
     }
     for name in LIMITS {
-        let limit = fs::read_to_string(own.join(name)).unwrap_or_default();
+        let limit = kernel_file::read(own.join(name)).unwrap_or_default();
         let limit = limit.trim();
         if !limit.is_empty() && !limit.starts_with("max") {
             let text = format!("{name} of {} ({limit}) would not hold there", own.display());
@@ -171,19 +172,19 @@ impl CommandGroup {
 
     /// The memory that cannot be reclaimed without loss: everything except the page cache.
     pub(super) fn used_bytes(&self) -> Option<u64> {
-        used_bytes(&fs::read_to_string(self.directory.join("memory.stat")).ok()?)
+        used_bytes(&kernel_file::read(self.directory.join("memory.stat")).ok()?)
     }
 
     /// The processor time of all processes that are or were in the group.
     pub(super) fn processor_time(&self) -> Option<Duration> {
-        let stat = fs::read_to_string(self.directory.join("cpu.stat")).ok()?;
+        let stat = kernel_file::read(self.directory.join("cpu.stat")).ok()?;
         let micros = stat.lines().find_map(|line| line.strip_prefix("usage_usec "))?;
         micros.parse().ok().map(Duration::from_micros)
     }
 
     /// Whether the group has processes that have not released their memory.
     pub(super) fn is_populated(&self) -> bool {
-        let events = fs::read_to_string(self.directory.join("cgroup.events"));
+        let events = kernel_file::read(self.directory.join("cgroup.events"));
         events.is_ok_and(|events| events.lines().any(|line| line == "populated 1"))
     }
 
@@ -218,7 +219,7 @@ fn kill_group(directory: &Path) {
         return;
     }
     // Before Linux 5.14.
-    let processes = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
+    let processes = kernel_file::read(directory.join("cgroup.procs")).unwrap_or_default();
     for pid in processes.lines().filter_map(|line| line.parse().ok()) {
         crate::signal::send(pid, crate::signal::SIGKILL);
     }

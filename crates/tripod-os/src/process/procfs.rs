@@ -12,6 +12,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 
 use super::groups::group_of;
 use super::{is_shortage, own_id};
+use crate::kernel_file;
 use crate::signal::{self, SIGKILL};
 
 /// The relevant fields of /proc/PID/stat.
@@ -141,7 +142,7 @@ pub fn may_have_adopted() -> bool {
 
 /// Whether `pid` ignores SIGINT, as a process does that a script has started with `&`.
 pub fn ignores_interrupt(pid: i32) -> bool {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let status = kernel_file::read(format!("/proc/{pid}/status")).unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
     mask.is_some_and(|mask| mask & (1 << (libc::SIGINT - 1)) != 0)
@@ -149,7 +150,7 @@ pub fn ignores_interrupt(pid: i32) -> bool {
 
 /// The name of the program that `pid` runs.
 pub fn name(pid: i32) -> Option<String> {
-    Some(fs::read_to_string(format!("/proc/{pid}/comm")).ok()?.trim_end().to_owned())
+    Some(kernel_file::read(format!("/proc/{pid}/comm")).ok()?.trim_end().to_owned())
 }
 
 /// Kills everything below this process with SIGKILL, and returns the number of processes.
@@ -287,7 +288,7 @@ fn append_children(pid: i32, threads: u64, children: &mut Vec<i32>) -> io::Resul
 }
 
 fn append_children_of_thread(pid: i32, thread: &str, children: &mut Vec<i32>) -> io::Result<()> {
-    let list = unless_shortage(fs::read_to_string(format!("/proc/{pid}/task/{thread}/children")))?;
+    let list = unless_shortage(kernel_file::read(format!("/proc/{pid}/task/{thread}/children")))?;
     let list = list.unwrap_or_default();
     children.extend(list.split_ascii_whitespace().filter_map(|id| id.parse::<i32>().ok()));
     Ok(())
@@ -327,7 +328,7 @@ fn parse_stat(line: &[u8]) -> Option<Stat> {
 }
 
 fn read_pss(pid: i32) -> io::Result<Option<u64>> {
-    let rollup = unless_shortage(fs::read_to_string(format!("/proc/{pid}/smaps_rollup")))?;
+    let rollup = unless_shortage(kernel_file::read(format!("/proc/{pid}/smaps_rollup")))?;
     Ok(rollup.as_deref().and_then(parse_pss))
 }
 
