@@ -18,6 +18,7 @@ pub mod descriptors;
 pub mod ending;
 pub mod groups;
 pub mod job_terminal;
+mod launch;
 pub mod pipes;
 pub mod procfs;
 pub mod reaper;

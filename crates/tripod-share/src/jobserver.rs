@@ -93,8 +93,8 @@ impl Jobserver {
         Some(jobserver)
     }
 
-    pub(super) fn variable(&self) -> (&'static str, OsString) {
-        (VARIABLE, self.flags.clone())
+    pub(super) fn variable(&self) -> (OsString, OsString) {
+        (VARIABLE.into(), self.flags.clone())
     }
 
     /// Writes in `entry` what the command has and wants, before a turn.
@@ -149,8 +149,8 @@ impl Jobserver {
 }
 
 /// The variable that gives make its `jobs` where we offer no jobserver, unless it has one from elsewhere.
-pub(super) fn without_server(jobs: Option<NonZeroUsize>) -> Option<(&'static str, OsString)> {
+pub(super) fn without_server(jobs: Option<NonZeroUsize>) -> Option<(OsString, OsString)> {
     let before = std::env::var_os(VARIABLE).unwrap_or_default();
     let jobs = jobs.filter(|_| !flags::have_jobserver(&before))?;
-    Some((VARIABLE, flags::with_jobs(&flags::without_jobs(&before).0, jobs)))
+    Some((VARIABLE.into(), flags::with_jobs(&flags::without_jobs(&before).0, jobs)))
 }

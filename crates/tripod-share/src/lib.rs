@@ -13,7 +13,6 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use clap::{Args, FromArgMatches, Subcommand};
-use tracing::level_filters::LevelFilter;
 use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::settings::parse_memory;
 use tripod_machine::ledger::settings::priority_parser;
@@ -21,7 +20,7 @@ use tripod_machine::ledger::{self, Member, Settings};
 use tripod_machine::resources::Request;
 use tripod_machine::rules::Entry;
 use tripod_model::Priority;
-use tripod_text::console::{LogFormat, say, start_log};
+use tripod_text::console::say;
 use tripod_text::failure::Failure;
 use tripod_text::printable;
 use tripod_text::units::{DurationError, parse_duration, parse_jobs};
@@ -152,10 +151,6 @@ pub fn main(name: &'static str, arguments: impl IntoIterator<Item = OsString>) -
     let args = definition
         .try_get_matches_from(arguments)
         .and_then(|matches| ShareArgs::from_arg_matches(&matches));
-    // Nothing here logs errors, so the log is of use only if the user asks for it.
-    if std::env::var_os("TRIPOD_LOG").is_some() {
-        start_log(LogFormat::Text, LevelFilter::ERROR);
-    }
     run(args.unwrap_or_else(|error| printable::usage_error(error).exit()))
 }
 

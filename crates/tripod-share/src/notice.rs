@@ -82,7 +82,7 @@ impl Notices {
         self.warn("unshared", json!({ "error": error.to_string() }), text);
     }
 
-    pub(super) fn started(&mut self, entry: &Entry, pid: u32) {
+    pub(super) fn started(&mut self, entry: &Entry, pid: i32) {
         let is_cut = !entry.is_guess && entry.need_bytes > entry.budget_bytes;
         let (need, budget) = (Size(entry.need_bytes), Size(entry.budget_bytes));
         let text = is_cut

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use tripod_machine::ledger::{self, Member};
@@ -80,20 +79,18 @@ impl Watcher {
         let mut words = self.plan.words.clone();
         let jobserver = Jobserver::start(&mut self.member, &mut words, self.plan.jobs);
         let entry = *self.entry();
-        let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).envs(self.member.variables(COMMAND));
+        let mut variables = self.member.variables(COMMAND);
         let variable = jobserver.as_ref().map(Jobserver::variable);
-        command.envs(variable.or_else(|| jobserver::without_server(self.plan.jobs)));
-        self.signals.prepare(&mut command);
+        variables.extend(variable.or_else(|| jobserver::without_server(self.plan.jobs)));
         // The command was not there to receive those.
         self.receive_signals();
         self.received.clear();
-        let child = match command.spawn() {
-            Ok(child) => child,
+        let pid = match self.signals.spawn(&words, variables) {
+            Ok(pid) => pid,
             Err(error) => return Some(ExitStatus::Code(cannot_start(&words, &error))),
         };
-        self.plan.notices.started(&entry, child.id());
-        self.started = Some(StartedCommand::new(child.id().cast_signed(), jobserver));
+        self.plan.notices.started(&entry, pid);
+        self.started = Some(StartedCommand::new(pid, jobserver));
         if !entry.may_rerun {
             supervisor::detach_stdio();
         }

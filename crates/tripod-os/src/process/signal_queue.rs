@@ -1,13 +1,10 @@
 //! Receives signals as data, for a process that passes them on.
 #![allow(unsafe_code, reason = "signal masks and signalfd are not offered by a safe crate")]
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, FromRawFd};
-use std::os::unix::process::CommandExt;
-use std::process::Command;
-
-use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
 use crate::signal::set_of;
 
@@ -50,19 +47,14 @@ impl SignalQueue {
             .zip(field(std::mem::offset_of!(libc::signalfd_siginfo, ssi_pid)))
     }
 
-    /// Gives `command` the caller's mask, and lets the kernel kill it if this process ends first.
-    pub fn prepare(&self, command: &mut Command) {
-        let (original, parent) = (self.original, rustix::process::getpid());
-        let prepare = move || {
-            let _ = set_parent_process_death_signal(Some(Signal::KILL));
-            // SAFETY: `original` is valid for reading, and a null third argument asks for nothing back.
-            unsafe {
-                libc::sigprocmask(libc::SIG_SETMASK, &raw const original, std::ptr::null_mut())
-            };
-            if getppid() == Some(parent) { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
-        };
-        // SAFETY: between fork and exec it only makes system calls.
-        unsafe { command.pre_exec(prepare) };
+    /// Starts a program with these additional `variables`, and returns its process ID. The program gets the caller's
+    /// mask, and the kernel kills it if this process ends first.
+    pub fn spawn(
+        &self,
+        words: &[OsString],
+        variables: Vec<(OsString, OsString)>,
+    ) -> io::Result<i32> {
+        super::launch::spawn(words, variables, self.original)
     }
 }
 

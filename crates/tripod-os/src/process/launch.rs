@@ -1,0 +1,77 @@
+//! Starts a program that dies with its parent, without a fork.
+//!
+//! [`std::process::Command`] can ask for that only after a fork, which copies this process and takes a tenth of the time
+//! of `tripod-share -- true`. Here the child borrows the parent's memory until it executes the program, as in
+//! `posix_spawn`.
+#![allow(unsafe_code, reason = "clone and exec are not offered by a safe crate")]
+
+use std::collections::BTreeMap;
+use std::ffi::{CString, OsString, c_char, c_int, c_void};
+use std::os::unix::ffi::OsStrExt;
+use std::{env, io, ptr};
+
+use rustix::process::{Signal, getppid, set_parent_process_death_signal};
+
+/// What the child needs, prepared by the parent because the child must not allocate.
+struct Launch {
+    words: Vec<*const c_char>,
+    environment: Vec<*const c_char>,
+    mask: libc::sigset_t,
+    parent: i32,
+    /// Why the program could not be executed.
+    error: Option<io::Error>,
+}
+
+/// Starts the program `words[0]` with the signal `mask`. The caller has blocked all signals.
+pub(super) fn spawn(
+    words: &[OsString],
+    variables: Vec<(OsString, OsString)>,
+    mask: libc::sigset_t,
+) -> io::Result<i32> {
+    let environment: BTreeMap<_, _> = env::vars_os().chain(variables).collect();
+    let environment = environment
+        .iter()
+        .map(|(name, value)| CString::new([name.as_bytes(), b"=", value.as_bytes()].concat()));
+    let environment = environment.collect::<Result<Vec<_>, _>>()?;
+    let words =
+        words.iter().map(|word| CString::new(word.as_bytes())).collect::<Result<Vec<_>, _>>()?;
+    let list =
+        |texts: &[CString]| texts.iter().map(|text| text.as_ptr()).chain([ptr::null()]).collect();
+    let parent = super::own_id();
+    let mut launch =
+        Launch { words: list(&words), environment: list(&environment), mask, parent, error: None };
+    // 64 KiB, and room for the arguments, which `execvpe` copies there for a script without `#!`.
+    let mut stack = Vec::<u128>::with_capacity(4096 + words.len());
+    let top = stack.spare_capacity_mut().as_mut_ptr_range().end;
+    let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
+    // SAFETY: this thread sleeps until the child has executed the program or ended, so the stack and `launch` are the
+    // child's alone. No signal handler runs there while the signals are blocked.
+    let pid = unsafe { libc::clone(execute, top.cast(), flags, (&raw mut launch).cast()) };
+    if pid < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    let Some(error) = launch.error else { return Ok(pid) };
+    super::reaper::wait_for(pid);
+    Err(error)
+}
+
+/// Runs in the child, and returns only if the program cannot be executed.
+extern "C" fn execute(launch: *mut c_void) -> c_int {
+    // SAFETY: `spawn` passes its `Launch`, and does not use it meanwhile.
+    let launch = unsafe { &mut *launch.cast::<Launch>() };
+    let _ = set_parent_process_death_signal(Some(Signal::KILL));
+    // Rust programs ignore SIGPIPE, which the program would inherit.
+    // SAFETY: the default action involves no handler, and the child has its own table of actions.
+    unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
+    // SAFETY: the mask is valid for reading, and a null third argument asks for nothing back.
+    unsafe { libc::sigprocmask(libc::SIG_SETMASK, &raw const launch.mask, ptr::null_mut()) };
+    // The parent may have died before the kernel knew what to do then.
+    if getppid().is_some_and(|parent| parent.as_raw_pid() == launch.parent) {
+        // SAFETY: both lists end with a null pointer, and their strings live until `spawn` returns.
+        unsafe {
+            libc::execvpe(launch.words[0], launch.words.as_ptr(), launch.environment.as_ptr())
+        };
+        launch.error = Some(io::Error::last_os_error());
+    }
+    127
+}
