@@ -1,12 +1,12 @@
 //! The ledger: one account of memory, processors and named resources for all commands of a machine.
 //!
-//! `tripod share`, `map`, `run` and `serve` are its **members**. It has no owner: it is a file with an [entry](crate::rules::Entry) for
+//! `tripod share`, `map`, `run` and `serve` are its **members**. The ledger has no owner: it is a file with an [entry](crate::rules::Entry) for
 //! each command, and each member writes only its own entries. A member reads all entries, applies the same [rules](crate::rules) as
 //! every other, and acts on its own commands. The kernel releases the lock on an entry when its member ends, however
 //! that happens, and an entry without a lock does not count.
 //!
 //! No member ever waits for a lock, so one that is stopped holds up nobody. Instead, a member **claims** what it wants,
-//! reads the ledger again, and takes the claim back if all does not fit. Of two members that claim at the same time, at
+//! reads the ledger again, and takes the claim back if the claims do not fit together. Of two members that claim at the same time, at
 //! least one sees the other.
 
 pub use tripod_os::clock::now;
@@ -19,9 +19,9 @@ mod doorbell;
 pub mod label;
 mod member;
 mod nesting;
+mod own_entry;
 pub mod reason;
 mod record;
-mod seat;
 pub mod settings;
 mod store;
 mod viewer;

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub struct Gate {
     is_closed: AtomicBool,
-    /// Wakes those that wait for their start when it closes.
+    /// Wakes the commands that wait for their start when the gate closes.
     closed: Notify,
     interval: Duration,
     /// The earliest time of the next start.
@@ -37,7 +37,7 @@ impl Gate {
     /// Starts nothing any more. A command that has failed calls this before it makes room for the
     /// next one.
     pub fn close(&self) {
-        // Its only reader starts after the scheduler's lock was taken by the caller's thread.
+        // Relaxed is enough: the next command starts only after this thread has taken the scheduler's lock.
         self.is_closed.store(true, Ordering::Relaxed);
         self.closed.notify_waiters();
     }
@@ -50,7 +50,7 @@ impl Gate {
         self.is_closed.load(Ordering::Relaxed)
     }
 
-    /// Waits until it is closed.
+    /// Waits until the gate is closed.
     pub async fn until_closed(&self) {
         let closed = self.closed.notified();
         if !self.is_closed() {

@@ -20,7 +20,7 @@ const LOOK_EVERY_MIN: Duration = Duration::from_millis(1);
 const LOOK_EVERY_MAX: Duration = Duration::from_millis(50);
 /// How long a busy process may take to open its pipe, or to end by itself.
 const SETTLE: Duration = Duration::from_millis(250);
-/// How long readers may be idle, and how long feeders may run.
+/// How long readers may be idle, and how long feeders (trees that write to a reader) may run.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How long feeders may be idle while their pipes are empty.
 const FEEDER_PATIENCE: Duration = Duration::from_secs(1);
@@ -59,14 +59,14 @@ impl Notes {
 struct Leftover {
     root: i32,
     usage: Processes,
-    /// It reads only pipes that another tree of the command writes, or wrote.
+    /// Its pipes. Read ends are listed only if another tree of the command writes, or wrote, to them.
     ends: Ends,
 }
 
 impl Leftover {
     fn of(root: i32, inherited: &Ends) -> Self {
         let mut usage = Processes::default();
-        // After a shortage the next look sees more, and until then it counts as ending.
+        // After a shortage of descriptors, the tree counts as ending until the next check can read it.
         if usage.add_child_tree(root).is_err() {
             usage = Processes::default();
         }
@@ -94,14 +94,14 @@ impl Leftover {
     }
 }
 
-/// What the looks so far have seen.
+/// What the checks of the leftovers have seen so far.
 #[derive(Debug, Default)]
-struct Watch {
+struct Observations {
     /// The roots that have read their input from a pipe. They may close it before their work is done.
     readers: BTreeSet<i32>,
     stopped: BTreeSet<i32>,
     waited: Duration,
-    /// The time without work, less the work since.
+    /// How long the leftovers have been idle. Processor time that they use reduces it.
     idle: Duration,
     processor_time: Duration,
     unread_bytes: u64,
@@ -111,7 +111,7 @@ struct Watch {
     has_cut_work: bool,
 }
 
-impl Watch {
+impl Observations {
     fn is_reader(&self, leftover: &Leftover) -> bool {
         self.readers.contains(&leftover.root) || !leftover.ends.read.is_empty()
     }
@@ -134,7 +134,7 @@ impl Watch {
         (self.unread_bytes, self.processor_time) = (unread_bytes, processor_time);
     }
 
-    /// Those of `all` that get no more time.
+    /// The leftovers that get no more time.
     fn due<'a>(&self, all: &'a [Leftover]) -> Vec<&'a Leftover> {
         let is_quiet = self.idle >= FEEDER_PATIENCE && self.unread_bytes == 0;
         let are_feeders_due = is_quiet || self.waited >= PATIENCE;
@@ -185,7 +185,7 @@ impl Watch {
 /// # Errors
 /// A phrase, if the result of the command may be incomplete.
 pub(super) async fn finish(watching: &MonitorHandle, notes: &Notes) -> Result<bool, String> {
-    let (mut watch, mut interval, mut inherited) = (Watch::default(), Duration::ZERO, None);
+    let (mut watch, mut interval, mut inherited) = (Observations::default(), Duration::ZERO, None);
     while watching.state() != State::Evicted {
         let mut roots = watching.leftovers();
         if roots.is_empty() {

@@ -15,7 +15,7 @@ use tripod_text::console::say;
 
 /// The need of an unknown command: a large compiler or linker.
 pub(super) const GUESS_BYTES: u64 = 2 << 30;
-/// The estimates are spread over so many files, because each start reads one.
+/// The estimates are spread over this many files, because each start reads one.
 const FILES: u32 = 64;
 /// A run that is shorter and smaller than this is not worth a write to the disk, except the first.
 const TRIVIAL: (Duration, u64) = (Duration::from_millis(500), 64 << 20);

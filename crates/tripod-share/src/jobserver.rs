@@ -22,9 +22,9 @@ mod flags;
 const VARIABLE: &str = "MAKEFLAGS";
 /// How long a token may lie in the pipe while another command wants it.
 const UNUSED_FOR: Duration = Duration::from_millis(50);
-/// How long a command that has left its tokens unused is not offered any: twice as long each time.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(8);
+/// A command that has left its tokens unused is offered none for a while. The time doubles, within these bounds.
+const REST_MIN: Duration = Duration::from_millis(500);
+const REST_MAX: Duration = Duration::from_secs(8);
 
 #[derive(Debug)]
 pub(super) struct Jobserver {
@@ -32,18 +32,21 @@ pub(super) struct Jobserver {
     /// The ends that make inherits, if it is to run several jobs.
     _inherited: Option<[File; 2]>,
     flags: OsString,
-    /// How many tokens are in the pipe or with jobs, and how many may be.
+    /// How many tokens are in the pipe or with jobs.
     issued: u16,
+    /// How many tokens the rules allow the command.
     allowed: u16,
     /// When tokens were last put in.
     offered: Instant,
-    /// Until when the command asks for none, and for how long the next time.
-    pause: (Instant, Duration),
+    /// Until when the command asks for no tokens.
+    resting_until: Instant,
+    /// How long its next rest is.
+    next_rest: Duration,
 }
 
 impl Jobserver {
-    /// Creates the pipe, with the tokens that are free. If `words` name a number of `jobs` that would override the
-    /// jobserver, it becomes the limit instead. `None` if there is a jobserver already, or there can be none.
+    /// Creates the pipe, with the tokens that are free. An option such as `-j4` in `words` would override the
+    /// jobserver, so it is removed and becomes the limit, as `jobs` does. `None` if there is a jobserver already, or there can be none.
     pub(super) fn start(
         member: &mut Member,
         words: &mut Vec<OsString>,
@@ -80,7 +83,8 @@ impl Jobserver {
             issued: 0,
             allowed: 0,
             offered: now,
-            pause: (now, PAUSE_MIN),
+            resting_until: now,
+            next_rest: REST_MIN,
         };
         let entry = member.entry_mut(COMMAND)?;
         entry.tokens_max =
@@ -101,7 +105,7 @@ impl Jobserver {
     pub(super) fn report(&mut self, entry: &mut Entry) {
         let unused = self.unused();
         if unused < self.issued {
-            self.pause.1 = PAUSE_MIN;
+            self.next_rest = REST_MIN;
         }
         if self.issued - unused > entry.tokens.saturating_sub(entry.tokens_unused) {
             // A job has started, even if it uses no processor here.
@@ -109,7 +113,7 @@ impl Jobserver {
         }
         (entry.tokens, entry.tokens_unused) = (self.issued, unused);
         entry.wants_tokens =
-            unused == 0 && self.issued < entry.tokens_max && Instant::now() >= self.pause.0;
+            unused == 0 && self.issued < entry.tokens_max && Instant::now() >= self.resting_until;
     }
 
     /// Puts in or takes out tokens, after a turn.
@@ -124,12 +128,13 @@ impl Jobserver {
         let unused = self.unused();
         if unused > 0 && now > self.offered + UNUSED_FOR && ledger.others_want_tokens(entry) {
             self.allowed = self.allowed.min(self.issued - unused);
-            self.pause = (now + self.pause.1, PAUSE_MAX.min(2 * self.pause.1));
+            self.resting_until = now + self.next_rest;
+            self.next_rest = REST_MAX.min(2 * self.next_rest);
         }
         self.collect();
     }
 
-    /// The pipe, while the command has more tokens than it may. Jobs put them back as they end.
+    /// The pipe to watch while the command has more tokens than it is allowed. Jobs put them back as they end.
     pub(super) fn owing(&self) -> Option<&File> {
         (self.issued > self.allowed).then_some(&self.pipe)
     }

@@ -3,7 +3,7 @@
 //! The process that the user has started [waits](wait) for room, and then forks. It stays as the [stand-in](stand_in)
 //! for the command: it passes signals on, and stops and ends as the command does. The other process, the
 //! [watcher](watch), starts and measures the command, and takes its turns in the ledger. All three are in the caller's
-//! process group, so the terminal is the command's. If either of ours is killed, the other kills the command before the
+//! process group, so the terminal is the command's. If the stand-in or the watcher is killed, the other kills the command before the
 //! ledger gives its share away.
 
 use std::ffi::OsString;
@@ -132,11 +132,11 @@ enum Verb {
     Ls(list::ListArgs),
 }
 
-/// A command that is ready to wait for its turn.
+/// The command, and how the caller wants it to be run.
 #[derive(Debug)]
-struct Plan {
+struct Invocation {
     words: Vec<OsString>,
-    /// What it asks of the ledger.
+    /// What the command asks of the ledger.
     entry: Entry,
     /// The number of jobs that the caller has asked for.
     jobs: Option<NonZeroUsize>,
@@ -187,8 +187,9 @@ fn share(args: ShareArgs, settings: Settings) -> Result<ExitCode, Failure> {
     member.add(entry);
     Ok(match wait::until_admitted(&mut member, &mut notices, args.max_wait) {
         Ok(()) => {
-            let plan = Plan { words: args.words, entry, jobs: args.jobs, estimate, notices };
-            stand_in::run(member, plan)
+            let invocation =
+                Invocation { words: args.words, entry, jobs: args.jobs, estimate, notices };
+            stand_in::run(member, invocation)
         }
         Err(NotAdmitted::TooLate) => ExitCode::from(EXIT_WAITED_IN_VAIN),
         // A build should not fail because of the ledger. But nobody else can hand out resources.
@@ -197,7 +198,7 @@ fn share(args: ShareArgs, settings: Settings) -> Result<ExitCode, Failure> {
     })
 }
 
-/// Becomes the command. Returns only if that fails.
+/// Replaces this process with the command. Returns only if that fails.
 fn replace_with(words: &[OsString], jobs: Option<NonZeroUsize>) -> ExitCode {
     let error =
         Command::new(&words[0]).args(&words[1..]).envs(jobserver::without_server(jobs)).exec();

@@ -49,7 +49,7 @@ impl Notices {
         self.form != Form::Quiet && (!self.has_told || self.has_line)
     }
 
-    /// On a terminal, the line is kept up to date, and goes when the command starts.
+    /// On a terminal, the line is kept up to date, and removed when the command starts.
     pub(super) fn waiting(&mut self, viewer: &Viewer, reason: &Reason) {
         let has_told = std::mem::replace(&mut self.has_told, true);
         if self.form == Form::Text && is_on_screen() {
@@ -83,9 +83,9 @@ impl Notices {
     }
 
     pub(super) fn started(&mut self, entry: &Entry, pid: i32) {
-        let is_cut = !entry.is_guess && entry.need_bytes > entry.budget_bytes;
+        let exceeds_budget = !entry.is_guess && entry.need_bytes > entry.budget_bytes;
         let (need, budget) = (Size(entry.need_bytes), Size(entry.budget_bytes));
-        let text = is_cut
+        let text = exceeds_budget
             .then(|| format!("needs {need}, more than the budget of {budget}, so it runs alone"));
         let waited_ms = whole_ms(self.since.elapsed());
         self.tell(
@@ -137,7 +137,7 @@ impl Notices {
         }
     }
 
-    /// Tells what `--quiet` must not hide.
+    /// Prints a message even with `--quiet`.
     fn warn(&mut self, event: &str, fields: Value, text: String) {
         self.clear();
         if self.form == Form::Json { write_record(event, fields) } else { say(text) }

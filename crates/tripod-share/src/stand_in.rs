@@ -13,16 +13,16 @@ use tripod_os::signal::{SIGCHLD, SIGKILL};
 use tripod_text::console::say;
 
 use super::line::{self, Forked, Line, Message};
-use super::{COMMAND, EXIT_OWN_FAILURE, Plan, watch};
+use super::{COMMAND, EXIT_OWN_FAILURE, Invocation, watch};
 
 /// Runs the command of `member`, which has its share.
-pub(super) fn run(mut member: Member, plan: Plan) -> ExitCode {
+pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
     // A failure only matters after a `kill -9` of the watcher.
     let _ = supervisor::become_subreaper();
     let stand_in = own_id();
     match SignalQueue::take_all().and_then(|signals| Ok((signals, line::fork()?))) {
         Ok((signals, Forked::Child(line))) => {
-            watch::run(member, plan, signals, line, stand_in);
+            watch::run(member, invocation, signals, line, stand_in);
             ExitCode::SUCCESS
         }
         Ok((signals, Forked::Parent(watcher, line))) => {

@@ -1,7 +1,7 @@
 //! The watcher: starts the command, measures it, takes its turns in the ledger, and does what that decides.
 //!
 //! It blocks all signals, so it goes on while the job is stopped by Ctrl-Z. It is a child subreaper, so processes that
-//! lose their parent still count. Those that outlive the command are left alone, as they would be without us.
+//! lose their parent still count. Those that outlive the command are left alone, as they would be without Tripod.
 
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
@@ -22,12 +22,12 @@ use tripod_os::signal::{
 use super::jobserver::{self, Jobserver};
 use super::line::{Line, Message};
 use super::started::StartedCommand;
-use super::{COMMAND, Plan, cannot_start};
+use super::{COMMAND, Invocation, cannot_start};
 
 /// The time between two turns: shorter for a command that grows while the budget has little room.
 const TURN_EVERY_MIN: Duration = Duration::from_millis(10);
 const TURN_EVERY_MAX: Duration = Duration::from_millis(100);
-/// So many processes of the machine are expected to grow into the free budget at once.
+/// This many processes of the machine are expected to grow into the free budget at once.
 const GROWING_PROCESSES: u64 = 4;
 /// How long a command is not paused after a signal, so that it can clean up and end.
 const SIGNAL_GRACE: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ const REPORTED_WITHIN: Duration = Duration::from_secs(1);
 
 struct Watcher {
     member: Member,
-    plan: Plan,
+    invocation: Invocation,
     signals: SignalQueue,
     line: Line,
     stand_in: i32,
@@ -53,13 +53,19 @@ struct Watcher {
     turn_due: Instant,
 }
 
-/// Runs the command to its end, and tells the stand-in how that was.
-pub(super) fn run(member: Member, plan: Plan, signals: SignalQueue, line: Line, stand_in: i32) {
+/// Runs the command to its end, and tells the stand-in its exit status.
+pub(super) fn run(
+    member: Member,
+    invocation: Invocation,
+    signals: SignalQueue,
+    line: Line,
+    stand_in: i32,
+) {
     let _ = supervisor::become_subreaper();
     let (received, turn_due) = (BTreeMap::new(), Instant::now());
     let mut watcher = Watcher {
         member,
-        plan,
+        invocation,
         signals,
         line,
         stand_in,
@@ -73,23 +79,23 @@ pub(super) fn run(member: Member, plan: Plan, signals: SignalQueue, line: Line, 
 }
 
 impl Watcher {
-    /// Starts the command. Returns how it has ended if that fails.
+    /// Starts the command. Returns an exit status if it cannot be started.
     fn start(&mut self) -> Option<ExitStatus> {
-        self.plan.notices.clear();
-        let mut words = self.plan.words.clone();
-        let jobserver = Jobserver::start(&mut self.member, &mut words, self.plan.jobs);
+        self.invocation.notices.clear();
+        let mut words = self.invocation.words.clone();
+        let jobserver = Jobserver::start(&mut self.member, &mut words, self.invocation.jobs);
         let entry = *self.entry();
         let mut variables = self.member.variables(COMMAND);
         let variable = jobserver.as_ref().map(Jobserver::variable);
-        variables.extend(variable.or_else(|| jobserver::without_server(self.plan.jobs)));
-        // The command was not there to receive those.
+        variables.extend(variable.or_else(|| jobserver::without_server(self.invocation.jobs)));
+        // Signals of the terminal that came before the start have not reached the command.
         self.receive_signals();
         self.received.clear();
         let pid = match self.signals.spawn(&words, variables) {
             Ok(pid) => pid,
             Err(error) => return Some(ExitStatus::Code(cannot_start(&words, &error))),
         };
-        self.plan.notices.started(&entry, pid);
+        self.invocation.notices.started(&entry, pid);
         self.started = Some(StartedCommand::new(pid, jobserver));
         if !entry.may_rerun {
             supervisor::detach_stdio();
@@ -151,7 +157,7 @@ impl Watcher {
         None
     }
 
-    /// Gives the command a signal that the stand-in has received, unless it has it already.
+    /// Passes on a signal that the stand-in has received, unless the terminal has sent it to the command as well.
     fn pass_on(&mut self, signal: i32) -> Option<ExitStatus> {
         let was_to_group =
             self.received.remove(&signal).is_some_and(|time| time.elapsed() < REPORTED_WITHIN);
@@ -211,7 +217,7 @@ impl Watcher {
         if self.stops > 0
             && self.started.as_ref().is_some_and(|started| started.suspended.is_none())
         {
-            // Somebody has continued the command alone.
+            // Somebody has continued the command, but not the stand-in.
             signal::send(self.stand_in, SIGCONT);
         }
         match turn {
@@ -229,10 +235,11 @@ impl Watcher {
         if started.measure().is_ok() {
             self.member.observe(COMMAND, started.tree.used_bytes(), started.tree.processor_time());
         }
-        let entry = self.member.entry_mut(COMMAND).expect("it has one until the end");
+        let entry = self.member.entry_mut(COMMAND).expect("the command has an entry until it ends");
         let is_ending = started.signalled.is_some_and(|time| time.elapsed() < SIGNAL_GRACE);
-        entry.may_pause = self.plan.entry.may_pause && !is_ending && !started.is_interactive();
-        entry.may_rerun = self.plan.entry.may_rerun && started.signalled.is_none();
+        entry.may_pause =
+            self.invocation.entry.may_pause && !is_ending && !started.is_interactive();
+        entry.may_rerun = self.invocation.entry.may_rerun && started.signalled.is_none();
         if started.suspended.is_some() {
             entry.active = Duration::ZERO;
         } else if entry.active.is_zero() {
@@ -247,7 +254,7 @@ impl Watcher {
     fn obey(&mut self, ledger: &Ledger) -> Option<ExitStatus> {
         let entry = *self.entry();
         let Some(started) = &mut self.started else {
-            super::wait::tell(&self.member, ledger, &mut self.plan.notices);
+            super::wait::tell(&self.member, ledger, &mut self.invocation.notices);
             return if entry.is_holder() { self.start() } else { None };
         };
         if let Some(jobserver) = &mut started.jobserver {
@@ -261,7 +268,7 @@ impl Watcher {
         match entry.state {
             State::Evicted => self.evict(ledger, &entry),
             State::Paused if started.pause() => {
-                self.plan.notices.paused(self.member.viewer(), ledger, &entry);
+                self.invocation.notices.paused(self.member.viewer(), ledger, &entry);
             }
             State::Paused => {}
             _ => self.resume(),
@@ -271,17 +278,17 @@ impl Watcher {
 
     fn resume(&mut self) {
         if let Some(paused) = self.started.as_mut().and_then(StartedCommand::resume) {
-            self.plan.notices.resumed(paused);
+            self.invocation.notices.resumed(paused);
         }
     }
 
-    /// Kills the command, and lets it wait for twice the memory. It keeps its place in the queue.
+    /// Kills the command, and queues it again with twice the memory. It keeps its place in the queue.
     fn evict(&mut self, ledger: &Ledger, entry: &Entry) {
         procfs::kill_all_descendants();
-        self.plan.notices.evicted(self.member.viewer(), ledger, entry);
+        self.invocation.notices.evicted(self.member.viewer(), ledger, entry);
         self.started = None;
         let need_bytes = entry.share_bytes().max(2 * entry.used_bytes);
-        self.member.add(Entry { need_bytes, is_guess: false, ..self.plan.entry });
+        self.member.add(Entry { need_bytes, is_guess: false, ..self.invocation.entry });
         self.turn_due = Instant::now();
     }
 
@@ -291,12 +298,12 @@ impl Watcher {
             let peak_bytes = started.tree.peak_bytes().max(reaper::largest_child_bytes());
             self.member.remove(COMMAND);
             if matches!(status, ExitStatus::Code(_)) && started.signalled.is_none() {
-                self.plan.estimate.learn(ran, peak_bytes);
+                self.invocation.estimate.learn(ran, peak_bytes);
             }
-            self.plan.notices.ended(status, ran, peak_bytes);
+            self.invocation.notices.ended(status, ran, peak_bytes);
         } else {
             self.member.remove(COMMAND);
-            self.plan.notices.clear();
+            self.invocation.notices.clear();
         }
         while self.stops > 0 {
             signal::send(self.stand_in, SIGCONT);
@@ -310,6 +317,6 @@ impl Watcher {
     }
 
     fn entry(&self) -> &Entry {
-        self.member.entry(COMMAND).expect("it has one until the end")
+        self.member.entry(COMMAND).expect("the command has an entry until it ends")
     }
 }

@@ -12,7 +12,7 @@ use tripod_os::fifo;
 
 use super::store::{MemberFile, Store};
 
-/// A member that does not answer for so long keeps its place in the queue, but holds up nobody.
+/// A member that does not answer for this long keeps its place in the queue, but holds up nobody.
 const ABSENT_AFTER: Duration = Duration::from_secs(2);
 
 /// The doorbell of this member.
@@ -51,7 +51,7 @@ impl Door {
     }
 
     pub(super) fn ring(&self) {
-        // The time of the first ring has to stay that of the pipe.
+        // The modification time of the pipe has to remain that of the first unanswered ring.
         if !self.is_ringing() {
             let _ = (&self.0).write(b"!");
         }
@@ -59,7 +59,7 @@ impl Door {
 
     pub(super) fn is_absent(&self) -> bool {
         let rung = || self.0.metadata().and_then(|pipe| pipe.modified()).ok();
-        // It may have been rung before the clock was set back.
+        // The bell may have been rung before the clock was set back.
         let age =
             |rung: std::time::SystemTime| rung.elapsed().unwrap_or_else(|early| early.duration());
         self.is_ringing() && rung().is_some_and(|rung| age(rung) > ABSENT_AFTER)

@@ -1,7 +1,8 @@
 //! Taking part in the ledger: a member writes its entries, reads those of the others, and applies the rules.
 //!
-//! It has the file open only while it has entries. Nothing happens between its turns, so it takes one every 100 ms
-//! while it has a running command. Of those that only wait, the first ones look now and then, and wake the others.
+//! Doing that once is a **turn**. Nothing happens between turns, so a member takes one every 100 ms while it has a
+//! running command. Of the members that only wait, the first ones take a turn now and then, and wake the others. A
+//! member has the file open only while it has entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -12,14 +13,15 @@ use std::time::Duration;
 
 use super::doorbell::Doorbell;
 use super::label::Label;
-use super::seat::Seat;
+use super::own_entry::OwnEntry;
 use super::store::{MemberFile, Store};
 use super::{Settings, Viewer, nesting, now};
 use crate::rules::{Entry, Ledger, Readings, State};
 
-/// How often the first member of the queue looks by itself. For the others this grows with the square of their place.
+/// How often the first member of the queue takes a turn without being woken. For the others the interval grows with the
+/// square of their position.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// After so many steps, a member leaves further claims to its next turn.
+/// After this many steps, a member leaves further claims to its next turn.
 const CLAIMING_STEPS_MAX: usize = 6;
 
 /// A process with entries in the ledger.
@@ -28,16 +30,16 @@ pub struct Member {
     viewer: Viewer,
     id: u64,
     label: Label,
-    seats: BTreeMap<u64, Seat>,
+    own: BTreeMap<u64, OwnEntry>,
     doorbell: Option<Doorbell>,
 }
 
 impl Member {
     pub fn new(settings: Settings, label: Label) -> Self {
-        // The standard library seeds it from the system.
+        // The standard library seeds the hasher with random numbers of the system.
         let id =
             std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());
-        Self { viewer: Viewer::new(settings), id, label, seats: BTreeMap::new(), doorbell: None }
+        Self { viewer: Viewer::new(settings), id, label, own: BTreeMap::new(), doorbell: None }
     }
 
     pub fn id(&self) -> u64 {
@@ -53,20 +55,20 @@ impl Member {
         let (user, pid) = (tripod_os::process::own_user(), std::process::id());
         let (group, is_nested) = (self.viewer.group(), !self.viewer.settings().accounts);
         let entry = Entry { member: self.id, user, pid, group, is_nested, ..entry };
-        let record = self.seats.remove(&entry.number).and_then(|seat| seat.record);
-        self.seats.entry(entry.number).or_insert(Seat::new(entry)).record = record;
+        let record = self.own.remove(&entry.number).and_then(|own| own.record);
+        self.own.entry(entry.number).or_insert(OwnEntry::new(entry)).record = record;
     }
 
     pub fn entry(&self, number: u64) -> Option<&Entry> {
-        self.seats.get(&number).map(|seat| &seat.entry)
+        self.own.get(&number).map(|own| &own.entry)
     }
 
     pub fn entry_mut(&mut self, number: u64) -> Option<&mut Entry> {
-        self.seats.get_mut(&number).map(|seat| &mut seat.entry)
+        self.own.get_mut(&number).map(|own| &mut own.entry)
     }
 
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
-        self.seats.values().map(|seat| &seat.entry)
+        self.own.values().map(|own| &own.entry)
     }
 
     /// The variables that tell a command its resources, and that it is accounted for.
@@ -82,29 +84,30 @@ impl Member {
         variables
     }
 
-    /// Takes in the memory that a command uses, and its processor time so far if that was measured.
+    /// Records the memory that a command uses, and its processor time so far if that was measured.
     pub fn observe(&mut self, number: u64, used_bytes: u64, worked: Option<Duration>) {
-        self.seats
-            .get_mut(&number)
-            .into_iter()
-            .for_each(|seat| seat.observe(now(), used_bytes, worked));
+        if let Some(own) = self.own.get_mut(&number) {
+            own.observe(now(), used_bytes, worked);
+        }
     }
 
-    /// Removes a command, and wakes those that can start now. The ledger is closed with the last one.
+    /// Removes a command, and wakes the members that can start now. Closes the ledger if no command is left.
     pub fn remove(&mut self, number: u64) {
-        let record = self.seats.remove(&number).and_then(|seat| seat.record);
+        let record = self.own.remove(&number).and_then(|own| own.record);
         let Some(store) = &mut self.viewer.store else { return };
-        if self.seats.is_empty() {
+        if self.own.is_empty() {
             store.remove_files(self.id);
         }
-        record.into_iter().for_each(|(slot, _)| store.release(slot));
+        if let Some((slot, _)) = record {
+            store.release(slot);
+        }
         let entries = self.read().unwrap_or_default();
         if entries.iter().any(|entry| !entry.is_holder()) {
             self.viewer.wake(&self.ledger(entries, self.viewer.readings()), self.id, true);
         }
-        if self.seats.is_empty() {
+        if self.own.is_empty() {
             self.doorbell = None;
-            self.viewer.store.take().into_iter().for_each(Store::close);
+            self.viewer.close();
         }
     }
 
@@ -113,25 +116,28 @@ impl Member {
     /// # Errors
     /// If the ledger cannot be opened, read or written. A later turn can succeed.
     pub fn turn(&mut self) -> io::Result<Ledger> {
-        self.sit_down()?;
+        self.lock_records()?;
         let was_woken = self.doorbell.as_ref().is_some_and(Doorbell::answer);
         let (readings, mut entries) = (self.viewer.readings(), self.read()?);
         if readings.available_bytes < u64::MAX
             || self.entries().any(|entry| entry.budget_bytes == 0)
         {
             let budget_bytes = self.viewer.budget_bytes(&entries, readings);
-            self.seats.values_mut().for_each(|seat| seat.entry.budget_bytes = budget_bytes);
+            self.own.values_mut().for_each(|own| own.entry.budget_bytes = budget_bytes);
         }
         self.notice_damage(&entries);
         for steps in 0.. {
             let ledger = self.ledger(entries, readings);
             let next = ledger.step(self.id, steps < CLAIMING_STEPS_MAX);
             for entry in &next {
-                self.entry_mut(entry.number).into_iter().for_each(|own| *own = *entry);
+                if let Some(own) = self.entry_mut(entry.number) {
+                    *own = *entry;
+                }
             }
             self.publish()?;
             if next.is_empty() {
-                // Members of two control groups can each think that the other may start, and would wake it for ever.
+                // Members of two control groups can each think that the other may start. So a woken member that still
+                // waits wakes nobody, or the two would wake each other for ever.
                 if !was_woken || self.entries().any(Entry::is_holder) {
                     self.viewer.wake(&ledger, self.id, false);
                 }
@@ -142,14 +148,14 @@ impl Member {
         unreachable!("without claims, the steps end")
     }
 
-    /// Has those of its entries written again that are missing from the `entries` read.
+    /// Marks the own entries that are missing from the `entries` in the file, so that they are written again.
     fn notice_damage(&mut self, entries: &[Entry]) {
         let own = entries.iter().filter(|entry| entry.member == self.id);
         let found: BTreeSet<u64> = own.map(|entry| entry.number).collect();
-        let missing = self.seats.iter_mut().filter(|(number, _)| !found.contains(number));
-        missing
-            .filter_map(|(_, seat)| seat.record.as_mut())
-            .for_each(|(_, written)| *written = None);
+        let missing = self.own.iter_mut().filter(|(number, _)| !found.contains(number));
+        for (_, written) in missing.filter_map(|(_, own)| own.record.as_mut()) {
+            *written = None;
+        }
     }
 
     fn read(&mut self) -> io::Result<Vec<Entry>> {
@@ -161,45 +167,45 @@ impl Member {
         self.viewer.read(last_waiting.as_ref())
     }
 
-    /// The entries of the others as they were read, and its own as they are.
+    /// The entries of other members as they were read, with this member's current ones.
     fn ledger(&self, mut entries: Vec<Entry>, readings: Readings) -> Ledger {
         entries.retain(|entry| entry.member != self.id);
         entries.extend(self.entries());
         self.viewer.without_absent(entries, readings)
     }
 
-    /// Opens the ledger, anew if somebody has removed it, and takes a record for each entry.
-    fn sit_down(&mut self) -> io::Result<()> {
+    /// Opens the ledger, a new one if somebody has removed it, and locks a record for each entry.
+    fn lock_records(&mut self) -> io::Result<()> {
         let mut is_new = false;
         'open: loop {
             let store = match self.viewer.store.take().filter(|store| !store.is_gone()) {
                 Some(store) => store,
                 None => {
-                    self.seats.values_mut().for_each(|seat| seat.record = None);
+                    self.own.values_mut().for_each(|own| own.record = None);
                     (self.doorbell, is_new) = (None, true);
                     Store::open(&self.viewer.settings().directory)?
                 }
             };
             let store = self.viewer.store.insert(store);
-            for seat in self.seats.values_mut().filter(|seat| seat.record.is_none()) {
+            for own in self.own.values_mut().filter(|own| own.record.is_none()) {
                 let Some(slot) = store.take()? else { continue 'open };
-                seat.record = Some((slot, None));
+                own.record = Some((slot, None));
             }
             if is_new {
-                // Without it, others see the numbers alone.
+                // Without the label, other members show only the numbers of the entry.
                 let _ = self.label.write(store, self.id);
             }
             return Ok(());
         }
     }
 
-    /// Writes the entries that have changed. The member has a doorbell while one of them waits.
+    /// Writes the entries that have changed. The member has a doorbell while one of its commands waits.
     fn publish(&mut self) -> io::Result<()> {
         let Some(store) = &self.viewer.store else { return Ok(()) };
         if self.doorbell.is_none() && self.entries().any(|entry| !entry.is_holder()) {
             self.doorbell = Some(Doorbell::install(store, self.id)?);
         }
-        for Seat { entry, record, .. } in self.seats.values_mut() {
+        for OwnEntry { entry, record, .. } in self.own.values_mut() {
             if let Some((slot, written)) =
                 record.as_mut().filter(|(_, written)| *written != Some(*entry))
             {
@@ -218,13 +224,16 @@ impl Member {
         let Some(doorbell) = &self.doorbell else { return };
         let ahead: Vec<&Entry> =
             ledger.waiters().take_while(|entry| entry.member != self.id).collect();
-        // The nearest one that lives is watched, so the end of those in front is noticed at once.
+        // Each member watches the nearest living one ahead, so it notices at once when it moves up.
         let door = ahead.iter().rev().find_map(|entry| self.viewer.door(entry.member));
-        let place = if door.is_some() { u32::try_from(ahead.len()).unwrap_or(u32::MAX) } else { 1 };
-        // It may be large, and the wait long.
+        let position =
+            if door.is_some() { u32::try_from(ahead.len()).unwrap_or(u32::MAX) } else { 1 };
+        // The ledger may be large, and the wait long.
         drop(ledger);
-        doorbell
-            .wait(door.as_ref(), LOOK_EVERY.saturating_mul(place.saturating_pow(2)).min(timeout));
+        doorbell.wait(
+            door.as_ref(),
+            LOOK_EVERY.saturating_mul(position.saturating_pow(2)).min(timeout),
+        );
     }
 
     /// Creates the named pipe for a jobserver, which is removed with the member. Returns its path as well.

@@ -16,14 +16,14 @@ const COMMAND_WIDTH_MAX: usize = 40;
 #[derive(Debug)]
 pub struct Reason {
     pub obstacle: Obstacle,
-    /// The commands in its way, the one that matters most first.
+    /// The commands in the way, the most important first.
     pub rivals: Vec<Entry>,
     pub left: Option<Duration>,
     need_bytes: u64,
 }
 
 impl Obstacle {
-    /// The word for it in JSON.
+    /// The name of the obstacle in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Memory { .. } => "memory",
@@ -33,7 +33,7 @@ impl Obstacle {
         }
     }
 
-    /// A word or two, to follow "waits for".
+    /// The obstacle in a word or two, which follow "waits for" in a message.
     pub fn subject(self) -> String {
         match self {
             Self::Memory { .. } => "memory".to_owned(),
@@ -110,7 +110,7 @@ impl Reason {
     }
 }
 
-/// Why `entry` has to make way, to follow "paused" or "stopped".
+/// The end of a message that `entry` is paused or killed, such as ``at 2.0 GiB, to leave memory to `make` in kernel``.
 pub fn making_way(viewer: &Viewer, ledger: &Ledger, entry: &Entry) -> String {
     let others = ledger.holders_in(entry.group).filter(|other| other.id() != entry.id());
     let whom = others.max_by_key(|other| other.held_bytes()).map(|other| name(viewer, other));

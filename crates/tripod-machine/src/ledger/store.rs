@@ -26,7 +26,7 @@ use super::record::{RECORD_BYTES, Record};
 use super::settings::Directory;
 use crate::rules::Entry;
 
-/// With the version of the format.
+/// The name of the file, with the version of the format.
 const FILE: &str = "ledger-1";
 /// How the names of all other files begin.
 const PREFIX: &str = "member-";
@@ -48,7 +48,7 @@ pub(super) struct Store {
     directory: Directory,
     folder: File,
     file: File,
-    /// The permissions of what all members write to: those who may write in the directory.
+    /// The mode of files that all members write: open to the users who may write in the directory.
     shared_mode: u32,
     /// The records that are locked through this description.
     own: BTreeSet<usize>,
@@ -59,10 +59,10 @@ impl Store {
     pub(super) fn open(directory: &Directory) -> io::Result<Self> {
         // The last member may remove the file and the directory at any point of this.
         let tries = (0..TRIES_MAX).map(|_| Self::create(directory));
-        let is_in_vain = |error: &io::Error| {
+        let is_race = |error: &io::Error| {
             matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists)
         };
-        let mut results = tries.filter(|result| !result.as_ref().is_err_and(is_in_vain));
+        let mut results = tries.filter(|result| !result.as_ref().is_err_and(is_race));
         results.next().unwrap_or_else(|| Err(ErrorKind::NotFound.into()))
     }
 
@@ -76,7 +76,7 @@ impl Store {
         let (within, mode) = (private::path_of(&folder), shared_mode(&folder)?);
         let file = match open_file(&within) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                // It gets its name when the others can open it.
+                // The file gets its name only once other members have permission to open it.
                 let new = tempfile::Builder::new().prefix(PREFIX).tempfile_in(&within)?;
                 new.as_file().set_permissions(Permissions::from_mode(mode))?;
                 new.persist_noclobber(within.join(FILE))?
@@ -189,8 +189,8 @@ impl Store {
         Ok(bytes)
     }
 
-    /// Empties a record if nobody has it, and returns whether that was so. If `member` has left it there, its files are
-    /// removed as well.
+    /// Empties a record that nobody has locked, and returns whether it was unlocked. If the record was `member`'s, the
+    /// files of that member are removed as well.
     pub(super) fn sweep(&mut self, slot: usize, member: Option<u64>) -> io::Result<bool> {
         if self.own.contains(&slot) || !byte_lock::lock(&self.file, slot, 1)? {
             return Ok(false);
@@ -235,7 +235,9 @@ impl Store {
 
     /// Releases all records, and removes the ledger if no other member has any.
     pub(super) fn close(mut self) {
-        self.own.clone().into_iter().for_each(|slot| self.release(slot));
+        for slot in self.own.clone() {
+            self.release(slot);
+        }
         if !byte_lock::lock(&self.file, 0, RECORDS_MAX).unwrap_or(false) {
             return;
         }
@@ -281,8 +283,8 @@ fn shared_mode(folder: &File) -> io::Result<u32> {
 fn open_file(folder: &Path) -> io::Result<File> {
     let file = fifo::open_no_link(&folder.join(FILE), true)?;
     let metadata = file.metadata()?;
-    match metadata.is_file() && metadata.nlink() <= 1 {
-        true => Ok(file),
-        false => Err(io::Error::other(format!("{FILE} is not a plain file"))),
+    if !metadata.is_file() || metadata.nlink() > 1 {
+        return Err(io::Error::other(format!("{FILE} is not a plain file")));
     }
+    Ok(file)
 }

@@ -1,7 +1,7 @@
 //! Reading the ledger: which entries count, and whom to wake.
 //!
-//! To check every member would make a long queue expensive. So a reader checks those whose end or absence matters to
-//! it: the holders, the front of the queue, and the member just ahead of itself.
+//! To check every member would make a long queue expensive. So a reader checks only the members whose end or absence
+//! matters to it: the holders, the front of the queue, and the member just ahead of itself.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,9 +16,10 @@ use crate::rules::{Entry, Ledger, Readings};
 
 /// How many waiting members a turn wakes at most. Each of them does the same for the next.
 const WOKEN_MAX: usize = 8;
-/// How many entries are the front of the queue. If the first member is stopped, the second notices.
+/// How many entries make up the front of the queue. If the first member is stopped, the second notices.
 const FRONT: usize = 2;
 
+/// A reader of the ledger, which need not be a member.
 #[derive(Debug)]
 pub struct Viewer {
     settings: Settings,
@@ -53,7 +54,7 @@ impl Viewer {
         let is_absent = |entry: &Entry| !entry.is_holder() && self.is_absent(entry.member);
         let (absent, present): (Vec<_>, _) = entries.into_iter().partition(is_absent);
         let shown = show(&self, &Ledger::new(present, self.readings()), &absent);
-        self.store.take().into_iter().for_each(Store::close);
+        self.close();
         Ok(shown)
     }
 
@@ -69,6 +70,12 @@ impl Viewer {
             let found = found.map(|entry| entry.budget_bytes);
             found.fold(capacity::default_budget_of(readings.available_bytes), u64::max)
         })
+    }
+
+    pub(super) fn close(&mut self) {
+        if let Some(store) = self.store.take() {
+            store.close();
+        }
     }
 
     pub(super) fn group(&self) -> u64 {
@@ -88,7 +95,7 @@ impl Viewer {
         }
     }
 
-    /// Reads the entries, and removes those of ended members where it matters to one that `waits`, or runs.
+    /// Reads the entries, and removes those of ended members that matter to the caller. `waits` is its last waiting entry.
     pub(super) fn read(&mut self, waits: Option<&Entry>) -> io::Result<Vec<Entry>> {
         let Some(store) = &mut self.store else { return Ok(Vec::new()) };
         let mut entries = store.read()?;
@@ -134,8 +141,8 @@ impl Viewer {
         }
     }
 
-    /// Wakes the members other than `own` that may start. Once a command has `left`, also those at the front, which
-    /// have to look more often now.
+    /// Wakes the members other than `own` that may start. If a command has `left`, also wakes the front of the queue,
+    /// which has to take its turns more often now.
     pub(super) fn wake(&self, ledger: &Ledger, own: u64, left: bool) {
         let others = woken(ledger, left).into_iter().filter(|member| *member != own);
         others.filter_map(|member| self.door(member)).for_each(|door| door.ring());

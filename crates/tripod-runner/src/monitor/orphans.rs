@@ -26,7 +26,7 @@ pub(super) struct Orphans {
     pub(super) killed_stray: Option<String>,
 }
 
-/// The origin of an adopted process.
+/// The command from which an adopted process comes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Origin {
     /// The command with this marker.

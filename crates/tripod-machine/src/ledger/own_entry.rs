@@ -4,30 +4,30 @@ use std::time::Duration;
 
 use crate::rules::{Entry, State};
 
-/// A peak counts for between one and two such periods.
+/// A peak is remembered for one to two of these periods.
 const PEAK_PERIOD: Duration = Duration::from_secs(30);
-/// After this time, what a command has used says more than a guess.
+/// After this time, what a command has used replaces the guess of its need.
 const GUESS_LASTS: Duration = Duration::from_secs(30);
-/// A command is active once it has used a processor for this long, which a timer now and then does not.
+/// A command counts as active each time it has used this much processor time. An occasional timer needs far less.
 const WORK_MIN: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct OwnEntry {
     pub(super) entry: Entry,
-    /// Its slot in the file, and what was written there.
+    /// The slot of its record in the file, and the entry that was last written there.
     pub(super) record: Option<(usize, Option<Entry>)>,
     /// The start of the current period, and the peak within it.
     period: (Duration, u64),
-    /// The processor time when it was last active.
+    /// The processor time when the command was last active.
     worked: Duration,
 }
 
-impl Seat {
+impl OwnEntry {
     pub(super) fn new(entry: Entry) -> Self {
         Self { entry, record: None, period: (Duration::ZERO, 0), worked: Duration::ZERO }
     }
 
-    /// Takes in the memory that the command uses, and its processor time so far if that was measured.
+    /// Records the memory that the command uses, and its processor time so far if that was measured.
     pub(super) fn observe(&mut self, now: Duration, used_bytes: u64, worked: Option<Duration>) {
         let entry = &mut self.entry;
         // A paused command shows nothing of what it needs.
@@ -41,7 +41,7 @@ impl Seat {
         if entry.is_guess && entry.state == State::Running && now > entry.started + GUESS_LASTS {
             entry.need_bytes = entry.need_bytes.min(entry.observed_need_bytes());
         }
-        // It falls when a process is not counted any more.
+        // The processor time falls when a process leaves the tree.
         if let Some(worked) = worked.filter(|worked| worked.abs_diff(self.worked) >= WORK_MIN) {
             (self.worked, entry.active) = (worked, now);
         }
@@ -57,16 +57,16 @@ mod tests {
         let at = |seconds: u64| Duration::from_secs(1000 + seconds);
         let entry =
             Entry { budget_bytes: 10_000, need_bytes: 2000, is_guess: true, ..Entry::default() };
-        let mut seat =
-            Seat::new(Entry { state: State::Running, started: at(0), active: at(0), ..entry });
+        let mut own =
+            OwnEntry::new(Entry { state: State::Running, started: at(0), active: at(0), ..entry });
         let samples = [(1, 100), (2, 3000), (3, 100), (32, 100), (63, 100), (64, 400)];
         let held = samples.map(|(seconds, used_bytes)| {
-            seat.observe(at(seconds), used_bytes, Some(Duration::from_millis(seconds)));
-            seat.entry.held_bytes()
+            own.observe(at(seconds), used_bytes, Some(Duration::from_millis(seconds)));
+            own.entry.held_bytes()
         });
         assert_eq!(held, [2000, 3000, 3000, 3000, 150, 400]);
-        assert_eq!(seat.entry.active, at(0));
-        seat.observe(at(65), 100, Some(Duration::from_secs(1)));
-        assert_eq!(seat.entry.active, at(65));
+        assert_eq!(own.entry.active, at(0));
+        own.observe(at(65), 100, Some(Duration::from_secs(1)));
+        assert_eq!(own.entry.active, at(65));
     }
 }
