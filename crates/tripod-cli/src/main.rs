@@ -18,15 +18,14 @@ use tripod_text::console::{EXIT_USAGE, say};
 use crate::settings::SettingsError;
 use crate::verbs::{Verb, map, parallel, xargs};
 
+mod allocator;
 mod batch;
 mod help;
 mod settings;
 mod verbs;
 
-/// The threads of a server free most of their memory on other threads than they allocated it on, which costs a quarter
-/// of the time with the system's allocator.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 /// Run commands in parallel, within a memory budget
 #[derive(Debug, Parser)]

@@ -13,6 +13,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use std::{fs, io};
 
+use rustix::fs::{Mode, OFlags};
+
 pub mod cgroup;
 pub mod descriptors;
 pub mod ending;
@@ -45,6 +47,16 @@ pub fn own_user() -> u32 {
 pub fn own_namespace() -> u64 {
     static NAMESPACE: OnceLock<u64> = OnceLock::new();
     *NAMESPACE.get_or_init(|| fs::metadata("/proc/self/ns/pid").map_or(0, |link| link.ino()))
+}
+
+/// Whether the first argument of this program is `word`. It allocates nothing, so an allocator can ask before `main`.
+#[cold]
+pub fn first_argument_is(word: &str) -> bool {
+    let mut line = [0; 1024];
+    let file =
+        rustix::fs::open(c"/proc/self/cmdline", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
+    let len = file.and_then(|file| rustix::io::read(file, &mut line)).unwrap_or(0);
+    line[..len].split(|byte| *byte == 0).nth(1) == Some(word.as_bytes())
 }
 
 /// Whether a command has ended by a signal with which a whole job is stopped, as by systemd or Slurm.

@@ -1,0 +1,52 @@
+//! The allocator of the process: mimalloc, except for `tripod share`.
+//!
+//! The threads of a server free most of their memory on other threads than they allocated it on, which costs a quarter
+//! of the time with the system's allocator. But mimalloc takes 11 MiB at its start, and a thousand callers of `tripod
+//! share` may be waiting for memory at once, through shims that were written before `tripod-share` existed.
+#![allow(unsafe_code, reason = "an allocator is an unsafe trait")]
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::sync::OnceLock;
+
+use mimalloc::MiMalloc;
+
+#[derive(Debug)]
+pub(crate) struct Allocator;
+
+/// Decided at the first allocation, which comes before `main`.
+#[inline]
+fn is_system() -> bool {
+    static IS_SYSTEM: OnceLock<bool> = OnceLock::new();
+    *IS_SYSTEM.get_or_init(|| tripod_os::process::first_argument_is("share"))
+}
+
+/// Calls a method of the chosen allocator.
+macro_rules! delegate {
+    ($method:ident($($argument:expr),*)) => {
+        // SAFETY: the caller keeps the contract of the method, and all calls of a process go to the same allocator.
+        unsafe { if is_system() { System.$method($($argument),*) } else { MiMalloc.$method($($argument),*) } }
+    };
+}
+
+// SAFETY: both allocators keep the contract, and the choice between them never changes.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        delegate!(alloc(layout))
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        delegate!(alloc_zeroed(layout))
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        delegate!(realloc(block, layout, new_size))
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        delegate!(dealloc(block, layout));
+    }
+}
