@@ -6,7 +6,6 @@ use std::time::SystemTime;
 
 use tripod::queue::DurableQueue;
 use tripod_api::{Demand, LeaseRequest, Time, Workers};
-use tripod_text::units::unix_ms;
 
 /// How many names to keep for each queue.
 pub(crate) const WORKERS_MAX: usize = 10;
@@ -79,5 +78,5 @@ impl Drop for Asking<'_> {
 }
 
 fn now() -> Time {
-    Time::from_ms(unix_ms(SystemTime::now()))
+    SystemTime::now().into()
 }

@@ -87,7 +87,7 @@ impl Server {
         };
         tokio::select! {
             () = self.sleep(duration) => Ok(()),
-            outage = cluster.cut_off() => Err(crate::wire::problem(&outage)),
+            outage = cluster.cut_off() => Err(crate::wire::problem(outage)),
         }
     }
 

@@ -340,8 +340,8 @@ pub(crate) fn answer(task: TaskId, answer: Result<queue::TaskState, Refusal>) ->
 }
 
 /// Converts an error of the queue.
-pub(crate) fn problem(error: &QueueError) -> Problem {
-    let kind = match error {
+pub(crate) fn problem(error: QueueError) -> Problem {
+    let kind = match &error {
         QueueError::Refused(refusal) => return refused(refusal),
         QueueError::DiskFull(_) => ProblemKind::DiskFull,
         QueueError::NoMajority(outage) => {
@@ -360,7 +360,7 @@ pub(crate) fn problem(error: &QueueError) -> Problem {
 }
 
 /// Converts an error in the query of a request.
-pub(crate) fn malformed(error: &QueryError) -> Problem {
+pub(crate) fn malformed(error: QueryError) -> Problem {
     Problem::new(ProblemKind::Malformed, error)
 }
 
@@ -445,7 +445,7 @@ mod tests {
             (QueueError::Closed, 503),
             (QueueError::MemoryFull { bytes: 2, bytes_max: 1 }, 429),
         ] {
-            assert_eq!(problem(&error).status, status);
+            assert_eq!(problem(error).status, status);
         }
     }
 }

@@ -13,10 +13,10 @@ use tripod_server::members::{
 use tripod_text::console::say;
 use tripod_text::failure::Failure;
 use tripod_text::printable::one_line;
-use tripod_text::table::{Cell, Table};
+use tripod_text::table::Cell;
 
 use super::remote::display::Tasks;
-use super::remote::{Done, ServerArgs, print, write_json};
+use super::remote::{Done, ServerArgs, print, write_json, write_table};
 
 const AFTER_HELP: &str = "\
 Three members go on when one fails, five when two do. Without a command, this lists the members.
@@ -161,10 +161,8 @@ fn write_members(out: &mut dyn Write, cluster: &Cluster) -> io::Result<()> {
         [&own.name, &own.role, &own.address, &own.version, &own.behind.to_string(), &own.health()]
             .map(Cell::from)
     };
-    let rows: Vec<_> = cluster.members.iter().map(row).collect();
-    let table =
-        Table::begin(out, ["MEMBER", "ROLE", "ADDRESS", "VERSION", "BEHIND", "HEALTH"], &rows)?;
-    rows.iter().try_for_each(|row| table.write_row(out, row))?;
+    let head = ["MEMBER", "ROLE", "ADDRESS", "VERSION", "BEHIND", "HEALTH"];
+    write_table(out, head, cluster.members.iter().map(row))?;
     writeln!(out, "{}", one_line(cluster.verdict()))?;
     if cluster.members.iter().any(|member| member.role == "learner") {
         writeln!(

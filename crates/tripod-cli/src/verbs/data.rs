@@ -101,15 +101,16 @@ fn repair(directory: &Path) -> Result<ExitCode, LogError> {
         return Ok(ExitCode::from(EXIT_USAGE));
     }
     let Some(repaired) = log::repair_truncate(existing(directory)?)? else {
-        println_out(format_args!("the log is intact; nothing was changed"))?;
+        writeln!(io::stdout(), "the log is intact; nothing was changed")?;
         return Ok(ExitCode::SUCCESS);
     };
     let Damage { index, intact_after, .. } = repaired.damage;
-    println_out(format_args!(
+    writeln!(
+        io::stdout(),
         "discarded entry {index} and {intact_after} intact entries after it; originals kept in"
-    ))?;
+    )?;
     for file in &repaired.set_aside {
-        println_out(format_args!("  {}", one_line(file)))?;
+        writeln!(io::stdout(), "  {}", one_line(file))?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -151,10 +152,6 @@ fn print(
         Some(damage) => writeln!(out, "{}", one_line(damage.to_string())),
         None => writeln!(out, "the log is intact"),
     }
-}
-
-fn println_out(line: std::fmt::Arguments<'_>) -> io::Result<()> {
-    writeln!(io::stdout().lock(), "{line}")
 }
 
 /// What `--json` prints.

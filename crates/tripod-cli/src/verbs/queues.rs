@@ -1,17 +1,16 @@
 //! `tripod queues`: lists queues, and adds, changes or removes one.
 
-use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use tripod_api::{Queue, QueueSettings, Queues, Rate, StateCounts, Time, Workers};
 use tripod_client::{Client, segment};
 use tripod_text::failure::Failure;
-use tripod_text::table::{Cell, Table};
+use tripod_text::table::Cell;
 use tripod_text::units::{parse_duration, whole_ms};
 
 use super::remote::display::{self, queue_note};
-use super::remote::{Done, EXIT_CODES, RemoteError, ServerArgs, print, write_json};
+use super::remote::{Done, EXIT_CODES, RemoteError, ServerArgs, print, write_json, write_table};
 
 /// List queues with the number of tasks in each state.
 #[derive(Debug, Args)]
@@ -115,9 +114,14 @@ pub(super) async fn run(args: &QueuesArgs) -> Done {
     change(&client, args).await?;
     let Queues { queues } = client.get("/v1/queues").await?;
     let workers = client.get_if_known("/v1/workers").await?;
-    print(|out| match args.json {
-        true => queues.iter().try_for_each(|queue| write_json(out, queue)),
-        false => write_queues(out, &queues, workers.as_ref()),
+    print(|out| {
+        if args.json {
+            return queues.iter().try_for_each(|queue| write_json(out, queue));
+        }
+        let head =
+            ["QUEUE", "BLOCKED", "QUEUED", "RUNNING", "SUCCEEDED", "DEAD", "CANCELLED", "NOTE"];
+        let now = display::now();
+        write_table(out, head, queues.iter().map(|queue| queue_row(now, queue, workers.as_ref())))
     })?;
     Ok(true)
 }
@@ -144,21 +148,6 @@ async fn change(client: &Client, args: &QueuesArgs) -> Result<(), RemoteError> {
         }
     }
     Ok(())
-}
-
-fn write_queues(
-    out: &mut dyn Write,
-    queues: &[Queue],
-    workers: Option<&Workers>,
-) -> io::Result<()> {
-    let now = display::now();
-    let rows: Vec<_> = queues.iter().map(|queue| queue_row(now, queue, workers)).collect();
-    if rows.is_empty() {
-        return Ok(());
-    }
-    let head = ["QUEUE", "BLOCKED", "QUEUED", "RUNNING", "SUCCEEDED", "DEAD", "CANCELLED", "NOTE"];
-    let table = Table::begin(out, head, &rows)?;
-    rows.iter().try_for_each(|row| table.write_row(out, row))
 }
 
 fn queue_row(now: Time, queue: &Queue, workers: Option<&Workers>) -> [Cell; 8] {

@@ -11,6 +11,7 @@ use tripod_api::ProblemKind;
 use tripod_client::ClientError;
 use tripod_text::console::{EXIT_USAGE, say_lines};
 use tripod_text::failure::Failure;
+use tripod_text::table::{Cell, Table};
 
 pub(super) use server_args::ServerArgs;
 
@@ -130,4 +131,18 @@ pub(super) fn write_json(out: &mut dyn Write, value: &impl Serialize) -> io::Res
         line = line.replace(['\n', '\r'], " ");
     }
     writeln!(out, "{line}")
+}
+
+/// Writes a table; nothing if it has no rows.
+pub(super) fn write_table<const N: usize>(
+    out: &mut dyn Write,
+    head: [&str; N],
+    rows: impl Iterator<Item = [Cell; N]>,
+) -> io::Result<()> {
+    let rows: Vec<_> = rows.collect();
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let table = Table::begin(out, head, &rows)?;
+    rows.iter().try_for_each(|row| table.write_row(out, row))
 }

@@ -1,15 +1,13 @@
 //! `tripod schedules`: lists schedules, and runs, pauses or removes one. `tripod add --cron` creates them.
 
-use std::io::{self, Write};
-
 use clap::Args;
 use tripod_api::{Added, ScheduleState, ScheduleStates, Time};
 use tripod_client::segment;
 use tripod_text::console::say;
-use tripod_text::table::{Cell, Table};
+use tripod_text::table::Cell;
 
 use super::remote::display::{self, between};
-use super::remote::{Done, EXIT_CODES, ServerArgs, print, write_json};
+use super::remote::{Done, EXIT_CODES, ServerArgs, print, write_json, write_table};
 
 /// List the schedules that `tripod add --cron` has created.
 #[derive(Debug, Args)]
@@ -55,21 +53,14 @@ pub(super) async fn run(args: &SchedulesArgs) -> Done {
         client.delete(&format!("/v1/schedules/{}", segment(name))).await?;
     }
     let ScheduleStates { schedules } = client.get("/v1/schedules").await?;
-    print(|out| match args.json {
-        true => schedules.iter().try_for_each(|schedule| write_json(out, schedule)),
-        false => write_schedules(out, &schedules),
+    print(|out| {
+        if args.json {
+            return schedules.iter().try_for_each(|schedule| write_json(out, schedule));
+        }
+        let (head, now) = (["SCHEDULE", "CRON", "ZONE", "QUEUE", "NEXT"], display::now());
+        write_table(out, head, schedules.iter().map(|schedule| row(now, schedule)))
     })?;
     Ok(true)
-}
-
-fn write_schedules(out: &mut dyn Write, schedules: &[ScheduleState]) -> io::Result<()> {
-    let now = display::now();
-    let rows: Vec<_> = schedules.iter().map(|schedule| row(now, schedule)).collect();
-    if rows.is_empty() {
-        return Ok(());
-    }
-    let table = Table::begin(out, ["SCHEDULE", "CRON", "ZONE", "QUEUE", "NEXT"], &rows)?;
-    rows.iter().try_for_each(|row| table.write_row(out, row))
 }
 
 fn row(now: Time, schedule: &ScheduleState) -> [Cell; 5] {

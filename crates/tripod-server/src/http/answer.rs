@@ -1,4 +1,4 @@
-//! JSON responses, whose memory is counted until the client has read them.
+//! Builds responses. The memory of a large JSON response is counted until the client has read it.
 
 use axum::body::{Body, Bytes};
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
@@ -14,6 +14,7 @@ use crate::memory::{SMALL_BYTES, busy};
 const LIST_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) const JSON: &str = "application/json";
+pub(crate) const BYTES: &str = "application/octet-stream";
 
 /// The text of a response with its reservation, if the budget had room.
 struct Text {
@@ -54,9 +55,20 @@ pub(crate) fn json(
         }
         false => Body::from(bytes),
     };
-    let mut response = Response::new(body);
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
-    Ok(response)
+    Ok(response(JSON, body))
+}
+
+pub(crate) fn response(content_type: &'static str, body: impl Into<Body>) -> Response {
+    let mut response = Response::new(body.into());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+/// A response whose parts must reach the client as soon as they exist. A header tells nginx not to buffer them.
+pub(crate) fn streamed(content_type: &'static str, parts: Body) -> Response {
+    let mut response = response(content_type, parts);
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    response
 }
 
 /// Splits off the items that do not fit in one response. The first item always stays.

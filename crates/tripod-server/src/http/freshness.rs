@@ -16,7 +16,7 @@ pub(crate) fn take_stale(uri: &mut Uri) -> Result<bool, Problem> {
     };
     let is_stale = value
         .parse()
-        .map_err(|_| malformed(&QueryError::invalid("stale", value, "write true or false")))?;
+        .map_err(|_| malformed(QueryError::invalid("stale", value, "write true or false")))?;
     let rest: Vec<_> = pairs.filter(|pair| !pair.starts_with("stale=")).collect();
     *uri = format!("{}?{}", uri.path(), rest.join("&")).parse().expect("these are parts of a URI");
     Ok(is_stale)

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use axum::RequestExt;
 use axum::body::Body;
 use axum::extract::{RawPathParams, Request};
-use axum::http::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::header::{HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{Method, StatusCode, request};
 use axum::response::Response;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -22,7 +22,7 @@ use tripod::queue::cluster::Cluster;
 use tripod_api::limits::BODY_BYTES_MAX;
 use tripod_api::{Problem, ProblemKind};
 
-use super::answer::{JSON, json};
+use super::answer::{JSON, json, response};
 use super::limits::Limits;
 use super::openapi::{self, schema_of};
 use super::{body, freshness, head};
@@ -77,6 +77,12 @@ pub(crate) struct ResponseSpec {
     pub(crate) schema: Option<MakeSchema>,
 }
 
+impl ResponseSpec {
+    fn json(schema: MakeSchema) -> Self {
+        Self { status: StatusCode::OK, content_type: JSON, schema: Some(schema) }
+    }
+}
+
 pub(crate) struct Route {
     pub(crate) method: Method,
     pub(crate) path: &'static str,
@@ -115,11 +121,7 @@ impl Route {
         R: Serialize + JsonSchema,
         F: Future<Output = Result<R, Problem>> + Send + 'static,
     {
-        let response = ResponseSpec {
-            status: StatusCode::OK,
-            content_type: JSON,
-            schema: Some(schema_of::<R>),
-        };
+        let response = ResponseSpec::json(schema_of::<R>);
         Self::new(method, path, Some(role), response, move |call, _| {
             let server = Arc::clone(&call.server);
             let has_changed = call.head.method != Method::GET;
@@ -140,11 +142,7 @@ impl Route {
         R: Serialize + JsonSchema + 'static,
         F: Future<Output = Result<R, Problem>> + Send + 'static,
     {
-        let response = ResponseSpec {
-            status: StatusCode::OK,
-            content_type: JSON,
-            schema: Some(schema_of::<R>),
-        };
+        let response = ResponseSpec::json(schema_of::<R>);
         let (limits, role) = (Arc::new(openapi::limits(schema_of::<T>)), role.into());
         let known = Arc::clone(&limits);
         let route = Self::new(method, path, role, response, move |call, body| {
@@ -320,7 +318,7 @@ impl Route {
         {
             return Ok(());
         }
-        cluster.catch_up().await.map_err(|error| wire::problem(&error))
+        cluster.catch_up().await.map_err(wire::problem)
     }
 
     /// Handles a request. A waiting request ends when its token is removed.
@@ -435,10 +433,11 @@ pub(crate) fn refuse(problem: &Problem) -> Response {
     if status.is_server_error() && problem.kind != ProblemKind::NoMajority {
         tracing::warn!(%status, "{problem}");
     }
-    let mut response = Response::new(Body::from(serde_json::to_vec(problem).unwrap_or_default()));
+    let mut response =
+        response("application/problem+json", serde_json::to_vec(problem).unwrap_or_default());
     *response.status_mut() = status;
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+
     match problem.kind {
         ProblemKind::Unauthorized => {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

@@ -1,16 +1,13 @@
 //! The route for backups. Their notes are the tokens, as in `tokens.json`.
 
 use axum::body::Body;
-use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use tripod_api::{Problem, ProblemKind};
 
-use super::events::UNBUFFERED;
 use crate::access::tokens::Role;
+use crate::http::answer::{BYTES, streamed};
 use crate::http::route::{AuthorizedRequest, Route};
-
-const BYTES: &str = "application/octet-stream";
 
 pub(crate) fn route() -> Route {
     Route::raw("/v1/backup", Some(Role::Admin), BYTES, backup).about(
@@ -31,8 +28,5 @@ async fn backup(call: AuthorizedRequest) -> Result<Response, Problem> {
         tokio::task::yield_now().await;
         part
     });
-    let mut response = Response::new(Body::from_stream(parts));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(BYTES));
-    response.headers_mut().insert(UNBUFFERED, HeaderValue::from_static("no"));
-    Ok(response)
+    Ok(streamed(BYTES, Body::from_stream(parts)))
 }

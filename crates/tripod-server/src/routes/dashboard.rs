@@ -23,11 +23,10 @@ use super::tasks::{self, aside};
 use super::why;
 use crate::access::tokens::sessions::SESSION_AGE;
 use crate::access::tokens::{Role, TokenError};
+use crate::http::answer::BYTES;
 use crate::http::route::{AuthorizedRequest, Route};
 use crate::server::Server;
 use crate::wire;
-
-const FRAMES: &str = "application/octet-stream";
 
 /// How many errors to list.
 const ERRORS_MAX: usize = 20;
@@ -56,7 +55,7 @@ pub(crate) fn routes() -> Vec<Route> {
         tasks::matching(summary),
         Route::json(Method::GET, "/v1/commands", Role::Read, commands)
             .about("List the running commands, and estimate when all will be done."),
-        Route::raw("/metrics/live", Some(Role::Read), FRAMES, live)
+        Route::raw("/metrics/live", Some(Role::Read), BYTES, live)
             .about(
                 "Stream the changes of all metrics, for dashboards; `docs/formats` has the format.",
             )
@@ -82,12 +81,12 @@ async fn code(call: AuthorizedRequest) -> Result<SignInCode, Problem> {
         Problem::new(ProblemKind::Forbidden, detail)
     })?;
     let code = call.server.tokens.sessions.new_code(sponsor);
-    let code = code.map_err(|error| unavailable(&error))?;
+    let code = code.map_err(unavailable)?;
     Ok(SignInCode { code, url: call.server.url.get().cloned().unwrap_or_default() })
 }
 
 async fn sign_in(call: AuthorizedRequest, SignIn { code }: SignIn) -> Result<Session, Problem> {
-    let token = call.server.tokens.sessions.redeem(&code).map_err(|error| unavailable(&error))?;
+    let token = call.server.tokens.sessions.redeem(&code).map_err(unavailable)?;
     let token = token.ok_or_else(|| {
         let detail =
             "the code was used before, or is older than 30 s; `tripod dashboard` creates a new one";
@@ -96,7 +95,7 @@ async fn sign_in(call: AuthorizedRequest, SignIn { code }: SignIn) -> Result<Ses
     Ok(Session { token, age_max_ms: whole_ms(SESSION_AGE) })
 }
 
-fn unavailable(error: &TokenError) -> Problem {
+fn unavailable(error: TokenError) -> Problem {
     Problem::new(ProblemKind::Unavailable, error)
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue};
+use axum::http::header::{CACHE_CONTROL, HeaderValue};
 use axum::response::Response;
 use futures_util::stream;
 use serde::Serialize;
@@ -19,14 +19,12 @@ use tripod_api::limits::QUEUE_CHARS_MAX;
 use tripod_api::{EventFilter, Missed, Problem, ProblemKind, TaskEvent};
 
 use crate::access::tokens::Role;
+use crate::http::answer::streamed;
 use crate::http::route::{AuthorizedRequest, Route};
 use crate::server::Server;
 use crate::wire::{self, malformed};
 
 const STREAM: &str = "text/event-stream";
-
-/// Tells nginx to forward each part immediately.
-pub(crate) const UNBUFFERED: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// The longest silence on a stream, shorter than the timeouts of usual proxies.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
@@ -59,7 +57,7 @@ fn covers(filter: &EventFilter, change: &Change) -> bool {
 }
 
 async fn events(call: AuthorizedRequest) -> Result<Response, Problem> {
-    let mut filter = EventFilter::from_query(call.query()).map_err(|error| malformed(&error))?;
+    let mut filter = EventFilter::from_query(call.query()).map_err(malformed)?;
     if let Some(queue) = &mut filter.queue {
         call.server.resolve(queue);
         super::queues::find(&call.server.queue, queue)?;
@@ -80,11 +78,8 @@ async fn events(call: AuthorizedRequest) -> Result<Response, Problem> {
         };
         Some((Ok::<_, Infallible>(event), (None, listener)))
     });
-    let mut response = Response::new(Body::from_stream(events));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(STREAM));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(UNBUFFERED, HeaderValue::from_static("no"));
+    let mut response = streamed(STREAM, Body::from_stream(events));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
 }
 

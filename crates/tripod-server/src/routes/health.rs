@@ -3,20 +3,18 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::response::Response;
 use tripod::metrics::http;
 use tripod::queue::{Claim, DurableQueue, LeaseRequest, QueueError, TaskId};
 use tripod_api::{Problem, ProblemKind};
 
 use crate::access::tokens::Role;
+use crate::http::answer::{JSON, response};
 use crate::http::route::{AuthorizedRequest, Route};
 use crate::members::own_status;
 use crate::server::Server;
 
 const TEXT: &str = "text/plain; charset=utf-8";
-const JSON: &str = "application/json";
 
 /// How often to check whether the disk has failed. Requests that write notice it immediately.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -37,7 +35,7 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn openapi(call: AuthorizedRequest) -> Result<Response, Problem> {
-    Ok(text(JSON, call.server.openapi.clone()))
+    Ok(response(JSON, call.server.openapi.clone()))
 }
 
 async fn metrics(call: AuthorizedRequest) -> Result<Response, Problem> {
@@ -45,7 +43,7 @@ async fn metrics(call: AuthorizedRequest) -> Result<Response, Problem> {
 }
 
 async fn alive(_: AuthorizedRequest) -> Result<Response, Problem> {
-    Ok(text(TEXT, "alive\n"))
+    Ok(response(TEXT, "alive\n"))
 }
 
 async fn ready(call: AuthorizedRequest) -> Result<Response, Problem> {
@@ -54,7 +52,7 @@ async fn ready(call: AuthorizedRequest) -> Result<Response, Problem> {
     }
     if let Some(cluster) = call.server.cluster() {
         return match cluster.check() {
-            Ok(()) => Ok(text(TEXT, "ready\n")),
+            Ok(()) => Ok(response(TEXT, "ready\n")),
             // The route needs no token, so it does not name the others.
             Err(_) => Err(match own_status(cluster).and_then(|own| own.trouble) {
                 Some(trouble) if cluster.status().spare().is_some() => {
@@ -69,7 +67,7 @@ async fn ready(call: AuthorizedRequest) -> Result<Response, Problem> {
     }
     let asked = check_disk(&call.server).await.and(check_writer(&call.server.queue).await);
     asked.map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
-    Ok(text(TEXT, "ready\n"))
+    Ok(response(TEXT, "ready\n"))
 }
 
 /// Checks whether the disk of a single server is still full. Members report theirs with their status.
@@ -112,10 +110,4 @@ pub(crate) async fn until_broken(queue: &DurableQueue) -> QueueError {
             return error;
         }
     }
-}
-
-fn text(kind: &'static str, text: impl Into<Body>) -> Response {
-    let mut response = Response::new(text.into());
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-    response
 }

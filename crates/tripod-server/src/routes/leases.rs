@@ -94,7 +94,7 @@ async fn lease(call: AuthorizedRequest, request: LeaseRequest) -> Result<Leases,
             Either::Right((slept, _)) => slept.map(|()| Ok(Vec::new()))?,
         }
     };
-    let leases = leases.map_err(|error| wire::problem(&error))?;
+    let leases = leases.map_err(wire::problem)?;
     let leases = release_excess(&call.server, leases).await?;
     Ok(Leases { leases: leases.iter().map(wire::lease).collect() })
 }
@@ -116,7 +116,7 @@ async fn release_excess(
     let is_busy = leases.is_empty() && !rest.is_empty();
     if !rest.is_empty() {
         let claims: Vec<_> = rest.iter().map(|lease| lease.claim).collect();
-        server.queue.release(&claims).await.map_err(|error| wire::problem(&error))?;
+        server.queue.release(&claims).await.map_err(wire::problem)?;
     }
     if is_busy { Err(busy()) } else { Ok(leases) }
 }
@@ -185,7 +185,7 @@ impl Claims {
         if let Some(cluster) = call.server.cluster()
             && sent.iter().map(|claim| claim.token).max() > Some(cluster.index())
         {
-            cluster.catch_up().await.map_err(|error| wire::problem(&error))?;
+            cluster.catch_up().await.map_err(wire::problem)?;
         }
         let caller = call.caller.lease_owner();
         let queue = &call.server.queue;
@@ -195,7 +195,7 @@ impl Claims {
 
     fn answered(&self, answers: Vec<Result<Answers, QueueError>>) -> Result<TaskAnswers, Problem> {
         let answers: Result<Vec<_>, _> = answers.into_iter().collect();
-        let answers = answers.map_err(|error| wire::problem(&error))?.into_iter().flatten();
+        let answers = answers.map_err(wire::problem)?.into_iter().flatten();
         let answers = self.sent.iter().zip(answers).map(|(claim, answer)| {
             let answer = answer.map_err(|refusal| match refusal {
                 Refusal::LeaseLost { task, .. } => Refusal::LeaseLost { task, token: claim.token },

@@ -92,17 +92,16 @@ fn member(status: MemberStatus) -> Member {
 }
 
 async fn invite(call: AuthorizedRequest) -> Result<Invitation, Problem> {
-    let invitation =
-        invitation::invite(managed(&call)?).await.map_err(|error| wire::problem(&error))?;
+    let invitation = invitation::invite(managed(&call)?).await.map_err(wire::problem)?;
     Ok(Invitation { invitation })
 }
 
 async fn remove(call: AuthorizedRequest) -> Result<(), Problem> {
-    managed(&call)?.remove(call.name()).await.map_err(|error| wire::problem(&error))
+    managed(&call)?.remove(call.name()).await.map_err(wire::problem)
 }
 
 async fn lead(call: AuthorizedRequest) -> Result<(), Problem> {
-    managed(&call)?.lead(call.name()).await.map_err(|error| wire::problem(&error))
+    managed(&call)?.lead(call.name()).await.map_err(wire::problem)
 }
 
 async fn show_tokens(call: AuthorizedRequest) -> Result<String, Problem> {
@@ -115,5 +114,5 @@ async fn replace_tokens(call: AuthorizedRequest, tokens: Replacement) -> Result<
     cluster
         .change_settings(tokens.old.as_bytes(), tokens.new.as_bytes())
         .await
-        .map_err(|error| wire::problem(&error))
+        .map_err(wire::problem)
 }

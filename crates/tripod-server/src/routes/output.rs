@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::response::Response;
 use futures_util::stream;
 use serde::{Deserialize, Serialize};
@@ -16,11 +15,11 @@ use serde_json::{Value, json};
 use tripod::queue::{TaskId, TaskInfo};
 use tripod_api::{ANY_MEMBER, OutputRange, Problem, ProblemKind, Stream, is_command_queue};
 
-use super::events::UNBUFFERED;
 use super::tasks;
 use crate::access::tokens::Role;
 use crate::commands::command_queue::stored_command;
 use crate::commands::{Attempt, output_log};
+use crate::http::answer::{BYTES, streamed};
 use crate::http::route::{AuthorizedRequest, Route};
 use crate::members::transport::Topic;
 use crate::server::Server;
@@ -32,8 +31,6 @@ const PART_BYTES: usize = 64 << 10;
 
 /// How often to check for new output.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
-
-const BYTES: &str = "application/octet-stream";
 
 pub(crate) fn route() -> Route {
     let route = Route::raw("/v1/tasks/{id}/output", Some(Role::Read), BYTES, output);
@@ -62,7 +59,7 @@ pub(crate) fn route() -> Route {
 
 async fn output(call: AuthorizedRequest) -> Result<Response, Problem> {
     let id = tasks::number(&call)?;
-    let range = OutputRange::from_query(call.query()).map_err(|error| malformed(&error))?;
+    let range = OutputRange::from_query(call.query()).map_err(malformed)?;
     let task = call.server.queue.task(id).ok_or_else(|| tasks::unknown(id))?;
     if !is_command_queue(&task.queue) {
         let detail = format!("task {id} is not a command, so the server has no output of it");
@@ -96,11 +93,7 @@ async fn output(call: AuthorizedRequest) -> Result<Response, Problem> {
         let part = reader.next().await?;
         Ok::<_, io::Error>(part.map(|part| (part, reader)))
     });
-    let mut response = Response::new(Body::from_stream(parts));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(BYTES));
-    headers.insert(UNBUFFERED, HeaderValue::from_static("no"));
-    Ok(response)
+    Ok(streamed(BYTES, Body::from_stream(parts)))
 }
 
 /// A client that reads the output of a task.

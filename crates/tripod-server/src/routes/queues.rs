@@ -125,14 +125,14 @@ async fn configure(call: AuthorizedRequest, settings: QueueSettings) -> Result<Q
     command_queue::allow_change(&call.caller, call.name())?;
     let name: Arc<str> = call.name().into();
     let configured = call.server.queue.configure(Arc::clone(&name), wire::settings_in(&settings));
-    configured.await.map_err(|error| wire::problem(&error))?;
+    configured.await.map_err(wire::problem)?;
     find(&call.server.queue, &name)
 }
 
 async fn remove(call: AuthorizedRequest) -> Result<(), Problem> {
     command_queue::allow_change(&call.caller, call.name())?;
     let removed = call.server.queue.remove_queue(call.name()).await;
-    removed.map_err(|error| wire::problem(&error))?;
+    removed.map_err(wire::problem)?;
     call.server.demands.forget(call.name());
     Ok(())
 }
@@ -151,7 +151,7 @@ async fn switch(call: AuthorizedRequest, switch: Switch) -> Result<Queue, Proble
         Switch::Pause(paused) => queue.pause(call.name(), paused).await,
         Switch::Close(closed) => queue.close_queue(call.name(), closed).await,
     };
-    switched.map_err(|error| wire::problem(&error))?;
+    switched.map_err(wire::problem)?;
     find(queue, call.name())
 }
 
@@ -166,7 +166,7 @@ async fn schedule(call: AuthorizedRequest, new: NewSchedule) -> Result<ScheduleS
     let task = tasks::accept_at(&call, new.task)?;
     let task = wire::new_task(&task);
     let next = call.server.queue.schedule(name, &new.cron, &new.zone, task).await;
-    next.map_err(|error| wire::problem(&error))?;
+    next.map_err(wire::problem)?;
     let stored =
         call.server.queue.look(|table| table.schedules().find(|known| *known.name == *name));
     let removed =
@@ -185,18 +185,18 @@ fn allow_schedule_change(call: &AuthorizedRequest, schedule: &str) -> Result<(),
 async fn run_schedule(call: AuthorizedRequest) -> Result<Added, Problem> {
     allow_schedule_change(&call, call.name())?;
     let added = call.server.queue.run_schedule(call.name()).await;
-    let added = added.map_err(|error| wire::problem(&error))?;
+    let added = added.map_err(wire::problem)?;
     Ok(Added { id: added.id.get(), is_new: added.is_new })
 }
 
 async fn pause_schedule(call: AuthorizedRequest, paused: bool) -> Result<(), Problem> {
     allow_schedule_change(&call, call.name())?;
     let changed = call.server.queue.pause_schedule(call.name(), paused).await;
-    changed.map_err(|error| wire::problem(&error))
+    changed.map_err(wire::problem)
 }
 
 async fn unschedule(call: AuthorizedRequest) -> Result<(), Problem> {
     allow_schedule_change(&call, call.name())?;
     let ended = call.server.queue.unschedule(call.name()).await;
-    ended.map_err(|error| wire::problem(&error))
+    ended.map_err(wire::problem)
 }

@@ -200,7 +200,7 @@ async fn add_one(queue: &DurableQueue, task: NewTask, key: Option<&str>) -> Resu
     let queue = queue.with(wire::durability(task.durability));
     let new = wire::new_task(&task);
     let Some(key) = key else {
-        let added = queue.enqueue(new).await.map_err(|error| wire::problem(&error))?;
+        let added = queue.enqueue(new).await.map_err(wire::problem)?;
         return Ok(Added { id: added.id.get(), is_new: added.is_new });
     };
     if task.unique.is_some() {
@@ -208,7 +208,7 @@ async fn add_one(queue: &DurableQueue, task: NewTask, key: Option<&str>) -> Resu
         return Err(Problem::new(ProblemKind::Invalid, detail));
     }
     let new = new.unique(format!("{IDEMPOTENCY_KEY}: {key}"), IDEMPOTENCY_WINDOW);
-    let added = queue.enqueue(new).await.map_err(|error| wire::problem(&error))?;
+    let added = queue.enqueue(new).await.map_err(wire::problem)?;
     if !added.is_new && queue.task(added.id).is_some_and(|first| !is_same(&first, &task)) {
         let detail = format!(
             "{IDEMPOTENCY_KEY} {key:?} was already used for another request, which added task {}; \
@@ -233,7 +233,7 @@ async fn add_all(queue: &DurableQueue, tasks: &[NewTask]) -> Result<Vec<Added>, 
     };
     let queue = queue.with(wire::durability(durability));
     let added = queue.enqueue_all(tasks.iter().map(wire::new_task).collect()).await;
-    let added = added.map_err(|error| wire::problem(&error))?;
+    let added = added.map_err(wire::problem)?;
     Ok(added.iter().map(|added| Added { id: added.id.get(), is_new: added.is_new }).collect())
 }
 
@@ -266,7 +266,7 @@ async fn find(
     let limit = search.filter.limit.unwrap_or(LIMIT);
     if !(1..=LIMIT_MAX).contains(&limit) {
         let error = QueryError::invalid("limit", &limit.to_string(), "it must be from 1 to 1000");
-        return Err(malformed(&error));
+        return Err(malformed(error));
     }
     let (below, search) = (search.filter.cursor.map(TaskId::new), permitted(call, search));
     let page = aside(call, move |queue| queue.search(&search, below, limit as usize)).await?;
@@ -281,11 +281,11 @@ pub(crate) async fn aside<T: Send + 'static>(
     let queue = call.server.queue.clone();
     let found = tokio::task::spawn_blocking(move || search(&queue)).await;
     let found = found.map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
-    found.map_err(|error| wire::problem(&error))
+    found.map_err(wire::problem)
 }
 
 pub(crate) fn query(call: &AuthorizedRequest) -> Result<TaskQuery, Problem> {
-    TaskQuery::from_query(call.query()).map_err(|error| malformed(&error))
+    TaskQuery::from_query(call.query()).map_err(malformed)
 }
 
 /// The search as far as the caller may make it: the payload of a command has the values of its variables.
@@ -344,7 +344,7 @@ async fn show(call: AuthorizedRequest) -> Result<Task, Problem> {
 
 async fn wait(call: AuthorizedRequest) -> Result<Task, Problem> {
     let id = number(&call)?;
-    let timeout = timeout(call.query()).map_err(|error| malformed(&error))?;
+    let timeout = timeout(call.query()).map_err(malformed)?;
     let ended = call.server.queue.wait(id);
     tokio::select! {
         biased;
@@ -420,7 +420,7 @@ async fn change(
     let allowed: Vec<_> = allowed.map(|(id, _)| *id).collect();
     let answers = match allowed.is_empty() {
         true => Vec::new(),
-        false => apply(action, queue, &allowed).await.map_err(|error| wire::problem(&error))?,
+        false => apply(action, queue, &allowed).await.map_err(wire::problem)?,
     };
     let mut answers = answers.into_iter();
     let answers = ids.iter().zip(refused).filter_map(|(id, problem)| match problem {
@@ -442,8 +442,7 @@ async fn still_matching(
     if known.is_empty() {
         return Ok(ids);
     }
-    let search =
-        permitted(call, &TaskQuery::from_query(&known).map_err(|error| malformed(&error))?);
+    let search = permitted(call, &TaskQuery::from_query(&known).map_err(malformed)?);
     aside(call, move |queue| queue.matching(&search, &ids)).await
 }
 
