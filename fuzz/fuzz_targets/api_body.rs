@@ -19,7 +19,7 @@ use tripod_api::{
     Rescheduling, Selection, Submission,
 };
 
-use limits::Limits;
+use limits::SchemaLimits;
 
 #[path = "../../crates/tripod-server/src/http/limits.rs"]
 #[allow(dead_code, reason = "the server checks more than bodies")]
@@ -57,7 +57,7 @@ static NEW_SCHEDULE: LazyLock<Known> = LazyLock::new(Known::of::<NewSchedule>);
 struct Known {
     schema: Value,
     definitions: Value,
-    limits: Limits,
+    limits: SchemaLimits,
 }
 
 impl Known {
@@ -67,7 +67,7 @@ impl Known {
         let mut definitions = generator.take_definitions(true).into();
         lower(&mut schema);
         lower(&mut definitions);
-        let limits = Limits::of(&schema, &definitions);
+        let limits = SchemaLimits::of(&schema, &definitions);
         Self { schema, definitions, limits }
     }
 }

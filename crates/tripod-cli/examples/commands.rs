@@ -27,7 +27,9 @@ use tripod_machine::ledger;
 use tripod_os::process::supervisor::{self, Role};
 use tripod_runner::Limits;
 use tripod_runner::signals::Signals;
-use tripod_server::commands::{Attempt, CommandEnd, CommandTask, Commands, Program, Settings};
+use tripod_server::commands::{
+    CommandEnd, CommandSettings, CommandTask, CommandThread, Program, TaskAttempt,
+};
 
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 const GRACE: Duration = Duration::from_secs(1);
@@ -53,12 +55,12 @@ fn main() -> ExitCode {
     }
 }
 
-fn settings() -> Option<Settings> {
+fn settings() -> Option<CommandSettings> {
     let mut arguments = std::env::args().skip(1);
     let folder = arguments.next()?.into();
     let budget_bytes = arguments.next()?.parse::<u64>().ok()? << 20;
     let jobs: NonZeroUsize = arguments.next()?.parse().ok()?;
-    Some(Settings {
+    Some(CommandSettings {
         limits: Limits::in_equal_shares(jobs, budget_bytes),
         ledger: ledger::Settings::load().ok()?,
         folder,
@@ -69,8 +71,8 @@ fn settings() -> Option<Settings> {
     })
 }
 
-async fn serve(settings: Settings, signals: std::os::fd::OwnedFd) -> io::Result<()> {
-    let commands = Commands::start(settings)?;
+async fn serve(settings: CommandSettings, signals: std::os::fd::OwnedFd) -> io::Result<()> {
+    let commands = CommandThread::start(settings)?;
     let mut signals = Signals::listen(signals)?;
     let (sender, mut requests) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
@@ -97,12 +99,12 @@ async fn serve(settings: Settings, signals: std::os::fd::OwnedFd) -> io::Result<
     }
 }
 
-async fn handle(commands: Commands, request: Value) {
+async fn handle(commands: CommandThread, request: Value) {
     if let Some(id) = request["run"].as_u64() {
         let end = commands.run(task(id, &request)).await;
         respond(&record(id, &end));
     } else if let Some(id) = request["cancel"].as_u64() {
-        commands.cancel(Attempt { id, number: 1 });
+        commands.cancel(TaskAttempt { id, number: 1 });
     } else if request.get("capacity").is_some() {
         respond(&json!({"capacity": commands.until_capacity().await}));
     } else {
@@ -111,7 +113,7 @@ async fn handle(commands: Commands, request: Value) {
     }
 }
 
-fn ids(attempts: impl IntoIterator<Item = Attempt>) -> Vec<u64> {
+fn ids(attempts: impl IntoIterator<Item = TaskAttempt>) -> Vec<u64> {
     attempts.into_iter().map(|attempt| attempt.id).collect()
 }
 
@@ -132,7 +134,7 @@ fn task(id: u64, request: &Value) -> CommandTask {
     };
     let variables = request["variables"].as_object().into_iter().flatten();
     CommandTask {
-        attempt: Attempt { id, number: 1 },
+        attempt: TaskAttempt { id, number: 1 },
         program,
         directory: request["directory"].as_str().map(Into::into),
         variables: variables.map(|(name, value)| (name.into(), text(value).into())).collect(),

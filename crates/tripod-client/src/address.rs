@@ -39,7 +39,7 @@ fn parse(text: &str) -> Option<Address> {
     let host = uri.host()?.trim_matches(['[', ']']).to_owned();
     let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
     let prefix = uri.path().trim_end_matches('/').to_owned();
-    // Each address of a list needs its scheme.
+    // This refuses `http://a,b`: each address of a list needs its own scheme.
     let is_one = !uri.authority()?.as_str().contains(',');
     (!host.is_empty() && is_one && uri.query().is_none()).then_some(Address::Network {
         is_tls,
@@ -64,9 +64,9 @@ impl Address {
         let commas = text.match_indices(',').map(|(at, _)| at);
         let mut starts = vec![0];
         starts.extend(commas.filter(|at| begins_address(&text[at + 1..])));
-        let parts = starts.iter().enumerate().map(|(place, start)| {
-            let part = &text[*start..starts.get(place + 1).copied().unwrap_or(text.len())];
-            let is_padding = |own: char| own == ',' || own == '\u{feff}' || own.is_whitespace();
+        let parts = starts.iter().enumerate().map(|(index, start)| {
+            let part = &text[*start..starts.get(index + 1).copied().unwrap_or(text.len())];
+            let is_padding = |c: char| c == ',' || c == '\u{feff}' || c.is_whitespace();
             if starts.len() > 1 { part.trim_matches(is_padding) } else { part }
         });
         let unreadable = |part: &str| InvalidAddress(part.to_owned());

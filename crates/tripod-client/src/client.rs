@@ -1,7 +1,7 @@
-//! The requests of the verbs, to one server or to any of several members.
+//! Sends requests to one server, or to any of several members.
 //!
-//! A member is given up if it refuses the connection, reaches no majority, or stops answering. A change then goes to the
-//! next one only if it is certain to have had no effect, so none is made twice.
+//! The client tries the next member if one refuses the connection, reaches no majority, or stops answering. It resends
+//! a change only if the first request certainly had no effect, so no change is made twice.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,37 +19,37 @@ use crate::ClientError;
 use crate::address::Address;
 use crate::endpoint::{Endpoint, tls_config};
 
-/// How often a member that keeps a request waiting is asked whether it is alive.
+/// How often to check that a member is alive while a request waits for its response.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 
 /// A server to send requests to, or the members of a cluster.
 #[derive(Clone, Debug)]
 pub struct Client {
-    /// At least one.
+    /// Never empty.
     endpoints: Arc<[Endpoint]>,
-    /// The one to ask first.
+    /// The index of the endpoint to ask first.
     current: Arc<AtomicUsize>,
 }
 
 /// Why a member has not answered a request.
-enum Miss {
+enum MemberFailure {
     /// The request has had no effect.
-    Clean(ClientError),
-    /// It may have had one.
+    NoEffect(ClientError),
+    /// The request may have had an effect.
     Doubtful(ClientError),
-    /// Any other member would say the same.
+    /// Every member would give the same answer.
     Final(ClientError),
 }
 
-impl Miss {
+impl MemberFailure {
     fn of(error: ClientError) -> Self {
         match &error {
-            ClientError::NoServer(_) | ClientError::ForeignSocket(_) => Self::Clean(error),
+            ClientError::NoServer(_) | ClientError::ForeignSocket(_) => Self::NoEffect(error),
             ClientError::Unreachable { .. } | ClientError::Unexpected { .. } => {
                 Self::Doubtful(error)
             }
             ClientError::Refused(problem) => match problem.kind {
-                ProblemKind::NoMajority | ProblemKind::DiskFull => Self::Clean(error),
+                ProblemKind::NoMajority | ProblemKind::DiskFull => Self::NoEffect(error),
                 ProblemKind::Unconfirmed | ProblemKind::Unavailable => Self::Doubtful(error),
                 _ => Self::Final(error),
             },
@@ -68,8 +68,12 @@ impl Client {
         reads_stale: bool,
     ) -> Result<Self, ClientError> {
         let is_tls = |address: &Address| matches!(address, Address::Network { is_tls: true, .. });
-        let tls =
-            addresses.iter().find(|own| is_tls(own)).map(tls_config).transpose()?.map(Arc::new);
+        let tls = addresses
+            .iter()
+            .find(|address| is_tls(address))
+            .map(tls_config)
+            .transpose()?
+            .map(Arc::new);
         let endpoints = addresses.into_iter().map(|address| Endpoint {
             tls: tls.clone().filter(|_| is_tls(&address)),
             address,
@@ -85,12 +89,12 @@ impl Client {
         Self { endpoints: Arc::new([endpoint]), current: Arc::default() }
     }
 
-    /// The address that has answered last, or the one to try next.
+    /// The address of the member that answered last, or that will be tried next.
     pub fn address(&self) -> &Address {
         &self.endpoints[self.current.load(Ordering::Relaxed)].address
     }
 
-    /// Whether there is another member to try.
+    /// Whether the client knows more than one member.
     pub fn has_several(&self) -> bool {
         self.endpoints.len() > 1
     }
@@ -109,7 +113,7 @@ impl Client {
         self.exchange(Method::POST, path, serde_json::to_vec(body)?.into()).await
     }
 
-    /// As [`get`](Self::get); `None` if the server is too old to have the route.
+    /// Sends a GET request; returns `None` if the server is too old to have the route.
     pub async fn get_if_known<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -145,18 +149,18 @@ impl Client {
         path: &str,
     ) -> Result<impl Stream<Item = Result<Bytes, ClientError>> + Unpin + Send + use<>, ClientError>
     {
-        let (place, answer) = self.begin(Method::GET, path).await?;
+        let (index, answer) = self.begin(Method::GET, path).await?;
         let open = Some((self.clone(), answer.into_body().into_data_stream()));
         Ok(Box::pin(stream::unfold(open, move |open| async move {
             let (client, mut parts) = open?;
-            let endpoint = &client.endpoints[place];
+            let endpoint = &client.endpoints[index];
             let part = tokio::select! {
                 biased;
                 part = parts.next() => part?.map_err(|error| endpoint.connection_lost(&error)),
                 error = client.silence(endpoint) => Err(error),
             };
             if part.is_err() {
-                client.give_up(place);
+                client.give_up(index);
                 return Some((part, None));
             }
             Some((part, Some((client, parts))))
@@ -169,22 +173,22 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<T, ClientError> {
-        let ask = |place: usize| {
-            let (endpoint, method, body) = (&self.endpoints[place], method.clone(), body.clone());
+        let ask = |index: usize| {
+            let (endpoint, method, body) = (&self.endpoints[index], method.clone(), body.clone());
             async move { endpoint.read(endpoint.ask(method, path, body).await?).await }
         };
         self.in_turn(method != Method::GET, ask).await
     }
 
-    /// Sends a request without a body, and returns the head of the response with the place of its sender.
+    /// Sends a request without a body. Returns the index of the endpoint that answered, and its unread response.
     async fn begin(
         &self,
         method: Method,
         path: &str,
     ) -> Result<(usize, Response<Body>), ClientError> {
-        let ask = |place: usize| {
-            let answer = self.endpoints[place].ask(method.clone(), path, Bytes::new());
-            async move { Ok((place, answer.await?)) }
+        let ask = |index: usize| {
+            let answer = self.endpoints[index].ask(method.clone(), path, Bytes::new());
+            async move { Ok((index, answer.await?)) }
         };
         self.in_turn(method != Method::GET, ask).await
     }
@@ -199,21 +203,23 @@ impl Client {
             return ask(0).await;
         }
         let (first, mut errors) = (self.current.load(Ordering::Relaxed), Vec::new());
-        for place in (first..self.endpoints.len()).chain(0..first) {
-            self.current.store(place, Ordering::Relaxed);
-            match self.attempt(&self.endpoints[place], is_change, ask(place)).await {
+        for index in (first..self.endpoints.len()).chain(0..first) {
+            self.current.store(index, Ordering::Relaxed);
+            match self.attempt(&self.endpoints[index], is_change, ask(index)).await {
                 Ok(answer) => return Ok(answer),
-                Err(Miss::Final(error)) => return Err(error),
-                Err(Miss::Doubtful(error)) if is_change => {
-                    self.give_up(place);
+                Err(MemberFailure::Final(error)) => return Err(error),
+                Err(MemberFailure::Doubtful(error)) if is_change => {
+                    self.give_up(index);
                     return Err(ClientError::Doubtful(Box::new(error)));
                 }
-                Err(Miss::Clean(error) | Miss::Doubtful(error)) => errors.push(error),
+                Err(MemberFailure::NoEffect(error) | MemberFailure::Doubtful(error)) => {
+                    errors.push(error)
+                }
             }
         }
-        // A member that has answered knows more, such as who is missing.
+        // A refusal is the most useful error: it says, for example, which members are missing.
         match errors.iter().position(|error| matches!(error, ClientError::Refused(_))) {
-            Some(place) => Err(errors.swap_remove(place)),
+            Some(index) => Err(errors.swap_remove(index)),
             None => Err(ClientError::NoMember(errors)),
         }
     }
@@ -223,19 +229,19 @@ impl Client {
         endpoint: &Endpoint,
         is_change: bool,
         answer: impl Future<Output = Result<T, ClientError>>,
-    ) -> Result<T, Miss> {
-        // A member that hangs would take the request, and carry it out when it wakes.
+    ) -> Result<T, MemberFailure> {
+        // A frozen member would accept the request, and make the change whenever it resumes.
         if is_change {
-            endpoint.probe().await.map_err(Miss::Clean)?;
+            endpoint.probe().await.map_err(MemberFailure::NoEffect)?;
         }
         tokio::select! {
             biased;
-            answer = answer => answer.map_err(Miss::of),
-            error = self.silence(endpoint) => Err(Miss::Doubtful(error)),
+            answer = answer => answer.map_err(MemberFailure::of),
+            error = self.silence(endpoint) => Err(MemberFailure::Doubtful(error)),
         }
     }
 
-    /// Completes when a member shows no more sign of life, if there is another.
+    /// Completes when a member no longer answers probes. Never completes if there is no other member to try.
     async fn silence(&self, endpoint: &Endpoint) -> ClientError {
         while self.has_several() {
             tokio::time::sleep(PROBE_EVERY).await;
@@ -246,8 +252,8 @@ impl Client {
         std::future::pending().await
     }
 
-    fn give_up(&self, place: usize) {
-        self.current.store((place + 1) % self.endpoints.len(), Ordering::Relaxed);
+    fn give_up(&self, index: usize) {
+        self.current.store((index + 1) % self.endpoints.len(), Ordering::Relaxed);
     }
 }
 

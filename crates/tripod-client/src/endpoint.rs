@@ -25,7 +25,7 @@ use tripod_text::pem::{self, PemError};
 use crate::ClientError;
 use crate::address::Address;
 
-/// How long a server may take to show that it is alive, with the connection.
+/// The time limit of a probe, including the time to connect.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long connecting may take.
@@ -43,7 +43,7 @@ const TRUSTED: [&str; 3] = [
 pub(crate) struct Endpoint {
     pub(crate) address: Address,
     pub(crate) token: Option<String>,
-    /// For an address with `https`.
+    /// Set if the address begins with `https`.
     pub(crate) tls: Option<Arc<ClientConfig>>,
     pub(crate) reads_stale: bool,
 }
@@ -77,13 +77,13 @@ impl Endpoint {
         }
     }
 
-    /// Checks that it answers at all.
+    /// Checks that the server is alive.
     pub(crate) async fn probe(&self) -> Result<(), ClientError> {
         let request = Request::get(format!("{}/healthz", self.address.prefix()));
         let request = request.header(HOST, self.address.authority()).body(Body::empty())?;
         let problem = match tokio::time::timeout(PROBE_TIMEOUT, self.send(request)).await {
             Ok(answer) => match answer?.status() {
-                // A proxy answers for it.
+                // This response comes from a proxy whose server is down.
                 status if status.is_server_error() => status.to_string(),
                 _ => return Ok(()),
             },
@@ -165,7 +165,7 @@ impl Endpoint {
         }
     }
 
-    /// An error of an established connection.
+    /// Converts an error of an established connection.
     pub(crate) fn connection_lost(&self, error: &dyn std::error::Error) -> ClientError {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
         ClientError::Unreachable {

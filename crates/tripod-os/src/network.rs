@@ -20,10 +20,12 @@ pub fn is_local(address: SocketAddr) -> bool {
     };
     let family = if address.is_ipv4() { "ipv4" } else { "ipv6" };
     let setting = std::fs::read_to_string(format!("/proc/sys/net/{family}/ip_nonlocal_bind"));
-    // Where any address can be bound, the route tells, though not of the second address in a subnet.
-    match setting.is_ok_and(|value| value.trim() != "0") {
-        true => address.ip().is_loopback() || source().is_ok_and(|own| own.ip() == address.ip()),
-        false => UdpSocket::bind((address.ip(), 0)).is_ok(),
+    // If the system lets any address be bound, binding proves nothing. Then compare with the source address of the
+    // route, which misses a second address in the same subnet.
+    if setting.is_ok_and(|value| value.trim() != "0") {
+        address.ip().is_loopback() || source().is_ok_and(|source| source.ip() == address.ip())
+    } else {
+        UdpSocket::bind((address.ip(), 0)).is_ok()
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) enum ListenerKind {
     Loopback,
     /// An address that other machines can reach: every request needs a token.
     Network,
-    /// The same, with --allow-insecure.
+    /// Any address, if the owner has allowed requests without tokens and TLS.
     Insecure,
 }
 
@@ -53,20 +53,20 @@ pub(crate) enum ListenerKind {
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     tokens: Arc<Tokens>,
-    identity: Identity,
+    credential: Credential,
     /// The role that the request needs; `None` if every client may send it.
     needed: Option<Role>,
 }
 
 #[derive(Clone, Debug)]
-enum Identity {
+enum Credential {
     /// The owner of the server, through the socket.
     Owner,
     /// A client without a token.
     Anonymous,
     /// The client with this token, which may have changed since the request arrived.
     Token(Arc<Token>),
-    /// The browser of the owner, by the hash of its token.
+    /// A browser that has signed in to the dashboard, identified by the hash of its session token.
     Session(Arc<str>),
 }
 
@@ -78,20 +78,20 @@ impl Caller {
         headers: &HeaderMap,
         needed: Role,
     ) -> Result<Self, Problem> {
-        let identity = match bearer(headers) {
-            _ if listener_kind == ListenerKind::Socket => Identity::Owner,
+        let credential = match bearer(headers) {
+            _ if listener_kind == ListenerKind::Socket => Credential::Owner,
             Some(text) => match tokens.find_session(text) {
-                Some(hash) => Identity::Session(hash),
+                Some(hash) => Credential::Session(hash),
                 None => {
-                    Identity::Token(tokens.find(text).ok_or_else(|| unauthorized(UNKNOWN_TOKEN))?)
+                    Credential::Token(tokens.find(text).ok_or_else(|| unauthorized(UNKNOWN_TOKEN))?)
                 }
             },
             None if listener_kind == ListenerKind::Network => return Err(unauthorized(NO_TOKEN)),
-            None => Identity::Anonymous,
+            None => Credential::Anonymous,
         };
-        let caller = Self { tokens: Arc::clone(tokens), identity, needed: Some(needed) };
+        let caller = Self { tokens: Arc::clone(tokens), credential, needed: Some(needed) };
         caller.check()?;
-        if matches!(caller.identity, Identity::Anonymous) {
+        if matches!(caller.credential, Credential::Anonymous) {
             refuse_pages(listener_kind, headers)?;
         }
         Ok(caller)
@@ -99,16 +99,16 @@ impl Caller {
 
     /// The sender of a request that needs no role.
     pub(crate) fn anonymous(tokens: &Arc<Tokens>) -> Self {
-        Self { tokens: Arc::clone(tokens), identity: Identity::Anonymous, needed: None }
+        Self { tokens: Arc::clone(tokens), credential: Credential::Anonymous, needed: None }
     }
 
     /// Whether the caller may run commands on the server's machine: through the socket, or with the
     /// role admin. A local connection is not enough.
     pub(crate) fn may_run_commands(&self) -> bool {
-        match &self.identity {
-            Identity::Owner | Identity::Session(_) => true,
-            Identity::Anonymous => false,
-            Identity::Token(token) => {
+        match &self.credential {
+            Credential::Owner | Credential::Session(_) => true,
+            Credential::Anonymous => false,
+            Credential::Token(token) => {
                 self.tokens.renew(token).is_some_and(|token| token.roles.contains(&Role::Admin))
             }
         }
@@ -116,23 +116,23 @@ impl Caller {
 
     /// Whether the caller may send requests that need this role.
     pub(crate) fn has(&self, needed: Role) -> bool {
-        match &self.identity {
-            Identity::Owner | Identity::Anonymous | Identity::Session(_) => true,
-            Identity::Token(token) => self
+        match &self.credential {
+            Credential::Owner | Credential::Anonymous | Credential::Session(_) => true,
+            Credential::Token(token) => self
                 .tokens
                 .renew(token)
                 .is_some_and(|token| token.roles.iter().any(|role| role.allows(needed))),
         }
     }
 
-    /// Who answers for a browser that this caller signs in; `None` if it may not.
+    /// The sponsor of a session that this caller creates; `None` if it may not create one.
     ///
-    /// The browser may run commands, so a local connection is not enough. Nor is another browser, which would else stay
-    /// signed in for ever.
+    /// A session may run commands, so a local connection is not enough. A session cannot sponsor another, since it
+    /// could then stay signed in for ever.
     pub(crate) fn sponsor(&self) -> Option<Sponsor> {
-        match &self.identity {
-            Identity::Owner => Some(Sponsor::Owner),
-            Identity::Token(token) if self.may_run_commands() => {
+        match &self.credential {
+            Credential::Owner => Some(Sponsor::Owner),
+            Credential::Token(token) if self.may_run_commands() => {
                 Some(Sponsor::Token(token.hash().into()))
             }
             _ => None,
@@ -145,11 +145,11 @@ impl Caller {
     /// It is derived from the name of the token, so that a new token of the same name can replace
     /// it while a worker has tasks.
     pub(crate) fn lease_owner(&self) -> Option<u64> {
-        match &self.identity {
-            Identity::Owner => Some(lease_owner("socket")),
-            Identity::Session(_) => Some(lease_owner("dashboard")),
-            Identity::Anonymous => None,
-            Identity::Token(token) => Some(lease_owner(&format!("token {}", token.name))),
+        match &self.credential {
+            Credential::Owner => Some(lease_owner("socket")),
+            Credential::Session(_) => Some(lease_owner("dashboard")),
+            Credential::Anonymous => None,
+            Credential::Token(token) => Some(lease_owner(&format!("token {}", token.name))),
         }
     }
 
@@ -187,14 +187,14 @@ impl Caller {
 
     fn check(&self) -> Result<(), Problem> {
         let Some(needed) = self.needed else { return Ok(()) };
-        match &self.identity {
-            Identity::Owner => Ok(()),
-            Identity::Session(hash) if self.tokens.has_session(hash) => Ok(()),
-            Identity::Session(_) => Err(unauthorized(UNKNOWN_TOKEN)),
-            Identity::Anonymous if self.tokens.is_open() => Ok(()),
-            Identity::Anonymous if self.tokens.is_empty() => Err(unauthorized(ALL_REMOVED)),
-            Identity::Anonymous => Err(unauthorized(NO_TOKEN)),
-            Identity::Token(token) => match self.tokens.renew(token) {
+        match &self.credential {
+            Credential::Owner => Ok(()),
+            Credential::Session(hash) if self.tokens.has_session(hash) => Ok(()),
+            Credential::Session(_) => Err(unauthorized(UNKNOWN_TOKEN)),
+            Credential::Anonymous if self.tokens.is_open() => Ok(()),
+            Credential::Anonymous if self.tokens.is_empty() => Err(unauthorized(ALL_REMOVED)),
+            Credential::Anonymous => Err(unauthorized(NO_TOKEN)),
+            Credential::Token(token) => match self.tokens.renew(token) {
                 Some(token) => allow(&token.roles, needed),
                 None => Err(unauthorized(UNKNOWN_TOKEN)),
             },
@@ -314,7 +314,7 @@ mod tests {
         for token in [(AUTHORIZATION, "Bearer wrong"), (TOKEN, "wrong")] {
             check(ListenerKind::Loopback, &[(HOST, "localhost"), token], 401);
         }
-        // That of a proxy is none of ours.
+        // The credentials for a proxy are ignored.
         check(ListenerKind::Loopback, &[(HOST, "localhost"), (AUTHORIZATION, "Basic YTpi")], 200);
     }
 }

@@ -1,6 +1,6 @@
 //! Runs the command tasks of a server, with the memory control of `tripod map`.
 //!
-//! [`Commands`] lives as long as the server and accepts commands at any time. A command starts when
+//! [`CommandThread`] lives as long as the server and accepts commands at any time. A command starts when
 //! the budget and the system have room for it. If it exceeds its memory, it is killed and rerun
 //! with more, without using up an attempt. Its output goes to files that can be read while it runs
 //! ([`output_log`]).
@@ -22,7 +22,7 @@ use tripod_api::Workload;
 use tripod_os::private;
 use tripod_runner::Limits;
 
-use driver::Request;
+use driver::DriverRequest;
 
 pub use tripod_runner::command::Program;
 
@@ -30,9 +30,9 @@ pub(crate) mod command_queue;
 mod driver;
 pub(crate) mod output_log;
 
-/// The configuration of [`Commands`].
+/// The configuration of [`CommandThread`].
 #[derive(Debug)]
-pub struct Settings {
+pub struct CommandSettings {
     pub limits: Limits,
     pub ledger: tripod_machine::ledger::Settings,
     /// The directory for output; created if it does not exist.
@@ -48,12 +48,12 @@ pub struct Settings {
     pub metrics: MetricsCollector,
 }
 
-/// The default of [`Settings::output_bytes_max`].
+/// The default of [`CommandSettings::output_bytes_max`].
 pub(crate) const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 
 /// An attempt at a task: the ID of the task, and the number of the attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Attempt {
+pub struct TaskAttempt {
     pub id: u64,
     pub number: u32,
 }
@@ -61,7 +61,7 @@ pub struct Attempt {
 /// A command to run.
 #[derive(Debug, Clone)]
 pub struct CommandTask {
-    pub attempt: Attempt,
+    pub attempt: TaskAttempt,
     pub program: Program,
     /// The working directory, if not that of the server.
     pub directory: Option<PathBuf>,
@@ -111,7 +111,7 @@ pub enum Ending {
     TimedOut,
     /// The whole budget was not enough.
     OutOfMemory,
-    /// By [`Commands::cancel`].
+    /// By [`CommandThread::cancel`].
     Cancelled,
     /// It was running when the server stopped, and must run again.
     Interrupted,
@@ -149,8 +149,8 @@ pub struct KeptOutput {
 
 /// A running command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Running {
-    pub attempt: Attempt,
+pub struct RunningCommand {
+    pub attempt: TaskAttempt,
     pub started: Instant,
     pub used_bytes: u64,
 }
@@ -158,8 +158,8 @@ pub struct Running {
 /// Runs commands. Clones share the same thread, which stops when the last one is dropped, as after
 /// [`stop`](Self::stop) without patience.
 #[derive(Debug, Clone)]
-pub struct Commands {
-    requests: mpsc::UnboundedSender<Request>,
+pub struct CommandThread {
+    requests: mpsc::UnboundedSender<DriverRequest>,
     load: Arc<watch::Sender<Load>>,
 }
 
@@ -177,7 +177,7 @@ impl Load {
     }
 }
 
-impl Commands {
+impl CommandThread {
     /// Starts the thread that runs commands.
     ///
     /// The thread keeps a copy of each file descriptor that is open now, so call this before there
@@ -185,7 +185,7 @@ impl Commands {
     ///
     /// # Errors
     /// If the directory for output cannot be created, or the system refuses a thread.
-    pub fn start(settings: Settings) -> io::Result<Self> {
+    pub fn start(settings: CommandSettings) -> io::Result<Self> {
         private::create_folders(&settings.folder)?;
         let (requests, receiver) = mpsc::unbounded_channel();
         let load = Arc::new(watch::Sender::new(Load::default()));
@@ -212,7 +212,7 @@ impl Commands {
     pub fn run(&self, command: CommandTask) -> impl Future<Output = CommandEnd> + Send + use<> {
         self.load.send_modify(|load| load.used += 1);
         let (reply, end) = oneshot::channel();
-        let request = Request::Run(Box::new(command), reply);
+        let request = DriverRequest::Run(Box::new(command), reply);
         let is_stopped = self.requests.send(request).is_err();
         async move {
             let lost = if is_stopped { Ending::NotStarted } else { Ending::Error };
@@ -222,21 +222,21 @@ impl Commands {
 
     /// Stops an attempt: SIGTERM to all its processes, and SIGKILL after the grace period. Has no
     /// effect if it has ended.
-    pub fn cancel(&self, attempt: Attempt) {
-        let _ = self.requests.send(Request::Cancel(attempt));
+    pub fn cancel(&self, attempt: TaskAttempt) {
+        let _ = self.requests.send(DriverRequest::Cancel(attempt));
     }
 
     /// The running commands, the oldest first.
-    pub async fn running(&self) -> Vec<Running> {
+    pub async fn running(&self) -> Vec<RunningCommand> {
         let (reply, running) = oneshot::channel();
-        let _ = self.requests.send(Request::Running(reply));
+        let _ = self.requests.send(DriverRequest::Running(reply));
         running.await.unwrap_or_default()
     }
 
-    /// What runs, and when it will have ended together with further commands of these kinds.
+    /// The running commands, and an estimate of when they and the `waiting` ones will have ended.
     pub async fn workload(&self, waiting: Vec<Arc<str>>) -> Workload {
         let (reply, workload) = oneshot::channel();
-        let _ = self.requests.send(Request::Workload(waiting, reply));
+        let _ = self.requests.send(DriverRequest::Workload(waiting, reply));
         workload.await.unwrap_or_default()
     }
 
@@ -245,9 +245,9 @@ impl Commands {
     ///
     /// The future of each command completes as well. A second call can shorten the patience of the
     /// first.
-    pub async fn stop(&self, patience: Duration) -> Vec<Attempt> {
+    pub async fn stop(&self, patience: Duration) -> Vec<TaskAttempt> {
         let (reply, stopped) = oneshot::channel();
-        let _ = self.requests.send(Request::Stop(patience, reply));
+        let _ = self.requests.send(DriverRequest::Stop(patience, reply));
         stopped.await.unwrap_or_default()
     }
 }

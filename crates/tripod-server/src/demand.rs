@@ -1,4 +1,4 @@
-//! Which workers ask for the tasks of which queue. It is kept in memory only.
+//! Records which workers ask for the tasks of each queue, in memory only.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use tripod::queue::DurableQueue;
 use tripod_api::{Demand, LeaseRequest, Time, Workers};
 
-/// How many names to keep for each queue.
+/// How many names of workers to keep for each queue.
 pub(crate) const WORKERS_MAX: usize = 10;
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(crate) struct Asking<'a> {
 }
 
 impl Demands {
-    /// The requests to this server.
+    /// The demand at this server alone.
     pub(crate) fn list(&self) -> Workers {
         Workers { since: self.since, queues: self.lock().values().cloned().collect() }
     }
@@ -33,7 +33,7 @@ impl Demands {
         Self { since: now(), queues: Mutex::default() }
     }
 
-    /// Notes a request, for those of its queues that exist.
+    /// Records a lease request for each of its queues that exists.
     pub(crate) fn begin<'a>(
         &'a self,
         queue: &DurableQueue,
@@ -47,7 +47,7 @@ impl Demands {
             let Some(demand) = demands.get_mut(name) else { continue };
             (demand.waiting, demand.asked_at) = (demand.waiting + 1, now());
             match demand.workers.iter().position(|worker| *worker == request.worker) {
-                Some(place) => demand.workers[..=place].rotate_right(1),
+                Some(index) => demand.workers[..=index].rotate_right(1),
                 None => demand.workers.insert(0, request.worker.clone()),
             }
             demand.workers.truncate(WORKERS_MAX);

@@ -50,7 +50,7 @@ pub fn member_socket(directory: &Path) -> Option<PathBuf> {
     fs::read_link(link(directory)).ok().filter(|_| is_in_use(directory))
 }
 
-/// Notes in the directory of a member where its socket is.
+/// Creates a link to a member's socket in its directory, for [`member_socket`].
 pub(crate) fn link_socket(directory: &Path, socket: &Path) -> io::Result<()> {
     let _ = fs::remove_file(link(directory));
     std::os::unix::fs::symlink(std::path::absolute(socket)?, link(directory))
@@ -60,14 +60,14 @@ fn link(directory: &Path) -> PathBuf {
     directory.join(FOLDER).join("socket")
 }
 
-/// The previous access of other users to the directory.
+/// The result of [`close`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Closed {
-    /// They had none, or the directory does not exist yet.
+    /// Other users had no access, or the directory does not exist yet.
     Already,
-    /// They had access, which was removed.
+    /// Other users had access, which was removed.
     Now,
-    /// They can still list it, because it contains other files or belongs to another user.
+    /// Other users can still list the directory, because it contains other files or belongs to another user.
     FilesOnly,
 }
 
@@ -98,9 +98,10 @@ pub(crate) fn close(directory: &Path) -> io::Result<Closed> {
     if !has_other_things {
         private::close_to_others(&folder)?;
     }
-    match private::is_open_to_others(&folder.metadata()?) {
-        true => Ok(Closed::FilesOnly),
-        false => Ok(Closed::Now),
+    if private::is_open_to_others(&folder.metadata()?) {
+        Ok(Closed::FilesOnly)
+    } else {
+        Ok(Closed::Now)
     }
 }
 

@@ -26,12 +26,12 @@ use tripod_runner::{Limits, RESERVATION_BYTES_MIN, monitor};
 
 use crate::access::tokens::Tokens;
 use crate::access::{self, ListenerKind};
-use crate::commands::{self, Commands};
+use crate::commands::{self, CommandThread};
 use crate::directory::{self, Closed, OUTPUT};
 use crate::http::openapi;
 use crate::http::route::Route;
 use crate::members::{self, MemberError, Membership, Secret};
-use crate::memory::Memory;
+use crate::memory::BodyBudgets;
 use crate::routes::{self, RequestHandler, health, history};
 use crate::server::Server;
 use crate::{Options, ServeError, demand, worker};
@@ -53,7 +53,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const COMMAND_PATIENCE: Duration = Duration::from_secs(3);
 const COMMAND_GRACE: Duration = Duration::from_secs(5);
 
-/// How long a member may take to prepare its queues of commands before it serves.
+/// How long a member waits for its queues of commands before it serves clients anyway.
 const TAKE_OVER_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Runs a server until a signal stops it. `on_ready` gets its URL once it accepts requests.
@@ -89,7 +89,7 @@ pub fn run(
         let signals = Signals::listen(signals)?;
         let queue = opened.membership.as_ref().map(|_| opened.queue.clone());
         let served = serve(options, opened, secret, signals, note, on_ready).await;
-        // Even if it has not come to serve, since its own thread has a handle too.
+        // Close a member's queue even if the start has failed, since the thread of Raft holds a handle to it.
         if let Some(queue) = queue {
             queue.close().await;
         }
@@ -97,8 +97,8 @@ pub fn run(
     })
 }
 
-/// Tries the options, as far as that needs no tasks.
-fn rehearse(options: &Options, has_tokens: bool) -> Result<(), ServeError> {
+/// Checks the limits, and that the listeners can be opened, without opening the queue.
+fn check_options(options: &Options, has_tokens: bool) -> Result<(), ServeError> {
     limits(options)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime
@@ -154,7 +154,7 @@ async fn serve(
             started = joining::connect(&server, membership, &options.member, secret) => started?,
             _ = wait_for_end(&mut signals) => return Ok(()),
         }
-        // The first token may be newer than its copy.
+        // The cluster may have its first token although this member has not received it yet.
         if listener_kind(options, !server.tokens.is_empty()).is_err() {
             let _ = membership.cluster.catch_up().await;
         }
@@ -175,7 +175,7 @@ async fn serve(
     }
     systemd::notify("READY=1");
 
-    // A queue whose disk has failed must be opened again, by another server.
+    // After a failure of the disk, the server ends: only a restart can tell what was saved.
     let failure = tokio::select! {
         _ = wait_for_end(&mut signals) => None,
         failure = failure(&server) => Some(failure),
@@ -206,7 +206,7 @@ fn create_server(
     });
     let output = options.directory.join(OUTPUT);
     let (limits, ledger) = limits(options)?;
-    let commands = Commands::start(commands::Settings {
+    let commands = CommandThread::start(commands::CommandSettings {
         limits,
         ledger,
         folder: output.clone(),
@@ -225,7 +225,7 @@ fn create_server(
         output,
         url: OnceLock::new(),
         openapi: openapi::document(routes.iter().map(AsRef::as_ref)).to_string(),
-        memory: Memory::new(capacity::own_memory_bytes().unwrap_or(0) / 8),
+        memory: BodyBudgets::new(capacity::own_memory_bytes().unwrap_or(0) / 8),
         is_stopping: watch::Sender::new(false),
         commands_held: Mutex::new(None),
         demands: demand::Demands::new(),
@@ -248,8 +248,8 @@ async fn start(
         tls,
         _is_open: is_open.clone(),
     };
-    // Before there are connections, because the first request may add a command.
-    // A member has to answer even without a majority, so it does not wait long.
+    // Prepare the queue of commands before accepting connections, because the first request may add a command. A member
+    // must answer even without a majority, so it does not wait long.
     let patience = if server.membership.is_some() { TAKE_OVER_PATIENCE } else { Duration::MAX };
     let has_taken_over =
         tokio::time::timeout(patience, worker::take_over(server)).await == Ok(true);
@@ -310,9 +310,9 @@ fn limits(options: &Options) -> Result<(Limits, ledger::Settings), ServeError> {
     Ok((Limits::in_equal_shares(jobs, budget_bytes.ok_or(ServeError::BudgetTooSmall)?), ledger))
 }
 
-/// Logs on drop whether other users had access to the tasks. That is after the greeting, which
-/// scripts read first, and also if the server fails to start. The server runs anyway, since the
-/// directory may be on a file system without permissions.
+/// Logs on drop whether other users had access to the tasks. So the warning follows the line with the address, which
+/// scripts read first, and also appears if the start fails. It is only a warning, since the file system may have no
+/// permissions.
 struct DirectoryNote<'a> {
     directory: &'a Path,
     closed: io::Result<Closed>,

@@ -21,7 +21,7 @@ pub use formation::FirstToken;
 pub(crate) use formation::Formation;
 pub use founding::{Founder, new_cluster};
 pub(crate) use greeting::Secret;
-use identity::{Card, Identity};
+use identity::{Identity, MemberCard};
 pub use identity::{check_key, parse_address, parse_name};
 pub use invitation::Invitation;
 pub use peers::Peers;
@@ -43,7 +43,7 @@ pub(crate) mod transport;
 /// The file with the addresses that have worked.
 const ADDRESSES: &str = "addresses.json";
 
-/// How long another member may take for what a client waits for.
+/// How long another member may take to answer while a client waits.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -52,16 +52,17 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 pub(crate) struct Membership {
     pub(crate) cluster: Cluster,
     network: Arc<Network>,
-    /// For the requests of clients, which have another runtime.
+    /// The connections for requests of clients, which run on another runtime than Raft.
     links: Links,
 }
 
 #[derive(Debug)]
 struct Network {
     links: Links,
-    /// Not before the thread for commands has started, which would keep connections open.
+    /// Whether connections may be opened. That must wait until the thread for commands has started, since it would
+    /// inherit them and keep them open.
     is_up: watch::Sender<bool>,
-    /// Whether a member has said so.
+    /// Whether another member has answered that this one was removed.
     is_removed: AtomicBool,
 }
 
@@ -97,10 +98,10 @@ impl Membership {
             is_up: watch::Sender::new(false),
             is_removed: false.into(),
         });
-        let peers = identity.peers.iter().map(Card::member).collect();
+        let peers = identity.peers.iter().map(MemberCard::member).collect();
         let (queue, cluster) =
             queue.open_member(identity.own.member(), peers, Arc::<Network>::clone(&network))?;
-        Ok((queue, Some(Self { cluster, links: network.links.twin(), network })))
+        Ok((queue, Some(Self { cluster, links: network.links.for_another_runtime(), network })))
     }
 
     /// Begins to answer the other members, and lets Raft call them.
@@ -138,7 +139,7 @@ impl Membership {
             if let Some(failure) = self.cluster.failure() {
                 return Err(failure);
             }
-            // The others may need its vote until they stop talking to it.
+            // A removed member keeps running until the others stop talking to it, since they may still need its vote.
             if self.network.is_removed.load(Ordering::Relaxed)
                 || (self.cluster.has_removed(&self.cluster.own().key)
                     && self.cluster.catch_up().await.is_err())
@@ -158,7 +159,7 @@ impl Membership {
     }
 }
 
-/// How a member sees itself.
+/// This member's own entry in the status of the cluster.
 pub(crate) fn own_status(cluster: &Cluster) -> Option<MemberStatus> {
-    cluster.status().members.into_iter().find(|own| own.member == *cluster.own())
+    cluster.status().members.into_iter().find(|status| status.member == *cluster.own())
 }

@@ -25,13 +25,13 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The budgets of a server.
 #[derive(Debug)]
-pub(crate) struct Memory {
+pub(crate) struct BodyBudgets {
     workers: Budget,
     others: Budget,
     pub(crate) answers: Budget,
 }
 
-impl Memory {
+impl BodyBudgets {
     /// Divides `bytes` among the budgets. Each has room for at least the largest body.
     pub(crate) fn new(bytes: u64) -> Self {
         let share = (bytes / 4).max((COPIES * BODY_BYTES_MAX) as u64);
@@ -75,10 +75,7 @@ pub(crate) async fn adjust(
     budget: &Budget,
 ) -> Result<Option<Reservation>, Problem> {
     let Some(memory) = memory else {
-        return match bytes > SMALL_BYTES {
-            true => reserve(bytes, budget).await.map(Some),
-            false => Ok(None),
-        };
+        return if bytes > SMALL_BYTES { reserve(bytes, budget).await.map(Some) } else { Ok(None) };
     };
     let bytes = bytes as u64;
     memory.shrink(memory.bytes().saturating_sub(bytes));
@@ -107,7 +104,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_reservation_is_adjusted_without_waiting() {
-        let memory = Memory::new(0);
+        let memory = BodyBudgets::new(0);
         let budget = memory.requests(None);
         assert!(adjust(None, SMALL_BYTES, budget).await.unwrap().is_none());
         let held = adjust(None, 2 * SMALL_BYTES, budget).await.unwrap();

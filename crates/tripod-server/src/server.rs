@@ -13,10 +13,10 @@ use tripod::queue::cluster::Cluster;
 use tripod_api::{COMMAND_QUEUE, Problem, command_queue_of};
 
 use crate::access::tokens::Tokens;
-use crate::commands::Commands;
+use crate::commands::CommandThread;
 use crate::demand::Demands;
 use crate::members::Membership;
-use crate::memory::Memory;
+use crate::memory::BodyBudgets;
 
 /// The state of the server that requests and background tasks share.
 #[derive(Debug)]
@@ -29,14 +29,14 @@ pub(crate) struct Server {
     /// Records the metrics, and streams them to dashboards; `None` if it could not be started.
     pub(crate) sampler: Option<Sampler>,
     /// Runs the command tasks.
-    pub(crate) commands: Commands,
+    pub(crate) commands: CommandThread,
     pub(crate) output: PathBuf,
     pub(crate) demands: Demands,
     /// The address for a browser on this machine.
     pub(crate) url: OnceLock<String>,
     pub(crate) openapi: String,
     /// Budgets for large requests and responses.
-    pub(crate) memory: Memory,
+    pub(crate) memory: BodyBudgets,
     pub(crate) is_stopping: watch::Sender<bool>,
     /// Why commands cannot run; `None` if they can.
     pub(crate) commands_held: Mutex<Option<String>>,
@@ -49,7 +49,7 @@ impl Server {
         self.membership.as_ref().map(|membership| &membership.cluster)
     }
 
-    /// Its name in its cluster.
+    /// The name of this member; `None` for a single server.
     pub(crate) fn name(&self) -> Option<&str> {
         self.cluster().map(|cluster| &*cluster.own().name)
     }
@@ -59,7 +59,7 @@ impl Server {
         self.name().map_or_else(|| COMMAND_QUEUE.to_owned(), command_queue_of)
     }
 
-    /// Lets the name `commands` stand for that queue.
+    /// Replaces the name `commands` by the name of this server's queue of commands.
     pub(crate) fn resolve(&self, queue: &mut String) {
         if queue == COMMAND_QUEUE {
             *queue = self.command_queue();
@@ -76,11 +76,10 @@ impl Server {
         let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
     }
 
-    /// Sleeps for a client that waits for a change.
+    /// Sleeps on behalf of a client that waits for a change.
     ///
-    /// # Errors
-    /// As soon as this member is cut off, and would not hear of it.
-    pub(crate) async fn sleep_in_touch(&self, duration: Duration) -> Result<(), Problem> {
+    /// As soon as this member loses contact with the majority, since it would miss the change.
+    pub(crate) async fn sleep_while_connected(&self, duration: Duration) -> Result<(), Problem> {
         let Some(cluster) = self.cluster() else {
             self.sleep(duration).await;
             return Ok(());

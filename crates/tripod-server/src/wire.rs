@@ -31,7 +31,7 @@ pub(crate) fn new_task(task: &NewTask) -> queue::NewTask {
         queue,
         kind,
         payload,
-        // It is stored in the payload.
+        // The command is stored in the payload.
         command: _,
         priority,
         run_at,
@@ -44,7 +44,7 @@ pub(crate) fn new_task(task: &NewTask) -> queue::NewTask {
         after,
         after_earlier,
         labels,
-        // It applies to the whole request.
+        // The durability applies to the whole request.
         durability: _,
     } = task;
     let mut new = queue::NewTask::new(queue.as_str(), payload.get())
@@ -74,8 +74,12 @@ pub(crate) fn new_task(task: &NewTask) -> queue::NewTask {
     if let Some(Unique { key, window_ms }) = unique {
         new = new.unique(key.as_str(), Duration::from_millis(*window_ms));
     }
-    new = after.iter().fold(new, |new, id| new.after(TaskId::new(*id)));
-    new = after_earlier.iter().fold(new, |new, index| new.after_earlier(*index));
+    for id in after {
+        new = new.after(TaskId::new(*id));
+    }
+    for index in after_earlier {
+        new = new.after_earlier(*index);
+    }
     labels.iter().fold(new, |new, (name, value)| new.label(name.as_str(), value.as_str()))
 }
 
@@ -198,7 +202,7 @@ pub(crate) fn filter(filter: &Filter) -> queue::Filter {
         labels,
         added_from,
         added_before,
-        // They select a page.
+        // These two select a page.
         limit: _,
         cursor: _,
     } = filter;

@@ -1,5 +1,5 @@
 //! The server as the worker of its own commands: leases the tasks of the queue `commands`, runs them with
-//! [`Commands`], and records their results.
+//! [`CommandThread`], and records their results.
 //!
 //! A command that is running when the server ends, even by a crash, runs again after the next start and loses
 //! no attempt.
@@ -28,7 +28,7 @@ use tripod_text::units::whole_ms;
 
 use crate::access::lease_owner;
 use crate::commands::command_queue::{StoredCommand, decode, stored_command};
-use crate::commands::{Attempt, CommandEnd, CommandTask, Ending, Program};
+use crate::commands::{CommandEnd, CommandTask, Ending, Program, TaskAttempt};
 use crate::server::Server;
 use orphans::{RENEW_EVERY, STOP_AFTER};
 
@@ -50,7 +50,7 @@ pub(crate) fn name(server: &Server) -> String {
     server.name().map_or_else(|| NAME.to_owned(), |member| format!("{NAME} on {member}"))
 }
 
-/// The member that has a name from [`name`].
+/// Extracts the name of the member from a worker's name that [`name`] has made.
 pub(crate) fn member_of(worker: &str) -> Option<&str> {
     worker.strip_prefix(NAME)?.strip_prefix(" on ")
 }
@@ -92,7 +92,7 @@ pub(crate) async fn work(
             Ok(leases) => {
                 running.retain(|_, attempt| !attempt.is_finished());
                 for lease in leases {
-                    // A member that was cut off may not have noticed yet that it has lost an earlier lease.
+                    // A member that was cut off may still be running the task under an earlier lease.
                     if let Some(earlier) = running.remove(&lease.task.id) {
                         let _ = earlier.await;
                     }
@@ -101,7 +101,7 @@ pub(crate) async fn work(
             }
             Err(error) => {
                 warn(&error);
-                // Somebody has removed one of its queues, which no client can create.
+                // A client has removed one of the member's queues, and only the member can create it again.
                 if server.membership.is_some() && matches!(error, QueueError::Refused(_)) {
                     create_queues(&server).await.unwrap_or_else(|error| warn(&error));
                 }
@@ -155,7 +155,8 @@ async fn create_queues(server: &Server) -> Result<(), QueueError> {
     Ok(())
 }
 
-/// Releases the leases that a member has got without hearing of it. The leader would keep them for ever.
+/// Releases leases that were granted to this member although it never received the answer. The leader would renew them
+/// for ever.
 async fn release_unknown(
     server: &Server,
     running: &HashMap<TaskId, JoinHandle<()>>,
@@ -168,7 +169,7 @@ async fn release_unknown(
     Ok(())
 }
 
-/// Some of the leases of a queue.
+/// The claims for those leases of a queue that `is_wanted` accepts.
 pub(crate) fn leases_in(
     queue: &DurableQueue,
     name: &str,
@@ -258,11 +259,11 @@ fn command(stored: StoredCommand, lease: &Lease) -> Option<CommandTask> {
     })
 }
 
-fn attempt(lease: &Lease) -> Attempt {
-    Attempt { id: lease.task.id.get(), number: lease.task.attempts }
+fn attempt(lease: &Lease) -> TaskAttempt {
+    TaskAttempt { id: lease.task.id.get(), number: lease.task.attempts }
 }
 
-/// The memory that a command uses, or that it still waits: a few commands are always leased ahead.
+/// The progress of a command: the memory that it uses, or a note that it was leased in advance and has not started.
 pub(crate) async fn progress(server: &Server, id: TaskId) -> Option<Box<RawValue>> {
     let running = server.commands.running().await;
     let progress = match running.iter().find(|running| running.attempt.id == id.get()) {
@@ -313,7 +314,7 @@ async fn renew_until_end(
     }
 }
 
-/// Renews a lease once, when it is time, in as many attempts as that takes.
+/// Waits until a renewal is due, and retries until the queue has answered it.
 async fn renew(server: &Server, lease: &Lease) {
     loop {
         sleep(server.cluster().map_or(LEASE / 3, |_| RENEW_EVERY)).await;
@@ -373,7 +374,9 @@ async fn stop_cancelled(server: Arc<Server>) {
                 if change.state == TaskState::Stopping && is_command_queue(&change.queue) =>
             {
                 if let Some(task) = server.queue.task(change.task) {
-                    server.commands.cancel(Attempt { id: task.id.get(), number: task.attempts });
+                    server
+                        .commands
+                        .cancel(TaskAttempt { id: task.id.get(), number: task.attempts });
                 }
             }
             Ok(_) | Err(RecvError::Lagged(_)) => {}

@@ -41,7 +41,7 @@ Examples:
   tripod add --schedule backup --cron '30 2 * * *' -- make backup
   tripod add --queue mail --json-payload '{\"to\": \"a@example.org\"}'";
 
-/// For how long a cluster recognizes a task that is sent again.
+/// How long a cluster recognizes a task that is sent again.
 const RESEND_WINDOW_MS: u64 = 3_600_000;
 
 const COMMANDS: &str = "Options for a command";
@@ -196,7 +196,7 @@ fn priorities() -> impl TypedValueParser<Value = Priority> {
 
 pub(super) async fn run(args: &AddArgs) -> Done {
     let client = args.server.client()?;
-    // The task depends on who takes it, and this finds a member with a majority.
+    // The task depends on which member receives it, so first find a member that has a majority.
     if client.has_several() {
         client.get::<Queues>("/v1/queues").await?;
     }
@@ -211,30 +211,34 @@ pub(super) async fn run(args: &AddArgs) -> Done {
         let new = NewSchedule { cron: cron.clone(), zone: args.zone.clone(), task };
         let schedule: ScheduleState =
             client.put(&format!("/v1/schedules/{}", segment(name)), &new).await?;
-        match args.json {
-            true => print_json(&schedule)?,
-            false => print(|out| writeln!(out, "the first task is added at {}", schedule.next))?,
+        if args.json {
+            print_json(&schedule)?;
+        } else {
+            print(|out| writeln!(out, "the first task is added at {}", schedule.next))?;
         }
         return Ok(true);
     }
     let AddedTasks { tasks } = submit(&client, task).await?;
     for added in &tasks {
-        match args.json {
-            true => print_json(added)?,
-            false => print(|out| writeln!(out, "{}", added.id))?,
+        if args.json {
+            print_json(added)?;
+        } else {
+            print(|out| writeln!(out, "{}", added.id))?;
         }
     }
     let ids: Vec<_> = tasks.iter().map(|Added { id, .. }| *id).collect();
     if args.wait { wait::wait(&client, &ids, args.json).await } else { Ok(true) }
 }
 
-/// Adds a task. A cluster may leave that unconfirmed, so there the task gets a unique name and is sent again.
+/// Adds a task. A cluster may fail to confirm a change that it has made, so there the task gets a unique name, which
+/// makes it safe to send again.
 async fn submit(client: &Client, mut task: NewTask) -> Result<AddedTasks, ClientError> {
     let access = async || client.get::<Access>("/v1/access").await.ok()?.member;
     let Some(member) = (if task.unique.is_some() { None } else { access().await }) else {
         return client.post("/v1/tasks", &task).await;
     };
-    // A name is unique in its queue, and on the next member this one would stand for another.
+    // Names are unique within a queue, and `commands` means a different queue on each member. So name the queue of this
+    // member in full.
     let mut place = String::new();
     if task.queue == COMMAND_QUEUE {
         (task.queue, place) = (command_queue_of(&member), format!("--on {member} "));
@@ -284,7 +288,7 @@ fn command(args: &AddArgs, address: &Address) -> Result<Command, AddError> {
     let mut argv: Vec<_> = args.command.iter().map(|word| encode(word)).collect();
     let script = if argv.len() == 1 { argv.pop() } else { None };
     let directory = match &args.directory {
-        // Another machine has its own files.
+        // The local working directory means nothing on another machine.
         given if !address.is_local() || args.on.is_some() => given.clone(),
         given => {
             let directory = path::absolute(given.as_deref().unwrap_or(".".as_ref()));

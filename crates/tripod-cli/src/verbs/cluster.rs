@@ -34,7 +34,7 @@ Examples:
 #[command(after_help = AFTER_HELP, args_conflicts_with_subcommands = true)]
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<ClusterVerb>,
 
     /// Print a JSON object instead
     #[arg(long)]
@@ -45,7 +45,7 @@ pub(crate) struct ClusterArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum ClusterVerb {
     /// Make the directory of a stopped server the first member, with all its tasks and tokens
     New {
         /// Data directory of the server; created if it does not exist
@@ -101,7 +101,7 @@ pub(crate) async fn run(args: &ClusterArgs) -> Done {
     let member_path = |name| format!("/v1/cluster/members/{}", segment(name));
     match &args.verb {
         None => return list(&args.server, args.json).await,
-        Some(Verb::Invite(server)) => {
+        Some(ClusterVerb::Invite(server)) => {
             let Invitation { invitation } =
                 server.client()?.post("/v1/cluster/invitations", &()).await?;
             print(|out| writeln!(out, "{}", one_line(&invitation)))?;
@@ -109,19 +109,19 @@ pub(crate) async fn run(args: &ClusterArgs) -> Done {
                 "within an hour, run on the new machine: tripod serve DIR --address HOST --join INVITATION",
             );
         }
-        Some(Verb::Remove(Named { name, server })) => {
+        Some(ClusterVerb::Remove(Named { name, server })) => {
             server.client()?.delete(&member_path(name)).await?;
             say(format_args!("{name} is removed; its directory can be deleted"));
         }
-        Some(Verb::Lead(Named { name, server })) => {
+        Some(ClusterVerb::Lead(Named { name, server })) => {
             server.client()?.trigger(&format!("{}/lead", member_path(name))).await?;
             say(format_args!("{name} leads the cluster"));
         }
-        Some(Verb::New { directory, address, name }) => {
+        Some(ClusterVerb::New { directory, address, name }) => {
             let founder = new_cluster(directory, address, name.as_deref());
             announce(directory, &founder.map_err(member_failure)?);
         }
-        Some(Verb::Recover { directory, address, name, yes }) => {
+        Some(ClusterVerb::Recover { directory, address, name, yes }) => {
             let recovery = Recovery::prepare(directory, address.as_deref(), name.as_deref());
             recover(directory, recovery.map_err(member_failure)?, *yes)?;
         }
@@ -157,9 +157,16 @@ async fn list(server: &ServerArgs, is_json: bool) -> Done {
 }
 
 fn write_members(out: &mut dyn Write, cluster: &Cluster) -> io::Result<()> {
-    let row = |own: &Member| {
-        [&own.name, &own.role, &own.address, &own.version, &own.behind.to_string(), &own.health()]
-            .map(Cell::from)
+    let row = |member: &Member| {
+        [
+            &member.name,
+            &member.role,
+            &member.address,
+            &member.version,
+            &member.behind.to_string(),
+            &member.health(),
+        ]
+        .map(Cell::from)
     };
     let head = ["MEMBER", "ROLE", "ADDRESS", "VERSION", "BEHIND", "HEALTH"];
     write_table(out, head, cluster.members.iter().map(row))?;
@@ -201,8 +208,12 @@ fn recover(directory: &Path, recovery: Recovery, is_sure: bool) -> Result<(), Fa
 }
 
 fn describe(seed: &Seed, name: &str) {
-    seed.findings().damage.iter().for_each(|damage| say(one_line(damage)));
-    seed.findings().losses.iter().for_each(|loss| say(format_args!("lost: {loss}")));
+    for damage in &seed.findings().damage {
+        say(one_line(damage));
+    }
+    for loss in &seed.findings().losses {
+        say(format_args!("lost: {loss}"));
+    }
     let ((term, entry), index) = (seed.rank(), seed.index());
     let time = tripod_api::Time::from_ms(seed.table().now().as_ms());
     say(format_args!(

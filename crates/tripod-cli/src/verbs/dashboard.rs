@@ -35,7 +35,7 @@ pub(crate) struct DashboardArgs {
 pub(super) async fn run(args: &DashboardArgs) -> Done {
     let client = args.server.client()?;
     let SignInCode { code, url } = client.post("/v1/access/codes", &()).await?;
-    // A server behind a proxy does not know its address, but whoever reached it does.
+    // A server behind a proxy does not know its public address, so use the one that the client has connected to.
     let url = match client.address() {
         Address::Socket(_) => url,
         address @ Address::Network { .. } => address.to_string(),
@@ -58,7 +58,8 @@ fn open(address: &str) -> bool {
     command.status().is_ok_and(|status| status.success())
 }
 
-/// Writes a page that leads to the address. Every user can read the arguments of a browser, but not this file.
+/// Writes a private page that redirects to the address. The code must not be an argument of the browser, since all
+/// users can read arguments.
 fn write_redirection(address: &str) -> io::Result<PathBuf> {
     let path = socket::default_path().with_file_name("dashboard.html");
     PrivateFolder::open(path.parent().unwrap_or(&path)).map_err(io::Error::other)?;

@@ -27,11 +27,11 @@ const EXIT_DAMAGED: u8 = 1;
 )]
 pub(crate) struct DataArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: DataVerb,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum DataVerb {
     /// Save the tasks, queues, schedules and tokens of a running server or cluster in one file
     ///
     /// The file has the state of one moment, with every change that was acknowledged before. It lacks the output of
@@ -59,10 +59,10 @@ enum Verb {
 
 pub(crate) fn main(args: &DataArgs) -> ExitCode {
     let done = match &args.verb {
-        Verb::Backup(args) => return exit_code(backup::backup(args)),
-        Verb::Restore(args) => return exit_code(backup::restore(args)),
-        Verb::Check { directory, json } => check(directory, *json),
-        Verb::Repair { directory, .. } => repair(directory),
+        DataVerb::Backup(args) => return exit_code(backup::backup(args)),
+        DataVerb::Restore(args) => return exit_code(backup::restore(args)),
+        DataVerb::Check { directory, json } => check(directory, *json),
+        DataVerb::Repair { directory, .. } => repair(directory),
     };
     done.unwrap_or_else(|error| Failure::usage(error).report())
 }
@@ -77,7 +77,7 @@ fn check(directory: &Path, json: bool) -> Result<ExitCode, LogError> {
     let is_used = is_in_use(directory);
     let mut out = io::stdout().lock();
     if json {
-        let record = Record { problems, ..Record::from(&report) };
+        let record = CheckRecord { problems, ..CheckRecord::from(&report) };
         serde_json::to_writer(&mut out, &record).map_err(io::Error::from)?;
         writeln!(out)?;
     } else {
@@ -115,7 +115,7 @@ fn repair(directory: &Path) -> Result<ExitCode, LogError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Refuse a mistyped directory instead of reporting an empty log.
+/// Refuses a mistyped directory, which would otherwise be reported as an empty log.
 fn existing(directory: &Path) -> io::Result<&Path> {
     if directory.is_dir() {
         return Ok(directory);
@@ -154,9 +154,9 @@ fn print(
     }
 }
 
-/// What `--json` prints.
+/// The output of `tripod data check --json`.
 #[derive(Serialize)]
-struct Record<'a> {
+struct CheckRecord<'a> {
     v: u32,
     r#type: &'static str,
     segments: usize,
@@ -177,7 +177,7 @@ struct DamageRecord {
     intact_after: u64,
 }
 
-impl From<&Report> for Record<'_> {
+impl From<&Report> for CheckRecord<'_> {
     fn from(report: &Report) -> Self {
         let damage = report.damage.as_ref().map(|damage| DamageRecord {
             file: damage.file.display().to_string(),

@@ -47,8 +47,8 @@ pub(crate) struct QueuesArgs {
     rules: RuleArgs,
 }
 
-/// A limit, or none.
-type Limit<T> = Option<T>;
+/// `None` removes the limit. The alias keeps clap from treating the option as one with an optional value.
+type OptionalLimit<T> = Option<T>;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Rules for --add and --set")]
@@ -56,19 +56,19 @@ type Limit<T> = Option<T>;
 struct RuleArgs {
     /// Maximum number of running tasks, or `none`
     #[arg(long, value_name = "N", value_parser = parse_count)]
-    concurrency: Option<Limit<u32>>,
+    concurrency: Option<OptionalLimit<u32>>,
 
     /// Maximum rate of starts, such as 10/s or 500/15m, or `none`
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
-    rate: Option<Limit<Rate>>,
+    rate: Option<OptionalLimit<Rate>>,
 
     /// Maximum number of running tasks with the same key, or `none`
     #[arg(long, value_name = "N", value_parser = parse_count)]
-    key_concurrency: Option<Limit<u32>>,
+    key_concurrency: Option<OptionalLimit<u32>>,
 
     /// Maximum rate of starts with the same key, or `none`
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
-    key_rate: Option<Limit<Rate>>,
+    key_rate: Option<OptionalLimit<Rate>>,
 
     /// Maximum number of unfinished tasks
     #[arg(long, value_name = "N")]
@@ -96,12 +96,12 @@ impl RuleArgs {
     }
 }
 
-fn parse_count(text: &str) -> Result<Limit<u32>, &'static str> {
+fn parse_count(text: &str) -> Result<OptionalLimit<u32>, &'static str> {
     let count = (!text.eq_ignore_ascii_case("none")).then(|| text.parse());
     count.transpose().map_err(|_| "write a number, or `none`")
 }
 
-fn parse_rate(text: &str) -> Result<Limit<Rate>, tripod_api::ParseRateError> {
+fn parse_rate(text: &str) -> Result<OptionalLimit<Rate>, tripod_api::ParseRateError> {
     (!text.eq_ignore_ascii_case("none")).then(|| text.parse()).transpose()
 }
 

@@ -126,7 +126,8 @@ pub(super) fn print_json(value: &impl Serialize) -> io::Result<()> {
 
 pub(super) fn write_json(out: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
     let mut line = serde_json::to_string(value)?;
-    // Payloads keep their line breaks. These are only between values, since strings escape them.
+    // A payload is raw JSON and may span lines. Line breaks inside strings are escaped, so it is safe to replace the
+    // others.
     if line.contains(['\n', '\r']) {
         line = line.replace(['\n', '\r'], " ");
     }

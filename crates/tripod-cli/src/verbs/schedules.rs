@@ -69,9 +69,10 @@ fn row(now: Time, schedule: &ScheduleState) -> [Cell; 5] {
         (&schedule.cron).into(),
         (&schedule.zone).into(),
         (&schedule.queue).into(),
-        match schedule.is_paused {
-            true => "paused".to_owned().into(),
-            false => format!("in {}", between(now, schedule.next)).into(),
+        if schedule.is_paused {
+            "paused".to_owned().into()
+        } else {
+            format!("in {}", between(now, schedule.next)).into()
         },
     ]
 }

@@ -33,14 +33,15 @@ pub(super) async fn run(args: &ShowArgs) -> Done {
         client.get_if_known(&path("failures")).await?.unwrap_or_default();
     let Dependents { tasks } = client.get_if_known(&path("dependents")).await?.unwrap_or_default();
     let details = Details { task, failures, needed_by: tasks };
-    match args.json {
-        true => print_json(&details)?,
-        false => print(|out| details.write(out, now()))?,
+    if args.json {
+        print_json(&details)?;
+    } else {
+        print(|out| details.write(out, now()))?;
     }
     Ok(true)
 }
 
-/// A task, with what the server tells of it by other routes.
+/// A task, with its failed attempts and the tasks that wait for it.
 #[derive(Debug, Serialize)]
 struct Details {
     #[serde(flatten)]
@@ -70,13 +71,15 @@ impl Details {
 }
 
 fn write(out: &mut dyn Write, now: Time, task: &Task) -> io::Result<()> {
-    let mut line = |name: &str, value: String| match value.is_empty() {
-        true => Ok(()),
-        false => writeln!(out, "{name:<9} {value}"),
+    let mut line = |name: &str, value: String| {
+        if value.is_empty() { Ok(()) } else { writeln!(out, "{name:<9} {value}") }
     };
-    let at = |time: Time| match time <= now {
-        true => format!("{time}, {} ago", between(time, now)),
-        false => format!("{time}, in {}", between(now, time)),
+    let at = |time: Time| {
+        if time <= now {
+            format!("{time}, {} ago", between(time, now))
+        } else {
+            format!("{time}, in {}", between(now, time))
+        }
     };
     let when = |time: Option<Time>| time.map(at).unwrap_or_default();
     let (lease, end) = (task.lease.as_ref(), task.end.as_ref());

@@ -35,11 +35,11 @@ Examples:
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct TokenArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: TokenVerb,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum TokenVerb {
     /// Create a token and print it; only a hash is stored, so it is not shown again
     Add {
         /// Data directory of the server
@@ -113,18 +113,18 @@ impl From<TokenError> for RemoteError {
 
 pub(crate) async fn run(args: &TokenArgs) -> Done {
     match &args.verb {
-        Verb::Add { directory, name, roles } => {
+        TokenVerb::Add { directory, name, roles } => {
             let failed = |error| TokenError::File { path: directory.join(tokens::FILE), error };
             private::create_folders(directory).map_err(failed)?;
             let token = change(directory, |tokens| tokens.add(name, roles)).await?;
             // Even a closed pipe is an error here, since the token cannot be shown again.
             print(|out| writeln!(out, "{token}")).map_err(io::Error::other)?;
         }
-        Verb::Ls { directory } => {
+        TokenVerb::Ls { directory } => {
             let TokenSet { tokens, .. } = read(directory).await?;
             print(|out| tokens.iter().try_for_each(|token| write_token(out, token)))?;
         }
-        Verb::Rm { directory, name } => {
+        TokenVerb::Rm { directory, name } => {
             if change(directory, |tokens| tokens.remove(name)).await? == 0 {
                 say(format_args!(
                     "no tokens are left, so only the socket accepts requests; `tripod token open \
@@ -133,7 +133,7 @@ pub(crate) async fn run(args: &TokenArgs) -> Done {
                 ));
             }
         }
-        Verb::Open { directory } => change(directory, TokenSet::allow_without_token).await?,
+        TokenVerb::Open { directory } => change(directory, TokenSet::allow_without_token).await?,
     }
     Ok(true)
 }

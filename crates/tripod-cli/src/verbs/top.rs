@@ -21,8 +21,8 @@ use tripod_text::failure::Failure;
 
 use super::remote::display::now;
 use super::remote::{Done, ServerArgs, client_failure, print_json};
-use screen::Screen;
-use state::{Action, Snapshot, Top};
+use screen::RawScreen;
+use state::{Snapshot, Top, UserAction};
 
 mod draw;
 mod screen;
@@ -111,18 +111,18 @@ async fn show(client: Client, first: Snapshot) -> Done {
     std::thread::spawn(move || read_keys(&keys));
 
     let mut top = Top::new(client.address().to_string(), first);
-    let _screen = Screen::take()?;
+    let _screen = RawScreen::take()?;
     let mut terminal = Terminal::new(TermionBackend::new(io::stdout()))?;
     loop {
         terminal.draw(|frame| draw::draw(frame, &top, now()))?;
-        let heard = tokio::select! {
-            heard = events.recv() => heard,
+        let event = tokio::select! {
+            event = events.recv() => event,
             _ = resized.recv() => continue,
             () = &mut end => return Ok(true),
         };
-        match heard {
+        match event {
             Some(UiEvent::Key(key)) => match top.press(key) {
-                Some(Action::Quit) => return Ok(true),
+                Some(UserAction::Quit) => return Ok(true),
                 Some(action) => {
                     drop(tokio::spawn(carry_out(client.clone(), action, sender.clone())))
                 }
@@ -159,7 +159,7 @@ fn read_keys(events: &UnboundedSender<UiEvent>) {
     let _ = events.send(UiEvent::Hangup);
 }
 
-async fn carry_out(client: Client, action: Action, events: UnboundedSender<UiEvent>) {
+async fn carry_out(client: Client, action: UserAction, events: UnboundedSender<UiEvent>) {
     let change = async |change, id: u64, states: Vec<TaskState>| {
         let search = Filter { states, ..Filter::default() }.into();
         let answers = client.apply(change, &[id], &search).await?.answers;
@@ -168,11 +168,13 @@ async fn carry_out(client: Client, action: Action, events: UnboundedSender<UiEve
     };
     let switch = async |queue, verb| client.switch_queue(queue, verb).await.map(|_| action.done());
     let done = match &action {
-        Action::Cancel(id) => change(BulkAction::Cancel, *id, BulkAction::Cancel.states()).await,
-        Action::Retry(id) => change(BulkAction::Retry, *id, vec![TaskState::Dead]).await,
-        Action::Pause(queue) => switch(queue, "pause").await,
-        Action::Resume(queue) => switch(queue, "resume").await,
-        Action::Quit => return,
+        UserAction::Cancel(id) => {
+            change(BulkAction::Cancel, *id, BulkAction::Cancel.states()).await
+        }
+        UserAction::Retry(id) => change(BulkAction::Retry, *id, vec![TaskState::Dead]).await,
+        UserAction::Pause(queue) => switch(queue, "pause").await,
+        UserAction::Resume(queue) => switch(queue, "resume").await,
+        UserAction::Quit => return,
     };
     let note = done.unwrap_or_else(|error| client_failure(error).to_string());
     let _ = events.send(UiEvent::Note(note));

@@ -27,10 +27,10 @@ mod cluster;
 mod current;
 pub(crate) mod sessions;
 
-/// The file, in the directory of a server.
+/// The name of the file in the directory of a server.
 pub const FILE: &str = "tokens.json";
 
-/// Its text when there is no token, and requests need one.
+/// The content of the file when no token exists, but requests need one.
 pub(crate) const NONE: &str = r#"{"tokens":[]}"#;
 
 /// The role of a token. The help of `tripod token add` says what each allows.
@@ -81,7 +81,7 @@ impl Token {
     }
 }
 
-/// The content of the file.
+/// The tokens of a server, as they are stored.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TokenSet {
     pub tokens: Vec<Token>,
@@ -169,7 +169,7 @@ fn new_text() -> Result<String, TokenError> {
     Ok(format!("tripod_{}", URL_SAFE_NO_PAD.encode(random)))
 }
 
-/// Whether a text as that of the file has a token.
+/// Whether `text`, in the format of the file, contains a token.
 pub(crate) fn has_any(text: &[u8]) -> bool {
     serde_json::from_slice(text).is_ok_and(|stored: TokenSet| !stored.tokens.is_empty())
 }

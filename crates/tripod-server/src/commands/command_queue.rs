@@ -33,7 +33,7 @@ pub(crate) fn stored_command(task: &TaskInfo) -> Option<StoredCommand> {
     is_command.then(|| serde_json::from_slice(&task.payload).ok()).flatten()
 }
 
-/// The command in a payload as everybody may see it: as a line, and as its words without quotes.
+/// The searchable text of a command, without its variables: its command line, then its words without quotes.
 pub(crate) fn shown(payload: &[u8]) -> String {
     let Ok(StoredCommand { command, .. }) = serde_json::from_slice(payload) else {
         return String::new();
@@ -59,19 +59,23 @@ pub(crate) fn hide_values(task: &mut Task) {
     }
     // Only a command that this version cannot parse still has a payload.
     task.payload = None;
-    let values = task.command.iter_mut().flat_map(|command| command.environment.values_mut());
-    values.for_each(|value| *value = Word::from(""));
+    if let Some(command) = &mut task.command {
+        for value in command.environment.values_mut() {
+            *value = Word::from("");
+        }
+    }
 }
 
 /// Checks a new task. If it has a command that `caller` may add, stores the command in its payload.
 pub(crate) fn accept(caller: &Caller, mut task: NewTask) -> Result<NewTask, Problem> {
     let invalid = |detail| Err(Problem::new(ProblemKind::Invalid, detail));
     let Some(command) = task.command.take() else {
-        return match is_command_queue(&task.queue) {
-            true => invalid(
+        return if is_command_queue(&task.queue) {
+            invalid(
                 "a task in the queue `commands` needs a `command`, and must not have a `payload`",
-            ),
-            false => Ok(task),
+            )
+        } else {
+            Ok(task)
         };
     };
     if !caller.may_run_commands() {

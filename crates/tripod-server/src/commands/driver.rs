@@ -21,7 +21,7 @@ use tripod_runner::eta::Rest;
 use tripod_runner::{Need, NoResult, RESERVATION_BYTES_MIN, Runner, Setup};
 
 use super::output_log::{self, OutputLog};
-use super::{Attempt, CommandEnd, CommandTask, Ending, Load, Running, Settings};
+use super::{CommandEnd, CommandSettings, CommandTask, Ending, Load, RunningCommand, TaskAttempt};
 
 /// How many commands to lease beyond those that could run: enough for short commands until the server
 /// has leased more, and few enough that most stay in the queue.
@@ -45,14 +45,14 @@ const OF_SERVICE: [&str; 6] = [
 
 /// A request to the thread.
 #[derive(Debug)]
-pub(super) enum Request {
+pub(super) enum DriverRequest {
     Run(Box<CommandTask>, oneshot::Sender<CommandEnd>),
-    Cancel(Attempt),
-    Running(oneshot::Sender<Vec<Running>>),
-    /// With the kinds of the commands that are still in the queue.
+    Cancel(TaskAttempt),
+    Running(oneshot::Sender<Vec<RunningCommand>>),
+    /// Asks for the workload; carries the kinds of the commands that are still in the queue.
     Workload(Vec<Arc<str>>, oneshot::Sender<Workload>),
-    /// After this time, the running commands are stopped.
-    Stop(Duration, oneshot::Sender<Vec<Attempt>>),
+    /// Starts no more commands, and stops the running ones after this time.
+    Stop(Duration, oneshot::Sender<Vec<TaskAttempt>>),
 }
 
 /// A command whose final result is not yet known.
@@ -72,16 +72,16 @@ struct PendingCommand {
 struct Stopping {
     /// When to stop the running commands; `None` once they were stopped.
     due: Option<Instant>,
-    replies: Vec<oneshot::Sender<Vec<Attempt>>>,
-    stopped: Vec<Attempt>,
+    replies: Vec<oneshot::Sender<Vec<TaskAttempt>>>,
+    stopped: Vec<TaskAttempt>,
 }
 
-type Ended = (u64, Result<Finished<OutputLog>, NoResult>);
+type EndedRun = (u64, Result<Finished<OutputLog>, NoResult>);
 
 struct Driver {
-    settings: Settings,
+    settings: CommandSettings,
     runner: Runner,
-    requests: mpsc::UnboundedReceiver<Request>,
+    requests: mpsc::UnboundedReceiver<DriverRequest>,
     /// Whether the server can still submit commands.
     is_connected: bool,
     load: Arc<watch::Sender<Load>>,
@@ -90,15 +90,15 @@ struct Driver {
     last_number: u64,
     /// Commands that are not yet submitted to the runner.
     waiting: VecDeque<u64>,
-    in_flight: FuturesUnordered<BoxFuture<'static, Ended>>,
+    in_flight: FuturesUnordered<BoxFuture<'static, EndedRun>>,
     stopping: Option<Stopping>,
     save_due: Instant,
 }
 
 /// Handles requests until it is stopped. Sends to `started` whether it could start.
 pub(super) fn run(
-    settings: Settings,
-    requests: mpsc::UnboundedReceiver<Request>,
+    settings: CommandSettings,
+    requests: mpsc::UnboundedReceiver<DriverRequest>,
     load: Arc<watch::Sender<Load>>,
     started: &thread_mpsc::Sender<io::Result<()>>,
 ) {
@@ -118,8 +118,8 @@ pub(super) fn run(
 
 impl Driver {
     fn start(
-        settings: Settings,
-        requests: mpsc::UnboundedReceiver<Request>,
+        settings: CommandSettings,
+        requests: mpsc::UnboundedReceiver<DriverRequest>,
         load: Arc<watch::Sender<Load>>,
     ) -> io::Result<Self> {
         let setup = Setup {
@@ -156,7 +156,9 @@ impl Driver {
             if let Some(shortage) = self.runner.sample_machine() {
                 tracing::warn!("system memory is low; no new commands start {shortage}");
             }
-            self.runner.take_news().iter().for_each(|news| tracing::info!("{news}"));
+            for news in self.runner.take_news() {
+                tracing::info!("{news}");
+            }
             self.report_load();
             if self.stopping.is_some() && self.pending.is_empty() {
                 break;
@@ -213,13 +215,13 @@ impl Driver {
         self.load.send_if_modified(|load| std::mem::replace(&mut load.slots, places) != places);
     }
 
-    fn on_request(&mut self, request: Option<Request>) {
+    fn on_request(&mut self, request: Option<DriverRequest>) {
         match request {
-            Some(Request::Run(command, reply)) => self.take(*command, reply),
-            Some(Request::Cancel(attempt)) => self.cancel(attempt),
-            Some(Request::Running(reply)) => drop(reply.send(self.running())),
-            Some(Request::Workload(kinds, reply)) => drop(reply.send(self.workload(kinds))),
-            Some(Request::Stop(patience, reply)) => self.stop(patience, Some(reply)),
+            Some(DriverRequest::Run(command, reply)) => self.take(*command, reply),
+            Some(DriverRequest::Cancel(attempt)) => self.cancel(attempt),
+            Some(DriverRequest::Running(reply)) => drop(reply.send(self.running())),
+            Some(DriverRequest::Workload(kinds, reply)) => drop(reply.send(self.workload(kinds))),
+            Some(DriverRequest::Stop(patience, reply)) => self.stop(patience, Some(reply)),
             None => {
                 self.is_connected = false;
                 self.stop(Duration::ZERO, None);
@@ -242,7 +244,7 @@ impl Driver {
         }
     }
 
-    fn cancel(&mut self, attempt: Attempt) {
+    fn cancel(&mut self, attempt: TaskAttempt) {
         let is_it = |pending: &PendingCommand| pending.command.attempt == attempt;
         let found = self.pending.iter_mut().find(|(_, pending)| is_it(pending));
         let Some((number, pending)) = found else { return };
@@ -256,11 +258,15 @@ impl Driver {
         }
     }
 
-    fn running(&self) -> Vec<Running> {
+    fn running(&self) -> Vec<RunningCommand> {
         let running = self.runner.monitor().running().into_iter();
         let known = running.filter_map(|command| {
             let attempt = self.pending.get(&command.number)?.command.attempt;
-            Some(Running { attempt, started: command.started, used_bytes: command.used_bytes })
+            Some(RunningCommand {
+                attempt,
+                started: command.started,
+                used_bytes: command.used_bytes,
+            })
         });
         known.collect()
     }
@@ -294,7 +300,7 @@ impl Driver {
     }
 
     /// Starts no more commands, and sets when to stop the running ones.
-    fn stop(&mut self, patience: Duration, reply: Option<oneshot::Sender<Vec<Attempt>>>) {
+    fn stop(&mut self, patience: Duration, reply: Option<oneshot::Sender<Vec<TaskAttempt>>>) {
         let due = Instant::now() + patience;
         let stopping = self.stopping.get_or_insert_with(|| {
             self.runner.stop(Drain::FinishRunning);
@@ -325,7 +331,7 @@ impl Driver {
         self.runner.stop(Drain::Now);
     }
 
-    fn on_ended(&mut self, (number, result): Ended) {
+    fn on_ended(&mut self, (number, result): EndedRun) {
         let Some(pending) = self.pending.get_mut(&number) else { return };
         let finished = match result {
             Ok(finished) => finished,
@@ -358,7 +364,7 @@ impl Driver {
             stopping.stopped.push(pending.command.attempt);
         }
         self.load.send_modify(|load| load.used = load.used.saturating_sub(1));
-        // The server may no longer be waiting for it.
+        // The server may no longer be waiting for the result.
         let _ = pending.reply.send(end);
     }
 

@@ -13,15 +13,15 @@ use tripod_os::private::FILE_MODE;
 use tripod_os::process::is_shortage;
 use tripod_runner::command::{Output, Stream};
 
-use super::{Attempt, KeptOutput};
+use super::{KeptOutput, TaskAttempt};
 
 /// How much of a stream to buffer while no file descriptor is available for its file.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
 /// The files of an attempt: one for each stream, or one for both.
-pub(crate) fn files(folder: &Path, attempt: Attempt, is_joined: bool) -> Vec<PathBuf> {
+pub(crate) fn files(folder: &Path, attempt: TaskAttempt, is_joined: bool) -> Vec<PathBuf> {
     let names: &[&str] = if is_joined { &["log"] } else { &["out", "err"] };
-    let Attempt { id, number } = attempt;
+    let TaskAttempt { id, number } = attempt;
     names.iter().map(|name| folder.join(format!("{id}.{number}.{name}"))).collect()
 }
 
@@ -127,7 +127,7 @@ impl OutputFile {
 mod tests {
     use super::*;
 
-    const ATTEMPT: Attempt = Attempt { id: 17, number: 2 };
+    const ATTEMPT: TaskAttempt = TaskAttempt { id: 17, number: 2 };
 
     #[test]
     fn output_beyond_the_limit_is_dropped_and_counted() {

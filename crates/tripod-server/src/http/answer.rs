@@ -17,12 +17,12 @@ pub(crate) const JSON: &str = "application/json";
 pub(crate) const BYTES: &str = "application/octet-stream";
 
 /// The text of a response with its reservation, if the budget had room.
-struct Text {
+struct ReservedBody {
     bytes: Vec<u8>,
     _memory: Option<Reservation>,
 }
 
-impl AsRef<[u8]> for Text {
+impl AsRef<[u8]> for ReservedBody {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -43,17 +43,16 @@ pub(crate) fn json(
             format_args!("cannot serialize the response: {error}"),
         )
     })?;
-    let body = match bytes.len() > SMALL_BYTES {
-        true => {
-            // There is no await since the text was created, so each thread has at most one that is
-            // not counted.
-            let memory = match budget.try_reserve(bytes.capacity() as u64) {
-                Err(_) if !has_changed => return Err(busy()),
-                memory => memory.ok(),
-            };
-            Body::from(Bytes::from_owner(Text { bytes, _memory: memory }))
-        }
-        false => Body::from(bytes),
+    let body = if bytes.len() > SMALL_BYTES {
+        // There is no await since the text was created, so each thread has at most one that is
+        // not counted.
+        let memory = match budget.try_reserve(bytes.capacity() as u64) {
+            Err(_) if !has_changed => return Err(busy()),
+            memory => memory.ok(),
+        };
+        Body::from(Bytes::from_owner(ReservedBody { bytes, _memory: memory }))
+    } else {
+        Body::from(bytes)
     };
     Ok(response(JSON, body))
 }

@@ -14,11 +14,11 @@ use tokio::time::{Instant, timeout_at};
 use tripod::{Budget, Reservation};
 use tripod_api::{Problem, ProblemKind};
 
-use super::limits::{Excess, Limits};
+use super::limits::{Excess, SchemaLimits};
 use super::parse::parse;
 use crate::memory::{COPIES, SMALL_BYTES, adjust, reserve};
 
-/// How long a client may send less than [`BYTES_PER_S_MIN`]. The same as the timeout for the head.
+/// How long a client may send more slowly than [`BYTES_PER_S_MIN`]. It equals the timeout for the head.
 const GRACE: Duration = Duration::from_secs(30);
 
 /// The minimum speed of a body: 32 kbit/s.
@@ -33,7 +33,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) async fn read<T: DeserializeOwned>(
     headers: &HeaderMap,
     body: Body,
-    limits: &Limits,
+    limits: &SchemaLimits,
     budget: &Budget,
     bytes_max: usize,
 ) -> Result<(T, Option<Reservation>), Problem> {
@@ -154,10 +154,7 @@ fn too_large(bytes_max: usize) -> Problem {
 
 /// Reports which part of a request is too long.
 pub(crate) fn too_long(excess: &Excess) -> Problem {
-    let kind = match excess.is_of_one_value() {
-        true => ProblemKind::TooLarge,
-        false => ProblemKind::Invalid,
-    };
+    let kind = if excess.is_of_one_value() { ProblemKind::TooLarge } else { ProblemKind::Invalid };
     Problem::new(kind, excess)
 }
 
@@ -172,7 +169,7 @@ mod tests {
 
     use super::*;
     use crate::access::tokens::Role;
-    use crate::memory::Memory;
+    use crate::memory::BodyBudgets;
 
     /// How many seconds, of at most `seconds`, a client can send `bytes` per second before it times
     /// out.
@@ -207,7 +204,7 @@ mod tests {
     #[tokio::test]
     async fn an_unfinished_body_times_out() {
         let parts = stream::iter([Ok::<_, Error>("{")]).chain(stream::pending());
-        let memory = Memory::new(0);
+        let memory = BodyBudgets::new(0);
         let deadline = Deadline::new(Instant::now(), Duration::ZERO);
         let refused =
             collect(Body::from_stream(parts), memory.requests(None), BODY_BYTES_MAX, deadline)
@@ -223,7 +220,7 @@ mod tests {
 
     #[tokio::test]
     async fn large_bodies_wait_for_memory_but_workers_have_their_own() {
-        let memory = Memory::new(0);
+        let memory = BodyBudgets::new(0);
         let (others, workers) = (memory.requests(None), memory.requests(Some(Role::Work)));
         let deadline = Deadline::new(Instant::now(), GRACE);
         let collect = |bytes, budget| collect(body(bytes), budget, BODY_BYTES_MAX, deadline);

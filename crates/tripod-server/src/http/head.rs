@@ -12,7 +12,7 @@ pub(crate) fn check(
     named: Option<&str>,
 ) -> Result<(), Excess> {
     for parameter in parameters {
-        match parameter.place {
+        match parameter.location {
             "path" => parameter.limits.check_text(parameter.name, named.unwrap_or_default())?,
             "header" => {
                 let values = head.headers.get_all(parameter.name).iter();
@@ -30,11 +30,11 @@ pub(crate) fn check(
 fn check_query(parameters: &[Parameter], query: &str) -> Result<(), Excess> {
     let mut counts = vec![0; parameters.len()];
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
-        let is_it = |known: &Parameter| known.place == "query" && known.name == name;
+        let is_it = |known: &Parameter| known.location == "query" && known.name == name;
         // Unknown parameters are refused later, when the query is parsed.
-        let Some(place) = parameters.iter().position(is_it) else { continue };
-        counts[place] += 1;
-        parameters[place].limits.of_each().check_text(&name, &value)?;
+        let Some(index) = parameters.iter().position(is_it) else { continue };
+        counts[index] += 1;
+        parameters[index].limits.of_each().check_text(&name, &value)?;
     }
     let mut counted = parameters.iter().zip(counts);
     counted.try_for_each(|(known, count)| known.limits.check_count(known.name, count))

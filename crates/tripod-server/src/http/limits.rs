@@ -1,6 +1,6 @@
 //! Limits the length of the strings, lists and maps in a request.
 //!
-//! The server reads its [`Limits`] from the schemas of the OpenAPI document, so it refuses exactly
+//! The server reads its [`SchemaLimits`] from the schemas of the OpenAPI document, so it refuses exactly
 //! the values that the document excludes. Responses have no limits.
 //!
 //! A body is checked before it is parsed, because values can need much more memory than their text,
@@ -21,7 +21,7 @@ const VALUE_BYTES: usize = 64;
 
 /// The limits of a value and its inner values.
 #[derive(Debug, Default)]
-pub(crate) struct Limits {
+pub(crate) struct SchemaLimits {
     chars_max: Option<usize>,
     items_max: Option<usize>,
     entries_max: Option<usize>,
@@ -41,7 +41,7 @@ pub(crate) struct Limits {
     least_text: usize,
 }
 
-impl Limits {
+impl SchemaLimits {
     /// Reads the limits from a schema that may refer to `definitions`.
     pub(crate) fn of(schema: &Value, definitions: &Value) -> Self {
         let mut limits = Self::default();
@@ -57,7 +57,9 @@ impl Limits {
             self.add(&definitions[path.rsplit('/').next().unwrap_or(path)], definitions);
         }
         for forms in ["allOf", "anyOf", "oneOf"].iter().filter_map(|name| schema[name].as_array()) {
-            forms.iter().for_each(|form| self.add(form, definitions));
+            for form in forms {
+                self.add(form, definitions);
+            }
         }
         for (limit, name) in [
             (&mut self.chars_max, "maxLength"),
@@ -82,7 +84,7 @@ impl Limits {
         }
     }
 
-    /// Computes the last three fields, and those of inner values.
+    /// Computes `built_bytes`, `least_len` and `least_text`, for this value and for the values inside it.
     fn sum_up(&mut self) {
         let least = |limits: &[Option<usize>]| limits.iter().flatten().min().copied();
         self.built_bytes = VALUE_BYTES * (1 + self.fields.len());
@@ -104,7 +106,7 @@ impl Limits {
         if self.is_short(text) {
             return Ok(0);
         }
-        let mut found = Found::default();
+        let mut found = CheckState::default();
         let mut input = serde_json::Deserializer::from_slice(text);
         let _ = Walk { limits: self, found: &mut found }.deserialize(&mut input);
         found.excess.map_or(Ok(found.built_bytes), Err)
@@ -154,7 +156,7 @@ impl Limits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Excess {
     /// The path to the value, the innermost name first.
-    place: Vec<String>,
+    path: Vec<String>,
     measure: Measure,
     len: usize,
     most: usize,
@@ -173,11 +175,11 @@ enum Measure {
 impl Excess {
     fn beyond(most: Option<usize>, len: usize, measure: Measure) -> Option<Self> {
         let most = most.filter(|most| len > *most)?;
-        Some(Self { place: Vec::new(), measure, len, most })
+        Some(Self { path: Vec::new(), measure, len, most })
     }
 
     fn within(mut self, name: impl Into<String>) -> Self {
-        self.place.push(name.into());
+        self.path.push(name.into());
         self
     }
 
@@ -189,9 +191,9 @@ impl Excess {
 
 impl fmt::Display for Excess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { place, measure, len, most } = self;
+        let Self { path, measure, len, most } = self;
         f.write_str("`")?;
-        for (depth, name) in place.iter().rev().enumerate() {
+        for (depth, name) in path.iter().rev().enumerate() {
             let dot = if depth == 0 || name.starts_with('[') { "" } else { "." };
             write!(f, "{dot}{name}")?;
         }
@@ -207,14 +209,14 @@ impl fmt::Display for Excess {
     }
 }
 
-/// The result of the check so far.
+/// The state of a check.
 #[derive(Debug, Default)]
-struct Found {
+struct CheckState {
     built_bytes: usize,
     excess: Option<Excess>,
 }
 
-impl Found {
+impl CheckState {
     /// Ends the check if a limit is exceeded.
     fn stop_at<E: Error>(&mut self, excess: Option<Excess>) -> Result<(), E> {
         match excess {
@@ -234,8 +236,8 @@ impl Found {
 
 /// Checks a value while it is parsed, without storing it.
 struct Walk<'a> {
-    limits: &'a Limits,
-    found: &'a mut Found,
+    limits: &'a SchemaLimits,
+    found: &'a mut CheckState,
 }
 
 impl<'de> DeserializeSeed<'de> for Walk<'_> {
@@ -296,7 +298,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         let Self { limits, found } = self;
         let mut len = 0;
-        while let Some((name, below)) = map.next_key_seed(Name(limits))? {
+        while let Some((name, below)) = map.next_key_seed(FieldName(limits))? {
             len += 1;
             if let Some(names) = limits.names.as_deref() {
                 found.built_bytes += VALUE_BYTES;
@@ -335,18 +337,18 @@ impl<'de> Visitor<'de> for Walk<'_> {
 }
 
 /// The name of a field or an entry, with the limits of its value.
-struct Name<'a>(&'a Limits);
+struct FieldName<'a>(&'a SchemaLimits);
 
-impl<'de, 'a> DeserializeSeed<'de> for Name<'a> {
-    type Value = (Cow<'a, str>, Option<&'a Limits>);
+impl<'de, 'a> DeserializeSeed<'de> for FieldName<'a> {
+    type Value = (Cow<'a, str>, Option<&'a SchemaLimits>);
 
     fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Self::Value, D::Error> {
         input.deserialize_str(self)
     }
 }
 
-impl<'a> Visitor<'_> for Name<'a> {
-    type Value = (Cow<'a, str>, Option<&'a Limits>);
+impl<'a> Visitor<'_> for FieldName<'a> {
+    type Value = (Cow<'a, str>, Option<&'a SchemaLimits>);
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a name")
@@ -393,7 +395,7 @@ mod tests {
         })
     }
 
-    fn limits() -> Limits {
+    fn limits() -> SchemaLimits {
         let labels = json!({
             "maxProperties": 2,
             "propertyNames": { "maxLength": 5 },
@@ -406,7 +408,7 @@ mod tests {
             "payload": { "x-maxBytes": 14, "x-maxDepth": 3 },
             "number": { "type": "integer" },
         } });
-        Limits::of(&schema(), &json!({ "Task": task }))
+        SchemaLimits::of(&schema(), &json!({ "Task": task }))
     }
 
     #[track_caller]

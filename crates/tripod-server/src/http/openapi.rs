@@ -8,7 +8,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use tripod_api::{Problem, ProblemKind};
 
-use super::limits::Limits;
+use super::limits::SchemaLimits;
 use super::route::{MakeSchema, Route};
 
 /// Generates the document, in OpenAPI 3.1 with JSON Schema 2020-12.
@@ -56,10 +56,10 @@ fn extend_lists(value: &mut Value) {
 }
 
 /// Reads the limits of a body from its schema.
-pub(crate) fn limits(schema: MakeSchema) -> Limits {
+pub(crate) fn limits(schema: MakeSchema) -> SchemaLimits {
     let mut generator = generator();
     let schema = schema(&mut generator).to_value();
-    Limits::of(&schema, &generator.take_definitions(true).into())
+    SchemaLimits::of(&schema, &generator.take_definitions(true).into())
 }
 
 fn generator() -> SchemaGenerator {
@@ -117,8 +117,8 @@ fn operation(route: &Route, problem: &Value, generator: &mut SchemaGenerator) ->
     let parameters = route.parameters.iter().map(|parameter| {
         json!({
             "name": parameter.name,
-            "in": parameter.place,
-            "required": parameter.place == "path",
+            "in": parameter.location,
+            "required": parameter.location == "path",
             "description": parameter.about,
             "schema": parameter.schema,
         })
@@ -132,7 +132,7 @@ fn operation(route: &Route, problem: &Value, generator: &mut SchemaGenerator) ->
     operation
 }
 
-/// `get_tasks_id_wait` for `GET /v1/tasks/{id}/wait`.
+/// Derives a name such as `get_tasks_id_wait` from `GET /v1/tasks/{id}/wait`.
 fn operation_id(route: &Route) -> String {
     let path =
         route.path.trim_start_matches("/v1").replace(['/', '.'], "_").replace(['{', '}'], "");

@@ -43,9 +43,10 @@ fn no_name<T: DeserializeOwned>(error: &Error, text: &[u8], end: usize) -> Optio
     // The error ends after the first byte of the value.
     let (before, rest) = text.split_at(end.checked_sub(1)?);
     let given = Deserializer::from_slice(rest).into_iter::<&RawValue>().next()?.ok()?.get();
-    let shown = match given.len() > CONTEXT_BYTES {
-        true => format!("{}...", &given[..given.floor_char_boundary(CONTEXT_BYTES)]),
-        false => given.to_owned(),
+    let shown = if given.len() > CONTEXT_BYTES {
+        format!("{}...", &given[..given.floor_char_boundary(CONTEXT_BYTES)])
+    } else {
+        given.to_owned()
     };
     let as_text = serde_json::to_vec(&shown).ok()?;
     let text = [before, &as_text, &rest[given.len()..]].concat();
@@ -74,8 +75,8 @@ fn to_json_terms(what: &str) -> String {
     }
 }
 
-/// A step from a value to one in it.
-enum Step<'a> {
+/// One step in the path to a value.
+enum PathStep<'a> {
     /// The name of the field; `None` before its colon, where an error belongs to the object.
     Field(Option<&'a [u8]>),
     Item(usize),
@@ -89,24 +90,24 @@ fn place(text: &[u8]) -> String {
         rest = behind;
         match (byte, steps.last_mut()) {
             (b'"', _) => (last, rest) = split_string(behind),
-            (b'{', _) => steps.push(Step::Field(None)),
-            (b'[', _) => steps.push(Step::Item(0)),
+            (b'{', _) => steps.push(PathStep::Field(None)),
+            (b'[', _) => steps.push(PathStep::Item(0)),
             (b'}' | b']', _) => drop(steps.pop()),
-            (b':', Some(Step::Field(name))) => *name = Some(last),
-            (b',', Some(Step::Field(name))) => *name = None,
-            (b',', Some(Step::Item(number))) => *number += 1,
+            (b':', Some(PathStep::Field(name))) => *name = Some(last),
+            (b',', Some(PathStep::Field(name))) => *name = None,
+            (b',', Some(PathStep::Item(number))) => *number += 1,
             _ => {}
         }
     }
     let mut place = String::new();
     for step in steps {
         match step {
-            Step::Field(None) => {}
-            Step::Field(Some(name)) => {
+            PathStep::Field(None) => {}
+            PathStep::Field(Some(name)) => {
                 let dot = if place.is_empty() { "" } else { "." };
                 place += &format!("{dot}{}", String::from_utf8_lossy(name));
             }
-            Step::Item(number) => place += &format!("[{number}]"),
+            PathStep::Item(number) => place += &format!("[{number}]"),
         }
     }
     if place.is_empty() { place } else { format!("`{place}`: ") }

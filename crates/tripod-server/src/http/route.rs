@@ -23,7 +23,7 @@ use tripod_api::limits::BODY_BYTES_MAX;
 use tripod_api::{Problem, ProblemKind};
 
 use super::answer::{JSON, json, response};
-use super::limits::Limits;
+use super::limits::SchemaLimits;
 use super::openapi::{self, schema_of};
 use super::{body, freshness, head};
 use crate::access::tokens::{self, Role};
@@ -62,11 +62,11 @@ impl AuthorizedRequest {
 #[derive(Debug)]
 pub(crate) struct Parameter {
     pub(crate) name: &'static str,
-    pub(crate) place: &'static str,
+    pub(crate) location: &'static str,
     pub(crate) about: &'static str,
     pub(crate) schema: serde_json::Value,
     /// The limits in the schema.
-    pub(crate) limits: Limits,
+    pub(crate) limits: SchemaLimits,
 }
 
 /// The response of a route if it succeeds.
@@ -91,8 +91,8 @@ pub(crate) struct Route {
     pub(crate) about: &'static str,
     pub(crate) parameters: Vec<Parameter>,
     pub(crate) body: Option<MakeSchema>,
-    /// The limits of its body.
-    pub(crate) limits: Arc<Limits>,
+    /// The limits of the request's body.
+    pub(crate) limits: Arc<SchemaLimits>,
     pub(crate) response: ResponseSpec,
     /// The errors of this route, besides those that [`problems`](Self::problems) adds.
     errors: &'static [ProblemKind],
@@ -101,7 +101,8 @@ pub(crate) struct Route {
     is_abortable: bool,
     /// Whether a member of a cluster answers without asking the others.
     is_local: bool,
-    /// Whether its answer comes from its own entry in the log, which follows all acknowledged changes anyway.
+    /// Whether the route reads nothing before it writes. Its entry in the log follows all acknowledged changes, so the
+    /// member need not catch up first.
     only_writes: bool,
     pub(crate) answer: Box<dyn Fn(AuthorizedRequest, Body) -> Answer + Send + Sync>,
 }
@@ -205,12 +206,12 @@ impl Route {
         Self { is_abortable: true, ..self }
     }
 
-    /// Declares that it works without a majority.
+    /// Declares that the route works without a majority.
     pub(crate) fn local(self) -> Self {
         Self { is_local: true, ..self }
     }
 
-    /// Declares that it reads nothing before it writes.
+    /// Declares that the route reads nothing before it writes.
     pub(crate) fn only_writing(self) -> Self {
         Self { only_writes: true, ..self }
     }
@@ -231,13 +232,13 @@ impl Route {
 
     pub(crate) fn parameter(
         mut self,
-        place: &'static str,
+        location: &'static str,
         name: &'static str,
         about: &'static str,
         schema: serde_json::Value,
     ) -> Self {
-        let limits = Limits::of(&schema, &serde_json::Value::Null);
-        self.parameters.push(Parameter { name, place, about, schema, limits });
+        let limits = SchemaLimits::of(&schema, &serde_json::Value::Null);
+        self.parameters.push(Parameter { name, location, about, schema, limits });
         self
     }
 
@@ -312,7 +313,7 @@ impl Route {
 
     /// Waits until a member has all acknowledged changes, if this route needs them.
     async fn catch_up(&self, cluster: &Cluster) -> Result<(), Problem> {
-        // Its tokens may be as old as those of a single server.
+        // A route that only writes still needs recent tokens: at most as old as a single server's copy of them.
         if self.is_local
             || (self.only_writes && cluster.staleness().is_some_and(|age| age < tokens::AGE_MAX))
         {
@@ -332,9 +333,10 @@ impl Route {
     where
         F: Future<Output = Result<Response, Problem>>,
     {
-        let is_stale = match self.method == Method::GET && !self.is_local {
-            true => freshness::take_stale(request.uri_mut()),
-            false => Ok(false),
+        let is_stale = if self.method == Method::GET && !self.is_local {
+            freshness::take_stale(request.uri_mut())
+        } else {
+            Ok(false)
         };
         let caught_up = match server.cluster() {
             Some(cluster) if matches!(is_stale, Ok(false)) => self.catch_up(cluster).await,
@@ -344,12 +346,9 @@ impl Route {
             Some(role) => Caller::admit(listener_kind, &server.tokens, request.headers(), role)?,
             None => Caller::anonymous(&server.tokens),
         };
-        // Only now, since the text names the members.
+        // Report an outage only after the access check, since the message names the members.
         let is_stale = caught_up.and(is_stale)?;
-        let mut named = match self.path.contains('{') {
-            true => named(&mut request).await?,
-            false => None,
-        };
+        let mut named = if self.path.contains('{') { named(&mut request).await? } else { None };
         let (head, body) = request.into_parts();
         let checked = head::check(&self.parameters, &head, named.as_deref());
         checked.map_err(|excess| body::too_long(&excess))?;
@@ -384,7 +383,7 @@ impl std::fmt::Debug for Route {
 pub(crate) async fn read_and_answer<T, R, F>(
     mut call: AuthorizedRequest,
     body: Body,
-    limits: &Limits,
+    limits: &SchemaLimits,
     role: Option<Role>,
     answer: impl FnOnce(AuthorizedRequest, T) -> F,
 ) -> Result<Response, Problem>
@@ -395,7 +394,7 @@ where
 {
     let server = Arc::clone(&call.server);
     let budget = server.memory.requests(role);
-    // Whoever needs no token must not take memory from others.
+    // Requests without a token must not use up the memory for other requests.
     let bytes_max = if role.is_some() { BODY_BYTES_MAX } else { SMALL_BYTES / COPIES };
     let (body, memory) = tokio::select! {
         biased;
@@ -407,7 +406,8 @@ where
     json(&answer(call, body).await?, &server.memory.answers, true)
 }
 
-/// Tells how long an answer took, so that a client can ask less often for an expensive one (W3C Server Timing).
+/// The header that reports how long a response took, so that clients can poll expensive routes less often (W3C Server
+/// Timing).
 fn timing(begin: Instant) -> (HeaderName, HeaderValue) {
     let value = format!("tripod;dur={:.1}", begin.elapsed().as_secs_f64() * 1e3);
     (HeaderName::from_static("server-timing"), value.try_into().expect("it is ASCII"))

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tripod::queue::cluster::{Cluster, Standing, is_member, restore_mark};
 use tripod_runner::signals::Signals;
 
-use super::{failure, rehearse, wait_for_end};
+use super::{check_options, failure, wait_for_end};
 use crate::members::{self, Formation, JoinError, MemberError, Membership, Secret};
 use crate::routes::MemberRoutes;
 use crate::server::Server;
@@ -46,7 +46,7 @@ pub(super) fn join(options: &Options) -> Result<(), ServeError> {
         return Ok(invitation.check_accepted(directory)?);
     }
     // Wrong options must not use up the invitation, and leave a member that does not run.
-    rehearse(options, true)?;
+    check_options(options, true)?;
     drop(members::bind(address, member.listen)?);
     Ok(invitation.accept(directory, member.name.as_deref(), address)?)
 }
@@ -61,7 +61,7 @@ pub(super) fn form(
     let Options { directory, member, .. } = options;
     let wanted = member.peers.as_ref().zip(secret).filter(|_| !is_member(directory));
     let Some((peers, secret)) = wanted else { return Ok(true) };
-    rehearse(options, true)?;
+    check_options(options, true)?;
     let formation = Formation {
         directory,
         peers,
@@ -70,7 +70,7 @@ pub(super) fn form(
         listen: member.listen,
         name: member.name.as_deref(),
         tokens: &member.first_tokens,
-        needs_tokens: matches!(rehearse(options, false), Err(ServeError::Insecure { .. })),
+        needs_tokens: matches!(check_options(options, false), Err(ServeError::Insecure { .. })),
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let formed = runtime.block_on(async {

@@ -64,12 +64,13 @@ impl Listeners {
         Ok(format!("{}://{}", self.scheme(), self.listener.local_addr()?))
     }
 
-    /// The address for this machine: browsers do not open that of all interfaces.
+    /// The URL for a browser on this machine. Browsers refuse `0.0.0.0`, so that becomes `localhost`.
     pub(super) fn local_url(&self) -> io::Result<String> {
         let address = self.listener.local_addr()?;
-        match address.ip().is_unspecified() {
-            true => Ok(format!("{}://localhost:{}", self.scheme(), address.port())),
-            false => self.url(),
+        if address.ip().is_unspecified() {
+            Ok(format!("{}://localhost:{}", self.scheme(), address.port()))
+        } else {
+            self.url()
         }
     }
 
@@ -78,7 +79,7 @@ impl Listeners {
     }
 }
 
-/// Who can connect to the address of the server.
+/// Classifies the TCP address by who can reach it, and refuses a public one without tokens and TLS.
 pub(super) fn listener_kind(
     options: &Options,
     has_tokens: bool,
@@ -89,9 +90,10 @@ pub(super) fn listener_kind(
     if options.listen.ip().is_loopback() {
         return Ok(ListenerKind::Loopback);
     }
-    match !has_tokens || options.tls_files.is_none() {
-        true => Err(ServeError::Insecure { address: options.listen, is_new_cluster: false }),
-        false => Ok(ListenerKind::Network),
+    if !has_tokens || options.tls_files.is_none() {
+        Err(ServeError::Insecure { address: options.listen, is_new_cluster: false })
+    } else {
+        Ok(ListenerKind::Network)
     }
 }
 

@@ -1,10 +1,10 @@
-//! How servers with the same `--peers` and secret become one cluster.
+//! Forms one cluster from servers with the same list of peers and the same secret.
 //!
-//! A server that is no member asks all others. If one is a member, it joins through that one. Otherwise only the first of
-//! the list founds a cluster, and only once every other has said that it is no member either. So silence never leads to
-//! a second cluster.
+//! A server that is not yet a member asks all its peers. If a peer is a member, the server joins through it. Otherwise
+//! the first server of the list founds the cluster, but only after every peer has confirmed that it is not a member
+//! either. So an unreachable peer never leads to a second cluster.
 //!
-//! Each attempt has a new key: with an old one, a member that has lost its data would get its vote back.
+//! Each attempt uses a new key. With its old key, a member that has lost its data would get its vote back.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,8 +19,8 @@ use tripod::queue::cluster::Seed;
 use tripod_os::network;
 use tripod_text::printable::one_line;
 
-use super::greeting::{self, Answer, Ends, Question, Secret};
-use super::identity::{Card, Identity};
+use super::greeting::{self, ConnectionKeys, Greeting, GreetingReply, Secret};
+use super::identity::{Identity, MemberCard};
 use super::peers::Peers;
 use super::transport::{Answerer, Links, Topic, bind};
 use super::{JoinError, MemberError, SyntaxError, founding, invitation};
@@ -29,7 +29,7 @@ use crate::access::tokens::{self, Role};
 pub(super) const LOOK_TIMEOUT: Duration = Duration::from_secs(6);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pause between two attempts doubles from the first to the second.
+/// The shortest and the longest pause between two rounds. It doubles after each round.
 const PAUSE: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
 
 /// A token that a new cluster has from its beginning.
@@ -48,7 +48,7 @@ impl FirstToken {
     }
 }
 
-/// The options of a server that is no member yet.
+/// The options of a server that is not yet a member.
 pub(crate) struct Formation<'a> {
     pub(crate) directory: &'a Path,
     pub(crate) peers: &'a Peers,
@@ -62,16 +62,17 @@ pub(crate) struct Formation<'a> {
     pub(crate) listen: Option<SocketAddr>,
 }
 
-/// What one round of questions has shown.
-enum Outcome {
-    Admitted(Vec<Card>),
-    AllBlank,
-    /// What stands in the way, by address.
+/// The result of asking all peers once.
+enum RoundResult {
+    Admitted(Vec<MemberCard>),
+    NoClusterYet,
+    /// Why the server must wait, for each peer that is the cause.
     Wait(BTreeMap<String, String>),
 }
 
 impl Formation<'_> {
-    /// Makes the directory a member, however long that takes. It can be dropped or killed at any time.
+    /// Makes the directory a member, without a time limit. It is safe to drop the future or to kill the process at any
+    /// time.
     pub(crate) async fn run(&self) -> Result<(), JoinError> {
         let mut seed = Seed::read(self.directory).map_err(MemberError::from)?;
         let tokens = self.read_tokens()?;
@@ -84,21 +85,21 @@ impl Formation<'_> {
         let mut identity = Identity::new(name.as_deref(), &address)?;
         identity.write(self.directory)?;
         let links = self.listen(&identity, listener).map_err(MemberError::at(self.directory))?;
-        let (mut told, mut pause) = (BTreeMap::new(), PAUSE[0]);
+        let (mut logged, mut pause) = (BTreeMap::new(), PAUSE[0]);
         loop {
             match self.ask_all(&links, &identity.own, may_join).await? {
-                Outcome::Admitted(members) => {
+                RoundResult::Admitted(members) => {
                     identity.peers = members;
                     return Ok(invitation::enter(self.directory, seed, identity)?);
                 }
-                Outcome::AllBlank => break,
-                Outcome::Wait(obstacles) => {
+                RoundResult::NoClusterYet => break,
+                RoundResult::Wait(obstacles) => {
                     for (at, why) in
-                        obstacles.iter().filter(|(at, why)| told.get(*at) != Some(*why))
+                        obstacles.iter().filter(|(at, why)| logged.get(*at) != Some(*why))
                     {
                         tracing::warn!("waiting for {at}: {}", one_line(why));
                     }
-                    told = obstacles;
+                    logged = obstacles;
                 }
             }
             sleep(pause).await;
@@ -130,20 +131,20 @@ impl Formation<'_> {
         Ok(all)
     }
 
-    /// Returns the entry of the list that this server is, with its port open.
+    /// Finds this server's own entry in the list of peers, and opens its port.
     async fn find_self(&self) -> Result<(String, TcpListener), JoinError> {
         if let Some(address) = self.address {
-            if !self.peers.0.iter().any(|own| own == address) {
+            if !self.peers.0.iter().any(|peer| peer == address) {
                 return Err(JoinError::NotAPeer(address.to_owned()));
             }
             return Ok((address.to_owned(), bind(address, self.listen)?));
         }
-        // Several on one machine take the first free port, and keep it.
+        // Servers on the same machine each take the first free port, and prefer that port after a restart.
         let earlier = Identity::read(self.directory).ok().map(|identity| identity.own.address);
-        let mut has_told = false;
+        let mut has_logged = false;
         loop {
             let mut found = self.peers.candidates(&network::host_name()).await;
-            found.local.sort_by_key(|own| Some(*own) != earlier.as_deref());
+            found.local.sort_by_key(|peer| Some(*peer) != earlier.as_deref());
             let mut error = JoinError::NoLocalPeer;
             for address in &found.local {
                 match bind(address, self.listen) {
@@ -154,7 +155,7 @@ impl Formation<'_> {
             if found.unresolved.is_empty() || !found.local.is_empty() {
                 return Err(error);
             }
-            if !std::mem::replace(&mut has_told, true) {
+            if !std::mem::replace(&mut has_logged, true) {
                 let names = found.unresolved.join(", ");
                 tracing::warn!(
                     "waiting for the addresses of {names}, to learn which one this server is"
@@ -164,10 +165,10 @@ impl Formation<'_> {
         }
     }
 
-    /// Answers the others until the runtime ends.
+    /// Answers the peers until the runtime ends.
     fn listen(&self, identity: &Identity, listener: TcpListener) -> io::Result<Links> {
         let (links, own) = (Links::new(identity)?, identity.own.clone());
-        let blank = Blank(Arc::new((self.secret.clone(), own, self.peers.clone())));
+        let blank = NonMember(Arc::new((self.secret.clone(), own, self.peers.clone())));
         listener.set_nonblocking(true)?;
         tokio::spawn(links.listen(listener.try_into()?, blank));
         Ok(links)
@@ -176,54 +177,56 @@ impl Formation<'_> {
     async fn ask_all(
         &self,
         links: &Links,
-        own: &Card,
+        own: &MemberCard,
         may_join: bool,
-    ) -> Result<Outcome, JoinError> {
+    ) -> Result<RoundResult, JoinError> {
         let ask = async |address: &str, question, patience| {
             timeout(patience, self.secret.ask(links, &own.key.0, address, &question)).await?
         };
         let others = self.peers.0.iter().filter(|other| **other != own.address);
         let looks =
-            join_all(others.clone().map(|other| ask(other, Question::Look, LOOK_TIMEOUT))).await;
+            join_all(others.clone().map(|other| ask(other, Greeting::Look, LOOK_TIMEOUT))).await;
         let mut obstacles = BTreeMap::new();
         for (other, look) in others.zip(looks) {
             let answer = match look {
-                Ok(Answer::Member) if !may_join => {
+                Ok(GreetingReply::Member) if !may_join => {
                     return Err(JoinError::ClusterExists {
                         directory: self.directory.into(),
                         peer: other.clone(),
                     });
                 }
-                Ok(Answer::Member) => {
-                    let Card { name, address, .. } = own.clone();
-                    ask(other, Question::Join { name, address }, JOIN_TIMEOUT).await
+                Ok(GreetingReply::Member) => {
+                    let MemberCard { name, address, .. } = own.clone();
+                    ask(other, Greeting::Join { name, address }, JOIN_TIMEOUT).await
                 }
                 look => look,
             };
             let why = match answer {
-                Ok(Answer::Admitted { members }) => return Ok(Outcome::Admitted(members)),
-                Ok(Answer::Blank { peers, .. }) if peers != self.peers.0 => {
+                Ok(GreetingReply::Admitted { members }) => {
+                    return Ok(RoundResult::Admitted(members));
+                }
+                Ok(GreetingReply::Blank { peers, .. }) if peers != self.peers.0 => {
                     format!("it has --peers {}; all need the same list", peers.join(","))
                 }
-                Ok(Answer::Blank { address, .. }) if address != *other => {
+                Ok(GreetingReply::Blank { address, .. }) if address != *other => {
                     format!("it takes itself for {address}")
                 }
-                Ok(Answer::Blank { .. }) => continue,
-                Ok(Answer::Member) => "it has not admitted this server".to_owned(),
+                Ok(GreetingReply::Blank { .. }) => continue,
+                Ok(GreetingReply::Member) => "it has not admitted this server".to_owned(),
                 Err(error) => error.to_string(),
             };
             obstacles.insert(other.clone(), why);
         }
         let founds = obstacles.is_empty() && own.address == self.peers.0[0];
-        Ok(if founds { Outcome::AllBlank } else { Outcome::Wait(obstacles) })
+        Ok(if founds { RoundResult::NoClusterYet } else { RoundResult::Wait(obstacles) })
     }
 }
 
-/// The side of a server that is no member.
+/// Answers peers while this server is not yet a member.
 #[derive(Clone)]
-struct Blank(Arc<(Secret, Card, Peers)>);
+struct NonMember(Arc<(Secret, MemberCard, Peers)>);
 
-impl Answerer for Blank {
+impl Answerer for NonMember {
     fn knows(&self, _: &[u8]) -> bool {
         false
     }
@@ -236,8 +239,8 @@ impl Answerer for Blank {
         let (secret, own, peers) = &*self.0;
         let question = serde_json::from_slice(question)
             .map_err(|_| io::Error::other("it is no member of a cluster yet"))?;
-        let answer = Answer::Blank { address: own.address.clone(), peers: peers.0.clone() };
-        let ends = Ends { asker: key, answerer: &own.key.0 };
+        let answer = GreetingReply::Blank { address: own.address.clone(), peers: peers.0.clone() };
+        let ends = ConnectionKeys { asker: key, answerer: &own.key.0 };
         secret.answer(ends, &question, |_| std::future::ready(Ok(answer))).await
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use tripod::queue::TaskState;
 use tripod::queue::cluster::{Seed, is_member};
 use tripod_api::{COMMAND_QUEUE, command_queue_of};
 
@@ -46,12 +47,13 @@ pub(super) fn convert(
     Ok(founder)
 }
 
-/// Makes the commands of a single server those of the first member.
+/// Renames the queue of a single server's commands to the queue of the first member.
 fn adopt(seed: &mut Seed, name: &str) -> Result<(), MemberError> {
     let (table, own) = (seed.table(), command_queue_of(name));
-    let counts = table.queue(COMMAND_QUEUE).into_iter().flat_map(|queue| queue.counts);
-    let has_work = counts.into_iter().any(|(state, count)| count > 0 && !state.is_final())
-        || table.schedules().any(|schedule| *schedule.queue == *COMMAND_QUEUE);
+    let is_unfinished = |(state, count): (TaskState, _)| count > 0 && !state.is_final();
+    let has_work =
+        table.queue(COMMAND_QUEUE).is_some_and(|queue| queue.counts.into_iter().any(is_unfinished))
+            || table.schedules().any(|schedule| *schedule.queue == *COMMAND_QUEUE);
     // After a restore, a single server has the queues of members too.
     if has_work && table.queue(&own).is_some() {
         return Err(MemberError::QueuesCollide { own });

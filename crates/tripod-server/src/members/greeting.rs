@@ -1,4 +1,4 @@
-//! What servers with the same secret ask each other before they are members of one cluster.
+//! The messages between servers that share a secret, before they are members of one cluster.
 //!
 //! The secret is never sent. A message has an HMAC of its text and of the keys that both sides have proved to own in
 //! TLS, so it is of no use to anybody else. A message is JSON with `text` and `proof`. The proof is the HMAC-SHA-256,
@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use tripod::queue::cluster::{Cluster, Member};
 use tripod_text::text_file::{self, TextFileError};
 
-use super::identity::{Card, Key, parse_address, parse_name};
+use super::identity::{KeyBytes, MemberCard, parse_address, parse_name};
 use super::transport::{Links, Topic};
 use super::{JoinError, SecretError};
 
-/// Whoever has seen a message can try secrets at leisure, so a password will not do.
+/// An attacker who has seen one message can guess secrets offline, so a short password is not enough.
 const SECRET_CHARS_MIN: usize = 32;
 
 const QUESTION: &[u8] = b"tripod question 1";
@@ -28,37 +28,37 @@ pub(crate) struct Secret(hmac::Key);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", tag = "type")]
-pub(super) enum Question {
-    /// Asks whether the other is a member.
+pub(super) enum Greeting {
+    /// Asks whether the receiver is a member.
     Look,
-    /// Asks a member for admission, in place of whoever had the address.
+    /// Asks a member to admit the sender, which replaces any member with the same address.
     Join { name: String, address: String },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", tag = "type")]
-pub(super) enum Answer {
-    /// It is no member of any cluster, and has these options.
+pub(super) enum GreetingReply {
+    /// The receiver is not a member of any cluster; these are its options.
     Blank {
         address: String,
         peers: Vec<String>,
     },
     Member,
     Admitted {
-        members: Vec<Card>,
+        members: Vec<MemberCard>,
     },
 }
 
-/// A question or an answer on its way.
+/// A question or an answer with its proof, as it is sent.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Signed {
     text: String,
-    proof: Key,
+    proof: KeyBytes,
 }
 
-/// The keys of a connection.
+/// The public keys of both ends of a connection.
 #[derive(Clone, Copy)]
-pub(super) struct Ends<'a> {
+pub(super) struct ConnectionKeys<'a> {
     pub(super) asker: &'a [u8],
     pub(super) answerer: &'a [u8],
 }
@@ -81,7 +81,7 @@ impl Secret {
         Ok(Self::of(&read_text(path)?))
     }
 
-    /// Lines may be wrapped in any way.
+    /// Ignores white space, so that it does not matter how an editor has wrapped the secret.
     fn of(text: &str) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, text.replace(char::is_whitespace, "").as_bytes()))
     }
@@ -90,41 +90,46 @@ impl Secret {
         hmac::verify(&self.0, b"", hmac::sign(&Self::of(text).0, b"").as_ref()).is_ok()
     }
 
-    /// Asks whoever is at an address, as the owner of `key`. The caller limits the time.
+    /// Sends a question to the server at `address`; `key` is the sender's own. The caller limits the time.
     pub(super) async fn ask(
         &self,
         links: &Links,
         key: &[u8],
         address: &str,
-        question: &Question,
-    ) -> io::Result<Answer> {
+        question: &Greeting,
+    ) -> io::Result<GreetingReply> {
         let other = links.meet(address).await?;
-        let ends = Ends { asker: key, answerer: &other.key };
+        let ends = ConnectionKeys { asker: key, answerer: &other.key };
         let answer = links.ask(&other, Topic::Join, &self.sign(QUESTION, ends, question)?).await?;
         self.open(ANSWER, ends, &serde_json::from_slice(&answer)?)
     }
 
     /// Answers a question, if its sender knows the secret.
-    pub(super) async fn answer<F: Future<Output = io::Result<Answer>>>(
+    pub(super) async fn answer<F: Future<Output = io::Result<GreetingReply>>>(
         &self,
-        ends: Ends<'_>,
+        ends: ConnectionKeys<'_>,
         question: &Signed,
-        answer: impl FnOnce(Question) -> F,
+        answer: impl FnOnce(Greeting) -> F,
     ) -> io::Result<Vec<u8>> {
         let question = self.open(QUESTION, ends, question)?;
         self.sign(ANSWER, ends, &answer(question).await?)
     }
 
-    fn sign(&self, role: &[u8], ends: Ends<'_>, message: &impl Serialize) -> io::Result<Vec<u8>> {
+    fn sign(
+        &self,
+        role: &[u8],
+        ends: ConnectionKeys<'_>,
+        message: &impl Serialize,
+    ) -> io::Result<Vec<u8>> {
         let text = serde_json::to_string(message)?;
-        let proof = Key(hmac::sign(&self.0, &ends.with(role, &text)).as_ref().to_vec());
+        let proof = KeyBytes(hmac::sign(&self.0, &ends.with(role, &text)).as_ref().to_vec());
         Ok(serde_json::to_vec(&Signed { text, proof })?)
     }
 
     fn open<T: DeserializeOwned>(
         &self,
         role: &[u8],
-        ends: Ends<'_>,
+        ends: ConnectionKeys<'_>,
         signed: &Signed,
     ) -> io::Result<T> {
         hmac::verify(&self.0, &ends.with(role, &signed.text), &signed.proof.0).map_err(|_| {
@@ -136,8 +141,8 @@ impl Secret {
     }
 }
 
-impl Ends<'_> {
-    /// Keys have a fixed length.
+impl ConnectionKeys<'_> {
+    /// The bytes to sign. They need no separators, since keys have a fixed length.
     fn with(self, role: &[u8], text: &str) -> Vec<u8> {
         [role, self.asker, self.answerer, text.as_bytes()].concat()
     }
@@ -152,24 +157,26 @@ pub(super) async fn answer_as_member(
     question: &Signed,
 ) -> io::Result<Vec<u8>> {
     let answer = async |question| {
-        let Question::Join { name, address } = question else { return Ok(Answer::Member) };
+        let Greeting::Join { name, address } = question else { return Ok(GreetingReply::Member) };
         let name = parse_name(&name).map_err(io::Error::other)?.into();
         let address = parse_address(&address).map_err(io::Error::other)?.into();
         let members = admit(cluster, links, Member { name, address, key: key.into() }).await?;
-        Ok(Answer::Admitted { members: members.iter().map(Card::of).collect() })
+        Ok(GreetingReply::Admitted { members: members.iter().map(MemberCard::of).collect() })
     };
-    secret.answer(Ends { asker: key, answerer: &cluster.own().key }, question, answer).await
+    secret
+        .answer(ConnectionKeys { asker: key, answerer: &cluster.own().key }, question, answer)
+        .await
 }
 
-/// Admits a server in place of the member that had its address. That takes a majority without the old member, and so
-/// one that has all acknowledged changes.
+/// Admits a server, and removes an earlier member with the same address. The removal needs a majority without that
+/// member, and such a majority has all acknowledged changes.
 async fn admit(cluster: &Cluster, links: &Links, new: Member) -> io::Result<Vec<Member>> {
     cluster.catch_up().await.map_err(|error| {
         io::Error::other(format!(
             "{error}; if the majority is lost for good, see `tripod cluster recover`"
         ))
     })?;
-    // A server that is wrong about its address must not oust the one that has it.
+    // A server that states a wrong address must not replace the member that really has it.
     let found =
         tokio::time::timeout(super::formation::LOOK_TIMEOUT, links.meet(&new.address)).await;
     match found.map_err(io::Error::from).flatten() {
@@ -186,7 +193,7 @@ async fn admit(cluster: &Cluster, links: &Links, new: Member) -> io::Result<Vec<
         cluster.remove_member(old.clone()).await.map_err(io::Error::other)?;
         tracing::warn!("{} has come back without its data, and joins as a new member", old.name);
     }
-    // An invitation that never leaves this process.
+    // Raft admits only invited servers, so create an invitation and use it at once.
     let mut secret = [0; 32];
     aws_lc_rs::rand::fill(&mut secret).map_err(|_| io::Error::other("it has no random numbers"))?;
     cluster.invite(&secret).await.map_err(io::Error::other)?;
@@ -199,7 +206,8 @@ mod tests {
 
     #[test]
     fn a_proof_holds_only_for_its_secret_its_keys_and_its_direction() {
-        let (secret, ends) = (Secret::of("one two"), Ends { asker: &[1; 32], answerer: &[2; 32] });
+        let (secret, ends) =
+            (Secret::of("one two"), ConnectionKeys { asker: &[1; 32], answerer: &[2; 32] });
         let mut signed: Signed =
             serde_json::from_slice(&secret.sign(QUESTION, ends, &1).unwrap()).unwrap();
         let opens = |secret: &str, role, ends, signed: &Signed| {
@@ -208,8 +216,13 @@ mod tests {
         assert!(opens("one\ntwo", QUESTION, ends, &signed));
         assert!(!opens("one three", QUESTION, ends, &signed));
         assert!(!opens("one two", ANSWER, ends, &signed));
-        assert!(!opens("one two", QUESTION, Ends { asker: &[3; 32], ..ends }, &signed));
-        assert!(!opens("one two", QUESTION, Ends { answerer: &[3; 32], ..ends }, &signed));
+        assert!(!opens("one two", QUESTION, ConnectionKeys { asker: &[3; 32], ..ends }, &signed));
+        assert!(!opens(
+            "one two",
+            QUESTION,
+            ConnectionKeys { answerer: &[3; 32], ..ends },
+            &signed
+        ));
         signed.text = "2".to_owned();
         assert!(!opens("one two", QUESTION, ends, &signed));
     }

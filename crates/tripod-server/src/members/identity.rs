@@ -1,4 +1,4 @@
-//! Who a member is: its name, address and key, in the file `cluster/member.json`.
+//! The name, address and key of a member, in the file `cluster/member.json`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -18,39 +18,39 @@ const DEFAULT_PORT: u16 = 8748;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    pub(crate) own: Card,
+    pub(crate) own: MemberCard,
     /// Ed25519, in PKCS #8.
-    pub(super) private_key: Key,
-    /// The members at the time it joined.
-    pub(crate) peers: Vec<Card>,
-    /// Whether the key has never been that of a running member. Only such a key may ask to join: any other would get
-    /// its vote back, without what it has confirmed.
+    pub(super) private_key: KeyBytes,
+    /// The members at the time when this one joined.
+    pub(crate) peers: Vec<MemberCard>,
+    /// Whether the key has never belonged to a running member. Only such a key may ask to join: a former member would
+    /// get its vote back without the entries that it had confirmed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_applying: bool,
-    /// Of the name and the address, in all but the oldest files.
+    /// The checksum of the name and the address. The oldest files have none.
     checksum: Option<u32>,
 }
 
-/// What others know of a member.
+/// The public part of a member's identity.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Card {
+pub(crate) struct MemberCard {
     pub(crate) name: String,
     pub(crate) address: String,
-    pub(super) key: Key,
+    pub(super) key: KeyBytes,
 }
 
 /// Bytes that are written in base64, and never logged.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub(crate) struct Key(pub(super) Vec<u8>);
+pub(crate) struct KeyBytes(pub(super) Vec<u8>);
 
-impl From<Key> for String {
-    fn from(key: Key) -> Self {
+impl From<KeyBytes> for String {
+    fn from(key: KeyBytes) -> Self {
         URL_SAFE_NO_PAD.encode(key.0)
     }
 }
 
-impl TryFrom<String> for Key {
+impl TryFrom<String> for KeyBytes {
     type Error = base64::DecodeError;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
@@ -58,18 +58,18 @@ impl TryFrom<String> for Key {
     }
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for KeyBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Key")
     }
 }
 
-impl Card {
+impl MemberCard {
     pub(super) fn of(member: &Member) -> Self {
         Self {
             name: member.name.to_string(),
             address: member.address.to_string(),
-            key: Key(member.key.to_vec()),
+            key: KeyBytes(member.key.to_vec()),
         }
     }
 
@@ -87,18 +87,18 @@ impl Card {
 }
 
 impl Identity {
-    /// Creates a key.
+    /// Creates an identity with a new key. The default name is that of the machine.
     pub(super) fn new(name: Option<&str>, address: &str) -> Result<Self, MemberError> {
         let name =
             parse_name(name.unwrap_or(&network::host_name())).map_err(|_| MemberError::NoName)?;
         let failed = |_| MemberError::NoKey;
         let pair = Ed25519KeyPair::generate().map_err(failed)?;
-        let key = Key(pair.public_key().as_ref().to_vec());
-        let own = Card { name, address: address.to_owned(), key };
+        let key = KeyBytes(pair.public_key().as_ref().to_vec());
+        let own = MemberCard { name, address: address.to_owned(), key };
         Ok(Self {
             checksum: Some(own.checksum()),
             own,
-            private_key: Key(pair.to_pkcs8v1().map_err(failed)?.as_ref().to_vec()),
+            private_key: KeyBytes(pair.to_pkcs8v1().map_err(failed)?.as_ref().to_vec()),
             peers: Vec::new(),
             is_applying: false,
         })
@@ -148,7 +148,7 @@ pub fn parse_name(text: &str) -> Result<String, SyntaxError> {
     (is_plain(text, 64) && text != ANY_MEMBER).then(|| text.to_owned()).ok_or(SyntaxError::Name)
 }
 
-/// Returns the address with its port.
+/// Checks a host name or an IP address, and adds the default port if there is none.
 pub fn parse_address(text: &str) -> Result<String, SyntaxError> {
     let bare = || {
         text.trim_matches(['[', ']']).parse().map(|ip: IpAddr| SocketAddr::new(ip, DEFAULT_PORT))

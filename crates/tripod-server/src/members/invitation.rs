@@ -1,6 +1,6 @@
-//! How a server joins. An invitation has the address and the key of a member, so the newcomer knows whom it talks to,
-//! and a secret, so that member does. Its text is `tripod_join_`, the key and the secret in base64url, `@`, and the
-//! address.
+//! Joins a cluster by invitation. An invitation contains the address and the key of a member, by which the new server
+//! authenticates that member, and a secret, by which the member authenticates the new server. Its text is
+//! `tripod_join_`, the key and the secret in base64url, `@`, and the address.
 
 use std::io;
 use std::path::Path;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tripod::queue::QueueError;
 use tripod::queue::cluster::{Cluster, Member, Seed};
 
-use super::identity::{Card, Identity, Key, parse_address, parse_name};
+use super::identity::{Identity, KeyBytes, MemberCard, parse_address, parse_name};
 use super::transport::{Links, Topic};
 use super::{JoinError, MemberError, SyntaxError};
 use crate::access::tokens;
@@ -25,14 +25,14 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Clone, Debug)]
 pub struct Invitation {
     host: Member,
-    secret: Key,
+    secret: KeyBytes,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Request {
+struct JoinRequest {
     name: String,
     address: String,
-    secret: Key,
+    secret: KeyBytes,
 }
 
 /// Returns the text of a new invitation. The cluster stores only a hash.
@@ -42,12 +42,12 @@ pub(crate) async fn invite(cluster: &Cluster) -> Result<String, QueueError> {
         .expect("the member has made keys for TLS with random numbers");
     cluster.invite(digest(&SHA256, &secret).as_ref()).await?;
     let Member { address, key, .. } = cluster.own();
-    Ok(format!("{PREFIX}{}@{address}", String::from(Key([key, &secret[..]].concat()))))
+    Ok(format!("{PREFIX}{}@{address}", String::from(KeyBytes([key, &secret[..]].concat()))))
 }
 
-/// Answers the owner of `key`, who asks to join.
+/// Admits the server with `key` if its request has the secret of an invitation. Returns the list of members.
 pub(crate) async fn admit(cluster: &Cluster, key: &[u8], request: &[u8]) -> io::Result<Vec<u8>> {
-    let Request { name, address, secret } = serde_json::from_slice(request)?;
+    let JoinRequest { name, address, secret } = serde_json::from_slice(request)?;
     let member = Member {
         name: parse_name(&name).map_err(io::Error::other)?.into(),
         address: parse_address(&address).map_err(io::Error::other)?.into(),
@@ -57,10 +57,10 @@ pub(crate) async fn admit(cluster: &Cluster, key: &[u8], request: &[u8]) -> io::
         .admit(digest(&SHA256, &secret.0).as_ref(), member)
         .await
         .map_err(io::Error::other)?;
-    Ok(serde_json::to_vec(&Vec::from_iter(all.iter().map(Card::of)))?)
+    Ok(serde_json::to_vec(&Vec::from_iter(all.iter().map(MemberCard::of)))?)
 }
 
-/// Refuses a directory that would lose something by joining.
+/// Refuses a directory with tasks, schedules or tokens, since joining would discard them.
 pub(super) fn check_empty(directory: &Path, seed: &Seed) -> Result<(), JoinError> {
     let is_empty = seed.table().is_empty()
         && seed.table().schedules().next().is_none()
@@ -87,9 +87,9 @@ impl Invitation {
     pub fn parse(text: &str) -> Result<Self, SyntaxError> {
         let parse = || {
             // It may come from a file, or from a terminal that has wrapped it.
-            let text = text.replace(|own: char| own.is_whitespace() || own == '\u{feff}', "");
+            let text = text.replace(|c: char| c.is_whitespace() || c == '\u{feff}', "");
             let (bytes, address) = text.strip_prefix(PREFIX)?.split_once('@')?;
-            let Key(bytes) = Key::try_from(bytes.to_owned())
+            let KeyBytes(bytes) = KeyBytes::try_from(bytes.to_owned())
                 .ok()
                 .filter(|key| key.0.len() == KEY_BYTES + SECRET_BYTES)?;
             let (key, secret) = bytes.split_at(KEY_BYTES);
@@ -98,12 +98,12 @@ impl Invitation {
                 key: key.into(),
                 ..Member::default()
             };
-            Some(Self { host, secret: Key(secret.to_vec()) })
+            Some(Self { host, secret: KeyBytes(secret.to_vec()) })
         };
         parse().ok_or(SyntaxError::Invitation)
     }
 
-    /// Refuses the directory of a member that has not joined by this invitation's host.
+    /// Refuses the directory of a member that did not know the inviting member when it joined.
     pub(crate) fn check_accepted(&self, directory: &Path) -> Result<(), JoinError> {
         let knows_host =
             Identity::read(directory)?.peers.iter().any(|peer| peer.key.0 == *self.host.key);
@@ -120,7 +120,7 @@ impl Invitation {
         let seed = Seed::read(directory).map_err(MemberError::from)?;
         check_empty(directory, &seed)?;
         let new = Identity::new(name, address)?;
-        // An earlier attempt may have been admitted without hearing of it.
+        // An earlier attempt may have been admitted although the answer was lost, so use its key again.
         let earlier = Identity::read(directory).ok().filter(|old| {
             old.is_applying && old.own.name == new.own.name && old.own.address == address
         });
@@ -132,9 +132,10 @@ impl Invitation {
         Ok(enter(directory, seed, identity)?)
     }
 
-    fn ask(&self, identity: &Identity) -> io::Result<Vec<Card>> {
-        let Card { name, address, .. } = identity.own.clone();
-        let request = serde_json::to_vec(&Request { name, address, secret: self.secret.clone() })?;
+    fn ask(&self, identity: &Identity) -> io::Result<Vec<MemberCard>> {
+        let MemberCard { name, address, .. } = identity.own.clone();
+        let request =
+            serde_json::to_vec(&JoinRequest { name, address, secret: self.secret.clone() })?;
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             let links = Links::new(identity)?;
             let answer =

@@ -19,27 +19,29 @@ pub(crate) fn register(metrics: &MetricsCollector, cluster: &Cluster) {
             tracing::warn!("cannot report {name}");
         }
     };
-    gauge("tripod_cluster_members", "Members of the cluster.", |own| {
-        Some(own.status().members.len() as f64)
+    gauge("tripod_cluster_members", "Members of the cluster.", |cluster| {
+        Some(cluster.status().members.len() as f64)
     });
     gauge(
         "tripod_cluster_spare_members",
         "How many more members may fail; -1 without a majority.",
-        |own| Some(own.status().spare().map_or(-1.0, |spare| spare as f64)),
+        |cluster| Some(cluster.status().spare().map_or(-1.0, |spare| spare as f64)),
     );
-    gauge("tripod_cluster_leader", "1 if this member leads, else 0.", |own| {
-        Some(own_status(own)?.leads.into())
+    gauge("tripod_cluster_leader", "1 if this member leads, else 0.", |cluster| {
+        Some(own_status(cluster)?.leads.into())
     });
-    gauge("tripod_cluster_term", "The term of Raft, which grows with each election.", |own| {
-        Some(own.status().term as f64)
+    gauge("tripod_cluster_term", "The term of Raft, which grows with each election.", |cluster| {
+        Some(cluster.status().term as f64)
     });
-    gauge("tripod_cluster_changes_behind", "Changes that this member has yet to apply.", |own| {
-        Some(own_status(own)?.behind as f64)
-    });
+    gauge(
+        "tripod_cluster_changes_behind",
+        "Changes that this member has yet to apply.",
+        |cluster| Some(own_status(cluster)?.behind as f64),
+    );
     cluster.runtime().spawn(report_members(metrics.clone(), cluster.clone()));
 }
 
-/// Adds the series of each member that appears. Those of a removed one are omitted.
+/// Adds series for each new member. The series of a removed member have no value, so they are omitted.
 async fn report_members(metrics: MetricsCollector, cluster: Cluster) {
     let family = |name, help| metrics.gauge(name, help).labels(["member"]).register();
     let behind =
@@ -50,16 +52,17 @@ async fn report_members(metrics: MetricsCollector, cluster: Cluster) {
         return tracing::warn!("cannot report the members");
     };
     let reads: [fn(MemberStatus) -> f64; 2] =
-        [|own| own.behind as f64, |own| own.trouble.is_none().into()];
+        [|status| status.behind as f64, |status| status.trouble.is_none().into()];
     let mut known = BTreeSet::new();
     loop {
-        let names = cluster.status().members.into_iter().map(|own| own.member.name);
+        let names = cluster.status().members.into_iter().map(|status| status.member.name);
         for name in names.filter(|name| known.insert(Arc::clone(name))) {
             for (family, read) in [&behind, &healthy].into_iter().zip(reads) {
-                let (cluster, own) = (cluster.clone(), Arc::clone(&name));
-                let find =
-                    move || cluster.status().members.into_iter().find(|it| it.member.name == own);
-                // The collector counts a series that it has no room for.
+                let (cluster, wanted) = (cluster.clone(), Arc::clone(&name));
+                let find = move || {
+                    cluster.status().members.into_iter().find(|status| status.member.name == wanted)
+                };
+                // The error can be ignored: the collector counts the series that it refuses.
                 let _ = family.observe(&[&name], move || find().map(read));
             }
         }

@@ -1,4 +1,5 @@
-//! The list of `--peers`, which is the same on all members: which entry a server is, and what it is called.
+//! The list of peers, which is the same on all members. A server finds its own entry in it, and derives its name from
+//! that.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,7 +13,7 @@ use tripod_os::network::is_local;
 use super::SyntaxError;
 use super::identity::{parse_address, parse_name};
 
-/// With fewer, no majority is left to replace a member that has lost its disk.
+/// The allowed number of peers. With fewer than three, no majority is left to replace a member that has lost its disk.
 const COUNT: std::ops::RangeInclusive<usize> = 3..=9;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,13 +26,13 @@ pub struct Peers(pub(crate) Vec<String>);
 #[derive(Debug)]
 pub(super) struct Candidates<'a> {
     pub(super) local: Vec<&'a str>,
-    /// Names that may get an address later.
+    /// The entries whose names do not resolve yet.
     pub(super) unresolved: Vec<&'a str>,
 }
 
 impl Peers {
     pub fn parse(text: &str) -> Result<Self, SyntaxError> {
-        let parts = text.split(|own: char| own == ',' || own == '\u{feff}' || own.is_whitespace());
+        let parts = text.split(|c: char| c == ',' || c == '\u{feff}' || c.is_whitespace());
         let parse =
             |part: &str| parse_address(part).map_err(|_| SyntaxError::Peer(part.to_owned()));
         let all: Vec<_> =
@@ -40,7 +41,8 @@ impl Peers {
         is_valid.then_some(Self(all)).ok_or(SyntaxError::PeerCount)
     }
 
-    /// The shortest form of an address that tells all apart: `a`, `10.0.0.1`, or `127.0.0.1-7001`.
+    /// The name for a peer: the shortest form of its address that is unique in the list, such as `a`, `10.0.0.1` or
+    /// `127.0.0.1-7001`.
     pub(super) fn name_of(&self, address: &str) -> Option<String> {
         let forms: [fn(&str) -> &str; 3] = [label, host, |address| address];
         forms.into_iter().find_map(|form| {
@@ -50,27 +52,27 @@ impl Peers {
                 )
                 .ok()
             };
-            let names: Vec<_> = self.0.iter().map(|own| name(own)).collect::<Option<_>>()?;
+            let names: Vec<_> = self.0.iter().map(|peer| name(peer)).collect::<Option<_>>()?;
             name(address).filter(|_| are_distinct(names.iter()))
         })
     }
 
-    /// Finds the entry with the name of this machine, or else those with one of its IP addresses. The name comes first,
-    /// since that of a pod resolves late, and for a while to its predecessor.
+    /// Finds the entry with the name of this machine, or else the entries with one of its IP addresses. The name is
+    /// tried first, because in Kubernetes a pod's name resolves late, and for a while to the previous pod.
     pub(super) async fn candidates(&self, machine: &str) -> Candidates<'_> {
         let all = self.0.iter().map(String::as_str);
         let machine = machine.split('.').next().unwrap_or(machine);
         let local =
-            Vec::from_iter(all.clone().filter(|own| label(own).eq_ignore_ascii_case(machine)));
+            Vec::from_iter(all.clone().filter(|peer| label(peer).eq_ignore_ascii_case(machine)));
         if local.len() == 1 {
             return Candidates { local, unresolved: Vec::new() };
         }
-        let look = async |own| {
-            Some(timeout(LOOKUP_TIMEOUT, lookup_host(own)).await.ok()?.ok()?.any(is_local))
+        let look = async |peer| {
+            Some(timeout(LOOKUP_TIMEOUT, lookup_host(peer)).await.ok()?.ok()?.any(is_local))
         };
         let found = join_all(all.clone().map(look)).await;
         let those = |wanted| {
-            all.clone().zip(&found).filter(|(_, is)| **is == wanted).map(|(own, _)| own).collect()
+            all.clone().zip(&found).filter(|(_, is)| **is == wanted).map(|(peer, _)| peer).collect()
         };
         Candidates { local: those(Some(true)), unresolved: those(None) }
     }
@@ -107,7 +109,7 @@ mod tests {
             ("any.example,b.example,c.example", "any.example b.example c.example"),
         ] {
             let peers = Peers::parse(list).unwrap();
-            let names = Vec::from_iter(peers.0.iter().map(|own| peers.name_of(own).unwrap()));
+            let names = Vec::from_iter(peers.0.iter().map(|peer| peers.name_of(peer).unwrap()));
             assert_eq!(names.join(" "), expected);
         }
         for list in ["", "a,b", "a,b,A:8748", "a,b,http://c"] {

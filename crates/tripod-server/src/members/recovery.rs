@@ -10,7 +10,7 @@ use super::identity::Identity;
 use crate::access::tokens;
 use crate::directory::check_own;
 
-/// What a member has left, before a new cluster is made of it.
+/// The intact data of a member, from which a new cluster can be made.
 #[derive(Debug)]
 pub struct Recovery {
     pub seed: Seed,
@@ -30,7 +30,7 @@ impl Recovery {
             return Err(MemberError::NotMember(directory.into()));
         }
         check_own(directory)?;
-        // With a new key, so that the old members and this one ignore each other.
+        // The member gets a new key, so that the old cluster and the new one ignore each other.
         let identity = match (Identity::read(directory), address, name) {
             (Ok(Identity { own, .. }), ..) => {
                 Identity::new(Some(name.unwrap_or(&own.name)), address.unwrap_or(&own.address))?
@@ -43,11 +43,11 @@ impl Recovery {
             }
             (Err(error), ..) => return Err(error),
         };
-        // It refuses to go over the tasks of a single server.
+        // This fails if it would overwrite the tasks of a single server.
         restore_mark(directory)?;
         let mut seed = Seed::salvage(directory)?;
 
-        // The first token may be among the losses, and the server must not be open for that.
+        // All tokens may have been lost, and that must not open the server to everybody.
         let is_in_doubt = seed.settings().is_empty() || !seed.findings().is_empty();
         let is_locked = is_in_doubt && !tokens::has_any(seed.settings());
         if is_locked {

@@ -1,6 +1,7 @@
-//! Connections between members. Each carries one question at a time, so a large one holds up no heartbeat.
+//! Connections between members. Each connection carries one question at a time, so a large message never delays a
+//! heartbeat.
 //!
-//! A frame is a tag of one byte, a length of four (little-endian), and so many bytes. The tag of a question is its
+//! A frame consists of a tag (1 byte), a length (4 bytes, little-endian), and the data. The tag of a question is its
 //! [`Topic`], and each question gets one answer.
 
 use std::collections::HashMap;
@@ -35,7 +36,7 @@ mod tls;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Topic {
     Raft = 0,
-    /// The only one for those who are not members.
+    /// The only topic that is open to servers that are not members.
     Join = 1,
     Output = 2,
     Workers = 3,
@@ -43,16 +44,16 @@ pub(crate) enum Topic {
 
 const TOPICS: [Topic; 4] = [Topic::Raft, Topic::Join, Topic::Output, Topic::Workers];
 
-/// The tags of an answer, and of the text of an error.
+/// The tags of an answer: a result, or the text of an error.
 const DONE: u8 = 0;
 const FAILED: u8 = 1;
 
-/// The error for a member that was removed, by which that one learns of it.
+/// The error that tells a member that it was removed.
 pub(crate) const REMOVED: &str = "it has removed this server";
 
 const NO_ADDRESS: &str = "its name has no address";
 
-/// What a connection gets until it has shown the key of a member.
+/// The limits for connections that have not presented the key of a member.
 const STRANGERS_MAX: usize = 128;
 const STRANGER_BYTES_MAX: u32 = 4 << 10;
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,10 +62,10 @@ const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_MAX: usize = 8;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// A longer message is sent in such parts, and its flow is noted.
+/// Long messages are sent in parts of this size, and their progress is recorded in [`Flows`].
 const PART_BYTES: usize = 16 << 10;
 
-/// The side of a member that answers.
+/// Handles the questions that arrive on a member's port.
 pub(crate) trait Answerer: Clone + Send + Sync + 'static {
     fn knows(&self, key: &[u8]) -> bool;
 
@@ -80,7 +81,8 @@ pub(crate) trait Answerer: Clone + Send + Sync + 'static {
 
 type Idle = HashMap<Arc<[u8]>, Vec<TlsStream<TcpStream>>>;
 
-/// When a part of a long message of Raft has last moved to or from each member.
+/// For each member, when a part of a long Raft message was last sent to it or received from it. Raft takes that as a
+/// sign of life.
 #[derive(Debug, Default)]
 struct Flows(Mutex<HashMap<Vec<u8>, Instant>>);
 
@@ -89,7 +91,7 @@ impl Flows {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns what to call with the tag and the length of a frame, whenever a part of it has moved.
+    /// Returns a callback that records progress. It takes the tag and the length of the frame.
     fn of(&self, key: &[u8]) -> impl Fn(u8, usize) {
         move |tag, len| {
             if tag == Topic::Raft as u8 && len > PART_BYTES {
@@ -99,7 +101,7 @@ impl Flows {
     }
 }
 
-/// The connections of one runtime.
+/// The connections to other members. They belong to one tokio runtime.
 #[derive(Debug)]
 pub(crate) struct Links {
     client: Arc<ClientConfig>,
@@ -121,8 +123,8 @@ impl Links {
         Self { addresses: Arc::new(Addresses::in_file(file)), ..self }
     }
 
-    /// The same for another runtime.
-    pub(crate) fn twin(&self) -> Self {
+    /// Shares the keys and addresses, but not the connections, which cannot be used from another runtime.
+    pub(crate) fn for_another_runtime(&self) -> Self {
         Self {
             client: Arc::clone(&self.client),
             server: Arc::clone(&self.server),
@@ -136,7 +138,7 @@ impl Links {
         self.flows.all().get(&*member.key).map(Instant::elapsed)
     }
 
-    /// Asks the owner of a member's key, perhaps twice. The caller limits the time.
+    /// Sends a question to a member, and again on a new connection if an idle one fails. The caller limits the time.
     pub(crate) async fn ask(
         &self,
         to: &Member,
@@ -147,18 +149,19 @@ impl Links {
         if let Some(stream) = used {
             match self.exchange(to, stream, topic, question).await {
                 Ok(answer) => return answer,
-                // It has closed the connection, and probably the older ones.
+                // The member has closed this connection, and probably the older ones too.
                 Err(_) => drop(self.idle().remove(&to.key)),
             }
         }
         self.exchange(to, Box::pin(self.connect(to)).await?, topic, question).await?
     }
 
-    /// Finds out whose key is at an address. The caller limits the time.
+    /// Connects to an address, and returns the key that the server there presents. The caller limits the time.
     pub(crate) async fn meet(&self, address: &str) -> io::Result<Member> {
-        // Not where it was earlier: another server may be there now.
+        // Cached addresses are not used here, since another server may have them by now.
         let found = self.addresses.look_up(address).await?;
-        let attempts = Vec::from_iter(found.into_iter().map(|own| Box::pin(self.shake_hands(own))));
+        let attempts =
+            Vec::from_iter(found.into_iter().map(|address| Box::pin(self.shake_hands(address))));
         if attempts.is_empty() {
             return Err(io::Error::other(NO_ADDRESS));
         }
@@ -166,7 +169,8 @@ impl Links {
         Ok(Member { address: address.into(), key, ..Member::default() })
     }
 
-    /// Tries the addresses that are known and those that a look-up brings, all at once. The key tells which is right.
+    /// Tries the cached addresses and the results of a new look-up concurrently, and takes the first that presents the
+    /// member's key.
     async fn connect(&self, to: &Member) -> io::Result<TlsStream<TcpStream>> {
         let known = self.addresses.known(&to.address);
         let attempt = async |address| (address, self.connect_at(to, address).await);
@@ -209,12 +213,13 @@ impl Links {
     async fn shake_hands(&self, address: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        // Otherwise the system takes megabytes at once, and nobody sees whether they move.
+        // Otherwise the kernel would buffer megabytes at once, and a finished write would not show any progress.
         network::limit_unsent(&stream, 4 * PART_BYTES as u32);
         TlsConnector::from(Arc::clone(&self.client)).connect(address.ip().into(), stream).await
     }
 
-    /// The inner result is that of the other member.
+    /// Sends a question and reads its answer. The outer error is a failure of the connection, the inner one comes from
+    /// the member.
     async fn exchange(
         &self,
         to: &Member,
@@ -239,7 +244,7 @@ impl Links {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Answers all who connect; never completes.
+    /// Accepts connections and answers their questions; never completes.
     pub(crate) fn listen<A: Answerer>(
         &self,
         listener: TcpListener,
@@ -297,7 +302,7 @@ async fn serve(
     loop {
         let (tag, question) =
             timeout(patience, read(&mut stream, bytes_max, flows.of(&key))).await??;
-        // It may have been removed since it connected.
+        // The member may have been removed since it connected.
         let is_member = answerer.knows(&key);
         let answer = match TOPICS.get(usize::from(tag)) {
             Some(&topic) if is_member || topic == Topic::Join => {
@@ -335,7 +340,7 @@ async fn read(
     bytes_max: u32,
     moved: impl Fn(u8, usize),
 ) -> io::Result<(u8, Vec<u8>)> {
-    // The text of rustls is for programmers.
+    // Keep only the kind of the error, since the message of rustls would confuse users.
     let tag = stream.read_u8().await.map_err(|error| error.kind())?;
     let len = stream.read_u32_le().await?;
     if len > bytes_max {
@@ -398,7 +403,7 @@ mod tests {
     async fn a_member_is_reached_where_it_was_while_its_name_does_not_resolve() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let name = format!("localhost:{}", listener.local_addr().unwrap().port());
-        let [host, friend] = ["a", "b"].map(|own| Identity::new(Some(own), &name).unwrap());
+        let [host, friend] = ["a", "b"].map(|member| Identity::new(Some(member), &name).unwrap());
         tokio::spawn(Links::new(&host).unwrap().listen(listener, Echo(friend.own.member())));
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("addresses.json");

@@ -1,4 +1,4 @@
-//! The route for backups. Their notes are the tokens, as in `tokens.json`.
+//! The route that streams a backup.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -16,14 +16,14 @@ pub(crate) fn route() -> Route {
 }
 
 async fn backup(call: AuthorizedRequest) -> Result<Response, Problem> {
-    // It has the environments of commands, so a local connection is not enough.
+    // A backup contains the environment variables of commands, so a local connection is not enough.
     if call.caller.sponsor().is_none() {
         let detail =
             "a backup is made through the socket of a server, or with a token for the role admin";
         return Err(Problem::new(ProblemKind::Forbidden, detail));
     }
     let backup = call.server.queue.backup(&call.server.tokens.export());
-    // Other requests have their turn between two parts.
+    // Yield between parts, so that other requests are not blocked.
     let parts = stream::iter(backup).then(async |part| {
         tokio::task::yield_now().await;
         part

@@ -1,6 +1,6 @@
-//! What the dashboard needs besides the routes for tasks: what its user may do, numbers of tasks, and live metrics.
+//! The routes for the dashboard: signing in, the rights of its user, counts of tasks, and live metrics.
 //!
-//! Its files need no token, so that a link opens, and then asks for one.
+//! The files of the dashboard need no token, so that the page can load and then ask for one.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -11,7 +11,7 @@ use axum::http::Method;
 use axum::response::Response;
 use futures_util::StreamExt;
 use tripod::metrics::http::{self, SUBSCRIBERS_MAX};
-use tripod::queue::{self, Summary as Found};
+use tripod::queue::{self, Summary as QueueSummary};
 use tripod_api::{
     Access, ErrorCount, Problem, ProblemKind, ReasonCount, Session, SignIn, SignInCode,
     StateCounts, Summary, Workload,
@@ -19,7 +19,7 @@ use tripod_api::{
 use tripod_dashboard::Host;
 use tripod_text::units::whole_ms;
 
-use super::tasks::{self, aside};
+use super::tasks::{self, search_off_thread};
 use super::why;
 use crate::access::tokens::sessions::SESSION_AGE;
 use crate::access::tokens::{Role, TokenError};
@@ -31,7 +31,7 @@ use crate::wire;
 /// How many errors to list.
 const ERRORS_MAX: usize = 20;
 
-/// With more waiting commands, their end is not estimated.
+/// The most waiting commands for which the time of completion is estimated.
 const ESTIMATED_MAX: usize = 20_000;
 
 pub(crate) fn files() -> Router {
@@ -104,7 +104,8 @@ async fn commands(call: AuthorizedRequest) -> Result<Workload, Problem> {
     let states = vec![queue::TaskState::Queued, queue::TaskState::Blocked];
     let filter =
         queue::Filter { queue: Some(own.as_str().into()), states, ..queue::Filter::default() };
-    let waiting = aside(&call, move |queue| queue.tasks(&filter, None, ESTIMATED_MAX)).await?;
+    let waiting =
+        search_off_thread(&call, move |queue| queue.tasks(&filter, None, ESTIMATED_MAX)).await?;
     let is_paused =
         call.server.queue.look(|table| table.queue(&own).is_some_and(|queue| queue.paused));
     let now = SystemTime::now().into();
@@ -116,10 +117,10 @@ async fn commands(call: AuthorizedRequest) -> Result<Workload, Problem> {
 
 async fn summary(call: AuthorizedRequest) -> Result<Summary, Problem> {
     let search = tasks::permitted(&call, &tasks::query(&call)?);
-    Ok(to_api(&aside(&call, move |queue| queue.summary(&search, ERRORS_MAX)).await?))
+    Ok(to_api(&search_off_thread(&call, move |queue| queue.summary(&search, ERRORS_MAX)).await?))
 }
 
-fn to_api(found: &Found) -> Summary {
+fn to_api(found: &QueueSummary) -> Summary {
     let error = |count: &queue::ErrorCount| ErrorCount {
         error: count.error.to_string(),
         tasks: count.tasks,

@@ -51,9 +51,8 @@ impl RequestHandler {
     /// which saves about a sixth of the processor time of a small task.
     pub(crate) async fn answer(&self, request: Request<Incoming>) -> Result<Response, Infallible> {
         let lingers = Lingering::is_needed(request.headers());
-        let request = request.map(|body| match lingers {
-            true => Body::new(Lingering::new(body, &self.server)),
-            false => Body::new(body),
+        let request = request.map(|body| {
+            if lingers { Body::new(Lingering::new(body, &self.server)) } else { Body::new(body) }
         });
         if request.method() != Method::POST || request.uri().path() != tasks::PATH {
             return self.router.call(request).await;

@@ -63,39 +63,39 @@ async fn events(call: AuthorizedRequest) -> Result<Response, Problem> {
         super::queues::find(&call.server.queue, queue)?;
     }
     let gaps = call.server.cluster().map_or_else(|| watch::channel(()).1, Cluster::gaps);
-    let listener =
-        Listener { gaps, changes: call.server.queue.changes(), filter, server: call.server };
+    let subscriber =
+        Subscriber { gaps, changes: call.server.queue.changes(), filter, server: call.server };
     // Tells the client that it receives all events from now on.
     let begin = match call.head.headers.contains_key("last-event-id") {
         // The client has reconnected, and earlier events are not stored.
         true => event("missed", None, &Missed { missed: 0 }),
         false => Bytes::from_static(b": every change from now on\n\n"),
     };
-    let events = stream::unfold((Some(begin), listener), async |(begin, mut listener)| {
+    let events = stream::unfold((Some(begin), subscriber), async |(begin, mut subscriber)| {
         let event = match begin {
             Some(begin) => begin,
-            None => listener.next().await?,
+            None => subscriber.next().await?,
         };
-        Some((Ok::<_, Infallible>(event), (None, listener)))
+        Some((Ok::<_, Infallible>(event), (None, subscriber)))
     });
     let mut response = streamed(STREAM, Body::from_stream(events));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
 }
 
-struct Listener {
+struct Subscriber {
     changes: Receiver<Change>,
-    /// Closed on a single server.
+    /// Fires when a member has skipped changes. On a single server, it never fires.
     gaps: watch::Receiver<()>,
     filter: EventFilter,
     server: Arc<Server>,
 }
 
-impl Listener {
+impl Subscriber {
     /// Waits for the next event, or a comment that keeps the connection alive; `None` if the server
     /// stops or is cut off.
     async fn next(&mut self) -> Option<Bytes> {
-        let mut silence = std::pin::pin!(self.server.sleep_in_touch(SILENCE_MAX));
+        let mut silence = std::pin::pin!(self.server.sleep_while_connected(SILENCE_MAX));
         loop {
             let change = tokio::select! {
                 change = self.changes.recv() => change,

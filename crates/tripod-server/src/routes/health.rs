@@ -53,8 +53,8 @@ async fn ready(call: AuthorizedRequest) -> Result<Response, Problem> {
     if let Some(cluster) = call.server.cluster() {
         return match cluster.check() {
             Ok(()) => Ok(response(TEXT, "ready\n")),
-            // The route needs no token, so it does not name the others.
-            Err(_) => Err(match own_status(cluster).and_then(|own| own.trouble) {
+            // This route needs no token, so its response must not name the other members.
+            Err(_) => Err(match own_status(cluster).and_then(|status| status.trouble) {
                 Some(trouble) if cluster.status().spare().is_some() => {
                     Problem::new(ProblemKind::Unavailable, trouble)
                 }

@@ -1,6 +1,7 @@
-//! The last hours of the server's own metrics, for Grafana and whoever speaks PromQL.
+//! Keeps the last hours of the server's metrics, and answers PromQL queries about them, for example from Grafana.
 //!
-//! The routes below `/api/v1` are those of Prometheus, with its own errors, so they are no part of the API of tasks.
+//! The routes below `/api/v1` follow the API of Prometheus, including its errors, so the OpenAPI document leaves them
+//! out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,7 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(30);
 /// The memory for the history. A thousand series take some 10 MiB.
 const BYTES_MAX: usize = 32 << 20;
 
-/// Records the metrics every second. The server also runs without.
+/// Records the metrics every second. A failure is only logged.
 pub(crate) fn record(metrics: &MetricsCollector) -> Option<Sampler> {
     let mut config = StoreConfig::default();
     config.memory_bytes_max = BYTES_MAX;

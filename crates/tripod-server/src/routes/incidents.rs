@@ -1,4 +1,4 @@
-//! The route that says what needs attention, for the dashboard and `tripod top`.
+//! The route that lists incidents, for the dashboard and `tripod top`.
 
 use std::sync::PoisonError;
 use std::time::{Duration, SystemTime};
@@ -13,7 +13,7 @@ use crate::access::tokens::Role;
 use crate::http::route::{AuthorizedRequest, Route};
 use crate::wire;
 
-/// How long tasks may wait while none runs before somebody should look.
+/// How long tasks may wait while none is running before that counts as an incident.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) fn route() -> Route {
@@ -23,7 +23,7 @@ pub(crate) fn route() -> Route {
 
 async fn list(call: AuthorizedRequest) -> Result<Incidents, Problem> {
     let server = &call.server;
-    let troubles = tasks::aside(&call, |queue| Ok(queue.troubles())).await?;
+    let troubles = tasks::search_off_thread(&call, |queue| Ok(queue.troubles())).await?;
     let (workers, now) = (workers::all(server).await, Timestamp::from(SystemTime::now()));
     let held = server.commands_held.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let own = server.command_queue();
@@ -37,10 +37,12 @@ async fn list(call: AuthorizedRequest) -> Result<Incidents, Problem> {
     });
     let mut incidents: Vec<_> = stalled.collect();
     let stalled: Vec<_> = incidents.iter().map(|incident| incident.name.clone()).collect();
-    // Of course the backlog of such a queue grows.
-    let is_news =
-        |own: &Incident| own.kind != IncidentKind::Growing || !stalled.contains(&own.name);
-    incidents.extend(troubles.into_iter().filter_map(|own| describe(now, own)).filter(is_news));
+    // A stalled queue also has a growing backlog; report only the stall.
+    let is_news = |incident: &Incident| {
+        incident.kind != IncidentKind::Growing || !stalled.contains(&incident.name)
+    };
+    incidents
+        .extend(troubles.into_iter().filter_map(|trouble| describe(now, trouble)).filter(is_news));
     if let Err(error) = health::check_disk(server).await {
         incidents.push(new(
             IncidentKind::DiskFull,
@@ -60,7 +62,7 @@ fn many(count: u32, one: &str) -> String {
     format!("{count} {one}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Says that tasks could start, but nothing works on them.
+/// Describes a queue whose tasks are ready although none is running; `None` if that is not yet an incident.
 fn neglect(now: Timestamp, queue: &QueueInfo, workers: &Workers) -> Option<String> {
     let is_idle = queue.count(TaskState::Running) + queue.count(TaskState::Stopping) == 0;
     let waited = now.since(queue.ready_at.filter(|at| is_idle && *at <= now)?);

@@ -79,16 +79,20 @@ async fn lease(call: AuthorizedRequest, request: LeaseRequest) -> Result<Leases,
     let queue = &call.server.queue;
     let _asking = call.server.demands.begin(queue, &request);
     // A cluster may take longer than a short wait to grant a task that is ready.
-    let at_once = match wait.is_zero() || call.server.membership.is_some() {
-        true => queue.try_lease(&wanted).await,
-        false => Ok(Vec::new()),
+    let at_once = if wait.is_zero() || call.server.membership.is_some() {
+        queue.try_lease(&wanted).await
+    } else {
+        Ok(Vec::new())
     };
     let leases = if wait.is_zero() || !at_once.as_ref().is_ok_and(Vec::is_empty) {
         at_once
     } else {
         let leased = std::pin::pin!(queue.lease(&wanted));
-        match select(leased, std::pin::pin!(call.server.sleep_in_touch(wait.min(WAIT_LONGEST))))
-            .await
+        match select(
+            leased,
+            std::pin::pin!(call.server.sleep_while_connected(wait.min(WAIT_LONGEST))),
+        )
+        .await
         {
             Either::Left((leases, _)) => leases,
             Either::Right((slept, _)) => slept.map(|()| Ok(Vec::new()))?,
@@ -181,7 +185,8 @@ impl Claims {
     ) -> Result<Self, Problem> {
         let sent: Vec<_> =
             sent.map(|(task, token)| Claim { task: TaskId::new(task), token }).collect();
-        // A token is the number of the command that has granted the lease, perhaps through another member.
+        // A lease's token is the index of the log entry that granted it. If that happened through another member, this
+        // one may be behind.
         if let Some(cluster) = call.server.cluster()
             && sent.iter().map(|claim| claim.token).max() > Some(cluster.index())
         {

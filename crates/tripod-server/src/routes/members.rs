@@ -43,8 +43,9 @@ fn cluster(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
     call.server.cluster().ok_or_else(|| Problem::new(ProblemKind::Membership, detail))
 }
 
-/// A member can run commands on all others, so a local connection is not enough to add one.
-fn managed(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
+/// The cluster, if the caller may change its members. A member can run commands on all others, so a local connection is
+/// not enough.
+fn for_admin(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
     let detail =
         "members are changed through the socket of a server, or with a token for the role admin";
     call.caller
@@ -52,7 +53,7 @@ fn managed(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
         .map_or_else(|| Err(Problem::new(ProblemKind::Forbidden, detail)), |_| cluster(call))
 }
 
-fn owned(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
+fn for_owner(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
     match call.caller.sponsor() {
         Some(Sponsor::Owner) => cluster(call),
         _ => Err(Problem::new(
@@ -92,24 +93,24 @@ fn member(status: MemberStatus) -> Member {
 }
 
 async fn invite(call: AuthorizedRequest) -> Result<Invitation, Problem> {
-    let invitation = invitation::invite(managed(&call)?).await.map_err(wire::problem)?;
+    let invitation = invitation::invite(for_admin(&call)?).await.map_err(wire::problem)?;
     Ok(Invitation { invitation })
 }
 
 async fn remove(call: AuthorizedRequest) -> Result<(), Problem> {
-    managed(&call)?.remove(call.name()).await.map_err(wire::problem)
+    for_admin(&call)?.remove(call.name()).await.map_err(wire::problem)
 }
 
 async fn lead(call: AuthorizedRequest) -> Result<(), Problem> {
-    managed(&call)?.lead(call.name()).await.map_err(wire::problem)
+    for_admin(&call)?.lead(call.name()).await.map_err(wire::problem)
 }
 
 async fn show_tokens(call: AuthorizedRequest) -> Result<String, Problem> {
-    Ok(String::from_utf8_lossy(&owned(&call)?.settings()).into_owned())
+    Ok(String::from_utf8_lossy(&for_owner(&call)?.settings()).into_owned())
 }
 
 async fn replace_tokens(call: AuthorizedRequest, tokens: Replacement) -> Result<(), Problem> {
-    let cluster = owned(&call)?;
+    let cluster = for_owner(&call)?;
     tokens.check().map_err(|error| Problem::new(ProblemKind::Invalid, error))?;
     cluster
         .change_settings(tokens.old.as_bytes(), tokens.new.as_bytes())

@@ -18,7 +18,7 @@ use tripod_api::{ANY_MEMBER, OutputRange, Problem, ProblemKind, Stream, is_comma
 use super::tasks;
 use crate::access::tokens::Role;
 use crate::commands::command_queue::stored_command;
-use crate::commands::{Attempt, output_log};
+use crate::commands::{TaskAttempt, output_log};
 use crate::http::answer::{BYTES, streamed};
 use crate::http::route::{AuthorizedRequest, Route};
 use crate::members::transport::Topic;
@@ -34,7 +34,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 pub(crate) fn route() -> Route {
     let route = Route::raw("/v1/tasks/{id}/output", Some(Role::Read), BYTES, output);
-    tasks::numbered(route)
+    tasks::with_task_id(route)
         .about("Get the output of the last attempt of a command.")
         .parameter(
             "query",
@@ -58,29 +58,29 @@ pub(crate) fn route() -> Route {
 }
 
 async fn output(call: AuthorizedRequest) -> Result<Response, Problem> {
-    let id = tasks::number(&call)?;
+    let id = tasks::task_id(&call)?;
     let range = OutputRange::from_query(call.query()).map_err(malformed)?;
     let task = call.server.queue.task(id).ok_or_else(|| tasks::unknown(id))?;
     if !is_command_queue(&task.queue) {
         let detail = format!("task {id} is not a command, so the server has no output of it");
         return Err(Problem::new(ProblemKind::WrongState, detail));
     }
-    let place = Place {
+    let position = OutputPosition {
         task: id.get(),
         attempt: task.attempts,
         is_err: range.stream == Stream::Err,
         from: range.from,
     };
-    // Once the answer has begun, an error can only cut it off.
+    // Check first that the output is available. Once the response has begun, an error can only cut it off.
     if call.server.membership.is_some() && task.attempts > 0 {
-        let (part, _) = fetch(&call.server, &task, place)
+        let (part, _) = fetch(&call.server, &task, position)
             .await
             .map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
         let is_joined = stored_command(&task).is_some_and(|stored| !stored.command.splits_output);
         if part.is_empty()
             && is_joined
-            && !place.is_err
-            && result(&task)["output_bytes"].as_u64() > Some(place.from)
+            && !position.is_err
+            && result(&task)["output_bytes"].as_u64() > Some(position.from)
         {
             return Err(Problem::new(
                 ProblemKind::WrongState,
@@ -88,7 +88,7 @@ async fn output(call: AuthorizedRequest) -> Result<Response, Problem> {
             ));
         }
     }
-    let reader = Reader { server: call.server, place, follows: range.follow, lease: None };
+    let reader = OutputReader { server: call.server, position, follows: range.follow, lease: None };
     let parts = stream::try_unfold(reader, async |mut reader| {
         let part = reader.next().await?;
         Ok::<_, io::Error>(part.map(|part| (part, reader)))
@@ -98,17 +98,17 @@ async fn output(call: AuthorizedRequest) -> Result<Response, Problem> {
 
 /// A client that reads the output of a task.
 #[derive(Debug)]
-struct Reader {
+struct OutputReader {
     server: Arc<Server>,
-    place: Place,
+    position: OutputPosition,
     follows: bool,
-    /// The token of the last lease that it has seen.
+    /// The token of the lease whose output was read last.
     lease: Option<u64>,
 }
 
 /// A position in the output of a task.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Place {
+struct OutputPosition {
     task: u64,
     attempt: u32,
     is_err: bool,
@@ -116,43 +116,43 @@ struct Place {
 }
 
 /// Bytes of output, and the position after them.
-type Part = (Vec<u8>, u64);
+type OutputPart = (Vec<u8>, u64);
 
-impl Reader {
+impl OutputReader {
     /// Returns the next part; `None` at the end.
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
         loop {
             // Read the state of the task before the file. Otherwise, output that was written
             // shortly before its end could be missed.
-            let task = self.server.queue.task(TaskId::new(self.place.task));
-            // A command that was released begins again, as the same attempt.
+            let task = self.server.queue.task(TaskId::new(self.position.task));
+            // A command whose lease was released runs again under the same attempt number, with new output.
             if let Some(task) = &task
                 && let Some(token) = last_token(task)
                 && self.lease.replace(token).is_some_and(|old| old != token)
-                && task.attempts == self.place.attempt
+                && task.attempts == self.position.attempt
             {
-                self.place.from = 0;
+                self.position.from = 0;
             }
             let (part, from) = match &task {
                 Some(task) if task.attempts > 0 && self.server.membership.is_some() => {
-                    match fetch(&self.server, task, self.place).await {
-                        // Its member may return, or another may take over.
+                    match fetch(&self.server, task, self.position).await {
+                        // The member may come back, or another member may run the command.
                         Err(_) if self.follows && !task.state.is_final() => {
-                            (Vec::new(), self.place.from)
+                            (Vec::new(), self.position.from)
                         }
                         fetched => fetched?,
                     }
                 }
-                _ => self.place.read(&self.server).await?,
+                _ => self.position.read(&self.server).await?,
             };
-            self.place.from = from;
+            self.position.from = from;
             if !part.is_empty() {
                 return Ok(Some(part.into()));
             }
             if !self.follows || !self.may_continue(task.as_ref()) || self.server.is_stopping() {
                 return Ok(None);
             }
-            let slept = self.server.sleep_in_touch(CHECK_EVERY).await;
+            let slept = self.server.sleep_while_connected(CHECK_EVERY).await;
             slept.map_err(|problem| io::Error::other(problem.detail))?;
         }
     }
@@ -160,51 +160,57 @@ impl Reader {
     /// Whether more output may follow, perhaps of another attempt.
     fn may_continue(&mut self, task: Option<&TaskInfo>) -> bool {
         let Some(task) = task else { return false };
-        if task.attempts > self.place.attempt {
-            (self.place.attempt, self.place.from) = (task.attempts, 0);
+        if task.attempts > self.position.attempt {
+            (self.position.attempt, self.position.from) = (task.attempts, 0);
             return true;
         }
         !task.state.is_final()
     }
 }
 
-/// The token of a task's lease, or of the one that has ended its last attempt: a short lease is easily missed.
+/// The token of a task's current lease. A short lease can begin and end between two polls, so the token that ended the
+/// last attempt counts too.
 fn last_token(task: &TaskInfo) -> Option<u64> {
     let ended = task.end.as_ref().map(|end| end.token).filter(|token| *token != 0);
     task.lease.as_ref().map(|lease| lease.token).or(ended)
 }
 
-impl Place {
-    async fn read(mut self, server: &Server) -> io::Result<Part> {
-        let attempt = Attempt { id: self.task, number: self.attempt };
+impl OutputPosition {
+    async fn read(mut self, server: &Server) -> io::Result<OutputPart> {
+        let attempt = TaskAttempt { id: self.task, number: self.attempt };
         let files = |is_joined| output_log::files(&server.output, attempt, is_joined).into_iter();
         // The stream is in its own file, or in the one for both.
-        let files: Vec<_> = match self.is_err {
-            false => files(true).chain(files(false).take(1)).collect(),
-            true => files(false).skip(1).collect(),
+        let files: Vec<_> = if self.is_err {
+            files(false).skip(1).collect()
+        } else {
+            files(true).chain(files(false).take(1)).collect()
         };
         tokio::task::spawn_blocking(move || Ok((read(&files, &mut self.from)?, self.from))).await?
     }
 }
 
-/// Reads from the member that has run a command.
-async fn fetch(server: &Server, task: &TaskInfo, place: Place) -> io::Result<Part> {
-    let Some(membership) = &server.membership else { return place.read(server).await };
+/// Reads a part of the output from the member that has run the command, or from any member if that is unknown.
+async fn fetch(
+    server: &Server,
+    task: &TaskInfo,
+    position: OutputPosition,
+) -> io::Result<OutputPart> {
+    let Some(membership) = &server.membership else { return position.read(server).await };
     let members = membership.cluster.status().members;
     let ask = async |name: &str| {
         if server.name() == Some(name) {
-            return place.read(server).await;
+            return position.read(server).await;
         }
         let status = members
             .iter()
             .find(|status| *status.member.name == *name)
             .ok_or_else(|| io::Error::other("it was removed"))?;
         let answer =
-            membership.ask(&status.member, Topic::Output, &serde_json::to_vec(&place)?).await?;
+            membership.ask(&status.member, Topic::Output, &serde_json::to_vec(&position)?).await?;
         let (from, part) = answer.split_first_chunk().ok_or(io::ErrorKind::InvalidData)?;
         Ok((part.to_vec(), u64::from_le_bytes(*from)))
     };
-    if let Some(name) = runner(server, task) {
+    if let Some(name) = last_member(server, task) {
         return ask(&name).await.map_err(|error| {
             io::Error::other(format!(
                 "cannot get the output from member {name}, which has run the command: {error}"
@@ -219,11 +225,11 @@ async fn fetch(server: &Server, task: &TaskInfo, place: Place) -> io::Result<Par
             return Ok(part);
         }
     }
-    Ok((Vec::new(), place.from))
+    Ok((Vec::new(), position.from))
 }
 
-/// The member of the last attempt. A cancelled command does not tell.
-fn runner(server: &Server, task: &TaskInfo) -> Option<String> {
+/// The member that has run the last attempt; `None` if the task does not record it, as after a cancellation.
+fn last_member(server: &Server, task: &TaskInfo) -> Option<String> {
     let pinned =
         task.queue.split_once('@').map(|(_, member)| member).filter(|member| *member != ANY_MEMBER);
     let failure = server.queue.look(|table| {
@@ -241,9 +247,9 @@ fn result(task: &TaskInfo) -> Value {
     task.end.as_ref().and_then(|end| serde_json::from_slice(&end.result).ok()).unwrap_or_default()
 }
 
-/// Answers [`fetch`] of another member.
+/// Answers the request that another member sends in [`fetch`].
 pub(crate) async fn answer(server: &Server, question: &[u8]) -> io::Result<Vec<u8>> {
-    let (part, from) = serde_json::from_slice::<Place>(question)?.read(server).await?;
+    let (part, from) = serde_json::from_slice::<OutputPosition>(question)?.read(server).await?;
     Ok([&from.to_le_bytes()[..], &part].concat())
 }
 

@@ -1,4 +1,4 @@
-//! The route that says which tasks a change would touch, and what else it would do.
+//! The route that previews a change of many tasks: which tasks match, and which side effects it has.
 
 use axum::http::Method;
 use tripod::queue::{DurableQueue, QueueError, QueueInfo, Search, TaskId, TaskState};
@@ -25,10 +25,12 @@ pub(crate) fn route() -> Route {
 
 async fn preview(call: AuthorizedRequest, request: PreviewRequest) -> Result<Preview, Problem> {
     let search = tasks::permitted(&call, &tasks::query(&call)?);
-    let preview = tasks::aside(&call, move |queue| find(queue, &search, request)).await?;
-    match call.server.memory.has_room(preview.tasks.len() * ID_BYTES) {
-        true => Ok(preview),
-        false => Err(memory::busy()),
+    let preview =
+        tasks::search_off_thread(&call, move |queue| find(queue, &search, request)).await?;
+    if call.server.memory.has_room(preview.tasks.len() * ID_BYTES) {
+        Ok(preview)
+    } else {
+        Err(memory::busy())
     }
 }
 
@@ -57,7 +59,7 @@ fn find(
     })
 }
 
-/// What leaves the history of a queue if so many tasks enter it.
+/// How many tasks a queue would drop from its history if `tasks` more were cancelled; `None` if they all fit.
 fn overflow(queue: &QueueInfo, tasks: u32) -> Option<Overflow> {
     let tasks_max = queue.settings.history.tasks_max;
     let kept = queue.count(TaskState::Succeeded) + queue.count(TaskState::Cancelled);

@@ -87,8 +87,8 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         add,
         filtered(list),
-        numbered(show),
-        numbered(wait),
+        with_task_id(show),
+        with_task_id(wait),
         batch(
             "/v1/tasks/cancel",
             |call, all| change(call, all, BulkAction::Cancel),
@@ -114,7 +114,7 @@ pub(crate) fn routes() -> Vec<Route> {
 const SELECTED: &[ProblemKind] =
     &[ProblemKind::UnknownQueue, ProblemKind::UnknownTask, ProblemKind::WrongState];
 
-pub(crate) fn numbered(route: Route) -> Route {
+pub(crate) fn with_task_id(route: Route) -> Route {
     let schema = json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX });
     route.parameter("path", "id", "The ID of the task.", schema)
 }
@@ -269,12 +269,13 @@ async fn find(
         return Err(malformed(error));
     }
     let (below, search) = (search.filter.cursor.map(TaskId::new), permitted(call, search));
-    let page = aside(call, move |queue| queue.search(&search, below, limit as usize)).await?;
+    let page =
+        search_off_thread(call, move |queue| queue.search(&search, below, limit as usize)).await?;
     Ok((page.tasks, page.next.map(TaskId::get)))
 }
 
 /// Runs a search, which takes about 30 ms for a million tasks and would block the other requests of this thread.
-pub(crate) async fn aside<T: Send + 'static>(
+pub(crate) async fn search_off_thread<T: Send + 'static>(
     call: &AuthorizedRequest,
     search: impl FnOnce(&DurableQueue) -> Result<T, QueueError> + Send + 'static,
 ) -> Result<T, Problem> {
@@ -288,13 +289,18 @@ pub(crate) fn query(call: &AuthorizedRequest) -> Result<TaskQuery, Problem> {
     TaskQuery::from_query(call.query()).map_err(malformed)
 }
 
-/// The search as far as the caller may make it: the payload of a command has the values of its variables.
+/// Converts a query to a search. The payload of a command contains the values of its variables, so it is searched only
+/// for callers who may see them.
 pub(crate) fn permitted(call: &AuthorizedRequest, search: &TaskQuery) -> queue::Search {
     let mut filter = search.filter.clone();
-    filter.queue.iter_mut().for_each(|queue| call.server.resolve(queue));
-    let found = queue::Search::from(wire::filter(&filter)).containing(&search.text);
-    let search = search.error.iter().fold(found, |found, error| found.failed_with(error));
-    let search = search.showing_payloads_of(is_command_queue, command_queue::shown);
+    if let Some(queue) = &mut filter.queue {
+        call.server.resolve(queue);
+    }
+    let mut found = queue::Search::from(wire::filter(&filter)).containing(&search.text);
+    if let Some(error) = &search.error {
+        found = found.failed_with(error);
+    }
+    let search = found.showing_payloads_of(is_command_queue, command_queue::shown);
     if call.caller.may_run_commands() {
         search
     } else {
@@ -302,7 +308,7 @@ pub(crate) fn permitted(call: &AuthorizedRequest, search: &TaskQuery) -> queue::
     }
 }
 
-pub(crate) fn number(call: &AuthorizedRequest) -> Result<TaskId, Problem> {
+pub(crate) fn task_id(call: &AuthorizedRequest) -> Result<TaskId, Problem> {
     let number = call.name().parse().map_err(|_| {
         Problem::new(
             ProblemKind::Malformed,
@@ -330,7 +336,7 @@ pub(crate) fn unknown(id: TaskId) -> Problem {
 }
 
 async fn show(call: AuthorizedRequest) -> Result<Task, Problem> {
-    let id = number(&call)?;
+    let id = task_id(&call)?;
     let mut task = look_up(&call, id)?;
     if let Some(holder) = task
         .lease
@@ -343,13 +349,13 @@ async fn show(call: AuthorizedRequest) -> Result<Task, Problem> {
 }
 
 async fn wait(call: AuthorizedRequest) -> Result<Task, Problem> {
-    let id = number(&call)?;
+    let id = task_id(&call)?;
     let timeout = timeout(call.query()).map_err(malformed)?;
     let ended = call.server.queue.wait(id);
     tokio::select! {
         biased;
         _ = ended => {}
-        slept = call.server.sleep_in_touch(timeout.min(WAIT_LONGEST)) => slept?,
+        slept = call.server.sleep_while_connected(timeout.min(WAIT_LONGEST)) => slept?,
     }
     look_up(&call, id)
 }
@@ -418,9 +424,10 @@ async fn change(
     let refused = refused(&call, &ids);
     let allowed = ids.iter().zip(&refused).filter(|(_, problem)| problem.is_none());
     let allowed: Vec<_> = allowed.map(|(id, _)| *id).collect();
-    let answers = match allowed.is_empty() {
-        true => Vec::new(),
-        false => apply(action, queue, &allowed).await.map_err(wire::problem)?,
+    let answers = if allowed.is_empty() {
+        Vec::new()
+    } else {
+        apply(action, queue, &allowed).await.map_err(wire::problem)?
     };
     let mut answers = answers.into_iter();
     let answers = ids.iter().zip(refused).filter_map(|(id, problem)| match problem {
@@ -430,12 +437,13 @@ async fn change(
     Ok(TaskAnswers { next, ..combine(answers.collect())? })
 }
 
-/// Leaves out the tasks that do not match the query, if there is one: they have changed since somebody chose them.
+/// Drops the tasks that no longer match the query of the request, because they have changed since the client selected
+/// them.
 async fn still_matching(
     call: &AuthorizedRequest,
     ids: Vec<TaskId>,
 ) -> Result<Vec<TaskId>, Problem> {
-    // Released clients may send any other parameter.
+    // Unknown parameters are ignored, since earlier releases accepted them here.
     let is_known =
         |pair: &&str| !matches!(TaskQuery::from_query(pair), Err(QueryError::Unknown { .. }));
     let known = call.query().split('&').filter(is_known).collect::<Vec<_>>().join("&");
@@ -443,7 +451,7 @@ async fn still_matching(
         return Ok(ids);
     }
     let search = permitted(call, &TaskQuery::from_query(&known).map_err(malformed)?);
-    aside(call, move |queue| queue.matching(&search, &ids)).await
+    search_off_thread(call, move |queue| queue.matching(&search, &ids)).await
 }
 
 /// For each task, the reason why the caller may not change it.

@@ -26,11 +26,11 @@ pub(crate) fn routes() -> Vec<Route> {
     let failures = Route::json(Method::GET, "/v1/tasks/{id}/failures", Role::Read, failures)
         .about("List the failed attempts of a task, with their errors.");
     let all = [why, dependents, failures].into_iter();
-    all.map(|route| tasks::numbered(route).errors(&[ProblemKind::UnknownTask])).collect()
+    all.map(|route| tasks::with_task_id(route).errors(&[ProblemKind::UnknownTask])).collect()
 }
 
 async fn dependents(call: AuthorizedRequest) -> Result<Dependents, Problem> {
-    let id = tasks::number(&call)?;
+    let id = tasks::task_id(&call)?;
     let found = call
         .server
         .queue
@@ -40,7 +40,7 @@ async fn dependents(call: AuthorizedRequest) -> Result<Dependents, Problem> {
 }
 
 async fn failures(call: AuthorizedRequest) -> Result<FailedAttempts, Problem> {
-    let id = tasks::number(&call)?;
+    let id = tasks::task_id(&call)?;
     let found = call.server.queue.look(|table| table.failures(id).map(<[_]>::to_vec));
     let failures =
         found.ok_or_else(|| tasks::unknown(id))?.into_iter().map(|failure| FailedAttempt {
@@ -54,7 +54,7 @@ async fn failures(call: AuthorizedRequest) -> Result<FailedAttempts, Problem> {
 }
 
 async fn why(call: AuthorizedRequest) -> Result<Why, Problem> {
-    let id = tasks::number(&call)?;
+    let id = tasks::task_id(&call)?;
     let now = Timestamp::from(SystemTime::now());
     let found = call.server.queue.look(|table| Some((table.task(id)?, table.why(id, now)?)));
     let (task, reasons) = found.ok_or_else(|| tasks::unknown(id))?;
@@ -67,7 +67,8 @@ async fn why(call: AuthorizedRequest) -> Result<Why, Problem> {
         let detail = format!("waiting until the server can run commands: {error}");
         reasons.insert(0, Reason { kind: ReasonKind::Other, detail, until: None });
     }
-    for status in call.server.cluster().into_iter().flat_map(|cluster| cluster.status().members) {
+    let members = call.server.cluster().map(|cluster| cluster.status().members);
+    for status in members.unwrap_or_default() {
         let name = &status.member.name;
         if let Some(trouble) =
             status.trouble.filter(|_| is_due && *task.queue == *command_queue_of(name))

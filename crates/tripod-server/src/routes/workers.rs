@@ -19,7 +19,7 @@ async fn list(call: AuthorizedRequest) -> Result<Workers, Problem> {
     Ok(all(&call.server).await)
 }
 
-/// The requests to this server and to the other members of its cluster.
+/// The demand at this server and at the other members of its cluster, combined.
 pub(crate) async fn all(server: &Server) -> Workers {
     let mut all = server.demands.list();
     let Some(membership) = &server.membership else { return all };

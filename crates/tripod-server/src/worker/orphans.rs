@@ -1,7 +1,8 @@
-//! What the leader does for the commands of a member that has stopped renewing their leases.
+//! The leader's care for the commands of a member that has stopped renewing their leases.
 //!
-//! A lease that ended would cost a command its attempt, and most have only one. So a command that only the lost member can
-//! run keeps its lease: it may be running still. Any other returns to its queue, after that member has stopped it.
+//! An expired lease would use up an attempt, and most commands have only one. So the leader renews the lease of a
+//! command that only the lost member may run, since it may still be running. Other commands return to their queue, late
+//! enough for the lost member to have stopped them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,15 +18,15 @@ use crate::server::Server;
 /// How often a member renews a lease.
 pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(4);
 
-/// After this long without a renewal, it stops a command that others can run. That takes up to 5 s.
+/// After this long without a renewal, a member stops a command that others can run. Stopping takes up to 5 s.
 pub(crate) const STOP_AFTER: Duration = Duration::from_secs(20);
 
-/// After this long, the leader renews or releases the lease.
+/// After this long without a renewal, the leader renews or releases the lease.
 const RELEASE_AFTER: Duration = Duration::from_secs(30);
 
 pub(crate) async fn watch(server: Arc<Server>) {
     while let Some(cluster) = server.cluster().filter(|_| !server.is_stopping()) {
-        if own_status(cluster).is_some_and(|own| own.leads)
+        if own_status(cluster).is_some_and(|status| status.leads)
             && let Err(error) = look_after(&server, cluster).await
         {
             tracing::debug!(%error, "cannot look after the commands of other members");
@@ -43,9 +44,11 @@ async fn look_after(server: &Server, cluster: &Cluster) -> Result<(), QueueError
         .map(|status| command_queue_of(&status.member.name))
         .collect();
     let queue = &server.queue;
-    for name in queue.queues().into_iter().map(|own| own.name).filter(|name| is_command_queue(name))
+    for name in
+        queue.queues().into_iter().map(|info| info.name).filter(|name| is_command_queue(name))
     {
-        let (is_pinned, now) = (pinned.iter().any(|own| **own == *name), queue.look(Table::now));
+        let (is_pinned, now) =
+            (pinned.iter().any(|pinned| **pinned == *name), queue.look(Table::now));
         let claims: Vec<Claim> =
             leases_in(queue, &name, |lease| lease.until + RELEASE_AFTER <= now + LEASE)?;
         match is_pinned {

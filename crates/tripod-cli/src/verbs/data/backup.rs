@@ -73,7 +73,7 @@ impl From<BackupDirectoryError> for RemoteError {
     }
 }
 
-/// Tells an error of the download from one of the file.
+/// Separates errors of the download from errors of the file.
 fn failure(file: &Path, error: BackupError) -> RemoteError {
     let of_file = |error| FileError::Contents(file.into(), error).into();
     match error {
@@ -126,7 +126,7 @@ fn create(file: &Path) -> Result<Output, FileError> {
     output.map_err(|error| FileError::Open(file.into(), error))
 }
 
-/// Writes what is read.
+/// A reader that copies all bytes to a writer.
 struct Copying<R, W> {
     from: R,
     to: W,
@@ -152,7 +152,7 @@ pub(super) fn restore(RestoreArgs { file, directory }: &RestoreArgs) -> Done {
     let (tasks, time) = (Tasks(table.len()), tripod_api::Time::from_ms(table.now().as_ms()));
     let names = table.queues().map(|queue| queue.name);
     let of_members =
-        Vec::from_iter(names.filter(|own| is_command_queue(own) && **own != *COMMAND_QUEUE));
+        Vec::from_iter(names.filter(|name| is_command_queue(name) && **name != *COMMAND_QUEUE));
 
     backup::restore(contents, directory)?;
     say(format_args!(

@@ -1,4 +1,5 @@
-//! What `tripod data` says of a member of a cluster. Its log is never cut: the others count on what it has confirmed.
+//! Examines the files of a member of a cluster. Its log is never truncated, because the other members rely on the
+//! entries that it has confirmed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,19 +9,20 @@ use tripod_server::members::{MemberError, check_key};
 
 use crate::verbs::cluster::member_failure;
 
-/// What is safe to do with a damaged member.
+/// The safe remedies for a damaged member.
 pub(super) const ADVICE: &str = "start it while the others have a majority, and it heals; or remove it with `tripod \
     cluster remove`, and add a new one. If no majority is left, use `tripod cluster recover`";
 
 /// The state of a member's files.
 pub(super) struct Examined {
-    /// The folder with its log.
+    /// The folder with the member's log.
     pub(super) log: PathBuf,
     pub(super) problems: Vec<String>,
     pub(super) advice: String,
 }
 
-/// The directory of the member that a path leads to or into; the path itself for a copy of its folder.
+/// Finds the directory of the member that `path` names or lies in. For a detached copy of its folder `cluster`, that is
+/// `path` itself.
 pub(super) fn directory_of(path: &Path) -> Option<PathBuf> {
     let is_of_member =
         |path: &Path| !matches!(Standing::of(path), Standing::Empty | Standing::Single);
@@ -32,20 +34,21 @@ pub(super) fn directory_of(path: &Path) -> Option<PathBuf> {
     Some(parent.unwrap_or(path).to_owned())
 }
 
-/// Reads all files; `None` if they are not a member's.
+/// Reads all files of a member; returns `None` if `path` does not belong to one.
 pub(super) fn examine(path: &Path) -> io::Result<Option<Examined>> {
     let Some(directory) = directory_of(path) else { return Ok(None) };
     let (log, shown) = (directory.join(FOLDER), directory.display());
     if !log.is_dir() {
-        return Err(io::Error::other(match is_in_member(path) {
-            true => format!(
+        return Err(io::Error::other(if is_in_member(path) {
+            format!(
                 "{shown} is a part of a member of a cluster; name the directory that has the folder `{FOLDER}`"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "{} is gone, and with it all that this member had; remove it with `tripod cluster remove`, and add a \
                  new one",
                 log.display()
-            ),
+            )
         }));
     }
     let Findings { damage: mut problems, losses, .. } = Findings::of(&directory)?;

@@ -138,7 +138,7 @@ async fn confirm(
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
-/// `2 tasks: 1 cancelled, 1 stopping`.
+/// Writes a line such as `2 tasks: 1 cancelled, 1 stopping`.
 fn summarize(out: &mut dyn Write, states: &BTreeMap<TaskState, usize>) -> io::Result<()> {
     let count = states.values().sum();
     let parts = states.iter().map(|(state, count)| format!("{count} {}", state.as_str()));

@@ -24,7 +24,6 @@ pub(crate) fn state(state: TaskState) -> Cell {
     Cell::styled(state.as_str(), style)
 }
 
-/// The time between two moments.
 pub(crate) fn between(earlier: Time, later: Time) -> Elapsed {
     Elapsed(Duration::from_millis(later.as_ms().saturating_sub(earlier.as_ms())))
 }
@@ -33,7 +32,7 @@ pub(crate) fn now() -> Time {
     SystemTime::now().into()
 }
 
-/// `1 task`, `2 tasks`.
+/// Displays a count as `1 task` or `2 tasks`.
 #[derive(Debug)]
 pub(crate) struct Tasks(pub(crate) usize);
 
@@ -46,7 +45,7 @@ impl fmt::Display for Tasks {
     }
 }
 
-/// Whether it is a command that the server has leased ahead and not yet started.
+/// Whether a task is a command that the server has leased in advance, but not yet started.
 pub(crate) fn is_waiting(task: &Task) -> bool {
     let progress = task.lease.as_ref().and_then(|lease| lease.progress.as_ref());
     progress.is_some_and(|progress| progress.get().trim_matches('"') == WAITS_IN_LINE)
@@ -69,7 +68,7 @@ pub(crate) fn task_note(now: Time, task: &Task) -> String {
     }
 }
 
-/// `task 7 is dead after 3 attempts: out of ink`.
+/// Says how a task has ended, such as `task 7 is dead after 3 attempts: out of ink`.
 pub(crate) fn describe_end(task: &Task) -> String {
     let tries = match task.attempts {
         0 => String::new(),
@@ -106,9 +105,10 @@ fn quoted(word: &Word) -> String {
         Word::Bytes { base64 } => return format!("<base64 {base64}>"),
     };
     let is_plain = |c: char| c.is_alphanumeric() || "-_./=:,+@%^".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.clone(),
-        false => one_line(format!("'{}'", text.replace('\'', r"'\''"))),
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.clone()
+    } else {
+        one_line(format!("'{}'", text.replace('\'', r"'\''")))
     }
 }
 

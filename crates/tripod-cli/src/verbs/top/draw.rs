@@ -58,7 +58,7 @@ fn foot_line(top: &Top) -> Line<'_> {
 
 fn draw_incidents(frame: &mut Frame<'_>, area: Rect, incidents: &[Incident]) {
     let mut lines: Vec<_> =
-        incidents.iter().map(|own| format!("! {}", one_line(own.to_string()))).collect();
+        incidents.iter().map(|incident| format!("! {}", one_line(incident.to_string()))).collect();
     if lines.len() > LINES_MAX {
         lines[LINES_MAX - 1] = format!("! and {} more", lines.len() - LINES_MAX + 1);
     }

@@ -9,11 +9,11 @@ use ratatui::termion::raw::{IntoRawMode, RawTerminal};
 use ratatui::termion::screen::{ToAlternateScreen, ToMainScreen};
 
 /// Uses the alternate screen of the terminal, and reads single keys. Restored on drop.
-pub(super) struct Screen {
+pub(super) struct RawScreen {
     terminal: Arc<RawTerminal<Stdout>>,
 }
 
-impl Screen {
+impl RawScreen {
     pub(super) fn take() -> io::Result<Self> {
         let screen = Self { terminal: Arc::new(io::stdout().into_raw_mode()?) };
         write!(io::stdout(), "{ToAlternateScreen}")?;
@@ -31,7 +31,7 @@ impl Screen {
     }
 }
 
-impl Drop for Screen {
+impl Drop for RawScreen {
     fn drop(&mut self) {
         // After a panic, the terminal is already restored. Doing it twice would overwrite the
         // message.

@@ -11,7 +11,7 @@ const HISTORY: usize = 600;
 /// The time over which to average the speed of a queue.
 const SPEED_SECONDS: usize = 10;
 
-/// The server at one moment.
+/// The queues and tasks of the server at one moment.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Snapshot {
     pub(super) queues: Vec<Queue>,
@@ -32,7 +32,7 @@ pub(super) enum List {
 
 /// A request for the server, or to quit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Action {
+pub(super) enum UserAction {
     Cancel(u64),
     Retry(u64),
     Pause(String),
@@ -40,7 +40,7 @@ pub(super) enum Action {
     Quit,
 }
 
-impl Action {
+impl UserAction {
     /// The message after the action has succeeded.
     pub(super) fn done(&self) -> String {
         match self {
@@ -53,7 +53,7 @@ impl Action {
     }
 }
 
-/// All that is on the screen.
+/// The data on the screen, and the user's selection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Top {
     /// The address of the server.
@@ -92,19 +92,19 @@ impl Top {
     }
 
     /// Handles a key; returns the resulting action.
-    pub(super) fn press(&mut self, key: Key) -> Option<Action> {
+    pub(super) fn press(&mut self, key: Key) -> Option<UserAction> {
         self.note.clear();
         if let Some(id) = self.to_cancel.take() {
-            return matches!(key, Key::Char('y' | 'Y')).then_some(Action::Cancel(id));
+            return matches!(key, Key::Char('y' | 'Y')).then_some(UserAction::Cancel(id));
         }
         match key {
-            Key::Char('q') | Key::Esc | Key::Ctrl('c') => return Some(Action::Quit),
+            Key::Char('q') | Key::Esc | Key::Ctrl('c') => return Some(UserAction::Quit),
             Key::Char('\t') | Key::Right => self.list = self.list.next(),
             Key::BackTab | Key::Left => self.list = self.list.next().next(),
             Key::Down | Key::Char('j') => self.choose(self.chosen(self.list) + 1),
             Key::Up | Key::Char('k') => self.choose(self.chosen(self.list).saturating_sub(1)),
             Key::Char('c') => self.to_cancel = self.chosen_task(List::Running, "running"),
-            Key::Char('r') => return self.chosen_task(List::Dead, "dead").map(Action::Retry),
+            Key::Char('r') => return self.chosen_task(List::Dead, "dead").map(UserAction::Retry),
             Key::Char('p') => return self.pause(),
             _ => {}
         }
@@ -135,14 +135,14 @@ impl Top {
         chosen
     }
 
-    fn pause(&mut self) -> Option<Action> {
+    fn pause(&mut self) -> Option<UserAction> {
         let queue = self.snapshot.queues.get(self.chosen(List::Queues));
         let Some(queue) = queue.filter(|_| self.list == List::Queues) else {
             "select a queue first, with Tab and the arrows".clone_into(&mut self.note);
             return None;
         };
         let name = queue.name.clone();
-        Some(if queue.is_paused { Action::Resume(name) } else { Action::Pause(name) })
+        Some(if queue.is_paused { UserAction::Resume(name) } else { UserAction::Pause(name) })
     }
 
     /// How many tasks have ended in each of the last seconds, the newest last.

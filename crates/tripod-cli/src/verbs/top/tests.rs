@@ -7,7 +7,7 @@ use serde_json::json;
 use tripod_api::{Queue, Task, Time};
 
 use super::draw::draw;
-use super::state::{Action, Snapshot, Top};
+use super::state::{Snapshot, Top, UserAction};
 
 fn queue(name: &str, queued: u32, is_paused: bool) -> Queue {
     let counts = json!({
@@ -64,7 +64,7 @@ fn screen(top: &Top, width: u16, height: u16) -> Vec<String> {
     lines.map(|line| text(line).trim_end().to_owned()).collect()
 }
 
-fn press(top: &mut Top, keys: &[Key]) -> Option<Action> {
+fn press(top: &mut Top, keys: &[Key]) -> Option<UserAction> {
     keys.iter().filter_map(|key| top.press(*key)).last()
 }
 
@@ -125,7 +125,7 @@ fn a_task_is_cancelled_only_after_confirmation() {
     assert_eq!(press(&mut top, &[Key::Char('\t'), Key::Down, Key::Char('c')]), None);
     assert!(screen(&top, 80, 24)[23].starts_with("cancel task 7? Press y to confirm"));
     assert_eq!(press(&mut top, &[Key::Char('n'), Key::Char('y')]), None);
-    assert_eq!(press(&mut top, &[Key::Char('c'), Key::Char('y')]), Some(Action::Cancel(7)));
+    assert_eq!(press(&mut top, &[Key::Char('c'), Key::Char('y')]), Some(UserAction::Cancel(7)));
 }
 
 #[test]
@@ -143,11 +143,11 @@ fn the_selected_task_stays_selected_after_an_update() {
 #[test]
 fn keys_pause_queues_and_retry_dead_tasks() {
     let mut top = top();
-    assert_eq!(press(&mut top, &[Key::Char('p')]), Some(Action::Pause("mail".to_owned())));
+    assert_eq!(press(&mut top, &[Key::Char('p')]), Some(UserAction::Pause("mail".to_owned())));
     assert_eq!(
         press(&mut top, &[Key::Char('j'), Key::Char('p')]),
-        Some(Action::Resume("images".to_owned()))
+        Some(UserAction::Resume("images".to_owned()))
     );
-    assert_eq!(press(&mut top, &[Key::BackTab, Key::Char('r')]), Some(Action::Retry(3)));
-    assert_eq!(press(&mut top, &[Key::Ctrl('c')]), Some(Action::Quit));
+    assert_eq!(press(&mut top, &[Key::BackTab, Key::Char('r')]), Some(UserAction::Retry(3)));
+    assert_eq!(press(&mut top, &[Key::Ctrl('c')]), Some(UserAction::Quit));
 }

@@ -23,24 +23,24 @@ const DEAD_MAX: u32 = 100;
 
 /// Polls the server until the receiver is gone.
 pub(super) async fn watch(client: Client, events: UnboundedSender<UiEvent>) {
-    let mut feed = Feed::default();
+    let mut counter = EventCounter::default();
     loop {
-        let ended = feed.listen(&client).await;
-        let heard = match snapshot(&client).await {
+        let ended = counter.listen(&client).await;
+        let event = match snapshot(&client).await {
             Ok(snapshot) => UiEvent::Snapshot(Box::new(Snapshot { ended, ..snapshot })),
             Err(error) => UiEvent::Note(client_failure(error).to_string()),
         };
-        if events.send(heard).is_err() {
+        if events.send(event).is_err() {
             return;
         }
     }
 }
 
-/// Polls for incidents until the receiver is gone; less often if that takes the server long.
+/// Polls for incidents until the receiver is gone. The longer the server takes to answer, the longer the pause.
 pub(super) async fn watch_incidents(client: Client, events: UnboundedSender<UiEvent>) {
     loop {
         let begin = Instant::now();
-        // The other poll reports a server that does not answer.
+        // Errors are ignored, since `watch` reports them.
         if let Ok(Incidents { incidents }) = client.get("/v1/incidents").await
             && events.send(UiEvent::Incidents(incidents)).is_err()
         {
@@ -70,11 +70,11 @@ pub(super) async fn snapshot(client: &Client) -> Result<Snapshot, ClientError> {
 
 /// The event stream of the server, which is opened again when it ends.
 #[derive(Default)]
-struct Feed {
+struct EventCounter {
     events: Option<BoxStream<'static, Result<Event, ClientError>>>,
 }
 
-impl Feed {
+impl EventCounter {
     /// Counts events until the next poll is due; returns how many tasks have ended, by queue.
     async fn listen(&mut self, client: &Client) -> BTreeMap<String, u32> {
         let mut ended = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! The tokens of a cluster, which are its settings. `tripod token` changes them through the socket of a member.
+//! The tokens of a cluster. Raft stores them as the cluster's settings, and `tripod token` changes them through the
+//! socket of a member.
 
 use std::path::Path;
 
@@ -38,12 +39,12 @@ impl Replacement {
     }
 }
 
-/// The tokens of a single server, for its cluster.
+/// The tokens of a single server, as JSON.
 pub(crate) fn export(directory: &Path) -> Result<Vec<u8>, TokenError> {
     export_with(directory, &[])
 }
 
-/// The same with more tokens, which are named for their roles.
+/// Like [`export`], but adds tokens that are named after their roles.
 pub(crate) fn export_with(
     directory: &Path,
     more: &[(Role, String)],

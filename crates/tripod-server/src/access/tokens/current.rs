@@ -25,15 +25,15 @@ const FOLLOW_EVERY: Duration = Duration::from_millis(250);
 /// The current tokens of a directory.
 #[derive(Debug)]
 pub(crate) struct Tokens {
-    source: Source,
-    known: RwLock<Known>,
+    source: TokenSource,
+    known: RwLock<CachedTokens>,
     changes: watch::Sender<()>,
     /// Browsers that have signed in without any of these tokens.
     pub(crate) sessions: Sessions,
 }
 
 #[derive(Debug)]
-struct Known {
+struct CachedTokens {
     tokens: Vec<Arc<Token>>,
     is_open: bool,
     version: Option<Version>,
@@ -43,12 +43,12 @@ struct Known {
 }
 
 #[derive(Debug)]
-enum Source {
+enum TokenSource {
     File(PathBuf),
     Cluster(Cluster),
 }
 
-/// Identifies the contents.
+/// Changes whenever the tokens change.
 #[derive(Debug, PartialEq, Eq)]
 enum Version {
     /// Every change creates a new file.
@@ -56,7 +56,7 @@ enum Version {
     Settings(Arc<[u8]>),
 }
 
-impl Source {
+impl TokenSource {
     fn version(&self) -> Option<Version> {
         match self {
             Self::File(path) => fs::metadata(path)
@@ -79,24 +79,24 @@ impl Source {
 
 impl Tokens {
     pub(crate) fn open(directory: &Path) -> Result<Self, TokenError> {
-        let source = Source::File(path(directory));
-        // Before the contents, so that a change in between is noticed next time.
+        let source = TokenSource::File(path(directory));
+        // Read the version before the contents, so that a change in between is noticed next time.
         let version = source.version();
         Ok(Self::new(
             source,
-            Known::new(read(&path(directory))?.unwrap_or(TokenSet::NEVER), version),
+            CachedTokens::new(read(&path(directory))?.unwrap_or(TokenSet::NEVER), version),
         ))
     }
 
-    /// Those of a cluster. Until they have arrived, nobody is admitted.
+    /// The tokens of a cluster. All requests that need one are refused until the member has received them.
     pub(crate) fn of(cluster: Cluster) -> Self {
         Self::new(
-            Source::Cluster(cluster),
-            Known::new(TokenSet { tokens: Vec::new(), is_open: false }, None),
+            TokenSource::Cluster(cluster),
+            CachedTokens::new(TokenSet { tokens: Vec::new(), is_open: false }, None),
         )
     }
 
-    fn new(source: Source, known: Known) -> Self {
+    fn new(source: TokenSource, known: CachedTokens) -> Self {
         Self {
             source,
             known: RwLock::new(known),
@@ -105,7 +105,7 @@ impl Tokens {
         }
     }
 
-    /// Their latest state, as in the file.
+    /// The current tokens, in the format of the file.
     pub(crate) fn export(&self) -> Vec<u8> {
         self.reload();
         let known = self.read_lock();
@@ -129,7 +129,7 @@ impl Tokens {
         self.find_hash(&hash(text))
     }
 
-    /// Returns the hash of the token of a browser that has signed in; `None` if this is none.
+    /// Returns the hash of `text` if it is a session token.
     pub(crate) fn find_session(&self, text: &str) -> Option<Arc<str>> {
         let hash = hash(text);
         self.sessions.sponsor(&hash).map(|_| hash.into())
@@ -171,11 +171,11 @@ impl Tokens {
         }
     }
 
-    fn known(&self) -> RwLockReadGuard<'_, Known> {
+    fn known(&self) -> RwLockReadGuard<'_, CachedTokens> {
         let known = self.read_lock();
         let is_current = match self.source {
-            Source::File(_) => known.looked_at.elapsed() < AGE_MAX,
-            Source::Cluster(_) => known.version == self.source.version(),
+            TokenSource::File(_) => known.looked_at.elapsed() < AGE_MAX,
+            TokenSource::Cluster(_) => known.version == self.source.version(),
         };
         if is_current {
             return known;
@@ -185,7 +185,7 @@ impl Tokens {
         self.read_lock()
     }
 
-    fn read_lock(&self) -> RwLockReadGuard<'_, Known> {
+    fn read_lock(&self) -> RwLockReadGuard<'_, CachedTokens> {
         self.known.read().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -198,7 +198,7 @@ impl Tokens {
         }
         match self.source.read() {
             Ok(stored) => {
-                *known = Known::new(stored, version);
+                *known = CachedTokens::new(stored, version);
                 drop(known);
                 self.changes.send_replace(());
             }
@@ -212,7 +212,7 @@ impl Tokens {
     }
 }
 
-impl Known {
+impl CachedTokens {
     fn new(stored: TokenSet, version: Option<Version>) -> Self {
         Self {
             is_open: stored.is_open && stored.tokens.is_empty(),

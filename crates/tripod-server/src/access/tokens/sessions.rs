@@ -1,7 +1,6 @@
-//! Who has signed in to the dashboard: codes that are good once, and the tokens that they are exchanged for.
+//! The sessions of the dashboard: single-use codes, and the session tokens that they are exchanged for.
 //!
-//! They are only in memory, and do not count as tokens of the server: a request without one is still allowed where it
-//! was before.
+//! Sessions are kept in memory only. They do not count as tokens of the server, so a server without tokens stays open.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,30 +9,30 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 
 use super::{TokenError, hash, new_text};
 
-/// How long a code is good.
+/// How long a code is valid.
 const CODE_AGE: Duration = Duration::from_secs(30);
 
 /// How long a browser stays signed in.
 pub(crate) const SESSION_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 
-/// The maximum number of codes and tokens; the oldest go first.
+/// The maximum number of codes and session tokens. Beyond it, the oldest are dropped.
 const COUNT_MAX: usize = 1_000;
 
-/// Who answers for a browser that has signed in.
+/// The caller who created the code of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Sponsor {
-    /// The owner of the server, by its socket.
+    /// The owner of the server, through the socket.
     Owner,
-    /// The client with this token, by its hash. Without it, the browser is signed out.
+    /// The client whose token has this hash. Removing that token ends the session.
     Token(Arc<str>),
 }
 
-/// The codes and tokens that are good now.
+/// The valid codes and session tokens.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions(Mutex<Vec<Pass>>);
+pub(crate) struct Sessions(Mutex<Vec<SessionEntry>>);
 
 #[derive(Debug)]
-struct Pass {
+struct SessionEntry {
     hash: String,
     sponsor: Sponsor,
     is_code: bool,
@@ -56,40 +55,45 @@ impl Sessions {
     pub(crate) fn redeem(&self, code: &str) -> Result<Option<String>, TokenError> {
         let code = hash(code);
         let sponsor = {
-            let mut passes = self.passes();
-            let found = passes.iter().position(|pass| pass.is_code && pass.is(&code));
-            found.map(|place| passes.remove(place).sponsor)
+            let mut entries = self.entries();
+            let found = entries.iter().position(|entry| entry.is_code && entry.is(&code));
+            found.map(|index| entries.remove(index).sponsor)
         };
         sponsor.map(|sponsor| self.add(sponsor, false, SESSION_AGE)).transpose()
     }
 
-    /// Returns who answers for a token, by its hash; `None` if it is no longer good.
+    /// Returns the sponsor of the session token with this hash; `None` if it is not valid.
     pub(crate) fn sponsor(&self, hash: &str) -> Option<Sponsor> {
-        let passes = self.passes();
-        let found = passes.iter().find(|pass| !pass.is_code && pass.is(hash));
-        found.map(|pass| pass.sponsor.clone())
+        let entries = self.entries();
+        let found = entries.iter().find(|entry| !entry.is_code && entry.is(hash));
+        found.map(|entry| entry.sponsor.clone())
     }
 
     fn add(&self, sponsor: Sponsor, is_code: bool, age: Duration) -> Result<String, TokenError> {
         let text = new_text()?;
-        let mut passes = self.passes();
-        if passes.len() == COUNT_MAX {
-            passes.remove(0);
+        let mut entries = self.entries();
+        if entries.len() == COUNT_MAX {
+            entries.remove(0);
         }
-        passes.push(Pass { hash: hash(&text), sponsor, is_code, until: Instant::now() + age });
+        entries.push(SessionEntry {
+            hash: hash(&text),
+            sponsor,
+            is_code,
+            until: Instant::now() + age,
+        });
         Ok(text)
     }
 
-    /// Those that are not too old.
-    fn passes(&self) -> MutexGuard<'_, Vec<Pass>> {
-        let mut passes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Drops the expired entries, and returns the others.
+    fn entries(&self) -> MutexGuard<'_, Vec<SessionEntry>> {
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        passes.retain(|pass| pass.until > now);
-        passes
+        entries.retain(|entry| entry.until > now);
+        entries
     }
 }
 
-impl Pass {
+impl SessionEntry {
     /// Takes constant time, so that response times reveal nothing about a hash.
     fn is(&self, hash: &str) -> bool {
         verify_slices_are_equal(self.hash.as_bytes(), hash.as_bytes()).is_ok()
@@ -126,6 +130,6 @@ mod tests {
     fn many_codes_take_no_more_memory() {
         let sessions = Sessions::default();
         (0..COUNT_MAX + 5).for_each(|_| _ = sessions.new_code(Sponsor::Owner).unwrap());
-        assert_eq!(sessions.passes().len(), COUNT_MAX);
+        assert_eq!(sessions.entries().len(), COUNT_MAX);
     }
 }

@@ -1,6 +1,5 @@
-//! Where the members are. Names are looked up on threads of their own, which a silent name server may hold for long,
-//! and the address that has worked last is kept for when it does not answer. Those addresses are in
-//! `cluster/addresses.json`, which may be deleted.
+//! Resolves the host names of members. Each look-up has its own thread, since an unreachable name server can block it
+//! for long. The last address that worked is kept as a fallback in `cluster/addresses.json`, which may be deleted.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -11,11 +10,11 @@ use std::{fs, io, thread};
 use tokio::sync::watch;
 
 /// The result of a look-up; `None` while it runs.
-type Found = Option<Result<Vec<SocketAddr>, String>>;
+type LookUpResult = Option<Result<Vec<SocketAddr>, Arc<io::Error>>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
-    /// Keeps `worked` over a restart.
+    /// The file that keeps the addresses that have worked across restarts.
     file: Option<PathBuf>,
     names: Mutex<Names>,
 }
@@ -23,9 +22,9 @@ pub(super) struct Addresses {
 #[derive(Debug, Default)]
 struct Names {
     worked: BTreeMap<String, SocketAddr>,
-    /// The answer that came last, which may have been too late for the one who asked.
+    /// The latest result for each name. It may have arrived after its caller had given up.
     answered: BTreeMap<String, Vec<SocketAddr>>,
-    asking: BTreeMap<String, watch::Receiver<Found>>,
+    asking: BTreeMap<String, watch::Receiver<LookUpResult>>,
 }
 
 impl Addresses {
@@ -40,7 +39,7 @@ impl Addresses {
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What can be tried without waiting for a name server.
+    /// The addresses that can be tried without waiting for a name server.
     pub(super) fn known(&self, name: &str) -> Vec<SocketAddr> {
         let names = self.names();
         let mut known = names.answered.get(name).cloned().unwrap_or_default();
@@ -48,7 +47,7 @@ impl Addresses {
         known
     }
 
-    /// Asks the system, unless that is under way.
+    /// Resolves a name, or waits for the look-up that is already running.
     pub(super) async fn look_up(self: &Arc<Self>, name: &str) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = name.parse() {
             return Ok(vec![address]);
@@ -58,18 +57,17 @@ impl Addresses {
         found.unwrap_or(Ok(Vec::new())).map_err(io::Error::other)
     }
 
-    fn begin(self: &Arc<Self>, name: &str) -> io::Result<watch::Receiver<Found>> {
+    fn begin(self: &Arc<Self>, name: &str) -> io::Result<watch::Receiver<LookUpResult>> {
         let mut names = self.names();
         if let Some(answer) = names.asking.get(name) {
             return Ok(answer.clone());
         }
-        let ((tell, answer), all, own) = (watch::channel(None), Arc::clone(self), name.to_owned());
+        let ((tell, answer), all, host) = (watch::channel(None), Arc::clone(self), name.to_owned());
         thread::Builder::new().name("look-up".to_owned()).spawn(move || {
-            let found =
-                own.to_socket_addrs().map(Vec::from_iter).map_err(|error| error.to_string());
+            let found = host.to_socket_addrs().map(Vec::from_iter).map_err(Arc::new);
             let mut names = all.names();
-            names.asking.remove(&own);
-            names.answered.extend(found.clone().ok().map(|found| (own, found)));
+            names.asking.remove(&host);
+            names.answered.extend(found.clone().ok().map(|found| (host, found)));
             tell.send_replace(Some(found));
         })?;
         names.asking.insert(name.to_owned(), answer.clone());
@@ -84,7 +82,7 @@ impl Addresses {
             return;
         }
         if let (Some(file), Ok(text)) = (&self.file, serde_json::to_vec(&names.worked)) {
-            // Without it, only a start during an outage of the name server fails.
+            // The file matters only for a start while the name server is down, so errors are ignored.
             let _ = fs::write(file, text);
         }
     }

@@ -1,7 +1,7 @@
 //! TLS 1.3 between members, with raw public keys (RFC 7250): there is no authority, and nothing expires.
 //!
-//! A handshake proves that each side owns the key that it shows. Whether that is the right key is checked afterwards,
-//! before anything is sent, since a newcomer has to be heard too.
+//! A handshake proves only that each side owns the key that it presents. The caller checks whether that is a member's
+//! key, since a server that asks to join must be able to connect too.
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use rustls::{
 
 use crate::members::identity::Identity;
 
-/// What stands before an Ed25519 key in a `SubjectPublicKeyInfo` (RFC 8410).
+/// The prefix of an Ed25519 key in a `SubjectPublicKeyInfo` (RFC 8410).
 const ED25519: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
 
 pub(super) fn configs(identity: &Identity) -> Result<(ClientConfig, ServerConfig), Error> {
