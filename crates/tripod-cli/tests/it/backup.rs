@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use serde_json::json;
 
-use crate::harness::{Bench, stderr, stdout};
+use crate::harness::{Bench, assert_session, stdout, transcript_with};
 use crate::seal::shell;
 use crate::serve::Server;
 
@@ -16,13 +16,13 @@ fn sh(bench: &Bench, line: &str) -> String {
     stdout(&output).trim().to_owned()
 }
 
-#[track_caller]
-fn refuses(bench: &Bench, line: &str, code: i32, text: &str) {
-    let output = shell(bench, &format!("export TRIPOD_URL=unix:socket; {line}"));
-    assert!(
-        output.status.code() == Some(code) && stderr(&output).contains(text),
-        "{line}: {output:?}"
-    );
+fn terminal(bench: &Bench) -> impl Fn(&str) -> String {
+    |line| {
+        transcript_with(
+            &shell(bench, &format!("export TRIPOD_URL=unix:socket; {line}")),
+            &[(r"byte \d+", "byte [N]")],
+        )
+    }
 }
 
 /// All that a backup has, as clients see it.
@@ -51,13 +51,35 @@ fn a_backup_under_load_has_all_that_was_acknowledged() {
         known
     });
     assert_eq!(bench.path().join("running").metadata().unwrap().mode() & 0o777, 0o600);
-    refuses(&bench, "tripod data backup x --directory tasks", 2, "is in use");
+    assert_session!(terminal(&bench), @r"
+    $ tripod data backup x --directory tasks
+    exit code: 2
+    --- stderr
+    tripod: tasks is in use; leave out --directory to ask its server, which --server can name
+    ");
     server.kill();
-    refuses(&bench, "tripod data backup running", 3, "no server");
-    refuses(&bench, "tripod data backup x --directory none", 2, "has no data");
-    refuses(&bench, "tripod data restore running tasks", 2, "is not empty");
-    refuses(&bench, "head -c -1 running | tripod data restore - none", 1, "incomplete");
-    refuses(&bench, "tripod data restore tasks/tokens.json none", 2, "does not begin as a backup");
+    assert_session!(terminal(&bench), @r"
+    $ tripod data backup running
+    exit code: 3
+    --- stderr
+    tripod: no server at socket; start one with `tripod serve DIR`
+    $ tripod data backup x --directory none
+    exit code: 2
+    --- stderr
+    tripod: none has no data of a server
+    $ tripod data restore running tasks
+    exit code: 2
+    --- stderr
+    tripod: tasks is not empty; move it away, or name a new directory
+    $ head -c -1 running | tripod data restore - none
+    exit code: 1
+    --- stderr
+    tripod: cannot use the backup -: it is damaged or incomplete from byte [N] on
+    $ tripod data restore tasks/tokens.json none
+    exit code: 2
+    --- stderr
+    tripod: cannot use the backup tasks/tokens.json: it does not begin as a backup does
+    ");
     sh(&bench, "test ! -e none; test ! -e x; tripod data backup - --directory tasks > stopped");
 
     for (file, last) in [("running", before), ("stopped", acknowledged.into_inner())] {
@@ -79,6 +101,11 @@ fn a_backup_of_version_2_is_restored() {
     sh(&bench, &format!("tripod data restore '{file}' tasks"));
     let server = Server::start(&bench, &[]);
     assert_eq!(server.ask_at_socket("GET", "/v1/tasks/1").body["payload"], "kept");
-    assert!(sh(&bench, "tripod token ls tasks").starts_with("ci\tread\t"));
-    assert!(sh(&bench, "tripod schedules").contains("0 0 29 2 *"));
+    assert_session!(terminal(&bench), @r"
+    $ tripod token ls tasks
+    ci	read	[TIME]
+    $ tripod schedules
+    SCHEDULE  CRON        ZONE  QUEUE    NEXT
+    s         0 0 29 2 *  UTC   default  in [DURATION]
+    ");
 }

@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::harness::{Ears, send, stderr, stdout, within_deadline};
+use crate::harness::{
+    Ears, assert_session, send, stderr, stdout, transcript_with, within_deadline,
+};
 
 /// Longer than the server needs for immediate actions, even on a busy machine.
 const SOON: Duration = Duration::from_secs(60);
@@ -70,6 +72,20 @@ impl Server {
     fn json(&self, words: &[&str]) -> Vec<Value> {
         let text = self.ok(&[words, &["--json"]].concat());
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+
+    /// Runs the lines of a session.
+    fn terminal(&self) -> impl Fn(&str) -> String {
+        // The width of a column of ages depends on the speed of the machine.
+        let ages =
+            [("AGE +", "AGE  "), (r"(\d ?m?s)  +", "$1  "), (r#"\{.*"wall_ms.*"#, "[MEASURED]")];
+        move |line| {
+            let words = shlex::split(line).unwrap();
+            transcript_with(
+                &self.run(&Vec::from_iter(words[1..].iter().map(String::as_str))),
+                &ages,
+            )
+        }
     }
 
     /// Runs a verb that must fail.
@@ -141,18 +157,11 @@ fn without_a_server_every_verb_names_the_remedy() {
         let output = client(folder.path().into(), words).output().unwrap();
         check_failure(&output, 3, "tripod.sock; start one with `tripod serve DIR`");
     }
-    let output = client(folder.path().into(), &["ls", "--server", "localhost"]).output().unwrap();
-    check_failure(&output, 2, "invalid server address \"localhost\"");
 }
 
 #[test]
 fn a_task_is_added_listed_and_shown() {
     let server = Server::start();
-    server.fails(
-        &["add", "--queue", "mail", "--json-payload", "1"],
-        1,
-        "`tripod queues --add NAME`",
-    );
     server.ok(&["queues", "--add", "mail"]);
     let words = ["add", "--queue", "mail", "--json-payload", "{\"to\": 1.0}", "--label", "team=a"];
     assert_eq!(server.ok(&words), "1\n");
@@ -169,15 +178,56 @@ fn a_task_is_added_listed_and_shown() {
     assert_eq!(ids(&["-n", "1"]), [2]);
     assert_eq!(ids(&["--queue", "mail", "--state", "queued,dead", "--since", "1h"]), [1]);
     assert_eq!(ids(&["--label", "team=b"]), [0; 0]);
-    let table = server.ok(&["ls"]);
-    assert!(table.starts_with("TASK  STATE   QUEUE    KIND     AGE"), "{table}");
-    assert_eq!(table.lines().count(), 3);
-
     assert_eq!(server.json(&["show", "1"])[0]["payload"], json!({ "to": 1.0 }));
-    assert!(server.ok(&["show", "1"]).contains("payload   {\"to\": 1.0}\n"));
-    server.fails(&["show", "9"], 1, "there is no task 9");
-    server.fails(&["ls", "--queue", "nail"], 1, "nail");
-    server.fails(&["log", "1"], 1, "task 1 is not a command");
+    assert_session!(server.terminal(), @r#"
+    $ tripod ls
+    TASK  STATE   QUEUE    KIND     AGE  NOTE
+    2     queued  default  default  [DURATION]
+    1     queued  mail     mail     [DURATION]  team=a
+    $ tripod show 1
+    task      1
+    state     queued
+    queue     mail
+    kind      mail
+    priority  normal
+    payload   {"to": 1.0}
+    added     [TIME], [DURATION] ago
+    attempts  0 of 10
+    labels    team=a
+    $ tripod queues
+    QUEUE     BLOCKED  QUEUED  RUNNING  SUCCEEDED  DEAD  CANCELLED  NOTE
+    default   0        1       0        0          0     0          next waits [DURATION], no worker has asked for [DURATION]
+    commands  0        0       0        0          0     0
+    mail      0        1       0        0          0     0          next waits [DURATION], no worker has asked for [DURATION]
+    $ tripod show 9
+    exit code: 1
+    --- stderr
+    tripod: there is no task 9, or it is no longer stored
+    $ tripod log 1
+    exit code: 1
+    --- stderr
+    tripod: task 1 is not a command, so the server has no output of it
+    $ tripod ls --queue nail
+    exit code: 1
+    --- stderr
+    tripod: there is no queue "nail"; set it up first, or correct the name; `tripod queues --add NAME` creates one
+    $ tripod add --queue nail --json-payload 1
+    exit code: 1
+    --- stderr
+    tripod: there is no queue "nail"; set it up first, or correct the name; `tripod queues --add NAME` creates one
+    $ tripod add --json-payload hello
+    exit code: 2
+    --- stderr
+    tripod: the payload is not valid JSON: expected value at line 1 column 1; a string needs quotes, as in '"text"'
+    $ tripod add --env UNSET_IN_TESTS -- true
+    exit code: 2
+    --- stderr
+    tripod: the environment has no variable UNSET_IN_TESTS; write UNSET_IN_TESTS=VALUE
+    $ tripod ls --server localhost
+    exit code: 2
+    --- stderr
+    tripod: invalid server address "localhost"; write http://HOST:PORT, https://HOST or unix:PATH
+    "#);
 }
 
 #[test]
@@ -191,7 +241,6 @@ fn a_payload_is_read_from_a_file_or_standard_input() {
     assert!(child.wait().unwrap().success());
     let payload = |id| server.json(&["show", id])[0]["payload"].clone();
     assert_eq!((payload("1"), payload("2")), (json!([1, 2]), json!("in")));
-    server.fails(&["add", "--json-payload", "hello"], 2, "is not valid JSON");
 }
 
 #[test]
@@ -201,15 +250,31 @@ fn tasks_are_cancelled_and_retried_by_id_and_by_filter() {
         server.ok(&["queues", "--add", queue]);
         server.ok(&["add", "--json-payload", "1", "--queue", queue]);
     }
-    server.fails(&["cancel"], 2, "no tasks selected");
-    server.fails(&["cancel", "--queue", "a"], 2, "this would cancel 2 tasks; confirm with --yes");
-    assert_eq!(server.ok(&["cancel", "--queue", "a", "--yes"]), "2 tasks: 2 cancelled\n");
-    assert_eq!(server.ok(&["cancel", "--queue", "a", "--yes"]), "0 tasks\n");
-    assert_eq!(server.json(&["retry", "1"]), [json!({ "task": 1, "state": "queued" })]);
-    server.fails(&["retry", "1"], 1, "task 1");
-    let partly = server.run(&["cancel", "1", "3", "99"]);
-    assert_eq!(stdout(&partly), "2 tasks: 2 cancelled\n");
-    check_failure(&partly, 1, "task 99");
+    assert_session!(server.terminal(), @r#"
+    $ tripod cancel
+    exit code: 2
+    --- stderr
+    tripod: no tasks selected; give their IDs, or filter options such as --queue
+    $ tripod cancel --queue a
+    exit code: 2
+    --- stderr
+    tripod: this would cancel 2 tasks; confirm with --yes
+    $ tripod cancel --queue a --yes
+    2 tasks: 2 cancelled
+    $ tripod cancel --queue a --yes
+    0 tasks
+    $ tripod retry 1 --json
+    {"task":1,"state":"queued"}
+    $ tripod retry 1
+    exit code: 1
+    --- stderr
+    tripod: task 1 is queued
+    $ tripod cancel 1 3 99
+    exit code: 1
+    2 tasks: 2 cancelled
+    --- stderr
+    tripod: task 99 does not exist or is no longer kept
+    "#);
 }
 
 #[test]
@@ -222,15 +287,24 @@ fn waiting_tasks_are_moved_and_ended_ones_are_deleted() {
     assert_eq!(decade(), "202");
     server.ok(&["reschedule", "1", "--at", "2105-01-01T00:00"]);
     assert_eq!(decade(), "210");
-    server.fails(&["prune", "1"], 1, "task 1");
-    server.ok(&["cancel", "1"]);
-    server.fails(
-        &["prune", "--queue", "default"],
-        2,
-        "this would prune 1 task; confirm with --yes",
-    );
-    assert_eq!(server.ok(&["prune", "--queue", "default", "--yes"]), "1 task deleted\n");
-    server.fails(&["show", "1"], 1, "there is no task 1");
+    assert_session!(server.terminal(), @r"
+    $ tripod prune 1
+    exit code: 1
+    --- stderr
+    tripod: task 1 is queued
+    $ tripod cancel 1
+    1 task: 1 cancelled
+    $ tripod prune --queue default
+    exit code: 2
+    --- stderr
+    tripod: this would prune 1 task; confirm with --yes
+    $ tripod prune --queue default --yes
+    1 task deleted
+    $ tripod show 1
+    exit code: 1
+    --- stderr
+    tripod: there is no task 1, or it is no longer stored
+    ");
 }
 
 #[test]
@@ -243,11 +317,19 @@ fn schedules_are_listed_run_and_removed() {
     let added = Command::new("curl").args(["-sf", "-XPUT", &url, "-d", put, "-H", json]).output();
     let added = added.unwrap();
     assert!(added.status.success(), "{added:?}");
-    let listed = server.ok(&["schedules", "--run", "every night"]);
-    assert!(listed.contains("every night") && listed.contains("30 2 * * *"), "{listed}");
+    assert_session!(server.terminal(), @r#"
+    $ tripod schedules --run 'every night'
+    SCHEDULE     CRON        ZONE           QUEUE    NEXT
+    every night  30 2 * * *  Europe/Berlin  default  in [DURATION]
+    --- stderr
+    tripod: every night has added task 1
+    $ tripod schedules --run x
+    exit code: 1
+    --- stderr
+    tripod: schedule "x" does not exist, or this time was already processed
+    $ tripod schedules --remove 'every night'
+    "#);
     assert_eq!(server.json(&["show", "1"])[0]["payload"], json!(7));
-    server.fails(&["schedules", "--run", "x"], 1, "schedule \"x\" does not exist");
-    assert_eq!(server.ok(&["schedules", "--remove", "every night"]), "");
 }
 
 #[test]
@@ -267,15 +349,28 @@ fn a_paused_queue_is_reported_as_the_reason() {
     let server = Server::start();
     server.ok(&["queues", "--add", "a-b.c"]);
     server.ok(&["add", "--json-payload", "1", "--queue", "a-b.c"]);
-    assert_eq!(server.ok(&["pause", "a-b.c"]), "");
-    assert!(server.ok(&["queues"]).contains("paused"));
+    // Without a run log in this directory, the number after `why` means a task.
+    assert_session!(server.terminal(), @r#"
+    $ tripod pause a-b.c
+    $ tripod queues
+    QUEUE     BLOCKED  QUEUED  RUNNING  SUCCEEDED  DEAD  CANCELLED  NOTE
+    default   0        0       0        0          0     0
+    commands  0        0       0        0          0     0
+    a-b.c     0        1       0        0          0     0          paused
+    $ tripod why 1
+    task 1 is queued: queue "a-b.c" is paused
+    $ tripod pause nail
+    exit code: 1
+    --- stderr
+    tripod: there is no queue "nail"; set it up first, or correct the name; `tripod queues --add NAME` creates one
+    $ tripod top
+    exit code: 2
+    --- stderr
+    tripod: `tripod top` needs a terminal; `tripod queues` and `tripod ls` do not
+    "#);
     assert_eq!(server.json(&["queues"])[2]["is_paused"], true);
-    // Without a run log in this directory, a number means a task.
-    assert_eq!(server.ok(&["why", "1"]), "task 1 is queued: queue \"a-b.c\" is paused\n");
     assert_eq!(server.json(&["why", "--task", "1"])[0]["reasons"][0]["type"], "paused");
     assert_eq!(server.json(&["resume", "a-b.c"])[0]["is_paused"], false);
-    server.fails(&["pause", "nail"], 1, "nail");
-    server.fails(&["top"], 2, "needs a terminal");
 }
 
 #[test]
@@ -299,11 +394,31 @@ fn a_command_gets_its_arguments_and_its_output_is_stored() {
 #[test]
 fn a_failed_command_is_not_retried_and_its_wait_fails() {
     let server = Server::start();
-    let output = server.run(&["add", "--wait", "--", "echo x >> runs; exit 3"]);
-    assert_eq!(stdout(&output), "1\n");
-    check_failure(&output, 1, "task 1 is dead after 1 attempt: exit code 3");
-    server.ok(&["retry", "1"]);
-    server.fails(&["wait", "1"], 1, "exit code 3");
+    assert_session!(server.terminal(), @r"
+    $ tripod add --wait -- 'echo x >> runs; exit 3'
+    exit code: 1
+    1
+    --- stderr
+    tripod: task 1 is dead after 1 attempt: exit code 3
+    $ tripod retry 1
+    1 task: 1 queued
+    $ tripod wait 1
+    exit code: 1
+    --- stderr
+    tripod: task 1 is dead after 1 attempt: exit code 3
+    $ tripod ls
+    TASK  STATE  QUEUE     KIND  AGE  NOTE
+    1     dead   commands  echo  [DURATION]  exit code 3
+    $ tripod ls --count
+            0 blocked
+            0 queued
+            0 running
+            0 stopping
+            0 succeeded
+            1 dead
+            0 cancelled
+            1 failed with: exit code 3
+    ");
     assert_eq!(std::fs::read_to_string(server.folder.path().join("runs")).unwrap(), "x\nx\n");
 }
 
@@ -423,30 +538,44 @@ fn failed_attempts_and_paused_schedules_survive_a_crash() {
     server.ok(&["add", "--schedule", "nightly", "--cron", "@daily", "--", "true"]);
     server.ok(&["schedules", "--pause", "nightly"]);
     server.crash();
-    let task = &server.json(&["show", "1"])[0];
-    assert_eq!([&task["state"], &task["failures"][0]["error"]], ["succeeded", "exit code 7"]);
-    assert!(server.ok(&["show", "1"]).contains("failed    attempt 1"));
-    assert!(server.ok(&["schedules"]).contains("paused"));
-    assert!(!server.ok(&["schedules", "--resume", "nightly"]).contains("paused"));
+    assert_eq!(server.json(&["show", "1"])[0]["failures"][0]["error"], "exit code 7");
+    assert_session!(server.terminal(), @r"
+    $ tripod show 1
+    task      1
+    state     succeeded
+    queue     commands
+    kind      test
+    priority  normal
+    command   sh -c 'test -e seen || { touch seen; exit 7; }'
+    added     [TIME], [DURATION] ago
+    attempts  2 of 2
+    ended     [TIME], [DURATION] ago
+    result    [MEASURED]
+    failed    attempt 1, [DURATION] ago: exit code 7
+    $ tripod schedules
+    SCHEDULE  CRON    ZONE  QUEUE     NEXT
+    nightly   @daily  UTC   commands  paused
+    $ tripod schedules --resume nightly
+    SCHEDULE  CRON    ZONE  QUEUE     NEXT
+    nightly   @daily  UTC   commands  in [DURATION]
+    ");
 }
 
 #[test]
 fn rules_are_changed_one_by_one() {
     let server = Server::start();
     server.ok(&["queues", "--add", "mail", "--concurrency", "4", "--rate", "10/s"]);
-    let listed = server.ok(&[
-        "queues",
-        "--set",
-        "mail",
-        "--rate",
-        "none",
-        "--key-rate",
-        "5/2h",
-        "--close",
-        "mail",
-    ]);
-    assert!(listed.contains("closed, 4 at once, 5/2h for each key"), "{listed}");
-    assert_eq!(server.run(&["queues", "--set", "male", "--rate", "1/s"]).status.code(), Some(1));
+    assert_session!(server.terminal(), @r#"
+    $ tripod queues --set mail --rate none --key-rate 5/2h --close mail
+    QUEUE     BLOCKED  QUEUED  RUNNING  SUCCEEDED  DEAD  CANCELLED  NOTE
+    default   0        0       0        0          0     0
+    commands  0        0       0        0          0     0
+    mail      0        0       0        0          0     0          closed, 4 at once, 5/2h for each key
+    $ tripod queues --set male --rate 1/s
+    exit code: 1
+    --- stderr
+    tripod: there is no queue "male"; --add creates it
+    "#);
     assert_eq!(server.run(&["queues", "--rate", "1/s"]).status.code(), Some(2));
 }
 
@@ -456,7 +585,17 @@ fn tasks_are_searched_and_counted() {
     for payload in [r#""Ann""#, r#""Bob""#, r#""Joanna""#] {
         server.ok(&["add", "--json-payload", payload]);
     }
-    assert!(server.ok(&["ls", "--count", "--search", "ann"]).contains(" 2 waiting for a worker"));
-    assert!(server.ok(&["queues"]).contains("no worker has asked for"));
-    assert_eq!(server.ok(&["cancel", "--search", "bob", "--yes"]), "1 task: 1 cancelled\n");
+    assert_session!(server.terminal(), @r"
+    $ tripod ls --count --search ann
+            0 blocked
+            2 queued
+            0 running
+            0 stopping
+            0 succeeded
+            0 dead
+            0 cancelled
+            2 waiting for a worker
+    $ tripod cancel --search bob --yes
+    1 task: 1 cancelled
+    ");
 }

@@ -269,6 +269,23 @@ pub(crate) fn transcript_with(output: &Output, redactions: &[(&str, &str)]) -> S
     text
 }
 
+/// Checks a terminal session, which is an inline snapshot. Each of its lines that begins with `$` is passed to `run`,
+/// and the lines below it must be the [transcript](transcript_with) that `run` returns. The exit code 0 and the heading
+/// of standard output are left out.
+macro_rules! assert_session {
+    ($run:expr, @$session:literal) => {
+        insta::assert_snapshot!($crate::harness::replay($session, $run), @$session)
+    };
+}
+pub(crate) use assert_session;
+
+pub(crate) fn replay(session: &str, run: impl Fn(&str) -> String) -> String {
+    let lines = session.lines().filter_map(|line| line.trim_start().strip_prefix("$ "));
+    let all: String = lines.map(|line| format!("$ {line}\n{}", run(line))).collect();
+    let brief = all.lines().filter(|line| !["exit code: 0", "--- stdout"].contains(line));
+    brief.flat_map(|line| [line.trim_end(), "\n"]).collect()
+}
+
 /// The output of `--json`.
 pub(crate) fn records(output: &Output) -> Vec<serde_json::Value> {
     stdout(output).lines().map(|line| serde_json::from_str(line).expect(line)).collect()

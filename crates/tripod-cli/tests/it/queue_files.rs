@@ -5,17 +5,15 @@ use std::mem::MaybeUninit;
 use std::path::PathBuf;
 
 use rustix::fs::inotify::{self, CreateFlags, Reader, WatchFlags};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::harness::{Bench, run_on, stderr, stdout};
+use crate::harness::{Bench, assert_session, run_on, transcript_with};
+use crate::seal::shell;
 use crate::serve::Server;
 
-/// Runs `tripod data`; returns the exit code and the output.
-fn data(bench: &Bench, arguments: &[&str]) -> (Option<i32>, String) {
-    let mut command = bench.tripod("data");
-    command.args(arguments);
-    let output = run_on(command, b"");
-    (output.status.code(), stdout(&output) + &stderr(&output))
+/// Runs the lines of a session, and hides the sizes, offsets and numbers of files.
+fn terminal(bench: &Bench) -> impl Fn(&str) -> String {
+    |line| transcript_with(&shell(bench, line), &[(r"\d{2,}", "[N]")])
 }
 
 /// Adds a task for each payload, in order.
@@ -46,35 +44,39 @@ fn damage(bench: &Bench, text: &str) {
 fn a_damaged_log_is_reported_and_repaired() {
     let bench = Bench::new();
     fill(&bench, &["first", "second", "third"]);
-    let (code, text) = data(&bench, &["check", "tasks"]);
-    assert_eq!(code, Some(0), "{text}");
-    assert!(text.ends_with("the log is intact\n"), "{text}");
+    assert_session!(terminal(&bench), @r"
+    $ tripod data check tasks
+    5 entries from 1 to 5 in 1 files of [N] bytes
+    the log is intact
+    $ tripod data check tsks
+    exit code: 2
+    --- stderr
+    tripod: directory tsks does not exist
+    ");
 
     damage(&bench, "second");
-    let (code, text) = data(&bench, &["check", "tasks", "--json"]);
-    let record: Value = serde_json::from_str(&text).unwrap();
-    assert_eq!(
-        (code, &record["type"], record["damage"]["entry"].is_u64()),
-        (Some(1), &json!("log"), true)
-    );
-    let mut serve = bench.tripod("serve");
-    serve.args(["tasks", "--listen", "127.0.0.1:0", "--socket", "socket"]);
-    let refused = run_on(serve, b"");
-    assert_ne!(refused.status.code(), Some(0));
-    assert!(stderr(&refused).contains("tripod data repair --truncate"), "{}", stderr(&refused));
-
-    let (code, text) = data(&bench, &["repair", "tasks"]);
-    assert_eq!(code, Some(2), "repair requires --truncate: {text}");
-    let (code, text) = data(&bench, &["repair", "--truncate", "tasks"]);
-    assert!(code == Some(0) && text.contains("discarded entry"), "{text}");
-    assert_eq!(data(&bench, &["check", "tasks"]).0, Some(0));
+    assert_session!(terminal(&bench), @r#"
+    $ tripod data check tasks
+    exit code: 1
+    3 entries from 1 to 3 in 1 files of [N] bytes
+    tasks/log-[N].tql is damaged at byte [N]: entry 4 is lost, although it was durable; 1 later entries are intact. Restore the directory from a copy; or inspect it with `tripod data check tasks`, and discard entry 4 and all later ones with `tripod data repair --truncate tasks`
+    $ tripod data check tasks --json
+    exit code: 1
+    {"v":1,"type":"log","segments":1,"bytes":[N],"first":1,"entries":3,"is_torn":false,"damage":{"file":"tasks/log-[N].tql","offset":[N],"entry":4,"intact_after":1}}
+    $ tripod serve tasks --listen 127.0.0.1:0 --socket socket
+    exit code: 2
+    --- stderr
+    tripod: tasks/log-[N].tql is damaged at byte [N]: entry 4 is lost, although it was durable; 1 later entries are intact. Restore the directory from a copy; or inspect it with `tripod data check tasks`, and discard entry 4 and all later ones with `tripod data repair --truncate tasks`
+    $ tripod data repair tasks 2> /dev/null
+    exit code: 2
+    $ tripod data repair --truncate tasks
+    discarded entry 4 and 1 intact entries after it; originals kept in
+      tasks/log-[N].tql.cut-1
+    $ tripod data check tasks
+    3 entries from 1 to 3 in 2 files of [N] bytes
+    the log is intact
+    "#);
     fill(&bench, &["fourth"]);
-}
-
-#[test]
-fn a_missing_directory_is_an_error() {
-    let (code, text) = data(&Bench::new(), &["check", "tsks"]);
-    assert_eq!((code, &*text), (Some(2), "tripod: directory tsks does not exist\n"));
 }
 
 #[test]
@@ -90,11 +92,14 @@ fn the_old_name_of_the_verb_works() {
 fn the_log_of_a_running_server_cannot_be_checked() {
     let bench = Bench::new();
     let server = Server::start(&bench, &[]);
-    let (code, text) = data(&bench, &["check", "tasks"]);
-    assert_eq!(code, Some(2), "{text}");
-    assert!(text.contains("a server is using the log"), "{text}");
+    assert_session!(terminal(&bench), @r"
+    $ tripod data check tasks > /dev/null
+    exit code: 2
+    --- stderr
+    tripod: a server is using the log, so this report may be incomplete; stop the server and check again
+    ");
     assert_eq!(server.stop().0, Some(0));
-    assert_eq!(data(&bench, &["check", "tasks"]).0, Some(0));
+    assert!(shell(&bench, "tripod data check tasks").status.success());
 }
 
 /// The number of times a server without patience would open the lock file.

@@ -3,12 +3,13 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::harness::{Bench, run_on, stderr, stdout, wait};
+use crate::harness::{Bench, assert_session, run_on, stderr, stdout, transcript};
+use crate::seal::shell;
 use crate::serve::{JSON, Reply, Server, text};
 
 mod commands;
@@ -24,6 +25,10 @@ fn token(bench: &Bench, arguments: &[&str]) -> Output {
     let mut command = bench.tripod("token");
     command.args(arguments);
     run_on(command, b"")
+}
+
+fn terminal(bench: &Bench) -> impl Fn(&str) -> String {
+    |line| transcript(&shell(bench, line))
 }
 
 fn new_token(bench: &Bench, name: &str, role: &str) -> String {
@@ -92,9 +97,25 @@ fn a_token_grants_its_role_until_it_is_removed() {
             assert_eq!(reply.status != 403, allowed, "{method} {path}: {reply:?}");
         }
     }
-    let listed = stdout(&token(&bench, &["ls", "tasks"]));
-    assert!(listed.starts_with("read\tread\t20"), "{listed}");
-    assert_eq!(token(&bench, &["rm", "tasks", "read"]).status.code(), Some(0));
+    assert_session!(terminal(&bench), @r#"
+    $ tripod token rm tasks read
+    $ tripod token ls tasks
+    submit	submit	[TIME]
+    work	work	[TIME]
+    admin	admin	[TIME]
+    $ tripod token rm tasks read
+    exit code: 1
+    --- stderr
+    tripod: there is no token "read"; `tripod token ls` lists all tokens
+    $ tripod token add tasks work --role read
+    exit code: 1
+    --- stderr
+    tripod: token "work" already exists; remove it first, or choose another name
+    $ tripod token ls tsks
+    exit code: 1
+    --- stderr
+    tripod: cannot use tsks: No such file or directory (os error 2)
+    "#);
     until_status(&server, &read, 401);
 }
 
@@ -105,19 +126,22 @@ fn without_its_last_token_a_server_stays_closed_until_token_open() {
     assert_eq!(server.get("/v1/queues").status, 200, "there was no token yet");
     let ci = new_token(&bench, "ci", "read");
     until_status(&server, &ci, 200);
-    let early = token(&bench, &["open", "tasks"]);
-    let removed = token(&bench, &["rm", "tasks", "ci"]);
-    assert_eq!((removed.status.code(), &*stdout(&removed)), (Some(0), ""));
+    assert_session!(terminal(&bench), @r"
+    $ tripod token open tasks
+    exit code: 1
+    --- stderr
+    tripod: requests need a token while there are any; remove all first, with `tripod token rm`
+    $ tripod token rm tasks ci
+    --- stderr
+    tripod: no tokens are left, so only the socket accepts requests; `tripod token open tasks` allows requests without a token
+    ");
     until_status(&server, &ci, 401);
     let refused = server.get("/v1/queues");
     assert_eq!(refused.status, 401);
     assert_eq!(server.ask_at_socket("GET", "/v1/queues").status, 200);
     assert_eq!(server.stop().0, Some(0));
 
-    assert_eq!(early.status.code(), Some(1), "there was a token: {}", stderr(&early));
-    for said in [stderr(&removed), refused.body["detail"].to_string()] {
-        assert!(said.contains("`tripod token open"), "{said}");
-    }
+    assert!(refused.body["detail"].to_string().contains("`tripod token open"), "{refused:?}");
 
     // The format of release 0.1.0.
     fs::write(bench.path().join("tasks/tokens.json"), r#"{ "tokens": [] }"#).unwrap();
@@ -131,21 +155,14 @@ fn without_its_last_token_a_server_stays_closed_until_token_open() {
 }
 
 #[test]
-fn tokens_of_a_missing_directory_are_an_error() {
-    let bench = Bench::new();
-    let listed = token(&bench, &["ls", "tsks"]);
-    assert_eq!((listed.status.code(), &*stdout(&listed)), (Some(1), ""));
-    assert!(stderr(&listed).contains("tsks: No such file or directory"), "{}", stderr(&listed));
-}
-
-#[test]
 fn a_public_address_needs_tokens_and_tls_or_allow_insecure() {
     let bench = Bench::new();
-    let mut open = bench.tripod("serve");
-    open.args(["tasks", "--listen", "0.0.0.0:0", "--socket", "socket"]).stderr(Stdio::piped());
-    let refused = wait(open.spawn().unwrap());
-    assert_eq!(refused.status.code(), Some(2));
-    assert!(stderr(&refused).contains("--allow-insecure"), "{}", stderr(&refused));
+    assert_session!(terminal(&bench), @r"
+    $ tripod serve tasks --listen 0.0.0.0:0 --socket socket
+    exit code: 2
+    --- stderr
+    tripod: 0.0.0.0:0 is reachable from other machines: it needs tokens (`tripod token add`) and TLS (--tls-cert, --tls-key), or --allow-insecure behind a proxy
+    ");
 
     let mut open = bench.tripod("serve");
     open.args(["tasks", "--listen", "0.0.0.0:0", "--socket", "socket", "--allow-insecure"]);
