@@ -1,11 +1,11 @@
 //! Why a server did not start, or stopped by itself.
 
-use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use tripod::queue::QueueError;
+use tripod_machine::ledger::settings::SettingsError;
 use tripod_os::socket::SocketError;
 use tripod_text::pem::PemError;
 use tripod_text::printable::one_line;
@@ -27,7 +27,7 @@ pub enum ServeError {
     #[error(transparent)]
     Join(#[from] JoinError),
     #[error(transparent)]
-    Settings(Box<dyn Error + Send + Sync>),
+    Settings(#[from] SettingsError),
     #[error("this member was removed from its cluster; to join again, use an empty directory")]
     Removed,
     #[error(

@@ -302,7 +302,7 @@ fn report_on_process(metrics: &MetricsCollector) -> Option<RuntimeMetrics> {
 
 /// The memory and concurrency limits for commands, and the ledger that they share.
 fn limits(options: &Options) -> Result<(Limits, ledger::Settings), ServeError> {
-    let ledger = ledger::Settings::load().map_err(|error| ServeError::Settings(error.into()))?;
+    let ledger = ledger::Settings::load()?;
     let budget_bytes =
         options.command_memory_bytes.or_else(|| tripod_runner::default_budget_bytes(&ledger));
     let budget_bytes = budget_bytes.filter(|bytes| *bytes >= RESERVATION_BYTES_MIN);

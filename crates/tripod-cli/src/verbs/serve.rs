@@ -135,7 +135,7 @@ fn requirements() -> impl TypedValueParser<Value = Requirement> {
 }
 
 fn parse_election_timeout(text: &str) -> Result<Duration, Box<dyn Error + Send + Sync>> {
-    let timeout = parse_duration(text).map_err(|error| error.to_string())?;
+    let timeout = parse_duration(text)?;
     let is_usable = (Duration::from_millis(200)..=Duration::from_secs(60)).contains(&timeout);
     Ok(is_usable.then_some(timeout).ok_or("it must be from 200ms to 1m")?)
 }

@@ -1,12 +1,11 @@
 //! Parses times on the command line.
 
-use std::error::Error;
 use std::time::SystemTime;
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use tripod_api::Time;
-use tripod_text::units::parse_duration;
+use tripod_text::units::{DurationError, parse_duration};
 
 /// The length of `2026-12-17`.
 const DATE_LEN: usize = 10;
@@ -18,7 +17,7 @@ pub(crate) enum TimeError {
     #[error("invalid time {0:?}; {EXAMPLES}")]
     Invalid(String),
     #[error("{0}; or a time: {EXAMPLES}")]
-    InvalidAge(Box<dyn Error + Send + Sync>),
+    InvalidAge(#[from] DurationError),
     #[error("the time is too far in the past")]
     TooOld,
 }
@@ -49,7 +48,7 @@ pub(crate) fn parse_time_or_age(text: &str) -> Result<Time, TimeError> {
     if looks_like_date {
         return parse_time(text);
     }
-    let age = parse_duration(text).map_err(|error| TimeError::InvalidAge(error.into()))?;
+    let age = parse_duration(text)?;
     let time = SystemTime::now().checked_sub(age).ok_or(TimeError::TooOld)?;
     Ok(time.into())
 }
