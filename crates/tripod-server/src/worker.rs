@@ -1,5 +1,5 @@
 //! The server as the worker of its own commands: leases the tasks of the queue `commands`, runs them with
-//! [`CommandThread`], and records their results.
+//! [`CommandThread`](crate::commands::CommandThread), and records their results.
 //!
 //! A command that is running when the server ends, even by a crash, runs again after the next start and loses
 //! no attempt.

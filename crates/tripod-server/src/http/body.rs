@@ -1,6 +1,6 @@
 //! Reads and parses the JSON body of a request.
 //!
-//! The server reads the beginning of a large body, then reserves [memory](super::memory) before it
+//! The server reads the beginning of a large body, then reserves [memory](crate::memory) before it
 //! reads the rest.
 
 use std::time::Duration;
