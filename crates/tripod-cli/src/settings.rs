@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use serde::Serialize;
+use tripod_machine::ledger::settings::TABLE;
 use tripod_os::{private, user_dirs};
 use tripod_text::printable;
 use tripod_text::text_file::TextFileError;
@@ -63,7 +64,29 @@ pub(crate) enum SettingsError {
     #[error("cannot read {}: {}", path.display(), error.or("make the file readable, or remove it"))]
     Read { path: PathBuf, error: TextFileError },
     #[error("{origin}: {problem}")]
-    Bad { origin: Origin, problem: String },
+    Bad { origin: Origin, problem: SettingProblem },
+}
+
+/// What is wrong with one setting, or one line of a settings file.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SettingProblem {
+    #[error("this is not valid TOML: {0}")]
+    Toml(String),
+    #[error(
+        "[{TABLE}] is about the machine, not a project; move it to ~/.config/tripod/config.toml"
+    )]
+    MachineTable,
+    #[error("`{0}` is not a single value; write for example mem = \"2G\" or quiet = true")]
+    NotSingle(String),
+    #[error("`{name}` is {value:?}; write true or false")]
+    NotSwitch { name: String, value: OsString },
+    #[error("unknown setting `{name}`; did you mean `{nearest}`?")]
+    Misspelt { name: String, nearest: String },
+    #[error("unknown setting `{name}`; choose one of {}", known.join(", "))]
+    Unknown { name: String, known: Vec<String> },
+    /// clap has refused the value, with this message.
+    #[error("{0}")]
+    Value(String),
 }
 
 /// Adds a `--no-...` flag to each switch that can be set; the last one counts.
@@ -167,13 +190,16 @@ pub(crate) fn flags(
     settings.iter().map(to_flag).collect()
 }
 
-fn flag(options: &Command, Setting { name, value, .. }: &Setting) -> Result<OsString, String> {
+fn flag(
+    options: &Command,
+    Setting { name, value, .. }: &Setting,
+) -> Result<OsString, SettingProblem> {
     let switch = settable(options).find(|arg| name_of(arg) == name && is_switch(arg));
     if switch.is_some() {
         return match value.to_str() {
             Some("true" | "1") => Ok(format!("--{name}").into()),
             Some("false" | "0") => Ok(format!("--no-{name}").into()),
-            _ => Err(format!("`{name}` is {value:?}; write true or false")),
+            _ => Err(SettingProblem::NotSwitch { name: name.clone(), value: value.clone() }),
         };
     }
     let mut flag = OsString::from(format!("--{name}="));
@@ -185,19 +211,22 @@ fn flag(options: &Command, Setting { name, value, .. }: &Setting) -> Result<OsSt
 }
 
 /// Converts clap's error about a flag to one about a setting.
-fn problem(options: &Command, name: &str, error: &clap::Error) -> String {
+fn problem(options: &Command, name: &str, error: &clap::Error) -> SettingProblem {
     if error.kind() != ErrorKind::UnknownArgument {
         let text = error.to_string();
         let what = text.split("\n\n").next().unwrap_or_default();
-        return what.trim_start_matches("error: ").trim_end().replace("\n ", "");
+        return SettingProblem::Value(
+            what.trim_start_matches("error: ").trim_end().replace("\n ", ""),
+        );
     }
+    let name = name.to_owned();
     match error.get(ContextKind::SuggestedArg) {
         Some(ContextValue::String(nearest)) => {
-            format!("unknown setting `{name}`; did you mean `{}`?", nearest.trim_matches('-'))
+            SettingProblem::Misspelt { name, nearest: nearest.trim_matches('-').to_owned() }
         }
-        _ => {
-            let names: Vec<&str> = settable(options).map(name_of).collect();
-            format!("unknown setting `{name}`; choose one of {}", names.join(", "))
-        }
+        _ => SettingProblem::Unknown {
+            name,
+            known: settable(options).map(|arg| name_of(arg).to_owned()).collect(),
+        },
     }
 }

@@ -26,6 +26,7 @@ mod data;
 mod front_end;
 #[cfg(feature = "seal")]
 mod key;
+mod launch;
 #[cfg(feature = "serve")]
 mod log;
 #[cfg(feature = "serve")]
@@ -49,7 +50,7 @@ mod reschedule;
 mod resume;
 #[cfg(feature = "serve")]
 mod retry;
-pub(crate) mod run;
+mod run;
 #[cfg(feature = "serve")]
 mod schedules;
 #[cfg(feature = "seal")]
@@ -182,7 +183,7 @@ impl TaskVerb {
 
 /// The options that `map` and `run` have in common. Settings can change their defaults.
 pub(crate) fn settable_options() -> Command {
-    map::args::Options::augment_args(Command::new("map"))
+    launch::BatchArgs::augment_args(Command::new("map"))
 }
 
 /// Runs `tripod parallel` or `tripod xargs`, also if the program is called by such a name. They read their options

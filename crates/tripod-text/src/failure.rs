@@ -7,7 +7,7 @@ use std::error::Error;
 use std::fmt;
 use std::process::ExitCode;
 
-use crate::console::{EXIT_USAGE, say};
+use crate::console::{EXIT_USAGE, say, say_lines};
 
 /// Why a verb has ended without doing its work.
 #[derive(Debug)]
@@ -42,6 +42,12 @@ impl Failure {
     /// Prints the failure on standard error, and returns its exit code.
     pub fn report(self) -> ExitCode {
         say(&self);
+        ExitCode::from(self.exit_code)
+    }
+
+    /// Like [`report`](Self::report), for an error that may have [several lines](crate::printable::lines).
+    pub fn report_lines(self) -> ExitCode {
+        say_lines(&self);
         ExitCode::from(self.exit_code)
     }
 }

@@ -1,589 +1,492 @@
-//! A single run: submits commands to the runner, processes their results, and handles signals.
+//! The event loop of a run. It moves each job from its argument to its final result.
 //!
-//! All of this happens on one thread. Other threads read the input, wait for children, monitor
-//! memory and write the results.
+//! A job is created from the [intake], waits in the [task graph](TaskGraph) and then in the [backlog], and is
+//! submitted as one or more [attempts]. The [reporter] prints its result, and [stopping] decides whether the run ends
+//! early. These parts do not call each other: [`Engine`] connects them.
+//!
+//! All of this happens on one thread. Other threads read the input, wait for children, measure memory and write.
 
-use std::collections::HashMap;
 use std::io;
-use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
-use tripod::MetricsCollector;
-use tripod::scheduler::adaptive::Forecast;
+use tripod::{Drain, MetricsCollector};
 use tripod_machine::ledger;
+use tripod_os::process;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::terminal::Terminal;
+use tripod_os::signal::{self, SIGINT, SIGSTOP, SIGTSTP};
 use tripod_runner::command::Outcome;
 use tripod_runner::signals::Signals;
 use tripod_runner::{Limits, NoResult, RetryReason, Runner, Setup};
-use tripod_text::console::say;
 use tripod_text::printable;
 
 use crate::batch::EXIT_FAILED;
-use crate::batch::input::{Argument, Batches, Source};
-use crate::batch::log::event::Summary;
-use crate::batch::log::journal::{Journal, PreviousRun, Resume, RunLogDir};
-use crate::batch::output::capture::Finished;
-use crate::batch::output::composed::FrontEnd;
-use crate::batch::output::console_writer::ConsoleWriter;
-use crate::batch::output::dashboard::{self, Dashboard};
-use crate::batch::output::joblog::{Joblog, JoblogWriter};
-use crate::batch::output::live::LiveWriter;
-use crate::batch::output::metrics_server::{self, Hosts};
-use crate::batch::output::omission::Cause;
-use crate::batch::output::printer::{Printer, Style};
-use crate::batch::output::progress::Progress;
-use crate::batch::output::report::{CommandReport, Record};
-use crate::batch::output::results::Results;
-use crate::batch::output::texts::Texts;
-use crate::batch::tasks::checks::Checks;
-use crate::batch::tasks::dependencies::Dependencies;
-use crate::batch::tasks::job::Job;
-use crate::batch::tasks::services::Services;
-use crate::batch::tasks::step::{Effect, Steps};
-use crate::batch::tasks::work::Work;
-use crate::verbs::map::args::misplaced::Advice;
-use crate::verbs::map::args::{Options, ProgressMode};
+use crate::batch::input::Argument;
+use crate::batch::log::journal::{Journal, JournalError};
+use crate::batch::output::{
+    Cause, Closing, CommandReport, ConsoleWriter, Displays, Finished, Progress, Record, Refresh,
+    Summary,
+};
+use crate::batch::tasks::{Decision, Effect, Job, PortConflict, TaskGraph, Work};
+use attempts::{Attempts, EndedAttempt, Equipment};
 use backlog::{Backlog, Order};
 use casualties::Casualties;
-use serving::Probing;
-use submit::Submission;
+use intake::Intake;
+pub(crate) use plan::{Advice, BatchOptions, BatchPlan, FrontEnd, OutputTiming, Reporting};
+use reporter::Reporter;
+use reservations::{NO_ROOM, Reservations};
+use statistics::{Outlook, Statistics};
+use stopping::{Stop, Stopping};
 
+mod attempts;
 mod backlog;
 mod casualties;
-mod conclusion;
 pub(crate) mod halt;
-mod room;
-mod serving;
-mod steps;
+mod intake;
+mod plan;
+mod reporter;
+mod reservations;
+mod statistics;
 mod stopping;
-mod submit;
-mod view;
 
 /// How many commands to submit beyond those that run, so that one is always ready.
 const QUEUED_MAX: usize = 32;
 /// How many results may wait for a slow reader of standard output before no more commands start.
-const BACKLOG_MAX: usize = 256;
-/// How many arguments to read ahead.
-const PENDING_MIN: usize = 1024;
+const UNWRITTEN_MAX: usize = 256;
+/// More arguments are read while the backlog has fewer jobs than this.
+const BACKLOG_MIN: usize = 1024;
+/// How long to wait before checking again whether a stopped service has left its port.
+const PORT_PAUSE: Duration = Duration::from_millis(20);
+/// How long writing may stall after the run was stopped by force.
+const WRITE_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The input of a run.
-#[derive(Debug)]
-pub(crate) struct Plan {
-    pub(crate) options: Options,
-    pub(crate) work: Work,
-    pub(crate) source: Source,
-    pub(crate) limits: Limits,
-    pub(crate) ledger: ledger::Settings,
-    pub(crate) metrics_listener: Option<TcpListener>,
-    pub(crate) log: Option<RunLogDir>,
-    pub(crate) texts: Texts,
-    pub(crate) advice: Advice,
-    /// The rules for commands that a front end composes.
-    pub(crate) front_end: Option<Arc<dyn FrontEnd>>,
+/// Why no command was started.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StartError {
+    #[error("there is no terminal: {0}")]
+    NoTerminal(io::Error),
+    #[error("cannot write {name}: {error}")]
+    Joblog { name: String, error: io::Error },
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+    /// The system has refused a thread, a descriptor or the like.
+    #[error(transparent)]
+    System(#[from] io::Error),
 }
 
-/// Runs `plan` and returns how the process has to end.
-pub(crate) fn main(plan: Plan, signals: OwnedFd) -> ExitStatus {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let result = runtime.and_then(|runtime| {
-        let code = runtime.block_on(async { Run::start(plan, signals).await?.finish().await });
-        // Everything has ended, except perhaps a thread that still reads the input.
-        runtime.shutdown_background();
-        code
+/// Runs `work`, and returns how the process has to end. The supervisor forwards signals through `signals`.
+pub(crate) fn run(
+    work: &Work,
+    reporting: &Reporting,
+    plan: BatchPlan,
+    signals: OwnedFd,
+) -> Result<ExitStatus, StartError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let status = runtime.block_on(async {
+        let mut engine = Engine::start(work, reporting, plan, signals)?;
+        engine.run_jobs().await;
+        engine.write_results().await;
+        Ok(engine.conclude().await)
     });
-    result.unwrap_or_else(|error| {
-        say(error);
-        ExitStatus::Code(EXIT_FAILED)
-    })
+    // Everything has ended, except perhaps a thread that still reads the input.
+    runtime.shutdown_background();
+    status
 }
 
-/// A job whose command has ended.
-struct Ended {
-    job: Job,
-    result: Result<Finished, NoResult>,
-}
-
-/// How a run was asked to stop.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Stop {
-    /// Nothing new is started, except for the tasks that always run.
-    Feeding,
-    /// Running commands are killed as well.
-    Running,
-    /// The same without an exception.
-    Everything,
-}
-
-struct Run {
-    options: Options,
-    work: Work,
-    dependencies: Dependencies,
-    checks: Checks,
-    services: Services,
-    steps: Steps,
+struct Engine<'a> {
+    work: &'a Work,
     limits: Limits,
-    runner: Runner,
-    journal: Journal,
-    previous_run: PreviousRun,
-    signals: Signals,
-    has_supervisor: bool,
-    batches: Option<Batches>,
-    pending: Backlog,
-    in_flight: FuturesUnordered<BoxFuture<'static, Ended>>,
-    /// The jobs in flight, by their numbers.
-    submitted: HashMap<u64, Submission>,
-    casualties: Casualties,
-    probes: FuturesUnordered<Probing>,
-    results: Results,
-    terminal: Option<Arc<Terminal>>,
-    texts: Texts,
-    advice: Advice,
+    retry_delay: Option<Duration>,
     front_end: Option<Arc<dyn FrontEnd>>,
-    joblog: Option<JoblogWriter>,
-    /// The way to print output while commands run, if wanted.
-    live: Option<LiveWriter>,
-    progress: Progress,
-    dashboard: Option<Dashboard>,
+    intake: Intake<'a>,
+    graph: TaskGraph<'a>,
+    backlog: Backlog,
+    reservations: Reservations,
+    attempts: Attempts<'a>,
+    runner: Runner,
+    casualties: Casualties,
+    stopping: Stopping,
+    /// `None` after the death of the supervisor.
+    signals: Option<Signals>,
+    statistics: Statistics,
+    reporter: Reporter<'a>,
+    displays: Displays,
+    journal: Journal,
     stderr: ConsoleWriter,
-    /// The highest peak of a single command, which is a lower bound for the peak of all.
-    largest_peak_bytes: Option<u64>,
-    summary: Summary,
-    /// The commands that ended in this run, and not in one that it resumes.
-    ended: Summary,
-    read: u64,
-    /// Whether files of the run log were among the arguments.
-    has_left_out: bool,
-    /// Whether there was a blank line among them.
-    has_blank: bool,
-    /// Whether there was a line of several words.
-    has_words: bool,
-    stop: Option<Stop>,
-    /// Whether `--halt` has ended the run because enough commands succeeded.
-    has_reached_aim: bool,
-    is_output_closed: bool,
-    exit_signal: Option<i32>,
-    /// Whether Ctrl-C has reached only a command, which had the terminal.
-    has_taken_ctrl_c: bool,
-    error: Option<io::Error>,
-    /// The forecast for a command that has ended, for those that started without one.
-    typical: Option<Forecast>,
-    /// The total run time of the ended commands.
-    busy: Duration,
-    clock: Instant,
 }
 
-fn open_terminal() -> io::Result<Arc<Terminal>> {
-    let opened = Terminal::open();
-    opened.map(Arc::new).map_err(|error| {
-        io::Error::other(format!("--tty needs a terminal, and there is none: {error}"))
-    })
-}
-
-fn order(options: &Options, limits: Limits, is_composed: bool) -> Order {
-    if limits.is_one_by_one() {
-        Order::OneByOne
-    } else if options.output.keep_order || options.no_learn || is_composed {
-        Order::OldestFirst
-    } else {
-        Order::LongestFirst
-    }
-}
-
-/// Starts what runs the commands.
-fn start_runner(
-    options: &Options,
-    limits: Limits,
-    ledger: ledger::Settings,
-    services: usize,
-    is_composed: bool,
-    stderr: &ConsoleWriter,
-) -> io::Result<Runner> {
-    let tell = |text| stderr.line(format!("tripod: {text}"));
-    let setup = Setup {
-        name: "map",
-        limits,
-        ledger,
-        // The end of each command of a front end may forbid the next start.
-        queued_max: if is_composed { 0 } else { QUEUED_MAX },
-        remembers: !options.no_learn,
-        metrics: MetricsCollector::new(),
-        delay: options.delay.unwrap_or_default(),
-        starts_in_order: options.output.is_live() || is_composed,
-        services,
-    };
-    let runner = Runner::start(setup, tell)?;
-    if options.tty {
-        runner.environment().reaper.stop_with_children();
-    }
-    Ok(runner)
-}
-
-/// Serves the metrics and the dashboard, and says where.
-fn start_dashboard(
-    listener: TcpListener,
-    options: &Options,
-    runner: &Runner,
-    stderr: &ConsoleWriter,
-) -> io::Result<Dashboard> {
-    let hosts = if options.allow_insecure { Hosts::Any } else { Hosts::Local };
-    let (dashboard, routes, token) = Dashboard::new()?;
-    let address = metrics_server::start(listener, runner.tripod().metrics(), hosts, routes)?;
-    stderr.line(format!("tripod: metrics at http://{address}/metrics"));
-    stderr.line(format!("tripod: dashboard at http://{address}/#token={token}"));
-    Ok(dashboard)
-}
-
-fn start_joblog(
-    joblog: &Joblog,
-    resume: Resume,
-    stderr: &ConsoleWriter,
-) -> io::Result<JoblogWriter> {
-    let started = JoblogWriter::start(joblog, resume != Resume::No, stderr.clone());
-    started.map_err(|error| io::Error::other(format!("cannot write {}: {error}", joblog.name())))
-}
-
-impl Run {
-    async fn start(plan: Plan, signals: OwnedFd) -> io::Result<Self> {
-        let Plan {
-            mut options,
-            work,
-            source,
-            limits,
-            ledger,
-            metrics_listener,
-            log,
-            texts,
-            advice,
-            front_end,
-        } = plan;
-        if options.tty {
-            // A question on standard output has to be seen before the answer. The order stays: one runs at a time.
-            options.output.ungroup = true;
-            options.output.keep_order = false;
+/// Starting a run, and its loop.
+impl<'a> Engine<'a> {
+    fn start(
+        work: &'a Work,
+        reporting: &'a Reporting,
+        plan: BatchPlan,
+        signals: OwnedFd,
+    ) -> Result<Self, StartError> {
+        let BatchPlan { source, limits, ledger, options, log, metrics, front_end } = plan;
+        let (timing, is_quiet, is_composed) =
+            (reporting.timing, reporting.is_quiet, front_end.is_some());
+        let terminal = options.lends_terminal.then(Terminal::open).transpose();
+        let terminal = terminal.map_err(StartError::NoTerminal)?.map(Arc::new);
+        let mut displays = Displays::new(Progress::new(reporting.progress));
+        let stderr = ConsoleWriter::start(displays.progress.bar())?;
+        let runner = start_runner(work, limits, ledger, options, timing, is_composed, &stderr)?;
+        if let Some((listener, hosts)) = metrics {
+            displays.serve(listener, hosts, runner.tripod().metrics(), &stderr)?;
         }
-        let terminal = options.tty.then(open_terminal).transpose()?;
-        // The commands write on the terminal themselves, or the user does.
-        let has_others = terminal.is_some() || source.is_terminal();
-        let progress = if has_others { ProgressMode::None } else { options.progress };
-        let progress = Progress::new(progress);
-        let stderr = ConsoleWriter::start(progress.bar())?;
-        let runner = start_runner(
-            &options,
-            limits,
-            ledger,
-            work.services().count(),
-            front_end.is_some(),
-            &stderr,
-        )?;
-        let dashboard = metrics_listener.map(|at| start_dashboard(at, &options, &runner, &stderr));
         let (journal, previous_run) =
-            Journal::start(log, &work, limits, runner.environment(), &stderr)?;
-        let output = &options.output;
-        let style = Style {
-            json: output.json,
-            verbose: output.verbose,
-            quiet: options.quiet,
-            hides_output: texts.results.is_some(),
-            stderr: stderr.clone(),
+            Journal::start(log, work.naming(), limits, runner.environment(), &stderr)?;
+        let memory = runner.tripod().memory().clone();
+        let reporter = Reporter::start(work, reporting, limits, memory, &stderr)?;
+        let (templates, niceness, batches) =
+            (&reporting.templates, options.niceness, source.start()?);
+        let order = if limits.is_one_by_one() {
+            Order::OneByOne
+        } else if timing == OutputTiming::InOrder || !options.learns || is_composed {
+            Order::OldestFirst
+        } else {
+            Order::LongestFirst
         };
-        let printer = Printer::start(style)?;
-        let live = output.is_live().then(|| printer.live(!output.ungroup));
-        let joblog = output.joblog.as_ref();
-        let joblog =
-            joblog.map(|joblog| start_joblog(joblog, options.resume(), &stderr)).transpose()?;
-        let results = Results::new(printer, output.keep_order, &work, limits);
-        let pending = Backlog::new(order(&options, limits, front_end.is_some()));
         Ok(Self {
-            dependencies: Dependencies::of(work.tasks()),
-            checks: Checks::new(limits.jobs, stderr.clone()),
-            services: Services::of(work.tasks()),
-            steps: Steps::new(),
-            options,
             work,
             limits,
+            retry_delay: options.retry_delay,
+            intake: Intake::new(
+                work,
+                batches,
+                journal.clone(),
+                previous_run,
+                stderr.clone(),
+                is_quiet,
+            ),
+            graph: TaskGraph::new(work, limits, journal.clone(), stderr.clone(), is_quiet),
+            backlog: Backlog::new(order),
+            reservations: Reservations::new(limits, timing == OutputTiming::InOrder),
+            attempts: Attempts::new(work, templates, journal.clone(), terminal, niceness),
             runner,
-            journal,
-            previous_run,
-            signals: Signals::listen(signals)?,
-            has_supervisor: true,
-            batches: Some(source.start()?),
-            pending,
-            in_flight: FuturesUnordered::new(),
-            submitted: HashMap::new(),
             casualties: Casualties::default(),
-            probes: FuturesUnordered::new(),
-            results,
-            terminal,
-            texts,
-            advice,
+            stopping: Stopping::new(options.halt, front_end.clone()),
+            signals: Some(Signals::listen(signals)?),
+            statistics: Statistics::new(limits),
             front_end,
-            joblog,
-            live,
-            progress,
-            dashboard: dashboard.transpose()?,
+            reporter,
+            displays,
+            journal,
             stderr,
-            largest_peak_bytes: None,
-            summary: Summary::default(),
-            ended: Summary::default(),
-            read: 0,
-            has_left_out: false,
-            has_blank: false,
-            has_words: false,
-            stop: None,
-            has_reached_aim: false,
-            is_output_closed: false,
-            exit_signal: None,
-            has_taken_ctrl_c: false,
-            error: None,
-            typical: None,
-            busy: Duration::ZERO,
-            clock: Instant::now(),
         })
     }
 
-    /// Runs all commands, and returns how the process has to end.
-    async fn finish(mut self) -> io::Result<ExitStatus> {
-        let mut ticks = self.progress.interval().map(|every| {
-            let first = tokio::time::Instant::now() + every;
-            tokio::time::interval_at(first, every)
-        });
+    /// Handles events until every job has its final result.
+    async fn run_jobs(&mut self) {
         // The end of one task concerns others, so all are known before the first one starts.
-        while self.work.has_names() && self.batches.is_some() {
-            let batch = receive(&mut self.batches).await;
-            self.on_batch(batch);
+        while self.work.has_names() && self.intake.is_open() {
+            let arguments = self.intake.read().await;
+            self.on_input(arguments);
         }
         loop {
-            self.release_casualties(Instant::now());
-            self.pending.wake(Instant::now());
-            self.feed();
-            self.withdraw_unfit();
-            if self.is_over() {
-                break;
+            let now = Instant::now();
+            while let Some(ended) = self.casualties.release(now, self.stopping.is_interrupted) {
+                self.on_ended(ended);
             }
-            // The submitted command has not started yet: the scheduler runs after this returns.
+            self.backlog.wake(now);
+            self.feed();
+            self.reservations.withdraw_unfit(&self.runner);
+            if self.is_over() {
+                return self.reporter.results.show_rest();
+            }
+            // The submitted commands have not started yet: the scheduler runs when this loop waits.
             if let Some(shortage) = self.runner.sample_machine() {
-                // Printed once per run; after that, the progress display shows it.
+                // This is printed once per run. After that, the progress display shows a shortage.
                 self.stderr.line(format!(
                     "tripod: system memory is low; no new commands start {shortage}"
                 ));
             }
-            self.runner
-                .take_news()
-                .iter()
-                .for_each(|news| self.stderr.line(format!("tripod: {news}")));
-            let wants_input = self.stop.is_none() && self.pending.len() < PENDING_MIN;
-            tokio::select! {
-                biased;
-                signal = self.signals.next(), if self.has_supervisor => self.on_signal(signal),
-                () = self.runner.sample_is_due() => {}
-                Some(ended) = self.in_flight.next() => self.on_result(ended),
-                Some(probed) = self.probes.next() => self.on_probed(probed),
-                Some((job, verdict)) = self.checks.next() => self.on_checked(job, verdict),
-                written = self.results.printer.written(),
-                    if self.results.printer.backlog() > 0 || self.live.is_some() =>
-                {
-                    if let Err(error) = written {
-                        self.on_output_error(error);
-                    }
-                }
-                batch = receive(&mut self.batches), if wants_input && self.batches.is_some() => {
-                    self.on_batch(batch);
-                }
-                () = sleep_until(self.pending.next_due()) => {}
-                () = sleep_until(self.casualties.next_due()) => {}
-                Some(request) = asked(&mut self.dashboard) => drop(request.send(self.state())),
-                () = tick(&mut ticks) => {
-                    let view = self.view();
-                    self.progress.update(&view, &self.stderr);
+            self.print_news();
+            self.handle_event().await;
+        }
+    }
+
+    async fn handle_event(&mut self) {
+        let wants_input = self.intake.is_open()
+            && self.stopping.level().is_none()
+            && self.backlog.len() < BACKLOG_MIN;
+        let next_due = self.backlog.next_due().into_iter().chain(self.casualties.next_due()).min();
+        let (is_graph_waiting, is_printing) =
+            (self.graph.is_waiting(), self.reporter.is_printing());
+        tokio::select! {
+            biased;
+            signal = next_signal(&mut self.signals) => self.on_signal(signal),
+            () = self.runner.sample_is_due() => {}
+            Some(ended) = self.attempts.next() => {
+                // The run may be over before the loop looks for news again.
+                self.print_news();
+                if let Some(ended) = self.casualties.screen(ended, self.attempts.terminal.is_some()) {
+                    self.on_ended(ended);
                 }
             }
+            () = self.graph.wait(), if is_graph_waiting => {}
+            written = self.reporter.results.printer.written(), if is_printing => self.on_written(written),
+            arguments = self.intake.read(), if wants_input => self.on_input(arguments),
+            () = sleep_until(next_due) => {}
+            refresh = self.displays.next() => self.on_refresh(refresh),
         }
-        self.results.show_rest();
-        self.write_backlog().await;
-        self.conclude().await
     }
 
     fn is_over(&self) -> bool {
-        let has_read_all = self.stop.is_some() || self.batches.is_none();
+        let has_read_all = self.stopping.level().is_some() || !self.intake.is_open();
         has_read_all
-            && self.pending.is_empty()
-            && self.checks.is_empty()
-            && self.in_flight.is_empty()
+            && self.backlog.is_empty()
+            && self.graph.checks().is_empty()
+            && self.attempts.is_empty()
             && self.casualties.is_empty()
     }
 
-    fn on_batch(&mut self, batch: Option<io::Result<Vec<Argument>>>) {
-        match batch {
-            Some(Ok(mut arguments)) => {
-                if !self.work.has_names() && self.front_end.is_none() {
-                    self.leave_log_out(&mut arguments);
-                }
-                arguments.into_iter().for_each(|argument| self.queue(argument));
+    fn print_news(&self) {
+        for news in self.runner.take_news() {
+            self.stderr.line(format!("tripod: {news}"));
+        }
+    }
+
+    fn on_refresh(&mut self, refresh: Refresh) {
+        match (refresh, &self.displays.dashboard) {
+            (Refresh::Dashboard(request), Some(dashboard)) => {
+                dashboard.answer(request, self.dashboard_state())
             }
-            Some(Err(error)) => {
-                self.batches = None;
-                if self.front_end.is_some() {
-                    // It is reported after the output of the commands before it.
-                    return self.error = Some(error);
-                }
-                let text = format!("cannot read more arguments: {error}");
-                self.stderr.line(format!("tripod: {text}"));
-                self.error = Some(io::Error::other(text));
+            _ => {
+                let snapshot =
+                    self.statistics.progress(&self.runner, self.outlook(), self.work.has_names());
+                self.displays.progress.update(&snapshot, &self.stderr);
             }
-            None => self.batches = None,
         }
     }
 
-    /// Removes the files of the run log from the arguments: `find . | tripod map xz` would compress
-    /// the log while it is written.
-    fn leave_log_out(&mut self, arguments: &mut Vec<Argument>) {
-        let count = arguments.len();
-        arguments.retain(|argument| !self.journal.has_file(&argument.values));
-        if arguments.len() < count && !std::mem::replace(&mut self.has_left_out, true) {
-            self.stderr.line("tripod: skipping files of run logs (--no-log writes none)");
+    fn dashboard_state(&self) -> tripod_api::Run {
+        self.statistics.dashboard(&self.runner, self.outlook(), !self.backlog.is_empty())
+    }
+
+    fn outlook(&self) -> Outlook {
+        let count = self.intake.count();
+        if self.intake.is_open() {
+            let total = self.front_end.as_ref().and_then(|front_end| front_end.total());
+            return Outlook {
+                total: total.unwrap_or(count),
+                is_total_final: total.is_some(),
+                eta: None,
+            };
+        }
+        let eta = self.statistics.eta(&self.runner, self.backlog.iter().chain(self.graph.held()));
+        Outlook { total: count, is_total_final: true, eta }
+    }
+}
+
+/// From an argument to a submitted command.
+impl Engine<'_> {
+    fn on_input(&mut self, arguments: io::Result<Vec<Argument>>) {
+        let mut arguments = match arguments {
+            Ok(arguments) => arguments,
+            // A front end reports the error after the output of the commands before it.
+            Err(error) if self.front_end.is_some() => return self.stopping.error = Some(error),
+            Err(error) => {
+                let error = io::Error::other(format!("cannot read more arguments: {error}"));
+                self.stderr.line(format!("tripod: {error}"));
+                return self.stopping.error = Some(error);
+            }
+        };
+        if !self.work.has_names() && self.front_end.is_none() {
+            self.intake.remove_log_files(&mut arguments);
+        }
+        for argument in arguments {
+            let history = self.intake.register(&argument);
+            self.statistics.counts.memory_stops += u64::from(history.memory_stops);
+            self.statistics.counts.retries += u64::from(history.retries());
+            let mut job = Job::new(self.intake.count(), argument, history, self.work, self.limits);
+            self.runner.expect(&mut job.need);
+            self.graph.add(job);
         }
     }
 
-    /// Says once that a line is probably not passed as it was meant.
-    fn remark_on(&mut self, argument: &Argument) {
-        let number = self.read;
-        if argument.is_blank_line && !std::mem::replace(&mut self.has_blank, true) {
-            self.stderr.line(format!(
-                "tripod: argument {number} is a blank line, and is passed as an empty one; -r skips those"
-            ));
-        }
-        let is_wanted = argument.has_words && !self.options.quiet;
-        if is_wanted && !std::mem::replace(&mut self.has_words, true) {
-            self.stderr.line(
-                "tripod: a line with blanks is passed as one argument; --words splits it, as xargs does",
-            );
-        }
-    }
-
-    /// Creates a job for an argument, in the state that an earlier run left it in.
-    fn queue(&mut self, argument: Argument) {
-        self.read += 1;
-        self.remark_on(&argument);
-        let (number, text, work) = (self.read, &argument.values.text(), &self.work);
-        let composed = argument.composed.as_ref().map(|composed| composed.text().to_owned());
-        let command = composed.unwrap_or_else(|| work.display(&argument.values, number));
-        let variables = work.variables(number);
-        let known = self
-            .previous_run
-            .take(text, &command, variables)
-            // Logs of version 0.1.0 contain the values of variables in the command.
-            .or_else(|| self.previous_run.take(text, work.display_with_values(number)?, &[]))
-            .unwrap_or_else(|| self.journal.queue(&argument, &command, work, number));
-        self.summary.memory_stops += u64::from(known.memory_stops);
-        self.summary.retries += u64::from(known.retries());
-        let mut job = Job::new(self.read, argument, known, &self.work, self.limits);
-        self.runner.expect(&mut job.need);
-        self.dependencies.add(job, &mut self.steps);
-    }
-
-    /// Submits pending jobs while the scheduler has room for them.
+    /// Submits jobs of the backlog while the runner has room for them.
     fn feed(&mut self) {
         loop {
-            self.advance();
-            // Commands that are rerun, or have dependencies, may block the output of all others.
-            let may_start = |job: &Job| {
-                let has_turn = job.attempts > 0 || self.results.has_room_for(job.number);
-                let has_room = self.runner.has_room_for(&job.need) && !self.awaits_order();
-                has_turn && (job.need.is_service || has_room)
-            };
-            if self.results.printer.backlog() >= BACKLOG_MAX
-                || !self.pending.next().is_some_and(may_start)
-            {
+            self.apply_decisions();
+            if !self.backlog.next().is_some_and(|job| self.has_room_for(job)) {
                 return;
             }
-            let Some(mut job) = self.pending.take() else { return };
-            match (job.finished.take(), self.services.obstacle(job.number)) {
-                (Some(finished), _) => {
-                    let report = self.report(job, *finished);
-                    self.show(report, false);
-                }
+            let Some(mut job) = self.backlog.take() else { return };
+            match (job.finished.take(), self.graph.obstacle(job.number)) {
+                (Some(finished), _) => self.show(self.reporter.report(job, *finished), false),
                 (None, Some(cause)) => self.omit(job, cause),
                 (None, None) => self.submit(job),
             }
         }
     }
 
-    /// Whether the single job stays free for a task that may be earlier than the next one: its files
-    /// are being compared, or its service is getting ready.
-    fn awaits_order(&self) -> bool {
-        self.limits.is_one_by_one() && (self.checks.is_comparing() || !self.probes.is_empty())
+    /// Does all that the task graph has decided.
+    fn apply_decisions(&mut self) {
+        loop {
+            while let Some(decision) = self.graph.next_decision(self.may_start()) {
+                match decision {
+                    Decision::Queue(job) => self.backlog.add(job),
+                    Decision::Omit(job, cause) => self.omit(job, cause),
+                    Decision::Cancel(number) => drop(self.runner.cancel(number)),
+                }
+            }
+            if !self.may_start() {
+                let spares_finale = self.stopping.level() != Some(Stop::Everything);
+                self.graph.give_up(self.backlog.drain(), spares_finale);
+            }
+            if self.graph.begin_finale_if_due() {
+                self.runner.reopen();
+            }
+            if !self.graph.has_steps() {
+                return;
+            }
+        }
     }
 
-    fn on_ended(&mut self, ended: Ended) {
-        let Ended { mut job, result } = ended;
-        self.results.ended(&job.need);
-        self.submitted.remove(&job.number);
+    fn may_start(&self) -> bool {
+        self.stopping.may_start(self.graph.is_in_finale())
+    }
+
+    fn has_room_for(&self, job: &Job) -> bool {
+        let results = &self.reporter.results;
+        // A command that is rerun may be the one that all buffered results wait for.
+        let has_turn = job.attempts > 0 || results.has_room_for(job.number);
+        // With one job, a task that is about to be queued may be earlier in the order.
+        let is_overtaking = self.limits.is_one_by_one() && self.graph.expects_job();
+        results.printer.backlog() < UNWRITTEN_MAX
+            && has_turn
+            && (job.need.is_service || (self.runner.has_room_for(&job.need) && !is_overtaking))
+    }
+
+    /// Submits the next attempt of `job`, or fails the job if that is impossible.
+    fn submit(&mut self, mut job: Job) {
+        let conflict = self.graph.port_conflict(job.number);
+        if let Some(PortConflict::Leaving) = conflict {
+            return self.backlog.add_later(job, PORT_PAUSE, Instant::now());
+        }
+        job.attempts += 1;
+        if let Some(PortConflict::Taken(port)) = conflict {
+            let remedy = "stop the program that has it, or choose another port";
+            return self.fail(
+                job,
+                format!("port {port} answers before the service has started; {remedy}"),
+            );
+        }
+        let stdin = match job.stdin.as_ref().map(|block| block.reader()).transpose() {
+            Ok(stdin) => stdin,
+            Err(error) => {
+                return self.fail(job, format!("cannot open its standard input: {error}"));
+            }
+        };
+        self.runner.reserve(&mut job.need);
+        let Some(reservation_bytes) = self.reservations.bytes_for(&job, &self.runner) else {
+            return self.fail(job, NO_ROOM.to_owned());
+        };
+        if let Err(error) = self.reporter.results.make_room(&job.need) {
+            // The command would wait for ever for the memory that buffered output holds.
+            self.reporter.results.ended(&job.need);
+            self.abort(error, Stop::Starts);
+            return self.omit(job, Cause::Stopped);
+        }
+        let output = self.reporter.capture(&job).closing(self.closing(&job));
+        let label_width_max = self.displays.progress.label_width_max();
+        let equipment = Equipment { stdin, output, reservation_bytes, label_width_max };
+        self.reservations.add(&job, reservation_bytes);
+        if let Err(refused) =
+            self.attempts.submit(job, equipment, &mut self.runner, &mut self.graph)
+        {
+            let (job, error) = *refused;
+            self.reservations.remove(job.number);
+            self.backlog.add_again(job);
+            self.abort(io::Error::other(error), Stop::Everything);
+        }
+    }
+
+    /// The outcomes of this attempt that must keep the next command from starting, before the loop hears of them.
+    fn closing(&self, job: &Job) -> Option<Closing> {
+        if job.need.is_service || self.graph.is_in_finale() || self.reporter.is_passed_through(job)
+        {
+            return None;
+        }
+        let at_failure = self.stopping.is_one_failure_away()
+            && !job.has_retries()
+            && !self.work.traits(job.number).may_fail;
+        let gate = || Arc::clone(&self.runner.environment().gate);
+        (at_failure || self.attempts.terminal.is_some())
+            .then(|| Closing { gate: gate(), at_failure })
+    }
+}
+
+/// From the end of an attempt to a retry or a final result.
+impl Engine<'_> {
+    fn on_ended(&mut self, ended: EndedAttempt) {
+        let EndedAttempt { mut job, result } = ended;
+        self.reporter.results.ended(&job.need);
+        self.reservations.remove(job.number);
         let mut finished = match result {
             Ok(finished) => finished,
-            Err(vanished) => return self.on_vanished(job, vanished),
+            Err(no_result) => return self.on_no_result(job, no_result),
         };
-        finished.outcome = self.judge(job.number, finished.outcome);
-        let verdict = self.runner.ended(job.number, &mut job.need, &finished);
-        if verdict.is_news {
+        let is_aborted = self.stopping.level() == Some(Stop::Everything);
+        finished.outcome = self.graph.judge(job.number, finished.outcome, is_aborted);
+        let decision = self.runner.ended(job.number, &mut job.need, &finished);
+        if decision.is_news {
             self.runner.expect(&mut job.need);
-            self.typical = job.need.expected.or(self.typical);
-            self.pending.reorder(|job| self.runner.expect(&mut job.need));
+            self.statistics.typical = job.need.expected.or(self.statistics.typical);
+            self.backlog.reorder(|job| self.runner.expect(&mut job.need));
         }
-        self.busy += finished.wall_time;
-        self.largest_peak_bytes = self.largest_peak_bytes.max(finished.memory_peak_bytes);
+        self.statistics.add_attempt(&finished);
         let attempt = job.attempt();
-        if self.is_run_again(&mut job, &finished, verdict.again) {
+        if self.prepare_retry(&mut job, &finished.outcome, decision.again) {
             self.journal.ended(attempt, &finished);
-            match self.options.retry_delay.filter(|_| !finished.outcome.is_shortage()) {
-                Some(delay) => self.pending.add_later(job, delay, Instant::now()),
-                None => self.pending.add_again(job),
-            }
-        } else {
-            if finished.outcome == Outcome::OutOfMemory
-                && self.room_beside_services(job.number).is_some()
-            {
-                // It has not had the whole budget, as that outcome says.
-                finished.outcome = Outcome::Error(room::NO_ROOM.to_owned());
-            }
-            self.conclude_job(job, finished);
+            return match self.retry_delay.filter(|_| !finished.outcome.is_shortage()) {
+                Some(delay) => self.backlog.add_later(job, delay, Instant::now()),
+                None => self.backlog.add_again(job),
+            };
         }
+        if finished.outcome == Outcome::OutOfMemory
+            && self.reservations.room_beside_services(job.number, &self.runner).is_some()
+        {
+            // That outcome would claim that the command has had the whole budget.
+            finished.outcome = Outcome::Error(NO_ROOM.to_owned());
+        }
+        self.conclude_job(job, finished);
     }
 
-    fn on_vanished(&mut self, mut job: Job, vanished: NoResult) {
+    fn on_no_result(&mut self, mut job: Job, no_result: NoResult) {
         self.runner.forget(job.number);
-        match vanished {
+        match no_result {
             NoResult::NotRun if self.runner.environment().gate.is_closed() => {
                 self.omit(job, Cause::Stopped);
             }
-            // It was taken back because of a service.
+            // The command was withdrawn to make room for a service.
             NoResult::NotRun => {
                 job.attempts -= 1;
-                self.pending.add_again(job);
+                self.backlog.add_again(job);
             }
             NoResult::Lost(reason) => self.fail(job, reason),
         }
     }
 
-    /// Decides whether to rerun a job, and prepares it for that.
-    fn is_run_again(
+    /// Returns whether `job` runs again, and counts that. `reason` is the runner's own reason for a rerun.
+    fn prepare_retry(
         &mut self,
         job: &mut Job,
-        finished: &Finished,
-        again: Option<RetryReason>,
+        outcome: &Outcome,
+        reason: Option<RetryReason>,
     ) -> bool {
-        if !self.services.restart(job.number) {
+        if !self.graph.restart(job.number) {
             return false;
         }
-        match again {
+        let has_failed =
+            !outcome.is_success() && !matches!(outcome, Outcome::Killed | Outcome::OutOfMemory);
+        match reason {
             Some(RetryReason::OutOfMemory) => {
-                self.summary.memory_stops += 1;
-                // Its output may be printed already, and the original program never does this.
+                self.statistics.counts.memory_stops += 1;
+                // The output may be printed already, and the program that a front end imitates never reruns.
                 if let Some(composed) = &job.composed {
                     let command = printable::label(composed.text(), 200);
                     self.stderr
@@ -591,35 +494,37 @@ impl Run {
                 }
             }
             Some(RetryReason::Starved) => job.attempts -= 1,
-            None => {}
+            None if has_failed && job.has_retries() && self.may_start() => {
+                self.statistics.counts.retries += 1;
+            }
+            None => return false,
         }
-        if again.is_some() {
-            return true;
-        }
-        let is_retriable = !finished.outcome.is_success()
-            && !matches!(finished.outcome, Outcome::Killed | Outcome::OutOfMemory)
-            && job.has_retries()
-            && self.may_start();
-        self.summary.retries += u64::from(is_retriable);
-        is_retriable
+        true
     }
 
+    /// Ends a job whose command could not run.
+    fn fail(&mut self, job: Job, reason: String) {
+        self.conclude_job(job, self.reporter.failure(reason));
+    }
+
+    /// Logs, counts and prints the final result of a job.
     fn conclude_job(&mut self, job: Job, finished: Finished) {
-        let attempt = job.attempt();
+        let (attempt, is_service) = (job.attempt(), job.need.is_service);
         // Ctrl-C on the terminal reaches only the command that has it.
-        if self.terminal.is_some() && finished.outcome.is_interrupt() {
-            self.has_taken_ctrl_c |= finished.outcome.signal().is_some();
-            self.on_signal(Some(libc::SIGINT));
+        let is_ctrl_c = self.attempts.terminal.is_some() && finished.outcome.is_interrupt();
+        if is_ctrl_c {
+            self.stopping.has_taken_ctrl_c |= finished.outcome.signal().is_some();
+            self.on_signal(Some(SIGINT));
         }
-        if self.has_reached_aim && finished.outcome == Outcome::Killed {
-            // Nobody needs its result any more.
+        if self.stopping.has_reached_aim && finished.outcome == Outcome::Killed {
+            // Nobody needs this result any more.
             self.journal.ended(attempt, &finished);
             return self.omit(job, Cause::Stopped);
         }
-        let is_cut_short = self.is_cut_short(&job, &finished);
-        let halting = job.composed.as_ref().and_then(|it| it.concluded(&finished.outcome));
-        let is_service = job.need.is_service;
-        let report = self.report(job, finished);
+        let is_cut_short = !self.may_start() && (is_ctrl_c || would_go_on(&job, &finished.outcome));
+        let halting =
+            job.composed.as_ref().and_then(|composed| composed.concluded(&finished.outcome));
+        let report = self.reporter.report(job, finished);
         if is_cut_short {
             self.journal.ended(attempt, &report.finished);
         } else {
@@ -628,102 +533,240 @@ impl Run {
                 self.casualties.note_failure(Instant::now(), attempt.entry);
             }
         }
-        if let Some(joblog) = &self.joblog {
+        if let Some(joblog) = &self.reporter.joblog {
             joblog.add(&report);
         }
-        // For `--halt`, the planned end of a service is no success, and an allowed failure is none.
+        // `--halt` counts neither an allowed failure nor the planned end of a service.
         if !(report.is_failure_allowed || (is_service && report.is_success())) {
-            self.ended.count(report.is_success());
+            self.stopping.count(report.is_success());
         }
         self.show(report, true);
-        self.halt();
-        halting.into_iter().for_each(|halting| self.stop(halting.into()));
-    }
-
-    /// Whether the command would have been rerun or completed if the run had not been stopped.
-    fn is_cut_short(&self, job: &Job, finished: &Finished) -> bool {
-        let would_go_on = match finished.outcome {
-            // By Ctrl-C on the terminal that it had.
-            _ if self.terminal.is_some() && finished.outcome.is_interrupt() => true,
-            Outcome::Killed | Outcome::Starved(_) => true,
-            Outcome::OutOfMemory => false,
-            _ => !finished.outcome.is_success() && job.has_retries(),
-        };
-        !self.may_start() && would_go_on
-    }
-
-    fn report(&self, job: Job, finished: Finished) -> CommandReport {
-        let tag = self.texts.tag(&job.values, job.number);
-        let has_failed = !finished.outcome.is_success() && finished.outcome != Outcome::Killed;
-        CommandReport {
-            heading: self.heading(job.number),
-            is_failure_allowed: has_failed && self.work.traits(job.number).may_fail,
-            number: job.number,
-            command: match &job.composed {
-                Some(composed) => composed.text().to_owned(),
-                None => self.work.display(&job.values, job.number),
-            },
-            composed: job.composed,
-            is_named: self.work.has_names(),
-            values: job.values,
-            attempts: job.attempts,
-            memory_stops: job.need.memory_stops,
-            budget_bytes: self.limits.budget_bytes,
-            finished,
-            tag,
+        if !self.graph.is_in_finale()
+            && let Some(stop) = self.stopping.check_halt(self.intake.count())
+        {
+            self.stop(stop);
+        }
+        if let Some(halting) = halting {
+            self.stop(halting.into());
         }
     }
 
-    /// Counts a command with a final result, and prints its output in turn. Unless it `has_run`
-    /// now, the result is that of a resumed run.
+    /// Counts a final result, and prints it in its turn. Unless the command `has_run` now, the result is that of a
+    /// resumed run.
     fn show(&mut self, report: CommandReport, has_run: bool) {
-        self.summary.count(report.is_success());
-        self.summary.failed_allowed += u64::from(report.is_failure_allowed);
-        if let Some(dashboard) = self.dashboard.as_mut().filter(|_| !report.is_success()) {
+        self.statistics.counts.count(report.is_success());
+        self.statistics.counts.failed_allowed += u64::from(report.is_failure_allowed);
+        if let Some(dashboard) = self.displays.dashboard.as_mut().filter(|_| !report.is_success()) {
             dashboard.note_failure(&report);
         }
-        let effect = match report.is_success() || report.is_failure_allowed {
-            true => Effect::Frees { has_run },
-            false => Effect::Blocks(Cause::Failed(report.number)),
+        let effect = if report.is_success() || report.is_failure_allowed {
+            Effect::Frees { has_run }
+        } else {
+            Effect::Blocks(Cause::Failed(report.number))
         };
-        self.settle(report.number, effect);
-        let held = self.results.show(Record::Command(Box::new(report)));
-        self.on_held(held);
-    }
-
-    /// The run cannot continue if output cannot be moved to a file: a command may be waiting for
-    /// the memory.
-    fn on_held(&mut self, held: io::Result<()>) {
-        if let Err(error) = held {
-            self.error = Some(error);
-            self.stop(Stop::Feeding);
+        self.graph.ended(report.number, effect);
+        if let Err(error) = self.reporter.results.show(Record::Command(Box::new(report))) {
+            // Output could not be moved to a file, and a command may be waiting for its memory.
+            self.abort(error, Stop::Starts);
         }
     }
-}
 
-async fn receive(batches: &mut Option<Batches>) -> Option<io::Result<Vec<Argument>>> {
-    match batches {
-        Some(batches) => batches.recv().await,
-        None => None,
+    /// Ends a job without a result.
+    fn omit(&mut self, job: Job, cause: Cause) {
+        let effect = if let Cause::Skipped(skip) = cause {
+            self.statistics.counts.skipped += 1;
+            self.journal.skipped(job.entry, skip);
+            Effect::Frees { has_run: false }
+        } else {
+            self.statistics.counts.not_run += 1;
+            Effect::Blocks(cause)
+        };
+        if let Err(error) = self.reporter.show_omission(job.number, cause) {
+            self.abort(error, Stop::Starts);
+        }
+        self.graph.ended(job.number, effect);
     }
 }
 
-async fn asked(dashboard: &mut Option<Dashboard>) -> Option<dashboard::Request> {
-    dashboard.as_mut()?.request().await
+/// Stopping and ending a run.
+impl Engine<'_> {
+    fn on_signal(&mut self, signal: Option<i32>) {
+        if signal == Some(SIGTSTP) {
+            return self.suspend();
+        }
+        self.casualties.note_signal(Instant::now());
+        let running = || {
+            let running = self.runner.monitor().running().into_iter();
+            running.filter(|command| !self.reservations.is_service(command.number)).count()
+        };
+        let stop = self.stopping.on_signal(signal, running, &self.stderr);
+        self.stop(stop);
+    }
+
+    /// Suspends this process and all commands, until the user resumes them.
+    fn suspend(&self) {
+        self.runner.monitor().set_suspended(true);
+        self.displays.progress.suspend();
+        if let Some(terminal) = &self.attempts.terminal {
+            terminal.suspend();
+        }
+        signal::send(process::own_id(), SIGSTOP);
+        if let Some(terminal) = &self.attempts.terminal {
+            terminal.resume();
+        }
+        self.runner.monitor().set_suspended(false);
+    }
+
+    fn on_written(&mut self, written: io::Result<()>) {
+        if let Err(error) = written {
+            let stop = self.stopping.on_output_error(error, &self.stderr);
+            self.stop(stop);
+        }
+    }
+
+    /// Stops the run because of an error of its own.
+    fn abort(&mut self, error: io::Error, stop: Stop) {
+        self.stopping.error = Some(error);
+        self.stop(stop);
+    }
+
+    fn stop(&mut self, stop: Stop) {
+        if !self.stopping.raise(stop) {
+            return;
+        }
+        if stop == Stop::Everything {
+            self.graph.checks().abandon();
+            self.runner.stop(Drain::Now);
+        } else if !self.graph.is_in_finale() {
+            self.runner.close();
+            for number in self.reservations.numbers() {
+                self.runner.withdraw(number);
+                // Services end after their users.
+                if stop == Stop::Running && !self.reservations.is_service(number) {
+                    self.runner.cancel(number);
+                }
+            }
+        }
+    }
+
+    /// Waits until all results are written, but not for long after a forced stop.
+    async fn write_results(&mut self) {
+        while self.reporter.results.printer.backlog() > 0 && !self.stopping.is_output_closed {
+            tokio::select! {
+                written = self.reporter.results.printer.written() => self.on_written(written),
+                signal = next_signal(&mut self.signals) => self.on_signal(signal),
+                () = tokio::time::sleep(WRITE_PATIENCE), if self.stopping.is_forced() => return,
+            }
+        }
+    }
+
+    /// Prints the summary and any error of the run. Returns the summary, and the exit code, which may be worse than
+    /// that in the summary if printing has failed.
+    fn print_summary(&self) -> (Summary, u8) {
+        let mut exit_code = self.stopping.exit_code(&self.statistics.counts);
+        let summary =
+            self.statistics.summary(&self.runner, self.stopping.is_interrupted, exit_code);
+        if let Err(error) = self.reporter.results.printer.finish(&summary)
+            && error.kind() != io::ErrorKind::BrokenPipe
+        {
+            self.stderr.line(format!("tripod: cannot write results: {error}"));
+            exit_code = exit_code.max(EXIT_FAILED);
+        }
+        if !self.stopping.is_output_closed
+            && let Some(text) = self.reporter.conclusion(&summary, self.intake.count())
+        {
+            self.stderr.printable(text);
+        }
+        if let Some(error) = &self.stopping.error {
+            let stopped = if self.front_end.is_some() { "" } else { "stopped: " };
+            self.stderr.line(format!("tripod: {stopped}{error}"));
+        }
+        (summary, exit_code)
+    }
+
+    /// Prints the summary, closes all logs, and returns how the process has to end.
+    async fn conclude(mut self) -> ExitStatus {
+        self.displays.progress.finish();
+        for entry in self.casualties.to_retract(self.stopping.exit_signal) {
+            self.journal.retract(entry);
+        }
+        let (summary, exit_code) = self.print_summary();
+        let last_state = tripod_api::Run { exit_code: Some(exit_code), ..self.dashboard_state() };
+        if let Err(error) = self.runner.learning().take_lessons().save() {
+            tracing::warn!(%error, "cannot save the learned estimates");
+        }
+        // After a signal, the user waits for the prompt.
+        let dashboard = self.displays.dashboard.filter(|_| self.stopping.exit_signal.is_none());
+        let written = async {
+            if let Some(joblog) = self.reporter.joblog {
+                joblog.finish().await;
+            }
+            self.journal.finish(&summary).await;
+            self.stderr.flush().await;
+            if let Some(dashboard) = dashboard {
+                dashboard.linger(last_state).await;
+            }
+        };
+        tokio::select! {
+            () = written => {}
+            // The reader does not read, and the user has interrupted again.
+            _ = next_signal(&mut self.signals) => {}
+            () = tokio::time::sleep(WRITE_PATIENCE), if self.stopping.level() >= Some(Stop::Running) => {}
+        }
+        self.stopping.exit_status(exit_code)
+    }
+}
+
+fn start_runner(
+    work: &Work,
+    limits: Limits,
+    ledger: ledger::Settings,
+    options: BatchOptions,
+    timing: OutputTiming,
+    is_composed: bool,
+    stderr: &ConsoleWriter,
+) -> io::Result<Runner> {
+    let setup = Setup {
+        name: "map",
+        limits,
+        ledger,
+        // The end of each command of a front end may forbid the next start.
+        queued_max: if is_composed { 0 } else { QUEUED_MAX },
+        remembers: options.learns,
+        metrics: MetricsCollector::new(),
+        delay: options.delay,
+        starts_in_order: timing.is_live() || is_composed,
+        services: work.services().count(),
+    };
+    let runner = Runner::start(setup, |text| stderr.line(format!("tripod: {text}")))?;
+    if options.lends_terminal {
+        runner.environment().reaper.stop_with_children();
+    }
+    Ok(runner)
+}
+
+/// Whether a command with this `outcome` would have been rerun or completed if the run had not been stopped.
+fn would_go_on(job: &Job, outcome: &Outcome) -> bool {
+    match outcome {
+        Outcome::Killed | Outcome::Starved(_) => true,
+        Outcome::OutOfMemory => false,
+        _ => !outcome.is_success() && job.has_retries(),
+    }
+}
+
+/// Waits for a signal. Returns `None` once if the supervisor has died, and then never again. Cancel-safe.
+async fn next_signal(signals: &mut Option<Signals>) -> Option<i32> {
+    let Some(listener) = signals else { return std::future::pending().await };
+    let signal = listener.next().await;
+    if signal.is_none() {
+        *signals = None;
+    }
+    signal
 }
 
 async fn sleep_until(time: Option<Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time.into()).await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn tick(ticks: &mut Option<tokio::time::Interval>) {
-    match ticks {
-        Some(ticks) => {
-            ticks.tick().await;
-        }
         None => std::future::pending().await,
     }
 }

@@ -9,11 +9,11 @@ use std::os::unix::ffi::OsStringExt;
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
+use tripod_os::exec::argument_bytes_max;
 use tripod_text::printable::one_line;
 
-use crate::batch::output::composed::Composed;
-use crate::batch::template::argument_bytes_max;
-use crate::batch::template::values::Values;
+use crate::batch::output::Composed;
+use crate::batch::template::Values;
 use blocks::BlockReader;
 pub(crate) use blocks::{Block, Records};
 pub(crate) use columns::Columns;
@@ -88,7 +88,7 @@ pub(crate) struct ListOf {
 
 /// Why the arguments cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot read arguments from {name}: {error}; give a readable file")]
+#[error("cannot read arguments from {name}: {error}")]
 pub(crate) struct InputError {
     name: String,
     error: io::Error,

@@ -1,11 +1,22 @@
-//! Jobs, and what holds them back.
+//! Jobs, and what holds them back before they can start.
+//!
+//! [`Work`] says what a batch runs: one template for many arguments, or the named tasks that [`file`](mod@file)
+//! reads. Each command becomes a [`Job`] and passes through the [`TaskGraph`], where it waits for its dependencies,
+//! its up-to-date check and its services. A job of `tripod map` has none of these, and passes at once.
 
-pub(crate) mod checks;
-pub(crate) mod dependencies;
+pub(crate) use freshness::RecordStore;
+pub(crate) use graph::{Decision, PortConflict, TaskGraph};
+pub(crate) use job::Job;
+pub(crate) use step::Effect;
+pub(crate) use work::{CommandOptions, NamedTask, Work, place_of};
+
+mod checks;
+mod dependencies;
 pub(crate) mod file;
-pub(crate) mod freshness;
-pub(crate) mod job;
-pub(crate) mod readiness;
-pub(crate) mod services;
-pub(crate) mod step;
-pub(crate) mod work;
+mod freshness;
+mod graph;
+mod job;
+mod readiness;
+mod services;
+mod step;
+mod work;

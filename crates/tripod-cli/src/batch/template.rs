@@ -15,17 +15,18 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 use std::sync::Arc;
 
+use tripod_os::exec::argument_bytes_max;
 use tripod_runner::command::Program;
 use tripod_text::console::say;
 
 pub(crate) use batch::Batch;
-pub(crate) use placeholder::{PLACEHOLDERS, Placeholder, argument_bytes_max};
+pub(crate) use placeholder::{PLACEHOLDERS, Placeholder};
 pub(crate) use program_text::interpreter_of;
 pub(crate) use segment::quote;
 use segment::{Context, Segment};
 pub(crate) use shell::{Shell, find_executable};
 pub(crate) use syntax::Syntax;
-use values::Values;
+pub(crate) use values::Values;
 
 mod batch;
 mod dialect;
@@ -36,7 +37,7 @@ mod scan;
 mod segment;
 mod shell;
 mod syntax;
-pub(crate) mod values;
+mod values;
 
 /// Begins the names of the variables that hold the parameters of a script which may change them.
 const COPY: &str = "tripod_value_";

@@ -6,7 +6,7 @@ use toml::de::DeTable;
 use tripod_machine::ledger::settings::{TABLE, text_of};
 use tripod_text::text_file::{self, Lines, lookalike};
 
-use super::{Origin, Setting, SettingsError};
+use super::{Origin, Setting, SettingProblem, SettingsError};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -27,7 +27,7 @@ pub(super) fn read(path: &Path, of_user: bool) -> Result<Vec<Setting>, SettingsE
     let table = DeTable::parse(&text).map_err(|error| {
         let start = error.span().map_or(0, |span| span.start);
         let lookalike = lookalike(&text, lines.at(start));
-        let problem = format!("this is not valid TOML: {}{lookalike}", error.message());
+        let problem = SettingProblem::Toml(format!("{}{lookalike}", error.message()));
         SettingsError::Bad { origin: origin(start), problem }
     })?;
     let mut settings = Vec::new();
@@ -37,17 +37,12 @@ pub(super) fn read(path: &Path, of_user: bool) -> Result<Vec<Setting>, SettingsE
         match text_of(value.get_ref()) {
             Some(value) => settings.push(Setting { name, value: value.into(), origin }),
             None if name == TABLE && of_user => {}
-            None if name == TABLE => {
-                let problem = format!(
-                    "[{TABLE}] is about the machine, not a project; move it to ~/.config/tripod/config.toml"
-                );
-                return Err(SettingsError::Bad { origin, problem });
-            }
             None => {
-                let problem = format!(
-                    "`{name}` is not a single value; write for example mem = \"2G\" or quiet = \
-                     true"
-                );
+                let problem = if name == TABLE {
+                    SettingProblem::MachineTable
+                } else {
+                    SettingProblem::NotSingle(name)
+                };
                 return Err(SettingsError::Bad { origin, problem });
             }
         }

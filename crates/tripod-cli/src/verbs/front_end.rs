@@ -1,4 +1,4 @@
-//! What `tripod parallel` and `tripod xargs` share: Tripod's own options, and the way to a run of [`map`].
+//! What `tripod parallel` and `tripod xargs` share: Tripod's own options, and the way to the engine.
 //!
 //! A front end means what the program of its name means. So of the user's settings, it takes only those that cannot
 //! change a result.
@@ -13,23 +13,19 @@ use std::sync::Arc;
 
 use clap::{Args, Command, FromArgMatches};
 use tripod_machine::estimates::Kind;
-use tripod_machine::ledger;
 use tripod_os::process;
-use tripod_runner::Limits;
+use tripod_text::failure::Failure;
 
-use crate::batch::engine::Plan;
+use crate::batch::engine::FrontEnd;
 use crate::batch::input::{Argument, Source};
-use crate::batch::output::composed::{Composed, FrontEnd};
-use crate::batch::output::texts::Texts;
-use crate::batch::tasks::work::Work;
-use crate::batch::template::values::Values;
-use crate::batch::template::{Shell, Template};
+use crate::batch::output::Composed;
+use crate::batch::tasks::Work;
+use crate::batch::template::{Shell, Template, Values};
 use crate::settings;
-use crate::verbs::map;
-use crate::verbs::map::args::Options;
-use getopt::Given;
+use crate::verbs::launch::{BatchArgs, Launch};
 use getopt::Known::{self, Own};
 use getopt::Takes::{Nothing, Value};
+use getopt::{Given, OptionError};
 
 pub(crate) mod getopt;
 
@@ -53,64 +49,28 @@ const SETTINGS: [&str; 4] = ["mem", "task-mem", "priority", "no-learn"];
 /// How many arguments of a command name it in messages, and tell the size of its input.
 const VALUES_MAX: usize = 16;
 
-/// A run before its commands are known.
-#[derive(Debug)]
-pub(crate) struct Launch {
-    pub(crate) options: Options,
-    pub(crate) limits: Limits,
-    ledger: ledger::Settings,
+/// Runs `commands`, which are composed on a thread of their own, and returns the exit code. Commands with the same
+/// `template` learn from each other.
+pub(super) fn run(
+    mut launch: Launch,
+    front_end: Arc<dyn FrontEnd>,
+    template: &[OsString],
+    commands: impl Iterator<Item = io::Result<Argument>> + Send + 'static,
+) -> Result<ExitCode, Failure> {
+    let options = Box::new(launch.command_options()?);
+    let kind = (!template.is_empty()).then(|| Kind::of(template));
+    let work = Work::Map { template: Template::of_lines(Shell::default()), kind, options };
+    launch.front_end = Some(front_end);
+    process::spare_leftovers();
+    launch.run(&work, Source::composed(commands), template)
 }
 
-impl Launch {
-    /// Reads the settings, and Tripod's own options among `given`.
-    ///
-    /// # Errors
-    /// A message about the first that is invalid.
-    pub(crate) fn new(given: &Given, jobs: NonZeroUsize) -> Result<Self, String> {
-        let mut options = options(given)?;
-        options.jobs = Some(jobs);
-        let ledger = ledger::Settings::load().map_err(|error| error.to_string())?;
-        let limits = map::limits(&options, &ledger).map_err(|error| error.to_string())?;
-        Ok(Self { options, limits, ledger })
-    }
-
-    /// Sets memory aside for blocks of input, and returns how many there may be.
-    ///
-    /// # Errors
-    /// A message if not even one fits.
-    pub(crate) fn set_aside(&mut self, block_bytes: usize) -> Result<NonZeroUsize, String> {
-        map::set_aside(block_bytes, &mut self.limits).map_err(|error| error.to_string())
-    }
-
-    /// Runs `commands`, which are composed on a thread of their own, and returns the exit code. Commands with the same
-    /// `template` learn from each other.
-    ///
-    /// # Errors
-    /// A message about why nothing has started.
-    pub(crate) fn run(
-        self,
-        front_end: Arc<dyn FrontEnd>,
-        template: &[OsString],
-        commands: impl Iterator<Item = io::Result<Argument>> + Send + 'static,
-    ) -> Result<ExitCode, String> {
-        let Self { options, limits, ledger } = self;
-        let defaults = options.command_options(&ledger).map_err(|error| error.to_string())?;
-        let kind = (!template.is_empty()).then(|| Kind::of(template));
-        let lines = Template::of_lines(Shell::default());
-        let work = Work::Map { template: lines, kind, options: Box::new(defaults) };
-        let source = Source::composed(commands);
-        let plan = map::plan(options, limits, ledger, work, source, Texts::default(), template);
-        let plan = plan.map_err(|error| error.to_string())?;
-        process::spare_leftovers();
-        Ok(map::carry_out(Plan { front_end: Some(front_end), ..plan }))
-    }
-}
-
-fn options(given: &Given) -> Result<Options, String> {
-    let definition = Options::augment_args(Command::new("tripod").no_binary_name(true));
-    let mut loaded = settings::load(&definition).map_err(|error| error.to_string())?;
+/// Prepares a run from the settings, and from Tripod's own options among `given`.
+pub(super) fn launch(given: &Given, jobs: NonZeroUsize) -> Result<Launch, Failure> {
+    let definition = BatchArgs::augment_args(Command::new("tripod").no_binary_name(true));
+    let mut loaded = settings::load(&definition).map_err(Failure::usage)?;
     loaded.retain(|setting| SETTINGS.contains(&setting.name.as_str()));
-    let mut flags = settings::flags(&definition, &loaded).map_err(|error| error.to_string())?;
+    let mut flags = settings::flags(&definition, &loaded).map_err(Failure::usage)?;
     flags.push("--progress=none".into());
     flags.extend((!given.has("summary")).then(|| "--quiet".into()));
     flags.extend((!given.has("log") && !given.has("logs")).then(|| "--no-log".into()));
@@ -122,10 +82,11 @@ fn options(given: &Given) -> Result<Options, String> {
         flags.push(flag);
     }
     let matches = settings::can_be_overridden(definition).try_get_matches_from(flags);
-    matches.and_then(|matches| Options::from_arg_matches(&matches)).map_err(|error| {
-        let text = error.to_string();
-        text.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
-    })
+    let mut args = matches
+        .and_then(|matches| BatchArgs::from_arg_matches(&matches))
+        .map_err(OptionError::Own)?;
+    args.jobs = Some(jobs);
+    Launch::new(args)
 }
 
 /// A command for the run, and the `values` that it is for.

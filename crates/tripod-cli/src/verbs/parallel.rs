@@ -3,7 +3,7 @@
 //! Arguments go from [`list`] through [`rows`] and [`batches`] into a [`template`]; data for standard input go from
 //! [`blocks`] into a [`feed`]. The [`composer`] makes a [`job`] of both, which the run of `tripod map` starts.
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, BufWriter, Write};
@@ -11,14 +11,16 @@ use std::num::NonZeroUsize;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use tripod_os::capacity;
+use tripod_os::{capacity, load};
 use tripod_text::console::say;
+use tripod_text::failure::Failure;
 use tripod_text::units::JOBS_MAX;
 
-use crate::batch::output::composed::FrontEnd;
-use crate::verbs::front_end::getopt::Given;
-use crate::verbs::front_end::{self, Launch, answer};
-use crate::verbs::map::args::ProgressMode;
+use crate::batch::engine::FrontEnd;
+use crate::batch::input::Argument;
+use crate::batch::output::ProgressMode;
+use crate::verbs::front_end::getopt::{Given, OptionError};
+use crate::verbs::front_end::{self, answer};
 use composer::Composer;
 use follower::Follower;
 use setting::Printing;
@@ -29,6 +31,7 @@ mod batches;
 mod blocks;
 mod composer;
 mod edit;
+mod error;
 mod feed;
 mod follower;
 mod job;
@@ -73,115 +76,109 @@ pub(crate) fn definition() -> clap::Command {
 
 /// Runs the verb with the `words` after its name, and returns its exit code.
 pub(crate) fn main(words: Vec<OsString>) -> ExitCode {
-    run(words).unwrap_or_else(|message| {
-        say(message);
-        ExitCode::from(EXIT_ERROR)
-    })
+    run(words).unwrap_or_else(|failure| failure.exit_code(EXIT_ERROR).report())
 }
 
-fn run(words: Vec<OsString>) -> Result<ExitCode, String> {
+fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
     let (given, mut words) = profile::read(words)?;
     if let Some(code) = answer_question(&given)? {
         return Ok(code);
     }
     refusals::check(&given)?;
-    let mut launch = Launch::new(&given, jobs(&given)?)?;
+    let mut launch = front_end::launch(&given, jobs(&given)?)?;
     let time = |name| given.read(name, "a time such as 2.5 or 1m30s", notation::duration);
-    launch.options.timeout = time("timeout")?.filter(|timeout| !timeout.is_zero());
-    launch.options.delay = time("delay")?;
+    launch.args.timeout = time("timeout")?.filter(|timeout| !timeout.is_zero());
+    launch.args.delay = time("delay")?;
     if ["bar", "eta", "progress"].iter().any(|name| given.has(name)) {
-        launch.options.progress = ProgressMode::Auto;
+        launch.args.progress = ProgressMode::Auto;
     }
-    let blocks_max = match assembly::reads_blocks(&given) {
-        true => Some(launch.set_aside(feed::block_bytes(&given)?)?),
-        false => None,
+    let blocks_max = if assembly::reads_blocks(&given) {
+        launch.reserve_blocks(feed::block_bytes(&given)?)?
+    } else {
+        NonZeroUsize::MAX
     };
     let mut composer = assembly::composer(&given, &mut words, launch.limits.jobs)?;
-    composer.places = composer.places.min(blocks_max.unwrap_or(NonZeroUsize::MAX));
+    composer.places = composer.places.min(blocks_max);
     if given.has("dry-run") {
         if given.has("results") || given.has("files") {
             say("--dry-run prints the commands, and saves no output");
         }
         return print_commands(composer).or_else(|error| match error.kind() {
             io::ErrorKind::BrokenPipe => Ok(ExitCode::SUCCESS),
-            _ => Err(error.to_string()),
+            _ => Err(Failure::new(error)),
         });
     }
     let printing = composer.setting.printing;
-    launch.options.output.line_buffer = printing == Printing::ByLine;
-    launch.options.output.keep_order = composer.setting.keeps_order && printing != Printing::ByLine;
+    launch.args.output.line_buffer = printing == Printing::ByLine;
+    launch.args.output.keep_order = composer.setting.keeps_order && printing != Printing::ByLine;
     let follower = (given.has("line-buffer") && printing == Printing::AtTheEnd).then(Follower::new);
     let tally = Arc::clone(&composer.setting.tally);
     let jobs = std::iter::from_fn(move || composer.next().transpose()).map(move |job| {
         let job = Arc::new(job?);
-        follower.iter().for_each(|follower| follower.add(&job));
+        if let Some(follower) = &follower {
+            follower.add(&job);
+        }
         let argument = front_end::argument(job.clone(), &job.values);
         let size_bytes = Some(job.fed_bytes).filter(|bytes| *bytes > 0).or(argument.size_bytes);
-        Ok(crate::batch::input::Argument { size_bytes, ..argument })
+        Ok(Argument { size_bytes, ..argument })
     });
-    launch.run(tally, &words, jobs)
+    front_end::run(launch, tally, &words, jobs)
 }
 
 /// Answers an option such as `--version`, if there is one.
-fn answer_question(given: &Given) -> Result<Option<ExitCode>, String> {
+fn answer_question(given: &Given) -> Result<Option<ExitCode>, OptionError> {
     let wanted =
         given.read("minversion", "a version such as 20170422", |text| text.parse::<u32>().ok())?;
-    let text = match () {
-        () if given.has("help") => {
-            definition().bin_name("tripod parallel").render_help().to_string()
-        }
+    let text = if given.has("help") {
+        definition().bin_name("tripod parallel").render_help().to_string()
+    } else if given.has("version") {
         // Scripts look for these words, to tell it from the `parallel` of moreutils.
-        () if given.has("version") => {
-            format!("tripod {}, compatible with GNU parallel {VERSION}", env!("CARGO_PKG_VERSION"))
-        }
-        () if given.has("max-line-length-allowed") => batches::LINE_BYTES_POSSIBLE.to_string(),
-        () if given.has("number-of-threads") => capacity::processors().to_string(),
-        () if given.has("number-of-cores") => processors_by("core_cpus_list").to_string(),
-        () if given.has("number-of-sockets") => processors_by("package_cpus_list").to_string(),
-        () if wanted.is_some() => VERSION.to_string(),
-        () => return Ok(None),
+        format!("tripod {}, compatible with GNU parallel {VERSION}", env!("CARGO_PKG_VERSION"))
+    } else if given.has("max-line-length-allowed") {
+        batches::LINE_BYTES_POSSIBLE.to_string()
+    } else if given.has("number-of-threads") {
+        capacity::processors().to_string()
+    } else if given.has("number-of-cores") {
+        load::cores().to_string()
+    } else if given.has("number-of-sockets") {
+        load::sockets().to_string()
+    } else if wanted.is_some() {
+        VERSION.to_string()
+    } else {
+        return Ok(None);
     };
     let code = answer(text);
     Ok(Some(if wanted > Some(VERSION) { ExitCode::from(EXIT_ERROR) } else { code }))
 }
 
-fn jobs(given: &Given) -> Result<NonZeroUsize, String> {
-    let processors = match () {
-        () if given.has("use-sockets-instead-of-threads") => processors_by("package_cpus_list"),
-        () if given.has("use-cores-instead-of-threads") => processors_by("core_cpus_list"),
-        () => capacity::processors().get(),
+fn jobs(given: &Given) -> Result<NonZeroUsize, OptionError> {
+    let processors = if given.has("use-sockets-instead-of-threads") {
+        load::sockets()
+    } else if given.has("use-cores-instead-of-threads") {
+        load::cores()
+    } else {
+        capacity::processors().get()
     };
     let in_file = |name: &str| notation::jobs(&fs::read_to_string(name).ok()?, processors);
     let parse = |text: &str| notation::jobs(text, processors).or_else(|| in_file(text));
     let jobs = given.read("jobs", "a number such as 4, 50% or +2, or a file with one", parse)?;
-    let usual = match () {
-        () if given.has("tee") => 0,
-        () if given.has("tty") => 1,
-        () => processors,
+    let usual = if given.has("tee") {
+        0
+    } else if given.has("tty") {
+        1
+    } else {
+        processors
     };
     Ok(NonZeroUsize::new(jobs.unwrap_or(usual)).unwrap_or(JOBS_MAX))
 }
 
-/// The number of cores or sockets, by the file of the kernel that lists the threads of each.
-fn processors_by(list: &str) -> usize {
-    let threads = fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
-    let lists =
-        threads.filter_map(|thread| fs::read(thread.path().join("topology").join(list)).ok());
-    lists.collect::<BTreeSet<_>>().len().clamp(1, capacity::processors().get())
-}
-
 /// `--dry-run`.
 fn print_commands(mut composer: Composer) -> io::Result<ExitCode> {
-    let (mut out, mut running) =
-        (BufWriter::new(io::stdout().lock()), std::collections::VecDeque::new());
+    let (mut out, mut running) = (BufWriter::new(io::stdout().lock()), VecDeque::new());
     while let Some(job) = composer.next()? {
         job.write_line(&job.text, &mut out)?;
-        if job
-            .setting
-            .tally
-            .count(if job.is_skipped { End::SKIPPED } else { End::SUCCESS })
-            .is_some()
-        {
+        let end = if job.is_skipped { End::SKIPPED } else { End::SUCCESS };
+        if job.setting.tally.count(end).is_some() {
             break;
         }
         // So the job slots take turns.

@@ -58,9 +58,9 @@ pub(crate) struct ReplayArgs {
     json: bool,
 }
 
-fn parse_load(text: &str) -> Result<f64, String> {
+fn parse_load(text: &str) -> Result<f64, &'static str> {
     let load = text.parse().ok().filter(|load: &f64| (0.01..=100.0).contains(load));
-    load.ok_or_else(|| "write a number from 0.01 to 100, such as 0.9".to_owned())
+    load.ok_or("write a number from 0.01 to 100, such as 0.9")
 }
 
 /// Why the simulation failed.

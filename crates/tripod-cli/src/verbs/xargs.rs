@@ -8,14 +8,16 @@ use std::fs::File;
 use std::io::{self, BufReader};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use tripod_runner::slots::Slots;
 use tripod_text::console::say;
+use tripod_text::failure::Failure;
 
 use crate::batch::input::Argument;
-use crate::verbs::front_end::{self, Launch};
+use crate::verbs::front_end;
 use batches::Batches;
 use command::{Command, Shared};
 use items::Items;
@@ -43,6 +45,17 @@ Exit codes: 0 success, 123 a command failed, 124 one exited with 255, 125 one wa
 Example:
   find . -name '*.log' -print0 | tripod xargs --mem 2G -0 -n 1 -P 8 xz -9";
 
+/// Why `tripod xargs` starts no command.
+#[derive(Debug, thiserror::Error)]
+enum XargsError {
+    #[error("cannot open {}: {error}", path.display())]
+    Open { path: PathBuf, error: io::Error },
+    #[error("cannot read standard input: {0}")]
+    Stdin(io::Error),
+    #[error("--process-slot-var needs the name of a variable")]
+    SlotVariable,
+}
+
 /// The verb, for the help.
 pub(crate) fn definition() -> clap::Command {
     let verb = clap::Command::new(NAME).about("Run a command line of xargs within memory limits");
@@ -51,13 +64,10 @@ pub(crate) fn definition() -> clap::Command {
 
 /// Runs the verb with the `words` after its name, and returns its exit code.
 pub(crate) fn main(words: Vec<OsString>) -> ExitCode {
-    run(words).unwrap_or_else(|message| {
-        say(message);
-        ExitCode::from(EXIT_ERROR)
-    })
+    run(words).unwrap_or_else(|failure| failure.exit_code(EXIT_ERROR).report())
 }
 
-fn run(words: Vec<OsString>) -> Result<ExitCode, String> {
+fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
     let (given, mut words) = TABLE.parse(words)?;
     if given.has("help") {
         return Ok(front_end::answer(definition().bin_name("tripod xargs").render_help()));
@@ -75,23 +85,20 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, String> {
     if words.is_empty() {
         words.push("echo".into());
     }
-    let input = open(options.file.as_deref())?;
+    let input = open(options.file.as_deref()).map_err(Failure::new)?;
     let items = Items::new(BufReader::new(input), options.syntax.clone());
-    let batches = Batches::new(&words, items, &options)?;
-    let launch = Launch::new(&given, options.jobs)?;
+    let batches = Batches::new(&words, items, &options).map_err(Failure::new)?;
+    let launch = front_end::launch(&given, options.jobs)?;
     let shared = Arc::new(Shared::new(options));
-    launch.run(shared.clone(), &words, commands(batches, shared))
+    front_end::run(launch, shared.clone(), &words, commands(batches, shared))
 }
 
-fn open(file: Option<&[u8]>) -> Result<File, String> {
+fn open(file: Option<&[u8]>) -> Result<File, XargsError> {
     match file.map(OsStr::from_bytes) {
         Some(path) => {
-            File::open(path).map_err(|error| format!("cannot open {}: {error}", path.display()))
+            File::open(path).map_err(|error| XargsError::Open { path: path.into(), error })
         }
-        None => match io::stdin().as_fd().try_clone_to_owned() {
-            Ok(stdin) => Ok(stdin.into()),
-            Err(error) => Err(format!("cannot read standard input: {error}")),
-        },
+        None => io::stdin().as_fd().try_clone_to_owned().map(File::from).map_err(XargsError::Stdin),
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tripod_text::units::whole_ms;
 
-use crate::batch::tasks::job::Job;
+use crate::batch::tasks::Job;
 
 /// Every so many commands, the oldest is next, so that an endless stream of longer ones does not
 /// starve it.
@@ -150,8 +150,8 @@ mod tests {
     use super::*;
     use crate::batch::input::Argument;
     use crate::batch::log::journal::Known;
-    use crate::batch::tasks::work::{CommandOptions, Work};
-    use crate::batch::template::values::Values;
+    use crate::batch::tasks::{CommandOptions, Work};
+    use crate::batch::template::Values;
     use crate::batch::template::{Shell, Syntax, Template};
     use tripod_machine::estimates::Kind;
     use tripod_runner::Limits;

@@ -11,12 +11,12 @@ use std::time::Instant;
 use tripod_os::process::{SIGNAL_PATIENCE, is_stop_request, supervisor};
 use tripod_runner::command::Outcome;
 
-use super::{Ended, Run};
+use super::attempts::EndedAttempt;
 
 #[derive(Default)]
 pub(super) struct Casualties {
     /// Commands that a signal has ended, and when that counts as their failure.
-    held: VecDeque<(Instant, Ended)>,
+    held: VecDeque<(Instant, EndedAttempt)>,
     /// The failures around the first signal, or else the latest ones: when, and their numbers in the log.
     failures: VecDeque<(Instant, u64)>,
     signalled: Option<Instant>,
@@ -30,6 +30,41 @@ impl Casualties {
     /// When the first held result is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.held.front().map(|(due, _)| *due)
+    }
+
+    /// Holds back a result if a signal has ended its command, and otherwise returns it. A command that `had_terminal`
+    /// gets Ctrl-C alone, so the run has no signal to wait for.
+    pub(super) fn screen(
+        &mut self,
+        ended: EndedAttempt,
+        had_terminal: bool,
+    ) -> Option<EndedAttempt> {
+        let is_suspect = ended.result.as_ref().is_ok_and(|finished| {
+            let outcome = &finished.outcome;
+            is_stop_request(outcome.signal(), outcome.exit_code())
+                && !(had_terminal && outcome.is_interrupt())
+        });
+        if !is_suspect {
+            return Some(ended);
+        }
+        self.held.push_back((Instant::now() + SIGNAL_PATIENCE, ended));
+        None
+    }
+
+    /// Returns a held result that is due. Once the run `is_interrupted`, all are due, and count as killed.
+    pub(super) fn release(&mut self, now: Instant, is_interrupted: bool) -> Option<EndedAttempt> {
+        let (_, mut ended) = self.held.pop_front_if(|(due, _)| is_interrupted || *due <= now)?;
+        if is_interrupted && let Ok(finished) = &mut ended.result {
+            finished.outcome = Outcome::Killed;
+        }
+        Some(ended)
+    }
+
+    /// The log entries that a resumed run should repeat: the failures around a signal that reached the whole job.
+    pub(super) fn to_retract(&self, exit_signal: Option<i32>) -> impl Iterator<Item = u64> {
+        let hit_all =
+            self.signalled.is_some() && exit_signal.is_some_and(supervisor::has_reached_both);
+        self.failures.iter().filter(move |_| hit_all).map(|(_, entry)| *entry)
     }
 
     pub(super) fn note_signal(&mut self, now: Instant) {
@@ -49,45 +84,6 @@ impl Casualties {
         if self.signalled.is_none() {
             let old = self.failures.partition_point(|(ended, _)| *ended + SIGNAL_PATIENCE < now);
             self.failures.drain(..old);
-        }
-    }
-}
-
-impl Run {
-    /// Takes the end of an attempt, at once unless a signal has caused it.
-    pub(super) fn on_result(&mut self, ended: Ended) {
-        // The run may be over before it looks for news again.
-        self.runner.take_news().iter().for_each(|news| self.stderr.line(format!("tripod: {news}")));
-        let is_suspect = |outcome: &Outcome| {
-            // The run has no signal to wait for if the command had the terminal.
-            let is_ctrl_c = self.terminal.is_some() && outcome.is_interrupt();
-            is_stop_request(outcome.signal(), outcome.exit_code()) && !is_ctrl_c
-        };
-        match ended.result.as_ref().is_ok_and(|finished| is_suspect(&finished.outcome)) {
-            true => self.casualties.held.push_back((Instant::now() + SIGNAL_PATIENCE, ended)),
-            false => self.on_ended(ended),
-        }
-    }
-
-    /// Takes the held results that are due; all of them as interrupted once the run has received a signal.
-    pub(super) fn release_casualties(&mut self, now: Instant) {
-        let is_interrupted = self.summary.interrupted;
-        while self.casualties.next_due().is_some_and(|due| is_interrupted || due <= now)
-            && let Some((_, mut ended)) = self.casualties.held.pop_front()
-        {
-            if is_interrupted && let Ok(finished) = &mut ended.result {
-                finished.outcome = Outcome::Killed;
-            }
-            self.on_ended(ended);
-        }
-    }
-
-    /// Lets a resumed run repeat the commands that failed when a signal reached more than this program.
-    pub(super) fn retract_failures(&self) {
-        if self.casualties.signalled.is_some()
-            && self.exit_signal.is_some_and(supervisor::has_reached_both)
-        {
-            self.casualties.failures.iter().for_each(|(_, entry)| self.journal.retract(*entry));
         }
     }
 }

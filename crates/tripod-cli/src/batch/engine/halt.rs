@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use crate::batch::log::event::Summary;
+use crate::batch::output::Summary;
 
 /// When to end a run, and how.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -62,16 +62,18 @@ impl Halt {
     }
 }
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "write `soon` (running commands finish) or `now` (they are killed), then `fail`, `success` or `done` \
+     with a number or share, such as soon,fail=3 or now,success=1"
+)]
+pub(crate) struct InvalidHalt;
+
 impl FromStr for Halt {
-    type Err = String;
+    type Err = InvalidHalt;
 
     /// Reads `soon,fail=3`, `now,success=1`, `soon,done=30%`, `never`, and the older `0`, `1`, `2`.
-    fn from_str(text: &str) -> Result<Self, String> {
-        let problem = || {
-            "write `soon` (running commands finish) or `now` (they are killed), then `fail`, \
-             `success` or `done` with a number or share, such as soon,fail=3 or now,success=1"
-                .to_owned()
-        };
+    fn from_str(text: &str) -> Result<Self, InvalidHalt> {
         let text = match text {
             "never" | "0" => return Ok(Self { limit: Limit::Never, ..Self::FIRST_FAILURE }),
             "1" => "soon,fail=1",
@@ -80,18 +82,18 @@ impl FromStr for Halt {
             "-2" => "now,success=1",
             text => text,
         };
-        let (when, why) = text.split_once(',').ok_or_else(problem)?;
-        let (what, limit) = why.split_once('=').ok_or_else(problem)?;
+        let (when, why) = text.split_once(',').ok_or(InvalidHalt)?;
+        let (what, limit) = why.split_once('=').ok_or(InvalidHalt)?;
         let kills = match when {
             "now" => true,
             "soon" => false,
-            _ => return Err(problem()),
+            _ => return Err(InvalidHalt),
         };
         let what = match what {
             "fail" => What::Failures,
             "success" => What::Successes,
             "done" => What::Ends,
-            _ => return Err(problem()),
+            _ => return Err(InvalidHalt),
         };
         let limit = match limit.strip_suffix('%') {
             Some(percent) => percent
@@ -101,7 +103,7 @@ impl FromStr for Halt {
                 .map(Limit::Percent),
             None => limit.parse().ok().filter(|count| *count > 0).map(Limit::Commands),
         };
-        Ok(Self { kills, what, limit: limit.ok_or_else(problem)? })
+        Ok(Self { kills, what, limit: limit.ok_or(InvalidHalt)? })
     }
 }
 
@@ -127,7 +129,10 @@ mod tests {
     #[test]
     fn anything_else_is_refused_with_examples() {
         for text in ["", "fail", "soon", "soon,fail", "soon,fail=0", "late,fail=1", "now,fail=x%"] {
-            assert!(text.parse::<Halt>().unwrap_err().contains("soon,fail=3"), "{text}");
+            assert!(
+                text.parse::<Halt>().unwrap_err().to_string().contains("soon,fail=3"),
+                "{text}"
+            );
         }
         assert_eq!("1".parse(), Ok(Halt::FIRST_FAILURE));
     }

@@ -1,131 +1,182 @@
-//! How a run ends early: by a signal, a lost reader of its output, or `--halt`.
+//! Decides whether a run ends early, and with which exit status: after a signal, `--halt`, an error, or when the
+//! reader of its output has gone. The engine applies the decision to the commands.
 
 use std::io;
-use std::time::Instant;
+use std::sync::Arc;
 
-use rustix::process::{Signal, getpid, kill_process};
-use tripod::Drain;
+use tripod_os::process::reaper::ExitStatus;
+use tripod_os::process::supervisor;
+use tripod_os::signal::{self, SIGHUP, SIGINT, SIGKILL, SIGPIPE};
 
-use super::{Run, Stop};
-use crate::batch::output::composed::Halting;
+use super::halt::Halt;
+use super::plan::FrontEnd;
+use crate::batch::EXIT_FAILED;
+use crate::batch::output::{ConsoleWriter, Halting, Summary};
+
+/// How much of a run is stopped. A stop can only become stronger.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stop {
+    /// Nothing new is started, except for the tasks that always run.
+    Starts,
+    /// Running commands are killed as well.
+    Running,
+    /// All commands are killed, and the tasks that always run do not start.
+    Everything,
+}
 
 impl From<Halting> for Stop {
     fn from(halting: Halting) -> Self {
         match halting {
-            Halting::Soon => Self::Feeding,
+            Halting::Soon => Self::Starts,
             Halting::Now => Self::Running,
         }
     }
 }
 
-impl Run {
-    /// Ends the run early, if that was asked for and the time has come.
-    pub(super) fn halt(&mut self) {
-        let Some(halt) = self.options.halt() else { return };
-        if self.stop.is_none()
-            && !self.dependencies.is_in_finale()
-            && halt.is_reached(&self.ended, self.read)
-        {
-            self.has_reached_aim = halt.is_success();
-            self.stop(if halt.kills { Stop::Running } else { Stop::Feeding });
+#[derive(Debug, Default)]
+pub(super) struct Stopping {
+    front_end: Option<Arc<dyn FrontEnd>>,
+    halt: Option<Halt>,
+    /// The results that count for `--halt`. Those of a resumed run do not.
+    counted: Summary,
+    level: Option<Stop>,
+    /// Whether `--halt` has ended the run because enough commands succeeded.
+    pub(super) has_reached_aim: bool,
+    /// Whether a signal has asked the run to end.
+    pub(super) is_interrupted: bool,
+    /// Whether the reader of standard output has gone.
+    pub(super) is_output_closed: bool,
+    /// Whether Ctrl-C has reached only the command that had the terminal.
+    pub(super) has_taken_ctrl_c: bool,
+    /// The signal that decides the exit code.
+    pub(super) exit_signal: Option<i32>,
+    /// An error of the run itself, to print at the end.
+    pub(super) error: Option<io::Error>,
+}
+
+impl Stopping {
+    pub(super) fn new(halt: Option<Halt>, front_end: Option<Arc<dyn FrontEnd>>) -> Self {
+        Self { front_end, halt, ..Self::default() }
+    }
+
+    /// `None` while the run goes on as planned.
+    pub(super) fn level(&self) -> Option<Stop> {
+        self.level
+    }
+
+    /// Raises the level to `stop`. Returns false if it was that high already.
+    pub(super) fn raise(&mut self, stop: Stop) -> bool {
+        let is_higher = self.level < Some(stop);
+        self.level = self.level.max(Some(stop));
+        is_higher
+    }
+
+    /// Whether commands may start. Those of the finale do so even after most stops.
+    pub(super) fn may_start(&self, is_in_finale: bool) -> bool {
+        match self.level {
+            None => true,
+            Some(Stop::Starts | Stop::Running) => is_in_finale,
+            Some(Stop::Everything) => false,
         }
     }
 
-    pub(super) fn on_signal(&mut self, signal: Option<i32>) {
-        if signal != Some(libc::SIGTSTP) {
-            self.casualties.note_signal(Instant::now());
+    /// Counts a final result for `--halt`.
+    pub(super) fn count(&mut self, is_success: bool) {
+        self.counted.count(is_success);
+    }
+
+    /// Whether the next failure will end the run.
+    pub(super) fn is_one_failure_away(&self) -> bool {
+        self.halt.is_some_and(|halt| halt.is_one_failure_away(&self.counted))
+    }
+
+    /// The stop that `--halt` asks for now, if any. `total` is the number of commands so far.
+    pub(super) fn check_halt(&mut self, total: u64) -> Option<Stop> {
+        let halt = self
+            .halt
+            .filter(|halt| self.level.is_none() && halt.is_reached(&self.counted, total))?;
+        self.has_reached_aim = halt.is_success();
+        Some(if halt.kills { Stop::Running } else { Stop::Starts })
+    }
+
+    /// The stop that `signal` asks for; `None` stands for the death of the supervisor. `running` counts the commands
+    /// that the user would wait for.
+    pub(super) fn on_signal(
+        &mut self,
+        signal: Option<i32>,
+        running: impl FnOnce() -> usize,
+        stderr: &ConsoleWriter,
+    ) -> Stop {
+        let is_first = !std::mem::replace(&mut self.is_interrupted, true);
+        if is_first || signal != Some(SIGINT) {
+            self.exit_signal = Some(signal.unwrap_or(SIGKILL));
         }
-        let is_first = !self.summary.interrupted && signal != Some(libc::SIGTSTP);
-        if let Some((front_end, signal)) = self.front_end.as_ref().zip(signal).filter(|_| is_first)
-        {
-            (self.summary.interrupted, self.exit_signal) = (true, Some(signal));
-            let halting = front_end.halting_for(signal);
-            if signal == libc::SIGHUP && halting == Halting::Soon {
-                self.stderr
-                    .line("tripod: SIGHUP: no more commands start; SIGTERM stops the running ones");
+        match (signal, &self.front_end) {
+            (Some(signal), Some(front_end)) if is_first => {
+                let halting = front_end.halting_for(signal);
+                if signal == SIGHUP && halting == Halting::Soon {
+                    stderr.line(
+                        "tripod: SIGHUP: no more commands start; SIGTERM stops the running ones",
+                    );
+                }
+                halting.into()
             }
-            return self.stop(halting.into());
-        }
-        match signal {
-            Some(libc::SIGINT) if !self.summary.interrupted => {
-                self.summary.interrupted = true;
-                self.exit_signal = Some(libc::SIGINT);
-                self.stderr.line(match self.running_jobs() {
+            (Some(SIGINT), None) if is_first => {
+                stderr.line(match running() {
                     0 => "tripod: interrupted".to_owned(),
                     running => format!(
                         "tripod: interrupted; waiting for {running} running (Ctrl-C again kills them)"
                     ),
                 });
-                self.stop(Stop::Feeding);
+                Stop::Starts
             }
-            Some(libc::SIGINT) => self.stop(Stop::Everything),
-            Some(libc::SIGTSTP) => self.suspend(),
-            signal => {
-                // After SIGTERM or similar signals, or the end of the supervisor, leave no processes
-                // behind.
-                self.has_supervisor = signal.is_some();
-                self.summary.interrupted = true;
-                self.exit_signal = Some(signal.unwrap_or(libc::SIGKILL));
-                self.stop(Stop::Everything);
-            }
+            _ => Stop::Everything,
         }
     }
 
-    /// How many commands run that are not services.
-    fn running_jobs(&self) -> usize {
-        let running = self.runner.monitor().running().into_iter();
-        running.filter(|command| self.services.phase(command.number).is_none()).count()
-    }
-
-    /// Suspends this process and all commands, until the user resumes them.
-    fn suspend(&mut self) {
-        let monitor = self.runner.monitor();
-        monitor.set_suspended(true);
-        self.progress.suspend();
-        self.terminal.iter().for_each(|terminal| terminal.suspend());
-        let _ = kill_process(getpid(), Signal::STOP);
-        self.terminal.iter().for_each(|terminal| terminal.resume());
-        monitor.set_suspended(false);
-    }
-
-    pub(super) fn on_output_error(&mut self, error: io::Error) {
+    /// The stop after results could not be written.
+    pub(super) fn on_output_error(&mut self, error: io::Error, stderr: &ConsoleWriter) -> Stop {
         if error.kind() == io::ErrorKind::BrokenPipe {
             // Stop without a message, like any program whose reader is gone.
-            self.exit_signal = Some(libc::SIGPIPE);
+            self.exit_signal = Some(SIGPIPE);
             self.is_output_closed = true;
         } else {
-            self.stderr.line(format!("tripod: cannot write results: {error}"));
+            stderr.line(format!("tripod: cannot write results: {error}"));
             self.error = Some(error);
         }
-        self.stop(Stop::Running);
+        Stop::Running
     }
 
-    pub(super) fn stop(&mut self, how: Stop) {
-        if self.stop >= Some(how) {
-            return;
+    /// Whether a signal or an error has killed the commands. The reader of the output may then have stopped reading,
+    /// while after `--halt` it is only slow.
+    pub(super) fn is_forced(&self) -> bool {
+        self.level >= Some(Stop::Running) && (self.exit_signal.is_some() || self.error.is_some())
+    }
+
+    pub(super) fn exit_code(&self, summary: &Summary) -> u8 {
+        if let Some(front_end) = &self.front_end {
+            return front_end.exit_code(self.exit_signal, self.error.is_some());
         }
-        self.stop = Some(how);
-        if how == Stop::Everything {
-            self.checks.abandon();
-            self.runner.stop(Drain::Now);
-        } else if !self.dependencies.is_in_finale() {
-            self.runner.close();
-            for &number in self.submitted.keys() {
-                self.runner.withdraw(number);
-                // Services end after their users.
-                if how == Stop::Running && self.services.phase(number).is_none() {
-                    self.runner.cancel(number);
-                }
-            }
+        let has_failed =
+            summary.failed > summary.failed_allowed || summary.not_run > 0 || self.error.is_some();
+        match self.exit_signal {
+            Some(signal) => 128 + u8::try_from(signal).unwrap_or(0),
+            None if has_failed && !self.has_reached_aim => EXIT_FAILED,
+            None => 0,
         }
     }
 
-    /// Whether commands may start: the tasks that always run do so even after most stops.
-    pub(super) fn may_start(&self) -> bool {
-        match self.stop {
-            None => true,
-            Some(Stop::Feeding | Stop::Running) => self.dependencies.is_in_finale(),
-            Some(Stop::Everything) => false,
+    /// After Ctrl-C the process ends by the signal, so that a loop of the calling shell ends too. A program that has
+    /// sent SIGINT to this process alone gets the exit code.
+    pub(super) fn exit_status(&self, exit_code: u8) -> ExitStatus {
+        if self.has_taken_ctrl_c {
+            // The terminal would have sent it to the whole process group, with the calling shell.
+            signal::send(0, SIGINT);
+        }
+        let is_ctrl_c = self.has_taken_ctrl_c || supervisor::has_reached_both(SIGINT);
+        match self.exit_signal {
+            None | Some(SIGINT) if is_ctrl_c => ExitStatus::Signal(SIGINT),
+            _ => ExitStatus::Code(exit_code),
         }
     }
 }

@@ -3,13 +3,12 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
-use std::os::fd::AsRawFd;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use flate2::Crc;
-use rustix::fs::{MemfdFlags, memfd_create};
+use tripod_os::{files, private};
 
-use crate::batch::template::values::Values;
+use crate::batch::template::Values;
 
 /// How the input is divided.
 #[derive(Debug, Clone)]
@@ -63,7 +62,7 @@ impl Block {
     /// # Errors
     /// If there are no file descriptors left.
     pub(crate) fn reader(&self) -> io::Result<File> {
-        File::open(format!("/proc/self/fd/{}", self.file.as_raw_fd()))
+        File::open(private::path_of(&self.file))
     }
 }
 
@@ -98,7 +97,11 @@ impl<R: Read> BlockReader<R> {
     pub(super) fn next(&mut self) -> io::Result<Option<(Values, Block)>> {
         self.places.take();
         // Gives the place back if nothing comes of it.
-        let mut block = Block { file: memory_file()?, len: 0, places: Arc::clone(&self.places) };
+        let mut block = Block {
+            file: files::in_memory("tripod-block")?,
+            len: 0,
+            places: Arc::clone(&self.places),
+        };
         if std::mem::take(&mut self.records.has_header) {
             self.read_header()?;
         }
@@ -186,10 +189,6 @@ impl<R: Read> BlockReader<R> {
         let Records { end, start, .. } = &self.records;
         self.rest[..position].ends_with(end) && self.rest[position..].starts_with(start)
     }
-}
-
-fn memory_file() -> io::Result<File> {
-    Ok(memfd_create("tripod-block", MemfdFlags::CLOEXEC)?.into())
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::num::NonZeroUsize;
 
-use crate::batch::template::values::Values;
+use crate::batch::template::Values;
 
 /// How many arguments a command gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,9 +6,10 @@ use std::io::{self, BufRead, BufReader, ErrorKind, IsTerminal, Read};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
+use tripod_os::exec::argument_bytes_max;
+
 use super::lines::{self, Lines};
 use super::{columns, words};
-use crate::batch::template::argument_bytes_max;
 
 /// Where a list is.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::change::Change;
 use super::output::Kept;
+use crate::batch::output::{Skip, Summary};
 
 /// The version of the run log.
 pub(crate) const VERSION: u32 = 2;
@@ -121,14 +122,6 @@ pub(crate) struct Skipped {
     pub(crate) cause: Skip,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Skip {
-    UpToDate,
-    /// It is a service, and none of its users has to run.
-    NotNeeded,
-}
-
 /// A service has passed its check.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Ready {
@@ -185,53 +178,6 @@ pub(crate) struct Sample {
     pub(crate) memory_used_bytes: u64,
     pub(crate) memory_reserved_bytes: u64,
     pub(crate) memory_budget_bytes: u64,
-}
-
-/// The run as a whole.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-// Logs of older versions lack some fields.
-#[serde(default)]
-pub(crate) struct Summary {
-    pub(crate) commands: u64,
-    pub(crate) succeeded: u64,
-    pub(crate) failed: u64,
-    /// Those of the failed that may fail.
-    pub(crate) failed_allowed: u64,
-    /// Tasks that did not have to run.
-    pub(crate) skipped: u64,
-    /// Arguments that were read but not run, after an interrupt or with `--fail-fast`.
-    pub(crate) not_run: u64,
-    pub(crate) wall_ms: u64,
-    pub(crate) jobs: usize,
-    pub(crate) memory_budget_bytes: u64,
-    pub(crate) memory_peak_bytes: u64,
-    /// How many times a command waited because the budget had no room for it.
-    pub(crate) memory_waits: u64,
-    /// How many times a command was killed because it exceeded its reservation.
-    pub(crate) memory_stops: u64,
-    /// How long low system memory delayed commands, regardless of the budget.
-    pub(crate) machine_short_ms: u64,
-    pub(crate) retries: u64,
-    pub(crate) interrupted: bool,
-    pub(crate) exit_code: u8,
-}
-
-impl Skip {
-    pub(crate) fn in_words(self) -> &'static str {
-        match self {
-            Self::UpToDate => "up to date",
-            Self::NotNeeded => "not needed",
-        }
-    }
-}
-
-impl Summary {
-    /// Counts a command that has ended.
-    pub(crate) fn count(&mut self, is_success: bool) {
-        self.commands += 1;
-        self.succeeded += u64::from(is_success);
-        self.failed += u64::from(!is_success);
-    }
 }
 
 impl RunBegan {

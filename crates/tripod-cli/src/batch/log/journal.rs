@@ -5,7 +5,6 @@
 //! its files before the event for its end is written. Commands whose end was not yet written run
 //! again. Nothing is synced: after a power failure the last seconds may be missing.
 
-use std::ffi::OsStr;
 use std::io;
 use std::path::{self, PathBuf};
 use std::sync::Arc;
@@ -19,18 +18,11 @@ use tripod_runner::command::{Environment, Stream};
 use tripod_text::units::{Elapsed, unix_ms, whole_ms};
 
 use super::change::Change;
-use super::event::{
-    Ended, Event, Lost, Outdated, Queued, Ready, RunBegan, Skip, Skipped, Started, Summary,
-};
+use super::event::{Ended, Event, Lost, Outdated, Queued, Ready, RunBegan, Skipped, Started};
 use super::location::{self, OUTPUT};
 use super::output::Kept;
-use crate::batch::input::Argument;
-use crate::batch::output::capture::Finished;
-use crate::batch::output::console_writer::ConsoleWriter;
-use crate::batch::output::joblog;
-use crate::batch::output::report::CommandReport;
-use crate::batch::tasks::work::Work;
-use crate::batch::template::values::Values;
+use crate::batch::output::{CommandReport, ConsoleWriter, Finished, Skip, Summary, joblog};
+use crate::batch::template::Values;
 pub(crate) use log_dir::{Choice, Resume, Resumed, RunLogDir, RunLogDirError, open_project_dir};
 use output::Copies;
 use previous_run::Reading;
@@ -80,6 +72,25 @@ pub(crate) struct Attempt {
     pub(crate) number: u32,
 }
 
+/// What identifies a command when a run is resumed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Naming {
+    Argument,
+    /// The argument and the text of the command, which may contain its number.
+    Command,
+    /// The name of a task and its script.
+    Task,
+}
+
+/// Why a run cannot do without its log.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum JournalError {
+    #[error("cannot resume the run in {path}: {error}")]
+    Resume { path: PathBuf, error: io::Error },
+    #[error("cannot write the run log in {path}: {error}")]
+    Write { path: PathBuf, error: io::Error },
+}
+
 impl Journal {
     /// Creates a log in `log_dir`, or continues an existing one and returns its contents.
     ///
@@ -88,36 +99,33 @@ impl Journal {
     /// continues without a log, and prints a note.
     pub(crate) fn start(
         log_dir: Option<RunLogDir>,
-        work: &Work,
+        naming: Naming,
         limits: Limits,
         environment: &Arc<Environment>,
         stderr: &ConsoleWriter,
-    ) -> io::Result<(Self, PreviousRun)> {
+    ) -> Result<(Self, PreviousRun), JournalError> {
         let memory = environment.memory.clone();
         let none = (Self { log: None }, PreviousRun::none(memory.clone()));
         let Some(log_dir) = log_dir else { return Ok(none) };
         let (path, files) = (log_dir.path().to_owned(), log_dir.files());
         let (is_resumed, is_named) = (log_dir.resume() != Resume::No, log_dir.is_named());
-        let begun = Reading::of(&files, work.is_known_by_text()).and_then(|mut reading| {
+        let begun = Reading::of(&files, naming != Naming::Argument).and_then(|mut reading| {
             if log_dir.resume() == Resume::Failed {
                 reading.forget_failures();
             }
-            let has_names = work.has_names();
+            let has_names = naming == Naming::Task;
             let log = Log::begin(log_dir, &reading, has_names, limits, environment, stderr)?;
             Ok((Self { log: Some(Arc::new(log)) }, reading.into_previous_run(&files, memory)))
         });
-        let path = path.display();
         match begun {
-            Err(error) if !is_resumed && !is_named => {
+            Ok(begun) => Ok(begun),
+            Err(error) if is_resumed => Err(JournalError::Resume { path, error }),
+            Err(error) if is_named => Err(JournalError::Write { path, error }),
+            Err(error) => {
+                let path = path.display();
                 stderr.line(format!("tripod: no run log, cannot write in {path}: {error}"));
                 Ok(none)
             }
-            Err(error) => {
-                let what = if is_resumed { "resume the run" } else { "write the run log" };
-                let text = format!("cannot {what} in {path}: {error}");
-                Err(io::Error::new(error.kind(), text))
-            }
-            begun => begun,
         }
     }
 
@@ -133,21 +141,11 @@ impl Journal {
         })
     }
 
-    /// Records command `number` of `work`, which is new.
-    pub(crate) fn queue(
-        &self,
-        argument: &Argument,
-        command: &OsStr,
-        work: &Work,
-        number: u64,
-    ) -> Known {
+    /// Records a new command. `describe` gets its number in the log, and is not called if there is no log.
+    pub(crate) fn queue<'a>(&self, describe: impl FnOnce(u64) -> Queued<'a>) -> Known {
         let Some(log) = &self.log else { return Known::default() };
         let entry = log.last_number.fetch_add(1, Ordering::Relaxed) + 1;
-        let text = argument.values.text();
-        let mut queued = Queued::new(entry, &text, command);
-        (queued.size_bytes, queued.after) = (argument.size_bytes, work.needs(number));
-        queued.traits = work.traits(number);
-        queued.variables_hash = variables::hash(work.variables(number));
+        let queued = describe(entry);
         log.writer.add_with(|lines| {
             lines.unfinished += 1;
             Event::Queued(queued)

@@ -5,7 +5,6 @@ use std::fs::{self, File, TryLockError};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{self, Path, PathBuf};
 
-use clap::ValueEnum;
 use sha2::{Digest, Sha256};
 use tripod_os::user_dirs;
 
@@ -15,11 +14,11 @@ pub(crate) const PROJECT_DIR: &str = ".tripod";
 pub(crate) const RUNS: &str = ".tripod/runs";
 
 /// Where new run logs go.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LogPlace {
-    /// Below the working directory, in .tripod/runs
+    /// Below the working directory, in `.tripod/runs`.
     Here,
-    /// Below your home directory, in .local/state/tripod/runs
+    /// Below the home directory, in `.local/state/tripod/runs`.
     Home,
 }
 

@@ -3,14 +3,13 @@
 //! Short outputs follow each other in one file for each stream; a long one has a file of its own, as every output
 //! has in version 1.
 
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom, Take};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use super::event::Ended;
 use super::location;
+use crate::batch::output::Section;
 
 /// The first version in which events say where output is.
 const SINCE: u32 = 2;
@@ -31,14 +30,6 @@ pub(crate) enum Outputs {
     #[default]
     Files,
     Known([Option<Kept>; 2]),
-}
-
-/// One output of a command: a part of a file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Section {
-    pub(crate) path: PathBuf,
-    pub(crate) start: u64,
-    pub(crate) bytes: u64,
 }
 
 impl Outputs {
@@ -67,27 +58,5 @@ impl Outputs {
                 [section(kept[0], out, own_out), section(kept[1], err, own_err)]
             }
         }
-    }
-}
-
-impl Section {
-    /// Whether its file has all of it: after a power failure, the end may be missing.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.path.symlink_metadata().is_ok_and(|file| file.len() >= self.start + self.bytes)
-    }
-
-    /// Its last `bytes`.
-    pub(crate) fn tail(self, bytes: u64) -> Self {
-        let cut = self.bytes.saturating_sub(bytes);
-        Self { start: self.start + cut, bytes: self.bytes - cut, ..self }
-    }
-
-    /// Reads it from its file, which the caller has opened.
-    ///
-    /// # Errors
-    /// If the system cannot move in the file.
-    pub(crate) fn read_from(&self, mut file: File) -> io::Result<Take<File>> {
-        file.seek(SeekFrom::Start(self.start))?;
-        Ok(file.take(self.bytes))
     }
 }

@@ -14,10 +14,11 @@ use std::time::SystemTime;
 use serde::Serialize;
 use tripod_text::units::unix_ms;
 
-use super::event::{Ended, Event, Line, Outdated, Sample, Skip, Started, Summary, Traits, VERSION};
+use super::event::{Ended, Event, Line, Outdated, Sample, Started, Traits, VERSION};
 use super::lanes;
 use super::location::{self, EVENTS};
 use super::output::Outputs;
+use crate::batch::output::{Skip, Summary};
 
 /// The history of a run.
 #[derive(Debug, Default)]

@@ -12,8 +12,8 @@ use tripod_runner::command::{self, Outcome, Output, Stream};
 use tripod_runner::gate::Gate;
 
 use super::live::{Live, Tag};
-use crate::batch::log::output::Section;
-use crate::batch::tasks::readiness::Lookout;
+use super::section::Section;
+use super::text_watch::Lookout;
 
 /// The maximum output of a command to keep in memory, for both streams together.
 pub(crate) const MEMORY_BYTES_MAX: usize = 1 << 20;
@@ -73,8 +73,8 @@ impl Capture {
     }
 
     /// Prints it while the command runs.
-    pub(crate) fn printed_by(self, live: Option<Live>) -> Self {
-        Self { live, ..self }
+    pub(crate) fn printed_by(self, live: Live) -> Self {
+        Self { live: Some(live), ..self }
     }
 
     /// Keeps nothing, because it is printed while the command runs.

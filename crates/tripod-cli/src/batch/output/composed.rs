@@ -4,7 +4,6 @@
 //! The run contributes the memory budget, the order, retries, time limits, signals and the log.
 
 use std::ffi::OsStr;
-use std::fmt::Debug;
 use std::io;
 
 use tripod_runner::command::{Outcome, Program, Starter};
@@ -20,20 +19,6 @@ pub(crate) enum Halting {
     Soon,
     /// Running commands are stopped.
     Now,
-}
-
-/// The rules of a front end for a whole run.
-pub(crate) trait FrontEnd: Debug + Send + Sync {
-    /// What the first `signal` does to the run. A second signal always stops the commands.
-    fn halting_for(&self, signal: i32) -> Halting;
-
-    /// The number of all commands, if it is known before they are read.
-    fn total(&self) -> Option<u64> {
-        None
-    }
-
-    /// The exit code of a run that has received `signal`, or `has_error` of its own, such as unreadable input.
-    fn exit_code(&self, signal: Option<i32>, has_error: bool) -> u8;
 }
 
 /// A command of a front end. The methods are in the order of its life.

@@ -13,7 +13,6 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::routing::get;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use rustix::rand::{GetRandomFlags, getrandom};
 use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
 use tripod_api::{FailedCommand, Run};
@@ -47,7 +46,7 @@ impl Dashboard {
     /// If the system has no random numbers.
     pub(crate) fn new() -> io::Result<(Self, Router, String)> {
         let mut secret = [0; 18];
-        getrandom(&mut secret, GetRandomFlags::empty())?;
+        tripod_os::random::fill(&mut secret)?;
         let token = URL_SAFE_NO_PAD.encode(secret);
         // The time to compare hashes says nothing about the token.
         let hash = Sha256::digest(&token);
@@ -82,8 +81,10 @@ impl Dashboard {
         self.failures.truncate(FAILURES_MAX);
     }
 
-    pub(crate) fn failures(&self) -> impl Iterator<Item = &FailedCommand> {
-        self.failures.iter()
+    /// Answers `request` with the state of the run and the latest failures.
+    pub(crate) fn answer(&self, request: Request, run: Run) {
+        // The browser may have closed the connection.
+        let _ = request.send(Run { failures: self.failures.iter().cloned().collect(), ..run });
     }
 
     /// Gives open pages the time to ask for the last state. Returns at once if there is none.
@@ -91,7 +92,7 @@ impl Dashboard {
         if self.last_request.is_some_and(|last| last.elapsed() < WATCHED_FOR) {
             let answers = async {
                 while let Some(request) = self.requests.recv().await {
-                    drop(request.send(last.clone()));
+                    self.answer(request, last.clone());
                 }
             };
             let _elapsed = tokio::time::timeout(LINGER, answers).await;

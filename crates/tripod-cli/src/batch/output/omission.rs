@@ -2,11 +2,28 @@
 
 use std::io::{self, Write};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tripod_text::printable::one_line;
 
 use super::report::VERSION;
-use crate::batch::log::event::Skip;
+
+/// Why a task does not have to run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Skip {
+    UpToDate,
+    /// It is a service, and none of its users has to run.
+    NotNeeded,
+}
+
+impl Skip {
+    pub(crate) fn in_words(self) -> &'static str {
+        match self {
+            Self::UpToDate => "up to date",
+            Self::NotNeeded => "not needed",
+        }
+    }
+}
 
 /// Why a job has no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use super::console_writer::ConsoleWriter;
 use super::headings::Headings;
 use super::live::{LiveWriter, Unwritten};
 use super::report::{CommandReport, Record};
-use crate::batch::log::event::Summary;
+use super::summary::Summary;
 
 /// The format and the destination of results.
 #[derive(Debug, Clone)]
@@ -134,7 +134,7 @@ impl Printer {
     ///
     /// # Errors
     /// If it cannot be written.
-    pub(crate) fn finish(self, summary: &Summary) -> io::Result<()> {
+    pub(crate) fn finish(&self, summary: &Summary) -> io::Result<()> {
         if self.style.json && self.backlog == 0 {
             let mut out = io::stdout().lock();
             summary.write_json(&mut out)?;

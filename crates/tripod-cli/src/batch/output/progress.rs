@@ -3,17 +3,17 @@
 
 use std::fmt;
 use std::io::IsTerminal;
+use std::os::unix::fs::FileTypeExt;
 use std::time::Duration;
 
 use console::truncate_str;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use rustix::fs::FileType;
 use tripod_machine::rules::throttle::Shortage;
+use tripod_os::files;
 use tripod_runner::eta::Eta;
 use tripod_text::units::{Elapsed, Size};
 
 use super::console_writer::ConsoleWriter;
-use crate::verbs::map::args::ProgressMode;
 use bar_screen::{BarScreen, MARGIN};
 
 mod bar_screen;
@@ -25,6 +25,18 @@ const LINE_EVERY: Duration = Duration::from_secs(10);
 const RUNNING_LINES_MAX: usize = 8;
 const BAR_WIDTH: usize = 20;
 const DRAWS_PER_SECOND: u8 = 20;
+
+/// How progress is shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ProgressMode {
+    /// A bar on a terminal, otherwise lines.
+    Auto,
+    /// A bar with the running commands below it.
+    Bar,
+    /// A line every 10 seconds.
+    Lines,
+    None,
+}
 
 /// A snapshot of a run.
 #[derive(Debug, Clone)]
@@ -149,9 +161,8 @@ impl Progress {
 /// Whether standard error is a terminal on which nobody else writes: the reader of a pipe, such as `tee`, may do so,
 /// and the bar would hide its lines.
 fn has_terminal_for_itself() -> bool {
-    let is_pipe = rustix::fs::fstat(std::io::stdout()).is_ok_and(|file| {
-        matches!(FileType::from_raw_mode(file.st_mode), FileType::Fifo | FileType::Socket)
-    });
+    let is_pipe =
+        files::file_type(std::io::stdout()).is_some_and(|kind| kind.is_fifo() || kind.is_socket());
     std::io::stderr().is_terminal() && !is_pipe
 }
 

@@ -8,20 +8,18 @@ use std::fmt;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
 use tripod_runner::command::Stream;
 use tripod_text::printable::{label, one_line};
-use tripod_text::units::{Elapsed, Size, unix_ms, whole_ms};
+use tripod_text::units::{unix_ms, whole_ms};
 
 use super::capture::{Finished, Stored};
 use super::composed::Composed;
 use super::live::Tag;
 use super::omission::Omission;
-use crate::batch::log::event::Summary;
-use crate::batch::template::values::Values;
+use crate::batch::template::Values;
 
 /// The version of the JSON records.
 pub(super) const VERSION: u32 = 1;
@@ -249,68 +247,10 @@ impl Write for IntoFmt<'_, '_> {
     }
 }
 
-impl Summary {
-    /// Writes the summary as one line of JSON.
-    ///
-    /// # Errors
-    /// Those of `out`.
-    pub(crate) fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
-        #[derive(Serialize)]
-        struct Record<'a> {
-            v: u32,
-            r#type: &'static str,
-            #[serde(flatten)]
-            summary: &'a Summary,
-        }
-        let record = Record { v: VERSION, r#type: "summary", summary: self };
-        serde_json::to_writer(&mut *out, &record)?;
-        out.write_all(b"\n")
-    }
-}
-
-impl fmt::Display for Summary {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let plural = if self.commands == 1 { "" } else { "s" };
-        write!(f, "{} command{plural}: {} succeeded", self.commands, self.succeeded)?;
-        for (count, what) in [
-            (self.failed - self.failed_allowed, "failed"),
-            (self.failed_allowed, "failed as allowed"),
-            (self.skipped, "skipped"),
-            (self.not_run, "not run"),
-        ] {
-            if count > 0 {
-                write!(f, ", {count} {what}")?;
-            }
-        }
-        let wall_time = Elapsed(Duration::from_millis(self.wall_ms));
-        let budget = Size(self.memory_budget_bytes);
-        match self.memory_peak_bytes {
-            // Every command was too small and too short to measure.
-            0 => write!(f, "; {wall_time}; memory budget {budget}")?,
-            peak => write!(f, "; {wall_time}; peak memory {} of {budget}", Size(peak))?,
-        }
-        for (count, what) in [
-            (self.memory_waits, "waited for memory"),
-            (self.memory_stops, "killed for memory and rerun"),
-            (self.retries, "retried"),
-        ] {
-            if count > 0 {
-                write!(f, "; {count} {what}")?;
-            }
-        }
-        if self.machine_short_ms > 0 {
-            let short = Elapsed(Duration::from_millis(self.machine_short_ms));
-            write!(f, "; delayed {short} by low system memory")?;
-        }
-        if self.interrupted {
-            f.write_str("; interrupted")?;
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::summary::Summary;
+    use std::time::Duration;
     use std::time::UNIX_EPOCH;
 
     use tripod::MemoryManager;

@@ -1,5 +1,6 @@
 //! Prints results as they arrive, or in the order of the arguments.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use tripod_machine::rules::cap;
@@ -8,8 +9,7 @@ use tripod_runner::{Limits, Need};
 use super::printer::Printer;
 use super::reorder_buffer::ReorderBuffer;
 use super::report::Record;
-use crate::batch::log::event::Summary;
-use crate::batch::tasks::work::Work;
+use super::summary::Summary;
 
 /// The maximum number of failures that the summary repeats.
 const FAILURES_LISTED_MAX: usize = 20;
@@ -27,12 +27,18 @@ pub(crate) struct Results {
 }
 
 impl Results {
-    pub(crate) fn new(printer: Printer, is_in_order: bool, work: &Work, limits: Limits) -> Self {
+    /// The results of `services` have no place in the order: a service ends after its users, whose results must not
+    /// wait for it.
+    pub(crate) fn new(
+        printer: Printer,
+        is_in_order: bool,
+        services: BTreeSet<u64>,
+        limits: Limits,
+    ) -> Self {
         Self {
             printer,
             is_in_order,
-            // A service ends after its users, whose results must not wait for that.
-            reorder_buffer: ReorderBuffer::new(work.services().collect()),
+            reorder_buffer: ReorderBuffer::new(services),
             limits,
             large: 0,
             failures: Vec::new(),
@@ -95,7 +101,9 @@ impl Results {
 
     /// Prints the remaining results, in order.
     pub(crate) fn show_rest(&mut self) {
-        self.reorder_buffer.take_rest().for_each(|record| self.printer.print(record));
+        for record in self.reorder_buffer.take_rest() {
+            self.printer.print(record);
+        }
     }
 
     /// The message at the end of the run.

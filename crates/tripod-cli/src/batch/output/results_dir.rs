@@ -9,8 +9,7 @@ use std::path::{Path, PathBuf};
 use tripod_runner::command::{Outcome, Stream};
 
 use super::capture::{Capture, Finished};
-use crate::batch::template::Text;
-use crate::batch::template::values::Values;
+use crate::batch::template::{Text, Values};
 
 /// Where the files are.
 #[derive(Debug, Clone)]

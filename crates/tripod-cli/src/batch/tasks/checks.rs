@@ -14,7 +14,7 @@ use tripod_text::printable::one_line;
 
 use super::freshness::{Claim, Tracked, Verdict};
 use super::job::Job;
-use crate::batch::output::console_writer::ConsoleWriter;
+use crate::batch::output::ConsoleWriter;
 
 /// The time between two tries to lock a task that another run has.
 const LOCK_PAUSE: Duration = Duration::from_millis(100);

@@ -1,33 +1,130 @@
-//! Reads task files.
+//! Reads a task file.
+//!
+//! [`source`] finds the file, and [`syntax`] parses TOML or JSON into entries. [`preamble`] interprets the keys for the
+//! whole file, [`task`] the fields of each task, and [`order`] sorts and selects the tasks. A [`TaskList`] goes through
+//! these steps.
 
-pub(crate) mod command;
-pub(crate) mod dotenv;
-pub(crate) mod hint;
-pub(crate) mod matrix;
-pub(crate) mod object;
-pub(crate) mod order;
-pub(crate) mod preamble;
-pub(crate) mod ready;
-pub(crate) mod reference;
-pub(crate) mod source;
-pub(crate) mod syntax;
-pub(crate) mod task;
-pub(crate) mod value;
-pub(crate) mod vars;
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::path::PathBuf;
 
-/// The maximum number of errors to print.
-pub(crate) const PROBLEMS_MAX: usize = 50;
+use tripod_machine::estimates::Kind;
+use tripod_machine::ledger;
+use tripod_runner::Limits;
 
-/// Suggests the most similar of `names`, or lists them.
-fn suggest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> String {
-    const ALIKE: f64 = 0.7;
-    const LISTED_MAX: usize = 20;
-    let names: Vec<&str> = names.into_iter().collect();
-    let alike = names.iter().map(|known| (strsim::jaro(name, known), known));
-    let nearest = alike.filter(|(alike, _)| *alike > ALIKE).max_by(|(a, _), (b, _)| a.total_cmp(b));
-    match nearest {
-        Some((_, nearest)) => format!("did you mean `{nearest}`?"),
-        None if names.len() > LISTED_MAX => format!("the file has {} others", names.len()),
-        None => format!("there are: {}", names.join(", ")),
+use super::freshness::{RecordStore, Tracked, Tracking};
+use super::work::{CommandOptions, NamedTask};
+use crate::batch::template::Shell;
+use error::TaskFileError;
+use order::Ordered;
+use preamble::Preamble;
+pub(crate) use source::TaskFile;
+use task::{Context, Task};
+
+mod command;
+mod dotenv;
+mod error;
+mod hint;
+mod matrix;
+mod object;
+mod order;
+mod preamble;
+mod ready;
+mod reference;
+mod source;
+mod syntax;
+mod task;
+mod value;
+mod vars;
+
+/// The valid tasks of a file, each after its dependencies.
+pub(crate) struct TaskList {
+    /// The path of the file, for messages.
+    file: PathBuf,
+    preamble: Preamble,
+    ordered: Ordered,
+}
+
+impl TaskList {
+    /// Interprets `file`. `vars` replace the values of its variables, and a task has the `defaults` unless it sets its
+    /// own. A task's memory and resources are checked against `limits` and the settings of the `ledger`.
+    pub(crate) fn parse(
+        file: &TaskFile,
+        vars: &[(String, String)],
+        defaults: CommandOptions,
+        limits: Limits,
+        ledger: &ledger::Settings,
+    ) -> Result<Self, TaskFileError> {
+        let invalid = |problems| TaskFileError::invalid(&file.shown(), problems);
+        let preamble = Preamble::read(&file.contents.preamble, vars)
+            .map_err(|problem| invalid(vec![problem]))?;
+        let context = Context { preamble: &preamble, options: defaults, limits, ledger };
+        let (mut tasks, mut problems) = (Vec::new(), Vec::new());
+        for entry in &file.contents.entries {
+            match Task::read(entry, context) {
+                Ok(read) => tasks.extend(read),
+                Err(found) => problems.extend(found),
+            }
+        }
+        if !problems.is_empty() {
+            return Err(invalid(problems));
+        }
+        Ok(Self { ordered: order::sort(tasks).map_err(invalid)?, preamble, file: file.shown() })
+    }
+
+    /// The name and description of each task, in the order of the file. A matrix counts as one task.
+    pub(crate) fn descriptions(&self) -> Vec<(&str, &str)> {
+        let mut seen = HashSet::new();
+        let all =
+            self.ordered.iter().map(|(task, _)| (task.family.as_ref().unwrap_or(&task.name), task));
+        let mut tasks: Vec<_> = all.filter(|(name, _)| seen.insert(*name)).collect();
+        tasks.sort_by_key(|(_, task)| task.line);
+        tasks.into_iter().map(|(name, task)| (name.as_str(), task.description.as_str())).collect()
+    }
+
+    /// Keeps the tasks with `names` and their dependencies; without names, all tasks.
+    ///
+    /// # Errors
+    /// If a name is unknown, or one of the kept tasks uses a variable that is not set.
+    pub(crate) fn select(self, names: &[String]) -> Result<Self, TaskFileError> {
+        let ordered = order::select(self.ordered, names)?;
+        let unset: Vec<_> = ordered.iter().flat_map(|(task, _)| task.unset.clone()).collect();
+        if !unset.is_empty() {
+            return Err(TaskFileError::invalid(&self.file, unset));
+        }
+        Ok(Self { ordered, ..self })
+    }
+
+    /// The tasks for a run. If it `is_forced`, they run even if their `records` say that they are up to date.
+    pub(crate) fn into_tasks(
+        self,
+        shell: &Shell,
+        records: RecordStore,
+        is_forced: bool,
+    ) -> Vec<NamedTask> {
+        let has_records =
+            self.ordered.iter().any(|(task, _)| task.tracking() == Tracking::Recorded);
+        let (mut named, mut recipes) = (Vec::new(), Vec::new());
+        for (task, needs) in self.ordered {
+            let script = task.script();
+            let new = NamedTask {
+                name: task.name.clone(),
+                kind: Kind::of(&[OsString::from(&task.name), script.clone()]),
+                script,
+                script_with_values: task.script_with_values(),
+                variables: task.variables(&self.preamble),
+                options: task.options,
+                after: needs.iter().map(|index| *index as u64 + 1).collect(),
+                role: task.role(),
+                may_fail: task.may_fail,
+                tracked: None,
+            };
+            recipes.extend(has_records.then(|| task.into_recipe(&new, shell, needs)));
+            named.push(new);
+        }
+        for (task, tracked) in named.iter_mut().zip(Tracked::all(recipes, records, is_forced)) {
+            task.tracked = tracked;
+        }
+        named
     }
 }

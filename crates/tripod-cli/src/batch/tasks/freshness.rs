@@ -18,8 +18,8 @@ use tripod_text::printable::one_line;
 
 use crate::batch::log::change::{Change, ChangeKind};
 use digest::Snapshot;
-pub(crate) use file_set::FileSet;
 use file_set::Unreadable;
+pub(crate) use file_set::{FileSet, PatternError};
 pub(crate) use record::RecordStore;
 use record::{Lock, Record};
 use survey::Survey;
@@ -123,6 +123,19 @@ pub(crate) struct Claim {
     task: Tracked,
     before: Survey,
     _lock: Lock,
+}
+
+/// Why a task that has succeeded will not count as up to date.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotRecorded {
+    #[error("another run has run it at the same time")]
+    Concurrent,
+    #[error("{0}")]
+    Obstacle(Change),
+    #[error("{} changed while it ran", one_line(.0))]
+    InputChanged(PathBuf),
+    #[error("cannot record its files: {0}")]
+    Write(std::io::Error),
 }
 
 impl Files {
@@ -296,27 +309,24 @@ impl Claim {
     }
 
     /// Records the task, which has succeeded.
-    ///
-    /// # Errors
-    /// A phrase that says why it will not be up to date.
-    pub(crate) fn remember(self) -> Result<(), String> {
+    pub(crate) fn remember(self) -> Result<(), NotRecorded> {
         let Self { task, before, _lock } = self;
         let records = &task.graph.records;
         // Only on a file system without locks.
         if records.remove(task.name()).unwrap_or(false) {
-            return Err("another run has run it at the same time".to_owned());
+            return Err(NotRecorded::Concurrent);
         }
-        let mut after = task.survey(Some(&before.record)).map_err(|change| change.to_string())?;
+        let mut after = task.survey(Some(&before.record)).map_err(NotRecorded::Obstacle)?;
         if let Some(pattern) = after.missing_outputs.first() {
-            return Err(ChangeKind::OutputMissing.of(pattern).to_string());
+            return Err(NotRecorded::Obstacle(ChangeKind::OutputMissing.of(pattern)));
         }
         if let Some(path) = after.change_since(&before).or_else(|| task.change_upstream(&after)) {
-            return Err(format!("{} changed while it ran", one_line(path)));
+            return Err(NotRecorded::InputChanged(path));
         }
         after.record.migrated = false;
         let written = records.write(&after.record);
         task.publish(after);
-        written.map_err(|error| format!("cannot record its files: {error}"))
+        written.map_err(NotRecorded::Write)
     }
 }
 

@@ -8,9 +8,8 @@ use super::freshness::Claim;
 use super::work::{CommandOptions, Work};
 use crate::batch::input::{Argument, Block};
 use crate::batch::log::journal::{Attempt, Known};
-use crate::batch::output::capture::Finished;
-use crate::batch::output::composed::Composed;
-use crate::batch::template::values::Values;
+use crate::batch::output::{Composed, Finished};
+use crate::batch::template::Values;
 
 /// A job without a final result.
 #[derive(Debug)]

@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::job::Job;
+use super::readiness::NotReady;
 use super::step::{Effect, Step, Steps};
 use super::work::{NamedTask, Role};
-use crate::batch::log::event::Skip;
-use crate::batch::output::omission::Cause;
+use crate::batch::output::{Cause, Skip};
 
 const NOT_NEEDED: Cause = Cause::Skipped(Skip::NotNeeded);
 
@@ -137,14 +137,15 @@ impl Services {
             }
             has_to_wait |= node.phase != Phase::Ready;
         }
-        match has_to_wait {
-            true => drop(self.parked.insert(job.number, job)),
-            false => steps.push_back(Step::Queue(job)),
+        if has_to_wait {
+            self.parked.insert(job.number, job);
+        } else {
+            steps.push_back(Step::Queue(job));
         }
     }
 
     /// Records whether a service that is starting has got ready, or else why not.
-    pub(crate) fn probed(&mut self, number: u64, result: Result<(), String>, steps: &mut Steps) {
+    pub(crate) fn probed(&mut self, number: u64, result: Result<(), NotReady>, steps: &mut Steps) {
         let Some(node) = self.nodes.get_mut(&number) else { return };
         match result {
             Ok(()) if node.is_alone && !node.stays => self.retire(number, steps),
@@ -155,7 +156,7 @@ impl Services {
                 );
             }
             Err(reason) => {
-                node.phase = Phase::Unready(reason);
+                node.phase = Phase::Unready(reason.to_string());
                 steps.push_back(Step::Cancel(number));
             }
         }

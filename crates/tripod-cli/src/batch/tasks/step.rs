@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use super::job::Job;
-use crate::batch::output::omission::Cause;
+use crate::batch::output::Cause;
 
 /// What a run has to do, in this order. A queue and not calls, since a chain of tasks can be long.
 pub(crate) type Steps = VecDeque<Step>;

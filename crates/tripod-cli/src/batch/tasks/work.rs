@@ -14,8 +14,8 @@ use tripod_runner::command::Program;
 use super::freshness::Tracked;
 use super::readiness::Readiness;
 use crate::batch::log::event::Traits;
-use crate::batch::template::values::Values;
-use crate::batch::template::{Shell, Template};
+use crate::batch::log::journal::Naming;
+use crate::batch::template::{Shell, Template, Values};
 
 /// The options of a single command.
 #[derive(Debug, Clone, Copy)]
@@ -121,21 +121,17 @@ impl Work {
     }
 
     /// The names of a command's dependencies.
-    pub(crate) fn needs(&self, number: u64) -> Vec<String> {
-        match self {
-            Self::Map { .. } => Vec::new(),
-            Self::Tasks { tasks, .. } => {
-                let needed = task(tasks, number).after.iter();
-                needed.map(|number| task(tasks, *number).name.clone()).collect()
-            }
-        }
+    pub(crate) fn dependency_names(&self, number: u64) -> Vec<String> {
+        let numbers = self.task(number).into_iter().flat_map(|task| &task.after);
+        numbers.map(|number| task(self.tasks(), *number).name.clone()).collect()
     }
 
-    /// Whether a resumed run must compare the text of a command, and not only its argument.
-    pub(crate) fn is_known_by_text(&self) -> bool {
+    /// What identifies a command in the run log.
+    pub(crate) fn naming(&self) -> Naming {
         match self {
-            Self::Map { template, .. } => template.is_known_by_text(),
-            Self::Tasks { .. } => true,
+            Self::Map { template, .. } if template.is_known_by_text() => Naming::Command,
+            Self::Map { .. } => Naming::Argument,
+            Self::Tasks { .. } => Naming::Task,
         }
     }
 
@@ -156,10 +152,7 @@ impl Work {
 
     /// The variables to add to the environment of a command.
     pub(crate) fn variables(&self, number: u64) -> &[(OsString, OsString)] {
-        match self {
-            Self::Map { .. } => &[],
-            Self::Tasks { tasks, .. } => &task(tasks, number).variables,
-        }
+        self.task(number).map_or(&[], |task| &task.variables)
     }
 
     /// The program of command `number`.
@@ -189,10 +182,7 @@ impl Work {
     /// The command as in the run logs of version 0.1.0, if that differs from
     /// [`display`](Self::display).
     pub(crate) fn display_with_values(&self, number: u64) -> Option<&OsStr> {
-        match self {
-            Self::Map { .. } => None,
-            Self::Tasks { tasks, .. } => task(tasks, number).script_with_values.as_deref(),
-        }
+        self.task(number)?.script_with_values.as_deref()
     }
 }
 

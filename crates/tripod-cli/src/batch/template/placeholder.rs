@@ -6,6 +6,8 @@ use std::fmt;
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 
+use tripod_os::exec::argument_bytes_max;
+
 use super::values::Values;
 
 /// The placeholders and what replaces them, as the help and messages list them.
@@ -161,12 +163,6 @@ fn guard_leading_dash<'a>(part: &'a OsStr, value: &OsStr) -> Cow<'a, OsStr> {
         return guarded.into();
     }
     part.into()
-}
-
-/// The length from which on the kernel refuses an argument: including its NUL byte it may have 32
-/// pages (`MAX_ARG_STRLEN`, execve(2)), which is 128 KiB on most machines.
-pub(crate) fn argument_bytes_max() -> usize {
-    32 * rustix::param::page_size()
 }
 
 fn without_extensions(path: &[u8], count: u8) -> &[u8] {

@@ -53,6 +53,10 @@ impl Default for Shell {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("commands are written for a shell such as sh; choose one of {}", NAMES.join(", "))]
+pub(crate) struct UnknownShell;
+
 impl Shell {
     /// The shell called `program`, if it is one that can run templates.
     pub(crate) fn named(program: &OsStr) -> Option<Self> {
@@ -63,15 +67,8 @@ impl Shell {
             .then(|| Self { name: program.into(), is_fixed: true })
     }
 
-    /// Reads the value of `--shell`.
-    ///
-    /// # Errors
-    /// A phrase that says which shells there are.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let names = NAMES.join(", ");
-        Self::named(OsStr::new(text)).ok_or_else(|| {
-            format!("commands are written for a shell such as sh; choose one of {names}")
-        })
+    pub(crate) fn parse(text: &str) -> Result<Self, UnknownShell> {
+        Self::named(OsStr::new(text)).ok_or(UnknownShell)
     }
 
     /// The program that runs the script `text`.

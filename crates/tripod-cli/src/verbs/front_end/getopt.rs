@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use clap::{Arg, ArgAction, Command};
+use tripod_text::failure::Failure;
 
 use super::OWN;
 
@@ -51,6 +52,32 @@ pub(crate) struct Given {
     options: Vec<(&'static str, Option<Vec<u8>>)>,
 }
 
+/// Why the options cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OptionError {
+    #[error("{program} has no option {flag}; `tripod {program} --help` lists them")]
+    Unknown { program: &'static str, flag: String },
+    #[error("{program} has no {flag} here: {way}")]
+    Lacking { program: &'static str, flag: String, way: &'static str },
+    #[error("--{typed} can mean --{one} or --{other}; write more of the name")]
+    Ambiguous { typed: String, one: &'static str, other: &'static str },
+    #[error("{0} takes no value")]
+    UnwantedValue(String),
+    #[error("{flag} needs a value: {flag} {value_name}")]
+    MissingValue { flag: String, value_name: &'static str },
+    #[error("{} needs {wanted}, not {value:?}", flag(name))]
+    Invalid { name: &'static str, wanted: &'static str, value: String },
+    /// clap has refused one of Tripod's own options. Its first line says why.
+    #[error("{}", .0.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))]
+    Own(clap::Error),
+}
+
+impl From<OptionError> for Failure {
+    fn from(error: OptionError) -> Self {
+        Self::usage(error)
+    }
+}
+
 impl Known {
     fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
         let (Self::Taken(names, ..) | Self::Own(names, ..) | Self::Lacking(names, _)) = *self;
@@ -64,13 +91,10 @@ impl Known {
 
 impl Table {
     /// Returns the options of `words`, and the words after them.
-    ///
-    /// # Errors
-    /// A message about an option that is unknown, ambiguous or lacking, or about its value.
     pub(crate) fn parse(
         &'static self,
         words: impl IntoIterator<Item = OsString>,
-    ) -> Result<(Given, Vec<OsString>), String> {
+    ) -> Result<(Given, Vec<OsString>), OptionError> {
         let mut words: VecDeque<OsString> = words.into_iter().collect();
         let mut given = Given { table: self, options: Vec::new() };
         while let Some(word) = words.pop_front_if(|word| is_option(word.as_bytes())) {
@@ -87,19 +111,19 @@ impl Table {
         &self,
         word: &[u8],
         words: &mut VecDeque<OsString>,
-    ) -> Result<(&'static str, Option<Vec<u8>>), String> {
+    ) -> Result<(&'static str, Option<Vec<u8>>), OptionError> {
         let mut parts = word.splitn(2, |byte| *byte == b'=');
         let typed = String::from_utf8_lossy(parts.next().unwrap_or_default());
         let known = self.find_long(&typed)?;
         let flag = format!("--{typed}");
         match (self.takes(known, &flag)?, parts.next()) {
-            (Takes::Nothing, Some(_)) => Err(format!("{flag} takes no value")),
+            (Takes::Nothing, Some(_)) => Err(OptionError::UnwantedValue(flag)),
             (_, Some(value)) => Ok((known.name(), Some(value.to_vec()))),
             (takes, None) => Ok((known.name(), next_value(takes, &flag, words)?)),
         }
     }
 
-    fn find_long(&self, typed: &str) -> Result<&'static Known, String> {
+    fn find_long(&self, typed: &str) -> Result<&'static Known, OptionError> {
         if let Some(own) = OWN.iter().find(|own| own.name() == typed) {
             return Ok(own);
         }
@@ -119,7 +143,7 @@ impl Table {
             [] => Err(self.unknown(&format!("--{typed}"))),
             [(_, known)] => Ok(known),
             [(one, _), (other, _), ..] => {
-                Err(format!("--{typed} can mean --{one} or --{other}; write more of the name"))
+                Err(OptionError::Ambiguous { typed: typed.to_owned(), one, other })
             }
         }
     }
@@ -129,7 +153,7 @@ impl Table {
         mut letters: &[u8],
         words: &mut VecDeque<OsString>,
         given: &mut Given,
-    ) -> Result<(), String> {
+    ) -> Result<(), OptionError> {
         while let [letter, rest @ ..] = letters {
             let flag = format!("-{}", letter.escape_ascii());
             let has_letter = |known: &&Known| known.names().any(|name| name == &flag[1..]);
@@ -149,16 +173,17 @@ impl Table {
         Ok(())
     }
 
-    fn takes(&self, known: &Known, flag: &str) -> Result<Takes, String> {
+    fn takes(&self, known: &Known, flag: &str) -> Result<Takes, OptionError> {
         match known {
             Known::Taken(_, takes, _) | Known::Own(_, takes, _) => Ok(*takes),
-            Known::Lacking(_, way) => Err(format!("{} has no {flag} here: {way}", self.program)),
+            Known::Lacking(_, way) => {
+                Err(OptionError::Lacking { program: self.program, flag: flag.to_owned(), way })
+            }
         }
     }
 
-    fn unknown(&self, flag: &str) -> String {
-        let program = self.program;
-        format!("{program} has no option {flag}; `tripod {program} --help` lists them")
+    fn unknown(&self, flag: &str) -> OptionError {
+        OptionError::Unknown { program: self.program, flag: flag.to_owned() }
     }
 
     /// Adds the options to `verb`, for the help, the manual and completions.
@@ -201,16 +226,17 @@ fn next_value(
     takes: Takes,
     flag: &str,
     words: &mut VecDeque<OsString>,
-) -> Result<Option<Vec<u8>>, String> {
+) -> Result<Option<Vec<u8>>, OptionError> {
     let is_number =
         |word: &mut OsString| !word.is_empty() && word.as_bytes().iter().all(u8::is_ascii_digit);
     let value = match takes {
         Takes::Nothing | Takes::Attached(_) => None,
         Takes::Optional(_) => words.pop_front_if(|word| !is_option(word.as_bytes())),
         Takes::OptionalNumber(_) => words.pop_front_if(is_number),
-        Takes::Value(name) => {
-            Some(words.pop_front().ok_or_else(|| format!("{flag} needs a value: {flag} {name}"))?)
-        }
+        Takes::Value(name) => Some(words.pop_front().ok_or_else(|| OptionError::MissingValue {
+            flag: flag.to_owned(),
+            value_name: name,
+        })?),
     };
     Ok(value.map(OsString::into_vec))
 }
@@ -242,18 +268,19 @@ impl Given {
         self.all(name).next().is_some()
     }
 
-    /// Reads the value of its last use.
-    ///
-    /// # Errors
-    /// A message that names the option, and that it wants `what`.
+    /// Parses the value of the last use of an option. `wanted` describes a valid value, for the error.
     pub(crate) fn read<T>(
         &self,
         name: &'static str,
-        what: &str,
+        wanted: &'static str,
         parse: impl FnOnce(&str) -> Option<T>,
-    ) -> Result<Option<T>, String> {
+    ) -> Result<Option<T>, OptionError> {
         let Some(value) = self.value(name).map(String::from_utf8_lossy) else { return Ok(None) };
-        parse(&value).map(Some).ok_or_else(|| format!("{} needs {what}, not {value:?}", flag(name)))
+        parse(&value).map(Some).ok_or_else(|| OptionError::Invalid {
+            name,
+            wanted,
+            value: value.into_owned(),
+        })
     }
 
     /// Adds options that override these.
@@ -289,7 +316,7 @@ mod tests {
 
     fn read(line: &str) -> String {
         match TABLE.parse(line.split(' ').map(OsString::from)) {
-            Err(error) => error,
+            Err(error) => error.to_string(),
             Ok((given, rest)) => {
                 let show = |(name, value): (&str, Option<&[u8]>)| match value {
                     Some(value) => format!("{name}={} ", value.escape_ascii()),

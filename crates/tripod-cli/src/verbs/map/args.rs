@@ -1,33 +1,18 @@
 //! The command line of `tripod map`.
 
 use std::ffi::OsString;
-use std::net::SocketAddr;
-use std::num::NonZeroUsize;
-use std::path::PathBuf;
-use std::time::Duration;
 
-use clap::{Args, ValueEnum};
-use tripod_machine::ledger;
-use tripod_machine::ledger::settings::priority_parser;
-use tripod_machine::resources::Request;
-use tripod_text::units::{parse_duration, parse_jobs, parse_memory, parse_size};
+use clap::Args;
 
-use super::UsageError;
-use crate::batch::engine::halt::Halt;
-use crate::batch::log::journal::Resume;
-use crate::batch::log::location::LogPlace;
-use crate::batch::tasks::work::CommandOptions;
-use crate::batch::template::{PLACEHOLDERS, Shell};
-use crate::settings::HEADING;
+use crate::batch::template::PLACEHOLDERS;
+use crate::verbs::launch::{BatchArgs, RUN_HEADING};
 use foreign::IgnoredArgs;
 pub(crate) use lists::{ListArgs, split_lists};
-pub(crate) use output::OutputArgs;
 pub(crate) use pipe::PipeArgs;
 
 pub(crate) mod foreign;
 mod lists;
 pub(crate) mod misplaced;
-mod output;
 mod pipe;
 
 const AFTER_SHORT_HELP: &str = "\
@@ -83,209 +68,5 @@ pub(crate) struct MapArgs {
     pub(super) wd: Option<String>,
 
     #[command(flatten)]
-    pub(crate) options: Options,
-}
-
-const RUN_HEADING: &str = "This run";
-
-/// The options that `tripod map` and `tripod run` share.
-#[derive(Debug, Args)]
-#[command(next_help_heading = RUN_HEADING)]
-pub(crate) struct Options {
-    /// Memory budget for all commands together, such as 2G
-    ///
-    /// The default is 80% of the available memory. All runs on the machine share that, whatever this says.
-    #[arg(long, value_name = "SIZE", value_parser = parse_memory, help_heading = HEADING)]
-    pub(crate) mem: Option<u64>,
-
-    /// Memory to reserve per command; a command can exceed it while the budget has room
-    /// [default: estimated from earlier commands, or an equal share for each of --jobs]
-    #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = HEADING, hide_short_help = true)]
-    pub(crate) task_mem: Option<u64>,
-
-    /// Maximum number of commands to run at once
-    ///
-    /// A number, a part of the processors such as 50%, so many more than processors such as +2, or 0 for as many as
-    /// fit into memory. The default is the number of processors.
-    #[arg(
-        short = 'j',
-        short_alias = 'P',
-        long,
-        alias = "max-procs",
-        value_name = "N",
-        value_parser = parse_jobs,
-        allow_negative_numbers = true,
-        help_heading = HEADING
-    )]
-    pub(crate) jobs: Option<NonZeroUsize>,
-
-    /// Give each command N units of a resource from the settings, such as gpu=1; can be repeated
-    #[arg(long = "use", value_name = "NAME=N", hide_short_help = true)]
-    pub(crate) uses: Vec<Request>,
-
-    /// The shell for commands of one word, such as bash [default: bash, or sh if that surely does
-    /// the same or there is no bash]
-    #[arg(long, value_name = "SHELL", value_parser = Shell::parse, help_heading = HEADING, hide_short_help = true)]
-    pub(crate) shell: Option<Shell>,
-
-    /// Time limit per command, such as 90s or 5m
-    ///
-    /// Then it receives SIGTERM, and a second later SIGKILL.
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
-    pub(crate) timeout: Option<Duration>,
-
-    /// Retry a failed command up to N times
-    #[arg(long, value_name = "N", default_value_t = 0, help_heading = HEADING)]
-    pub(crate) retries: u32,
-
-    /// Priority of the commands
-    #[arg(
-        long,
-        value_name = "LEVEL",
-        default_value = "normal",
-        value_parser = priority_parser(),
-        help_heading = HEADING,
-        hide_short_help = true
-    )]
-    pub(crate) priority: tripod::Priority,
-
-    /// Let commands ask on the terminal, such as ssh for a password; one runs at a time, and its
-    /// output is printed as it comes
-    #[arg(long, conflicts_with = "dry_run", hide_short_help = true)]
-    pub(crate) tty: bool,
-
-    /// Print the commands instead of running them
-    #[arg(long, alias = "dryrun")]
-    pub(crate) dry_run: bool,
-
-    /// Start no new commands after the first failure
-    ///
-    /// Running ones finish.
-    #[arg(long, help_heading = HEADING)]
-    pub(crate) fail_fast: bool,
-
-    /// When to end the run early, such as soon,fail=3 or now,success=1; with `now`, running commands
-    /// are killed [default: never]
-    #[arg(
-        long,
-        alias = "halt-on-error",
-        value_name = "WHEN",
-        allow_negative_numbers = true,
-        help_heading = HEADING,
-        hide_short_help = true
-    )]
-    halt: Option<Halt>,
-
-    /// Time between the starts of two commands, such as 0.5s
-    #[arg(long, value_name = "TIME", value_parser = parse_pause, help_heading = HEADING, hide_short_help = true)]
-    pub(crate) delay: Option<Duration>,
-
-    /// Time before the first retry of a command; it doubles with each further one
-    #[arg(long, value_name = "TIME", value_parser = parse_pause, help_heading = HEADING, hide_short_help = true)]
-    pub(crate) retry_delay: Option<Duration>,
-
-    /// Run the commands with this niceness, from 0 to 19
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..=19), help_heading = HEADING, hide_short_help = true)]
-    pub(crate) nice: Option<u8>,
-
-    /// Resume the latest run of this command in this directory
-    ///
-    /// Finished commands are skipped, and their saved output is printed.
-    #[arg(long, conflicts_with = "dry_run")]
-    resume: bool,
-
-    /// Like --resume, but also rerun failed commands
-    #[arg(long, conflicts_with = "dry_run", hide_short_help = true)]
-    resume_failed: bool,
-
-    /// Write the run log to DIR [default: a new directory in .tripod/runs]
-    #[arg(long, value_name = "DIR", hide_short_help = true)]
-    pub(crate) log: Option<PathBuf>,
-
-    /// Where new run logs go
-    #[arg(long, value_name = "WHERE", default_value = "here", help_heading = HEADING, hide_short_help = true)]
-    pub(crate) logs: LogPlace,
-
-    /// Remove the oldest run logs of this directory beyond SIZE; the latest two always stay
-    #[arg(long, value_name = "SIZE", default_value = "1G", value_parser = parse_size, help_heading = HEADING, hide_short_help = true)]
-    pub(crate) logs_max: u64,
-
-    /// Do not use or update the estimates learned from earlier runs
-    #[arg(long, help_heading = HEADING, hide_short_help = true)]
-    pub(crate) no_learn: bool,
-
-    /// Do not write a run log
-    #[arg(long, conflicts_with_all = ["log", "resume", "resume_failed"], hide_short_help = true)]
-    pub(crate) no_log: bool,
-
-    /// How to show progress on standard error
-    #[arg(long, value_name = "HOW", default_value = "auto", help_heading = HEADING, hide_short_help = true)]
-    pub(crate) progress: ProgressMode,
-
-    /// Do not print the summary; failures are still printed
-    #[arg(short = 'q', long, help_heading = HEADING, hide_short_help = true)]
-    pub(crate) quiet: bool,
-
-    /// Show the run live in a browser at http://ADDR/, and serve Prometheus metrics at http://ADDR/metrics
-    #[arg(long, value_name = "ADDR", help_heading = HEADING, hide_short_help = true)]
-    pub(crate) metrics_addr: Option<SocketAddr>,
-
-    /// Allow --metrics-addr to serve other machines and any host name, without TLS or tokens
-    #[arg(long, help_heading = HEADING, hide_short_help = true)]
-    pub(crate) allow_insecure: bool,
-
-    #[command(flatten)]
-    pub(crate) output: OutputArgs,
-}
-
-/// How progress is shown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ProgressMode {
-    /// A bar on a terminal, otherwise lines
-    Auto,
-    /// A bar with the running commands below it
-    Bar,
-    /// A line every 10 seconds
-    Lines,
-    /// Nothing
-    None,
-}
-
-impl Options {
-    pub(crate) fn resume(&self) -> Resume {
-        match (self.resume_failed, self.resume) {
-            (true, _) => Resume::Failed,
-            (false, true) => Resume::Unfinished,
-            (false, false) => Resume::No,
-        }
-    }
-
-    /// When to end the run early.
-    pub(crate) fn halt(&self) -> Option<Halt> {
-        self.halt.or_else(|| self.fail_fast.then_some(Halt::FIRST_FAILURE))
-    }
-
-    /// The defaults for commands that do not set their own options.
-    ///
-    /// # Errors
-    /// If the settings of the `ledger` lack a resource.
-    pub(crate) fn command_options(
-        &self,
-        ledger: &ledger::Settings,
-    ) -> Result<CommandOptions, UsageError> {
-        let Self { priority, timeout, retries, .. } = *self;
-        let uses = ledger
-            .uses(&self.uses)
-            .map_err(|error| error.to_string())
-            .map_err(UsageError::Ledger)?;
-        Ok(CommandOptions { priority, timeout, retries, memory_bytes: self.task_mem, uses })
-    }
-}
-
-/// A duration, also zero or without a unit: seconds, as for GNU parallel.
-fn parse_pause(text: &str) -> Result<Duration, String> {
-    match text.parse::<f64>().map(Duration::try_from_secs_f64) {
-        Ok(Ok(seconds)) => Ok(seconds),
-        _ => parse_duration(text).map_err(|error| error.to_string()),
-    }
+    pub(super) batch: BatchArgs,
 }

@@ -9,6 +9,7 @@ use tripod_runner::slots::Slots;
 use super::batches::{Batches, Grouping};
 use super::composer::{Composer, Wishes};
 use super::edit::{Edit, Editor};
+use super::error::ParallelError;
 use super::feed::{self, Feeds};
 use super::list::{self, Named, Origin, Syntax};
 use super::notation::count;
@@ -42,14 +43,11 @@ pub(super) fn reads_blocks(given: &Given) -> bool {
 }
 
 /// Leaves only the command in `words`.
-///
-/// # Errors
-/// A message about an invalid option, or a file that cannot be opened.
 pub(super) fn composer(
     given: &Given,
     words: &mut Vec<OsString>,
     jobs: NonZeroUsize,
-) -> Result<Composer, String> {
+) -> Result<Composer, ParallelError> {
     let (grouping, past, shell) = (Grouping::of(given)?, Past::read(given)?, Shell::of_caller()?);
     let lists = list::split_off(words, given)?;
     let (numbers, input): (Box<dyn Iterator<Item = u64> + Send>, _) = if given.has("retry-failed") {
@@ -64,7 +62,7 @@ pub(super) fn composer(
     };
     let is_fed = input.feeds.is_some() && !given.has("cat") && !given.has("fifo");
     if is_fed && words.is_empty() {
-        return Err("--pipe needs a command to read the blocks, such as cat".to_owned());
+        return Err(ParallelError::Needs("--pipe", "a command to read the blocks, such as cat"));
     }
     let vocabulary = Vocabulary::of(given, input.names.clone())?;
     let (texts, meter) =
@@ -75,7 +73,7 @@ pub(super) fn composer(
     let needs_total =
         setting.tally.needs_total() || texts.holes().any(|hole| hole.edit.needs_total());
     if needs_total && input.rows.is_none() {
-        return Err("the number of commands is unknown with --pipe".to_owned());
+        return Err(ParallelError::UnknownTotal);
     }
     let is_timely = texts.holes().any(|hole| hole.edit.is_timely())
         || pacing.is_some()
@@ -120,17 +118,23 @@ fn input(
     mut lists: Vec<Named>,
     grouping: Grouping,
     jobs: usize,
-) -> Result<Input, String> {
+) -> Result<Input, ParallelError> {
     let file_of = |list: Named| match list.origin {
         Origin::File(name) => Ok(name),
-        Origin::Words(_) => Err("--pipe-part reads files; write -a FILE or :::: FILE".to_owned()),
+        Origin::Words(_) => Err(ParallelError::Refused {
+            reason: "--pipe-part reads files",
+            way: "write -a FILE or :::: FILE",
+        }),
     };
     let has_parts = given.has("pipe-part");
     let feeds = match () {
         () if (has_parts || given.has("tee"))
             && lists.len() < usize::from(has_parts) + usize::from(given.has("tee")) =>
         {
-            return Err("--pipe-part needs -a FILE, and --tee needs arguments after :::".to_owned());
+            return Err(ParallelError::Needs(
+                "--pipe-part",
+                "-a FILE, and --tee needs arguments after :::",
+            ));
         }
         () if given.has("tee") => {
             let file = has_parts.then(|| list::open(&file_of(lists.remove(0))?)).transpose()?;
@@ -150,7 +154,10 @@ fn input(
             });
         }
         () if reads_blocks(given) => {
-            return Err("--pipe reads standard input; add --tee for arguments, or use --pipe-part for a file".to_owned());
+            return Err(ParallelError::Refused {
+                reason: "--pipe reads standard input",
+                way: "add --tee for arguments, or use --pipe-part for a file",
+            });
         }
         () => None,
     };
@@ -159,7 +166,7 @@ fn input(
     Ok(Input { rows: Some(rows), names, feeds })
 }
 
-fn editor(given: &Given, texts: &Texts, jobs: usize) -> Result<Editor, String> {
+fn editor(given: &Given, texts: &Texts, jobs: usize) -> Result<Editor, ParallelError> {
     let sides = |text: &str| {
         ["n", "l", "r", "lr", "rl"]
             .contains(&text)

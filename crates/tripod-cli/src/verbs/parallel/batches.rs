@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 
 use super::edit::{Call, Editor};
+use super::error::ParallelError;
 use super::notation::count;
 use super::rows::{Row, Rows};
 use super::template::Meter;
@@ -40,9 +41,7 @@ pub(super) struct Batches {
 }
 
 impl Grouping {
-    /// # Errors
-    /// A message about an invalid number.
-    pub(super) fn of(given: &Given) -> Result<Self, String> {
+    pub(super) fn of(given: &Given) -> Result<Self, ParallelError> {
         let read = |name| given.read(name, "a number", count);
         let old_lines =
             given.read("max-lines", "a number", |n| Some(count(n).unwrap_or(0).max(1)))?;

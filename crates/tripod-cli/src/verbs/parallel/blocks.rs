@@ -10,6 +10,7 @@ use memchr::memmem;
 use regex::bytes::Regex;
 
 use super::batches::Grouping;
+use super::error::ParallelError;
 use super::notation::{regex, unescape_separator};
 use crate::verbs::front_end::getopt::Given;
 
@@ -57,9 +58,7 @@ pub(super) struct Blocks<R> {
 }
 
 impl Records {
-    /// # Errors
-    /// A message about an invalid regular expression.
-    pub(super) fn of(given: &Given) -> Result<Self, String> {
+    pub(super) fn of(given: &Given) -> Result<Self, ParallelError> {
         let start = given.value("recstart").unwrap_or_default();
         let end = given.value("recend").unwrap_or(if given.has("recstart") { b"" } else { b"\n" });
         let is_pattern = given.has("regexp") && !(start.is_empty() && end.is_empty());

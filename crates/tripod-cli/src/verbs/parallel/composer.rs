@@ -18,7 +18,7 @@ use super::pacing::Pacing;
 use super::setting::{Delivery, Setting};
 use super::template::Template;
 use super::texts::Texts;
-use crate::batch::output::live::Tag;
+use crate::batch::output::Tag;
 use crate::verbs::front_end::is_confirmed;
 
 pub(super) struct Composer {

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::batches::Grouping;
 use super::blocks::{Blocks, Records};
+use super::error::ParallelError;
 use super::list::open;
 use super::notation::size;
 use crate::verbs::front_end::getopt::Given;
@@ -34,20 +35,18 @@ pub(super) enum Feed {
 pub(super) type Feeds = Box<dyn Iterator<Item = io::Result<Feed>> + Send>;
 
 /// The length of the blocks of standard input.
-///
-/// # Errors
-/// A message if it is invalid.
-pub(super) fn block_bytes(given: &Given) -> Result<usize, String> {
+pub(super) fn block_bytes(given: &Given) -> Result<usize, ParallelError> {
     let bytes =
         given.read("block", "a size such as 10M", |text| size(text).filter(|s| *s >= 1.0))?;
     Ok(bytes.map_or(1 << 20, |bytes| bytes as usize))
 }
 
 /// The blocks of standard input; with `--round-robin`, up to `jobs` shares of them.
-///
-/// # Errors
-/// A message about an invalid option.
-pub(super) fn of_stdin(given: &Given, grouping: Grouping, jobs: usize) -> Result<Feeds, String> {
+pub(super) fn of_stdin(
+    given: &Given,
+    grouping: Grouping,
+    jobs: usize,
+) -> Result<Feeds, ParallelError> {
     let (records, skips_blank) = (Records::of(given)?, given.has("no-run-if-empty"));
     let mut blocks = Blocks::new(io::stdin(), records, grouping, block_bytes(given)?, skips_blank);
     if !given.has("round-robin") {
@@ -66,10 +65,11 @@ pub(super) fn of_stdin(given: &Given, grouping: Grouping, jobs: usize) -> Result
 }
 
 /// The parts of the files called `names`.
-///
-/// # Errors
-/// A message about an invalid option, or a file that cannot be read at any place.
-pub(super) fn of_files(names: &[OsString], given: &Given, jobs: usize) -> Result<Feeds, String> {
+pub(super) fn of_files(
+    names: &[OsString],
+    given: &Given,
+    jobs: usize,
+) -> Result<Feeds, ParallelError> {
     let files = names.iter().map(|name| open(name)).collect::<Result<Vec<_>, _>>()?;
     let block =
         given.read("block", "a size such as 10M, or -1", size)?.filter(|block| *block != 0.0);
@@ -84,9 +84,9 @@ pub(super) fn of_files(names: &[OsString], given: &Given, jobs: usize) -> Result
     };
     let (records, mut feeds) = (Records::of(given)?, Vec::new());
     for (name, file) in names.iter().zip(files) {
-        let (header, parts) = records.parts(&file, block_bytes).map_err(|error| {
-            format!("--pipe-part cannot read {}: {error}; --pipe reads streams", name.display())
-        })?;
+        let (header, parts) = records
+            .parts(&file, block_bytes)
+            .map_err(|error| ParallelError::NotSeekable { path: name.into(), error })?;
         let (header, file) = (Arc::new(header), Arc::new(file));
         let part = |range| Ok(Feed::Part { header: header.clone(), file: file.clone(), range });
         feeds.extend(parts.into_iter().map(part));

@@ -9,10 +9,10 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
 use std::time::Duration;
 
-use rustix::process::{Signal, getppid, kill_process};
+use tripod_os::signal::{self, SIGTERM};
 
 use super::job::Job;
-use crate::batch::output::live::Tag;
+use crate::batch::output::Tag;
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How much is read at a time. A longer line is printed in parts.
@@ -71,7 +71,10 @@ impl Follower {
                 Err(_) => {
                     // The reader is gone, and the job may never end.
                     job.setting.tally.lose_reader();
-                    let _ = getppid().map(|supervisor| kill_process(supervisor, Signal::TERM));
+                    if let Ok(supervisor @ 1..) = i32::try_from(std::os::unix::process::parent_id())
+                    {
+                        signal::send(supervisor, SIGTERM);
+                    }
                     return;
                 }
             }

@@ -11,10 +11,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use rustix::fs::{CWD, Mode, OFlags};
-use rustix::process::Signal;
 use tempfile::{TempDir, TempPath};
 use tripod_os::process::reaper::ExitStatus;
+use tripod_os::signal::{SIGKILL, SIGTERM, Signal};
+use tripod_os::{fifo, files};
 use tripod_runner::command::{Outcome, Program, Starter, Stream};
 use tripod_runner::slots::Slot;
 use tripod_text::printable::{label, one_line};
@@ -25,10 +25,7 @@ use super::follower::Followed;
 use super::records::Entry;
 use super::setting::{Delivery, Printing, Setting};
 use super::tally::End;
-use crate::batch::output::capture::Finished;
-use crate::batch::output::composed::{Composed, Halting};
-use crate::batch::output::console_writer::ConsoleWriter;
-use crate::batch::output::live::Tag;
+use crate::batch::output::{Composed, ConsoleWriter, Finished, Halting, Tag};
 use crate::verbs::front_end::open_terminal;
 
 #[derive(Debug)]
@@ -85,7 +82,7 @@ impl Delivered {
 impl Drop for Delivered {
     /// Frees a writer that still waits for a reader.
     fn drop(&mut self) {
-        let _ = rustix::fs::open(self.path(), OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty());
+        let _ = fifo::open_no_link(&self.path(), true);
     }
 }
 
@@ -147,7 +144,7 @@ impl Job {
         if self.setting.delivery == Delivery::File {
             return feed.write_to(&mut File::create(&path)?);
         }
-        rustix::fs::mkfifoat(CWD, &path, Mode::RUSR | Mode::WUSR)?;
+        fifo::create(&path)?;
         self.send(feed, move || File::options().write(true).open(path))
     }
 
@@ -213,8 +210,8 @@ impl Job {
             // GNU parallel has a shell around a command that it feeds.
             Outcome::Exited(ExitStatus::Signal(signal)) if self.fed_bytes > 0 => (128 + signal, 0),
             Outcome::Exited(ExitStatus::Signal(signal)) => (0, signal),
-            Outcome::TimedOut => (-1, libc::SIGTERM),
-            Outcome::OutOfMemory => (-1, libc::SIGKILL),
+            Outcome::TimedOut => (-1, SIGTERM),
+            Outcome::OutOfMemory => (-1, SIGKILL),
             Outcome::Starved(_) | Outcome::Error(_) => (-1, 0),
         };
         Some(End { code, signal })
@@ -341,7 +338,7 @@ impl Composed for Job {
         held.delivered = None;
         let Some([out, err]) = held.streams.take() else { return };
         // A command may not notice that its output was lost.
-        if rustix::fs::fstatvfs(&out).is_ok_and(|disk| disk.f_blocks > 0 && disk.f_bavail == 0)
+        if files::is_disk_full(&out)
             && tempfile::tempfile_in(&self.setting.temporary)
                 .and_then(|mut probe| probe.write_all(&[0; 8192]))
                 .is_err()

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use tripod_text::console::say;
 
+use super::error::ParallelError;
 use super::notation::{is_space, unescape};
 use crate::verbs::front_end::getopt::Given;
 
@@ -51,10 +52,10 @@ pub(super) struct List {
 }
 
 /// Takes the lists from the end of `words`, and adds those of `-a`.
-///
-/// # Errors
-/// A message if they cannot be linked as written.
-pub(super) fn split_off(words: &mut Vec<OsString>, given: &Given) -> Result<Vec<Named>, String> {
+pub(super) fn split_off(
+    words: &mut Vec<OsString>,
+    given: &Given,
+) -> Result<Vec<Named>, ParallelError> {
     let separators = [("arg-sep", &b":::"[..]), ("arg-file-sep", b"::::")];
     let [of_words, of_files] = separators.map(|(name, text)| given.value(name).unwrap_or(text));
     // Whether it names files, and whether it links.
@@ -78,21 +79,24 @@ pub(super) fn split_off(words: &mut Vec<OsString>, given: &Given) -> Result<Vec<
         }
     }
     if given.has("arg-file") && !given.has("link") && lists.iter().any(|list| list.is_linked) {
-        return Err("with -a, it is unclear what :::+ links to; write `:::: FILE` instead".into());
+        return Err(ParallelError::Refused {
+            reason: "with -a, it is unclear what :::+ links to",
+            way: "write `:::: FILE` instead",
+        });
     }
     Ok(lists)
 }
 
 impl Syntax {
     /// `continues` is for `-L`.
-    ///
-    /// # Errors
-    /// A message if the delimiter is empty.
-    pub(super) fn of(given: &Given, continues: bool) -> Result<Self, String> {
+    pub(super) fn of(given: &Given, continues: bool) -> Result<Self, ParallelError> {
         let usual = vec![if given.has("null") { 0 } else { b'\n' }];
         let delimiter = given.value("delimiter").map_or(usual, unescape);
         if delimiter.is_empty() {
-            return Err("-d needs a text; -0 is for NUL, and -d '\\n\\n' for paragraphs".into());
+            return Err(ParallelError::Refused {
+                reason: "-d needs a text",
+                way: "-0 is for NUL, and -d '\\n\\n' for paragraphs",
+            });
         }
         let end = given.iter().filter(|(name, _)| matches!(*name, "E" | "eof")).last();
         let end = end.and_then(|(_, end)| end).filter(|end| !matches!(*end, b"" | b"0"));
@@ -102,9 +106,7 @@ impl Syntax {
 }
 
 impl List {
-    /// # Errors
-    /// A message if its file cannot be opened.
-    pub(super) fn open(origin: Origin, syntax: &Arc<Syntax>) -> Result<Self, String> {
+    pub(super) fn open(origin: Origin, syntax: &Arc<Syntax>) -> Result<Self, ParallelError> {
         let reader: Option<Box<dyn BufRead + Send>> = match origin {
             // So a word with the delimiter in it is several arguments, as in GNU parallel.
             Origin::Words(words) => {
@@ -194,8 +196,6 @@ fn warn_of_windows(first_line: &[u8]) {
     }
 }
 
-/// # Errors
-/// A message that names the file.
-pub(super) fn open(name: &OsStr) -> Result<File, String> {
-    File::open(name).map_err(|error| format!("cannot open {}: {error}", name.display()))
+pub(super) fn open(name: &OsStr) -> Result<File, ParallelError> {
+    File::open(name).map_err(ParallelError::file("open", name))
 }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use regex::bytes::{Regex, RegexBuilder};
 
+use super::error::ParallelError;
+
 /// A number with a unit, such as `10M` (powers of 1024), `10m` (of 1000) or `10mi`, or a product or sum of those.
 pub(super) fn size(text: &str) -> Option<f64> {
     let product = |term: &str| term.split('*').map(factor).product::<Option<f64>>();
@@ -102,10 +104,7 @@ fn first_byte(text: &[u8]) -> Option<(u8, usize)> {
 }
 
 /// Compiles a regular expression of Perl, which matches bytes.
-///
-/// # Errors
-/// A message if it is invalid, or needs what only Perl has, such as look-ahead.
-pub(super) fn regex(pattern: &[u8]) -> Result<Regex, String> {
+pub(super) fn regex(pattern: &[u8]) -> Result<Regex, ParallelError> {
     let (mut text, mut bytes) = (String::new(), pattern.iter().copied().peekable());
     while let Some(byte) = bytes.next() {
         let escaped = bytes.next_if(|_| byte == b'\\');
@@ -119,7 +118,7 @@ pub(super) fn regex(pattern: &[u8]) -> Result<Regex, String> {
     RegexBuilder::new(&text).unicode(false).octal(true).build().map_err(|error| {
         let (error, pattern) = (error.to_string(), String::from_utf8_lossy(pattern));
         let reason = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        format!("cannot use the regular expression {pattern}: {reason}")
+        ParallelError::Regex { pattern: pattern.into_owned(), reason: reason.to_owned() }
     })
 }
 

@@ -1,11 +1,11 @@
 //! `--load`, `--memfree` and `--noswap` of `tripod parallel`: hold the next command back while the machine is busy.
 
-use std::fs;
 use std::time::Duration;
 
-use tripod_os::capacity;
+use tripod_os::{capacity, load};
 use tripod_text::console::say;
 
+use super::error::ParallelError;
 use super::notation::{jobs, size};
 use crate::verbs::front_end::getopt::Given;
 
@@ -22,18 +22,15 @@ pub(super) struct Pacing {
 
 impl Pacing {
     /// `None` if nothing holds commands back.
-    ///
-    /// # Errors
-    /// A message about an invalid value.
-    pub(super) fn of(given: &Given) -> Result<Option<Self>, String> {
-        let load =
+    pub(super) fn of(given: &Given) -> Result<Option<Self>, ParallelError> {
+        let busy_max =
             |text: &str| jobs(text, capacity::processors().get()).map(|n| n as f64).or(size(text));
         let [free, suspend] =
             ["memfree", "memsuspend"].map(|name| given.read(name, "a size such as 1G", size));
         let pacing = Self {
-            busy_max: given.read("load", "a number, or a share such as 80%", load)?,
+            busy_max: given.read("load", "a number, or a share such as 80%", busy_max)?,
             free_bytes_min: free?.or(suspend?),
-            swapped: given.has("noswap").then(swapped),
+            swapped: given.has("noswap").then(load::swapped_pages),
             has_told: false,
         };
         let is_wanted =
@@ -54,31 +51,18 @@ impl Pacing {
     fn obstacle(&mut self) -> Option<&'static str> {
         let free_bytes =
             || capacity::available_memory_bytes().map_or(f64::MAX, |bytes| bytes as f64);
-        // This thread is one of those that run.
-        let busy = || {
-            counters("/proc/stat", ["procs_running", "procs_blocked"]).iter().sum::<u64>() as f64
-                - 1.0
-        };
+        // This thread is one of the busy ones.
+        let busy = || load::busy_threads() as f64 - 1.0;
         let swaps = self.swapped.as_mut().is_some_and(|last| {
-            let [pages_in, pages_out] = std::mem::replace(last, swapped());
+            let [pages_in, pages_out] = std::mem::replace(last, load::swapped_pages());
             last[0] > pages_in && last[1] > pages_out
         });
-        match () {
-            () if swaps => Some("--noswap"),
-            () if self.free_bytes_min.is_some_and(|min| free_bytes() < min) => Some("--memfree"),
-            () if self.busy_max.is_some_and(|max| busy() >= max.max(0.01)) => Some("--load"),
-            () => None,
+        if swaps {
+            Some("--noswap")
+        } else if self.free_bytes_min.is_some_and(|min| free_bytes() < min) {
+            Some("--memfree")
+        } else {
+            self.busy_max.is_some_and(|max| busy() >= max.max(0.01)).then_some("--load")
         }
     }
-}
-
-fn swapped() -> [u64; 2] {
-    counters("/proc/vmstat", ["pswpin", "pswpout"])
-}
-
-/// 0 for a counter that cannot be read, which so holds nothing back.
-fn counters(path: &str, names: [&str; 2]) -> [u64; 2] {
-    let text = fs::read_to_string(path).unwrap_or_default();
-    let value = |name| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
-    names.map(|name| value(name).unwrap_or(0))
 }

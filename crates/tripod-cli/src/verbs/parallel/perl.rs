@@ -10,6 +10,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use super::edit::{Call, Value};
+use super::error::ParallelError;
 
 #[derive(Debug)]
 pub(super) struct Perl {
@@ -18,10 +19,7 @@ pub(super) struct Perl {
 
 impl Perl {
     /// Starts the interpreter. Call this before the runner process is forked, which owns all its children.
-    ///
-    /// # Errors
-    /// A message if there is none.
-    pub(super) fn start() -> Result<Self, String> {
+    pub(super) fn start() -> Result<Self, ParallelError> {
         let start = || {
             let (ours, theirs) = UnixStream::pair()?;
             let mut command = Command::new("perl");
@@ -30,9 +28,7 @@ impl Perl {
             command.stdin(OwnedFd::from(theirs)).spawn()?;
             Ok(Self { channel: BufReader::new(ours) })
         };
-        start().map_err(|error: io::Error| {
-            format!("{{= ... =}}, --rpl and --filter need perl: {error}; --plus works without it")
-        })
+        start().map_err(ParallelError::NoPerl)
     }
 
     /// Runs `code` with `text` in `$_`, and returns what it leaves there.

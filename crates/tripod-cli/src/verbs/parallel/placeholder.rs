@@ -3,6 +3,7 @@
 use memchr::memmem;
 
 use super::edit::{Change, Edit, Substitution};
+use super::error::ParallelError;
 use super::notation::{is_space, regex};
 use super::rows::Names;
 use crate::verbs::front_end::getopt::Given;
@@ -41,7 +42,7 @@ struct Tag {
 enum Meaning {
     Fixed(Edit),
     /// Depends on the groups of the tag.
-    Made(fn(&[&[u8]]) -> Result<Edit, String>),
+    Made(fn(&[&[u8]]) -> Result<Edit, ParallelError>),
     /// Code in which `$$1` is the first group.
     Perl(Vec<u8>),
 }
@@ -103,7 +104,7 @@ fn substitute(
     after: &str,
     change: Change,
     count_max: usize,
-) -> Result<Edit, String> {
+) -> Result<Edit, ParallelError> {
     let pattern = regex(&[before.as_bytes(), pattern, after.as_bytes()].concat())?;
     Ok(Edit::Substitute(Substitution {
         pattern,
@@ -119,9 +120,7 @@ fn index(digits: &[u8]) -> usize {
 }
 
 impl Vocabulary {
-    /// # Errors
-    /// A message if an option gives a placeholder no text.
-    pub(super) fn of(given: &Given, names: Names) -> Result<Self, String> {
+    pub(super) fn of(given: &Given, names: Names) -> Result<Self, ParallelError> {
         let mut tags = Vec::new();
         let mut define = |text: &[u8], meaning| {
             tags.retain(|tag: &Tag| tag.text != text);
@@ -144,16 +143,13 @@ impl Vocabulary {
         let parens = given.value("parens").unwrap_or(b"{==}");
         let (left, right) = parens.split_at(parens.len() / 2);
         if left.is_empty() || tags.iter().any(|tag| tag.text.is_empty()) {
-            return Err("a placeholder needs a text, such as -I {}".to_owned());
+            return Err(ParallelError::Needs("a placeholder", "a text, such as -I {}"));
         }
         Ok(Self { parens: (left.to_vec(), right.to_vec()), tags, names })
     }
 
     /// Finds the placeholders in the words of a command. The words of an expression become one.
-    ///
-    /// # Errors
-    /// A message about a placeholder that cannot work.
-    pub(super) fn scan_words(&self, words: &[&[u8]]) -> Result<Vec<Vec<Piece>>, String> {
+    pub(super) fn scan_words(&self, words: &[&[u8]]) -> Result<Vec<Vec<Piece>>, ParallelError> {
         let mut joined: Vec<Vec<u8>> = Vec::new();
         for word in words {
             match joined.last_mut().filter(|last| self.is_open(last)) {
@@ -164,9 +160,7 @@ impl Vocabulary {
         joined.iter().map(|word| self.scan(word)).collect()
     }
 
-    /// # Errors
-    /// A message about a placeholder that cannot work.
-    pub(super) fn scan(&self, text: &[u8]) -> Result<Vec<Piece>, String> {
+    pub(super) fn scan(&self, text: &[u8]) -> Result<Vec<Piece>, ParallelError> {
         let mut pieces = self.expressions(&self.with_positions(text))?;
         for tag in &self.tags {
             pieces = tag.replace_in(pieces)?;
@@ -192,7 +186,7 @@ impl Vocabulary {
         Some((&text[..start - left.len()], &text[start..end], &text[end + right.len()..]))
     }
 
-    fn expressions(&self, mut text: &[u8]) -> Result<Vec<Piece>, String> {
+    fn expressions(&self, mut text: &[u8]) -> Result<Vec<Piece>, ParallelError> {
         let mut pieces = Vec::new();
         while let Some((before, code, after)) = self.expression(text) {
             pieces.extend((!before.is_empty()).then(|| Piece::Text(before.to_vec())));
@@ -218,13 +212,14 @@ impl Vocabulary {
 }
 
 /// The placeholder for Perl `code`. A number at its start is a position.
-fn perl(position: i64, code: &[u8]) -> Result<Placeholder, String> {
+fn perl(position: i64, code: &[u8]) -> Result<Placeholder, ParallelError> {
     let (own, len) = leading_number(code).unwrap_or_default();
     let (position, code) = (if position == 0 { own } else { position }, &code[len..]);
     if ["Global::", "opt::"].iter().any(|name| memmem::find(code, name.as_bytes()).is_some()) {
-        return Err("Perl code cannot read the internals of GNU parallel here; it has $_, @arg, \
-            seq(), slot() and total_jobs()"
-            .to_owned());
+        return Err(ParallelError::Refused {
+            reason: "Perl code cannot read the internals of GNU parallel here",
+            way: "it has $_, @arg, seq(), slot() and total_jobs()",
+        });
     }
     let edit = if code.iter().all(is_space) { Edit::Path(0) } else { Edit::Perl(code.to_vec()) };
     Ok(Placeholder { position, edit })
@@ -247,7 +242,7 @@ fn replaced(text: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
 }
 
 impl Tag {
-    fn replace_in(&self, pieces: Vec<Piece>) -> Result<Vec<Piece>, String> {
+    fn replace_in(&self, pieces: Vec<Piece>) -> Result<Vec<Piece>, ParallelError> {
         let mut out = Vec::new();
         for piece in pieces {
             match piece {
@@ -259,7 +254,7 @@ impl Tag {
     }
 
     /// Searches from the end, so that a group cannot reach over the next use of the tag.
-    fn split(&self, mut text: &[u8]) -> Result<Vec<Piece>, String> {
+    fn split(&self, mut text: &[u8]) -> Result<Vec<Piece>, ParallelError> {
         let mut pieces = Vec::new();
         for start in (0..text.len()).rev() {
             if let Some((placeholder, len)) = self.at_start(&text[start..])? {
@@ -275,7 +270,7 @@ impl Tag {
     }
 
     /// The placeholder that `text` begins with, and its length. A tag in braces can have a position: `{2.}`.
-    fn at_start(&self, text: &[u8]) -> Result<Option<(Placeholder, usize)>, String> {
+    fn at_start(&self, text: &[u8]) -> Result<Option<(Placeholder, usize)>, ParallelError> {
         if let Some(found) = self.spelt(&self.text, text, 0)? {
             return Ok(Some(found));
         }
@@ -294,7 +289,7 @@ impl Tag {
         tag: &[u8],
         text: &[u8],
         position: i64,
-    ) -> Result<Option<(Placeholder, usize)>, String> {
+    ) -> Result<Option<(Placeholder, usize)>, ParallelError> {
         let groups = memchr::memchr(b'(', tag).zip(memchr::memrchr(b')', tag));
         let Some((open, close)) = groups.filter(|(open, close)| open < close) else {
             return text
@@ -311,7 +306,7 @@ impl Tag {
         Ok(Some((self.made(position, &groups)?, open + found.get_match().end())))
     }
 
-    fn made(&self, position: i64, groups: &[&[u8]]) -> Result<Placeholder, String> {
+    fn made(&self, position: i64, groups: &[&[u8]]) -> Result<Placeholder, ParallelError> {
         let edit = match &self.meaning {
             Meaning::Fixed(edit) => edit.clone(),
             Meaning::Made(make) => make(groups)?,

@@ -7,30 +7,33 @@ use std::fs;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
+use super::error::ParallelError;
 use super::table::TABLE;
 use crate::verbs::front_end::getopt::Given;
 
 /// Returns all options, and the words after them. A profile may have the first words of the command.
-///
-/// # Errors
-/// A message about an invalid option, or a profile that cannot be read.
-pub(super) fn read(words: Vec<OsString>) -> Result<(Given, Vec<OsString>), String> {
+pub(super) fn read(words: Vec<OsString>) -> Result<(Given, Vec<OsString>), ParallelError> {
     let (typed, command) = TABLE.parse(of_script(words)?)?;
     if typed.has("plain") {
         return Ok((typed, command));
     }
     let mut of_profiles = Vec::new();
     for path in profiles(&typed)? {
-        let text = fs::read(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
+        let text = fs::read(&path).map_err(ParallelError::file("read", &path))?;
         let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
         for line in text.split(|byte| *byte == b'\n') {
             of_profiles.extend(split(line.trim_ascii(), path.as_os_str())?);
         }
     }
     let variable = env::var_os("PARALLEL").unwrap_or_default();
-    let (mut given, mut words) = TABLE.parse(of_profiles).map_err(|e| format!("a profile: {e}"))?;
+    let (mut given, mut words) = TABLE
+        .parse(of_profiles)
+        .map_err(|error| ParallelError::InProfile { origin: "a profile", error })?;
     let of_variable = TABLE.parse(split(variable.as_bytes(), "$PARALLEL".as_ref())?);
-    for (options, more) in [of_variable.map_err(|e| format!("$PARALLEL: {e}"))?, (typed, command)] {
+    for (options, more) in [
+        of_variable.map_err(|error| ParallelError::InProfile { origin: "$PARALLEL", error })?,
+        (typed, command),
+    ] {
         given.extend(options);
         words.extend(more);
     }
@@ -39,7 +42,7 @@ pub(super) fn read(words: Vec<OsString>) -> Result<(Given, Vec<OsString>), Strin
 
 /// The command line that `#!/usr/bin/parallel --shebang OPTIONS` stands for. The kernel passes the rest of that line as
 /// one word, then the script and its arguments.
-fn of_script(mut words: Vec<OsString>) -> Result<Vec<OsString>, String> {
+fn of_script(mut words: Vec<OsString>) -> Result<Vec<OsString>, ParallelError> {
     let first = words.first().map(|word| word.as_bytes().to_vec()).unwrap_or_default();
     let name = first.split(|byte| *byte == b' ').next().unwrap_or_default();
     let is_wrap = matches!(name, b"--shebang-wrap" | b"--shebangwrap");
@@ -48,20 +51,19 @@ fn of_script(mut words: Vec<OsString>) -> Result<Vec<OsString>, String> {
     }
     let options = split(&first[name.len()..], OsStr::from_bytes(name))?;
     let mut rest = words.split_off(1);
-    let no_script = || "--shebang belongs on the first line of a script".to_owned();
     if !is_wrap {
-        let script = rest.pop().ok_or_else(no_script)?;
+        let script = rest.pop().ok_or(ParallelError::NoScript)?;
         return Ok([vec!["--skip-first-line".into(), "-a".into(), script], options, rest].concat());
     }
     if rest.is_empty() {
-        return Err(no_script());
+        return Err(ParallelError::NoScript);
     }
     rest.insert(1, ":::".into());
     Ok([options, rest].concat())
 }
 
 /// The files with options, the weakest first.
-fn profiles(typed: &Given) -> Result<Vec<PathBuf>, String> {
+fn profiles(typed: &Given) -> Result<Vec<PathBuf>, ParallelError> {
     let home = PathBuf::from(env::var_os("HOME").unwrap_or_else(|| "/tmp".into()));
     let shared = ["XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"].into_iter().filter_map(env::var_os);
     let shared = shared.flat_map(|paths| env::split_paths(&paths).collect::<Vec<_>>());
@@ -84,19 +86,16 @@ fn profiles(typed: &Given) -> Result<Vec<PathBuf>, String> {
         let mut found = if is_path { vec![name.to_owned()] } else { called(name) };
         found.retain(|path| path.exists());
         if found.is_empty() {
-            return Err(format!(
-                "there is no profile {}; create it in ~/.parallel",
-                name.display()
-            ));
+            return Err(ParallelError::NoProfile(name.into()));
         }
         paths.extend(found);
     }
     Ok(paths)
 }
 
-fn split(line: &[u8], origin: &OsStr) -> Result<Vec<OsString>, String> {
+fn split(line: &[u8], origin: &OsStr) -> Result<Vec<OsString>, ParallelError> {
     match shlex::bytes::split(line) {
         Some(words) => Ok(words.into_iter().map(OsString::from_vec).collect()),
-        None => Err(format!("a quote is not closed in {}", origin.display())),
+        None => Err(ParallelError::UnclosedQuote(origin.into())),
     }
 }

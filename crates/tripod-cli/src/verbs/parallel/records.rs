@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 
+use super::error::ParallelError;
 use super::notation::is_space;
 use super::tally::End;
 use crate::batch::output::joblog::HEADER;
@@ -65,9 +66,7 @@ impl Entry<'_> {
 }
 
 impl Past {
-    /// # Errors
-    /// A message if there is nothing to resume from, or the job log is something else.
-    pub(super) fn read(given: &Given) -> Result<Self, String> {
+    pub(super) fn read(given: &Given) -> Result<Self, ParallelError> {
         let keeps_failed = !given.has("resume-failed") && !given.has("retry-failed");
         let path = match given.value("joblog") {
             _ if keeps_failed && !given.has("resume") => return Ok(Self::default()),
@@ -75,13 +74,18 @@ impl Past {
             None if given.has("results") && !given.has("retry-failed") => {
                 return Ok(Self::default());
             }
-            None => return Err("there is nothing to resume from; add --joblog FILE".to_owned()),
+            None => {
+                return Err(ParallelError::Refused {
+                    reason: "there is nothing to resume from",
+                    way: "add --joblog FILE",
+                });
+            }
         };
         let text = match fs::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !given.has("retry-failed") => {
                 Vec::new()
             }
-            read => read.map_err(|error| format!("cannot read {}: {error}", path.display()))?,
+            read => read.map_err(ParallelError::file("read", path))?,
         };
         let mut past = Self { has_header: !text.is_empty(), ..Self::default() };
         let lines = text.split(|byte| *byte == b'\n').map(|l| l.strip_suffix(b"\r").unwrap_or(l));
@@ -92,8 +96,8 @@ impl Past {
             let (Ok(number), [.., code, signal, command]) =
                 (number, &fields[fields.len().min(6)..])
             else {
-                let line = String::from_utf8_lossy(line);
-                return Err(format!("{} has a line of no job log: {line:.80}", path.display()));
+                let line = String::from_utf8_lossy(line).into_owned();
+                return Err(ParallelError::NoJoblog { path: path.into(), line });
             };
             if keeps_failed || (*code == b"0" && *signal == b"0") {
                 past.done.insert(number);
@@ -106,19 +110,16 @@ impl Past {
     }
 
     /// Opens the job log `name` for this run.
-    ///
-    /// # Errors
-    /// A message if it cannot be written.
-    pub(super) fn open_log(&self, name: &[u8]) -> Result<File, String> {
+    pub(super) fn open_log(&self, name: &[u8]) -> Result<File, ParallelError> {
         let appends = self.has_header || name.starts_with(b"+");
         let mut file = create(name.strip_prefix(b"+").unwrap_or(name), name == b"-", appends)?;
         let header = if appends { "" } else { HEADER };
-        file.write_all(header.as_bytes()).map_err(|e| format!("cannot write the job log: {e}"))?;
+        file.write_all(header.as_bytes()).map_err(ParallelError::file("write", "the job log"))?;
         Ok(file)
     }
 }
 
-fn create(name: &[u8], is_stdout: bool, appends: bool) -> Result<File, String> {
+fn create(name: &[u8], is_stdout: bool, appends: bool) -> Result<File, ParallelError> {
     let name = OsStr::from_bytes(name);
     let file = match is_stdout {
         true => io::stdout().as_fd().try_clone_to_owned().map(File::from),
@@ -126,7 +127,7 @@ fn create(name: &[u8], is_stdout: bool, appends: bool) -> Result<File, String> {
             File::options().create(true).write(true).append(appends).truncate(!appends).open(name)
         }
     };
-    file.map_err(|error| format!("cannot write {}: {error}", name.display()))
+    file.map_err(ParallelError::file("write", name))
 }
 
 impl ResultsTable {
@@ -140,9 +141,7 @@ impl ResultsTable {
             .map(|(_, format)| format)
     }
 
-    /// # Errors
-    /// A message if it cannot be written.
-    pub(super) fn create(name: &[u8], separator: Option<u8>) -> Result<Self, String> {
+    pub(super) fn create(name: &[u8], separator: Option<u8>) -> Result<Self, ParallelError> {
         let is_stdout = matches!(name, b"-.csv" | b"-.tsv" | b"-.json");
         Ok(Self { file: create(name, is_stdout, false)?, separator, has_header: false })
     }

@@ -1,6 +1,7 @@
 //! Options of `tripod parallel` that cannot be combined, in GNU parallel or here.
 
-use crate::verbs::front_end::getopt::{Given, flag};
+use super::error::ParallelError;
+use crate::verbs::front_end::getopt::Given;
 
 /// Options, those that they cannot be combined with, and the way out.
 const CONFLICTS: [(&[&str], &[&str], &str); 11] = [
@@ -25,34 +26,31 @@ const CONFLICTS: [(&[&str], &[&str], &str); 11] = [
     (&["csv"], &["L", "max-lines"], "use -N"),
 ];
 
-/// # Errors
-/// A message about the first combination that cannot work.
-pub(super) fn check(given: &Given) -> Result<(), String> {
+pub(super) fn check(given: &Given) -> Result<(), ParallelError> {
     for (some, others, way) in CONFLICTS {
         let [one, other] = [some, others].map(|names| names.iter().find(|name| given.has(name)));
         if let Some((one, other)) = one.zip(other) {
-            return Err(format!("{} cannot be combined with {}; {way}", flag(one), flag(other)));
+            return Err(ParallelError::Conflict { one, other, way });
         }
     }
     let ends_with = |name, end: &[u8]| given.value(name).is_some_and(|value| value.ends_with(end));
     let pipes = given.has("pipe") || given.has("pipe-part");
-    let refusal = match () {
-        () if ends_with("timeout", b"%") => "--timeout needs a time here, such as 90 or 5m",
-        () if given.has("resume") && ends_with("results", b".json") => {
-            "--resume cannot add to a .json table; use --results DIR"
-        }
-        () if ends_with("delay", b"auto") => "--delay needs a fixed time here; leave out `auto`",
-        () if given.value("workdir") == Some(b"...") => {
-            "--workdir ... is missing here; begin the command with cd \"$(mktemp -d)\""
-        }
-        () if given.all("v").count() > 1 => "-vv has no wrapper to show here; use -v",
-        () if given.has("round-robin") && given.has("keep-order") && !given.has("pipe-part") => {
-            "--round-robin cannot keep an order; use --pipe alone"
-        }
-        () if !pipes && (given.has("round-robin") || given.has("tee")) => {
-            "--round-robin and --tee need --pipe"
-        }
-        () => return Ok(()),
+    let (reason, way) = if ends_with("timeout", b"%") {
+        return Err(ParallelError::Needs("--timeout", "a time here, such as 90 or 5m"));
+    } else if given.has("resume") && ends_with("results", b".json") {
+        ("--resume cannot add to a .json table", "use --results DIR")
+    } else if ends_with("delay", b"auto") {
+        ("--delay needs a fixed time here", "leave out `auto`")
+    } else if given.value("workdir") == Some(b"...") {
+        ("--workdir ... is missing here", "begin the command with cd \"$(mktemp -d)\"")
+    } else if given.all("v").count() > 1 {
+        ("-vv has no wrapper to show here", "use -v")
+    } else if given.has("round-robin") && given.has("keep-order") && !given.has("pipe-part") {
+        ("--round-robin cannot keep an order", "use --pipe alone")
+    } else if !pipes && (given.has("round-robin") || given.has("tee")) {
+        return Err(ParallelError::NoPipe);
+    } else {
+        return Ok(());
     };
-    Err(refusal.to_owned())
+    Err(ParallelError::Refused { reason, way })
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use regex::bytes::Regex;
 use tripod_text::console::say;
 
+use super::error::ParallelError;
 use super::list::{List, Named, Origin, Syntax};
 use super::notation::regex;
 use crate::batch::input::Columns;
@@ -21,14 +22,11 @@ pub(super) type Rows = Box<dyn Iterator<Item = io::Result<Row>> + Send>;
 pub(super) type Names = Vec<(usize, Vec<u8>)>;
 
 /// Opens the lists, or standard input if there is none, and reads their headers.
-///
-/// # Errors
-/// A message if one cannot be opened, or an option for them is invalid.
 pub(super) fn open(
     mut named: Vec<Named>,
     given: &Given,
     syntax: Syntax,
-) -> Result<(Rows, Names), String> {
+) -> Result<(Rows, Names), ParallelError> {
     let files = named.iter().filter_map(|list| match &list.origin {
         Origin::File(name) if given.has("header") => Some(name.as_bytes().to_vec()),
         _ => None,
@@ -41,7 +39,7 @@ pub(super) fn open(
     let opened = named.into_iter().map(|list| List::open(list.origin, &syntax));
     let mut lists = opened.collect::<Result<Vec<_>, _>>()?;
     if given.has("skip-first-line") {
-        lists[0].line().map_err(|error| error.to_string())?;
+        lists[0].line()?;
     }
     let mut names: Names = (1..).zip(header(&mut lists, given)?).collect();
     names.extend((1..).zip(files));
@@ -64,23 +62,23 @@ fn separator(given: &Given) -> Option<&[u8]> {
     given.value("colsep").or(usual)
 }
 
-fn columns(given: &Given) -> Result<Option<Columns>, String> {
+fn columns(given: &Given) -> Result<Option<Columns>, ParallelError> {
     Ok(match (separator(given), given.has("csv")) {
         (None, _) => None,
         (Some(pattern), false) => Some(Columns::At(regex(pattern)?)),
         (Some(&[separator]), true) => Some(Columns::Csv { separator }),
         (Some(_), true) => {
-            return Err("with --csv, --colsep is one character, such as $'\\t'".into());
+            return Err(ParallelError::CsvSeparator);
         }
     })
 }
 
-fn header(lists: &mut [List], given: &Given) -> Result<Row, String> {
+fn header(lists: &mut [List], given: &Given) -> Result<Row, ParallelError> {
     let mut names = Vec::new();
     if given.value("header").is_some_and(|header| header != b"0") {
         let separator = regex(separator(given).unwrap_or_default())?;
         for list in lists {
-            let line = list.line().map_err(|error| error.to_string())?.unwrap_or_default();
+            let line = list.line()?.unwrap_or_default();
             let mut own = split_at(&separator, line.strip_suffix(b"\r").unwrap_or(&line));
             while own.pop_if(|name| name.is_empty()).is_some() {}
             names.extend(own);

@@ -8,9 +8,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use rustix::process::{Signal, getpriority_process};
+use tripod_os::exec;
+use tripod_os::signal::Signal;
 use tripod_runner::command::Stream;
 
+use super::error::ParallelError;
 use super::records::{Past, ResultsTable};
 use super::rows::Names;
 use super::shell::Shell;
@@ -78,16 +80,13 @@ const SIGNALS: [(&str, Signal); 8] = [
 
 impl Setting {
     /// Creates the tables too, unless it is for `--dry-run`.
-    ///
-    /// # Errors
-    /// A message about an invalid option, or a table that cannot be written.
     pub(super) fn of(
         given: &Given,
         shell: Shell,
         names: Names,
         past: &Past,
         jobs: usize,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ParallelError> {
         let temporary = temporary(given);
         let process = std::process::id().to_string();
         let variables =
@@ -95,8 +94,7 @@ impl Setting {
         let mut variables = variables.map(|(name, value)| (name.into(), value.into())).to_vec();
         variables.push(("TMPDIR".into(), temporary.clone().into()));
         let niceness = given.read("nice", "a number", |text| text.parse::<i32>().ok())?;
-        let niceness =
-            niceness.map_or(0, |wanted| wanted.min(19) - getpriority_process(None).unwrap_or(0));
+        let niceness = niceness.map_or(0, |wanted| wanted.min(19) - exec::niceness());
         let order = given.has("keep-order") && !given.has("no-keep-order");
         let halt = |text: &str| text.parse().or_else(|_| format!("soon,fail={text}").parse()).ok();
         let halt = given.read("halt", "a rule such as soon,fail=3 or now,success=1", halt)?;
@@ -156,7 +154,7 @@ pub(super) fn temporary(given: &Given) -> PathBuf {
 }
 
 /// Lines cannot be printed as they come while they `wait_for_others`.
-fn printing(given: &Given, waits_for_others: bool) -> Result<Printing, String> {
+fn printing(given: &Given, waits_for_others: bool) -> Result<Printing, ParallelError> {
     let is_direct = given.has("ungroup") || (given.has("tty") && !given.has("group"));
     let (by_line, to_files) = (given.has("line-buffer"), given.has("files"));
     let results = given.value("results");
@@ -164,9 +162,10 @@ fn printing(given: &Given, waits_for_others: bool) -> Result<Printing, String> {
     Ok(match results {
         _ if given.has("dry-run") => Printing::AtTheEnd,
         _ if is_table && (is_direct || by_line || to_files) => {
-            return Err(
-                "a table of --results needs grouped output; leave out -u, --lb and --files".into(),
-            );
+            return Err(ParallelError::Refused {
+                reason: "a table of --results needs grouped output",
+                way: "leave out -u, --lb and --files",
+            });
         }
         Some(_) if !is_table => {
             Printing::Saved { names_files: (by_line || to_files) && !is_direct }

@@ -1,13 +1,14 @@
 //! The shell that runs the commands of `tripod parallel`: that of its caller, with its rules for quotes.
 
 use std::env;
-use std::ffi::{OsStr, OsString};
-use std::fs;
+use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use tripod_os::exec;
 use tripod_os::process::procfs;
 
+use super::error::ParallelError;
 use crate::batch::template::find_executable;
 
 /// The names by which an ancestor is known as a shell.
@@ -34,16 +35,13 @@ pub(super) enum Quoting {
 
 impl Shell {
     /// `$PARALLEL_SHELL`, or the nearest shell among the ancestors of this process, or `$SHELL`, or `/bin/sh`.
-    ///
-    /// # Errors
-    /// A message if that shell is missing, or its quotes are unknown.
-    pub(super) fn of_caller() -> Result<Self, String> {
+    pub(super) fn of_caller() -> Result<Self, ParallelError> {
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
         let name = variable("PARALLEL_SHELL")
             .or_else(|| procfs::ancestors().find_map(shell_of))
             .or_else(|| variable("SHELL"))
             .unwrap_or_else(|| "/bin/sh".into());
-        let unusable = |why| format!("the shell {} {why}; set PARALLEL_SHELL", name.display());
+        let unusable = |problem| ParallelError::Shell { name: name.clone().into(), problem };
         let program = find_executable(&name).ok_or_else(|| unusable("was not found"))?;
         let quoting = match program.file_name().unwrap_or_default().as_bytes() {
             b"fish" => Quoting::Fish,
@@ -57,15 +55,14 @@ impl Shell {
 
 /// The shell that a process runs, if it is one.
 fn shell_of(pid: i32) -> Option<OsString> {
-    let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let first = Path::new(OsStr::from_bytes(line.split(|byte| *byte == 0).next()?));
+    let first = PathBuf::from(exec::first_argument(pid)?);
     // The name of a login shell begins with a dash.
     let name = first.file_name()?.to_str()?.trim_start_matches('-');
     if !NAMES.contains(&name) {
         return None;
     }
     let found = find_executable(name.as_ref());
-    found.or_else(|| fs::read_link(format!("/proc/{pid}/exe")).ok()).map(PathBuf::into_os_string)
+    found.or_else(|| exec::executable(pid)).map(PathBuf::into_os_string)
 }
 
 impl Quoting {

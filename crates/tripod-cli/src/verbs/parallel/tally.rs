@@ -2,9 +2,12 @@
 
 use std::sync::{Mutex, OnceLock, PoisonError};
 
+use tripod_os::signal::{SIGHUP, SIGINT, SIGPIPE, SIGTERM};
+
 use super::EXIT_ERROR;
+use crate::batch::engine::FrontEnd;
 use crate::batch::engine::halt::{Halt, Limit, What};
-use crate::batch::output::composed::{FrontEnd, Halting};
+use crate::batch::output::Halting;
 
 /// The exit code for more than 100 failures.
 const FAILURES_MAX: u64 = 101;
@@ -136,7 +139,7 @@ impl Tally {
 
 impl FrontEnd for Tally {
     fn halting_for(&self, signal: i32) -> Halting {
-        if signal == libc::SIGHUP { Halting::Soon } else { Halting::Now }
+        if signal == SIGHUP { Halting::Soon } else { Halting::Now }
     }
 
     fn total(&self) -> Option<u64> {
@@ -145,9 +148,9 @@ impl FrontEnd for Tally {
 
     fn exit_code(&self, signal: Option<i32>, has_error: bool) -> u8 {
         let counts = self.counts();
-        let signal = if counts.has_lost_reader { Some(libc::SIGPIPE) } else { signal };
-        match (signal.filter(|signal| *signal != libc::SIGHUP), counts.halted) {
-            (Some(libc::SIGINT | libc::SIGTERM), _) => EXIT_ERROR,
+        let signal = if counts.has_lost_reader { Some(SIGPIPE) } else { signal };
+        match (signal.filter(|signal| *signal != SIGHUP), counts.halted) {
+            (Some(SIGINT | SIGTERM), _) => EXIT_ERROR,
             (Some(signal), _) => 128 + signal as u8,
             (None, Some(code)) => code,
             _ if has_error => EXIT_ERROR,

@@ -6,6 +6,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 
 use super::edit::{Call, Editor};
+use super::error::ParallelError;
 use super::notation::unescape;
 use super::placeholder::{Piece, Placeholder, Vocabulary};
 use super::records::ResultsTable;
@@ -31,9 +32,6 @@ pub(super) struct Texts {
 
 impl Texts {
     /// Also returns the meter for the command. If that `is_fed` on its standard input, no argument is appended.
-    ///
-    /// # Errors
-    /// A message about an invalid placeholder, or a template that cannot be read.
     pub(super) fn of(
         words: &[OsString],
         given: &Given,
@@ -41,7 +39,7 @@ impl Texts {
         quoting: Quoting,
         repeats_text: bool,
         is_fed: bool,
-    ) -> Result<(Self, Meter), String> {
+    ) -> Result<(Self, Meter), ParallelError> {
         let mut words =
             vocabulary.scan_words(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())?;
         if holes(words.iter().flatten()).next().is_none() && !is_fed {
@@ -60,10 +58,10 @@ impl Texts {
             .map(|tag| text(&unescape(tag)));
         let results = given.value("results").filter(|name| ResultsTable::format_of(name).is_none());
         let copy = |definition: &[u8]| {
-            let at = memchr::memchr(b'=', definition).ok_or("--template needs FILE=NAME")?;
+            let at = memchr::memchr(b'=', definition)
+                .ok_or(ParallelError::Needs("--template", "FILE=NAME"))?;
             let path = OsStr::from_bytes(&definition[..at]);
-            let contents =
-                std::fs::read(path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
+            let contents = std::fs::read(path).map_err(ParallelError::file("read", path))?;
             Ok([text(&definition[at + 1..])?, text(&contents)?])
         };
         let texts = Self {
@@ -79,7 +77,7 @@ impl Texts {
             retries: given.value("retries").map(text).transpose()?,
             results: results.map(text).transpose()?,
             filters: given.all("filter").map(text).collect::<Result<_, _>>()?,
-            copies: given.all("template").map(copy).collect::<Result<_, String>>()?,
+            copies: given.all("template").map(copy).collect::<Result<_, ParallelError>>()?,
         };
         let meter = Meter::new(&words, repeats_text, quotes, texts.holes());
         Ok((texts, meter))

@@ -10,8 +10,8 @@ use tripod_text::units::Size;
 use super::limits::Limits;
 use super::time;
 use crate::batch::log::change::Change;
-use crate::batch::log::event::Skip;
 use crate::batch::log::{Attempt, Command, End, Log, State};
+use crate::batch::output::Skip;
 
 /// A command of a run. Times are in milliseconds from the start of the run, without pauses between
 /// a stop and a resume.

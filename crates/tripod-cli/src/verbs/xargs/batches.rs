@@ -32,15 +32,11 @@ pub(super) struct Batches<R> {
 impl<R: BufRead + Seek> Batches<R> {
     /// # Errors
     /// If `words` alone are too long for a command line.
-    pub(super) fn new(
-        words: &[OsString],
-        items: Items<R>,
-        options: &Options,
-    ) -> Result<Self, String> {
+    pub(super) fn new(words: &[OsString], items: Items<R>, options: &Options) -> io::Result<Self> {
         let first_words: Vec<_> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
         let is_replacing = matches!(options.grouping, Grouping::Replacing(_));
         if !is_replacing && bytes_of(&first_words) > options.length.bytes_max {
-            return Err(too_long("the command is").to_string());
+            return Err(too_long("the command is"));
         }
         Ok(Self {
             first_words,

@@ -5,20 +5,21 @@
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::FileTypeExt;
 use std::process::{self, Child, Stdio};
 use std::sync::{Arc, OnceLock};
 
-use rustix::fs::FileType;
 use tripod_os::process::reaper::ExitStatus;
+use tripod_os::signal::{SIGHUP, SIGINT};
+use tripod_os::{exec, files};
 use tripod_runner::command::{Outcome, Program, SLOT, Starter};
 use tripod_runner::slots::Slot;
 use tripod_text::printable::one_line;
 
 use super::EXIT_ERROR;
 use super::options::Options;
-use crate::batch::output::capture::Finished;
-use crate::batch::output::composed::{Composed, FrontEnd, Halting};
-use crate::batch::output::console_writer::ConsoleWriter;
+use crate::batch::engine::FrontEnd;
+use crate::batch::output::{Composed, ConsoleWriter, Finished, Halting};
 use crate::verbs::front_end::open_terminal;
 
 const EXIT_FAILED: u8 = 123;
@@ -55,7 +56,7 @@ impl Shared {
 impl FrontEnd for Shared {
     fn halting_for(&self, signal: i32) -> Halting {
         // A terminal sends these to the commands too, which may want to clean up.
-        if matches!(signal, libc::SIGINT | libc::SIGHUP) { Halting::Soon } else { Halting::Now }
+        if matches!(signal, SIGINT | SIGHUP) { Halting::Soon } else { Halting::Now }
     }
 
     fn exit_code(&self, signal: Option<i32>, has_error: bool) -> u8 {
@@ -137,7 +138,7 @@ impl Starter for Command {
         }
         match self.start(&mut command) {
             // A script without `#!` is for the shell, as execvp(3) has it.
-            Err(error) if error.raw_os_error() == Some(libc::ENOEXEC) => {
+            Err(error) if exec::is_unknown_format(&error) => {
                 let mut shell = process::Command::new("/bin/sh");
                 shell.args(["-c", r#"exec "$0" "$@""#]).args(&self.words);
                 shell.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
@@ -192,8 +193,7 @@ impl Composed for Command {
 
 /// Whether standard input is something else than a terminal or `/dev/null`.
 fn has_data_on_stdin() -> bool {
-    let kind = rustix::fs::fstat(io::stdin()).map(|file| FileType::from_raw_mode(file.st_mode));
-    kind.is_ok_and(|kind| kind != FileType::CharacterDevice)
+    files::file_type(io::stdin()).is_some_and(|kind| !kind.is_char_device())
 }
 
 /// A word as `xargs -t` shows it: in quotes if a shell needs them, with escapes for control characters.

@@ -3,14 +3,16 @@
 use std::fmt;
 use std::num::NonZeroUsize;
 
-use rustix::process::{Resource, getrlimit};
+use tripod_os::exec;
 use tripod_text::console::say;
+use tripod_text::failure::Failure;
 use tripod_text::units::JOBS_MAX;
 
+use super::XargsError;
 use super::items::Syntax;
 use crate::verbs::front_end::getopt::Known::Taken;
 use crate::verbs::front_end::getopt::Takes::{Attached, Nothing, Value};
-use crate::verbs::front_end::getopt::{Given, Table, flag};
+use crate::verbs::front_end::getopt::{Given, OptionError, Table, flag};
 
 pub(super) static TABLE: Table = Table {
     program: super::NAME,
@@ -82,13 +84,11 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// # Errors
-    /// A message about the first invalid value.
-    pub(super) fn of(given: &Given) -> Result<Self, String> {
+    pub(super) fn of(given: &Given) -> Result<Self, Failure> {
         let grouping = grouping(given)?;
         let slot_variable = given.value("process-slot-var").map(<[u8]>::to_vec);
         if slot_variable.as_ref().is_some_and(|name| name.is_empty() || name.contains(&b'=')) {
-            return Err("--process-slot-var needs the name of a variable".to_owned());
+            return Err(Failure::new(XargsError::SlotVariable));
         }
         let jobs = given.read("max-procs", "a number from 0", number)?.unwrap_or(1);
         Ok(Self {
@@ -109,13 +109,17 @@ impl Options {
 }
 
 /// The last of `-I`, `-L` and `-n` counts.
-fn grouping(given: &Given) -> Result<Grouping, String> {
+fn grouping(given: &Given) -> Result<Grouping, OptionError> {
     let mut grouping = Grouping::Fitting;
     for (name, value) in given.iter() {
         let count = || {
             let text = String::from_utf8_lossy(value.unwrap_or(b"1"));
             let count = number(&text).filter(|count| *count > 0);
-            count.ok_or_else(|| format!("{} needs a number from 1, not {text:?}", flag(name)))
+            count.ok_or_else(|| OptionError::Invalid {
+                name,
+                wanted: "a number from 1",
+                value: text.into_owned(),
+            })
         };
         let next = match name {
             "I" | "replace" => Grouping::Replacing(value.unwrap_or(b"{}").to_vec()),
@@ -134,7 +138,7 @@ fn grouping(given: &Given) -> Result<Grouping, String> {
     Ok(grouping)
 }
 
-fn syntax(given: &Given, grouping: &Grouping) -> Result<Syntax, String> {
+fn syntax(given: &Given, grouping: &Grouping) -> Result<Syntax, OptionError> {
     let (mut delimiter, mut end) = (None, None);
     for (name, value) in given.iter() {
         match name {
@@ -152,7 +156,7 @@ fn syntax(given: &Given, grouping: &Grouping) -> Result<Syntax, String> {
 }
 
 /// A byte, or its escape as in C.
-fn character(text: &[u8]) -> Result<u8, String> {
+fn character(text: &[u8]) -> Result<u8, OptionError> {
     let code = |digits, radix| u8::from_str_radix(str::from_utf8(digits).ok()?, radix).ok();
     let byte = match text {
         [byte] => Some(*byte),
@@ -164,22 +168,22 @@ fn character(text: &[u8]) -> Result<u8, String> {
         }
         _ => None,
     };
-    let text = String::from_utf8_lossy(text);
-    byte.ok_or_else(|| format!("-d needs one byte, or an escape such as \\n, not {text:?}"))
+    let value = String::from_utf8_lossy(text).into_owned();
+    byte.ok_or(OptionError::Invalid {
+        name: "d",
+        wanted: "one byte, or an escape such as \\n",
+        value,
+    })
 }
 
 fn number(text: &str) -> Option<usize> {
     text.trim_start().parse().ok()
 }
 
-fn length(given: &Given) -> Result<Length, String> {
-    // See execve(2): a quarter of the stack, within bounds.
-    let stack_bytes = getrlimit(Resource::Stack).current.unwrap_or(u64::MAX);
-    let all_bytes =
-        usize::try_from(stack_bytes / 4).unwrap_or(usize::MAX).clamp(128 << 10, 6 << 20);
+fn length(given: &Given) -> Result<Length, OptionError> {
     let variables = std::env::vars_os().map(|(name, value)| name.len() + value.len() + 2);
     let taken_bytes = variables.map(|bytes| bytes + size_of::<usize>()).sum::<usize>();
-    let system_bytes_max = all_bytes.saturating_sub(taken_bytes + HEADROOM_BYTES);
+    let system_bytes_max = exec::arguments_bytes_max().saturating_sub(taken_bytes + HEADROOM_BYTES);
     let wanted = given.read("max-chars", "a number", number)?.unwrap_or(LINE_BYTES);
     Ok(Length { bytes_max: wanted.min(system_bytes_max), system_bytes_max })
 }

@@ -81,42 +81,26 @@ pub(crate) enum Resumed {
 
 /// Why the directory cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub(crate) enum RunLogDirError {
-    #[error(
-        "cannot write the run log in {path}: {error}; \
-         choose another directory with --log, or none with --no-log"
-    )]
+    #[error("cannot write the run log in {path}: {error}")]
     Unusable { path: PathBuf, error: io::Error },
     #[error(
         "there is no place for the run log in your home directory: HOME must name one of yours, and the \
-         working directory must exist; use --logs here, or --no-log"
+         working directory must exist"
     )]
     NoHome,
-    #[error(
-        "{path} contains the log of another run; resume it with --resume, or choose a new --log \
-         directory"
-    )]
+    #[error("{path} contains the log of another run")]
     Taken { path: PathBuf },
+    /// `own` is the latest log of the command itself, if there is one.
     #[error(
         "the run in {path} has another command:\n  {then}\ninstead of\n  {now}\nrepeat that \
-         command to resume it, or leave out --resume to start anew{}", the_own(.own.as_deref())
+         command to resume it, or leave out --resume to start anew"
     )]
     OtherCommand { path: PathBuf, then: Words, now: Words, own: Option<PathBuf> },
-    #[error(
-        "{path} is not of a run log, which would replace it; choose another directory with --log"
-    )]
+    #[error("{path} is not of a run log, which would replace it")]
     OtherFile { path: PathBuf },
-    #[error(
-        "the log in {path} has version {version}, but this tripod reads up to {VERSION}; use a newer tripod"
-    )]
+    #[error("the log in {path} has version {version}, but this tripod reads up to {VERSION}")]
     Newer { path: PathBuf, version: u32 },
-}
-
-/// How to resume the latest run of the command itself.
-fn the_own(log: Option<&Path>) -> String {
-    log.map(|log| format!("; to resume the latest run of this one, add --log {}", log.display()))
-        .unwrap_or_default()
 }
 
 impl From<NotPrivate> for RunLogDirError {

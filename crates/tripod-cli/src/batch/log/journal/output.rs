@@ -13,7 +13,7 @@ use tripod_runner::command::Stream;
 
 use crate::batch::log::location;
 use crate::batch::log::output::Kept;
-use crate::batch::output::capture::{Capture, Stored};
+use crate::batch::output::{Capture, Stored};
 
 /// Output up to this length is copied, both streams together.
 const SHORT_BYTES_MAX: u64 = 64 << 10;

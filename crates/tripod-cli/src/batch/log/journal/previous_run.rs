@@ -20,8 +20,8 @@ use tripod_runner::command::Outcome;
 use super::variables::{self, Variables};
 use crate::batch::log::event::{Ended, Event, Line, Lost, Queued, RunBegan};
 use crate::batch::log::location::{EVENTS, JOBLOG};
-use crate::batch::log::output::{Outputs, Section};
-use crate::batch::output::capture::{Capture, Finished};
+use crate::batch::log::output::Outputs;
+use crate::batch::output::{Capture, Finished, Section};
 
 /// The commands of an earlier run that have not yet appeared in this one.
 #[derive(Debug)]

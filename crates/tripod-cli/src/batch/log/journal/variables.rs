@@ -9,7 +9,6 @@ use std::os::unix::ffi::OsStrExt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
-use rustix::rand::{GetRandomFlags, getrandom};
 use sha2::Sha256;
 
 const SALT_BYTES: usize = 16;
@@ -24,10 +23,7 @@ pub(crate) fn hash(variables: &Variables) -> Option<String> {
     }
     let mut salt = [0; SALT_BYTES];
     // A task with variables and without a hash counts as changed, so a resumed run runs it again.
-    let filled = getrandom(&mut salt, GetRandomFlags::empty()).ok()?;
-    if filled < SALT_BYTES {
-        return None;
-    }
+    tripod_os::random::fill(&mut salt).ok()?;
     let tag = tag(&salt, variables).finalize().into_bytes();
     Some(STANDARD.encode([&salt[..], &tag].concat()))
 }

@@ -18,8 +18,7 @@ use tripod_text::units::whole_ms;
 use super::output::{Copies, SharedFiles};
 use crate::batch::log::event::{Event, Line, Sample};
 use crate::batch::log::location::{EVENTS, JOBLOG};
-use crate::batch::output::console_writer::ConsoleWriter;
-use crate::batch::output::joblog;
+use crate::batch::output::{ConsoleWriter, joblog};
 
 /// How long lines gather.
 const GATHER: Duration = Duration::from_millis(10);

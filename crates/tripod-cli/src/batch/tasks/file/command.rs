@@ -8,8 +8,9 @@ use serde_json::Value;
 use tripod_runner::command::SLOT;
 use tripod_runner::monitor::MARKER;
 
+use super::error::FieldError;
 use super::reference::{self, ExpandError, Part, split_name};
-use super::value::{self, FieldError, Pairs, is_name};
+use super::value::{self, Pairs, is_name};
 use super::vars::Scope;
 use crate::batch::template::{interpreter_of, quote};
 
@@ -21,7 +22,7 @@ const PIPEFAIL: &str = "(set -o pipefail) 2>/dev/null && set -o pipefail; ";
 
 /// The field `command`.
 #[derive(Debug, Default)]
-pub(crate) struct Command {
+pub(super) struct Command {
     /// What the shell runs, once it has the variables.
     text: String,
     /// The variables of the file and of the matrix that it gets.
@@ -31,10 +32,7 @@ pub(crate) struct Command {
 
 impl Command {
     /// A string is a shell program; a list is a program and its arguments.
-    ///
-    /// # Errors
-    /// A phrase that says what to write instead.
-    pub(crate) fn read(
+    pub(super) fn read(
         value: &Value,
         scope: Scope<'_>,
         stops_on_error: bool,
@@ -44,15 +42,14 @@ impl Command {
             value => value::text(value)?,
         };
         if text.trim().is_empty() {
-            let remedy = "write for example \"make -j4\" or [\"make\", \"-j4\"]";
-            return Err(format!("it is empty; {remedy}").into());
+            return Err(FieldError::EmptyCommand);
         }
         let stops_on_error = stops_on_error && !value.is_array();
         Ok(Self { vars: scope.for_script(&text), text, stops_on_error })
     }
 
     /// The variables of the environment that it names as `$NAME`, `${NAME}` or `$((NAME + 1))`.
-    pub(crate) fn inherited(&self) -> impl Iterator<Item = (OsString, OsString)> {
+    pub(super) fn inherited(&self) -> impl Iterator<Item = (OsString, OsString)> {
         let starts = self.text.split('$').skip(1).map(|rest| rest.trim_start_matches(['{', '#']));
         let sums = self.text.split("((").skip(1).filter_map(|rest| rest.split("))").next());
         let operands =
@@ -66,7 +63,7 @@ impl Command {
 
     /// The program for `sh -c`, as a person would type it. It changes to `directory`, and runs
     /// `exports` before the command.
-    pub(crate) fn script(&self, directory: Option<&str>, exports: &str) -> String {
+    pub(super) fn script(&self, directory: Option<&str>, exports: &str) -> String {
         let mut script = String::new();
         if let Some(directory) = directory {
             // A leading slash prevents `cd` from parsing it as an option or searching CDPATH.
@@ -85,7 +82,7 @@ impl Command {
     }
 }
 
-pub(crate) fn export(name: &str, value: &str) -> String {
+pub(super) fn export(name: &str, value: &str) -> String {
     format!("export {name}={}; ", quoted(value))
 }
 
@@ -109,13 +106,14 @@ fn of_words(written: &[String], scope: Scope<'_>) -> Result<String, FieldError> 
 }
 
 /// The references in program text are left to its interpreter, which knows only the environment.
-fn program_text(word: &str, interpreter: &str, scope: Scope<'_>) -> Result<String, String> {
+fn program_text(
+    word: &str,
+    interpreter: &'static str,
+    scope: Scope<'_>,
+) -> Result<String, FieldError> {
     let mut names = word.split("${").skip(1).map(split_name);
     match names.any(|(name, rest)| rest.starts_with('}') && scope.var(name).is_some()) {
-        true => Err(format!(
-            "a variable is inside the program text of `{interpreter}`, which would run its value \
-             as code; pass it as a further argument, or write the command as one text"
-        )),
+        true => Err(FieldError::InProgramText(interpreter)),
         false => Ok(quoted(word)),
     }
 }

@@ -7,15 +7,38 @@ use std::collections::BTreeMap;
 
 use tripod_text::text_file::lookalike;
 
-use super::reference::{self, Form};
-use super::syntax::Problem;
+use super::error::Problem;
+use super::reference::{self, ExpandError, Form};
 use super::value::is_name;
+
+/// Why a line is not an assignment.
+#[derive(Debug, thiserror::Error)]
+enum LineError {
+    #[error("write NAME=value, or # before a comment")]
+    NoAssignment,
+    #[error("the name before = is invalid; use letters, digits and _")]
+    Name,
+    #[error("{name}: {error}")]
+    Value { name: String, error: ValueError },
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ValueError {
+    #[error("the quotation mark is never closed")]
+    Unclosed,
+    #[error("the value begins with a typographic quotation mark")]
+    Typographic,
+    #[error("text follows the closing quotation mark; put quotes around all of it")]
+    TextAfterQuote,
+    #[error("{0}, or put the value in ' '")]
+    Expand(#[from] ExpandError),
+}
 
 /// Adds the variables of `text` to `variables`. A variable that is `inherited` keeps that value.
 ///
 /// # Errors
 /// The first line that is not a variable, a comment or blank.
-pub(crate) fn read(
+pub(super) fn read(
     text: &str,
     variables: &mut BTreeMap<String, String>,
     inherited: impl Fn(&str) -> Option<String>,
@@ -37,7 +60,7 @@ pub(crate) fn read(
         };
         let (name, value, after) = assignment(rest, find).map_err(|problem| {
             let line = text[..text.len() - rest.len()].matches('\n').count() + 1;
-            Problem { line, text: problem + &lookalike(text, line) }
+            Problem { line, text: format!("{problem}{}", lookalike(text, line)) }
         })?;
         variables.insert(name.to_owned(), inherited(name).unwrap_or(value));
         rest = after;
@@ -52,9 +75,9 @@ fn split_line(text: &str) -> (&str, &str) {
 fn assignment(
     text: &str,
     find: impl Fn(&str, Form) -> Option<String>,
-) -> Result<(&str, String, &str), String> {
+) -> Result<(&str, String, &str), LineError> {
     let Some((name, _)) = split_line(text).0.split_once('=') else {
-        return Err("write NAME=value, or # before a comment".to_owned());
+        return Err(LineError::NoAssignment);
     };
     let written = &text[name.len() + 1..];
     let name = match name.split_once(char::is_whitespace) {
@@ -62,9 +85,10 @@ fn assignment(
         _ => name.trim(),
     };
     if !is_name(name) {
-        return Err("the name before = is invalid; use letters, digits and _".to_owned());
+        return Err(LineError::Name);
     }
-    let (value, rest) = value(written, find).map_err(|problem| format!("{name}: {problem}"))?;
+    let (value, rest) =
+        value(written, find).map_err(|error| LineError::Value { name: name.to_owned(), error })?;
     Ok((name, value, rest))
 }
 
@@ -72,18 +96,17 @@ fn assignment(
 fn value(
     text: &str,
     find: impl Fn(&str, Form) -> Option<String>,
-) -> Result<(String, &str), String> {
+) -> Result<(String, &str), ValueError> {
     let start = text.trim_start_matches(|c: char| c.is_whitespace() && c != '\n');
-    let unclosed = || "the quotation mark is never closed".to_owned();
     let (value, rest) = if let Some(inside) = start.strip_prefix('\'') {
-        let (value, rest) = inside.split_once('\'').ok_or_else(unclosed)?;
+        let (value, rest) = inside.split_once('\'').ok_or(ValueError::Unclosed)?;
         (value.to_owned(), rest)
     } else if let Some(inside) = start.strip_prefix('"') {
-        let (parts, rest) = unescape(inside).ok_or_else(unclosed)?;
+        let (parts, rest) = unescape(inside).ok_or(ValueError::Unclosed)?;
         let parts = parts.iter().map(|part| expand(part, &find));
         (parts.collect::<Result<Vec<_>, _>>()?.join("$"), rest)
     } else if start.starts_with(|c| ('\u{2018}'..='\u{201f}').contains(&c)) {
-        return Err("the value begins with a typographic quotation mark".to_owned());
+        return Err(ValueError::Typographic);
     } else {
         let (line, rest) = split_line(text);
         let is_comment = |at: &usize| line[..*at].ends_with(char::is_whitespace);
@@ -92,7 +115,7 @@ fn value(
     };
     match split_line(rest) {
         (end, rest) if end.trim().is_empty() || end.trim().starts_with('#') => Ok((value, rest)),
-        _ => Err("text follows the closing quotation mark; put quotes around all of it".to_owned()),
+        _ => Err(ValueError::TextAfterQuote),
     }
 }
 
@@ -117,9 +140,8 @@ fn unescape(inside: &str) -> Option<(Vec<String>, &str)> {
     Some((parts, letters.as_str()))
 }
 
-fn expand(text: &str, find: impl Fn(&str, Form) -> Option<String>) -> Result<String, String> {
-    let expanded = reference::expand(text, &mut |name, form| Ok(find(name, form)));
-    expanded.map_err(|error| format!("{error}, or put the value in ' '"))
+fn expand(text: &str, find: impl Fn(&str, Form) -> Option<String>) -> Result<String, ValueError> {
+    Ok(reference::expand(text, &mut |name, form| Ok(find(name, form)))?)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
-//! What to say about a field that a task cannot have.
+//! Suggests what was meant by an unknown field or name.
 
-use super::{preamble, suggest};
+use super::error::FieldError;
+use super::preamble;
 
 /// Our fields, and their names in other task runners.
 const OF_OTHERS: [(&str, &[&str]); 9] = [
@@ -28,9 +29,9 @@ const OF_OTHERS: [(&str, &[&str]); 9] = [
 ];
 
 /// `fields` are those that a task can have.
-pub(crate) fn unknown_field(name: &str, fields: &[&str]) -> String {
+pub(super) fn unknown_field(name: &str, fields: &[&str]) -> FieldError {
     if preamble::KEYS.contains(&name) {
-        return "it is for the whole file; move it above the first task".to_owned();
+        return FieldError::ForWholeFile;
     }
     let remedy = match OF_OTHERS.iter().find(|(_, others)| others.contains(&name)) {
         // A list would be taken for a program and its arguments.
@@ -40,5 +41,19 @@ pub(crate) fn unknown_field(name: &str, fields: &[&str]) -> String {
         Some((ours, _)) => format!("write `{ours}`"),
         None => suggest(name, fields.iter().copied()),
     };
-    format!("unknown field; {remedy}")
+    FieldError::Unknown { remedy }
+}
+
+/// Suggests the one of `names` that is most like `name`, or lists them all.
+pub(super) fn suggest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> String {
+    const ALIKE: f64 = 0.7;
+    const LISTED_MAX: usize = 20;
+    let names: Vec<&str> = names.into_iter().collect();
+    let alike = names.iter().map(|known| (strsim::jaro(name, known), known));
+    let nearest = alike.filter(|(alike, _)| *alike > ALIKE).max_by(|(a, _), (b, _)| a.total_cmp(b));
+    match nearest {
+        Some((_, nearest)) => format!("did you mean `{nearest}`?"),
+        None if names.len() > LISTED_MAX => format!("the file has {} others", names.len()),
+        None => format!("there are: {}", names.join(", ")),
+    }
 }

@@ -2,18 +2,16 @@
 
 use serde_json::Value;
 
+use super::error::FieldError;
 use super::value::{self, Pairs};
 use super::vars::Scope;
 
 /// More are surely a mistake, and a short file could fill the memory with them.
-const COMBINATIONS_MAX: usize = 100_000;
+pub(super) const COMBINATIONS_MAX: usize = 100_000;
 
 /// All combinations of a table of lists, or those of several such tables one after the other.
-///
-/// # Errors
-/// A phrase that says what to write instead.
-pub(crate) fn combinations(matrix: &Value, scope: Scope<'_>) -> Result<Vec<Pairs>, String> {
-    let matrix = scope.fill(matrix).map_err(|error| error.to_string())?;
+pub(super) fn combinations(matrix: &Value, scope: Scope<'_>) -> Result<Vec<Pairs>, FieldError> {
+    let matrix = scope.fill(matrix)?;
     let tables = match &matrix {
         Value::Array(tables) if !tables.is_empty() => &tables[..],
         table => std::slice::from_ref(table),
@@ -26,13 +24,13 @@ pub(crate) fn combinations(matrix: &Value, scope: Scope<'_>) -> Result<Vec<Pairs
 }
 
 /// The name of a task for one combination: `test:linux:3.12`.
-pub(crate) fn name(task: &str, combination: &[(String, String)]) -> String {
+pub(super) fn name(task: &str, combination: &[(String, String)]) -> String {
     combination.iter().fold(task.to_owned(), |name, (_, value)| name + ":" + value)
 }
 
-fn product(table: &Value, count_max: usize) -> Result<Vec<Pairs>, String> {
+fn product(table: &Value, count_max: usize) -> Result<Vec<Pairs>, FieldError> {
     let Some(table) = table.as_object().filter(|table| !table.is_empty()) else {
-        return Err("write it as { name = [\"one\", \"another\"] }".to_owned());
+        return Err(FieldError::NotMatrix);
     };
     let mut lists: Vec<_> = table.iter().collect();
     lists.sort_by_key(|(name, _)| *name);
@@ -42,10 +40,10 @@ fn product(table: &Value, count_max: usize) -> Result<Vec<Pairs>, String> {
         let list = list.iter().map(|value| value::variable(name, value));
         let list = list.collect::<Result<Pairs, _>>()?;
         if list.is_empty() {
-            return Err(format!("{name} has no values; give it one, or remove it"));
+            return Err(FieldError::NoValues(name.clone()));
         }
         if product.len().saturating_mul(list.len()) > count_max {
-            return Err(format!("it has more than {COMBINATIONS_MAX} combinations; split it up"));
+            return Err(FieldError::TooManyCombinations);
         }
         let extend = |start: Pairs| {
             list.iter().map(move |pair| start.iter().chain([pair]).cloned().collect::<Pairs>())

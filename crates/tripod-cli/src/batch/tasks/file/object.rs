@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 /// The fields in their order; nested objects have no duplicate keys either.
 #[derive(Debug)]
-pub(crate) struct Object(pub(crate) Vec<(String, Value)>);
+pub(super) struct Object(pub(super) Vec<(String, Value)>);
 
 impl<'de> Deserialize<'de> for Object {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

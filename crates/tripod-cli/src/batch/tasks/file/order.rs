@@ -3,19 +3,20 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet};
 
-use super::syntax::Problem;
+use super::error::TaskFileError;
+use super::error::{PROBLEMS_MAX, Problem};
+use super::hint::suggest;
 use super::task::Task;
-use super::{PROBLEMS_MAX, suggest};
 
 /// Tasks with the positions of their dependencies, which come first.
-pub(crate) type Ordered = Vec<(Task, Vec<usize>)>;
+pub(super) type Ordered = Vec<(Task, Vec<usize>)>;
 
 /// Sorts `tasks` by their dependencies; otherwise they keep their order, except that those
 /// that always run come last.
 ///
 /// # Errors
 /// All duplicate and unknown names, or else a cycle.
-pub(crate) fn sort(tasks: Vec<Task>) -> Result<Ordered, Vec<Problem>> {
+pub(super) fn sort(tasks: Vec<Task>) -> Result<Ordered, Vec<Problem>> {
     let needs = needs(&tasks)?;
     let mut dependents = vec![Vec::new(); tasks.len()];
     for (task, needs) in needs.iter().enumerate() {
@@ -139,10 +140,7 @@ fn cycle(tasks: &[Task], needs: &[HashSet<usize>], missing: &[usize], task: usiz
 /// Keeps the tasks with `names` and all their dependencies, or all without names, but none that has
 /// no command. A task that always runs is kept if it depends on one of those, or on nothing; its
 /// other dependencies are dropped.
-///
-/// # Errors
-/// The first unknown name, with a remedy.
-pub(crate) fn select(mut ordered: Ordered, names: &[String]) -> Result<Ordered, String> {
+pub(super) fn select(mut ordered: Ordered, names: &[String]) -> Result<Ordered, TaskFileError> {
     let mut is_wanted = vec![names.is_empty(); ordered.len()];
     for place in asked_for(&ordered, names)? {
         (is_wanted[place], ordered[place].0.is_asked_for) = (true, true);
@@ -161,11 +159,12 @@ pub(crate) fn select(mut ordered: Ordered, names: &[String]) -> Result<Ordered, 
 }
 
 /// The places of the tasks with `names`, and of the members of those without a command.
-fn asked_for(ordered: &Ordered, names: &[String]) -> Result<Vec<usize>, String> {
+fn asked_for(ordered: &Ordered, names: &[String]) -> Result<Vec<usize>, TaskFileError> {
     let (named, mut asked) = (places(ordered.iter().map(|(task, _)| task)), Vec::new());
     for name in names {
-        let places = named.get(name.as_str()).ok_or_else(|| {
-            format!("there is no task `{name}`; {}", suggest(name, named.keys().copied()))
+        let places = named.get(name.as_str()).ok_or_else(|| TaskFileError::UnknownTask {
+            name: name.clone(),
+            suggestion: suggest(name, named.keys().copied()),
         })?;
         let groups = places.iter().map(|place| &ordered[*place]).filter(|(task, _)| task.is_group);
         asked.extend(places.iter().chain(groups.flat_map(|(_, members)| members)));

@@ -5,23 +5,25 @@ use std::path::Path;
 
 use tripod_text::text_file::{self, TextFileError};
 
-use super::reference::ExpandError;
-use super::syntax::{Field, Problem};
+use super::error::FieldError;
+use super::error::Problem;
+use super::hint::suggest;
+use super::syntax::Field;
 use super::vars::{self, Resolver, Scope, Table, inherited};
-use super::{dotenv, suggest, value};
+use super::{dotenv, value};
 
-pub(crate) const KEYS: [&str; 4] = ["vars", "dotenv", "env", "stop_on_error"];
+pub(super) const KEYS: [&str; 4] = ["vars", "dotenv", "env", "stop_on_error"];
 
 /// More than the system allows for the environment of a program.
 const DOTENV_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Debug, Default)]
-pub(crate) struct Preamble {
-    pub(crate) vars: Table,
+pub(super) struct Preamble {
+    pub(super) vars: Table,
     /// The variables of `dotenv` and `env`.
-    pub(crate) env: Table,
+    pub(super) env: Table,
     /// Whether a script ends at its first command that fails.
-    pub(crate) stops_on_error: bool,
+    pub(super) stops_on_error: bool,
 }
 
 impl Preamble {
@@ -30,33 +32,33 @@ impl Preamble {
     ///
     /// # Errors
     /// The first invalid field.
-    pub(crate) fn read(fields: &[Field], given: &[(String, String)]) -> Result<Self, Problem> {
+    pub(super) fn read(fields: &[Field], given: &[(String, String)]) -> Result<Self, Problem> {
         let [vars, dotenv, env, stop_on_error] = KEYS.map(|name| Key::find(name, fields));
         let written_vars: Table = vars.parse(value::variables)?.into_iter().collect();
         let written_env: Table = env.parse(value::variables)?.into_iter().collect();
-        check_given(given, &written_vars).map_err(|text| vars.problem(text))?;
+        check_given(given, &written_vars).map_err(|error| vars.problem(error))?;
         let (written, mut loaded) = ([&written_vars, &written_env], Table::new());
         for path in dotenv.parse(value::texts)? {
             let outer = |name: &str| loaded.get(name).cloned().or_else(|| inherited(name));
             let path = Resolver::new(written, given, &outer).expand(&path);
-            let path = path.map_err(|error| dotenv.unexpanded(&error))?;
-            add_dotenv(&path, &mut loaded).map_err(|text| dotenv.problem(text))?;
+            let path = path.map_err(|error| dotenv.problem(error))?;
+            add_dotenv(&path, &mut loaded).map_err(|error| dotenv.problem(error))?;
         }
         let outer = |name: &str| loaded.get(name).cloned().or_else(|| inherited(name));
         let mut resolver = Resolver::new(written, given, &outer);
-        let vars = resolver.table(vars::Key::Vars).map_err(|error| vars.unexpanded(&error))?;
-        let mut env = resolver.table(vars::Key::Env).map_err(|error| env.unexpanded(&error))?;
+        let vars = resolver.table(vars::Key::Vars).map_err(|error| vars.problem(error))?;
+        let mut env = resolver.table(vars::Key::Env).map_err(|error| env.problem(error))?;
         loaded.append(&mut env);
         Ok(Self { vars, env: loaded, stops_on_error: stop_on_error.parse(value::switch)? })
     }
 
     /// The variables that all tasks see.
-    pub(crate) fn scope(&self) -> Scope<'_> {
+    pub(super) fn scope(&self) -> Scope<'_> {
         Scope { combination: &[], vars: &self.vars, own_env: &[], env: &self.env }
     }
 }
 
-fn check_given(given: &[(String, String)], vars: &Table) -> Result<(), String> {
+fn check_given(given: &[(String, String)], vars: &Table) -> Result<(), FieldError> {
     let Some((name, _)) = given.iter().find(|(name, _)| !vars.contains_key(name)) else {
         return Ok(());
     };
@@ -64,17 +66,17 @@ fn check_given(given: &[(String, String)], vars: &Table) -> Result<(), String> {
         true => "give it a default in [vars]".to_owned(),
         false => suggest(name, vars.keys().map(String::as_str)),
     };
-    Err(format!("there is no `{name}` for --var to set; {remedy}"))
+    Err(FieldError::UnknownVariable { name: name.clone(), remedy })
 }
 
 /// A missing file is no error: secrets are in a file on one machine, and in the environment on
 /// another.
-fn add_dotenv(path: &str, variables: &mut Table) -> Result<(), String> {
+fn add_dotenv(path: &str, variables: &mut Table) -> Result<(), FieldError> {
     match text_file::read(Path::new(path), DOTENV_BYTES_MAX) {
         Ok(text) => dotenv::read(&text, variables, inherited)
-            .map_err(|Problem { line, text }| format!("{path}:{line}: {text}")),
+            .map_err(|problem| FieldError::Dotenv { path: path.to_owned(), problem }),
         Err(TextFileError::Read(error)) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(format!("cannot read {path}: {}", error.or("name a readable file"))),
+        Err(error) => Err(FieldError::Unreadable { path: path.to_owned(), error }),
     }
 }
 
@@ -91,18 +93,14 @@ impl<'a> Key<'a> {
 
     fn parse<T: Default>(
         &self,
-        parse: fn(&serde_json::Value) -> Result<T, String>,
+        parse: fn(&serde_json::Value) -> Result<T, FieldError>,
     ) -> Result<T, Problem> {
         let parsed = self.field.map_or_else(|| Ok(T::default()), |field| parse(&field.value));
-        parsed.map_err(|text| self.problem(text))
+        parsed.map_err(|error| self.problem(error))
     }
 
-    fn unexpanded(&self, error: &ExpandError) -> Problem {
-        self.problem(error.to_string())
-    }
-
-    fn problem(&self, text: String) -> Problem {
+    fn problem(&self, error: impl Into<FieldError>) -> Problem {
         let line = self.field.map_or(1, |field| field.line);
-        Problem { line, text: format!("{}: {text}", self.name) }
+        Problem { line, text: format!("{}: {}", self.name, error.into()) }
     }
 }

@@ -6,11 +6,11 @@
 use super::value::{is_in_name, is_name};
 
 /// How deep defaults can be nested, and variables can refer to each other.
-pub(crate) const DEPTH_MAX: usize = 100;
+pub(super) const DEPTH_MAX: usize = 100;
 
 /// Why a text cannot be expanded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ExpandError {
+pub(super) enum ExpandError {
     #[error(
         "{0} is not set; write ${{{0}:-}} if it may be empty, or $${{{0}}} for the text itself"
     )]
@@ -25,7 +25,7 @@ pub(crate) enum ExpandError {
 
 /// How a name is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(super) enum Form {
     Braced,
     /// `$NAME`, which stays text if it has no value.
     Bare,
@@ -33,22 +33,22 @@ pub(crate) enum Form {
 
 /// A piece of an expanded text.
 #[derive(Debug)]
-pub(crate) struct Part<'a> {
-    pub(crate) text: String,
+pub(super) struct Part<'a> {
+    pub(super) text: String,
     /// The variable whose value it is.
-    pub(crate) name: Option<&'a str>,
+    pub(super) name: Option<&'a str>,
 }
 
 /// Gives the value of a variable.
-pub(crate) type Find<'f> = dyn FnMut(&str, Form) -> Result<Option<String>, ExpandError> + 'f;
+pub(super) type Find<'f> = dyn FnMut(&str, Form) -> Result<Option<String>, ExpandError> + 'f;
 
 /// Replaces the references in `text`. Values are not searched again.
-pub(crate) fn expand(text: &str, find: &mut Find<'_>) -> Result<String, ExpandError> {
+pub(super) fn expand(text: &str, find: &mut Find<'_>) -> Result<String, ExpandError> {
     Ok(parts(text, find)?.into_iter().map(|part| part.text).collect())
 }
 
 /// The same in pieces.
-pub(crate) fn parts<'a>(text: &'a str, find: &mut Find<'_>) -> Result<Vec<Part<'a>>, ExpandError> {
+pub(super) fn parts<'a>(text: &'a str, find: &mut Find<'_>) -> Result<Vec<Part<'a>>, ExpandError> {
     let (mut parts, mut rest) = (Vec::new(), text);
     let plain = |text: &str| Part { text: text.to_owned(), name: None };
     while let Some((before, after)) = rest.split_once('$') {
@@ -95,7 +95,7 @@ fn reference<'a>(
     Ok(Some((found, rest)))
 }
 
-pub(crate) fn split_name(text: &str) -> (&str, &str) {
+pub(super) fn split_name(text: &str) -> (&str, &str) {
     text.split_at(text.find(|letter| !is_in_name(letter)).unwrap_or(text.len()))
 }
 

@@ -9,8 +9,8 @@ use tripod_os::private;
 use tripod_text::console::say;
 use tripod_text::text_file;
 
+use super::error::TaskFileError;
 use super::syntax::{self, Contents};
-use crate::verbs::run::RunError;
 
 const DEFAULT: &str = "tasks.toml";
 /// Room for a million tasks.
@@ -22,7 +22,7 @@ pub(crate) struct TaskFile {
     pub(crate) path: PathBuf,
     /// That directory, unless it is the working directory.
     pub(crate) directory: Option<PathBuf>,
-    pub(crate) contents: Contents,
+    pub(super) contents: Contents,
 }
 
 impl TaskFile {
@@ -30,9 +30,9 @@ impl TaskFile {
     ///
     /// The first word is a file if that has tasks. Other files do not hide a task, which often makes
     /// a file of its own name.
-    pub(crate) fn of(words: &[OsString]) -> Result<(Self, &[OsString]), RunError> {
+    pub(crate) fn find(words: &[OsString]) -> Result<(Self, &[OsString]), TaskFileError> {
         let Some((first, rest)) = words.split_first() else {
-            return Ok((Self::nearest().ok_or(RunError::NoFile)??, words));
+            return Ok((Self::nearest().ok_or(TaskFileError::NoFile)??, words));
         };
         let path = Path::new(first);
         let named =
@@ -45,17 +45,17 @@ impl TaskFile {
                 Ok((file, words))
             }
             Some(file) if !is_like_a_file(path) => Ok((file?, words)),
-            None if !is_like_a_file(path) => Err(RunError::NoFileFor(path.into())),
+            None if !is_like_a_file(path) => Err(TaskFileError::NoFileFor(path.into())),
             _ => Ok((named?, rest)),
         }
     }
 
     /// The path for messages.
-    pub(crate) fn shown(&self) -> PathBuf {
+    pub(super) fn shown(&self) -> PathBuf {
         self.directory.as_deref().unwrap_or(Path::new("")).join(&self.path)
     }
 
-    fn nearest() -> Option<Result<Self, RunError>> {
+    fn nearest() -> Option<Result<Self, TaskFileError>> {
         let here = env::current_dir().ok()?;
         // Below `/tmp`, any user could create tasks for others.
         let is_usable = |path: PathBuf| path.is_file() && !private::is_planted(&path);
@@ -78,7 +78,7 @@ fn is_like_a_file(path: &Path) -> bool {
         || path.extension().is_some()
 }
 
-fn read(path: &Path) -> Result<Contents, RunError> {
+fn read(path: &Path) -> Result<Contents, TaskFileError> {
     let is_stdin = path == Path::new("-");
     if is_stdin && io::stdin().is_terminal() {
         say("reading tasks from the terminal; end with Ctrl-D");
@@ -87,6 +87,6 @@ fn read(path: &Path) -> Result<Contents, RunError> {
         true => text_file::read_from(io::stdin(), FILE_BYTES_MAX),
         false => text_file::read(path, FILE_BYTES_MAX),
     };
-    let text = text.map_err(|error| RunError::Read { file: path.into(), error })?;
-    syntax::read(&text).map_err(|problem| RunError::tasks(path, vec![problem]))
+    let text = text.map_err(|error| TaskFileError::Read { file: path.into(), error })?;
+    syntax::read(&text).map_err(|problem| TaskFileError::invalid(path, vec![problem]))
 }

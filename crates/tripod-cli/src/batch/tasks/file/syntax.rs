@@ -9,42 +9,36 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use tripod_text::text_file::{Lines, lookalike};
 
+use super::error::Problem;
 use super::object::Object;
 use super::preamble::KEYS;
 
-/// An error in the file.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Problem {
-    pub(crate) line: usize,
-    pub(crate) text: String,
-}
-
 /// The contents of a file, in its order.
 #[derive(Debug, Default)]
-pub(crate) struct Contents {
+pub(super) struct Contents {
     /// The keys for the whole file.
-    pub(crate) preamble: Vec<Field>,
-    pub(crate) entries: Vec<Entry>,
+    pub(super) preamble: Vec<Field>,
+    pub(super) entries: Vec<Entry>,
 }
 
 /// A task as written in the file.
 #[derive(Debug)]
-pub(crate) struct Entry {
-    pub(crate) name: String,
-    pub(crate) line: usize,
-    pub(crate) fields: Vec<Field>,
+pub(super) struct Entry {
+    pub(super) name: String,
+    pub(super) line: usize,
+    pub(super) fields: Vec<Field>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Field {
-    pub(crate) name: String,
-    pub(crate) line: usize,
-    pub(crate) value: Value,
+pub(super) struct Field {
+    pub(super) name: String,
+    pub(super) line: usize,
+    pub(super) value: Value,
 }
 
 /// # Errors
 /// If it is neither TOML nor JSON, or contains anything but tasks and the keys of a file.
-pub(crate) fn read(text: &str) -> Result<Contents, Problem> {
+pub(super) fn read(text: &str) -> Result<Contents, Problem> {
     let lines = Lines::of(text);
     let start = behind_comments(text);
     // No TOML file begins with a brace, or has a brace or bracket after its first bracket.

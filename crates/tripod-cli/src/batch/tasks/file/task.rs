@@ -6,14 +6,15 @@ use serde_json::Value;
 use tripod_machine::ledger;
 use tripod_machine::resources::{Request, Uses};
 use tripod_runner::{Limits, RESERVATION_BYTES_MIN};
-use tripod_text::units::{Size, parse_duration, parse_size};
+use tripod_text::units::{parse_duration, parse_size};
 
 use super::command::{Command, export};
+use super::error::{FieldError, Problem};
 use super::preamble::Preamble;
 use super::ready::Ready;
 use super::reference::ExpandError;
-use super::syntax::{Entry, Field, Problem};
-use super::value::{self, FieldError, Pairs, switch, text, texts};
+use super::syntax::{Entry, Field};
+use super::value::{self, Pairs, switch, text, texts};
 use super::vars::Scope;
 use super::{hint, matrix};
 use crate::batch::tasks::freshness::{FileSet, Files, Recipe, Tracking};
@@ -46,35 +47,35 @@ const GROUP_FIELDS: [&str; 4] = ["after", "always", "description", "matrix"];
 
 /// What all tasks of a run have in common.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Context<'a> {
-    pub(crate) preamble: &'a Preamble,
+pub(super) struct Context<'a> {
+    pub(super) preamble: &'a Preamble,
     /// The defaults of the command line.
-    pub(crate) options: CommandOptions,
-    pub(crate) limits: Limits,
-    pub(crate) ledger: &'a ledger::Settings,
+    pub(super) options: CommandOptions,
+    pub(super) limits: Limits,
+    pub(super) ledger: &'a ledger::Settings,
 }
 
 /// A task of a file.
 #[derive(Debug)]
-pub(crate) struct Task {
-    pub(crate) name: String,
+pub(super) struct Task {
+    pub(super) name: String,
     /// The name that all tasks of its matrix share.
-    pub(crate) family: Option<String>,
-    pub(crate) line: usize,
+    pub(super) family: Option<String>,
+    pub(super) line: usize,
     /// The names of its dependencies, and their line.
-    pub(crate) after: Vec<String>,
-    pub(crate) after_line: usize,
-    pub(crate) options: CommandOptions,
-    pub(crate) description: String,
+    pub(super) after: Vec<String>,
+    pub(super) after_line: usize,
+    pub(super) options: CommandOptions,
+    pub(super) description: String,
     /// Whether it has no command, and so only stands for its dependencies.
-    pub(crate) is_group: bool,
+    pub(super) is_group: bool,
     /// Whether the command line names it, or a group that it is in.
-    pub(crate) is_asked_for: bool,
-    pub(crate) is_service: bool,
-    pub(crate) is_always: bool,
-    pub(crate) may_fail: bool,
+    pub(super) is_asked_for: bool,
+    pub(super) is_service: bool,
+    pub(super) is_always: bool,
+    pub(super) may_fail: bool,
     /// The fields that name a variable without a value. They are errors only if it is to run.
-    pub(crate) unset: Vec<Problem>,
+    pub(super) unset: Vec<Problem>,
     ready: Option<Ready>,
     /// An empty list says that it reads no files.
     inputs: Option<FileSet>,
@@ -89,11 +90,11 @@ impl Task {
     ///
     /// # Errors
     /// All invalid fields.
-    pub(crate) fn read(entry: &Entry, context: Context<'_>) -> Result<Vec<Self>, Vec<Problem>> {
+    pub(super) fn read(entry: &Entry, context: Context<'_>) -> Result<Vec<Self>, Vec<Problem>> {
         let scope = context.preamble.scope();
         let combinations = match entry.fields.iter().find(|field| field.name == "matrix") {
             Some(field) => matrix::combinations(&field.value, scope)
-                .map_err(|text| vec![problem(entry, field, &text)])?,
+                .map_err(|error| vec![problem(entry, field, &error)])?,
             None => vec![Pairs::new()],
         };
         let read = |combination: &Pairs| Self::one(entry, Scope { combination, ..scope }, context);
@@ -169,10 +170,10 @@ impl Task {
             match self.set(field, Scope { own_env: &own_env, ..scope }, context) {
                 Ok(()) if field.name == "env" => own_env.clone_from(&self.env),
                 Ok(()) => {}
-                Err(FieldError::Expand(error @ ExpandError::Unset(_))) if field.name != "after" => {
-                    self.unset.push(problem(entry, field, &error.to_string()));
+                Err(error @ FieldError::Expand(ExpandError::Unset(_))) if field.name != "after" => {
+                    self.unset.push(problem(entry, field, &error));
                 }
-                Err(error) => problems.push(problem(entry, field, &error.to_string())),
+                Err(error) => problems.push(problem(entry, field, &error)),
             }
         }
         problems
@@ -197,31 +198,27 @@ impl Task {
             name if FIELDS.contains(&name) => {
                 self.set_plain(name, &scope.fill(&field.value)?, context)?
             }
-            name => return Err(hint::unknown_field(name, FIELDS).into()),
+            name => return Err(hint::unknown_field(name, FIELDS)),
         }
         Ok(())
     }
 
     /// Sets a field in which the variables are already replaced.
-    fn set_plain(&mut self, name: &str, value: &Value, context: Context<'_>) -> Result<(), String> {
+    fn set_plain(
+        &mut self,
+        name: &str,
+        value: &Value,
+        context: Context<'_>,
+    ) -> Result<(), FieldError> {
         match name {
-            "priority" => {
-                self.options.priority = text(value)?.parse().map_err(|error| format!("{error}"))?;
-            }
+            "priority" => self.options.priority = text(value)?.parse()?,
             "memory" => self.options.memory_bytes = Some(memory(&text(value)?, context.limits)?),
-            "use" => {
-                self.options.uses =
-                    context.ledger.uses(&requests(value)?).map_err(|error| error.to_string())?
-            }
-            "timeout" => {
-                self.options.timeout =
-                    Some(parse_duration(&text(value)?).map_err(|error| error.to_string())?)
-            }
+            "use" => self.options.uses = context.ledger.uses(&requests(value)?)?,
+            "timeout" => self.options.timeout = Some(parse_duration(&text(value)?)?),
             "retries" => {
                 let retries = text(value)?;
-                let number = retries.parse();
-                self.options.retries = number
-                    .map_err(|_| format!("invalid number {retries:?}; write for example 2"))?;
+                self.options.retries =
+                    retries.parse().map_err(|_| FieldError::NotNumber(retries))?;
             }
             "directory" => self.directory = Some(text(value)?),
             "inputs" => self.inputs = Some(FileSet::parse(texts(value)?)?),
@@ -234,7 +231,7 @@ impl Task {
         Ok(())
     }
 
-    pub(crate) fn role(&self) -> Role {
+    pub(super) fn role(&self) -> Role {
         let readiness = match &self.ready {
             _ if self.is_always => return Role::Always,
             _ if !self.is_service => return Role::Ordinary,
@@ -251,7 +248,7 @@ impl Task {
         self.inputs.as_ref().is_some_and(|inputs| !inputs.is_empty()) || !self.outputs.is_empty()
     }
 
-    pub(crate) fn tracking(&self) -> Tracking {
+    pub(super) fn tracking(&self) -> Tracking {
         match self {
             Self { is_service: true, .. } => Tracking::Transparent,
             _ if self.has_files() => Tracking::Recorded,
@@ -262,7 +259,7 @@ impl Task {
     }
 
     /// `named` is the same task, and `after` are the places of its dependencies.
-    pub(crate) fn into_recipe(self, named: &NamedTask, shell: &Shell, after: Vec<usize>) -> Recipe {
+    pub(super) fn into_recipe(self, named: &NamedTask, shell: &Shell, after: Vec<usize>) -> Recipe {
         let is_own = |name: &OsString| named.variables.iter().any(|(own, _)| own == name);
         let (tracking, directory) = (self.tracking(), self.directory.as_deref());
         Recipe {
@@ -278,7 +275,7 @@ impl Task {
     }
 
     /// The variables that are added to the environment: those of the file, and its own.
-    pub(crate) fn variables(&self, preamble: &Preamble) -> Vec<(OsString, OsString)> {
+    pub(super) fn variables(&self, preamble: &Preamble) -> Vec<(OsString, OsString)> {
         let is_own = |name: &String| self.env.iter().any(|(own, _)| own == name);
         let shared = preamble.env.iter().filter(|(name, _)| !is_own(name));
         let all = shared.chain(self.env.iter().map(|(name, value)| (name, value)));
@@ -289,12 +286,12 @@ impl Task {
     ///
     /// Their values are only in the environment: every user can read the arguments of a process,
     /// and the script is shown and logged.
-    pub(crate) fn script(&self) -> OsString {
+    pub(super) fn script(&self) -> OsString {
         self.script_with(|name, _| format!("export {name}; "))
     }
 
     /// The same with the values, which is what the run logs of version 0.1.0 have; `None` without variables.
-    pub(crate) fn script_with_values(&self) -> Option<OsString> {
+    pub(super) fn script_with_values(&self) -> Option<OsString> {
         (!self.env.is_empty()).then(|| self.script_with(export))
     }
 
@@ -304,33 +301,26 @@ impl Task {
     }
 }
 
-fn problem(entry: &Entry, field: &Field, text: &str) -> Problem {
-    Problem { line: field.line, text: format!("task `{}`: {}: {text}", entry.name, field.name) }
+fn problem(entry: &Entry, field: &Field, error: &FieldError) -> Problem {
+    Problem { line: field.line, text: format!("task `{}`: {}: {error}", entry.name, field.name) }
 }
 
 /// `"gpu=1"`, a list of such, or `{ gpu = 1 }`.
-fn requests(value: &Value) -> Result<Vec<Request>, String> {
-    let parse = |text: String| text.parse::<Request>().map_err(|error| error.to_string());
+fn requests(value: &Value) -> Result<Vec<Request>, FieldError> {
     match value {
-        Value::Object(counts) => {
-            counts.iter().map(|(name, count)| parse(format!("{name}={}", text(count)?))).collect()
-        }
-        value => texts(value)?.iter().map(|request| parse(request.to_string())).collect(),
+        Value::Object(counts) => counts
+            .iter()
+            .map(|(name, count)| Ok(format!("{name}={}", text(count)?).parse()?))
+            .collect(),
+        value => texts(value)?.iter().map(|request| Ok(request.parse()?)).collect(),
     }
 }
 
-fn memory(text: &str, limits: Limits) -> Result<u64, String> {
-    match parse_size(text).map_err(|error| error.to_string())? {
-        bytes if bytes < RESERVATION_BYTES_MIN => Err(format!(
-            "{} is less than the smallest reservation of {}; write for example \"512M\"",
-            Size(bytes),
-            Size(RESERVATION_BYTES_MIN)
-        )),
-        bytes if bytes > limits.budget_bytes => Err(format!(
-            "the task needs {}, but the budget is {}; lower `memory` or raise --mem",
-            Size(bytes),
-            Size(limits.budget_bytes)
-        )),
+fn memory(text: &str, limits: Limits) -> Result<u64, FieldError> {
+    let budget_bytes = limits.budget_bytes;
+    match parse_size(text)? {
+        bytes if bytes < RESERVATION_BYTES_MIN => Err(FieldError::MemoryTooSmall(bytes)),
+        bytes if bytes > budget_bytes => Err(FieldError::MemoryTooLarge { bytes, budget_bytes }),
         bytes => Ok(bytes),
     }
 }

@@ -14,10 +14,10 @@ use super::reference::{self, DEPTH_MAX, ExpandError, Form};
 use super::value::{Pairs, is_in_name};
 
 /// Values by name.
-pub(crate) type Table = BTreeMap<String, String>;
+pub(super) type Table = BTreeMap<String, String>;
 
 /// The value of a variable in the environment of this process.
-pub(crate) fn inherited(name: &str) -> Option<String> {
+pub(super) fn inherited(name: &str) -> Option<String> {
     let value = env::var(name).ok();
     if name != "PWD" {
         return value;
@@ -29,13 +29,13 @@ pub(crate) fn inherited(name: &str) -> Option<String> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Key {
+pub(super) enum Key {
     Vars,
     Env,
 }
 
 /// Expands the entries of `vars` and of an `env` on demand, since they may refer to each other.
-pub(crate) struct Resolver<'a> {
+pub(super) struct Resolver<'a> {
     vars: &'a Table,
     env: &'a Table,
     /// What a name means outside of both.
@@ -47,7 +47,7 @@ pub(crate) struct Resolver<'a> {
 
 impl<'a> Resolver<'a> {
     /// The values of `given` are taken literally, in place of those of `vars`.
-    pub(crate) fn new(
+    pub(super) fn new(
         [vars, env]: [&'a Table; 2],
         given: &[(String, String)],
         outer: &'a dyn Fn(&str) -> Option<String>,
@@ -57,12 +57,12 @@ impl<'a> Resolver<'a> {
     }
 
     /// All entries of one table.
-    pub(crate) fn table(&mut self, key: Key) -> Result<Table, ExpandError> {
+    pub(super) fn table(&mut self, key: Key) -> Result<Table, ExpandError> {
         let names = self.written(key).keys();
         names.map(|name| Ok((name.clone(), self.entry(key, name)?))).collect()
     }
 
-    pub(crate) fn expand(&mut self, text: &str) -> Result<String, ExpandError> {
+    pub(super) fn expand(&mut self, text: &str) -> Result<String, ExpandError> {
         reference::expand(text, &mut |name, form| self.find(name, form))
     }
 
@@ -110,29 +110,29 @@ impl<'a> Resolver<'a> {
 /// The variables that one task sees. Those of an earlier field hide those of a later one, and all
 /// hide the environment of this process.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Scope<'a> {
+pub(super) struct Scope<'a> {
     /// Its values of the matrix.
-    pub(crate) combination: &'a [(String, String)],
-    pub(crate) vars: &'a Table,
-    pub(crate) own_env: &'a [(String, String)],
+    pub(super) combination: &'a [(String, String)],
+    pub(super) vars: &'a Table,
+    pub(super) own_env: &'a [(String, String)],
     /// The variables of `env` and `dotenv` of the file.
-    pub(crate) env: &'a Table,
+    pub(super) env: &'a Table,
 }
 
 impl Scope<'_> {
     /// The value of a variable of the matrix or of `vars`.
-    pub(crate) fn var(&self, name: &str) -> Option<String> {
+    pub(super) fn var(&self, name: &str) -> Option<String> {
         value_in(self.combination, name).or_else(|| self.vars.get(name).cloned())
     }
 
-    pub(crate) fn find(&self, name: &str, form: Form) -> Option<String> {
+    pub(super) fn find(&self, name: &str, form: Form) -> Option<String> {
         let of_env = || value_in(self.own_env, name).or_else(|| self.env.get(name).cloned());
         (form == Form::Braced)
             .then(|| self.var(name).or_else(of_env).or_else(|| inherited(name)))?
     }
 
     /// Replaces the variables in all texts of `value`.
-    pub(crate) fn fill(&self, value: &Value) -> Result<Value, ExpandError> {
+    pub(super) fn fill(&self, value: &Value) -> Result<Value, ExpandError> {
         match value {
             Value::String(text) => {
                 reference::expand(text, &mut |name, form| Ok(self.find(name, form)))
@@ -147,7 +147,7 @@ impl Scope<'_> {
     }
 
     /// Replaces the variables in the `env` of a task.
-    pub(crate) fn fill_env(&self, written: Pairs) -> Result<Pairs, ExpandError> {
+    pub(super) fn fill_env(&self, written: Pairs) -> Result<Pairs, ExpandError> {
         let (none, env) = (Table::new(), written.iter().cloned().collect());
         let outer = |name: &str| self.find(name, Form::Braced);
         let mut resolver = Resolver::new([&none, &env], &[], &outer);
@@ -157,7 +157,7 @@ impl Scope<'_> {
 
     /// The variables to give to `script`: the values of the matrix, and the others that it names.
     /// So a changed variable changes only the tasks that use it.
-    pub(crate) fn for_script(&self, script: &str) -> Pairs {
+    pub(super) fn for_script(&self, script: &str) -> Pairs {
         let words = script.split(|letter| !is_in_name(letter));
         let names = words.chain(self.combination.iter().map(|(name, _)| name.as_str()));
         let found = names.filter_map(|name| self.var(name).map(|value| (name.to_owned(), value)));

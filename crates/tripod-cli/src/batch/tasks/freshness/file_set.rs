@@ -7,8 +7,6 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
-use rustix::io::Errno;
-
 use crate::batch::log::location::PROJECT_DIR;
 
 /// Directories that change all the time. Only a pattern that spells out their name enters them.
@@ -64,14 +62,22 @@ pub(super) struct Unreadable {
     pub(super) error: io::Error,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PatternError {
+    #[error("a pattern is empty; write for example \"src/**/*.c\"")]
+    Empty,
+    #[error("invalid pattern `{pattern}`: {reason}")]
+    Invalid { pattern: String, reason: &'static str },
+    #[error("`{0}` has nothing to leave out; put it after the other patterns")]
+    ExcludesFirst(String),
+}
+
 impl FileSet {
-    /// # Errors
-    /// A phrase about the first invalid pattern.
-    pub(crate) fn parse(patterns: Vec<String>) -> Result<Self, String> {
+    pub(crate) fn parse(patterns: Vec<String>) -> Result<Self, PatternError> {
         let set = Self(patterns.into_iter().map(Pattern::parse).collect::<Result<_, _>>()?);
         match set.0.first() {
             Some(Pattern { text, excludes: true, .. }) => {
-                Err(format!("`{text}` has nothing to leave out; put it after the other patterns"))
+                Err(PatternError::ExcludesFirst(text.clone()))
             }
             _ => Ok(set),
         }
@@ -127,12 +133,12 @@ impl Found {
 }
 
 impl Pattern {
-    fn parse(text: String) -> Result<Self, String> {
+    fn parse(text: String) -> Result<Self, PatternError> {
         let path = text.strip_prefix('!').unwrap_or(&text);
         if path.is_empty() {
-            return Err("a pattern is empty; write for example \"src/**/*.c\"".to_owned());
+            return Err(PatternError::Empty);
         }
-        let problem = |problem: &str| format!("invalid pattern `{text}`: {problem}");
+        let problem = |reason| PatternError::Invalid { pattern: text.clone(), reason };
         let paths = alternatives(path).ok_or_else(|| problem("too many alternatives"))?;
         let paths = paths.iter().map(|path| parts(path)).collect::<Result<_, _>>();
         let paths = paths.map_err(|error| problem(error.msg))?;
@@ -303,8 +309,7 @@ fn if_present<'a, T>(
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             Ok(None)
         }
-        // Links that lead to each other.
-        Err(error) if Errno::from_io_error(&error) == Some(Errno::LOOP) => Ok(None),
+        Err(error) if tripod_os::files::is_link_loop(&error) => Ok(None),
         Err(error) => Err(Unreadable { path: path.to_owned(), error }),
     }
 }
@@ -313,7 +318,7 @@ fn if_present<'a, T>(
 mod tests {
     use super::*;
 
-    fn parse(patterns: &str) -> Result<FileSet, String> {
+    fn parse(patterns: &str) -> Result<FileSet, PatternError> {
         FileSet::parse(patterns.split(' ').map(str::to_owned).collect())
     }
 

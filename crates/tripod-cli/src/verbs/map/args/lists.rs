@@ -223,17 +223,18 @@ impl ListArgs {
 }
 
 /// A single character is meant as it is, even where it has a meaning in regular expressions.
-fn parse_separator(text: &str) -> Result<Regex, String> {
+fn parse_separator(text: &str) -> Result<Regex, InvalidSeparator> {
     let pattern = if text.chars().count() == 1 { regex::escape(text) } else { text.to_owned() };
-    let regex = RegexBuilder::new(&pattern).unicode(false).build();
-    regex.map_err(|error| match error {
-        regex::Error::Syntax(text) => text.lines().last().unwrap_or_default().to_owned(),
-        other => other.to_string(),
-    })
+    RegexBuilder::new(&pattern).unicode(false).build().map_err(InvalidSeparator)
 }
 
+/// Shows the last line of the error, without the drawing of the pattern above it.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.to_string().lines().last().unwrap_or_default())]
+struct InvalidSeparator(regex::Error);
+
 /// A character of one byte, also written as `\t`, `\n`, `\0` or `\x1f`.
-fn parse_byte(text: &str) -> Result<u8, String> {
+fn parse_byte(text: &str) -> Result<u8, &'static str> {
     let escaped = match text {
         "\\t" => Some(b'\t'),
         "\\n" => Some(b'\n'),
@@ -246,7 +247,7 @@ fn parse_byte(text: &str) -> Result<u8, String> {
         (None, [byte]) => Ok(*byte),
         // An escaped character that `parse_separator` has quoted.
         (None, [b'\\', byte]) if !byte.is_ascii_alphanumeric() => Ok(*byte),
-        _ => Err("write one character, such as `,` or `\\t`".to_owned()),
+        _ => Err("write one character, such as `,` or `\\t`"),
     }
 }
 

@@ -9,30 +9,16 @@ use clap::{Arg, Args, Command};
 use tripod_text::printable::one_line;
 
 use super::MapArgs;
+use crate::batch::engine::Advice;
 use crate::batch::template::quote;
 
-/// What may help someone whose run did not do what was meant.
-#[derive(Debug, Default)]
-pub(crate) struct Advice {
-    /// Before the first command.
-    pub(crate) at_start: Option<String>,
-    pub(crate) if_failed: Option<String>,
-    /// If nobody has given arguments.
-    pub(crate) if_empty: Option<String>,
+/// What may help someone whose run has not done what was meant.
+pub(crate) fn advice(command: &[OsString]) -> Advice {
+    Advice { if_failed: misplaced_option(command), if_empty: missing_separator(command) }
 }
 
-impl Advice {
-    pub(crate) fn of(command: &[OsString]) -> Self {
-        Self {
-            at_start: operator_as_word(command),
-            if_failed: misplaced_option(command),
-            if_empty: missing_separator(command),
-        }
-    }
-}
-
-/// A word that GNU parallel would give to a shell as an operator.
-fn operator_as_word(command: &[OsString]) -> Option<String> {
+/// A warning about a word that GNU parallel would give to a shell as an operator.
+pub(crate) fn operator_as_word(command: &[OsString]) -> Option<String> {
     // It ends the command that `find` runs.
     let is_for_find = |word: &OsString| {
         word == ";"

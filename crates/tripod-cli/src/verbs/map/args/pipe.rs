@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 
 use clap::Args;
-use tripod_text::units::parse_size;
+use tripod_text::units::{SizeError, parse_size};
 
 use crate::batch::input::Records;
 
@@ -58,18 +58,23 @@ impl PipeArgs {
     }
 }
 
-fn parse_block(text: &str) -> Result<usize, String> {
-    match usize::try_from(parse_size(text).map_err(|error| error.to_string())?) {
-        Ok(bytes) if bytes > 0 => Ok(bytes),
-        _ => Err("a block has at least 1 byte".to_owned()),
-    }
+#[derive(Debug, thiserror::Error)]
+enum BlockError {
+    #[error(transparent)]
+    Size(#[from] SizeError),
+    #[error("a block has at least 1 byte")]
+    Empty,
+}
+
+fn parse_block(text: &str) -> Result<usize, BlockError> {
+    usize::try_from(parse_size(text)?).ok().filter(|bytes| *bytes > 0).ok_or(BlockError::Empty)
 }
 
 /// Text in which `\n`, `\t`, `\0` and `\\` have their meaning.
 #[derive(Debug, Clone, Default)]
 struct Unescaped(Vec<u8>);
 
-fn unescaped(text: &str) -> Result<Unescaped, String> {
+fn unescaped(text: &str) -> Result<Unescaped, &'static str> {
     let mut bytes = Vec::new();
     let mut characters = text.bytes();
     while let Some(byte) = characters.next() {
@@ -80,7 +85,7 @@ fn unescaped(text: &str) -> Result<Unescaped, String> {
                 Some(b'r') => b'\r',
                 Some(b'0') => 0,
                 Some(b'\\') => b'\\',
-                _ => return Err("write a backslash as \\\\".to_owned()),
+                _ => return Err("write a backslash as \\\\"),
             },
             byte => byte,
         });

@@ -9,8 +9,8 @@ use tripod_text::printable::{self, one_line};
 
 use crate::batch::EXIT_FAILED;
 use crate::batch::input::Source;
-use crate::batch::log::event::Skip;
-use crate::batch::tasks::work::{NamedTask, Work, place_of};
+use crate::batch::output::Skip;
+use crate::batch::tasks::{NamedTask, Work, place_of};
 
 /// Prints each command as a person would type it. On a terminal, hidden characters are escaped.
 pub(super) fn main(work: &Work, source: Source) -> ExitCode {

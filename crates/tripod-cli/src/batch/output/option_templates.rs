@@ -2,13 +2,11 @@
 //! its directory and the files for its output.
 
 use std::ffi::OsStr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::live::Tag;
 use super::results_dir::ResultsDir;
-use crate::batch::template::values::Values;
-use crate::batch::template::{Syntax, TemplateError, Text};
-use crate::verbs::map::args::OutputArgs;
+use crate::batch::template::{Syntax, TemplateError, Text, Values};
 
 #[derive(Debug, Default)]
 pub(crate) struct Texts {
@@ -17,22 +15,32 @@ pub(crate) struct Texts {
     pub(crate) results: Option<ResultsDir>,
 }
 
+/// The text before each line of output.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum TagOption<'a> {
+    /// The argument of the command.
+    Argument,
+    /// A text with placeholders and escapes.
+    Text(&'a str),
+}
+
 impl Texts {
     /// # Errors
-    /// If a placeholder in one of them is unknown.
+    /// If one of the options has an unknown placeholder.
     pub(crate) fn parse(
-        output: &OutputArgs,
+        tag: Option<TagOption<'_>>,
         directory: Option<&str>,
+        results: Option<&Path>,
         syntax: &Syntax,
     ) -> Result<Self, TemplateError> {
         let parse = |text: &OsStr| Text::parse(text, syntax);
-        let tag = match &output.tagstring {
-            Some(text) => Some(unescaped(text)),
+        let tag = tag.map(|tag| match tag {
+            TagOption::Text(text) => unescaped(text),
             // Blocks of standard input have no argument.
-            None if syntax.count == Some(0) => output.tag.then(String::new),
-            None => output.tag.then(|| String::from_utf8_lossy(&syntax.mark).into_owned()),
-        };
-        let results = output.results.as_ref().map(|path| parse(path.as_os_str())).transpose()?;
+            TagOption::Argument if syntax.count == Some(0) => String::new(),
+            TagOption::Argument => String::from_utf8_lossy(&syntax.mark).into_owned(),
+        });
+        let results = results.map(|path| parse(path.as_os_str())).transpose()?;
         Ok(Self {
             tag: tag.map(|text| parse(text.as_ref())).transpose()?,
             directory: directory.map(|text| parse(text.as_ref())).transpose()?,

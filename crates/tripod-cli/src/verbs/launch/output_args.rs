@@ -56,21 +56,11 @@ pub(crate) struct OutputArgs {
 }
 
 /// Refuses the name of a table, which GNU parallel would write.
-fn no_table(path: PathBuf) -> Result<PathBuf, String> {
+fn no_table(path: PathBuf) -> Result<PathBuf, &'static str> {
     let is_table =
         path.extension().is_some_and(|end| end == "csv" || end == "tsv" || end == "json");
     if is_table && !path.to_string_lossy().contains('{') {
-        return Err(
-            "DIR gets files for each command; --json prints all results for programs".into()
-        );
+        return Err("DIR gets files for each command; --json prints all results for programs");
     }
     Ok(path)
-}
-
-impl OutputArgs {
-    /// Whether output is printed while its command runs.
-    pub(crate) fn is_live(&self) -> bool {
-        let keeps_together = self.keep_order || self.json || self.results.is_some();
-        (self.line_buffer || self.ungroup) && !keeps_together
-    }
 }

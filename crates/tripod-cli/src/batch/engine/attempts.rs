@@ -1,0 +1,171 @@
+//! Submits attempts of jobs to the runner, and waits for their ends.
+
+use std::fs::File;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use tripod::SubmitError;
+use tripod_os::process::terminal::Terminal;
+use tripod_runner::command::Spec;
+use tripod_runner::{NoResult, Runner};
+use tripod_text::printable::argument_label;
+
+use crate::batch::log::journal::Journal;
+use crate::batch::output::{Capture, Finished, Texts};
+use crate::batch::tasks::{Job, TaskGraph, Work};
+
+/// The time between SIGTERM and SIGKILL for a service.
+const SERVICE_STOP_GRACE: Duration = Duration::from_secs(5);
+
+pub(super) struct Attempts<'a> {
+    work: &'a Work,
+    templates: &'a Texts,
+    journal: Journal,
+    /// The terminal, if commands get it.
+    pub(super) terminal: Option<Arc<Terminal>>,
+    niceness: Option<u8>,
+    ends: FuturesUnordered<BoxFuture<'static, EndedAttempt>>,
+}
+
+/// What an attempt needs besides its job.
+pub(super) struct Equipment {
+    pub(super) stdin: Option<File>,
+    pub(super) output: Capture,
+    pub(super) reservation_bytes: u64,
+    /// The width that the progress display has for the label of a command.
+    pub(super) label_width_max: usize,
+}
+
+/// A job whose command has ended, or was never started.
+pub(super) struct EndedAttempt {
+    pub(super) job: Job,
+    pub(super) result: Result<Finished, NoResult>,
+}
+
+impl<'a> Attempts<'a> {
+    pub(super) fn new(
+        work: &'a Work,
+        templates: &'a Texts,
+        journal: Journal,
+        terminal: Option<Arc<Terminal>>,
+        niceness: Option<u8>,
+    ) -> Self {
+        Self { work, templates, journal, terminal, niceness, ends: FuturesUnordered::new() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.ends.is_empty()
+    }
+
+    /// Waits for the end of an attempt; `None` if none is submitted. Cancel-safe.
+    pub(super) fn next(&mut self) -> impl Future<Output = Option<EndedAttempt>> {
+        self.ends.next()
+    }
+
+    /// Submits the command of `job`, which starts when there is room for it.
+    ///
+    /// # Errors
+    /// If the runner was stopped. The job comes back with the error.
+    pub(super) fn submit(
+        &mut self,
+        job: Job,
+        equipment: Equipment,
+        runner: &mut Runner,
+        graph: &mut TaskGraph<'_>,
+    ) -> Result<(), Box<(Job, SubmitError)>> {
+        let Equipment { stdin, mut output, reservation_bytes, label_width_max } = equipment;
+        let spec = self.spec(&job, stdin, label_width_max);
+        let probe = graph.probe(&job, &spec.label, &mut output, &runner.environment().reaper);
+        let (started, alive) = probe.map(|link| (link.started, link.alive)).unzip();
+        let (journal, attempt, expected) = (self.journal.clone(), job.attempt(), job.need.expected);
+        let on_start = move |bytes, waited| {
+            journal.started(attempt, bytes, waited, expected);
+            if let Some(started) = started {
+                // The probe outlives the attempt, so it is still listening.
+                let _ = started.send(());
+            }
+        };
+        // The job keeps its whole need, so that it reaches the budget if it is doubled often.
+        let mut need = job.need.clone();
+        need.reservation_bytes = reservation_bytes;
+        let end = match runner.submit(spec, &need, output, on_start) {
+            Ok(end) => end,
+            Err(error) => return Err(Box::new((job, error))),
+        };
+        let end = async move {
+            let _alive = alive;
+            end.await
+        };
+        self.ends.push(self.follow(job, end, graph));
+        Ok(())
+    }
+
+    fn spec(&self, job: &Job, stdin: Option<File>, label_width_max: usize) -> Spec {
+        let composed = job.composed.as_ref().map(|composed| composed.program());
+        let program = composed.unwrap_or_else(|| self.work.program(&job.values, job.number));
+        let is_service = job.need.is_service;
+        Spec {
+            number: job.number,
+            attempt: job.attempts,
+            label: argument_label(
+                job.values.text(),
+                job.need.size_bytes.is_some(),
+                label_width_max,
+            ),
+            program: match self.niceness {
+                Some(niceness) => program.with_niceness(niceness),
+                None => program,
+            },
+            stdin,
+            terminal: self.terminal.clone().filter(|_| !is_service),
+            directory: self.templates.directory(&job.values, job.number),
+            variables: self.work.variables(job.number).to_vec(),
+            withheld: &[],
+            joins_streams: false,
+            priority: job.options.priority,
+            uses: job.options.uses,
+            // The timeout of a service only limits the time to get ready.
+            timeout: job.options.timeout.filter(|_| !is_service),
+            cancel_grace: match &job.composed {
+                Some(composed) => Some(composed.stop_signals().iter().map(|(_, time)| *time).sum()),
+                None => is_service.then_some(SERVICE_STOP_GRACE),
+            },
+            starter: job.composed.clone().map(|composed| composed as _),
+        }
+    }
+
+    /// Waits for the `end` of an attempt, and then writes its output files and the record of its task.
+    fn follow(
+        &self,
+        mut job: Job,
+        end: impl Future<Output = Result<Finished, NoResult>> + Send + 'static,
+        graph: &TaskGraph<'_>,
+    ) -> BoxFuture<'static, EndedAttempt> {
+        let files = self.templates.results.as_ref();
+        let files = files.map(|results| results.files(&job.values, job.number));
+        let (recorder, journal) = (graph.recorder(&job), self.journal.clone());
+        Box::pin(async move {
+            let mut finished = match end.await {
+                Ok(finished) => finished,
+                Err(no_result) => return EndedAttempt { job, result: Err(no_result) },
+            };
+            if let Some(composed) = &job.composed {
+                composed.collect(&mut finished);
+            }
+            finished = journal.keep_output(job.attempt(), finished).await;
+            if let Some(files) = files {
+                let written = tokio::task::spawn_blocking(move || files.write(finished)).await;
+                finished = written.expect("writing does not panic, and the runtime ends after it");
+            }
+            let claim =
+                job.claim.take_if(|_| finished.outcome.is_success() && !finished.has_cut_work);
+            if let Some((recorder, claim)) = recorder.zip(claim) {
+                recorder.remember(*claim).await;
+            }
+            EndedAttempt { job, result: Ok(finished) }
+        })
+    }
+}

@@ -1,0 +1,116 @@
+//! Receives the arguments from the input thread, numbers them, and records them in the run log.
+
+use std::io;
+use std::mem::replace;
+
+use crate::batch::input::{Argument, Batches};
+use crate::batch::log::event::Queued;
+use crate::batch::log::journal::{Journal, Known, PreviousRun, variables};
+use crate::batch::output::ConsoleWriter;
+use crate::batch::tasks::Work;
+
+pub(super) struct Intake<'a> {
+    work: &'a Work,
+    /// `None` after the end of the input.
+    batches: Option<Batches>,
+    /// The number of jobs so far.
+    count: u64,
+    journal: Journal,
+    previous_run: PreviousRun,
+    stderr: ConsoleWriter,
+    /// Each remark about the input is printed once.
+    has_noted_log_file: bool,
+    has_noted_blank_line: bool,
+    has_noted_words: bool,
+}
+
+impl<'a> Intake<'a> {
+    pub(super) fn new(
+        work: &'a Work,
+        batches: Batches,
+        journal: Journal,
+        previous_run: PreviousRun,
+        stderr: ConsoleWriter,
+        is_quiet: bool,
+    ) -> Self {
+        Self {
+            work,
+            batches: Some(batches),
+            count: 0,
+            journal,
+            previous_run,
+            stderr,
+            has_noted_log_file: false,
+            has_noted_blank_line: false,
+            has_noted_words: is_quiet,
+        }
+    }
+
+    /// The number of jobs so far.
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Whether more arguments may come.
+    pub(super) fn is_open(&self) -> bool {
+        self.batches.is_some()
+    }
+
+    /// Waits for more arguments; there are none at the end of the input. An error ends the input too. Cancel-safe.
+    pub(super) async fn read(&mut self) -> io::Result<Vec<Argument>> {
+        let Some(batches) = &mut self.batches else { return Ok(Vec::new()) };
+        let batch = batches.recv().await;
+        if !matches!(batch, Some(Ok(_))) {
+            self.batches = None;
+        }
+        batch.unwrap_or(Ok(Vec::new()))
+    }
+
+    /// Removes the files of run logs from `arguments`: `find . | tripod map xz` would compress the log while it is
+    /// written.
+    pub(super) fn remove_log_files(&mut self, arguments: &mut Vec<Argument>) {
+        let count = arguments.len();
+        arguments.retain(|argument| !self.journal.has_file(&argument.values));
+        if arguments.len() < count && !replace(&mut self.has_noted_log_file, true) {
+            self.stderr.line("tripod: skipping files of run logs (--no-log writes none)");
+        }
+    }
+
+    /// Gives `argument` the next number, and finds its history in the resumed run. A new command is logged.
+    pub(super) fn register(&mut self, argument: &Argument) -> Known {
+        self.count += 1;
+        self.remark_on(argument);
+        let (number, text, work) = (self.count, &argument.values.text(), self.work);
+        let composed = argument.composed.as_ref().map(|composed| composed.text().to_owned());
+        let command = composed.unwrap_or_else(|| work.display(&argument.values, number));
+        let variables = work.variables(number);
+        let describe = |entry| {
+            let mut queued = Queued::new(entry, text, &command);
+            queued.size_bytes = argument.size_bytes;
+            queued.after = work.dependency_names(number);
+            queued.traits = work.traits(number);
+            queued.variables_hash = variables::hash(variables);
+            queued
+        };
+        self.previous_run
+            .take(text, &command, variables)
+            // Logs of version 0.1.0 contain the values of variables in the command.
+            .or_else(|| self.previous_run.take(text, work.display_with_values(number)?, &[]))
+            .unwrap_or_else(|| self.journal.queue(describe))
+    }
+
+    /// Says that a line is probably not passed as the user meant it.
+    fn remark_on(&mut self, argument: &Argument) {
+        let number = self.count;
+        if argument.is_blank_line && !replace(&mut self.has_noted_blank_line, true) {
+            self.stderr.line(format!(
+                "tripod: argument {number} is a blank line, and is passed as an empty one; -r skips those"
+            ));
+        }
+        if argument.has_words && !replace(&mut self.has_noted_words, true) {
+            self.stderr.line(
+                "tripod: a line with blanks is passed as one argument; --words splits it, as xargs does",
+            );
+        }
+    }
+}

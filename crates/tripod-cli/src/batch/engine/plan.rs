@@ -1,0 +1,104 @@
+//! What a verb gives to the engine.
+
+use std::fmt::Debug;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tripod_machine::ledger;
+use tripod_runner::Limits;
+
+use super::halt::Halt;
+use crate::batch::input::Source;
+use crate::batch::log::journal::RunLogDir;
+use crate::batch::output::joblog::Joblog;
+use crate::batch::output::{Halting, Hosts, ProgressMode, Texts};
+
+/// How to run a batch.
+#[derive(Debug)]
+pub(crate) struct BatchPlan {
+    pub(crate) source: Source,
+    pub(crate) limits: Limits,
+    pub(crate) ledger: ledger::Settings,
+    pub(crate) options: BatchOptions,
+    pub(crate) log: Option<RunLogDir>,
+    /// Where to serve the metrics and the dashboard, and for which host names.
+    pub(crate) metrics: Option<(TcpListener, Hosts)>,
+    pub(crate) front_end: Option<Arc<dyn FrontEnd>>,
+}
+
+/// How commands are started, retried and stopped.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct BatchOptions {
+    /// Whether commands get the terminal.
+    pub(crate) lends_terminal: bool,
+    /// Whether to use and update the estimates of earlier runs.
+    pub(crate) learns: bool,
+    /// The time between two starts.
+    pub(crate) delay: Duration,
+    /// The time before the first retry of a command.
+    pub(crate) retry_delay: Option<Duration>,
+    pub(crate) niceness: Option<u8>,
+    pub(crate) halt: Option<Halt>,
+}
+
+/// What a run prints, and which files it writes besides its log.
+#[derive(Debug)]
+pub(crate) struct Reporting {
+    pub(crate) timing: OutputTiming,
+    pub(crate) is_json: bool,
+    /// Whether each command is printed before its output.
+    pub(crate) is_verbose: bool,
+    /// Whether to leave out the summary and most remarks.
+    pub(crate) is_quiet: bool,
+    /// Whether a front end's live output is also kept for the run log.
+    pub(crate) keeps_live_output: bool,
+    pub(crate) progress: ProgressMode,
+    pub(crate) joblog: Option<Joblog>,
+    /// Whether to add to the job log instead of replacing it.
+    pub(crate) is_resumed: bool,
+    pub(crate) templates: Texts,
+    pub(crate) advice: Advice,
+}
+
+/// When the output of a command is printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OutputTiming {
+    /// When the command has ended.
+    AtEnd,
+    /// When the command and those for all earlier arguments have ended.
+    InOrder,
+    /// Each line as soon as it is complete.
+    ByLine,
+    /// As it is written.
+    AtOnce,
+}
+
+impl OutputTiming {
+    /// Whether output is printed while its command runs.
+    pub(super) fn is_live(self) -> bool {
+        matches!(self, Self::ByLine | Self::AtOnce)
+    }
+}
+
+/// Hints to print below the summary, for a command line that was probably mistyped.
+#[derive(Debug, Default)]
+pub(crate) struct Advice {
+    pub(crate) if_failed: Option<String>,
+    /// For a run without arguments.
+    pub(crate) if_empty: Option<String>,
+}
+
+/// The rules of a front end for a whole run.
+pub(crate) trait FrontEnd: Debug + Send + Sync {
+    /// What the first `signal` does to the run. A second signal always stops the commands.
+    fn halting_for(&self, signal: i32) -> Halting;
+
+    /// The number of all commands, if it is known before they are read.
+    fn total(&self) -> Option<u64> {
+        None
+    }
+
+    /// The exit code of a run that has received `signal`, or `has_error` of its own, such as unreadable input.
+    fn exit_code(&self, signal: Option<i32>, has_error: bool) -> u8;
+}

@@ -1,0 +1,126 @@
+//! The counts and times of a run, for its summary, its progress display and its dashboard.
+
+use std::time::{Duration, Instant};
+
+use tripod::scheduler::adaptive::Forecast;
+use tripod_runner::eta::{Eta, Rest};
+use tripod_runner::{Limits, Runner};
+use tripod_text::units::whole_ms;
+
+use crate::batch::output::{Finished, RunningLine, Summary, View};
+use crate::batch::tasks::Job;
+
+#[derive(Debug)]
+pub(super) struct Statistics {
+    pub(super) counts: Summary,
+    /// The forecast for a command that has ended. It stands in for commands that have none.
+    pub(super) typical: Option<Forecast>,
+    limits: Limits,
+    started: Instant,
+    /// The total run time of the ended attempts.
+    busy: Duration,
+    /// The highest peak of a single command, which is a lower bound for the peak of all.
+    largest_peak_bytes: u64,
+}
+
+/// How much work a run has.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Outlook {
+    /// The number of commands, as far as they are known.
+    pub(super) total: u64,
+    pub(super) is_total_final: bool,
+    pub(super) eta: Option<Eta>,
+}
+
+impl Statistics {
+    pub(super) fn new(limits: Limits) -> Self {
+        Self {
+            counts: Summary::default(),
+            typical: None,
+            limits,
+            started: Instant::now(),
+            busy: Duration::ZERO,
+            largest_peak_bytes: 0,
+        }
+    }
+
+    pub(super) fn add_attempt(&mut self, finished: &Finished) {
+        self.busy += finished.wall_time;
+        self.largest_peak_bytes =
+            self.largest_peak_bytes.max(finished.memory_peak_bytes.unwrap_or(0));
+    }
+
+    /// Estimates when the submitted commands and the `waiting` jobs will have ended.
+    pub(super) fn eta<'j>(
+        &self,
+        runner: &Runner,
+        waiting: impl Iterator<Item = &'j Job>,
+    ) -> Option<Eta> {
+        let (mut rest, mut busy) = (Rest::default(), self.busy);
+        for (expected, elapsed) in runner.submitted() {
+            rest.add(expected.or(self.typical.as_ref()), elapsed);
+            busy += elapsed;
+        }
+        for job in waiting {
+            rest.add(job.need.expected.as_ref().or(self.typical.as_ref()), Duration::ZERO);
+        }
+        rest.eta(busy.as_secs_f64() / self.started.elapsed().as_secs_f64())
+    }
+
+    /// What the progress display shows. Commands that have names are shown without their numbers.
+    pub(super) fn progress(&self, runner: &Runner, outlook: Outlook, has_names: bool) -> View {
+        let now = Instant::now();
+        let running = runner.monitor().running().into_iter().map(|command| RunningLine {
+            number: (!has_names).then_some(command.number),
+            label: runner.label(command.number).to_owned(),
+            elapsed: now.duration_since(command.started),
+            used_bytes: command.used_bytes,
+        });
+        View {
+            total: outlook.total,
+            is_total_final: outlook.is_total_final,
+            done: self.counts.commands + self.counts.skipped,
+            failed: self.counts.failed,
+            elapsed: self.started.elapsed(),
+            eta: outlook.eta,
+            memory_used_bytes: runner.monitor().totals().used_bytes,
+            memory_budget_bytes: self.limits.budget_bytes,
+            shortage: runner.throttle().shortage(),
+            running: running.collect(),
+        }
+    }
+
+    /// What the dashboard shows, except for the failures, which it keeps itself.
+    pub(super) fn dashboard(
+        &self,
+        runner: &Runner,
+        outlook: Outlook,
+        has_backlog: bool,
+    ) -> tripod_api::Run {
+        tripod_api::Run {
+            total: outlook.total,
+            is_total_final: outlook.is_total_final,
+            done: self.counts.commands + self.counts.skipped,
+            failed: self.counts.failed,
+            elapsed_ms: whole_ms(self.started.elapsed()),
+            workload: runner.workload(outlook.eta, has_backlog),
+            failures: Vec::new(),
+            has_texts: true,
+            exit_code: None,
+        }
+    }
+
+    pub(super) fn summary(&self, runner: &Runner, interrupted: bool, exit_code: u8) -> Summary {
+        Summary {
+            wall_ms: whole_ms(self.started.elapsed()),
+            jobs: self.limits.jobs.get(),
+            memory_budget_bytes: self.limits.budget_bytes,
+            memory_peak_bytes: self.largest_peak_bytes.max(runner.monitor().totals().peak_bytes),
+            memory_waits: runner.tripod().scheduler().stats().memory_waits,
+            machine_short_ms: whole_ms(runner.throttle().delay()),
+            interrupted,
+            exit_code,
+            ..self.counts.clone()
+        }
+    }
+}

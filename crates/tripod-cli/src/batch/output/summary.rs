@@ -1,0 +1,106 @@
+//! The summary of a run, as a line of text or a JSON record. The run log stores it as well.
+
+use std::fmt;
+use std::io::{self, Write};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tripod_text::units::{Elapsed, Size};
+
+use super::report::VERSION;
+
+/// The run as a whole.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+// Logs of older versions lack some fields.
+#[serde(default)]
+pub(crate) struct Summary {
+    pub(crate) commands: u64,
+    pub(crate) succeeded: u64,
+    pub(crate) failed: u64,
+    /// Those of the failed that may fail.
+    pub(crate) failed_allowed: u64,
+    /// Tasks that did not have to run.
+    pub(crate) skipped: u64,
+    /// Arguments that were read but not run, after an interrupt or with `--fail-fast`.
+    pub(crate) not_run: u64,
+    pub(crate) wall_ms: u64,
+    pub(crate) jobs: usize,
+    pub(crate) memory_budget_bytes: u64,
+    pub(crate) memory_peak_bytes: u64,
+    /// How many times a command waited because the budget had no room for it.
+    pub(crate) memory_waits: u64,
+    /// How many times a command was killed because it exceeded its reservation.
+    pub(crate) memory_stops: u64,
+    /// How long low system memory delayed commands, regardless of the budget.
+    pub(crate) machine_short_ms: u64,
+    pub(crate) retries: u64,
+    pub(crate) interrupted: bool,
+    pub(crate) exit_code: u8,
+}
+
+impl Summary {
+    /// Counts a command that has ended.
+    pub(crate) fn count(&mut self, is_success: bool) {
+        self.commands += 1;
+        self.succeeded += u64::from(is_success);
+        self.failed += u64::from(!is_success);
+    }
+
+    /// Writes the summary as one line of JSON.
+    ///
+    /// # Errors
+    /// Those of `out`.
+    pub(crate) fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
+        #[derive(Serialize)]
+        struct Record<'a> {
+            v: u32,
+            r#type: &'static str,
+            #[serde(flatten)]
+            summary: &'a Summary,
+        }
+        let record = Record { v: VERSION, r#type: "summary", summary: self };
+        serde_json::to_writer(&mut *out, &record)?;
+        out.write_all(b"\n")
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let plural = if self.commands == 1 { "" } else { "s" };
+        write!(f, "{} command{plural}: {} succeeded", self.commands, self.succeeded)?;
+        for (count, what) in [
+            (self.failed - self.failed_allowed, "failed"),
+            (self.failed_allowed, "failed as allowed"),
+            (self.skipped, "skipped"),
+            (self.not_run, "not run"),
+        ] {
+            if count > 0 {
+                write!(f, ", {count} {what}")?;
+            }
+        }
+        let wall_time = Elapsed(Duration::from_millis(self.wall_ms));
+        let budget = Size(self.memory_budget_bytes);
+        match self.memory_peak_bytes {
+            // Every command was too small and too short to measure.
+            0 => write!(f, "; {wall_time}; memory budget {budget}")?,
+            peak => write!(f, "; {wall_time}; peak memory {} of {budget}", Size(peak))?,
+        }
+        for (count, what) in [
+            (self.memory_waits, "waited for memory"),
+            (self.memory_stops, "killed for memory and rerun"),
+            (self.retries, "retried"),
+        ] {
+            if count > 0 {
+                write!(f, "; {count} {what}")?;
+            }
+        }
+        if self.machine_short_ms > 0 {
+            let short = Elapsed(Duration::from_millis(self.machine_short_ms));
+            write!(f, "; delayed {short} by low system memory")?;
+        }
+        if self.interrupted {
+            f.write_str("; interrupted")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,360 @@
+//! Decides when a job may be queued, and when it is omitted instead.
+//!
+//! A job waits for its [dependencies](super::dependencies), is [checked](super::checks) for being up to date, and then
+//! waits for its [services](super::services). This file passes it from one to the next.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::oneshot;
+use tripod_os::process::reaper::{ExitStatus, Reaper};
+use tripod_runner::Limits;
+use tripod_runner::command::Outcome;
+use tripod_text::printable::one_line;
+
+use super::checks::{Checks, Recorder};
+use super::dependencies::Dependencies;
+use super::freshness::{Tracked, Verdict};
+use super::job::Job;
+use super::readiness::{self, NotReady, Probe, Readiness};
+use super::services::{Phase, Services};
+use super::step::{Effect, Step, Steps};
+use super::work::Work;
+use crate::batch::log::journal::Journal;
+use crate::batch::output::{Capture, Cause, ConsoleWriter, Lookout, Skip};
+
+/// How long a service without a `timeout` may take to get ready.
+const READY_PATIENCE: Duration = Duration::from_secs(60);
+
+pub(crate) struct TaskGraph<'a> {
+    work: &'a Work,
+    dependencies: Dependencies,
+    checks: Checks,
+    services: Services,
+    steps: Steps,
+    /// One for each service that is starting. It yields `None` if the attempt ends before its probe does.
+    probes: FuturesUnordered<BoxFuture<'static, Option<Probed>>>,
+    journal: Journal,
+    stderr: ConsoleWriter,
+    is_quiet: bool,
+}
+
+/// What the engine has to do with a job.
+#[derive(Debug)]
+pub(crate) enum Decision {
+    /// Let it start when there is room.
+    Queue(Job),
+    Omit(Job, Cause),
+    /// Stop the command with this number, if it was submitted.
+    Cancel(u64),
+}
+
+/// Why a service cannot start now. Another program on its port would pass for the service.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum PortConflict {
+    /// A service of this run has the port, and is being stopped.
+    Leaving,
+    Taken(u16),
+}
+
+/// Connects the probe of a service to one attempt.
+pub(crate) struct ProbeLink {
+    /// Send on it when the command has started.
+    pub(crate) started: oneshot::Sender<()>,
+    /// Drop it when the attempt has ended.
+    pub(crate) alive: oneshot::Sender<()>,
+}
+
+/// The result of waiting for a service.
+struct Probed {
+    number: u64,
+    /// The number of the service in the run log.
+    entry: u64,
+    label: String,
+    result: Result<(), NotReady>,
+}
+
+impl<'a> TaskGraph<'a> {
+    pub(crate) fn new(
+        work: &'a Work,
+        limits: Limits,
+        journal: Journal,
+        stderr: ConsoleWriter,
+        is_quiet: bool,
+    ) -> Self {
+        Self {
+            work,
+            dependencies: Dependencies::of(work.tasks()),
+            checks: Checks::new(limits.jobs, stderr.clone()),
+            services: Services::of(work.tasks()),
+            steps: Steps::new(),
+            probes: FuturesUnordered::new(),
+            journal,
+            stderr,
+            is_quiet,
+        }
+    }
+
+    /// Adds a job. All named tasks must be added before the first one ends.
+    pub(crate) fn add(&mut self, job: Job) {
+        self.dependencies.add(job, &mut self.steps);
+    }
+
+    /// Moves jobs on until one needs the engine. Unless commands `may_start`, the jobs are omitted.
+    pub(crate) fn next_decision(&mut self, may_start: bool) -> Option<Decision> {
+        loop {
+            match self.steps.pop_front()? {
+                Step::Release(job) | Step::Admit(job) if !may_start => {
+                    return Some(Decision::Omit(job, Cause::Stopped));
+                }
+                Step::Release(job) => self.release(job),
+                Step::Admit(job) if job.finished.is_none() => {
+                    self.services.admit(job, &mut self.steps);
+                }
+                Step::Admit(job) | Step::Queue(job) => return Some(Decision::Queue(job)),
+                Step::Omit(job, cause) => return Some(Decision::Omit(job, cause)),
+                Step::Cancel(number) => return Some(Decision::Cancel(number)),
+            }
+        }
+    }
+
+    /// Whether [`next_decision`](Self::next_decision) has jobs to move on.
+    pub(crate) fn has_steps(&self) -> bool {
+        !self.steps.is_empty()
+    }
+
+    fn release(&mut self, job: Job) {
+        let has_failed = job.finished.as_ref().is_some_and(|past| !past.outcome.is_success());
+        match self.tracked(job.number).filter(|_| !has_failed) {
+            Some(task) => self.checks.add(job, task.clone()),
+            None => self.proceed(job),
+        }
+    }
+
+    fn tracked(&self, number: u64) -> Option<&'a Tracked> {
+        self.work.task(number)?.tracked.as_ref()
+    }
+
+    /// Passes on a job that is not skipped.
+    fn proceed(&mut self, job: Job) {
+        if job.need.is_service {
+            self.dependencies.offer(job.number, !job.is_resumed, &mut self.steps);
+            self.services.offer(job, &mut self.steps);
+        } else {
+            self.steps.push_back(Step::Admit(job));
+        }
+    }
+
+    /// Whether a check or a probe is under way.
+    pub(crate) fn is_waiting(&self) -> bool {
+        !self.checks.is_empty() || !self.probes.is_empty()
+    }
+
+    /// Waits until a check or a probe has ended, and applies its result. Cancel-safe.
+    pub(crate) async fn wait(&mut self) {
+        tokio::select! {
+            biased;
+            Some(probed) = self.probes.next() => {
+                if let Some(probed) = probed {
+                    self.on_probed(probed);
+                }
+            }
+            Some((job, verdict)) = self.checks.next() => self.on_checked(job, verdict),
+            else => std::future::pending().await,
+        }
+    }
+
+    fn on_checked(&mut self, mut job: Job, verdict: Verdict) {
+        let name = one_line(job.values.text());
+        let task = self.tracked(job.number).expect("only tracked tasks are checked");
+        match verdict {
+            Verdict::Locked => {
+                self.stderr.line(format!("tripod: {name} waits for another run in this directory"));
+                return self.checks.add_locked(job, task.clone());
+            }
+            Verdict::UpToDate if job.finished.is_none() => {
+                return self.steps.push_back(Step::Omit(job, Cause::Skipped(Skip::UpToDate)));
+            }
+            // A resumed run prints the result that it has.
+            Verdict::UpToDate | Verdict::Passed => {}
+            Verdict::Obstructed(obstacle) => {
+                self.stderr.line(format!("tripod: the tasks behind {name} always run: {obstacle}"));
+            }
+            Verdict::Outdated { changes, claim } => {
+                self.journal.outdated(job.entry, changes);
+                job.begin_anew();
+                let reason = match &claim {
+                    Err(obstacle) => Some(obstacle.to_string()),
+                    Ok(_) if self.is_quiet => None,
+                    Ok(_) => task.opaque_dependency().map(one_line).map(|other| {
+                        format!(
+                            "it is unknown what {other} reads; give that `inputs`, or inputs = []"
+                        )
+                    }),
+                };
+                if let Some(reason) = reason {
+                    self.stderr.line(format!("tripod: {name} will run again next time: {reason}"));
+                }
+                job.claim = claim.ok();
+            }
+        }
+        self.proceed(job);
+    }
+
+    fn on_probed(&mut self, probed: Probed) {
+        let Probed { number, entry, label, result } = probed;
+        if self.services.phase(number) != Some(&Phase::Starting) {
+            return;
+        }
+        if result.is_ok() {
+            self.journal.ready(entry);
+            if self.services.stays(number) && !self.is_quiet {
+                self.stderr.line(format!("tripod: {label} is ready; Ctrl-C ends it"));
+            }
+        }
+        self.services.probed(number, result, &mut self.steps);
+    }
+
+    /// Begins to wait until `job` is ready, if it is a service. `label` names it in messages.
+    pub(crate) fn probe(
+        &mut self,
+        job: &Job,
+        label: &str,
+        output: &mut Capture,
+        reaper: &Reaper,
+    ) -> Option<ProbeLink> {
+        let (number, entry) = (job.number, job.entry);
+        let probe = match &self.work.task(number)?.service()?.readiness {
+            Readiness::Started => Probe::None,
+            Readiness::Port(port) => Probe::Port(*port),
+            Readiness::Command(script) => Probe::Command {
+                program: self.work.shell_program(script)?,
+                variables: self.work.variables(number).to_vec(),
+                reaper: reaper.clone(),
+            },
+            Readiness::Output(text) => {
+                let (watch, seen) = Lookout::new(text);
+                output.lookout = Some(Box::new(watch));
+                Probe::Output { text: text.clone(), seen }
+            }
+        };
+        let (patience, label) = (job.options.timeout.unwrap_or(READY_PATIENCE), label.to_owned());
+        let ((started, has_started), (alive, has_ended)) = (oneshot::channel(), oneshot::channel());
+        let ready = async move {
+            has_started.await.ok()?;
+            Some(Probed { number, entry, label, result: probe.wait(patience).await })
+        };
+        self.probes.push(Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = has_ended => None,
+                ready = ready => ready,
+            }
+        }));
+        Some(ProbeLink { started, alive })
+    }
+
+    /// `None` unless the job is a service whose port is in use.
+    pub(crate) fn port_conflict(&self, number: u64) -> Option<PortConflict> {
+        let port_of = |number| match self.work.task(number)?.service()?.readiness {
+            Readiness::Port(port) => Some(port),
+            _ => None,
+        };
+        let port = port_of(number)?;
+        let is_leaving = |other: u64| {
+            port_of(other) == Some(port) && self.services.phase(other) == Some(&Phase::Retiring)
+        };
+        if self.services.numbers().any(is_leaving) {
+            return Some(PortConflict::Leaving);
+        }
+        readiness::is_taken(port).then_some(PortConflict::Taken(port))
+    }
+
+    /// Why a queued job must not start after all.
+    pub(crate) fn obstacle(&self, number: u64) -> Option<Cause> {
+        self.services.obstacle(number)
+    }
+
+    /// Corrects the outcome of a command for services: one that was stopped as planned has succeeded, and one that has
+    /// ended too early has failed. `is_aborted` says that the run has killed all commands.
+    pub(crate) fn judge(&self, number: u64, outcome: Outcome, is_aborted: bool) -> Outcome {
+        let was_stopped = outcome == Outcome::Killed || outcome.is_shortage();
+        let reason = match (self.services.phase(number), self.services.obstacle(number)) {
+            (Some(Phase::Retiring), _) if was_stopped => {
+                return Outcome::Exited(ExitStatus::Code(0));
+            }
+            (Some(Phase::Unready(reason)), _) => reason.clone(),
+            _ if is_aborted => return outcome,
+            (_, Some(Cause::Failed(service))) if was_stopped => {
+                let name = self.work.task(service).map_or("", |task| &task.name);
+                format!("stopped because the service {name} has failed")
+            }
+            (Some(Phase::Starting), _) if outcome.is_success() => {
+                "it ended before it was ready; a service has to stay in the foreground".to_owned()
+            }
+            (Some(Phase::Ready), _) if outcome.is_success() && !self.services.stays(number) => {
+                "it ended while tasks needed it; a service has to stay in the foreground".to_owned()
+            }
+            (Some(Phase::Ready), _) if outcome == Outcome::OutOfMemory => {
+                "it outgrew its reservation, and the budget had no room; raise `memory`".to_owned()
+            }
+            _ => return outcome,
+        };
+        Outcome::Error(reason)
+    }
+
+    /// Prepares for another attempt of a job. Returns false if its services forbid one.
+    pub(crate) fn restart(&mut self, number: u64) -> bool {
+        self.services.restart(number)
+    }
+
+    /// Tells the dependents and the services of a job that it has ended.
+    pub(crate) fn ended(&mut self, number: u64, effect: Effect) {
+        self.dependencies.ended(number, effect, &mut self.steps);
+        self.services.ended(number, effect, &mut self.steps);
+    }
+
+    /// Omits the `queued` jobs and all that wait here, because the run was stopped.
+    pub(crate) fn give_up(&mut self, queued: impl Iterator<Item = Job>, spares_finale: bool) {
+        let held = self.dependencies.drain(spares_finale);
+        let waiting = queued.chain(self.checks.drain()).chain(held);
+        self.steps.extend(waiting.map(|job| Step::Omit(job, Cause::Stopped)));
+        self.services.give_up(&mut self.steps);
+    }
+
+    /// Releases the tasks that always run, if all others have ended. Returns whether it has done so now.
+    pub(crate) fn begin_finale_if_due(&mut self) -> bool {
+        let is_due = self.dependencies.is_finale_due() && self.services.are_all_needed();
+        if is_due {
+            self.dependencies.begin_finale(&mut self.steps);
+        }
+        is_due
+    }
+
+    /// Whether the tasks that always run have been released.
+    pub(crate) fn is_in_finale(&self) -> bool {
+        self.dependencies.is_in_finale()
+    }
+
+    /// Whether a task is about to be queued: its files are being compared, or its service is getting ready.
+    pub(crate) fn expects_job(&self) -> bool {
+        self.checks.is_comparing() || !self.probes.is_empty()
+    }
+
+    /// The up-to-date checks that are under way.
+    pub(crate) fn checks(&self) -> &Checks {
+        &self.checks
+    }
+
+    /// What records the files of `job` after its success, if it has a claim.
+    pub(crate) fn recorder(&self, job: &Job) -> Option<Recorder> {
+        job.claim.is_some().then(|| self.checks.recorder())
+    }
+
+    /// The jobs that wait for dependencies.
+    pub(crate) fn held(&self) -> impl Iterator<Item = &Job> {
+        self.dependencies.held()
+    }
+}

@@ -1,0 +1,284 @@
+//! What `map`, `run`, `parallel` and `xargs` share: the options of a batch, and the way from them to the
+//! [engine](crate::batch::engine).
+//!
+//! Mistakes are refused here with exit code 2, before anything starts.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use tripod_machine::ledger;
+use tripod_os::process::supervisor::{self, Role};
+use tripod_os::{capacity, process};
+use tripod_runner::{Limits, RESERVATION_BYTES_MIN};
+use tripod_text::console::say;
+use tripod_text::failure::Failure;
+use tripod_text::units::Size;
+
+use crate::batch::EXIT_FAILED;
+use crate::batch::engine::{self, Advice, BatchPlan, FrontEnd, Reporting, StartError};
+use crate::batch::input::Source;
+use crate::batch::log::journal::{Choice, Resume, Resumed, RunLogDir, RunLogDirError};
+use crate::batch::output::joblog::Joblog;
+use crate::batch::output::{Hosts, ProgressMode, TagOption, Texts};
+use crate::batch::tasks::{CommandOptions, Work};
+use crate::batch::template::Syntax;
+pub(crate) use args::{BatchArgs, RUN_HEADING};
+
+mod args;
+mod dry_run;
+mod output_args;
+
+/// Why a batch cannot start.
+#[derive(Debug, thiserror::Error)]
+enum LaunchError {
+    #[error("cannot tell how much memory is available")]
+    UnknownMemory,
+    #[error("{option} {} is less than the smallest reservation of {}", Size(*.bytes), Size(RESERVATION_BYTES_MIN))]
+    TooSmall { option: &'static str, bytes: u64 },
+    #[error("each command needs {}, but the budget is {}", Size(*.needed_bytes), Size(*.budget_bytes))]
+    NeverFits { needed_bytes: u64, budget_bytes: u64 },
+    #[error("a block of {} does not fit in the budget of {} with a command", Size(*.block_bytes), Size(*.budget_bytes))]
+    BlockTooLarge { block_bytes: u64, budget_bytes: u64 },
+    #[error("cannot serve metrics on {address}: {error}")]
+    MetricsAddress { address: SocketAddr, error: io::Error },
+    #[error("other machines can reach {address}, and the metrics page has neither TLS nor tokens")]
+    MetricsInsecure { address: SocketAddr },
+    #[error("cannot write the job log {}: {error}", path.display())]
+    Joblog { path: PathBuf, error: io::Error },
+}
+
+impl LaunchError {
+    fn hint(self, hint: impl Into<String>) -> Failure {
+        Failure::usage(self).hint(hint)
+    }
+}
+
+/// A batch whose options are known, but not yet its commands.
+#[derive(Debug)]
+pub(super) struct Launch {
+    pub(super) args: BatchArgs,
+    pub(super) limits: Limits,
+    pub(super) ledger: ledger::Settings,
+    pub(super) templates: Texts,
+    /// A warning to print before the first command.
+    pub(super) warning: Option<String>,
+    pub(super) advice: Advice,
+    pub(super) front_end: Option<Arc<dyn FrontEnd>>,
+}
+
+impl Launch {
+    /// Reads the settings of the machine, and decides on the number of jobs and the memory.
+    pub(super) fn new(args: BatchArgs) -> Result<Self, Failure> {
+        let ledger = ledger::Settings::load().map_err(Failure::usage)?;
+        let limits = limits(&args, &ledger)?;
+        let (templates, advice) = Default::default();
+        Ok(Self { args, limits, ledger, templates, warning: None, advice, front_end: None })
+    }
+
+    /// The options of a command that has none of its own.
+    pub(super) fn command_options(&self) -> Result<CommandOptions, Failure> {
+        let BatchArgs { priority, timeout, retries, task_mem, .. } = self.args;
+        let uses = self.ledger.uses(&self.args.uses).map_err(Failure::usage)?;
+        Ok(CommandOptions { priority, timeout, retries, memory_bytes: task_mem, uses })
+    }
+
+    /// Parses the placeholders in the output options, and in the working `directory` of the commands.
+    pub(super) fn parse_templates(
+        &mut self,
+        directory: Option<&str>,
+        syntax: &Syntax,
+    ) -> Result<(), Failure> {
+        let output = &self.args.output;
+        let tag = output
+            .tagstring
+            .as_deref()
+            .map(TagOption::Text)
+            .or(output.tag.then_some(TagOption::Argument));
+        self.templates = Texts::parse(tag, directory, output.results.as_deref(), syntax)
+            .map_err(Failure::usage)?;
+        Ok(())
+    }
+
+    /// Takes memory for blocks of input out of the budget: one for each command, and one that is being read. Returns
+    /// the number of blocks.
+    pub(super) fn reserve_blocks(&mut self, block_bytes: usize) -> Result<NonZeroUsize, Failure> {
+        let (block_bytes, Limits { jobs, budget_bytes, reservation_bytes }) =
+            (block_bytes as u64, self.limits);
+        // Half of the budget stays for the commands.
+        let fitting = usize::try_from(budget_bytes / 2 / block_bytes).unwrap_or(usize::MAX);
+        let Some(count) = NonZeroUsize::new(fitting.min(jobs.get().saturating_add(1))) else {
+            return Err(LaunchError::BlockTooLarge { block_bytes, budget_bytes }
+                .hint("lower --block or raise --mem"));
+        };
+        let shares = Limits::in_equal_shares(jobs, budget_bytes - count.get() as u64 * block_bytes);
+        self.limits =
+            Limits { reservation_bytes: reservation_bytes.min(shares.reservation_bytes), ..shares };
+        Ok(count)
+    }
+
+    /// Runs `work` for the arguments of `source`, or only prints its commands, and returns the exit code. A later run
+    /// can resume this one if it has the same `command`.
+    pub(super) fn run(
+        self,
+        work: &Work,
+        source: Source,
+        command: &[OsString],
+    ) -> Result<ExitCode, Failure> {
+        let Self { args, limits, ledger, templates, warning, mut advice, front_end } = self;
+        let (metrics, log) =
+            if args.dry_run { (None, None) } else { (listen(&args)?, open_logs(&args, command)?) };
+        if let Some(warning) = warning.filter(|_| !args.quiet) {
+            say(warning);
+        }
+        if source.is_terminal() {
+            say("reading arguments from the terminal, one per line; end with Ctrl-D");
+            if let Some(advice) = advice.if_empty.take() {
+                say(advice);
+            }
+        }
+        if args.dry_run {
+            return Ok(dry_run::main(work, source));
+        }
+        // A progress display would disturb commands that use the terminal, or the user who types arguments.
+        let is_terminal_taken = args.tty || source.is_terminal();
+        let reporting = Reporting {
+            timing: args.output_timing(),
+            is_json: args.output.json,
+            is_verbose: args.output.verbose,
+            is_quiet: args.quiet,
+            keeps_live_output: !args.no_log,
+            progress: if is_terminal_taken { ProgressMode::None } else { args.progress },
+            joblog: args.output.joblog.clone(),
+            is_resumed: args.resume() != Resume::No,
+            templates,
+            advice,
+        };
+        let plan =
+            BatchPlan { source, limits, ledger, options: args.options(), log, metrics, front_end };
+        Ok(supervise(work, &reporting, plan))
+    }
+}
+
+/// Forks into a supervisor and the process that runs the engine. If either dies, the other kills all commands.
+fn supervise(work: &Work, reporting: &Reporting, plan: BatchPlan) -> ExitCode {
+    let signals = match supervisor::split() {
+        Ok(Role::Supervisor(code)) => return code,
+        Ok(Role::Runner(signals)) => signals,
+        Err(error) => {
+            say(format_args!("cannot start: {error}"));
+            return ExitCode::from(EXIT_FAILED);
+        }
+    };
+    let status = engine::run(work, reporting, plan, signals);
+    if !process::spares_leftovers() {
+        process::procfs::kill_all_descendants();
+    }
+    match status {
+        Ok(status) => return process::ending::end_with(status),
+        Err(StartError::NoTerminal(error)) => {
+            say(format_args!("--tty needs a terminal, and there is none: {error}"));
+        }
+        Err(error) => say(error),
+    }
+    ExitCode::from(EXIT_FAILED)
+}
+
+fn limits(args: &BatchArgs, ledger: &ledger::Settings) -> Result<Limits, Failure> {
+    let too_small = |option, bytes, example| {
+        LaunchError::TooSmall { option, bytes }
+            .hint(format!("a bare number counts bytes, write for example {example}"))
+    };
+    let jobs =
+        if args.tty { NonZeroUsize::MIN } else { args.jobs.unwrap_or_else(capacity::processors) };
+    let Some(budget_bytes) = args.mem.or_else(|| tripod_runner::default_budget_bytes(ledger))
+    else {
+        return Err(LaunchError::UnknownMemory.hint("give a budget with --mem"));
+    };
+    if budget_bytes < RESERVATION_BYTES_MIN {
+        return Err(too_small("--mem", budget_bytes, "--mem 512M or --mem 2G"));
+    }
+    let limits = Limits::in_equal_shares(jobs, budget_bytes);
+    match args.task_mem {
+        Some(bytes) if bytes < RESERVATION_BYTES_MIN => {
+            Err(too_small("--task-mem", bytes, "--task-mem 512M"))
+        }
+        Some(needed_bytes) if needed_bytes > budget_bytes => {
+            Err(LaunchError::NeverFits { needed_bytes, budget_bytes }
+                .hint("lower --task-mem or raise --mem"))
+        }
+        Some(reservation_bytes) => Ok(Limits { reservation_bytes, ..limits }),
+        None => Ok(limits),
+    }
+}
+
+/// Opens the port for the metrics page, if one is wanted.
+fn listen(args: &BatchArgs) -> Result<Option<(TcpListener, Hosts)>, Failure> {
+    let Some(address) = args.metrics_addr else { return Ok(None) };
+    if !address.ip().to_canonical().is_loopback() && !args.allow_insecure {
+        return Err(
+            LaunchError::MetricsInsecure { address }.hint("use 127.0.0.1, or add --allow-insecure")
+        );
+    }
+    let listener = TcpListener::bind(address).map_err(|error| {
+        LaunchError::MetricsAddress { address, error }.hint("choose another address or port")
+    })?;
+    Ok(Some((listener, if args.allow_insecure { Hosts::Any } else { Hosts::Local })))
+}
+
+/// Opens the directory of the run log, and checks that the job log can be written.
+fn open_logs(args: &BatchArgs, command: &[OsString]) -> Result<Option<RunLogDir>, Failure> {
+    let log = if args.no_log { None } else { open_run_log(args, command)? };
+    if let Some(path) = args.output.joblog.as_ref().and_then(Joblog::path) {
+        let opened = File::options().append(true).create(true).open(path);
+        opened.map_err(|error| {
+            LaunchError::Joblog { path: path.to_owned(), error }.hint("choose another FILE")
+        })?;
+    }
+    Ok(log)
+}
+
+/// If the log cannot be opened and the user has not asked for one, the run goes on without it.
+fn open_run_log(args: &BatchArgs, command: &[OsString]) -> Result<Option<RunLogDir>, Failure> {
+    let choice = Choice {
+        named: args.log.as_deref(),
+        place: args.logs,
+        old_bytes_max: args.logs_max,
+        // GNU parallel resumes from the job log.
+        resumed: match &args.output.joblog {
+            None => Resumed::Latest,
+            Some(joblog) if joblog.path().is_none_or(Path::exists) => Resumed::SameCommand,
+            Some(_) => Resumed::Nothing,
+        },
+    };
+    match RunLogDir::open(choice, args.resume(), command).map_err(with_hint) {
+        Err(failure) if args.log.is_none() && args.resume() == Resume::No => {
+            say(failure);
+            Ok(None)
+        }
+        opened => opened.map(Some),
+    }
+}
+
+fn with_hint(error: RunLogDirError) -> Failure {
+    let hint = match &error {
+        RunLogDirError::Unusable { .. } => {
+            "choose another directory with --log, or none with --no-log"
+        }
+        RunLogDirError::NoHome => "use --logs here, or --no-log",
+        RunLogDirError::Taken { .. } => "resume it with --resume, or choose a new --log directory",
+        RunLogDirError::OtherFile { .. } => "choose another directory with --log",
+        RunLogDirError::Newer { .. } => "use a newer tripod",
+        RunLogDirError::OtherCommand { own: None, .. } => return Failure::usage(error),
+        RunLogDirError::OtherCommand { own: Some(log), .. } => {
+            let hint = format!("to resume the latest run of this one, add --log {}", log.display());
+            return Failure::usage(error).hint(hint);
+        }
+    };
+    Failure::usage(error).hint(hint)
+}

@@ -1,0 +1,41 @@
+//! The limits for starting a program, and what a running process was started with.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
+use std::{fs, io};
+
+use rustix::process::{Resource, getpriority_process, getrlimit};
+
+/// The length from which the kernel refuses a single argument: 32 pages with its NUL byte (`MAX_ARG_STRLEN` in
+/// execve(2)), which is 128 KiB on most machines.
+pub fn argument_bytes_max() -> usize {
+    32 * rustix::param::page_size()
+}
+
+/// The room for all arguments and variables of a program: a quarter of the stack, within the bounds of execve(2).
+pub fn arguments_bytes_max() -> usize {
+    let stack_bytes = getrlimit(Resource::Stack).current.unwrap_or(u64::MAX);
+    usize::try_from(stack_bytes / 4).unwrap_or(usize::MAX).clamp(128 << 10, 6 << 20)
+}
+
+/// Whether a program could not start because it is neither a binary nor a script with a `#!` line.
+pub fn is_unknown_format(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(libc::ENOEXEC)
+}
+
+/// The niceness of this process, which the programs that it starts inherit.
+pub fn niceness() -> i32 {
+    getpriority_process(None).unwrap_or(0)
+}
+
+/// The name by which a process was started: its `argv[0]`.
+pub fn first_argument(pid: i32) -> Option<OsString> {
+    let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    Some(OsString::from_vec(line.into_iter().take_while(|byte| *byte != 0).collect()))
+}
+
+/// The file that a process runs.
+pub fn executable(pid: i32) -> Option<PathBuf> {
+    fs::read_link(format!("/proc/{pid}/exe")).ok()
+}

@@ -1,0 +1,28 @@
+//! What the standard library does not offer for open files.
+
+use std::fs::{File, FileType};
+use std::io;
+use std::os::fd::AsFd;
+
+use rustix::fs::{MemfdFlags, fstatvfs, memfd_create};
+
+/// The type of the file behind a descriptor, such as standard input.
+pub fn file_type(descriptor: impl AsFd) -> Option<FileType> {
+    let file = File::from(descriptor.as_fd().try_clone_to_owned().ok()?);
+    Some(file.metadata().ok()?.file_type())
+}
+
+/// Creates a file without a path, in memory. `name` is only for those who inspect the process.
+pub fn in_memory(name: &str) -> io::Result<File> {
+    Ok(memfd_create(name, MemfdFlags::CLOEXEC)?.into())
+}
+
+/// Whether the file system of `file` has no block left for ordinary users.
+pub fn is_disk_full(file: &File) -> bool {
+    fstatvfs(file).is_ok_and(|disk| disk.f_blocks > 0 && disk.f_bavail == 0)
+}
+
+/// Whether `error` comes from symbolic links that lead to each other.
+pub fn is_link_loop(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(libc::ELOOP)
+}

@@ -1,0 +1,40 @@
+//! The cores and sockets of the machine, and how busy it is.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use crate::capacity;
+
+/// The number of physical cores, but no more than the [processors](capacity::processors) of this process.
+pub fn cores() -> usize {
+    count_groups("core_cpus_list")
+}
+
+/// The number of processor sockets, with the same limit as [`cores`].
+pub fn sockets() -> usize {
+    count_groups("package_cpus_list")
+}
+
+/// The number of threads that run, are ready to run, or wait for a disk; 0 if that is unknown.
+pub fn busy_threads() -> u64 {
+    counters("/proc/stat", ["procs_running", "procs_blocked"]).iter().sum()
+}
+
+/// The pages that were swapped in, and those swapped out, since the machine started; 0 if that is unknown.
+pub fn swapped_pages() -> [u64; 2] {
+    counters("/proc/vmstat", ["pswpin", "pswpout"])
+}
+
+/// Each hardware thread has a file called `list` that names the threads of its group.
+fn count_groups(list: &str) -> usize {
+    let threads = fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
+    let lists =
+        threads.filter_map(|thread| fs::read(thread.path().join("topology").join(list)).ok());
+    lists.collect::<BTreeSet<_>>().len().clamp(1, capacity::processors().get())
+}
+
+fn counters(path: &str, names: [&str; 2]) -> [u64; 2] {
+    let text = fs::read_to_string(path).unwrap_or_default();
+    let value = |name| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+    names.map(|name| value(name).unwrap_or(0))
+}
