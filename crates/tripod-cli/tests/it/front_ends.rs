@@ -83,15 +83,14 @@ fn run(bench: &Bench, line: &[&str], input: &'static [u8]) -> Output {
 #[test]
 fn a_missing_option_is_refused_by_name_with_the_way_to_do_it() {
     let bench = Bench::new();
-    for (option, way) in [
-        ("-Shost", "no -S here: commands run on this machine"),
-        ("--semaphore", "flock"),
-        ("--timeout=200%", "such as 90"),
-    ] {
-        let output = run(&bench, &["parallel", option, "touch", ":::", "ran"], b"");
-        assert!(stderr(&output).contains(way), "{}", stderr(&output));
-        assert_eq!(output.status.code(), Some(255));
-    }
+    let lines = [
+        "parallel -Shost touch ::: ran",
+        "parallel --semaphore touch ::: ran",
+        "parallel --timeout=200% touch ::: ran",
+        "parallel --group -u touch ::: ran",
+        "xargs --max touch ran",
+    ];
+    insta::assert_snapshot!(bench.session(&lines, ""));
     assert!(!bench.path().join("ran").exists());
 }
 

@@ -100,6 +100,19 @@ impl Bench {
         within_deadline(move || run_on(command, &input))
     }
 
+    /// Runs each of `lines` after the word `tripod`, with `input`, and returns all of them with their
+    /// [transcripts](transcript).
+    pub(crate) fn session(&self, lines: &[&str], input: &str) -> String {
+        let run = |line: &&str| {
+            let words = shlex::split(line).unwrap();
+            let (mut command, input) = (self.tripod(&words[0]), input.to_owned());
+            command.args(&words[1..]).env_remove("COLUMNS").env_remove("TRIPOD_KEYS");
+            let output = within_deadline(move || run_on(command, input.as_bytes()));
+            format!("$ tripod {line}\n{}", transcript(&output))
+        };
+        lines.iter().map(run).collect::<Vec<_>>().join("\n")
+    }
+
     /// Lets other users read the directory, like a home directory created with a umask of 022.
     pub(crate) fn open_to_others(&self) {
         std::fs::set_permissions(self.path(), Permissions::from_mode(0o755)).unwrap();
@@ -248,7 +261,9 @@ pub(crate) const SIZES: (&str, &str) = (r"\b\d+(\.\d+)? ?([KMGT]i)?B\b", "[SIZE]
 
 /// Like [`transcript`], but first replaces the matches of each regular expression with the text beside it.
 pub(crate) fn transcript_with(output: &Output, redactions: &[(&str, &str)]) -> String {
-    const USUAL: [(&str, &str); 4] = [
+    const USUAL: [(&str, &str); 5] = [
+        // The end of a summary depends on what could be measured, and on the load of the machine.
+        (r"(commands?: \d+ succeeded[^;\n]*); .*", "$1; [TIME AND MEMORY]"),
         (r"(/[\w.-]+)*/\.tmp\w{6}", "[TMP]"),
         (r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z| UTC)?", "[TIME]"),
         (r"127\.0\.0\.1:\d{4,5}", "127.0.0.1:[PORT]"),

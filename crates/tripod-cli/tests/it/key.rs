@@ -51,8 +51,7 @@ fn an_old_key_opens_old_files_after_a_rotation() {
 
     let file = bench.home().join("tripod/keys");
     assert_eq!(fs::metadata(file).unwrap().permissions().mode() & 0o777, 0o600);
-    let (code, _, said) = tripod(&bench, &["key", "generate"], b"");
-    assert!(code == Some(2) && said.contains("already contains keys"), "{said}");
+    insta::assert_snapshot!(bench.session(&["key generate", "key show --keys missing"], ""));
 }
 
 #[test]
@@ -76,11 +75,7 @@ fn an_export_replaces_no_file() {
     let bench = two_people();
     let theirs = fs::read(bench.path().join("theirs")).unwrap();
     // The user confuses `export` with `import`.
-    let (code, _, said) = tripod(&bench, &["key", "export", "--keys", "ours", "theirs"], b"");
-    assert!(
-        code == Some(2) && said.contains("add its keys to yours with `tripod key import`"),
-        "{said}"
-    );
+    insta::assert_snapshot!(bench.session(&["key export --keys ours theirs"], ""));
     assert_eq!(fs::read(bench.path().join("theirs")).unwrap(), theirs);
 }
 

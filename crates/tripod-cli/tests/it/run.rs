@@ -4,7 +4,11 @@ use std::fs;
 use std::io::Read;
 use std::process::{Child, Command, Output, Stdio};
 
-use crate::harness::{Bench, Ears, records, run_on, send, stderr, stdout, wait, within_deadline};
+use insta::assert_snapshot;
+
+use crate::harness::{
+    Bench, Ears, records, run_on, send, stderr, stdout, transcript, wait, within_deadline,
+};
 
 mod by_name;
 mod endings;
@@ -107,13 +111,9 @@ command = ["sh", "-c", "echo 'a  b' > top"]
 #[test]
 fn a_diamond_runs_from_top_to_bottom() {
     let bench = Bench::new();
-    let output = run(&bench, DIAMOND, &["-k"]);
-    assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
-    assert_eq!(stdout(&output), "a  b left\na  b left\na  b right 'side'\n");
-    let planned = stdout(&run(&bench, DIAMOND, &["--dry-run"]));
-    let names: Vec<&str> =
-        planned.lines().filter_map(|line| Some(line.split_once(':')?.0)).collect();
-    assert_eq!(names, ["top", "left", "right", "join"]);
+    write(&bench, "tasks.toml", DIAMOND);
+    let lines = ["run", "run --dry-run join", "run -k --progress none join", "run --only rigth"];
+    assert_snapshot!(bench.session(&lines, ""));
 }
 
 #[test]
@@ -123,11 +123,7 @@ fn what_needs_a_task_that_failed_is_not_run_and_the_rest_is() {
     let tasks = format!("{DIAMOND}\n[task.end]\ncommand = 'echo end'\nafter = 'join'\n");
     // What comes after those that are not run is printed in its turn.
     let tasks = format!("{tasks}\n[task.other]\ncommand = 'echo other'\n");
-    let output = run(&bench, &tasks, &["-k"]);
-    let said = stderr(&output);
-    assert_eq!((output.status.code(), stdout(&output)), (Some(1), "a  b left\nother\n".to_owned()));
-    assert!(said.contains("right failed (exit code 1): export SIDE; ["), "{said}");
-    assert!(said.contains("4 commands: 3 succeeded, 1 failed, 2 not run"), "{said}");
+    assert_snapshot!(transcript(&run(&bench, &tasks, &["-k", "--progress", "none"])));
 }
 
 #[test]
@@ -162,19 +158,19 @@ fn check_refused(tasks: &str, options: &[&str], parts: &[&str]) {
     assert!(!bench.path().join(".tripod").exists());
 }
 
-#[test]
-fn tasks_that_wait_for_each_other_are_shown() {
-    let tasks = "
-        [task.a]\ncommand = 'true'\nafter = 'b'
-        [task.b]\ncommand = 'true'\nafter = ['free', 'c']
-        [task.c]\ncommand = 'true'\nafter = 'b'
-        [task.free]\ncommand = 'true'";
-    check_refused(tasks, &[], &["-:7: dependency cycle: b -> c -> b;"]);
+/// Each of `files` with what `tripod run` says about it.
+fn refusals(files: &[&str]) -> String {
+    let bench = Bench::new();
+    let refusal =
+        |file: &&str| format!("{file}\n--- {}", transcript(&run(&bench, file, &["--mem", "2G"])));
+    let all = files.iter().map(refusal).collect::<Vec<_>>().join("\n");
+    assert!(!bench.path().join(".tripod").exists());
+    all
 }
 
 #[test]
 fn all_mistakes_are_said_at_once_with_their_lines() {
-    let tasks = "[task.build]
+    let fields = "[task.build]
 comand = 'make'
 memory = 'lots'
 [task.test]
@@ -183,44 +179,30 @@ memory = '3G'
 timeout = 'soon'
 priority = 'urgent'
 env = { '1a' = 'x' }";
-    let parts = [
-        "-:1: task `build` has no command",
-        "-:2: task `build`: comand: unknown field; did you mean `command`?",
-        "-:3: task `build`: memory: \"lots\" does not start with a number",
-        "-:6: task `test`: memory: the task needs 3 GiB, but the budget is 2 GiB",
-        "-:7: task `test`: timeout:",
-        "-:8: task `test`: priority: \"urgent\" is no priority (one of: low,",
-        "-:9: task `test`: env: invalid variable name `1a`",
-    ];
-    check_refused(tasks, &["--mem", "2G"], &parts);
-    let unknown = "[task.build]\ncommand = 'make'\n[task.test]\ncommand = 'true'\nafter = 'biuld'";
-    check_refused(
-        unknown,
-        &[],
-        &["-:5: task `test`: after: there is no task `biuld`; did you mean `build`?"],
-    );
-    check_refused(DIAMOND, &["--only", "rigth"], &["no task `rigth`; did you mean `right`?"]);
-    check_refused("[taks.a]\ncommand = 'x'", &[], &["-:1: `taks` is not a task"]);
+    assert_snapshot!(refusals(&[
+        fields,
+        "[task.build]\ncommand = 'make'\n[task.test]\ncommand = 'true'\nafter = 'biuld'",
+        "[task.a]\nafter = 'b'\n[task.b]\nafter = ['free', 'c']\n[task.c]\nafter = 'b'\n[task.free]",
+        "[taks.a]\ncommand = 'x'",
+        "[task.a]\ncommand = \u{201c}true\u{201d}",
+        "[task.a]\ncommand =\u{a0}'true'",
+    ]));
 }
 
 #[test]
-fn what_a_copied_file_has_too_much_is_named() {
+fn mistakes_in_json_are_named() {
     let task = r#"{"name": "a", "command": "true"}"#;
-    for (tasks, part) in [
-        (format!("```json\n{task}\n```\n"), "it begins with a Markdown fence"),
-        (format!("// from the wiki\n{task}"), "-:1: JSON has no comments; remove this line"),
-        (format!("[\n# first\n{task}]"), "-:2: JSON has no comments; remove this line"),
-        ("[task.a]\ncommand = \u{201c}true\u{201d}".to_owned(), "-:2: this is not valid TOML: "),
-        (
-            "[task.a]\ncommand = \u{201c}true\u{201d}".to_owned(),
-            "quotation mark \u{201c}; write \"",
-        ),
-        ("[task.a]\ncommand =\u{a0}'true'".to_owned(), "a no-break space; type a normal one"),
-        (task.replace('}', ", \"retries\": 2.0}"), "retries: invalid number \"2.0\""),
-        (task.replace('}', ", \"env\": {\"A\": null}}"), "env: A: write one text in quotes"),
-    ] {
-        check_refused(&tasks, &[], &[part]);
-    }
+    assert_snapshot!(refusals(&[
+        &format!("```json\n{task}\n```"),
+        &format!("// from the wiki\n{task}"),
+        &format!("[\n# first\n{task}]"),
+        &format!("{task}\n{task}"),
+        r#"{"command": "true"}"#,
+        r#"{"name": "a", "command": "true", "retries": 2.0}"#,
+        r#"{"name": "a", "command": "true", "env": {"A": null}}"#,
+        r#"{"name": "a", "command": "true", "after": "b", "after": "c"}"#,
+        r#"{"name": "a", "command": "true", "env": {"A": "1", "A": "2"}}"#,
+    ]));
 }
 
 #[test]
@@ -229,9 +211,6 @@ fn lines_of_json_are_tasks_too() {
         {"name": "a", "command": ["sh", "-c", "echo x > a"], "timeout": 60}"#;
     let bench = Bench::new();
     assert_eq!(stdout(&run(&bench, tasks, &["-q"])), "x\n");
-    let twice = "{\"name\": \"a\", \"command\": \"true\"}\n".repeat(2);
-    check_refused(&twice, &[], &["-:2: task `a` already exists in line 1"]);
-    check_refused("{\"command\": \"true\"}", &[], &["-:1: the task has no name"]);
 }
 
 #[test]
@@ -376,22 +355,6 @@ fn a_file_is_the_same_however_an_editor_has_saved_it() {
             "{text}: {}",
             stderr(&output)
         );
-    }
-}
-
-#[test]
-fn a_key_that_stands_twice_in_json_is_refused() {
-    let bench = Bench::new();
-    for (text, part) in [
-        (
-            r#"{"name": "a", "command": "true", "after": "b", "after": "c"}"#,
-            "duplicate field `after`",
-        ),
-        (r#"{"name": "a", "command": "true", "env": {"A": "1", "A": "2"}}"#, "duplicate field `A`"),
-    ] {
-        let output = run(&bench, text, &[]);
-        assert_eq!(output.status.code(), Some(2));
-        assert!(stderr(&output).contains(part), "{}", stderr(&output));
     }
 }
 

@@ -2,27 +2,80 @@
 
 use std::fs;
 
+use insta::assert_snapshot;
+
 use crate::harness::{Bench, stderr, stdout, transcript, wait};
 use crate::terminal::Terminal;
 
-fn check_refused(arguments: &[&str], parts: &[&str]) {
+#[test]
+fn the_help_lists_verbs_and_options() {
     let bench = Bench::new();
-    fs::create_dir(bench.path().join("folder")).unwrap();
-    let output = bench.run(arguments, b"input\n");
-    assert_eq!(output.status.code(), Some(2), "{arguments:?}: {}", stderr(&output));
-    assert_eq!(stdout(&output), "", "{arguments:?}");
-    for part in parts {
-        assert!(stderr(&output).contains(part), "{arguments:?}: {}", stderr(&output));
+    assert_snapshot!("help", bench.session(&["--help", "map -h"], ""));
+    for verb in ["map", "run", "why", "report", "config", "xargs"] {
+        assert_snapshot!(
+            format!("help_of_{verb}"),
+            bench.session(&[&format!("{verb} --help")], "")
+        );
     }
 }
 
 #[test]
+fn a_mistake_is_refused_with_its_remedy() {
+    let bench = Bench::new();
+    fs::create_dir(bench.path().join("folder")).unwrap();
+    let lines = [
+        "map '' ::: a",
+        "map -a missing echo",
+        "map -a folder echo",
+        "map echo :::: missing",
+        "map echo :::: - -",
+        "map --joblog missing/log echo",
+        "map --mem 10 echo",
+        "map --task-mem 10 echo",
+        "map --mem 2G --task-mem 3G echo",
+        "map --mem 2M --pipe --block 2M cat",
+        "map --pipe cat ::: a",
+        "map --mem lots echo",
+        "map --jobs none echo",
+        "map --halt soon echo",
+        "map --timeout 0 echo",
+        "map --timeout soon echo",
+        "map --retries many echo",
+        "map --priority urgent echo",
+        "map --no-such-option echo",
+        "map --results out.csv echo ::: a",
+        r#"map "bash -c 'rm {}'" ::: a"#,
+    ];
+    assert_snapshot!(bench.session(&lines, "input\n"));
+}
+
+#[test]
+fn a_run_ends_with_a_summary_its_failures_and_advice() {
+    let bench = Bench::new();
+    fs::write(bench.path().join("tripod.toml"), "progress = 'none'\njobs = 1").unwrap();
+    fs::write(bench.path().join("a b.txt"), "").unwrap();
+    let lines = [
+        "map --dry-run 'gzip < {} > {.}.gz' ::: a.txt 'b c.txt'",
+        "map echo ::: a b",
+        "map --retries 1 'exit {}' ::: 0 3",
+        "map --fail-fast 'exit {}' ::: 1 0",
+        "map test {} = --keep-order ::: a",
+        "map 'test {} =' -k ::: a",
+        "map echo {} --keep-order ::: a",
+        "map gzip 'a b.txt'",
+    ];
+    assert_snapshot!(bench.session(&lines, ""));
+}
+
+#[test]
 fn a_missing_command_is_refused_with_an_example() {
-    check_refused(&["", ":::", "a"], &["no COMMAND given"]);
     // Without a command, standard input has command lines; here there is none.
     let output = Bench::new().map(&[] as &[&str]).output().unwrap();
-    assert_eq!(output.status.code(), Some(2));
-    assert!(stderr(&output).contains("tripod map 'gzip -9 {}'"), "{}", stderr(&output));
+    assert_snapshot!(transcript(&output), @r"
+    exit code: 2
+    --- stderr
+    tripod: no COMMAND given; for example: tripod map 'gzip -9 {}'
+    ");
 }
 
 #[test]
@@ -30,7 +83,7 @@ fn a_forgotten_separator_is_named() {
     let bench = Bench::new();
     fs::write(bench.path().join("a.log"), "").unwrap();
     let output = bench.map(&["wc -l {}", "a.log", "a.log"]).output().unwrap();
-    insta::assert_snapshot!(transcript(&output), @r"
+    assert_snapshot!(transcript(&output), @r"
     exit code: 2
     --- stderr
     tripod: a.log follows COMMAND, and nothing says where the arguments are; write ::: before them: tripod map 'wc -l {}' ::: a.log ...
@@ -38,46 +91,11 @@ fn a_forgotten_separator_is_named() {
 }
 
 #[test]
-fn an_unreadable_list_of_arguments_is_refused_by_name() {
-    check_refused(&["-a", "missing", "echo"], &["missing", "No such file", "readable"]);
-    check_refused(&["-a", "folder", "echo"], &["folder", "is a directory"]);
-    check_refused(&["echo", "::::", "missing"], &["missing", "No such file", "readable"]);
-    check_refused(&["echo", "::::", "-", "-"], &["standard input is named as 2 lists"]);
-    check_refused(&["--joblog", "missing/log", "echo"], &["missing/log", "No such file"]);
-}
-
-#[test]
-fn impossible_memory_is_refused_at_once() {
-    check_refused(&["--mem", "10", "echo"], &["10 B", "smallest reservation of 1 MiB", "512M"]);
-    check_refused(&["--task-mem", "10", "echo"], &["--task-mem 10 B", "smallest reservation"]);
-    check_refused(
-        &["--mem", "2G", "--task-mem", "3G", "echo"],
-        &["needs 3 GiB, but the budget is 2 GiB", "lower --task-mem or raise --mem"],
-    );
-    check_refused(&["--mem", "lots", "echo"], &["--mem", "does not start with a number"]);
-}
-
-#[test]
-fn nonsense_numbers_are_refused() {
-    check_refused(&["--jobs", "none", "echo"], &["--jobs", "50% or +2"]);
-    check_refused(&["--halt", "soon", "echo"], &["--halt", "soon,fail=3"]);
-    check_refused(&["--timeout", "0", "echo"], &["longer than zero"]);
-    check_refused(&["--timeout", "soon", "echo"], &["90s"]);
-    check_refused(&["--retries", "many", "echo"], &["--retries"]);
-    check_refused(&["--priority", "urgent", "echo"], &["emergency"]);
-    check_refused(&["--no-such-option", "echo"], &["--no-such-option"]);
-}
-
-#[test]
-fn a_placeholder_in_foreign_program_text_is_refused_with_the_remedy() {
-    check_refused(&["bash -c 'rm {}'", ":::", "a"], &["program text of `bash`", "\"$1\""]);
-}
-
-#[test]
 fn an_address_in_use_is_refused() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    check_refused(&["--metrics-addr", &address, "echo"], &["cannot serve metrics on", &address]);
+    let said = transcript(&Bench::new().run(&["--metrics-addr", &address, "echo"], b""));
+    assert_snapshot!(said);
 }
 
 #[test]
@@ -100,44 +118,6 @@ fn a_command_that_does_not_exist_is_a_failure_with_its_code() {
     assert_eq!(output.status.code(), Some(1));
     assert!(stderr(&output).contains("exit code 127"), "{}", stderr(&output));
     assert!(stderr(&output).contains("not found"), "{}", stderr(&output));
-}
-
-#[test]
-fn help_names_the_exit_codes_and_placeholders() {
-    let output = Bench::new().run(&["--help"], b"");
-    assert!(output.status.success());
-    for part in ["{//}", "130 interrupted", "--task-mem", "The default is 80%"] {
-        assert!(stdout(&output).contains(part), "{part}");
-    }
-}
-
-#[test]
-fn an_option_behind_the_command_is_named_when_that_fails() {
-    let bench = Bench::new();
-    let output = bench.run(&["test", "{}", "--keep-order", ":::", "a"], b"");
-    assert!(stderr(&output).contains("--keep-order went to the command"), "{}", stderr(&output));
-    let output = bench.run(&["test -e {}", "-k", ":::", "a"], b"");
-    assert!(stderr(&output).contains("-k went to the command"), "{}", stderr(&output));
-    let output = bench.run(&["echo", "{}", "--keep-order", ":::", "a"], b"");
-    assert_eq!(
-        (stdout(&output), stderr(&output).contains("went to")),
-        ("a --keep-order\n".into(), false)
-    );
-}
-
-#[test]
-fn a_table_of_results_is_refused_with_the_way_to_get_one() {
-    check_refused(&["--results", "out.csv", "echo", ":::", "a"], &["--json prints all results"]);
-}
-
-#[test]
-fn arguments_without_a_separator_are_named_when_nothing_ran() {
-    let bench = Bench::new();
-    fs::write(bench.path().join("a b.txt"), "").unwrap();
-    let output = bench.run(&["gzip", "a b.txt"], b"");
-    let text =
-        "there were no arguments; if 'a b.txt' is an argument, write ::: before the first one";
-    assert!(stderr(&output).contains(text), "{}", stderr(&output));
 }
 
 #[test]

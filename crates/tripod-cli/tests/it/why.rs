@@ -6,11 +6,17 @@ use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Bench, Ears, send, stderr, stdout, wait, within_deadline};
+use crate::harness::{Bench, Ears, send, stderr, stdout, transcript, wait, within_deadline};
 
 fn why(folder: &Path, arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_tripod"));
-    command.arg("why").args(arguments).current_dir(folder).output().unwrap()
+    command
+        .arg("why")
+        .args(arguments)
+        .current_dir(folder)
+        .env("XDG_DATA_HOME", folder)
+        .output()
+        .unwrap()
 }
 
 fn record(folder: &Path, arguments: &[&str]) -> Value {
@@ -103,17 +109,13 @@ fn a_run_is_explained_by_the_limit_that_applied_longest() {
     assert_eq!((&run["limited_by"], &run["limits"]["end_ms"]), (&"end".into(), &2000.into()));
     assert_eq!(run["limits"]["memory_ms"], 1000);
     assert_eq!((&run["last"]["number"], &run["last"]["alone_ms"]), (&3.into(), &1800.into()));
-    let text = stdout(&why(folder.path(), &[]));
-    assert!(text.contains("nothing left to start"), "{text}");
-    assert!(text.contains("The last command ran alone for 1.8 s"), "{text}");
+    insta::assert_snapshot!(stdout(&why(folder.path(), &[])));
 }
 
 #[test]
 fn an_unknown_command_is_an_error() {
     let output = why(folder_with_run(3).path(), &["5"]);
-    assert_eq!(output.status.code(), Some(1));
-    let said = stderr(&output);
-    assert!(said.contains("no command 5; give a number from 1 to 4"), "{said}");
+    insta::assert_snapshot!(transcript(&output));
 }
 
 #[test]
