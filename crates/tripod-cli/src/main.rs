@@ -64,7 +64,9 @@ impl Cli {
         if matches.subcommand_name().is_some_and(|verb| [MAP, RUN].contains(&verb)) {
             let options = verbs::settable_options();
             let flags = settings::flags(&options, &settings::load(&options)?)?;
-            settings::misspelt(&options).iter().for_each(say);
+            for warning in settings::misspelt(&options) {
+                say(warning);
+            }
             // After the names of the program and the verb, so that the options of the user override
             // them.
             words.splice(2..2, flags);

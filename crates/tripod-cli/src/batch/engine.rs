@@ -26,8 +26,8 @@ use crate::batch::EXIT_FAILED;
 use crate::batch::input::Argument;
 use crate::batch::log::journal::{Journal, JournalError};
 use crate::batch::output::{
-    Cause, Closing, CommandReport, ConsoleWriter, Displays, Finished, Progress, Record, Refresh,
-    Summary,
+    CommandReport, ConsoleWriter, Displays, Finished, GateCloser, JobResult, OmissionCause,
+    Progress, Refresh, Summary,
 };
 use crate::batch::tasks::{Decision, Effect, Job, PortConflict, TaskGraph, Work};
 use attempts::{Attempts, EndedAttempt, Equipment};
@@ -389,7 +389,7 @@ impl Engine<'_> {
             // The command would wait for ever for the memory that buffered output holds.
             self.reporter.results.ended(&job.need);
             self.abort(error, Stop::Starts);
-            return self.omit(job, Cause::Stopped);
+            return self.omit(job, OmissionCause::Stopped);
         }
         let output = self.reporter.capture(&job).closing(self.closing(&job));
         let label_width_max = self.displays.progress.label_width_max();
@@ -406,7 +406,7 @@ impl Engine<'_> {
     }
 
     /// The outcomes of this attempt that must keep the next command from starting, before the loop hears of them.
-    fn closing(&self, job: &Job) -> Option<Closing> {
+    fn closing(&self, job: &Job) -> Option<GateCloser> {
         if job.need.is_service || self.graph.is_in_finale() || self.reporter.is_passed_through(job)
         {
             return None;
@@ -416,7 +416,7 @@ impl Engine<'_> {
             && !self.work.traits(job.number).may_fail;
         let gate = || Arc::clone(&self.runner.environment().gate);
         (at_failure || self.attempts.terminal.is_some())
-            .then(|| Closing { gate: gate(), at_failure })
+            .then(|| GateCloser { gate: gate(), at_failure })
     }
 }
 
@@ -460,7 +460,7 @@ impl Engine<'_> {
         self.runner.forget(job.number);
         match no_result {
             NoResult::NotRun if self.runner.environment().gate.is_closed() => {
-                self.omit(job, Cause::Stopped);
+                self.omit(job, OmissionCause::Stopped);
             }
             // The command was withdrawn to make room for a service.
             NoResult::NotRun => {
@@ -519,7 +519,7 @@ impl Engine<'_> {
         if self.stopping.has_reached_aim && finished.outcome == Outcome::Killed {
             // Nobody needs this result any more.
             self.journal.ended(attempt, &finished);
-            return self.omit(job, Cause::Stopped);
+            return self.omit(job, OmissionCause::Stopped);
         }
         let is_cut_short = !self.may_start() && (is_ctrl_c || would_go_on(&job, &finished.outcome));
         let halting =
@@ -562,18 +562,18 @@ impl Engine<'_> {
         let effect = if report.is_success() || report.is_failure_allowed {
             Effect::Frees { has_run }
         } else {
-            Effect::Blocks(Cause::Failed(report.number))
+            Effect::Blocks(OmissionCause::Failed(report.number))
         };
         self.graph.ended(report.number, effect);
-        if let Err(error) = self.reporter.results.show(Record::Command(Box::new(report))) {
+        if let Err(error) = self.reporter.results.show(JobResult::Command(Box::new(report))) {
             // Output could not be moved to a file, and a command may be waiting for its memory.
             self.abort(error, Stop::Starts);
         }
     }
 
     /// Ends a job without a result.
-    fn omit(&mut self, job: Job, cause: Cause) {
-        let effect = if let Cause::Skipped(skip) = cause {
+    fn omit(&mut self, job: Job, cause: OmissionCause) {
+        let effect = if let OmissionCause::Skipped(skip) = cause {
             self.statistics.counts.skipped += 1;
             self.journal.skipped(job.entry, skip);
             Effect::Frees { has_run: false }

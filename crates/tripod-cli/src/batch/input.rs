@@ -15,13 +15,13 @@ use tripod_text::printable::one_line;
 use crate::batch::output::Composed;
 use crate::batch::template::Values;
 use blocks::BlockReader;
-pub(crate) use blocks::{Block, Records};
+pub(crate) use blocks::{Block, RecordFormat};
 pub(crate) use columns::Columns;
 use combine::{Combinations, Linked};
 pub(crate) use group::Grouping;
 use group::Groups;
 use list::List;
-pub(crate) use list::{Items, Origin};
+pub(crate) use list::{Items, ListOrigin};
 pub(crate) use shuffle::shuffle;
 
 mod blocks;
@@ -44,29 +44,29 @@ fn batch_bytes_max() -> usize {
     (256 << 10).max(2 * (argument_bytes_max() + 1))
 }
 
-/// Where the arguments are, and how they become those of commands.
+/// Where the arguments come from, and how they are divided among the commands.
 #[derive(Debug)]
 pub(crate) struct Input {
-    pub(crate) lists: Vec<ListOf>,
+    pub(crate) lists: Vec<ListSpec>,
     pub(crate) items: Items,
     pub(crate) columns: Option<Columns>,
     /// Whether the first line of each list names its columns.
     pub(crate) has_header: bool,
-    /// Whether all lists go on together, instead of each argument with each.
+    /// Whether all lists advance together, instead of giving all combinations.
     pub(crate) links_all: bool,
     pub(crate) skips_empty: bool,
     /// Whether the user may expect that blanks divide lines, as they do for xargs.
     pub(crate) suggests_words: bool,
     pub(crate) shuffles: bool,
     pub(crate) grouping: Grouping,
-    /// If it is data for commands instead of their arguments.
-    pub(crate) blocks: Option<Blocks>,
+    /// Set if the input is data for the standard input of commands, and not their arguments.
+    pub(crate) blocks: Option<BlockInput>,
 }
 
 /// Data for the standard input of commands.
 #[derive(Debug)]
-pub(crate) struct Blocks {
-    pub(crate) records: Records,
+pub(crate) struct BlockInput {
+    pub(crate) records: RecordFormat,
     /// The maximum number of blocks in memory.
     pub(crate) count_max: usize,
 }
@@ -74,15 +74,15 @@ pub(crate) struct Blocks {
 impl Input {
     /// Whether standard input has all arguments.
     pub(crate) fn reads_only_stdin(&self) -> bool {
-        self.lists.iter().all(|list| list.origin == Origin::Stdin)
+        self.lists.iter().all(|list| list.origin == ListOrigin::Stdin)
     }
 }
 
 /// One list on the command line.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ListOf {
-    pub(crate) origin: Origin,
-    /// Whether it goes on together with the one before it.
+pub(crate) struct ListSpec {
+    pub(crate) origin: ListOrigin,
+    /// Whether this list advances together with the one before it.
     pub(crate) is_linked: bool,
 }
 
@@ -97,38 +97,38 @@ pub(crate) struct InputError {
 /// Arguments that were opened and not yet read, except for a header.
 #[derive(Debug)]
 pub(crate) struct Source {
-    composer: Option<Composer>,
-    blocks: Option<BlockReader<list::Reader>>,
+    composer: Option<ArgumentStream>,
+    blocks: Option<BlockReader<list::InputFile>>,
     rows: Combinations,
     is_terminal: bool,
     skips_empty: bool,
     shuffles: bool,
     grouping: Grouping,
-    /// Whether they are lists of others, in which an empty argument may be a mistake.
+    /// Whether any list is read from a file or a pipe, where an empty argument may be a mistake.
     is_read: bool,
     suggests_words: bool,
 }
 
 /// Makes the commands of a front end.
-struct Composer(Box<dyn Iterator<Item = io::Result<Argument>> + Send>);
+struct ArgumentStream(Box<dyn Iterator<Item = io::Result<Argument>> + Send>);
 
-impl fmt::Debug for Composer {
+impl fmt::Debug for ArgumentStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Composer")
     }
 }
 
 /// The channel for batches of arguments.
-pub(crate) type Batches = mpsc::Receiver<io::Result<Vec<Argument>>>;
+pub(crate) type ArgumentChannel = mpsc::Receiver<io::Result<Vec<Argument>>>;
 
 /// The values for one command, and the size of the files that they name, if any.
 #[derive(Debug)]
 pub(crate) struct Argument {
     pub(crate) values: Values,
     pub(crate) size_bytes: Option<u64>,
-    /// Whether it comes from a blank line.
+    /// Whether the argument comes from a blank line.
     pub(crate) is_blank_line: bool,
-    /// Whether it has a line that was probably meant as several words.
+    /// Whether the argument is a line that was probably meant as several words.
     pub(crate) has_words: bool,
     /// The standard input of the command, if it has one.
     pub(crate) stdin: Option<Arc<Block>>,
@@ -150,7 +150,7 @@ impl Argument {
 }
 
 impl From<Values> for Argument {
-    /// May take long on a network file system.
+    /// Looks up the sizes of the files, which may take long on a network file system.
     fn from(values: Values) -> Self {
         let metadata = values.iter().filter_map(|value| fs::metadata(value).ok());
         let sizes = metadata.filter(fs::Metadata::is_file).map(|file| file.len());
@@ -180,7 +180,7 @@ impl Source {
     pub(crate) fn composed(
         commands: impl Iterator<Item = io::Result<Argument>> + Send + 'static,
     ) -> Self {
-        Self { composer: Some(Composer(Box::new(commands))), ..Self::given(Vec::new()) }
+        Self { composer: Some(ArgumentStream(Box::new(commands))), ..Self::given(Vec::new()) }
     }
 
     /// Opens all lists, and reads the names of the columns if there is a header.
@@ -188,17 +188,18 @@ impl Source {
     /// # Errors
     /// If a list cannot be opened, or its header not be read.
     pub(crate) fn open(mut input: Input) -> Result<(Self, Vec<Vec<u8>>), InputError> {
-        if let Some(Blocks { records, count_max }) = input.blocks.take() {
-            let origin = input.lists.pop().map_or(Origin::Stdin, |list| list.origin);
+        if let Some(BlockInput { records, count_max }) = input.blocks.take() {
+            let origin = input.lists.pop().map_or(ListOrigin::Stdin, |list| list.origin);
             let name = name_of(&origin);
-            let reader = list::Reader::open(origin).map_err(|error| InputError { name, error })?;
+            let reader =
+                list::InputFile::open(origin).map_err(|error| InputError { name, error })?;
             let blocks = Some(BlockReader::new(reader, records, count_max));
             return Ok((Self { blocks, ..Self::given(Vec::new()) }, Vec::new()));
         }
-        let is_read = input.lists.iter().any(|list| !matches!(list.origin, Origin::Given(_)));
+        let is_read = input.lists.iter().any(|list| !matches!(list.origin, ListOrigin::Given(_)));
         let mut groups: Vec<Vec<List>> = Vec::new();
         let mut is_terminal = false;
-        for ListOf { origin, is_linked } in input.lists {
+        for ListSpec { origin, is_linked } in input.lists {
             let name = name_of(&origin);
             let list =
                 List::open(origin, input.items).map_err(|error| InputError { name, error })?;
@@ -211,11 +212,11 @@ impl Source {
         let mut groups = groups.into_iter().map(|lists| Linked::new(lists, input.links_all));
         let first = groups.next().unwrap_or_else(|| Linked::new(Vec::new(), false));
         let mut rows = Combinations::new(first, groups.collect(), input.columns);
-        let names = match input.has_header {
-            true => rows
-                .take_header()
-                .map_err(|error| InputError { name: "the header".to_owned(), error })?,
-            false => Vec::new(),
+        let names = if input.has_header {
+            rows.take_header()
+                .map_err(|error| InputError { name: "the header".to_owned(), error })?
+        } else {
+            Vec::new()
         };
         let Input { skips_empty, shuffles, grouping, suggests_words, .. } = input;
         let source = Self {
@@ -241,17 +242,18 @@ impl Source {
     ///
     /// # Errors
     /// If the system refuses a thread.
-    pub(crate) fn start(mut self) -> io::Result<Batches> {
+    pub(crate) fn start(mut self) -> io::Result<ArgumentChannel> {
         let input = std::thread::Builder::new().name("input".to_owned());
-        let blocks = self.blocks.take().map(|blocks| Composer(Box::new(of_blocks(blocks))));
-        if let Some(Composer(arguments)) = self.composer.take().or(blocks) {
+        let blocks = self.blocks.take().map(|blocks| ArgumentStream(Box::new(of_blocks(blocks))));
+        if let Some(ArgumentStream(arguments)) = self.composer.take().or(blocks) {
             let (sender, batches) = mpsc::channel(1);
             input.spawn(move || send_each(arguments, &sender))?;
             return Ok(batches);
         }
         let batches_ahead = BATCHES_AHEAD_MAX.min(READ_AHEAD_BYTES_MAX / batch_bytes_max());
         let (sender, batches) = mpsc::channel(batches_ahead.max(1));
-        let read = move || Reader { source: self, groups: Groups::default() }.send_all(&sender);
+        let read =
+            move || ArgumentReader { source: self, groups: Groups::default() }.send_all(&sender);
         input.spawn(read)?;
         Ok(batches)
     }
@@ -266,7 +268,9 @@ impl Source {
     }
 }
 
-fn of_blocks(mut blocks: BlockReader<list::Reader>) -> impl Iterator<Item = io::Result<Argument>> {
+fn of_blocks(
+    mut blocks: BlockReader<list::InputFile>,
+) -> impl Iterator<Item = io::Result<Argument>> {
     std::iter::from_fn(move || blocks.next().transpose()).map(|block| {
         let (values, block) = block?;
         let (size_bytes, stdin) = (Some(block.len), Some(Arc::new(block)));
@@ -287,22 +291,22 @@ fn send_each(
     }
 }
 
-fn name_of(origin: &Origin) -> String {
+fn name_of(origin: &ListOrigin) -> String {
     match origin {
-        Origin::Given(_) => "the command line".to_owned(),
-        Origin::Stdin => "standard input".to_owned(),
-        Origin::File(path) => one_line(path),
+        ListOrigin::Given(_) => "the command line".to_owned(),
+        ListOrigin::Stdin => "standard input".to_owned(),
+        ListOrigin::File(path) => one_line(path),
     }
 }
 
 /// A source while it is read.
 #[derive(Debug)]
-struct Reader {
+struct ArgumentReader {
     source: Source,
     groups: Groups,
 }
 
-impl Reader {
+impl ArgumentReader {
     fn send_all(mut self, sender: &mpsc::Sender<io::Result<Vec<Argument>>>) {
         if self.source.shuffles {
             // The receiver is gone after an interrupt.
@@ -343,11 +347,11 @@ impl Reader {
 
     fn next(&mut self) -> io::Result<Option<Values>> {
         let Self { source, groups } = self;
-        // As much as one argument may have: the limit for all together is far higher.
+        // A group may be as long as a single argument, which is far below the limit for all arguments.
         groups.next(source.grouping, argument_bytes_max(), || source.next_row())
     }
 
-    /// Reads arguments until it would have to wait for more. Also returns whether that was the end.
+    /// Reads the arguments that are available without waiting. Also returns whether the input has ended.
     fn next_batch(&mut self) -> (Vec<Values>, io::Result<bool>) {
         let (mut batch, mut batch_bytes) = (Vec::new(), 0);
         // The size of the next argument is unknown, so leave room for the largest one.
@@ -377,10 +381,10 @@ impl Reader {
 mod tests {
     use super::*;
 
-    fn reader(list: List) -> Reader {
+    fn reader(list: List) -> ArgumentReader {
         let mut source = Source::given(Vec::new());
         source.rows = Combinations::new(Linked::new(vec![list], false), Vec::new(), None);
-        Reader { source, groups: Groups::default() }
+        ArgumentReader { source, groups: Groups::default() }
     }
 
     #[test]
@@ -421,7 +425,7 @@ mod tests {
     fn empty_rows_are_left_out_if_asked() {
         let mut source = Source::given(["a", "", "b"].map(OsString::from).to_vec());
         source.skips_empty = true;
-        let mut reader = Reader { source, groups: Groups::default() };
+        let mut reader = ArgumentReader { source, groups: Groups::default() };
         assert_eq!(reader.next_batch().0.len(), 2);
     }
 }

@@ -1,7 +1,7 @@
-//! The log of a run: its format, its location, and how to read it.
+//! The log of a run: its format, its location, and how it is written and read.
 //!
-//! `tripod map` writes it (`map/journal.rs`) and resumes from it; other verbs read it. The format
-//! is described in `docs/formats/runs.md`.
+//! The engine writes it and resumes from it through the [`journal`]. `tripod why`, `report` and `replay` read it as
+//! a [`RunLog`]. The format is described in `docs/formats/runs.md`.
 
 pub(crate) mod change;
 pub(crate) mod event;
@@ -12,4 +12,4 @@ pub(crate) mod output;
 pub(crate) mod queue;
 mod reader;
 
-pub(crate) use reader::{Attempt, Command, End, Log, LogError, State};
+pub(crate) use reader::{AttemptEnd, LogError, LoggedAttempt, LoggedCommand, RunLog, RunStatus};

@@ -1,20 +1,20 @@
 //! Captures the output of commands, and prints results and progress.
 
-pub(crate) use capture::{Capture, Closing, Finished, MEMORY_BYTES_MAX, Stored};
+pub(crate) use capture::{Capture, CapturedStream, Finished, GateCloser, MEMORY_BYTES_MAX};
 pub(crate) use composed::{Composed, Halting};
 pub(crate) use console_writer::ConsoleWriter;
 pub(crate) use displays::{Displays, Refresh};
-pub(crate) use live::{Live, LiveWriter, Tag};
+pub(crate) use live::{LiveOutput, LiveWriter, Tag};
 pub(crate) use metrics_server::Hosts;
-pub(crate) use omission::{Cause, Omission, Skip};
-pub(crate) use option_templates::{TagOption, Texts};
-pub(crate) use printer::{Printer, Style};
-pub(crate) use progress::{Progress, ProgressMode, RunningLine, View};
-pub(crate) use report::{CommandReport, Record};
-pub(crate) use results::Results;
+pub(crate) use omission::{Omission, OmissionCause, Skip};
+pub(crate) use option_templates::{OptionTemplates, TagOption};
+pub(crate) use printer::{PrintStyle, Printer};
+pub(crate) use progress::{Progress, ProgressMode, ProgressSnapshot, RunningLine};
+pub(crate) use report::{CommandReport, JobResult};
+pub(crate) use results::ResultQueue;
 pub(crate) use section::Section;
 pub(crate) use summary::Summary;
-pub(crate) use text_watch::Lookout;
+pub(crate) use text_watch::TextWatch;
 
 mod capture;
 mod composed;

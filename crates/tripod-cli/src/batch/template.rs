@@ -19,11 +19,11 @@ use tripod_os::exec::argument_bytes_max;
 use tripod_runner::command::Program;
 use tripod_text::console::say;
 
-pub(crate) use batch::Batch;
+pub(crate) use batch::Bundling;
 pub(crate) use placeholder::{PLACEHOLDERS, Placeholder};
 pub(crate) use program_text::interpreter_of;
 pub(crate) use segment::quote;
-use segment::{Context, Segment};
+use segment::{QuoteContext, Segment};
 pub(crate) use shell::{Shell, find_executable};
 pub(crate) use syntax::Syntax;
 pub(crate) use values::Values;
@@ -55,7 +55,8 @@ pub(crate) struct Template {
 enum Body {
     /// A program for a shell.
     Script(Script),
-    /// A program that was `found`, and its arguments, each with its placeholders. It is started without a shell.
+    /// A program and its arguments, each with its placeholders. It is started without a shell, from the path
+    /// `found` if that is known.
     Words { found: Option<Arc<Path>>, words: Vec<Vec<Segment>> },
     /// The arguments themselves are programs for the shell.
     Lines,
@@ -245,9 +246,10 @@ impl Template {
     pub(crate) fn display(&self, values: &Values, number: u64) -> OsString {
         match &self.body {
             Body::Script(script) => {
-                let write = |placeholder: Placeholder, index, context: Context, out: &mut _| {
-                    context.write_values(&placeholder.texts_at(values, index), out);
-                };
+                let write =
+                    |placeholder: Placeholder, index, context: QuoteContext, out: &mut _| {
+                        context.write_values(&placeholder.texts_at(values, index), out);
+                    };
                 Rendering { count: values.len(), number, write }.text(&script.segments)
             }
             Body::Words { words, .. } => {
@@ -259,9 +261,9 @@ impl Template {
         }
     }
 
-    /// Whether the arguments alone do not identify a command: it contains its number, or they can be
-    /// divided in several ways. A command with a repeated word is known by its arguments, because run logs of version
-    /// 0.1.0 show it without the repetition.
+    /// Whether a resumed run must compare the text of a command, and not only its arguments. That is so if the text
+    /// contains the number of the command, or if several arguments can be divided in several ways. A command with a
+    /// repeated word is an exception, because the run logs of version 0.1.0 show it without the repetition.
     pub(crate) fn is_known_by_text(&self) -> bool {
         let is_number = |segment: &Segment| segment.is(Placeholder::Number);
         let is_repeated = |segment: &Segment| matches!(segment, Segment::Each(_));
@@ -353,7 +355,7 @@ impl Script {
     }
 
     fn text_with(&self, prefix: &str, count: usize, number: u64) -> OsString {
-        let write = |placeholder: Placeholder, index, context: Context, out: &mut _| {
+        let write = |placeholder: Placeholder, index, context: QuoteContext, out: &mut _| {
             let earlier = self.parameters.iter().take_while(|other| **other != placeholder);
             let first = 1 + earlier.map(|other| other.texts_count(count)).sum::<usize>();
             let range = placeholder.range(count, index);
@@ -363,7 +365,7 @@ impl Script {
     }
 }
 
-/// Passes a script that repetition has made too long for one argument in several, before the values.
+/// If repeated words have made a script too long for one argument, passes it in several, before the values.
 fn divide_long_script(program: &mut Program) {
     let Program::Script { text, parameters, .. } = program else { return };
     if text.len() < argument_bytes_max() {
@@ -380,11 +382,11 @@ fn divide_long_script(program: &mut Program) {
 struct Rendering<W> {
     count: usize,
     number: u64,
-    /// Writes a placeholder for values; within a repeated word, for the value at an index.
+    /// Writes a placeholder. Within a repeated word, it gets the index of the current value.
     write: W,
 }
 
-impl<W: Fn(Placeholder, Option<usize>, Context, &mut Vec<u8>)> Rendering<W> {
+impl<W: Fn(Placeholder, Option<usize>, QuoteContext, &mut Vec<u8>)> Rendering<W> {
     fn text(&self, segments: &[Segment]) -> OsString {
         let mut out = Vec::new();
         self.add(segments, None, &mut out);
@@ -404,7 +406,7 @@ impl<W: Fn(Placeholder, Option<usize>, Context, &mut Vec<u8>)> Rendering<W> {
                 Segment::Slot { placeholder, context } => {
                     (self.write)(*placeholder, index, *context, out)
                 }
-                // It is within `$(...)` in a word that is being repeated.
+                // This word is inside `$(...)` in a word that is already being repeated.
                 Segment::Each(word) if index.is_some() => self.add(word, index, out),
                 Segment::Each(word) => {
                     for index in 0..self.count {
@@ -435,7 +437,7 @@ fn joined(words: &[Vec<Segment>]) -> Vec<Segment> {
 fn quoted(segment: &Segment) -> Vec<Segment> {
     match segment {
         Segment::Text(text) => vec![Segment::Text(quote(text))],
-        Segment::Slot { context: Context::Bare, .. } => vec![segment.clone()],
+        Segment::Slot { context: QuoteContext::Bare, .. } => vec![segment.clone()],
         Segment::Slot { .. } => {
             vec![Segment::Text(b"\"".to_vec()), segment.clone(), Segment::Text(b"\"".to_vec())]
         }
@@ -454,7 +456,7 @@ fn expand(word: &[Segment], values: &Values, number: u64, index: Option<usize>) 
             Segment::Slot { placeholder: Placeholder::Number, .. } => {
                 vec![number.to_string().into()]
             }
-            Segment::Slot { placeholder, context: Context::Bare } => {
+            Segment::Slot { placeholder, context: QuoteContext::Bare } => {
                 placeholder.texts_at(values, index)
             }
             Segment::Slot { placeholder, .. } => {

@@ -23,14 +23,14 @@ use crate::batch::tasks::Work;
 use crate::batch::template::{Shell, Template, Values};
 use crate::settings;
 use crate::verbs::launch::{BatchArgs, Launch};
-use getopt::Known::{self, Own};
+use getopt::OptionSpec::{self, Own};
 use getopt::Takes::{Nothing, Value};
-use getopt::{Given, OptionError};
+use getopt::{GivenOptions, OptionError};
 
 pub(crate) mod getopt;
 
-/// Tripod's own options. But for `--summary`, they are those of `tripod map`.
-pub(crate) const OWN: &[Known] = &[
+/// Tripod's own options. Except for `--summary`, they are those of `tripod map`.
+pub(crate) const OWN: &[OptionSpec] = &[
     Own("mem", Value("SIZE"), "Memory budget for all commands together, such as 2G"),
     Own("task-mem", Value("SIZE"), "Memory to reserve per command [default: learned]"),
     Own("use", Value("NAME=N"), "Give each command N units of a resource, such as gpu=1"),
@@ -46,7 +46,7 @@ pub(crate) const OWN: &[Known] = &[
 /// The settings that a front end heeds.
 const SETTINGS: [&str; 4] = ["mem", "task-mem", "priority", "no-learn"];
 
-/// How many arguments of a command name it in messages, and tell the size of its input.
+/// How many arguments of a command are used to name it in messages, and to measure its input.
 const VALUES_MAX: usize = 16;
 
 /// Runs `commands`, which are composed on a thread of their own, and returns the exit code. Commands with the same
@@ -66,7 +66,7 @@ pub(super) fn run(
 }
 
 /// Prepares a run from the settings, and from Tripod's own options among `given`.
-pub(super) fn launch(given: &Given, jobs: NonZeroUsize) -> Result<Launch, Failure> {
+pub(super) fn launch(given: &GivenOptions, jobs: NonZeroUsize) -> Result<Launch, Failure> {
     let definition = BatchArgs::augment_args(Command::new("tripod").no_binary_name(true));
     let mut loaded = settings::load(&definition).map_err(Failure::usage)?;
     loaded.retain(|setting| SETTINGS.contains(&setting.name.as_str()));
@@ -89,7 +89,7 @@ pub(super) fn launch(given: &Given, jobs: NonZeroUsize) -> Result<Launch, Failur
     Launch::new(args)
 }
 
-/// A command for the run, and the `values` that it is for.
+/// Wraps a composed command and its `values` for the engine.
 pub(crate) fn argument(command: Arc<dyn Composed>, values: &[Vec<u8>]) -> Argument {
     let first = values.iter().take(VALUES_MAX).map(|value| OsStr::from_bytes(value).to_owned());
     let first = Values::new(first).unwrap_or_default();

@@ -33,7 +33,7 @@ Examples:
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct KeyArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: KeyVerb,
     #[command(flatten)]
     own: OwnKeys,
 }
@@ -50,7 +50,7 @@ pub(crate) struct OwnKeys {
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum KeyVerb {
     /// Create your first key
     Generate {
         /// Encrypt the key file with a password, which is then asked for at each use
@@ -71,7 +71,7 @@ enum Verb {
     Import(Exported),
 }
 
-/// Keys on their way from one machine to another.
+/// The options for a file with exported keys.
 #[derive(Debug, Args)]
 struct Exported {
     /// File with the exported keys
@@ -135,17 +135,17 @@ pub(crate) fn main(args: &KeyArgs) -> ExitCode {
     }
 }
 
-fn run(verb: &Verb, own: &OwnKeys) -> Result<(), KeyError> {
+fn run(verb: &KeyVerb, own: &OwnKeys) -> Result<(), KeyError> {
     match verb {
-        Verb::Generate { password } => generate(own, *password),
-        Verb::Show { json } => show(&own.keyring()?, *json),
-        Verb::Rotate => {
+        KeyVerb::Generate { password } => generate(own, *password),
+        KeyVerb::Show { json } => show(&own.keyring()?, *json),
+        KeyVerb::Rotate => {
             let mut kept = own.lock(own.password()?.as_ref())?;
             kept.keyring.rotate(now_s())?;
             kept.replace()
         }
-        Verb::Export(to) => export(own, to),
-        Verb::Import(from) => import(own, from),
+        KeyVerb::Export(to) => export(own, to),
+        KeyVerb::Import(from) => import(own, from),
     }
 }
 
@@ -193,8 +193,8 @@ fn import(own: &OwnKeys, from: &Exported) -> Result<(), KeyError> {
 
 fn show(keyring: &Keyring, json: bool) -> Result<(), KeyError> {
     let text = if json {
-        let keys = keyring.keys().iter().map(Record::from).collect();
-        let record = Records { v: 1, r#type: "keys", keys };
+        let keys = keyring.keys().iter().map(KeyRecord::from).collect();
+        let record = KeyRecords { v: 1, r#type: "keys", keys };
         serde_json::to_string(&record).expect("text and numbers are JSON") + "\n"
     } else {
         let Key { identity, signer, .. } = keyring.newest();
@@ -215,8 +215,8 @@ impl OwnKeys {
         named.or_else(|| Some(folder()?.join("tripod/keys"))).ok_or(KeyError::NoHome)
     }
 
-    /// The password that was entered. Callers that need it twice must keep it, since a pipe can be
-    /// read only once.
+    /// The password from `--password-file`, if that is given. Callers that need it twice must keep it, since a pipe
+    /// can be read only once.
     fn password(&self) -> Result<Option<Password>, KeyError> {
         self.password_file.as_deref().map(read_password).transpose()
     }
@@ -276,22 +276,22 @@ fn or_missing(error: KeyError) -> KeyError {
 
 /// What `--json` prints.
 #[derive(Serialize)]
-struct Records {
+struct KeyRecords {
     v: u32,
     r#type: &'static str,
     /// The newest last.
-    keys: Vec<Record>,
+    keys: Vec<KeyRecord>,
 }
 
 #[derive(Serialize)]
-struct Record {
+struct KeyRecord {
     created: String,
     id: String,
     recipient: String,
     verifier: String,
 }
 
-impl From<&Key> for Record {
+impl From<&Key> for KeyRecord {
     fn from(key: &Key) -> Self {
         let created = SystemTime::UNIX_EPOCH + Duration::from_secs(key.created_s.min(1 << 37));
         Self {

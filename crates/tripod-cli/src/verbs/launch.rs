@@ -23,9 +23,9 @@ use tripod_text::units::Size;
 use crate::batch::EXIT_FAILED;
 use crate::batch::engine::{self, Advice, BatchPlan, FrontEnd, Reporting, StartError};
 use crate::batch::input::Source;
-use crate::batch::log::journal::{Choice, Resume, Resumed, RunLogDir, RunLogDirError};
+use crate::batch::log::journal::{LogDirChoice, Resume, ResumeTarget, RunLogDir, RunLogDirError};
 use crate::batch::output::joblog::Joblog;
-use crate::batch::output::{Hosts, ProgressMode, TagOption, Texts};
+use crate::batch::output::{Hosts, OptionTemplates, ProgressMode, TagOption};
 use crate::batch::tasks::{CommandOptions, Work};
 use crate::batch::template::Syntax;
 pub(crate) use args::{BatchArgs, RUN_HEADING};
@@ -65,7 +65,7 @@ pub(super) struct Launch {
     pub(super) args: BatchArgs,
     pub(super) limits: Limits,
     pub(super) ledger: ledger::Settings,
-    pub(super) templates: Texts,
+    pub(super) templates: OptionTemplates,
     /// A warning to print before the first command.
     pub(super) warning: Option<String>,
     pub(super) advice: Advice,
@@ -100,7 +100,7 @@ impl Launch {
             .as_deref()
             .map(TagOption::Text)
             .or(output.tag.then_some(TagOption::Argument));
-        self.templates = Texts::parse(tag, directory, output.results.as_deref(), syntax)
+        self.templates = OptionTemplates::parse(tag, directory, output.results.as_deref(), syntax)
             .map_err(Failure::usage)?;
         Ok(())
     }
@@ -245,15 +245,15 @@ fn open_logs(args: &BatchArgs, command: &[OsString]) -> Result<Option<RunLogDir>
 
 /// If the log cannot be opened and the user has not asked for one, the run goes on without it.
 fn open_run_log(args: &BatchArgs, command: &[OsString]) -> Result<Option<RunLogDir>, Failure> {
-    let choice = Choice {
+    let choice = LogDirChoice {
         named: args.log.as_deref(),
-        place: args.logs,
+        location: args.logs,
         old_bytes_max: args.logs_max,
         // GNU parallel resumes from the job log.
         resumed: match &args.output.joblog {
-            None => Resumed::Latest,
-            Some(joblog) if joblog.path().is_none_or(Path::exists) => Resumed::SameCommand,
-            Some(_) => Resumed::Nothing,
+            None => ResumeTarget::Latest,
+            Some(joblog) if joblog.path().is_none_or(Path::exists) => ResumeTarget::SameCommand,
+            Some(_) => ResumeTarget::Nothing,
         },
     };
     match RunLogDir::open(choice, args.resume(), command).map_err(with_hint) {

@@ -12,7 +12,7 @@ use tripod_os::files;
 use tripod_text::failure::Failure;
 
 use super::launch::Launch;
-use crate::batch::input::{Blocks, Input, Origin, Source};
+use crate::batch::input::{BlockInput, Input, ListOrigin, Source};
 use crate::batch::tasks::Work;
 use crate::batch::template::{Template, TemplateError};
 use args::misplaced::{self, typed};
@@ -50,9 +50,10 @@ fn map(args: MapArgs) -> Result<ExitCode, Failure> {
         Some(_) if lists.withholds_arguments() => {
             return Err(Failure::usage(MapError::PipeWithoutRecords).hint("give at least 1"));
         }
-        Some(records) => {
-            Some(Blocks { count_max: launch.reserve_blocks(records.block_bytes)?.get(), records })
-        }
+        Some(records) => Some(BlockInput {
+            count_max: launch.reserve_blocks(records.block_bytes)?.get(),
+            records,
+        }),
     };
     let input = lists.input(given, blocks, launch.limits.jobs);
     check_input(&command, &input)?;
@@ -77,7 +78,7 @@ fn map(args: MapArgs) -> Result<ExitCode, Failure> {
 
 /// Refuses what is surely a mistake: standard input as two lists, nothing to run, or arguments without `:::`.
 fn check_input(command: &[OsString], input: &Input) -> Result<(), Failure> {
-    let count = input.lists.iter().filter(|list| list.origin == Origin::Stdin).count();
+    let count = input.lists.iter().filter(|list| list.origin == ListOrigin::Stdin).count();
     if count > 1 {
         return Err(Failure::usage(MapError::StdinTwice { count }).hint("save it to a file"));
     }

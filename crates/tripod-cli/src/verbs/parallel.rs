@@ -1,7 +1,7 @@
 //! `tripod parallel`: GNU parallel 20221122, within a memory budget.
 //!
-//! Arguments go from [`list`] through [`rows`] and [`batches`] into a [`template`]; data for standard input go from
-//! [`blocks`] into a [`feed`]. The [`composer`] makes a [`job`] of both, which the run of `tripod map` starts.
+//! Arguments go from [`list`] through [`rows`] and [`batches`] into a [`template`]. Data for standard input go from
+//! [`blocks`] into a [`feed`]. The [`composer`] makes a [`job`] of both, which the engine starts.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -19,12 +19,12 @@ use tripod_text::units::JOBS_MAX;
 use crate::batch::engine::FrontEnd;
 use crate::batch::input::Argument;
 use crate::batch::output::ProgressMode;
-use crate::verbs::front_end::getopt::{Given, OptionError};
+use crate::verbs::front_end::getopt::{GivenOptions, OptionError};
 use crate::verbs::front_end::{self, answer};
 use composer::Composer;
 use follower::Follower;
 use setting::Printing;
-use tally::End;
+use tally::JobEnd;
 
 mod assembly;
 mod batches;
@@ -53,7 +53,7 @@ mod texts;
 
 pub(crate) const NAME: &str = "parallel";
 
-/// The version of GNU parallel that this one means.
+/// The version of GNU parallel that this verb imitates.
 const VERSION: u32 = 20_221_122;
 
 /// The exit code for all errors of `parallel` itself.
@@ -98,7 +98,7 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
         NonZeroUsize::MAX
     };
     let mut composer = assembly::composer(&given, &mut words, launch.limits.jobs)?;
-    composer.places = composer.places.min(blocks_max);
+    composer.permits = composer.permits.min(blocks_max);
     if given.has("dry-run") {
         if given.has("results") || given.has("files") {
             say("--dry-run prints the commands, and saves no output");
@@ -126,7 +126,7 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
 }
 
 /// Answers an option such as `--version`, if there is one.
-fn answer_question(given: &Given) -> Result<Option<ExitCode>, OptionError> {
+fn answer_question(given: &GivenOptions) -> Result<Option<ExitCode>, OptionError> {
     let wanted =
         given.read("minversion", "a version such as 20170422", |text| text.parse::<u32>().ok())?;
     let text = if given.has("help") {
@@ -151,7 +151,7 @@ fn answer_question(given: &Given) -> Result<Option<ExitCode>, OptionError> {
     Ok(Some(if wanted > Some(VERSION) { ExitCode::from(EXIT_ERROR) } else { code }))
 }
 
-fn jobs(given: &Given) -> Result<NonZeroUsize, OptionError> {
+fn jobs(given: &GivenOptions) -> Result<NonZeroUsize, OptionError> {
     let processors = if given.has("use-sockets-instead-of-threads") {
         load::sockets()
     } else if given.has("use-cores-instead-of-threads") {
@@ -172,18 +172,18 @@ fn jobs(given: &Given) -> Result<NonZeroUsize, OptionError> {
     Ok(NonZeroUsize::new(jobs.unwrap_or(usual)).unwrap_or(JOBS_MAX))
 }
 
-/// `--dry-run`.
+/// Prints the commands for `--dry-run`.
 fn print_commands(mut composer: Composer) -> io::Result<ExitCode> {
     let (mut out, mut running) = (BufWriter::new(io::stdout().lock()), VecDeque::new());
     while let Some(job) = composer.next()? {
         job.write_line(&job.text, &mut out)?;
-        let end = if job.is_skipped { End::SKIPPED } else { End::SUCCESS };
+        let end = if job.is_skipped { JobEnd::SKIPPED } else { JobEnd::SUCCESS };
         if job.setting.tally.count(end).is_some() {
             break;
         }
-        // So the job slots take turns.
+        // Keep the latest jobs alive, so that the job slots rotate as in a real run.
         running.push_back(job);
-        if running.len() >= composer.places.get().min(composer.editor.jobs) {
+        if running.len() >= composer.permits.get().min(composer.editor.jobs) {
             running.pop_front();
         }
     }

@@ -120,9 +120,10 @@ fn replay(args: &ReplayArgs) -> Result<(), ReplayError> {
         let scaled = load.map(|load| log.scaled(workers, load));
         let comparison = scaled.as_ref().unwrap_or(&log).compare(workers, &orders);
         let rows = names.iter().map(|order| order.0).zip(&comparison.rows);
-        let text = match args.json {
-            true => record(&log, load, workers, &comparison, rows).to_string() + "\n",
-            false => table(&log, load, workers, &comparison, rows),
+        let text = if args.json {
+            record(&log, load, workers, &comparison, rows).to_string() + "\n"
+        } else {
+            table(&log, load, workers, &comparison, rows)
         };
         io::stdout().write_all(text.as_bytes()).map_err(ReplayError::Write)?;
     }
@@ -147,7 +148,7 @@ fn read(path: &Path) -> Result<Log, ReplayError> {
 
 /// Converts the ended commands of a run to tasks of one kind, with their input sizes.
 fn read_run(path: &Path) -> Result<Log, ReplayError> {
-    let run = log::Log::read(path)?;
+    let run = log::RunLog::read(path)?;
     let kind: Arc<str> = run.template.join(" ").into();
     let tasks = run.commands.iter().filter_map(|(number, command)| {
         let last = run.attempts_of(*number).last().filter(|_| command.end.is_some())?;
@@ -163,9 +164,10 @@ fn read_run(path: &Path) -> Result<Log, ReplayError> {
         })
     });
     let tasks: Vec<_> = tasks.collect();
-    match tasks.is_empty() {
-        true => Err(ReplayError::Empty { path: path.to_owned() }),
-        false => Ok(Log::new(tasks)),
+    if tasks.is_empty() {
+        Err(ReplayError::Empty { path: path.to_owned() })
+    } else {
+        Ok(Log::new(tasks))
     }
 }
 

@@ -14,8 +14,8 @@ use tripod_os::private;
 use tripod_text::console::say;
 use tripod_text::printable::one_line;
 
-use crate::batch::log::location::{self, REPORT, RunError};
-use crate::batch::log::{Log, LogError};
+use crate::batch::log::location::{self, FindRunError, REPORT};
+use crate::batch::log::{LogError, RunLog};
 use totals::Totals;
 
 mod outputs;
@@ -43,7 +43,7 @@ pub(crate) struct ReportArgs {
 #[non_exhaustive]
 enum ReportError {
     #[error(transparent)]
-    Run(#[from] RunError),
+    Run(#[from] FindRunError),
     #[error(transparent)]
     Log(#[from] LogError),
     #[error("cannot write {}: {error}; choose another file with --output", path.display())]
@@ -67,7 +67,7 @@ pub(crate) fn main(args: &ReportArgs) -> ExitCode {
 
 fn report(args: &ReportArgs) -> Result<(), ReportError> {
     let directory = location::find(args.run.as_deref())?;
-    let log = Log::read(&directory)?;
+    let log = RunLog::read(&directory)?;
     let totals = Totals::of(&log);
     if args.json {
         return to_stdout(|out| totals.write_json(out));
@@ -91,10 +91,8 @@ fn report(args: &ReportArgs) -> Result<(), ReportError> {
     });
     written.map_err(|error| ReportError::Write { path: path.clone(), error })?;
     // Alone on its line and to the byte, so that `xdg-open "$(tripod report)"` works.
-    let name = match io::stdout().is_terminal() {
-        true => one_line(&path).into(),
-        false => path.into_os_string(),
-    };
+    let name =
+        if io::stdout().is_terminal() { one_line(&path).into() } else { path.into_os_string() };
     to_stdout(|out| out.write_all(&[name.as_bytes(), b"\n"].concat()))
 }
 

@@ -14,7 +14,7 @@ use tripod::memory::{AcquireError, BuildError, MemoryManager};
 use tripod_os::output_file::Output;
 use tripod_text::console::{EXIT_USAGE, say};
 
-use self::progress::Progress;
+use self::progress::ByteProgress;
 use self::public_keys::PublicKeyError;
 use crate::verbs::key::{KeyError, OwnKeys};
 
@@ -55,7 +55,7 @@ pub(crate) struct SealArgs {
 
 /// Why a file was not encrypted or decrypted.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum FileError {
     #[error(transparent)]
     Key(#[from] KeyError),
     #[error(transparent)]
@@ -84,7 +84,7 @@ pub(crate) fn main(args: &SealArgs) -> ExitCode {
     }
 }
 
-impl Failure {
+impl FileError {
     /// Reports the error, unless the reader of the output is gone, and returns the exit code.
     fn exit(self) -> ExitCode {
         match self {
@@ -95,16 +95,16 @@ impl Failure {
     }
 }
 
-fn seal(args: &SealArgs) -> Result<(), Failure> {
+fn seal(args: &SealArgs) -> Result<(), FileError> {
     if args.output.is_none() && io::stdout().is_terminal() {
-        return Err(Failure::Terminal);
+        return Err(FileError::Terminal);
     }
     let sealer = sealer(args)?;
     let memory = memory()?;
-    let (mut input, mut progress) = Input::open(args.file.as_deref())?;
+    let (mut input, mut progress) = NamedInput::open(args.file.as_deref())?;
     let mut chunk = memory.acquire(CHUNK_BYTES)?;
     let (name, output) = open_output(args.output.as_deref(), |path| Output::create(path, 0o666))?;
-    let cannot_write = |error| Failure::Write { name: name.clone(), error };
+    let cannot_write = |error| FileError::Write { name: name.clone(), error };
     let mut writer = match sealer.writer(output, memory.root()) {
         Err(SealError::Io(error)) => return Err(cannot_write(error)),
         writer => writer?,
@@ -120,11 +120,9 @@ fn seal(args: &SealArgs) -> Result<(), Failure> {
     writer.finish().and_then(Output::keep).map_err(cannot_write)
 }
 
-fn sealer(args: &SealArgs) -> Result<Sealer, Failure> {
-    let own = match args.sign || args.recipients.is_empty() {
-        true => Some(args.own.keyring()?),
-        false => None,
-    };
+fn sealer(args: &SealArgs) -> Result<Sealer, FileError> {
+    let own =
+        if args.sign || args.recipients.is_empty() { Some(args.own.keyring()?) } else { None };
     let mut recipients = Vec::new();
     for text in &args.recipients {
         recipients.extend(public_keys::recipients(text)?);
@@ -142,41 +140,44 @@ fn sealer(args: &SealArgs) -> Result<Sealer, Failure> {
     })
 }
 
-fn memory() -> Result<MemoryManager, Failure> {
+fn memory() -> Result<MemoryManager, FileError> {
     let builder = MemoryManager::builder().budget_bytes(MEMORY_BYTES).background_collection(false);
     Ok(builder.build()?)
 }
 
 /// A file or standard input, with its name for messages.
-struct Input {
+struct NamedInput {
     name: String,
     reader: Box<dyn Read>,
 }
 
-impl Input {
-    fn open(path: Option<&Path>) -> Result<(Self, Progress), Failure> {
+impl NamedInput {
+    fn open(path: Option<&Path>) -> Result<(Self, ByteProgress), FileError> {
         let Some(path) = path.filter(|path| *path != Path::new("-")) else {
             let reader = Box::new(io::stdin().lock());
-            return Ok((Self { name: "standard input".to_owned(), reader }, Progress::new(None)));
+            return Ok((
+                Self { name: "standard input".to_owned(), reader },
+                ByteProgress::new(None),
+            ));
         };
         let name = path.display().to_string();
         let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
         let (metadata, file) =
-            opened.map_err(|error| Failure::Read { name: name.clone(), error })?;
+            opened.map_err(|error| FileError::Read { name: name.clone(), error })?;
         if metadata.is_dir() {
-            return Err(Failure::Folder { name });
+            return Err(FileError::Folder { name });
         }
-        let progress = Progress::new(metadata.is_file().then_some(metadata.len()));
+        let progress = ByteProgress::new(metadata.is_file().then_some(metadata.len()));
         Ok((Self { name, reader: Box::new(file) }, progress))
     }
 
-    fn read(&mut self, chunk: &mut [u8]) -> Result<usize, Failure> {
+    fn read(&mut self, chunk: &mut [u8]) -> Result<usize, FileError> {
         loop {
             match self.reader.read(chunk) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 read => {
                     let name = || self.name.clone();
-                    return read.map_err(|error| Failure::Read { name: name(), error });
+                    return read.map_err(|error| FileError::Read { name: name(), error });
                 }
             }
         }
@@ -188,13 +189,13 @@ impl Input {
 fn open_output(
     path: Option<&Path>,
     create: impl FnOnce(&Path) -> io::Result<Output>,
-) -> Result<(String, Output), Failure> {
+) -> Result<(String, Output), FileError> {
     let (name, output) = match path.filter(|path| *path != Path::new("-")) {
         Some(path) => (path.display().to_string(), create(path)),
         None => ("standard output".to_owned(), Output::stdout()),
     };
     match output {
         Ok(output) => Ok((name, output)),
-        Err(error) => Err(Failure::Write { name, error }),
+        Err(error) => Err(FileError::Write { name, error }),
     }
 }

@@ -17,8 +17,8 @@ use tripod_text::units::Elapsed;
 
 #[cfg(feature = "serve")]
 use super::remote::{self, ServerArgs};
-use crate::batch::log::location::{self, RunError};
-use crate::batch::log::{Log, LogError};
+use crate::batch::log::location::{self, FindRunError};
+use crate::batch::log::{LogError, RunLog};
 use command::CommandExplanation;
 use run::RunExplanation;
 
@@ -72,7 +72,7 @@ impl WhyArgs {
 #[non_exhaustive]
 enum WhyError {
     #[error(transparent)]
-    Run(#[from] RunError),
+    Run(#[from] FindRunError),
     #[error(transparent)]
     Log(#[from] LogError),
     #[error(
@@ -103,46 +103,47 @@ pub(crate) fn main(args: &WhyArgs) -> ExitCode {
 }
 
 fn explain(args: &WhyArgs) -> Result<(), WhyError> {
-    let log = Log::read(&location::find(args.run.as_deref())?)?;
+    let log = RunLog::read(&location::find(args.run.as_deref())?)?;
     let Some(command) = &args.command else {
         return Ok(print("run", &RunExplanation::of(&log, learned(&log)), args.json)?);
     };
-    let story = number_of(&log, command).and_then(|number| CommandExplanation::of(&log, number));
-    let story = story.ok_or_else(|| WhyError::NoSuchCommand {
+    let explanation =
+        number_of(&log, command).and_then(|number| CommandExplanation::of(&log, number));
+    let explanation = explanation.ok_or_else(|| WhyError::NoSuchCommand {
         command: command.clone(),
         last: log.commands.last_key_value().map_or(0, |(number, _)| *number),
         directory: log.directory.clone(),
     })?;
-    Ok(print("command", &story, args.json)?)
+    Ok(print("command", &explanation, args.json)?)
 }
 
 /// What is known of the commands of a run, if they have a template.
-fn learned(log: &Log) -> Option<String> {
+fn learned(log: &RunLog) -> Option<String> {
     let words: Vec<OsString> = log.template.iter().map(OsString::from).collect();
     let learning = Learning::start(true, |problem| tracing::warn!(problem));
     learning.describe(&Kind::of(&words)).filter(|_| !log.has_names && !words.is_empty())
 }
 
 /// The number of the requested command; the first if several have that argument.
-fn number_of(log: &Log, asked: &str) -> Option<u64> {
+fn number_of(log: &RunLog, asked: &str) -> Option<u64> {
     let named = || log.commands.iter().find(|(_, command)| command.argument == asked);
     let number = asked.trim_start_matches('#').parse().ok();
     number.filter(|number| log.commands.contains_key(number)).or_else(|| Some(*named()?.0))
 }
 
-fn print(r#type: &str, story: &(impl Display + Serialize), is_json: bool) -> io::Result<()> {
+fn print(r#type: &str, explanation: &(impl Display + Serialize), is_json: bool) -> io::Result<()> {
     #[derive(Serialize)]
     struct Record<'a, T> {
         v: u32,
         r#type: &'a str,
         #[serde(flatten)]
-        story: &'a T,
+        explanation: &'a T,
     }
     let mut out = io::stdout().lock();
     if !is_json {
-        return write!(out, "{story}");
+        return write!(out, "{explanation}");
     }
-    serde_json::to_writer(&mut out, &Record { v: VERSION, r#type, story })?;
+    serde_json::to_writer(&mut out, &Record { v: VERSION, r#type, explanation })?;
     writeln!(out)
 }
 

@@ -18,10 +18,10 @@ use tripod_text::failure::Failure;
 
 use crate::batch::input::Argument;
 use crate::verbs::front_end;
-use batches::Batches;
-use command::{Command, Shared};
+use batches::CommandLines;
+use command::{XargsCommand, XargsRun};
 use items::Items;
-use options::{Options, TABLE};
+use options::{TABLE, XargsOptions};
 
 mod batches;
 mod command;
@@ -78,7 +78,7 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
             "xargs (tripod {version}, compatible with GNU findutils) 4.9.0"
         )));
     }
-    let options = Options::of(&given)?;
+    let options = XargsOptions::of(&given)?;
     if given.has("show-limits") {
         say(options.length);
     }
@@ -87,9 +87,9 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
     }
     let input = open(options.file.as_deref()).map_err(Failure::new)?;
     let items = Items::new(BufReader::new(input), options.syntax.clone());
-    let batches = Batches::new(&words, items, &options).map_err(Failure::new)?;
+    let batches = CommandLines::new(&words, items, &options).map_err(Failure::new)?;
     let launch = front_end::launch(&given, options.jobs)?;
-    let shared = Arc::new(Shared::new(options));
+    let shared = Arc::new(XargsRun::new(options));
     front_end::run(launch, shared.clone(), &words, commands(batches, shared))
 }
 
@@ -103,19 +103,20 @@ fn open(file: Option<&[u8]>) -> Result<File, XargsError> {
 }
 
 fn commands(
-    mut batches: Batches<BufReader<File>>,
-    shared: Arc<Shared>,
+    mut batches: CommandLines<BufReader<File>>,
+    shared: Arc<XargsRun>,
 ) -> impl Iterator<Item = io::Result<Argument>> + Send {
     let slots = Slots::default();
     let mut next = move || {
         let options = &shared.options;
-        // Then a slot is one of the jobs, and a question comes when its command can start.
+        // With these options no command is composed ahead: a slot must be a job slot, and a question must come when
+        // its command can start.
         let is_exact = options.slot_variable.is_some() || options.asks;
         loop {
             let Some(batch) = batches.next()? else { return Ok(None) };
             let ahead = if is_exact { 0 } else { AHEAD_MAX };
             let slot = slots.wait_for_one_of(options.jobs.saturating_add(ahead));
-            let command = Command::new(batch.words, slot, Arc::clone(&shared));
+            let command = XargsCommand::new(batch.words, slot, Arc::clone(&shared));
             if !options.asks || front_end::is_confirmed(&command.question())? {
                 return Ok(Some(front_end::argument(Arc::new(command), &batch.items)));
             }

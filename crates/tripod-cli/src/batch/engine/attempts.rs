@@ -14,7 +14,7 @@ use tripod_runner::{NoResult, Runner};
 use tripod_text::printable::argument_label;
 
 use crate::batch::log::journal::Journal;
-use crate::batch::output::{Capture, Finished, Texts};
+use crate::batch::output::{Capture, Finished, OptionTemplates};
 use crate::batch::tasks::{Job, TaskGraph, Work};
 
 /// The time between SIGTERM and SIGKILL for a service.
@@ -22,7 +22,7 @@ const SERVICE_STOP_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) struct Attempts<'a> {
     work: &'a Work,
-    templates: &'a Texts,
+    templates: &'a OptionTemplates,
     journal: Journal,
     /// The terminal, if commands get it.
     pub(super) terminal: Option<Arc<Terminal>>,
@@ -48,7 +48,7 @@ pub(super) struct EndedAttempt {
 impl<'a> Attempts<'a> {
     pub(super) fn new(
         work: &'a Work,
-        templates: &'a Texts,
+        templates: &'a OptionTemplates,
         journal: Journal,
         terminal: Option<Arc<Terminal>>,
         niceness: Option<u8>,

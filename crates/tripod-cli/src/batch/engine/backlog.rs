@@ -11,8 +11,7 @@ use tripod_text::units::whole_ms;
 
 use crate::batch::tasks::Job;
 
-/// Every so many commands, the oldest is next, so that an endless stream of longer ones does not
-/// starve it.
+/// After this many commands the oldest one is taken, so that a stream of longer ones cannot starve it.
 const OLDEST_EVERY: u32 = 8;
 
 /// Which command comes next.
@@ -21,16 +20,16 @@ pub(crate) enum Order {
     #[default]
     LongestFirst,
     OldestFirst,
-    /// The oldest of the highest priority, and none while another waits for its retry.
+    /// The oldest command of the highest priority. No command starts while another waits for its retry.
     OneByOne,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     order: Order,
-    /// Those that are run again.
+    /// Jobs to rerun at once.
     again: VecDeque<Job>,
-    /// Those that are run again at a time.
+    /// Jobs to rerun later, each with the time at which it is due.
     later: Vec<(Instant, Job)>,
     /// Sorted by rank, the lowest first, then by number.
     jobs: BTreeMap<(u64, u64), Job>,
@@ -79,12 +78,12 @@ impl Backlog {
         self.later.push((now + delay.saturating_mul(1 << doublings), job));
     }
 
-    /// When the first of those is due.
+    /// When the next delayed job is due.
     pub(crate) fn next_due(&self) -> Option<Instant> {
         self.later.iter().map(|(due, _)| *due).min()
     }
 
-    /// Lets those start that are due.
+    /// Moves the delayed jobs that are due to the front of the queue.
     pub(crate) fn wake(&mut self, now: Instant) {
         let due = self.later.extract_if(.., |(due, _)| *due <= now);
         self.again.extend(due.map(|(_, job)| job));
@@ -130,8 +129,9 @@ impl Backlog {
 
     /// Sorts the queue again after `change`, which may affect the forecasts.
     pub(crate) fn reorder(&mut self, change: impl Fn(&mut Job)) {
-        self.again.iter_mut().for_each(&change);
-        self.later.iter_mut().for_each(|(_, job)| change(job));
+        for job in self.again.iter_mut().chain(self.later.iter_mut().map(|(_, job)| job)) {
+            change(job);
+        }
         for (_, mut job) in std::mem::take(&mut self.jobs) {
             change(&mut job);
             self.add(job);
@@ -149,7 +149,7 @@ mod tests {
 
     use super::*;
     use crate::batch::input::Argument;
-    use crate::batch::log::journal::Known;
+    use crate::batch::log::journal::JobHistory;
     use crate::batch::tasks::{CommandOptions, Work};
     use crate::batch::template::Values;
     use crate::batch::template::{Shell, Syntax, Template};
@@ -174,7 +174,7 @@ mod tests {
         let mut backlog = Backlog::new(order);
         for (number, seconds) in (1..).zip(seconds) {
             let argument = Argument::from(Values::from(OsString::from("x")));
-            let mut job = Job::new(number, argument, Known::default(), &work, limits);
+            let mut job = Job::new(number, argument, JobHistory::default(), &work, limits);
             let (learner, task) = (Learner::new(), TaskProfile::new("any"));
             learner.note_duration(&task, Duration::from_secs(*seconds));
             job.need.expected = learner.forecast(&task);

@@ -15,9 +15,10 @@ use super::attempts::EndedAttempt;
 
 #[derive(Default)]
 pub(super) struct Casualties {
-    /// Commands that a signal has ended, and when that counts as their failure.
+    /// Attempts that a signal has ended, each with the time from which it counts as an ordinary failure.
     held: VecDeque<(Instant, EndedAttempt)>,
-    /// The failures around the first signal, or else the latest ones: when, and their numbers in the log.
+    /// The time and the log entry of each failure around the first signal. Before any signal, these are the latest
+    /// failures.
     failures: VecDeque<(Instant, u64)>,
     signalled: Option<Instant>,
 }

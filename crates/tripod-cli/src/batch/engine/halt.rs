@@ -23,7 +23,7 @@ pub(crate) enum What {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Limit {
     Commands(u64),
-    /// Of the commands that are known, from 3 ended ones on: one of one is no share.
+    /// A share of the commands that are known so far. It applies only after [`SHARE_FROM`] commands have ended.
     Percent(f64),
     Never,
 }
@@ -56,7 +56,7 @@ impl Halt {
         self.what == What::Failures && self.limit == Limit::Commands(summary.failed + 1)
     }
 
-    /// Whether a run that it has ended has reached its aim.
+    /// Whether a run that this rule has ended counts as a success.
     pub(crate) fn is_success(&self) -> bool {
         self.what != What::Failures
     }

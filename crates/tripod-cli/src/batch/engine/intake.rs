@@ -3,16 +3,16 @@
 use std::io;
 use std::mem::replace;
 
-use crate::batch::input::{Argument, Batches};
+use crate::batch::input::{Argument, ArgumentChannel};
 use crate::batch::log::event::Queued;
-use crate::batch::log::journal::{Journal, Known, PreviousRun, variables};
+use crate::batch::log::journal::{JobHistory, Journal, PreviousRun, variables};
 use crate::batch::output::ConsoleWriter;
 use crate::batch::tasks::Work;
 
 pub(super) struct Intake<'a> {
     work: &'a Work,
     /// `None` after the end of the input.
-    batches: Option<Batches>,
+    batches: Option<ArgumentChannel>,
     /// The number of jobs so far.
     count: u64,
     journal: Journal,
@@ -27,7 +27,7 @@ pub(super) struct Intake<'a> {
 impl<'a> Intake<'a> {
     pub(super) fn new(
         work: &'a Work,
-        batches: Batches,
+        batches: ArgumentChannel,
         journal: Journal,
         previous_run: PreviousRun,
         stderr: ConsoleWriter,
@@ -77,7 +77,7 @@ impl<'a> Intake<'a> {
     }
 
     /// Gives `argument` the next number, and finds its history in the resumed run. A new command is logged.
-    pub(super) fn register(&mut self, argument: &Argument) -> Known {
+    pub(super) fn register(&mut self, argument: &Argument) -> JobHistory {
         self.count += 1;
         self.remark_on(argument);
         let (number, text, work) = (self.count, &argument.values.text(), self.work);

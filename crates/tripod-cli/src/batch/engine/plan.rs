@@ -12,7 +12,7 @@ use super::halt::Halt;
 use crate::batch::input::Source;
 use crate::batch::log::journal::RunLogDir;
 use crate::batch::output::joblog::Joblog;
-use crate::batch::output::{Halting, Hosts, ProgressMode, Texts};
+use crate::batch::output::{Halting, Hosts, OptionTemplates, ProgressMode};
 
 /// How to run a batch.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ pub(crate) struct Reporting {
     pub(crate) joblog: Option<Joblog>,
     /// Whether to add to the job log instead of replacing it.
     pub(crate) is_resumed: bool,
-    pub(crate) templates: Texts,
+    pub(crate) templates: OptionTemplates,
     pub(crate) advice: Advice,
 }
 

@@ -11,15 +11,15 @@ use super::StartError;
 use super::plan::{OutputTiming, Reporting};
 use crate::batch::output::joblog::JoblogWriter;
 use crate::batch::output::{
-    Capture, Cause, CommandReport, ConsoleWriter, Finished, Live, LiveWriter, Omission, Printer,
-    Record, Results, Style, Summary,
+    Capture, CommandReport, ConsoleWriter, Finished, JobResult, LiveOutput, LiveWriter, Omission,
+    OmissionCause, PrintStyle, Printer, ResultQueue, Summary,
 };
 use crate::batch::tasks::{Job, Work};
 
 pub(super) struct Reporter<'a> {
     work: &'a Work,
     options: &'a Reporting,
-    pub(super) results: Results,
+    pub(super) results: ResultQueue,
     /// Prints output while its command runs, if that is wanted.
     live: Option<LiveWriter>,
     pub(super) joblog: Option<JoblogWriter>,
@@ -36,7 +36,7 @@ impl<'a> Reporter<'a> {
         memory: MemoryManager,
         stderr: &ConsoleWriter,
     ) -> Result<Self, StartError> {
-        let printer = Printer::start(Style {
+        let printer = Printer::start(PrintStyle {
             json: options.is_json,
             verbose: options.is_verbose,
             quiet: options.is_quiet,
@@ -53,7 +53,7 @@ impl<'a> Reporter<'a> {
         Ok(Self {
             work,
             options,
-            results: Results::new(printer, is_in_order, work.services().collect(), limits),
+            results: ResultQueue::new(printer, is_in_order, work.services().collect(), limits),
             live,
             joblog: joblog.transpose()?,
             memory,
@@ -77,10 +77,11 @@ impl<'a> Reporter<'a> {
         let Some(writer) = self.live.clone() else { return capture };
         let Some(composed) = &job.composed else {
             let tag = self.options.templates.tag(&job.values, job.number);
-            return capture.printed_by(Live::new(writer.under(self.heading(job.number)), tag));
+            return capture
+                .printed_by(LiveOutput::new(writer.under(self.heading(job.number)), tag));
         };
         let (tag, first_line) = composed.live_texts();
-        let capture = capture.printed_by(Live::new(writer, tag));
+        let capture = capture.printed_by(LiveOutput::new(writer, tag));
         let mut capture =
             if self.options.keeps_live_output { capture } else { capture.passed_on() };
         // The line is printed even if it cannot be kept.
@@ -123,13 +124,13 @@ impl<'a> Reporter<'a> {
     /// Reports a task that has no result. Commands without a name are only counted.
     ///
     /// # Errors
-    /// Those of [`Results::show`].
-    pub(super) fn show_omission(&mut self, number: u64, cause: Cause) -> io::Result<()> {
+    /// Those of [`ResultQueue::show`].
+    pub(super) fn show_omission(&mut self, number: u64, cause: OmissionCause) -> io::Result<()> {
         let name_of = |number| self.work.task(number).map(|task| task.name.clone());
         let Some(name) = name_of(number) else { return Ok(()) };
         let failed_dependency =
-            if let Cause::Failed(number) = cause { name_of(number) } else { None };
-        self.results.show(Record::Omitted(Omission { number, name, cause, failed_dependency }))
+            if let OmissionCause::Failed(number) = cause { name_of(number) } else { None };
+        self.results.show(JobResult::Omitted(Omission { number, name, cause, failed_dependency }))
     }
 
     /// The summary for people, with the failures and any advice; `None` if it is not wanted. The run had `count`

@@ -7,7 +7,7 @@ use tripod_runner::eta::{Eta, Rest};
 use tripod_runner::{Limits, Runner};
 use tripod_text::units::whole_ms;
 
-use crate::batch::output::{Finished, RunningLine, Summary, View};
+use crate::batch::output::{Finished, ProgressSnapshot, RunningLine, Summary};
 use crate::batch::tasks::Job;
 
 #[derive(Debug)]
@@ -68,7 +68,12 @@ impl Statistics {
     }
 
     /// What the progress display shows. Commands that have names are shown without their numbers.
-    pub(super) fn progress(&self, runner: &Runner, outlook: Outlook, has_names: bool) -> View {
+    pub(super) fn progress(
+        &self,
+        runner: &Runner,
+        outlook: Outlook,
+        has_names: bool,
+    ) -> ProgressSnapshot {
         let now = Instant::now();
         let running = runner.monitor().running().into_iter().map(|command| RunningLine {
             number: (!has_names).then_some(command.number),
@@ -76,7 +81,7 @@ impl Statistics {
             elapsed: now.duration_since(command.started),
             used_bytes: command.used_bytes,
         });
-        View {
+        ProgressSnapshot {
             total: outlook.total,
             is_total_final: outlook.is_total_final,
             done: self.counts.commands + self.counts.skipped,

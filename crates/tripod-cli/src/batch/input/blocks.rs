@@ -1,4 +1,7 @@
 //! `--pipe`: divides standard input or a file into blocks of whole records, one for each command.
+//!
+//! `tripod parallel` has a splitter of its own, because it must cut exactly where GNU parallel does. A resumed run
+//! recognises the blocks of this one by their positions, so neither can change.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -12,10 +15,10 @@ use crate::batch::template::Values;
 
 /// How the input is divided.
 #[derive(Debug, Clone)]
-pub(crate) struct Records {
-    /// A block has as many whole records as fit in so many bytes, and at least one.
+pub(crate) struct RecordFormat {
+    /// A block has as many whole records as fit into this size, and at least one.
     pub(crate) block_bytes: usize,
-    /// It has so many records, whatever their length.
+    /// If set, a block has this many records, whatever their length.
     pub(crate) count: Option<usize>,
     /// The text at the end of a record.
     pub(crate) end: Vec<u8>,
@@ -28,20 +31,20 @@ pub(crate) struct Records {
 /// The standard input of a command.
 #[derive(Debug)]
 pub(crate) struct Block {
-    /// In memory, and not in that of this process.
+    /// A file in memory, which does not count towards the memory of this process.
     file: File,
     pub(super) len: u64,
-    places: Arc<Places>,
+    permits: Arc<BlockPermits>,
 }
 
 /// Limits the number of blocks in memory.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct BlockPermits {
     free: Mutex<usize>,
     freed: Condvar,
 }
 
-impl Places {
+impl BlockPermits {
     fn take(&self) {
         let free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
         let free = self.freed.wait_while(free, |free| *free == 0);
@@ -51,13 +54,13 @@ impl Places {
 
 impl Drop for Block {
     fn drop(&mut self) {
-        *self.places.free.lock().unwrap_or_else(PoisonError::into_inner) += 1;
-        self.places.freed.notify_one();
+        *self.permits.free.lock().unwrap_or_else(PoisonError::into_inner) += 1;
+        self.permits.freed.notify_one();
     }
 }
 
 impl Block {
-    /// A reader of its own, from the beginning.
+    /// Opens the block anew, so that each attempt reads it from the beginning.
     ///
     /// # Errors
     /// If there are no file descriptors left.
@@ -70,7 +73,7 @@ impl Block {
 #[derive(Debug)]
 pub(super) struct BlockReader<R> {
     input: R,
-    records: Records,
+    records: RecordFormat,
     /// What was read after the last block.
     rest: Vec<u8>,
     /// What each block begins with.
@@ -78,29 +81,30 @@ pub(super) struct BlockReader<R> {
     is_over: bool,
     /// Where the next block begins.
     position: u64,
-    places: Arc<Places>,
+    permits: Arc<BlockPermits>,
 }
 
 impl<R: Read> BlockReader<R> {
     /// `blocks_max` limits the blocks that wait for commands or are read by them.
-    pub(super) fn new(input: R, records: Records, blocks_max: usize) -> Self {
-        let places = Places { free: Mutex::new(blocks_max.max(1)), freed: Condvar::new() };
-        let places = Arc::new(places);
+    pub(super) fn new(input: R, records: RecordFormat, blocks_max: usize) -> Self {
+        let permits = BlockPermits { free: Mutex::new(blocks_max.max(1)), freed: Condvar::new() };
+        let permits = Arc::new(permits);
         let (rest, header) = (Vec::new(), Vec::new());
-        Self { input, records, rest, header, is_over: false, position: 0, places }
+        Self { input, records, rest, header, is_over: false, position: 0, permits }
     }
 
-    /// The next block, and its name: where it is, and a checksum, so that a resumed run knows it.
+    /// The next block and its name. The name has the position and a checksum, by which a resumed run recognises the
+    /// block.
     ///
     /// # Errors
     /// If the input cannot be read, or there is no memory for the block.
     pub(super) fn next(&mut self) -> io::Result<Option<(Values, Block)>> {
-        self.places.take();
-        // Gives the place back if nothing comes of it.
+        self.permits.take();
+        // If there is no block after all, dropping this one returns the permit.
         let mut block = Block {
             file: files::in_memory("tripod-block")?,
             len: 0,
-            places: Arc::clone(&self.places),
+            permits: Arc::clone(&self.permits),
         };
         if std::mem::take(&mut self.records.has_header) {
             self.read_header()?;
@@ -158,8 +162,8 @@ impl<R: Read> BlockReader<R> {
         }
     }
 
-    /// The end of the last record that fits in a block, or else of the first one; at the end of the
-    /// input, all that fits.
+    /// The end of the last record that fits into a block, or of the first record if none does. The rest of the
+    /// input is one block if it fits.
     fn last_end(&self) -> Option<usize> {
         let (len, block_bytes) = (self.rest.len(), self.records.block_bytes);
         if self.is_over && len <= block_bytes {
@@ -186,7 +190,7 @@ impl<R: Read> BlockReader<R> {
 
     /// Whether a record ends before `position`, and another one begins there.
     fn is_end(&self, position: usize) -> bool {
-        let Records { end, start, .. } = &self.records;
+        let RecordFormat { end, start, .. } = &self.records;
         self.rest[..position].ends_with(end) && self.rest[position..].starts_with(start)
     }
 }
@@ -195,15 +199,21 @@ impl<R: Read> BlockReader<R> {
 mod tests {
     use super::*;
 
-    fn blocks(text: &str, records: Records) -> Vec<String> {
+    fn blocks(text: &str, records: RecordFormat) -> Vec<String> {
         let mut reader = BlockReader::new(text.as_bytes(), records, 3);
         let next = || reader.next().unwrap();
         let read = |(_, block): (Values, Block)| io::read_to_string(block.reader().unwrap());
         std::iter::from_fn(next).map(|block| read(block).unwrap()).collect()
     }
 
-    fn records(block_bytes: usize, count: Option<usize>) -> Records {
-        Records { block_bytes, count, end: b"\n".to_vec(), start: Vec::new(), has_header: false }
+    fn records(block_bytes: usize, count: Option<usize>) -> RecordFormat {
+        RecordFormat {
+            block_bytes,
+            count,
+            end: b"\n".to_vec(),
+            start: Vec::new(),
+            has_header: false,
+        }
     }
 
     #[test]
@@ -224,16 +234,16 @@ mod tests {
 
     #[test]
     fn each_block_has_the_header() {
-        let table = Records { has_header: true, ..records(4, None) };
+        let table = RecordFormat { has_header: true, ..records(4, None) };
         assert_eq!(blocks("id\n1\n2\n3\n", table.clone()), ["id\n1\n2\n", "id\n3\n"]);
         assert_eq!(blocks("id\n", table), [""; 0]);
     }
 
     #[test]
     fn records_can_begin_with_a_text() {
-        let fasta = Records { end: Vec::new(), start: b">".to_vec(), ..records(8, None) };
+        let fasta = RecordFormat { end: Vec::new(), start: b">".to_vec(), ..records(8, None) };
         assert_eq!(blocks(">a\nAC\nGT\n>b\nA\n>c\n", fasta), [">a\nAC\nGT\n", ">b\nA\n", ">c\n"]);
-        let both = Records { start: b">".to_vec(), ..records(1, Some(1)) };
+        let both = RecordFormat { start: b">".to_vec(), ..records(1, Some(1)) };
         assert_eq!(blocks(">a\nA>C\n>b\nA\n", both), [">a\nA>C\n", ">b\nA\n"]);
     }
 

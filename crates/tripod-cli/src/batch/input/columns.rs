@@ -26,7 +26,7 @@ impl Columns {
                 separator.split(line).map(|column| OsString::from_vec(column.to_vec())).collect()
             }
             Self::Csv { separator } => fields(line, *separator).0,
-            // A list that is read has refused a quote that is not closed.
+            // An unclosed quote was already refused when the list was read.
             Self::Words => match words::split(line) {
                 Ok(words) if !words.is_empty() => words.into_iter().rev().collect(),
                 _ => vec![OsString::from_vec(line.to_vec())],

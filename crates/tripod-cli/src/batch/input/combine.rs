@@ -1,4 +1,4 @@
-//! Combines several lists: each argument with each, or the first with the first.
+//! Combines several lists: into all combinations of their arguments, or side by side.
 
 use std::ffi::OsString;
 use std::io;
@@ -6,28 +6,28 @@ use std::io;
 use super::columns::Columns;
 use super::list::List;
 
-/// Lists that go on together.
+/// Lists that advance together.
 #[derive(Debug)]
 pub(super) struct Linked {
-    lists: Vec<Member>,
+    lists: Vec<WrappingList>,
     /// Whether a list that has ended begins again, until the longest has ended. Otherwise the
     /// shortest ends all.
     wraps: bool,
 }
 
 #[derive(Debug)]
-struct Member {
+struct WrappingList {
     list: List,
-    /// What it had so far, if it may begin again.
+    /// The arguments so far, if the list may have to begin again.
     seen: Vec<OsString>,
-    /// Where it is in `seen` after its end.
+    /// After the end of the list, the index of its next argument in `seen`.
     again: Option<usize>,
 }
 
 impl Linked {
     pub(super) fn new(lists: Vec<List>, wraps: bool) -> Self {
         let wraps = wraps && lists.len() > 1;
-        let member = |list| Member { list, seen: Vec::new(), again: None };
+        let member = |list| WrappingList { list, seen: Vec::new(), again: None };
         Self { lists: lists.into_iter().map(member).collect(), wraps }
     }
 
@@ -50,9 +50,9 @@ impl Linked {
                 }
                 None if !self.wraps => return Ok(None),
                 None => {
-                    let place = member.again.get_or_insert(0);
-                    row.push(member.seen.get(*place).cloned().unwrap_or_default());
-                    *place = (*place + 1) % member.seen.len().max(1);
+                    let position = member.again.get_or_insert(0);
+                    row.push(member.seen.get(*position).cloned().unwrap_or_default());
+                    *position = (*position + 1) % member.seen.len().max(1);
                 }
             }
         }
@@ -62,15 +62,15 @@ impl Linked {
 
 /// All combinations of several groups of lists. The last group changes fastest.
 ///
-/// The first one is read as it comes, and the others at once, before the first combination.
+/// The first group is read as it comes. The others are read completely before the first combination.
 #[derive(Debug)]
 pub(super) struct Combinations {
     first: Linked,
     others: Vec<Linked>,
     columns: Option<Columns>,
-    /// The rows of the others, once they were read.
+    /// The rows of the other groups, once they are read.
     known: Option<Vec<Vec<Vec<OsString>>>>,
-    /// The current row of the first, and the place of each of the others.
+    /// The current row of the first group, and the current index into each other group.
     current: Option<(Vec<OsString>, Vec<usize>)>,
 }
 
@@ -115,7 +115,7 @@ impl Combinations {
             return Ok(None);
         }
         let is_over = match &mut self.current {
-            Some((_, places)) => !advance(places, known),
+            Some((_, positions)) => !advance(positions, known),
             None => true,
         };
         if is_over {
@@ -125,17 +125,17 @@ impl Combinations {
             };
             self.current = Some((row, vec![0; known.len()]));
         }
-        let Some((row, places)) = &self.current else { return Ok(None) };
-        let others = known.iter().zip(places).flat_map(|(rows, place)| &rows[*place]);
+        let Some((row, positions)) = &self.current else { return Ok(None) };
+        let others = known.iter().zip(positions).flat_map(|(rows, position)| &rows[*position]);
         let row = row.iter().chain(others).cloned().collect();
         Ok(Some(self.in_columns(row)))
     }
 
     /// Whether the next row may have to be waited for.
     pub(super) fn may_wait(&self) -> bool {
-        let is_last = |(_, places): &(_, Vec<usize>)| {
+        let is_last = |(_, positions): &(_, Vec<usize>)| {
             let known = self.known.iter().flatten();
-            places.iter().zip(known).all(|(place, rows)| place + 1 == rows.len())
+            positions.iter().zip(known).all(|(position, rows)| position + 1 == rows.len())
         };
         self.current.as_ref().is_none_or(is_last)
             && self
@@ -147,13 +147,13 @@ impl Combinations {
 }
 
 /// Moves to the next combination; false if that was the last one.
-fn advance(places: &mut [usize], known: &[Vec<Vec<OsString>>]) -> bool {
-    for (place, rows) in places.iter_mut().zip(known).rev() {
-        *place += 1;
-        if *place < rows.len() {
+fn advance(positions: &mut [usize], known: &[Vec<Vec<OsString>>]) -> bool {
+    for (position, rows) in positions.iter_mut().zip(known).rev() {
+        *position += 1;
+        if *position < rows.len() {
             return true;
         }
-        *place = 0;
+        *position = 0;
     }
     false
 }

@@ -9,14 +9,15 @@ use crate::batch::template::Values;
 /// How many arguments a command gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Grouping {
-    /// At most so many.
+    /// The maximum number of arguments.
     pub(crate) count_max: Option<NonZeroUsize>,
-    /// As many as fit in a command line, shared out among so many commands at the end.
+    /// If set, a command gets as many arguments as fit, and the last arguments are divided among this many
+    /// commands.
     pub(crate) fits: Option<NonZeroUsize>,
 }
 
 impl Grouping {
-    /// One after the other.
+    /// One argument for each command.
     pub(crate) const SINGLE: Self = Self { count_max: Some(NonZeroUsize::MIN), fits: None };
 
     /// The number of arguments of each command but the last, if it is fixed.
@@ -25,7 +26,7 @@ impl Grouping {
     }
 }
 
-/// The groups that were made, the next one last, and the row that did not fit any more.
+/// Finished groups in reverse order, and the row that did not fit into the last group.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
     made: Vec<Values>,
@@ -60,7 +61,7 @@ impl Groups {
         let mut bytes: usize = rows.iter().map(Values::bytes).sum();
         while rows.len() < count_max {
             let Some(row) = next()? else {
-                // The last ones: all commands that can run at once get as many.
+                // The input has ended. Divide the rest evenly among the commands that can run at once.
                 let size = rows.len().div_ceil(commands.get()).max(1);
                 while !rows.is_empty() {
                     let start = (rows.len() - 1) / size * size;
@@ -78,7 +79,7 @@ impl Groups {
         Ok(joined(rows))
     }
 
-    /// Whether there is one without reading more.
+    /// Whether a group is available without reading more.
     pub(super) fn is_ready(&self) -> bool {
         !self.made.is_empty()
     }

@@ -13,12 +13,12 @@ const UTF16: &str = "the list is text in UTF-16; `iconv -f UTF-16 -t UTF-8` conv
 /// File names can contain the same characters. So a list stays unchanged if its first line names an
 /// existing file.
 #[derive(Debug, Default)]
-pub(super) struct Lines {
+pub(super) struct LineCleaner {
     /// Unknown before the first line.
     end_in_cr: Option<bool>,
 }
 
-impl Lines {
+impl LineCleaner {
     /// Cleans the next line of the list.
     ///
     /// # Errors

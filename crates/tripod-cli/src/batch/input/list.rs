@@ -8,12 +8,12 @@ use std::path::PathBuf;
 
 use tripod_os::exec::argument_bytes_max;
 
-use super::lines::{self, Lines};
+use super::lines::{self, LineCleaner};
 use super::{columns, words};
 
 /// Where a list is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum ListOrigin {
     Given(Vec<OsString>),
     Stdin,
     File(PathBuf),
@@ -27,7 +27,8 @@ pub(crate) enum Items {
     EndingIn(u8),
     /// Separated by blanks, with quotes, as for `xargs`.
     Words,
-    /// Lines of such words, as for `xargs -L`: blank ones do not count, and a blank at the end continues one.
+    /// Lines of such words, as for `xargs -L`. Blank lines do not count, and a line that ends in a blank continues
+    /// in the next.
     LinesOfWords,
     /// Lines with quoted fields, which may contain line ends.
     Csv {
@@ -38,26 +39,26 @@ pub(crate) enum Items {
 #[derive(Debug)]
 pub(super) enum List {
     Given(std::vec::IntoIter<OsString>),
-    Read(Box<Reading>),
+    Read(Box<StreamedList>),
 }
 
 /// A list that is read while commands run.
 #[derive(Debug)]
-pub(super) struct Reading {
-    reader: BufReader<Reader>,
+pub(super) struct StreamedList {
+    reader: BufReader<InputFile>,
     items: Items,
-    lines: Lines,
+    lines: LineCleaner,
     /// The byte that ends a line; unknown before the first one.
     line_end: Option<u8>,
     /// Blank lines that were read. At the end of the list, they are not arguments.
     blank: usize,
-    /// What follows them, the next item last.
+    /// The items after those blank lines, in reverse order.
     next: Vec<OsString>,
 }
 
 /// A file or standard input.
 #[derive(Debug)]
-pub(super) enum Reader {
+pub(super) enum InputFile {
     Stdin(io::Stdin),
     File(File, PathBuf),
     #[cfg(test)]
@@ -69,10 +70,14 @@ pub(super) enum Reader {
 impl List {
     /// # Errors
     /// If the file cannot be opened or is a directory.
-    pub(super) fn open(origin: Origin, items: Items) -> io::Result<Self> {
+    pub(super) fn open(origin: ListOrigin, items: Items) -> io::Result<Self> {
         match origin {
-            Origin::Given(arguments) => Ok(Self::Given(arguments.into_iter())),
-            origin => Ok(Self::Read(Box::new(Reading::new(Reader::open(origin)?, 1 << 16, items)))),
+            ListOrigin::Given(arguments) => Ok(Self::Given(arguments.into_iter())),
+            origin => Ok(Self::Read(Box::new(StreamedList::new(
+                InputFile::open(origin)?,
+                1 << 16,
+                items,
+            )))),
         }
     }
 
@@ -80,7 +85,7 @@ impl List {
     pub(super) fn is_terminal(&self) -> bool {
         match self {
             Self::Read(reading) => {
-                matches!(reading.reader.get_ref(), Reader::Stdin(stdin) if stdin.is_terminal())
+                matches!(reading.reader.get_ref(), InputFile::Stdin(stdin) if stdin.is_terminal())
             }
             Self::Given(_) => false,
         }
@@ -104,10 +109,17 @@ impl List {
     }
 }
 
-impl Reading {
-    fn new(reader: Reader, capacity: usize, items: Items) -> Self {
+impl StreamedList {
+    fn new(reader: InputFile, capacity: usize, items: Items) -> Self {
         let reader = BufReader::with_capacity(capacity, reader);
-        Self { reader, items, lines: Lines::default(), line_end: None, blank: 0, next: Vec::new() }
+        Self {
+            reader,
+            items,
+            lines: LineCleaner::default(),
+            line_end: None,
+            blank: 0,
+            next: Vec::new(),
+        }
     }
 
     fn next(&mut self) -> io::Result<Option<OsString>> {
@@ -192,7 +204,7 @@ impl Reading {
 ///
 /// An argument that is too long for the kernel is cut, but stays too long. Its command then fails
 /// with the reason, and a file without separators does not fill the memory.
-fn next_item(reader: &mut BufReader<Reader>, separator: u8) -> io::Result<Option<OsString>> {
+fn next_item(reader: &mut BufReader<InputFile>, separator: u8) -> io::Result<Option<OsString>> {
     let kept_max = argument_bytes_max() + 1;
     let mut item = Vec::new();
     // A buffer is far smaller than the address space, so no length is lost here.
@@ -201,20 +213,20 @@ fn next_item(reader: &mut BufReader<Reader>, separator: u8) -> io::Result<Option
         item.pop();
     } else if len == kept_max {
         reader.skip_until(separator)?;
-        // It has grown by doubling.
+        // The vector may have twice the capacity that it needs.
         item.shrink_to_fit();
     }
     Ok((len > 0).then(|| OsString::from_vec(item)))
 }
 
-impl Reader {
+impl InputFile {
     /// # Errors
     /// If the file cannot be opened or is a directory, or there is none.
-    pub(super) fn open(origin: Origin) -> io::Result<Self> {
+    pub(super) fn open(origin: ListOrigin) -> io::Result<Self> {
         let path = match origin {
-            Origin::Given(_) => return Err(ErrorKind::Unsupported.into()),
-            Origin::Stdin => return Ok(Self::Stdin(io::stdin())),
-            Origin::File(path) => path,
+            ListOrigin::Given(_) => return Err(ErrorKind::Unsupported.into()),
+            ListOrigin::Stdin => return Ok(Self::Stdin(io::stdin())),
+            ListOrigin::File(path) => path,
         };
         let file = File::open(&path)?;
         if file.metadata()?.is_dir() {
@@ -224,7 +236,7 @@ impl Reader {
     }
 }
 
-impl Read for Reader {
+impl Read for InputFile {
     /// The errors name the file.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
@@ -246,12 +258,12 @@ pub(super) mod tests {
 
     /// A list that is read from `text`, in pieces of `capacity`.
     pub(in super::super) fn list(text: &[u8], capacity: usize, items: Items) -> List {
-        let reader = Reader::Bytes(io::Cursor::new(text.to_vec()));
-        List::Read(Box::new(Reading::new(reader, capacity, items)))
+        let reader = InputFile::Bytes(io::Cursor::new(text.to_vec()));
+        List::Read(Box::new(StreamedList::new(reader, capacity, items)))
     }
 
     pub(in super::super) fn piped(pipe: io::PipeReader) -> List {
-        List::Read(Box::new(Reading::new(Reader::Pipe(pipe), 1 << 16, Items::Lines)))
+        List::Read(Box::new(StreamedList::new(InputFile::Pipe(pipe), 1 << 16, Items::Lines)))
     }
 
     fn read_all(text: &[u8], items: Items) -> Vec<OsString> {

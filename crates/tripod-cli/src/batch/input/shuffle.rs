@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-/// Shuffles `items`, another way each time.
+/// Shuffles `items`, differently each time.
 ///
 /// Fisher and Yates, with a small generator (Marsaglia's xorshift) that the hash keys of the
 /// standard library seed.

@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
 use super::change::Change;
-use super::output::Kept;
+use super::output::KeptOutput;
 use crate::batch::output::{Skip, Summary};
 
 /// The version of the run log.
@@ -46,7 +46,7 @@ pub(crate) enum Event<'a> {
     Unknown,
 }
 
-/// A run began, or went on.
+/// A run has started, or was resumed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RunBegan {
     pub(crate) v: u32,
@@ -110,7 +110,7 @@ pub(crate) struct Traits {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outdated {
     pub(crate) number: u64,
-    /// The first reasons, and how many there are.
+    /// The first of the reasons. `change_count` is the number of all.
     pub(crate) changes: Vec<Change>,
     pub(crate) change_count: usize,
 }
@@ -133,7 +133,7 @@ pub(crate) struct Started {
     pub(crate) number: u64,
     pub(crate) attempt: u32,
     pub(crate) memory_reserved_bytes: u64,
-    /// How long it has just waited for the ledger of the machine.
+    /// How long the attempt has waited for the ledger of the machine.
     #[serde(default)]
     pub(crate) others_ms: u64,
     /// The forecast for the command.
@@ -157,11 +157,11 @@ pub(crate) struct Ended<'a> {
     pub(crate) system_ms: u64,
     pub(crate) memory_peak_bytes: Option<u64>,
     pub(crate) memory_reserved_bytes: u64,
-    /// Where its output is, if there is any and the end is final.
+    /// Where the output is kept. It is set only for a final result with output.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) stdout: Option<Kept>,
+    pub(crate) stdout: Option<KeptOutput>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) stderr: Option<Kept>,
+    pub(crate) stderr: Option<KeptOutput>,
 }
 
 /// The result of an ended command does not count, and a resumed run repeats it: its output is gone, or it failed when

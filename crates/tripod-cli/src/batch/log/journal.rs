@@ -20,14 +20,16 @@ use tripod_text::units::{Elapsed, unix_ms, whole_ms};
 use super::change::Change;
 use super::event::{Ended, Event, Lost, Outdated, Queued, Ready, RunBegan, Skipped, Started};
 use super::location::{self, OUTPUT};
-use super::output::Kept;
+use super::output::KeptOutput;
 use crate::batch::output::{CommandReport, ConsoleWriter, Finished, Skip, Summary, joblog};
 use crate::batch::template::Values;
-pub(crate) use log_dir::{Choice, Resume, Resumed, RunLogDir, RunLogDirError, open_project_dir};
-use output::Copies;
-use previous_run::Reading;
-pub(crate) use previous_run::{Known, PreviousRun};
-use writer::{Files, Writer};
+pub(crate) use log_dir::{
+    LogDirChoice, Resume, ResumeTarget, RunLogDir, RunLogDirError, open_project_dir,
+};
+use output::ShortOutputs;
+use previous_run::PastEvents;
+pub(crate) use previous_run::{JobHistory, PreviousRun};
+use writer::{LogFiles, LogWriter};
 
 mod log_dir;
 mod old_runs;
@@ -42,20 +44,20 @@ const CHANGES_MAX: usize = 20;
 /// The log of a run, if it has one. Clones write to the same log.
 #[derive(Debug, Clone)]
 pub(crate) struct Journal {
-    log: Option<Arc<Log>>,
+    log: Option<Arc<OpenLog>>,
 }
 
 #[derive(Debug)]
-struct Log {
+struct OpenLog {
     /// Locked until this is dropped.
     log_dir: RunLogDir,
-    writer: Arc<Writer>,
+    writer: Arc<LogWriter>,
     budget_bytes: u64,
-    /// Empty if it has been removed.
+    /// Empty if the directory has been removed.
     working_directory: PathBuf,
     /// The directory of this log, as an absolute path.
     own: PathBuf,
-    /// The directories that have only logs.
+    /// The directories that contain nothing but run logs.
     only_logs: Vec<PathBuf>,
     /// Whether an earlier run may have left output here.
     is_resumed: bool,
@@ -63,9 +65,9 @@ struct Log {
     last_number: AtomicU64,
 }
 
-/// One run of a command.
+/// Identifies an attempt in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Attempt {
+pub(crate) struct AttemptId {
     /// The number of the command in the log.
     pub(crate) entry: u64,
     /// The number of the attempt, from 1.
@@ -95,8 +97,8 @@ impl Journal {
     /// Creates a log in `log_dir`, or continues an existing one and returns its contents.
     ///
     /// # Errors
-    /// If there is a run to resume, or a directory was named, and the log cannot be read or written. Another run
-    /// continues without a log, and prints a note.
+    /// If the log cannot be read or written, and the user has asked to resume it or has named its directory.
+    /// Otherwise the run goes on without a log, and a note says so.
     pub(crate) fn start(
         log_dir: Option<RunLogDir>,
         naming: Naming,
@@ -109,12 +111,12 @@ impl Journal {
         let Some(log_dir) = log_dir else { return Ok(none) };
         let (path, files) = (log_dir.path().to_owned(), log_dir.files());
         let (is_resumed, is_named) = (log_dir.resume() != Resume::No, log_dir.is_named());
-        let begun = Reading::of(&files, naming != Naming::Argument).and_then(|mut reading| {
+        let begun = PastEvents::of(&files, naming != Naming::Argument).and_then(|mut reading| {
             if log_dir.resume() == Resume::Failed {
                 reading.forget_failures();
             }
             let has_names = naming == Naming::Task;
-            let log = Log::begin(log_dir, &reading, has_names, limits, environment, stderr)?;
+            let log = OpenLog::begin(log_dir, &reading, has_names, limits, environment, stderr)?;
             Ok((Self { log: Some(Arc::new(log)) }, reading.into_previous_run(&files, memory)))
         });
         match begun {
@@ -136,21 +138,21 @@ impl Journal {
             let path = log.working_directory.join(value);
             // A mere word such as `lock` need not be meant as a file.
             let is_path = value.as_encoded_bytes().contains(&b'/');
-            log.only_logs.iter().any(|place| path.starts_with(place))
+            log.only_logs.iter().any(|folder| path.starts_with(folder))
                 || is_path && path.strip_prefix(&log.own).is_ok_and(location::is_log_file)
         })
     }
 
     /// Records a new command. `describe` gets its number in the log, and is not called if there is no log.
-    pub(crate) fn queue<'a>(&self, describe: impl FnOnce(u64) -> Queued<'a>) -> Known {
-        let Some(log) = &self.log else { return Known::default() };
+    pub(crate) fn queue<'a>(&self, describe: impl FnOnce(u64) -> Queued<'a>) -> JobHistory {
+        let Some(log) = &self.log else { return JobHistory::default() };
         let entry = log.last_number.fetch_add(1, Ordering::Relaxed) + 1;
         let queued = describe(entry);
         log.writer.add_with(|lines| {
             lines.unfinished += 1;
             Event::Queued(queued)
         });
-        Known { entry, ..Known::default() }
+        JobHistory { entry, ..JobHistory::default() }
     }
 
     /// Records why a task is not up to date.
@@ -179,7 +181,7 @@ impl Journal {
     /// Records the start of an attempt, which has `waited` for the ledger of the machine.
     pub(crate) fn started(
         &self,
-        attempt: Attempt,
+        attempt: AttemptId,
         memory_reserved_bytes: u64,
         waited: Duration,
         expected: Option<Forecast>,
@@ -204,13 +206,14 @@ impl Journal {
         log.writer.add(Event::Started(started));
     }
 
-    /// Writes output of an attempt that has files of its own. Other output is written when the command has its final
-    /// result.
-    pub(crate) async fn keep_output(&self, attempt: Attempt, mut finished: Finished) -> Finished {
+    /// Writes the output of an attempt to files of its own, if it is long or the user has named the log directory.
+    /// Other output is written with the final result.
+    pub(crate) async fn keep_output(&self, attempt: AttemptId, mut finished: Finished) -> Finished {
         let Some(log) = &self.log else { return finished };
-        let is_due = match log.log_dir.is_named() {
-            true => log.is_resumed || attempt.number > 1 || !finished.output.is_empty(),
-            false => !output::is_short(&finished.output) || log.writer.is_behind(),
+        let is_due = if log.log_dir.is_named() {
+            log.is_resumed || attempt.number > 1 || !finished.output.is_empty()
+        } else {
+            !output::is_short(&finished.output) || log.writer.is_behind()
         };
         if !is_due || log.writer.is_closed() {
             return finished;
@@ -228,22 +231,22 @@ impl Journal {
 
     /// Records the end of an attempt of a command that will run again, in this run or after a
     /// resume.
-    pub(crate) fn ended(&self, attempt: Attempt, finished: &Finished) {
+    pub(crate) fn ended(&self, attempt: AttemptId, finished: &Finished) {
         let Some(log) = &self.log else { return };
         log.writer.add(Event::Ended(log.ended(attempt, finished, false)));
     }
 
     /// Records the final result of a command.
-    pub(crate) fn concluded(&self, attempt: Attempt, report: &CommandReport) {
+    pub(crate) fn concluded(&self, attempt: AttemptId, report: &CommandReport) {
         let Some(log) = &self.log else { return };
         let mut ended = log.ended(attempt, &report.finished, true);
         log.writer.add_with(|lines| {
             lines.unfinished = lines.unfinished.saturating_sub(1);
             joblog::write_line(&mut lines.batch.joblog, attempt.entry, report);
             let output = &report.finished.output;
-            let keep = |copies: &mut Copies, stream| match output.stream(stream) {
+            let keep = |copies: &mut ShortOutputs, stream| match output.stream(stream) {
                 stored if stored.is_empty() => None,
-                stored if output.is_logged => Some(Kept { bytes: stored.len(), at: None }),
+                stored if output.is_logged => Some(KeptOutput { bytes: stored.len(), at: None }),
                 stored => Some(copies.add(stored)),
             };
             let [out, err] = &mut lines.copies;
@@ -266,21 +269,21 @@ impl Journal {
     }
 }
 
-impl Log {
+impl OpenLog {
     fn begin(
         mut log_dir: RunLogDir,
-        earlier: &Reading,
+        earlier: &PastEvents,
         has_names: bool,
         limits: Limits,
         environment: &Arc<Environment>,
         stderr: &ConsoleWriter,
     ) -> io::Result<Self> {
         log_dir.sign()?;
-        let place = log_dir.files();
-        PrivateFolder::open(&place.join(OUTPUT)).map_err(io::Error::other)?;
-        let mut files = Files::open(&place)?;
+        let folder = log_dir.files();
+        PrivateFolder::open(&folder.join(OUTPUT)).map_err(io::Error::other)?;
+        let mut files = LogFiles::open(&folder)?;
         let now_unix_ms = unix_ms(SystemTime::now());
-        // It may have been removed.
+        // The working directory may have been removed.
         let directory = std::env::current_dir().unwrap_or_default();
         let mut run = RunBegan::new(
             log_dir.command(),
@@ -300,7 +303,7 @@ impl Log {
         for number in &earlier.lost {
             files.append(Event::Lost(Lost { number: *number }), at_ms)?;
         }
-        let writer = Arc::new(Writer::new(&files, at_ms, earlier.unfinished(), stderr.clone()));
+        let writer = Arc::new(LogWriter::new(&files, at_ms, earlier.unfinished(), stderr.clone()));
         writer.start(files, Arc::clone(environment))?;
         if let Some(remove) = log_dir.remove_old_runs() {
             tokio::task::spawn_blocking(remove);
@@ -321,7 +324,7 @@ impl Log {
         })
     }
 
-    fn ended(&self, attempt: Attempt, finished: &Finished, is_final: bool) -> Ended<'static> {
+    fn ended(&self, attempt: AttemptId, finished: &Finished, is_final: bool) -> Ended<'static> {
         let outcome = &finished.outcome;
         Ended {
             number: attempt.entry,

@@ -15,14 +15,14 @@ pub(crate) const RUNS: &str = ".tripod/runs";
 
 /// Where new run logs go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LogPlace {
+pub(crate) enum LogLocation {
     /// Below the working directory, in `.tripod/runs`.
     Here,
     /// Below the home directory, in `.local/state/tripod/runs`.
     Home,
 }
 
-impl LogPlace {
+impl LogLocation {
     /// The directory for the runs of the working directory; `None` if the user has no home.
     pub(crate) fn runs(self) -> Option<PathBuf> {
         match self {
@@ -34,7 +34,7 @@ impl LogPlace {
         }
     }
 
-    /// The directory for the records of tasks with `inputs` or `outputs`; `None` in the same case.
+    /// The directory for the records of tasks with `inputs` or `outputs`; `None` if the user has no home.
     pub(crate) fn tasks(self) -> Option<PathBuf> {
         match self {
             Self::Here => Some(Path::new(PROJECT_DIR).join("tasks")),
@@ -46,7 +46,7 @@ impl LogPlace {
     }
 }
 
-/// A name for the runs of `directory` among those of others: its last component, and a hash of all.
+/// A name that tells `directory` from others: its last component, and a hash of its whole path.
 fn name_of(directory: &Path) -> String {
     const HASH_BYTES: usize = 8;
     const NAME_CHARS: usize = 40;
@@ -64,7 +64,7 @@ pub(crate) const LOCK: &str = "lock";
 /// Why no run was found.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub(crate) enum RunError {
+pub(crate) enum FindRunError {
     #[error(
         "there is no log of a run in this directory; change to the one where `tripod map` ran, or \
          give the log directory of the run"
@@ -77,8 +77,8 @@ pub(crate) enum RunError {
 /// Finds the directory of a run by its number or its path; by default, that of the latest run.
 ///
 /// # Errors
-/// [`RunError`] if there is no such run. A path is not checked.
-pub(crate) fn find(asked: Option<&Path>) -> Result<PathBuf, RunError> {
+/// [`FindRunError`] if there is no such run. A path is not checked.
+pub(crate) fn find(asked: Option<&Path>) -> Result<PathBuf, FindRunError> {
     let number = match asked {
         None => None,
         Some(path) => match number_of(path.as_os_str()) {
@@ -86,21 +86,20 @@ pub(crate) fn find(asked: Option<&Path>) -> Result<PathBuf, RunError> {
             number => number,
         },
     };
-    let latest = latest_begun().ok_or(RunError::None)?;
+    let latest = latest_begun().ok_or(FindRunError::None)?;
     let found = of_number(number.unwrap_or(latest));
     match number {
-        Some(number) if !found.is_dir() => Err(RunError::NoSuchNumber { number, latest }),
+        Some(number) if !found.is_dir() => Err(FindRunError::NoSuchNumber { number, latest }),
         _ => Ok(found),
     }
 }
 
-/// The directories of runs that the working directory has.
+/// The two directories that may have runs of the working directory.
 fn all_runs() -> impl Iterator<Item = PathBuf> {
-    [LogPlace::Here, LogPlace::Home].into_iter().filter_map(LogPlace::runs)
+    [LogLocation::Here, LogLocation::Home].into_iter().filter_map(LogLocation::runs)
 }
 
-/// The numbers of the runs of the working directory, in ascending order. They go on when new logs go
-/// to another place.
+/// The numbers of the runs of the working directory, in ascending order. Both locations share one sequence.
 pub(crate) fn numbers() -> Vec<u64> {
     let mut numbers: Vec<u64> = all_runs().flat_map(|runs| numbers_in(&runs)).collect();
     numbers.sort_unstable();
@@ -133,14 +132,14 @@ pub(crate) fn of_number(number: u64) -> PathBuf {
     found.unwrap_or_else(|| Path::new(RUNS).join(name))
 }
 
-/// The directories that have nothing but run logs, of the working directory and of the user.
+/// The directories of the project and of the user that contain nothing but run logs.
 pub(crate) fn only_logs() -> Vec<PathBuf> {
     let places = [Some(PROJECT_DIR.into()), user_dirs::state().map(|state| state.join("runs"))];
     places.into_iter().flatten().filter_map(|place| path::absolute(place).ok()).collect()
 }
 
-/// Whether `path`, from the directory of a log on, is one of its files. A directory that the user has named may have
-/// others.
+/// Whether `path`, relative to the directory of a log, is a file of that log. A directory that the user has named
+/// may also contain other files.
 pub(crate) fn is_log_file(path: &Path) -> bool {
     let names: Vec<_> = path.iter().map(|name| name.to_str().unwrap_or_default()).collect();
     match names[..] {
@@ -150,7 +149,7 @@ pub(crate) fn is_log_file(path: &Path) -> bool {
     }
 }
 
-/// Whether a file in the directory for output has a name that a run has given.
+/// Whether `name` is that of an output file, such as `7.stdout`.
 pub(crate) fn is_output(name: &str) -> bool {
     let (number, stream) = name.split_once('.').unwrap_or(("", name));
     number.bytes().all(|byte| byte.is_ascii_digit()) && STREAMS.contains(&stream)

@@ -16,9 +16,9 @@ const SINCE: u32 = 2;
 
 /// One output of a command, as its last event describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Kept {
+pub(crate) struct KeptOutput {
     pub(crate) bytes: u64,
-    /// Where it begins in the shared file; if absent, it has a file of its own.
+    /// The offset in the shared file; absent if the output has a file of its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) at: Option<u64>,
 }
@@ -26,19 +26,19 @@ pub(crate) struct Kept {
 /// The standard output and the standard error of a command that has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Outputs {
-    /// Each is in a file of its own, if there is one.
+    /// Each stream that has output has a file of its own, as in version 1.
     #[default]
     Files,
-    Known([Option<Kept>; 2]),
+    Known([Option<KeptOutput>; 2]),
 }
 
 impl Outputs {
-    /// Those of a command that ended in a run of this version.
+    /// The outputs that an `ended` event describes, in a log of this `version`.
     pub(crate) fn of(ended: &Ended<'_>, version: u32) -> Self {
         if version < SINCE { Self::Files } else { Self::Known([ended.stdout, ended.stderr]) }
     }
 
-    /// Where they are, in the log in `directory`; `None` for a command that wrote nothing.
+    /// Finds both streams in the log in `directory`. A stream without output is `None`.
     pub(crate) fn sections(self, directory: &Path, number: u64) -> [Option<Section>; 2] {
         let own = location::outputs(directory, number);
         match self {
@@ -49,8 +49,8 @@ impl Outputs {
             Self::Known(kept) => {
                 let [out, err] = location::shared_outputs(directory);
                 let [own_out, own_err] = own;
-                let section = |kept: Option<Kept>, shared, own| {
-                    kept.map(|Kept { bytes, at }| match at {
+                let section = |kept: Option<KeptOutput>, shared, own| {
+                    kept.map(|KeptOutput { bytes, at }| match at {
                         Some(start) => Section { path: shared, start, bytes },
                         None => Section { path: own, start: 0, bytes },
                     })

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use super::reader::{Attempt, Command, End};
+use super::reader::{AttemptEnd, LoggedAttempt, LoggedCommand};
 
 /// The number of running commands, and of those that are ready to run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Queue {
+pub(crate) struct QueueLength {
     pub(crate) running: i64,
     pub(crate) waiting: i64,
     pub(crate) reserved_bytes: i64,
@@ -16,10 +16,10 @@ pub(crate) struct Queue {
 
 /// All changes with their times in milliseconds, from 0 on.
 pub(crate) fn over_time(
-    commands: &BTreeMap<u64, Command>,
-    attempts: &[Attempt],
-) -> Vec<(u64, Queue)> {
-    let mut changes = BTreeMap::from([(0, Queue::default())]);
+    commands: &BTreeMap<u64, LoggedCommand>,
+    attempts: &[LoggedAttempt],
+) -> Vec<(u64, QueueLength)> {
+    let mut changes = BTreeMap::from([(0, QueueLength::default())]);
     let mut change = |at_ms, running, waiting, reserved_bytes| {
         let change = changes.entry(at_ms).or_default();
         change.running += running;
@@ -31,7 +31,7 @@ pub(crate) fn over_time(
         let Some(ready_ms) = command.ready_ms else { continue };
         change(ready_ms, 0, 1, 0);
         // The command waits again after each attempt except the last.
-        if let Some(End::Succeeded | End::Failed) = command.end {
+        if let Some(AttemptEnd::Succeeded | AttemptEnd::Failed) = command.end {
             change(command.end_ms, 0, -1, 0);
         }
     }
@@ -42,8 +42,8 @@ pub(crate) fn over_time(
         change(attempt.start_ms, jobs, -jobs, reserved_bytes);
         change(attempt.start_ms + attempt.wall_ms, -jobs, jobs, -reserved_bytes);
     }
-    let mut now = Queue::default();
-    let sum = |(at_ms, change): (u64, Queue)| {
+    let mut now = QueueLength::default();
+    let sum = |(at_ms, change): (u64, QueueLength)| {
         now.running += change.running;
         now.waiting += change.waiting;
         now.reserved_bytes += change.reserved_bytes;

@@ -22,7 +22,7 @@ use crate::batch::output::{Skip, Summary};
 
 /// The history of a run.
 #[derive(Debug, Default)]
-pub(crate) struct Log {
+pub(crate) struct RunLog {
     pub(crate) directory: PathBuf,
     /// The words of the template.
     pub(crate) template: Vec<String>,
@@ -32,9 +32,9 @@ pub(crate) struct Log {
     pub(crate) memory_budget_bytes: u64,
     pub(crate) periods: Vec<ActivePeriod>,
     /// By the number of the command.
-    pub(crate) commands: BTreeMap<u64, Command>,
+    pub(crate) commands: BTreeMap<u64, LoggedCommand>,
     /// In the order in which they started.
-    pub(crate) attempts: Vec<Attempt>,
+    pub(crate) attempts: Vec<LoggedAttempt>,
     /// Samples with their times in milliseconds; each is valid until the next.
     pub(crate) memory: Vec<(u64, Sample)>,
     /// Missing if the run was killed.
@@ -45,8 +45,8 @@ pub(crate) struct Log {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum State {
-    /// It ended by itself.
+pub(crate) enum RunStatus {
+    /// The run has written its summary.
     Ended,
     /// The run is still running.
     Running,
@@ -62,7 +62,7 @@ pub(crate) struct ActivePeriod {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Command {
+pub(crate) struct LoggedCommand {
     pub(crate) argument: String,
     /// As a person would type it.
     pub(crate) text: String,
@@ -71,14 +71,14 @@ pub(crate) struct Command {
     pub(crate) size_bytes: Option<u64>,
     /// The names of its dependencies.
     pub(crate) after: Vec<String>,
-    /// When it could run: after it was read and all its dependencies had succeeded.
+    /// When the command was ready: it was read, and all its dependencies had succeeded.
     pub(crate) ready_ms: Option<u64>,
     /// The outcome and the time of its last attempt.
-    pub(crate) end: Option<End>,
+    pub(crate) end: Option<AttemptEnd>,
     pub(crate) end_ms: u64,
     pub(crate) outputs: Outputs,
     pub(crate) traits: Traits,
-    /// Why it did not have to run. It then has no `end`, and `end_ms` is when that was found out.
+    /// Why the task did not have to run. It then has no `end`, and `end_ms` is the time of that decision.
     pub(crate) skip: Option<Skip>,
     /// Why it was not up to date.
     pub(crate) outdated: Outdated,
@@ -88,8 +88,8 @@ pub(crate) struct Command {
 
 /// One run of a command.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Attempt {
-    /// That of the command.
+pub(crate) struct LoggedAttempt {
+    /// The number of the command.
     #[serde(skip)]
     pub(crate) number: u64,
     pub(crate) start_ms: u64,
@@ -100,7 +100,7 @@ pub(crate) struct Attempt {
     pub(crate) processor_ms: u64,
     #[serde(skip)]
     pub(crate) lane: u32,
-    pub(crate) end: End,
+    pub(crate) end: AttemptEnd,
     /// Why it did not succeed; empty if it did.
     pub(crate) reason: String,
     pub(crate) memory_peak_bytes: Option<u64>,
@@ -117,11 +117,11 @@ pub(crate) struct Attempt {
 /// The outcome of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum End {
+pub(crate) enum AttemptEnd {
     Succeeded,
-    /// For good.
+    /// It has failed, and was not run again.
     Failed,
-    /// And was run again.
+    /// It has failed, and was run again.
     Retried,
     /// It was killed for memory, and rerun with more.
     StoppedForMemory,
@@ -129,7 +129,7 @@ pub(crate) enum End {
     Unfinished,
 }
 
-impl End {
+impl AttemptEnd {
     fn of(ended: &Ended<'_>) -> Self {
         match (&*ended.outcome, ended.is_final) {
             ("succeeded", _) => Self::Succeeded,
@@ -156,7 +156,7 @@ pub(crate) enum LogError {
     Version { path: PathBuf, version: u32 },
 }
 
-impl Log {
+impl RunLog {
     /// Reads the log in `directory`.
     ///
     /// Lines that are not valid events are skipped: a killed process may leave an incomplete one.
@@ -169,7 +169,7 @@ impl Log {
         let events = directory.join(EVENTS);
         let failed = |error| LogError::Read { path: events.clone(), error };
         let file = File::open(&events).map_err(failed)?;
-        let mut reader = Reader::default();
+        let mut reader = EventReader::default();
         for line in BufReader::new(file).split(b'\n') {
             let Ok(line) = serde_json::from_slice::<Line>(&line.map_err(failed)?) else { continue };
             match line.event {
@@ -193,11 +193,11 @@ impl Log {
         Ok(Self { is_live, directory, ..reader.finish() })
     }
 
-    pub(crate) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> RunStatus {
         match self.summary {
-            Some(_) => State::Ended,
-            None if self.is_live => State::Running,
-            None => State::Killed,
+            Some(_) => RunStatus::Ended,
+            None if self.is_live => RunStatus::Running,
+            None => RunStatus::Killed,
         }
     }
 
@@ -210,33 +210,33 @@ impl Log {
     }
 
     /// The attempts of a command, in their order.
-    pub(crate) fn attempts_of(&self, number: u64) -> impl Iterator<Item = &Attempt> {
+    pub(crate) fn attempts_of(&self, number: u64) -> impl Iterator<Item = &LoggedAttempt> {
         self.attempts.iter().filter(move |attempt| attempt.number == number)
     }
 
     /// Whether the attempt is still running.
-    pub(crate) fn is_running(&self, attempt: &Attempt) -> bool {
+    pub(crate) fn is_running(&self, attempt: &LoggedAttempt) -> bool {
         let resumed_ms = self.periods.last().map_or(0, |period| period.start_ms);
         // An attempt that was stopped with the run has a reason.
-        self.state() == State::Running
-            && (attempt.end, attempt.reason.as_str()) == (End::Unfinished, "")
+        self.state() == RunStatus::Running
+            && (attempt.end, attempt.reason.as_str()) == (AttemptEnd::Unfinished, "")
             && attempt.start_ms >= resumed_ms
     }
 }
 
 /// Applies the events in order.
 #[derive(Debug, Default)]
-struct Reader {
-    log: Log,
+struct EventReader {
+    log: RunLog,
     /// The total time in which the run was inactive.
     pauses_ms: u64,
     /// The running attempts, by the number of their command.
     running: HashMap<u64, usize>,
-    /// That of the last `run` event.
+    /// The format version in the last `run` event.
     version: u32,
 }
 
-impl Reader {
+impl EventReader {
     fn take(&mut self, line: Line<'_>) {
         if let Event::Run(_) = line.event {
             self.close_running();
@@ -263,14 +263,14 @@ impl Reader {
                     .map(|text| for_people(&text.unwrap_or_default()));
                 let (queued_ms, size_bytes, after) = (now_ms, queued.size_bytes, queued.after);
                 let traits = queued.traits;
-                let command = Command {
+                let command = LoggedCommand {
                     argument,
                     text,
                     queued_ms,
                     size_bytes,
                     after,
                     traits,
-                    ..Command::default()
+                    ..LoggedCommand::default()
                 };
                 self.log.commands.insert(queued.number, command);
             }
@@ -292,20 +292,20 @@ impl Reader {
         }
     }
 
-    fn command(&mut self, number: u64) -> &mut Command {
+    fn command(&mut self, number: u64) -> &mut LoggedCommand {
         self.log.commands.entry(number).or_default()
     }
 
     fn start(&mut self, now_ms: u64, started: Started) {
         self.command(started.number).skip = None;
         self.running.insert(started.number, self.log.attempts.len());
-        self.log.attempts.push(Attempt {
+        self.log.attempts.push(LoggedAttempt {
             number: started.number,
             start_ms: now_ms,
             wall_ms: 0,
             processor_ms: 0,
             lane: 0,
-            end: End::Unfinished,
+            end: AttemptEnd::Unfinished,
             reason: String::new(),
             memory_peak_bytes: None,
             others_ms: started.others_ms,
@@ -326,7 +326,7 @@ impl Reader {
         let Some(index) = self.running.remove(&ended.number) else { return };
         self.command(ended.number).outputs = Outputs::of(&ended, self.version);
         let attempt = &mut self.log.attempts[index];
-        attempt.end = End::of(&ended);
+        attempt.end = AttemptEnd::of(&ended);
         attempt.wall_ms = ended.wall_ms;
         attempt.processor_ms = ended.user_ms + ended.system_ms;
         attempt.memory_peak_bytes = ended.memory_peak_bytes;
@@ -342,9 +342,9 @@ impl Reader {
         }
     }
 
-    fn finish(mut self) -> Log {
+    fn finish(mut self) -> RunLog {
         self.close_running();
-        let Log { attempts, commands, .. } = &mut self.log;
+        let RunLog { attempts, commands, .. } = &mut self.log;
         attempts.sort_by_key(|attempt| attempt.start_ms);
         let spans = attempts.iter().map(|a| (a.start_ms, a.start_ms + a.wall_ms));
         for (lane, attempt) in lanes::pack(spans).into_iter().zip(attempts) {
@@ -360,34 +360,37 @@ impl Reader {
     }
 }
 
-impl Command {
-    /// From when on the tasks that depend on it could run.
+impl LoggedCommand {
+    /// The time from which the tasks that depend on this one could run.
     fn frees_ms(&self) -> Option<u64> {
-        let has_failed_freely = self.end == Some(End::Failed) && self.traits.may_fail;
-        let is_done = self.end == Some(End::Succeeded) || self.skip.is_some() || has_failed_freely;
+        let has_failed_freely = self.end == Some(AttemptEnd::Failed) && self.traits.may_fail;
+        let is_done =
+            self.end == Some(AttemptEnd::Succeeded) || self.skip.is_some() || has_failed_freely;
         self.serving_ms.or(is_done.then_some(self.end_ms))
     }
 }
 
-/// From when on the tasks that always run could. Their own services end only after one of them.
-fn finale_ms(commands: &BTreeMap<u64, Command>) -> u64 {
+/// The time from which the tasks with `always` could run. Their own services are left out, since those end only
+/// after them.
+fn finale_ms(commands: &BTreeMap<u64, LoggedCommand>) -> u64 {
     let always = commands.values().filter(|c| c.traits.always && c.end.is_some());
     let first_end_ms = always.map(|command| command.end_ms).min().unwrap_or(u64::MAX);
     let is_before =
-        |c: &&Command| !c.traits.always && (!c.traits.service || c.end_ms < first_end_ms);
+        |c: &&LoggedCommand| !c.traits.always && (!c.traits.service || c.end_ms < first_end_ms);
     commands.values().filter(is_before).map(|command| command.end_ms).max().unwrap_or(0)
 }
 
 /// Computes when each command could run.
-fn note_ready(commands: &mut BTreeMap<u64, Command>) {
+fn note_ready(commands: &mut BTreeMap<u64, LoggedCommand>) {
     let frees = commands.values().filter_map(|c| Some((c.argument.clone(), c.frees_ms()?)));
     let frees: HashMap<_, _> = frees.collect();
     let finale_ms = finale_ms(commands);
     for command in commands.values_mut().filter(|command| command.skip.is_none()) {
         let mut needed = command.after.iter().map(|name| frees.get(name).copied());
-        command.ready_ms = match command.traits.always {
-            true => needed.flatten().chain([command.queued_ms, finale_ms]).max(),
-            false => needed.try_fold(command.queued_ms, |ready, end| Some(ready.max(end?))),
+        command.ready_ms = if command.traits.always {
+            needed.flatten().chain([command.queued_ms, finale_ms]).max()
+        } else {
+            needed.try_fold(command.queued_ms, |ready, end| Some(ready.max(end?)))
         };
     }
 }

@@ -11,9 +11,9 @@ use tripod_os::private;
 use tripod_runner::command::{self, Outcome, Output, Stream};
 use tripod_runner::gate::Gate;
 
-use super::live::{Live, Tag};
+use super::live::{LiveOutput, Tag};
 use super::section::Section;
-use super::text_watch::Lookout;
+use super::text_watch::TextWatch;
 
 /// The maximum output of a command to keep in memory, for both streams together.
 pub(crate) const MEMORY_BYTES_MAX: usize = 1 << 20;
@@ -29,31 +29,31 @@ pub(crate) type Finished = command::Finished<Capture>;
 #[derive(Debug)]
 pub(crate) struct Capture {
     memory: MemoryManager,
-    out: Stored,
-    err: Stored,
-    /// Whether it is already in the run log.
+    out: CapturedStream,
+    err: CapturedStream,
+    /// Whether the run log already has this output.
     pub(crate) is_logged: bool,
-    /// Prints it while the command runs.
-    live: Option<Live>,
-    /// If it is only printed, and not kept: the bytes of each stream so far.
+    /// Prints the output while the command runs.
+    live: Option<LiveOutput>,
+    /// The length of each stream so far, if the output is only printed and not kept.
     passed_bytes: Option<[u64; 2]>,
-    /// What this command may close by its end.
-    closing: Option<Closing>,
+    /// Keeps further commands from starting if this one ends badly.
+    closing: Option<GateCloser>,
     /// Waits for the text that says that a service is ready.
-    pub(crate) lookout: Option<Box<Lookout>>,
+    pub(crate) text_watch: Option<Box<TextWatch>>,
 }
 
-/// The ends of a command after which no other may start.
+/// Closes the runner's gate as soon as a command ends in a way that stops the run.
 #[derive(Debug)]
-pub(crate) struct Closing {
+pub(crate) struct GateCloser {
     pub(crate) gate: Arc<Gate>,
-    /// Whether a failure is such an end, and not only an interrupt.
+    /// Whether a failure closes the gate. An interrupt always does.
     pub(crate) at_failure: bool,
 }
 
 impl Capture {
     pub(crate) fn new(memory: MemoryManager) -> Self {
-        let (out, err) = (Stored::default(), Stored::default());
+        let (out, err) = (CapturedStream::default(), CapturedStream::default());
         Self {
             memory,
             out,
@@ -62,22 +62,22 @@ impl Capture {
             live: None,
             passed_bytes: None,
             closing: None,
-            lookout: None,
+            text_watch: None,
         }
     }
 
     /// Output of an earlier run, in its log.
     pub(crate) fn of_log(memory: MemoryManager, sections: [Option<Section>; 2]) -> Self {
-        let [out, err] = sections.map(|past| Stored { past, ..Stored::default() });
+        let [out, err] = sections.map(|past| CapturedStream { past, ..CapturedStream::default() });
         Self { is_logged: true, out, err, ..Self::new(memory) }
     }
 
-    /// Prints it while the command runs.
-    pub(crate) fn printed_by(self, live: Live) -> Self {
+    /// Also prints the output while the command runs.
+    pub(crate) fn printed_by(self, live: LiveOutput) -> Self {
         Self { live: Some(live), ..self }
     }
 
-    /// Keeps nothing, because it is printed while the command runs.
+    /// Keeps none of the output. Use this only together with [`printed_by`](Self::printed_by).
     pub(crate) fn passed_on(self) -> Self {
         Self { passed_bytes: Some([0; 2]), ..self }
     }
@@ -88,7 +88,7 @@ impl Capture {
     /// If they cannot be read.
     pub(crate) fn adopt(&mut self, files: [&File; 2]) -> io::Result<()> {
         for (stored, file) in [&mut self.out, &mut self.err].into_iter().zip(files) {
-            // Few results can wait in files.
+            // Only a limited number of results may wait in files, so short output moves to memory.
             match usize::try_from(file.metadata()?.len()) {
                 Ok(len @ ..=BUFFER_BYTES) => {
                     let mut bytes = vec![0; len];
@@ -101,16 +101,16 @@ impl Capture {
         Ok(())
     }
 
-    /// The length of a stream, whether or not that was kept.
+    /// The length of a stream, even if its bytes were not kept.
     pub(crate) fn written_bytes(&self, stream: Stream) -> u64 {
         self.passed_bytes.map_or_else(|| self.stream(stream).len(), |bytes| bytes[stream as usize])
     }
 
-    pub(crate) fn closing(self, closing: Option<Closing>) -> Self {
+    pub(crate) fn closing(self, closing: Option<GateCloser>) -> Self {
         Self { closing, ..self }
     }
 
-    /// Whether it was printed while the command ran.
+    /// Whether the output was printed while the command ran.
     pub(crate) fn is_printed(&self) -> bool {
         self.live.is_some()
     }
@@ -129,7 +129,7 @@ impl Capture {
         self.err.spill()
     }
 
-    /// Whether some of it is in a temporary file.
+    /// Whether some of the output is in a temporary file.
     pub(crate) fn is_in_files(&self) -> bool {
         self.out.file.is_some() || self.err.file.is_some()
     }
@@ -139,7 +139,7 @@ impl Capture {
         self.out.memory_bytes() + self.err.memory_bytes()
     }
 
-    pub(crate) fn stream(&self, stream: Stream) -> &Stored {
+    pub(crate) fn stream(&self, stream: Stream) -> &CapturedStream {
         match stream {
             Stream::Out => &self.out,
             Stream::Err => &self.err,
@@ -161,8 +161,8 @@ impl Output for Capture {
         if let Some(live) = &mut self.live {
             live.write(stream, bytes);
         }
-        if let Some(lookout) = &mut self.lookout {
-            lookout.read(stream, bytes);
+        if let Some(text_watch) = &mut self.text_watch {
+            text_watch.read(stream, bytes);
         }
         if let Some(passed_bytes) = &mut self.passed_bytes {
             passed_bytes[stream as usize] += bytes.len() as u64;
@@ -182,7 +182,7 @@ impl Output for Capture {
             live.finish();
         }
         let has_failed = !outcome.is_success() && !outcome.is_shortage();
-        if let Some(Closing { gate, at_failure }) = &self.closing
+        if let Some(GateCloser { gate, at_failure }) = &self.closing
             && (outcome.is_interrupt() || (*at_failure && has_failed))
         {
             gate.close();
@@ -192,18 +192,19 @@ impl Output for Capture {
 
 /// The bytes of one stream.
 #[derive(Debug, Default)]
-pub(crate) struct Stored {
+pub(crate) struct CapturedStream {
     /// Full buffers, then the one that is being filled.
     buffers: Vec<Buffer>,
     /// The number of bytes used in the last buffer.
     last_len: usize,
     /// The file with the output, if it was spilled; then there are no buffers.
     file: Option<File>,
-    /// What an earlier run has kept. Not opened yet, because thousands may be waiting to be printed.
+    /// Output in the log of an earlier run. Its file is opened only when it is printed, because thousands may be
+    /// waiting.
     past: Option<Section>,
 }
 
-impl Stored {
+impl CapturedStream {
     pub(crate) fn is_empty(&self) -> bool {
         self.buffers.is_empty() && self.file.is_none() && self.past.is_none()
     }

@@ -1,7 +1,7 @@
-//! What a front end, such as `tripod parallel`, gives to a run: commands that it has composed, and its own idea of
-//! their output, of failures and of the exit code.
+//! A command that a front end such as `tripod parallel` has composed. The front end decides how it is printed and
+//! what its failure means.
 //!
-//! The run contributes the memory budget, the order, retries, time limits, signals and the log.
+//! The engine contributes the memory budget, the order, retries, time limits, signals and the log.
 
 use std::ffi::OsStr;
 use std::io;
@@ -21,7 +21,7 @@ pub(crate) enum Halting {
     Now,
 }
 
-/// A command of a front end. The methods are in the order of its life.
+/// A command of a front end. The engine calls the methods in the order in which they stand here.
 pub(crate) trait Composed: Starter {
     /// The command as a person would type it.
     fn text(&self) -> &OsStr;
@@ -33,7 +33,7 @@ pub(crate) trait Composed: Starter {
         0
     }
 
-    /// If lines are printed as they come: the text before each, and a first line.
+    /// For live output: the tag before each line, and a line to print before the output.
     fn live_texts(&self) -> (Option<Tag>, Vec<u8>) {
         (None, Vec::new())
     }
@@ -41,10 +41,10 @@ pub(crate) trait Composed: Starter {
     /// Completes the result of an attempt with the output that went to files.
     fn collect(&self, _finished: &mut Finished) {}
 
-    /// Counts its final result, and says whether that ends the run.
+    /// Counts the final result, and returns whether it ends the run.
     fn concluded(&self, outcome: &Outcome) -> Option<Halting>;
 
-    /// Prints its final result, on the thread that may block. `budget_bytes` explains a kill for memory.
+    /// Prints the final result, on a thread that may block. `budget_bytes` is needed to explain a kill for memory.
     ///
     /// # Errors
     /// If something cannot be written, which ends the run.

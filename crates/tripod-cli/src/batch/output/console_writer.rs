@@ -1,4 +1,5 @@
-//! Writes to standard output and standard error around the progress bar; messages on a separate thread.
+//! Writes to standard output and standard error without disturbing the progress bar. Messages are written by a
+//! separate thread.
 //!
 //! Standard error may be a pipe without a reader, so the thread that runs commands and handles
 //! signals must never write to it. Lines that cannot be written are dropped.
@@ -10,15 +11,15 @@ use indicatif::MultiProgress;
 use tokio::sync::oneshot;
 use tripod_text::printable::one_line;
 
-/// The way to the terminal, or to wherever the two streams go.
+/// A handle to both streams. Clones share the thread.
 #[derive(Debug, Clone)]
 pub(crate) struct ConsoleWriter {
-    queue: mpsc::Sender<Note>,
+    queue: mpsc::Sender<QueuedLine>,
     screen: Screen,
 }
 
 #[derive(Debug)]
-enum Note {
+enum QueuedLine {
     Line(String),
     /// Dropped when all earlier lines are written.
     Flush(oneshot::Sender<()>),
@@ -44,8 +45,8 @@ impl ConsoleWriter {
         std::thread::Builder::new().name("notes".to_owned()).spawn(move || {
             for note in notes {
                 match note {
-                    Note::Line(text) => writer.write_line(&text),
-                    Note::Flush(done) => drop(done),
+                    QueuedLine::Line(text) => writer.write_line(&text),
+                    QueuedLine::Flush(done) => drop(done),
                 }
             }
         })?;
@@ -61,24 +62,25 @@ impl ConsoleWriter {
     /// Never blocks.
     pub(crate) fn printable(&self, text: String) {
         // The thread ends when all senders are dropped.
-        let _ = self.queue.send(Note::Line(text));
+        let _ = self.queue.send(QueuedLine::Line(text));
     }
 
     /// Waits until all earlier lines are written.
     pub(crate) async fn flush(&self) {
         let (done, flushed) = oneshot::channel();
-        let _ = self.queue.send(Note::Flush(done));
+        let _ = self.queue.send(QueuedLine::Flush(done));
         let _ = flushed.await;
     }
 
-    /// The same at once; may block.
+    /// Like [`printable`](Self::printable), but writes on the calling thread, and so may block.
     pub(crate) fn write_printable(&self, text: &str) {
         self.screen.write_line(text);
     }
 
     /// Writes to standard error; may block.
-    pub(crate) fn write(&self, write: impl FnOnce(&mut Output<'_>) -> io::Result<()>) {
-        let write = || Output::new(&mut io::stderr().lock()).finish(self.screen.has_bar(), write);
+    pub(crate) fn write(&self, write: impl FnOnce(&mut LineTracker<'_>) -> io::Result<()>) {
+        let write =
+            || LineTracker::new(&mut io::stderr().lock()).finish(self.screen.has_bar(), write);
         // There is no way to report the error.
         let _ = self.screen.with_bar_hidden(true, write);
     }
@@ -89,27 +91,27 @@ impl ConsoleWriter {
     /// Those of `write`.
     pub(crate) fn write_output(
         &self,
-        write: impl FnOnce(&mut Output<'_>) -> io::Result<()>,
+        write: impl FnOnce(&mut LineTracker<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
         let ends_line = self.screen.has_bar() && self.screen.shows_output;
-        let write = || Output::new(&mut io::stdout().lock()).finish(ends_line, write);
+        let write = || LineTracker::new(&mut io::stdout().lock()).finish(ends_line, write);
         self.screen.with_bar_hidden(false, write)
     }
 }
 
 /// A stream that knows whether its last line has ended.
-pub(crate) struct Output<'a> {
+pub(crate) struct LineTracker<'a> {
     stream: &'a mut dyn Write,
     is_in_line: bool,
 }
 
-impl<'a> Output<'a> {
+impl<'a> LineTracker<'a> {
     fn new(stream: &'a mut dyn Write) -> Self {
         Self { stream, is_in_line: false }
     }
 
-    /// Writes everything. If `ends_line`, the last line gets an end: the bar is drawn below it, and
-    /// would overwrite it.
+    /// Runs `write` and flushes. With `ends_line`, an unfinished last line gets a line feed, because the bar would
+    /// overwrite it.
     fn finish(
         mut self,
         ends_line: bool,
@@ -123,7 +125,7 @@ impl<'a> Output<'a> {
     }
 }
 
-impl Write for Output<'_> {
+impl Write for LineTracker<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let len = self.stream.write(bytes)?;
         if let Some(last) = bytes[..len].last() {
@@ -167,7 +169,7 @@ mod tests {
             [("a", true, "a\n"), ("a\n", true, "a\n"), ("", true, ""), ("a", false, "a")]
         {
             let mut written = Vec::new();
-            let output = Output::new(&mut written);
+            let output = LineTracker::new(&mut written);
             output.finish(ends_line, |to| to.write_all(text.as_bytes())).unwrap();
             assert_eq!(written, expected.as_bytes());
         }

@@ -24,23 +24,23 @@ use super::report::CommandReport;
 const FAILURES_MAX: usize = 20;
 const OUTPUT_BYTES_MAX: u64 = 2 << 10;
 
-/// A page that is looked at asks each second, so it learns of the end within this time.
+/// How long the run answers after its end. An open page asks every second.
 const LINGER: Duration = Duration::from_millis(1_500);
 /// After this time without a request, no page is open.
 const WATCHED_FOR: Duration = Duration::from_secs(3);
 
-pub(crate) type Request = oneshot::Sender<Run>;
+pub(crate) type StateRequest = oneshot::Sender<Run>;
 
-/// The run's side of the route.
+/// Receives the requests of the route, for the engine to answer.
 #[derive(Debug)]
 pub(crate) struct Dashboard {
-    requests: mpsc::Receiver<Request>,
+    requests: mpsc::Receiver<StateRequest>,
     last_request: Option<Instant>,
     failures: VecDeque<FailedCommand>,
 }
 
 impl Dashboard {
-    /// Returns it with its routes and its token.
+    /// Returns the dashboard, its routes and its token.
     ///
     /// # Errors
     /// If the system has no random numbers.
@@ -63,7 +63,7 @@ impl Dashboard {
     }
 
     /// Waits for a request. Cancel-safe.
-    pub(crate) async fn request(&mut self) -> Option<Request> {
+    pub(crate) async fn request(&mut self) -> Option<StateRequest> {
         let request = self.requests.recv().await;
         self.last_request = Some(Instant::now());
         request
@@ -82,7 +82,7 @@ impl Dashboard {
     }
 
     /// Answers `request` with the state of the run and the latest failures.
-    pub(crate) fn answer(&self, request: Request, run: Run) {
+    pub(crate) fn answer(&self, request: StateRequest, run: Run) {
         // The browser may have closed the connection.
         let _ = request.send(Run { failures: self.failures.iter().cloned().collect(), ..run });
     }
@@ -101,13 +101,15 @@ impl Dashboard {
 }
 
 /// The state as JSON; `None` if the run is gone.
-async fn ask(sender: &mpsc::Sender<Request>, has_token: bool) -> Option<String> {
+async fn ask(sender: &mpsc::Sender<StateRequest>, has_token: bool) -> Option<String> {
     let (request, answer) = oneshot::channel();
     sender.send(request).await.ok()?;
     let mut run = answer.await.ok()?;
     if !has_token {
         (run.has_texts, run.failures) = (false, Vec::new());
-        run.workload.running.iter_mut().for_each(|command| command.label.clear());
+        for command in &mut run.workload.running {
+            command.label.clear();
+        }
     }
     serde_json::to_string(&run).ok()
 }

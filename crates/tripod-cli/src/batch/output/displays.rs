@@ -8,7 +8,7 @@ use tokio::time::{Instant, Interval, interval_at};
 use tripod::MetricsCollector;
 
 use super::console_writer::ConsoleWriter;
-use super::dashboard::{Dashboard, Request};
+use super::dashboard::{Dashboard, StateRequest};
 use super::metrics_server::{self, Hosts};
 use super::progress::Progress;
 
@@ -23,7 +23,7 @@ pub(crate) struct Displays {
 #[derive(Debug)]
 pub(crate) enum Refresh {
     Progress,
-    Dashboard(Request),
+    Dashboard(StateRequest),
 }
 
 impl Displays {

@@ -10,12 +10,13 @@ use super::console_writer::ConsoleWriter;
 pub(crate) struct Headings {
     /// The task that has printed last.
     last: Option<Arc<str>>,
-    /// Whether its last line has no end.
+    /// Whether the last line of that task is unfinished.
     is_in_line: bool,
 }
 
 impl Headings {
-    /// To be called before output of `task` that ends with `end`. May block.
+    /// Prints the name of `task` unless it has also printed last. Call this before its output, which ends with
+    /// `end`. May block.
     pub(crate) fn announce(&mut self, task: &Arc<str>, end: &[u8], stderr: &ConsoleWriter) {
         if self.last.as_ref() != Some(task) {
             let line_end = if self.is_in_line { "\n" } else { "" };

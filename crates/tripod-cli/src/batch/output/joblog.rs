@@ -59,7 +59,7 @@ impl Joblog {
         self.path().map_or_else(|| "-".to_owned(), |path| path.display().to_string())
     }
 
-    /// Opens it, and writes the header where the table begins.
+    /// Opens the file, and writes the header if the table is new.
     fn open(&self, is_resumed: bool) -> io::Result<File> {
         let append = |path| File::options().create(true).append(true).open(path);
         let mut file = match self {
@@ -130,8 +130,8 @@ pub(crate) fn write_line(out: &mut Vec<u8>, number: u64, report: &CommandReport)
     let seconds = finished.wall_time.as_secs_f64();
     let bytes = finished.output.stream(Stream::Out).len();
     let signal = finished.outcome.signal().unwrap_or(0);
-    // A command that was stopped by the run, or never started, has neither. It must not look like a
-    // success.
+    // A command that the run has stopped, or never started, has neither exit code nor signal. It must not look like
+    // a success.
     let code = match finished.outcome.exit_code() {
         Some(code) => i32::from(code),
         None if signal == 0 => -1,

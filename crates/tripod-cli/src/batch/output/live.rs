@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use tokio::sync::Notify;
 use tripod_runner::command::Stream;
 
-use super::printer::Message;
+use super::printer::PrinterMessage;
 
 /// From this length on, a line is printed before it ends.
 const LINE_BYTES_MAX: usize = 1 << 20;
@@ -50,10 +50,10 @@ impl Tag {
     }
 }
 
-/// The way to the thread that writes.
+/// Sends live output to the printer's thread.
 #[derive(Debug, Clone)]
 pub(crate) struct LiveWriter {
-    messages: mpsc::Sender<Message>,
+    messages: mpsc::Sender<PrinterMessage>,
     unwritten: Arc<Unwritten>,
     /// Whether only complete lines are printed.
     by_line: bool,
@@ -77,7 +77,7 @@ impl Unwritten {
 
 impl LiveWriter {
     pub(crate) fn new(
-        messages: mpsc::Sender<Message>,
+        messages: mpsc::Sender<PrinterMessage>,
         unwritten: Arc<Unwritten>,
         by_line: bool,
     ) -> Self {
@@ -92,29 +92,29 @@ impl LiveWriter {
         if !text.is_empty() {
             self.unwritten.bytes.fetch_add(text.len(), Ordering::Relaxed);
             // The thread ends only after the run.
-            let _ = self.messages.send(Message::Text(stream, text, self.heading.clone()));
+            let _ = self.messages.send(PrinterMessage::Text(stream, text, self.heading.clone()));
         }
     }
 }
 
-/// The output of one command on its way.
+/// The live output of one command, with its unfinished lines.
 #[derive(Debug)]
-pub(crate) struct Live {
+pub(crate) struct LiveOutput {
     writer: LiveWriter,
     /// For standard output, then for standard error.
-    streams: [Lines; 2],
+    streams: [PendingLine; 2],
 }
 
 #[derive(Debug, Default)]
-struct Lines {
+struct PendingLine {
     tag: Option<Tag>,
     /// The beginning of a line that has not ended.
     unfinished: Vec<u8>,
 }
 
-impl Live {
+impl LiveOutput {
     pub(crate) fn new(writer: LiveWriter, tag: Option<Tag>) -> Self {
-        let lines = || Lines { tag: tag.clone(), unfinished: Vec::new() };
+        let lines = || PendingLine { tag: tag.clone(), unfinished: Vec::new() };
         Self { writer, streams: [lines(), lines()] }
     }
 
@@ -152,7 +152,7 @@ impl Live {
     }
 }
 
-impl Lines {
+impl PendingLine {
     fn take(&mut self) -> Vec<u8> {
         let text = std::mem::take(&mut self.unfinished);
         let Some(tag) = &mut self.tag else { return text };
@@ -170,12 +170,14 @@ mod tests {
     fn printed(by_line: bool, tag: Option<Tag>, parts: &[&str]) -> Vec<String> {
         let (messages, receiver) = mpsc::channel();
         let writer = LiveWriter::new(messages, Arc::default(), by_line);
-        let mut live = Live::new(writer, tag);
-        parts.iter().for_each(|part| live.write(Stream::Out, part.as_bytes()));
+        let mut live = LiveOutput::new(writer, tag);
+        for part in parts {
+            live.write(Stream::Out, part.as_bytes());
+        }
         live.finish();
         drop(live);
         let text = |message| match message {
-            Message::Text(Stream::Out, text, None) => String::from_utf8(text).unwrap(),
+            PrinterMessage::Text(Stream::Out, text, None) => String::from_utf8(text).unwrap(),
             other => panic!("{other:?}"),
         };
         receiver.into_iter().map(text).collect()

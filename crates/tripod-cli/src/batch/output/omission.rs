@@ -27,10 +27,10 @@ impl Skip {
 
 /// Why a job has no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cause {
-    /// There is no need to run it; that is no failure.
+pub(crate) enum OmissionCause {
+    /// The task does not have to run. This is not a failure.
     Skipped(Skip),
-    /// It depends on the task with this number, perhaps through others, and that has failed.
+    /// The task with this number has failed, and is a direct or indirect dependency.
     Failed(u64),
     /// The run was stopped.
     Stopped,
@@ -40,15 +40,15 @@ pub(crate) enum Cause {
 pub(crate) struct Omission {
     pub(crate) number: u64,
     pub(crate) name: String,
-    pub(crate) cause: Cause,
-    /// The name of the task in [`Cause::Failed`].
+    pub(crate) cause: OmissionCause,
+    /// The name of the task in [`OmissionCause::Failed`].
     pub(crate) failed_dependency: Option<String>,
 }
 
 impl Omission {
     /// The message for people. Tasks that could not be run are only counted in the summary.
     pub(crate) fn note(&self) -> Option<String> {
-        let Cause::Skipped(skip) = self.cause else { return None };
+        let OmissionCause::Skipped(skip) = self.cause else { return None };
         Some(format!("tripod: {} is {}", one_line(&self.name), skip.in_words()))
     }
 
@@ -67,9 +67,9 @@ impl Omission {
             failed_dependency: Option<&'a str>,
         }
         let (r#type, cause) = match self.cause {
-            Cause::Skipped(skip) => ("skipped", serde_json::to_value(skip)?),
-            Cause::Failed(_) => ("not_run", "dependency_failed".into()),
-            Cause::Stopped => ("not_run", "stopped".into()),
+            OmissionCause::Skipped(skip) => ("skipped", serde_json::to_value(skip)?),
+            OmissionCause::Failed(_) => ("not_run", "dependency_failed".into()),
+            OmissionCause::Stopped => ("not_run", "stopped".into()),
         };
         let (number, argument) = (self.number, self.name.as_str());
         let failed_dependency = self.failed_dependency.as_deref();

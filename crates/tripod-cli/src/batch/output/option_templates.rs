@@ -1,5 +1,5 @@
-//! What is made of the values of a command besides the command itself: the beginning of its lines,
-//! its directory and the files for its output.
+//! The options other than the command that can have placeholders: the tag before each line, the working directory,
+//! and the directory for results.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use super::results_dir::ResultsDir;
 use crate::batch::template::{Syntax, TemplateError, Text, Values};
 
 #[derive(Debug, Default)]
-pub(crate) struct Texts {
+pub(crate) struct OptionTemplates {
     tag: Option<Text>,
     directory: Option<Text>,
     pub(crate) results: Option<ResultsDir>,
@@ -24,7 +24,7 @@ pub(crate) enum TagOption<'a> {
     Text(&'a str),
 }
 
-impl Texts {
+impl OptionTemplates {
     /// # Errors
     /// If one of the options has an unknown placeholder.
     pub(crate) fn parse(

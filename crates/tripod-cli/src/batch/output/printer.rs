@@ -11,12 +11,12 @@ use tripod_text::printable::one_line;
 use super::console_writer::ConsoleWriter;
 use super::headings::Headings;
 use super::live::{LiveWriter, Unwritten};
-use super::report::{CommandReport, Record};
+use super::report::{CommandReport, JobResult};
 use super::summary::Summary;
 
 /// The format and the destination of results.
 #[derive(Debug, Clone)]
-pub(crate) struct Style {
+pub(crate) struct PrintStyle {
     pub(crate) json: bool,
     /// Whether each command is printed before its output.
     pub(crate) verbose: bool,
@@ -29,8 +29,8 @@ pub(crate) struct Style {
 
 /// What the thread writes.
 #[derive(Debug)]
-pub(crate) enum Message {
-    Report(Record),
+pub(crate) enum PrinterMessage {
+    Report(JobResult),
     /// Output of a command that runs, and its heading.
     Text(Stream, Vec<u8>, Option<Arc<str>>),
 }
@@ -38,14 +38,14 @@ pub(crate) enum Message {
 /// The thread that writes.
 #[derive(Debug)]
 pub(crate) struct Printer {
-    messages: thread_mpsc::Sender<Message>,
+    messages: thread_mpsc::Sender<PrinterMessage>,
     written: mpsc::UnboundedReceiver<Written>,
     unwritten: Arc<Unwritten>,
     backlog: usize,
-    style: Style,
+    style: PrintStyle,
 }
 
-/// What became of a message. Text that was written is not reported.
+/// The printer's answer to a message. Live text gets one only if it could not be written.
 #[derive(Debug)]
 struct Written {
     is_report: bool,
@@ -57,8 +57,8 @@ impl Printer {
     ///
     /// # Errors
     /// If the system refuses a thread.
-    pub(crate) fn start(style: Style) -> io::Result<Self> {
-        let (messages, receiver) = thread_mpsc::channel::<Message>();
+    pub(crate) fn start(style: PrintStyle) -> io::Result<Self> {
+        let (messages, receiver) = thread_mpsc::channel::<PrinterMessage>();
         let (sender, written) = mpsc::unbounded_channel();
         let unwritten = Arc::new(Unwritten::default());
         let (thread_style, thread_unwritten) = (style.clone(), Arc::clone(&unwritten));
@@ -68,8 +68,10 @@ impl Printer {
                 // If the reader of standard output is gone, print nothing more, not even failures.
                 let result = match &message {
                     _ if !is_open => Ok(()),
-                    Message::Report(record) => thread_style.write_record(record, &mut headings),
-                    Message::Text(stream, text, heading) => {
+                    PrinterMessage::Report(record) => {
+                        thread_style.write_record(record, &mut headings)
+                    }
+                    PrinterMessage::Text(stream, text, heading) => {
                         if let Some(heading) = heading {
                             headings.announce(heading, text, &thread_style.stderr);
                         }
@@ -77,10 +79,10 @@ impl Printer {
                     }
                 };
                 is_open &= !matches!(&result, Err(e) if e.kind() == io::ErrorKind::BrokenPipe);
-                if let Message::Text(_, text, _) = &message {
+                if let PrinterMessage::Text(_, text, _) = &message {
                     thread_unwritten.wrote(text.len());
                 }
-                let is_report = matches!(message, Message::Report(_));
+                let is_report = matches!(message, PrinterMessage::Report(_));
                 // Release the memory of the output before the run is notified.
                 drop(message);
                 if is_report || result.is_err() {
@@ -97,13 +99,13 @@ impl Printer {
     }
 
     /// Queues a result; results are written in the order of the calls.
-    pub(crate) fn print(&mut self, record: Record) {
+    pub(crate) fn print(&mut self, record: JobResult) {
         if !self.style.has_to_write(&record) {
             return;
         }
         self.backlog += 1;
         // The thread ends only after this sender is dropped.
-        let _ = self.messages.send(Message::Report(record));
+        let _ = self.messages.send(PrinterMessage::Report(record));
     }
 
     /// The number of results that are not yet written.
@@ -111,7 +113,7 @@ impl Printer {
         self.backlog
     }
 
-    /// Waits until another result is written, or text could not be. Cancel-safe.
+    /// Waits until another result is written, or until live text could not be written. Cancel-safe.
     ///
     /// # Errors
     /// If it could not be written.
@@ -144,11 +146,11 @@ impl Printer {
     }
 }
 
-impl Style {
+impl PrintStyle {
     /// Whether the report has anything to print. Most commands print nothing, and waking the thread
     /// for them would cost more than the rest of their handling.
-    fn has_to_write(&self, record: &Record) -> bool {
-        let Record::Command(report) = record else { return true };
+    fn has_to_write(&self, record: &JobResult) -> bool {
+        let JobResult::Command(report) = record else { return true };
         let is_composed = report.composed.is_some();
         self.json
             || self.verbose
@@ -167,18 +169,18 @@ impl Style {
         }
     }
 
-    fn write_record(&self, record: &Record, headings: &mut Headings) -> io::Result<()> {
+    fn write_record(&self, record: &JobResult, headings: &mut Headings) -> io::Result<()> {
         match record {
             _ if self.json => self.stderr.write_output(|stdout| {
                 let mut out = BufWriter::new(stdout);
                 match record {
-                    Record::Command(report) => report.write_json(&mut out)?,
-                    Record::Omitted(omission) => omission.write_json(&mut out)?,
+                    JobResult::Command(report) => report.write_json(&mut out)?,
+                    JobResult::Omitted(omission) => omission.write_json(&mut out)?,
                 }
                 out.flush()
             }),
-            Record::Command(report) => self.write_report(report, headings),
-            Record::Omitted(omission) => {
+            JobResult::Command(report) => self.write_report(report, headings),
+            JobResult::Omitted(omission) => {
                 if let Some(note) = omission.note().filter(|_| !self.quiet) {
                     self.stderr.write_printable(&note);
                 }

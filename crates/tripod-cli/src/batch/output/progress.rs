@@ -40,7 +40,7 @@ pub(crate) enum ProgressMode {
 
 /// A snapshot of a run.
 #[derive(Debug, Clone)]
-pub(crate) struct View {
+pub(crate) struct ProgressSnapshot {
     /// The number of arguments read so far, and whether there are more.
     pub(crate) total: u64,
     pub(crate) is_total_final: bool,
@@ -50,7 +50,7 @@ pub(crate) struct View {
     pub(crate) eta: Option<Eta>,
     pub(crate) memory_used_bytes: u64,
     pub(crate) memory_budget_bytes: u64,
-    /// The system memory that commands are waiting for.
+    /// Why no command starts, if the system is short of memory.
     pub(crate) shortage: Option<Shortage>,
     pub(crate) running: Vec<RunningLine>,
 }
@@ -68,11 +68,11 @@ pub(crate) struct RunningLine {
 /// Shows the progress of a run.
 #[derive(Debug)]
 pub(crate) struct Progress {
-    kind: Kind,
+    kind: Presentation,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum Presentation {
     None,
     Lines,
     Bar(Bar),
@@ -88,11 +88,11 @@ struct Bar {
 impl Progress {
     pub(crate) fn new(mode: ProgressMode) -> Self {
         let kind = match mode {
-            ProgressMode::None => Kind::None,
-            ProgressMode::Lines => Kind::Lines,
-            ProgressMode::Bar => Kind::Bar(Bar::new()),
-            ProgressMode::Auto if has_terminal_for_itself() => Kind::Bar(Bar::new()),
-            ProgressMode::Auto => Kind::Lines,
+            ProgressMode::None => Presentation::None,
+            ProgressMode::Lines => Presentation::Lines,
+            ProgressMode::Bar => Presentation::Bar(Bar::new()),
+            ProgressMode::Auto if has_terminal_for_itself() => Presentation::Bar(Bar::new()),
+            ProgressMode::Auto => Presentation::Lines,
         };
         Self { kind }
     }
@@ -100,48 +100,48 @@ impl Progress {
     /// The time between two updates; `None` if nothing is shown.
     pub(crate) fn interval(&self) -> Option<Duration> {
         match self.kind {
-            Kind::None => None,
-            Kind::Lines => Some(LINE_EVERY),
-            Kind::Bar(_) => Some(BAR_EVERY),
+            Presentation::None => None,
+            Presentation::Lines => Some(LINE_EVERY),
+            Presentation::Bar(_) => Some(BAR_EVERY),
         }
     }
 
-    /// How long the labels of commands may be to fit on the terminal, with all that stands before them.
+    /// The longest label of a running command that still fits on a line of the terminal.
     pub(crate) fn label_width_max(&self) -> usize {
         const BEFORE: usize = 30;
         const LEAST: usize = 20;
         const MOST: usize = 100;
         match self.kind {
-            Kind::Bar(_) => {
+            Presentation::Bar(_) => {
                 let (_, columns) = console::Term::stderr().size();
                 usize::from(columns).saturating_sub(BEFORE).clamp(LEAST, MOST)
             }
-            Kind::None | Kind::Lines => MOST,
+            Presentation::None | Presentation::Lines => MOST,
         }
     }
 
     /// The bar, for the writer of other messages.
     pub(crate) fn bar(&self) -> Option<MultiProgress> {
         match &self.kind {
-            Kind::Bar(bar) => Some(bar.multi.clone()),
-            Kind::None | Kind::Lines => None,
+            Presentation::Bar(bar) => Some(bar.multi.clone()),
+            Presentation::None | Presentation::Lines => None,
         }
     }
 
     /// Shows `view`.
-    pub(crate) fn update(&mut self, view: &View, stderr: &ConsoleWriter) {
+    pub(crate) fn update(&mut self, view: &ProgressSnapshot, stderr: &ConsoleWriter) {
         match &mut self.kind {
-            Kind::None => {}
-            Kind::Lines => stderr.printable(format!("tripod: {view}")),
-            // In the background, the terminal belongs to others.
-            Kind::Bar(bar) if is_in_foreground() => bar.draw(view),
-            Kind::Bar(_) => {}
+            Presentation::None => {}
+            Presentation::Lines => stderr.printable(format!("tripod: {view}")),
+            // A process in the background must not draw on the terminal.
+            Presentation::Bar(bar) if is_in_foreground() => bar.draw(view),
+            Presentation::Bar(_) => {}
         }
     }
 
     /// Takes the bar away until the next update, so that others can write in its place.
     pub(crate) fn suspend(&self) {
-        if let Kind::Bar(bar) = &self.kind {
+        if let Presentation::Bar(bar) = &self.kind {
             // A terminal that is gone needs no clearing.
             let _ = bar.multi.clear();
         }
@@ -149,7 +149,7 @@ impl Progress {
 
     /// Takes the bar away.
     pub(crate) fn finish(&mut self) {
-        if let Kind::Bar(bar) = &mut self.kind {
+        if let Presentation::Bar(bar) = &mut self.kind {
             for line in bar.running.drain(..) {
                 line.finish_and_clear();
             }
@@ -158,8 +158,8 @@ impl Progress {
     }
 }
 
-/// Whether standard error is a terminal on which nobody else writes: the reader of a pipe, such as `tee`, may do so,
-/// and the bar would hide its lines.
+/// Whether standard error is a terminal that no other program writes on. The reader of a pipe, such as `tee`, may
+/// do so, and the bar would hide its lines.
 fn has_terminal_for_itself() -> bool {
     let is_pipe =
         files::file_type(std::io::stdout()).is_some_and(|kind| kind.is_fifo() || kind.is_socket());
@@ -173,11 +173,10 @@ fn is_in_foreground() -> bool {
 
 impl Bar {
     fn new() -> Self {
-        let target = match std::io::stderr().is_terminal() {
-            true => {
-                ProgressDrawTarget::term_like_with_hz(Box::new(BarScreen::new()), DRAWS_PER_SECOND)
-            }
-            false => ProgressDrawTarget::hidden(),
+        let target = if std::io::stderr().is_terminal() {
+            ProgressDrawTarget::term_like_with_hz(Box::new(BarScreen::new()), DRAWS_PER_SECOND)
+        } else {
+            ProgressDrawTarget::hidden()
         };
         let multi = MultiProgress::with_draw_target(target);
         let main = multi.add(ProgressBar::new(0));
@@ -188,7 +187,7 @@ impl Bar {
         Self { multi, main, running: Vec::new() }
     }
 
-    fn draw(&mut self, view: &View) {
+    fn draw(&mut self, view: &ProgressSnapshot) {
         self.main.set_length(view.total.max(1));
         self.main.set_position(view.done);
         let (_, columns) = console::Term::stderr().size();
@@ -215,8 +214,8 @@ impl Bar {
     }
 }
 
-impl View {
-    /// What is shown, the most useful first.
+impl ProgressSnapshot {
+    /// The parts of the status line, the most useful first.
     fn parts(&self) -> Vec<String> {
         let open = if self.is_total_final { "" } else { "+" };
         let elapsed = Elapsed(self.elapsed);
@@ -233,9 +232,10 @@ impl View {
         }
         if let Some(Eta { earliest, latest }) = self.eta {
             let [earliest, latest] = [earliest, latest].map(|time| Elapsed(time).to_string());
-            parts.push(match earliest == latest {
-                true => format!("ETA {latest}"),
-                false => format!("ETA {earliest} to {latest}"),
+            parts.push(if earliest == latest {
+                format!("ETA {latest}")
+            } else {
+                format!("ETA {earliest} to {latest}")
             });
         }
         let (used, budget) = (Size(self.memory_used_bytes), Size(self.memory_budget_bytes));
@@ -243,7 +243,7 @@ impl View {
         parts
     }
 
-    /// As many parts as fit into `width`: half a number would be a wrong one.
+    /// As many whole parts as fit into `width`. A part is never cut, because half a number would be a wrong number.
     fn fitting(&self, width: usize) -> String {
         let mut text = String::new();
         for part in self.parts() {
@@ -258,7 +258,7 @@ impl View {
     }
 }
 
-impl fmt::Display for View {
+impl fmt::Display for ProgressSnapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.parts().join(", "))?;
         let named = self.running.iter().filter(|line| line.number.is_none());
@@ -287,8 +287,8 @@ impl fmt::Display for RunningLine {
 mod tests {
     use super::*;
 
-    fn view() -> View {
-        View {
+    fn view() -> ProgressSnapshot {
+        ProgressSnapshot {
             total: 200,
             is_total_final: true,
             done: 50,
@@ -306,12 +306,12 @@ mod tests {
     fn the_end_is_expected_within_a_range() {
         let eta = |earliest, latest| {
             let [earliest, latest] = [earliest, latest].map(Duration::from_secs);
-            View { eta: Some(Eta { earliest, latest }), ..view() }.to_string()
+            ProgressSnapshot { eta: Some(Eta { earliest, latest }), ..view() }.to_string()
         };
         let (done, memory) = ("50/200 done in 20.0 s, 0 running, ETA", "memory 300 MiB of 1 GiB");
         assert_eq!(eta(30, 75), format!("{done} 30.0 s to 1m 15s, {memory}"));
         assert_eq!(eta(75, 75), format!("{done} 1m 15s, {memory}"));
-        let unread = View { is_total_final: false, ..view() };
+        let unread = ProgressSnapshot { is_total_final: false, ..view() };
         assert_eq!(
             unread.to_string(),
             "50/200+ done in 20.0 s, 0 running, memory 300 MiB of 1 GiB"
@@ -331,7 +331,8 @@ mod tests {
             let (elapsed, used_bytes) = (Duration::ZERO, 0);
             let running =
                 |label: char| RunningLine { number, label: label.into(), elapsed, used_bytes };
-            View { running: ('a'..).take(count).map(running).collect(), ..view() }.to_string()
+            ProgressSnapshot { running: ('a'..).take(count).map(running).collect(), ..view() }
+                .to_string()
         };
         assert!(line(2, None).ends_with("1 GiB; running: a, b"));
         assert!(line(10, None).ends_with("g, h and 2 more"));

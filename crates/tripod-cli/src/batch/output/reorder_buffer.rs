@@ -4,21 +4,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::report::Record;
+use super::report::JobResult;
 
 /// How many results may be in files before no more commands start.
 const FILES_MAX: usize = 128;
 
 #[derive(Debug)]
 pub(crate) struct ReorderBuffer {
-    records: BTreeMap<u64, Record>,
+    records: BTreeMap<u64, JobResult>,
     /// The memory that their output uses.
     bytes: u64,
     /// The number of results in files, which have a limit.
     files: usize,
     /// The number of the next result to print.
     next: u64,
-    /// The numbers for which no result waits.
+    /// The numbers of results that are printed whenever they arrive.
     unordered: BTreeSet<u64>,
 }
 
@@ -43,10 +43,11 @@ impl ReorderBuffer {
     ///
     /// # Errors
     /// If the file cannot be created. The result is still added.
-    pub(crate) fn add(&mut self, mut record: Record, bytes_max: u64) -> io::Result<()> {
-        let spilled = match self.bytes + memory_bytes(&record) > bytes_max {
-            true => spill(&mut record),
-            false => Ok(()),
+    pub(crate) fn add(&mut self, mut record: JobResult, bytes_max: u64) -> io::Result<()> {
+        let spilled = if self.bytes + memory_bytes(&record) > bytes_max {
+            spill(&mut record)
+        } else {
+            Ok(())
         };
         self.bytes += memory_bytes(&record);
         self.files += usize::from(is_in_files(&record));
@@ -55,7 +56,7 @@ impl ReorderBuffer {
     }
 
     /// Returns the next result, if it has arrived.
-    pub(crate) fn take_next(&mut self) -> Option<Record> {
+    pub(crate) fn take_next(&mut self) -> Option<JobResult> {
         let record = self.records.remove(&self.next)?;
         self.advance();
         self.bytes -= memory_bytes(&record);
@@ -71,7 +72,7 @@ impl ReorderBuffer {
     }
 
     /// Returns all remaining results, in order.
-    pub(crate) fn take_rest(&mut self) -> impl Iterator<Item = Record> + use<> {
+    pub(crate) fn take_rest(&mut self) -> impl Iterator<Item = JobResult> + use<> {
         (self.bytes, self.files) = (0, 0);
         std::mem::take(&mut self.records).into_values()
     }
@@ -89,17 +90,17 @@ impl ReorderBuffer {
     }
 }
 
-fn memory_bytes(record: &Record) -> u64 {
-    let Record::Command(report) = record else { return 0 };
+fn memory_bytes(record: &JobResult) -> u64 {
+    let JobResult::Command(report) = record else { return 0 };
     report.finished.output.memory_bytes() as u64
 }
 
-fn is_in_files(record: &Record) -> bool {
-    matches!(record, Record::Command(report) if report.finished.output.is_in_files())
+fn is_in_files(record: &JobResult) -> bool {
+    matches!(record, JobResult::Command(report) if report.finished.output.is_in_files())
 }
 
-fn spill(record: &mut Record) -> io::Result<()> {
-    let Record::Command(report) = record else { return Ok(()) };
+fn spill(record: &mut JobResult) -> io::Result<()> {
+    let JobResult::Command(report) = record else { return Ok(()) };
     report.finished.output.spill().map_err(|error| {
         let folder = std::env::temp_dir();
         let text = format!("cannot keep output in {}: {error}", folder.display());

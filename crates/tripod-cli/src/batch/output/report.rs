@@ -1,4 +1,4 @@
-//! The reports of a run: a record per command and a summary, as text or JSON.
+//! The result of a command, as a failure message or as a JSON record.
 //!
 //! The JSON is described in `docs/formats/runs.md`; a change that breaks a reader raises
 //! [`VERSION`].
@@ -15,7 +15,7 @@ use tripod_runner::command::Stream;
 use tripod_text::printable::{label, one_line};
 use tripod_text::units::{unix_ms, whole_ms};
 
-use super::capture::{Finished, Stored};
+use super::capture::{CapturedStream, Finished};
 use super::composed::Composed;
 use super::live::Tag;
 use super::omission::Omission;
@@ -27,9 +27,9 @@ pub(super) const VERSION: u32 = 1;
 /// The maximum length of a failed command in messages.
 const COMMAND_WIDTH_MAX: usize = 400;
 
-/// What is reported of a job.
+/// The final result of a job.
 #[derive(Debug)]
-pub(crate) enum Record {
+pub(crate) enum JobResult {
     Command(Box<CommandReport>),
     Omitted(Omission),
 }
@@ -51,13 +51,13 @@ pub(crate) struct CommandReport {
     pub(crate) tag: Option<Tag>,
     /// The name above its output.
     pub(crate) heading: Option<Arc<str>>,
-    /// Whether it has failed, and may.
+    /// Whether the task has failed and has `may_fail`.
     pub(crate) is_failure_allowed: bool,
-    /// The command of a front end, which prints it.
+    /// Set if a front end has composed the command. The front end then prints the result.
     pub(crate) composed: Option<Arc<dyn Composed>>,
 }
 
-impl Record {
+impl JobResult {
     pub(crate) fn number(&self) -> u64 {
         match self {
             Self::Command(report) => report.number,
@@ -79,9 +79,10 @@ impl CommandReport {
         };
         let command = label(&self.command, COMMAND_WIDTH_MAX);
         let reason = one_line(self.finished.reason(self.budget_bytes));
-        let name = match self.is_named {
-            true => label(self.values.text(), COMMAND_WIDTH_MAX),
-            false => format!("#{}", self.number),
+        let name = if self.is_named {
+            label(self.values.text(), COMMAND_WIDTH_MAX)
+        } else {
+            format!("#{}", self.number)
         };
         let allowed = if self.is_failure_allowed { ", allowed" } else { "" };
         format!("{name} failed ({reason}{attempts}{allowed}): {command}")
@@ -152,11 +153,11 @@ fn serialize_bytes<M: SerializeMap>(
     }
 }
 
-/// The same for output that may be too large for memory: it is read in pieces.
+/// Like [`serialize_bytes`], for output that may be too large for memory and is read in pieces.
 fn serialize_stored<M: SerializeMap>(
     map: &mut M,
     [text_name, base64_name]: [&'static str; 2],
-    stored: &Stored,
+    stored: &CapturedStream,
 ) -> Result<(), M::Error> {
     if is_utf8(stored).map_err(M::Error::custom)? {
         map.serialize_entry(text_name, &StoredText(stored))
@@ -168,7 +169,7 @@ fn serialize_stored<M: SerializeMap>(
 /// Passes the text of `stored` to `take`, split only between characters. Returns false if it is not
 /// valid UTF-8.
 fn for_each_text(
-    stored: &Stored,
+    stored: &CapturedStream,
     mut take: impl FnMut(&str) -> io::Result<()>,
 ) -> io::Result<bool> {
     let mut pending = Vec::new();
@@ -195,12 +196,12 @@ fn for_each_text(
     Ok(is_text && pending.is_empty())
 }
 
-fn is_utf8(stored: &Stored) -> io::Result<bool> {
+fn is_utf8(stored: &CapturedStream) -> io::Result<bool> {
     for_each_text(stored, |_| Ok(()))
 }
 
 /// Serialized through `Display`, because JSON then escapes the text while writing, without a copy.
-struct StoredText<'a>(&'a Stored);
+struct StoredText<'a>(&'a CapturedStream);
 
 impl Serialize for StoredText<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -215,7 +216,7 @@ impl fmt::Display for StoredText<'_> {
     }
 }
 
-struct StoredBase64<'a>(&'a Stored);
+struct StoredBase64<'a>(&'a CapturedStream);
 
 impl Serialize for StoredBase64<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -8,14 +8,14 @@ use tripod_runner::{Limits, Need};
 
 use super::printer::Printer;
 use super::reorder_buffer::ReorderBuffer;
-use super::report::Record;
+use super::report::JobResult;
 use super::summary::Summary;
 
 /// The maximum number of failures that the summary repeats.
 const FAILURES_LISTED_MAX: usize = 20;
 
 #[derive(Debug)]
-pub(crate) struct Results {
+pub(crate) struct ResultQueue {
     pub(crate) printer: Printer,
     is_in_order: bool,
     reorder_buffer: ReorderBuffer,
@@ -26,7 +26,7 @@ pub(crate) struct Results {
     failures: Vec<String>,
 }
 
-impl Results {
+impl ResultQueue {
     /// The results of `services` have no place in the order: a service ends after its users, whose results must not
     /// wait for it.
     pub(crate) fn new(
@@ -45,7 +45,7 @@ impl Results {
         }
     }
 
-    /// Whether another command, with this number, can start.
+    /// Whether the command with this number may start, or too many results are waiting.
     pub(crate) fn has_room_for(&self, number: u64) -> bool {
         self.reorder_buffer.has_room_for(number)
     }
@@ -80,8 +80,8 @@ impl Results {
     ///
     /// # Errors
     /// If its output needs a file that cannot be created. The result is still buffered.
-    pub(crate) fn show(&mut self, record: Record) -> io::Result<()> {
-        if let Record::Command(report) = &record
+    pub(crate) fn show(&mut self, record: JobResult) -> io::Result<()> {
+        if let JobResult::Command(report) = &record
             && !report.is_success()
             && self.failures.len() < FAILURES_LISTED_MAX
         {

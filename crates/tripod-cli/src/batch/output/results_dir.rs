@@ -11,11 +11,11 @@ use tripod_runner::command::{Outcome, Stream};
 use super::capture::{Capture, Finished};
 use crate::batch::template::{Text, Values};
 
-/// Where the files are.
+/// The directory, or the pattern for file names, that `--results` has given.
 #[derive(Debug, Clone)]
 pub(crate) struct ResultsDir {
     path: Text,
-    /// The names of the values, which else are called 1, 2 ...
+    /// The names of the columns. Without them, the directories are called 1, 2 and so on.
     names: Vec<Vec<u8>>,
 }
 
@@ -57,7 +57,7 @@ impl ResultsDir {
 }
 
 impl ResultFiles {
-    /// Writes the output of a command that has ended. It counts as failed if that is impossible.
+    /// Writes the output of a command that has ended. If that is impossible, the command counts as failed.
     pub(crate) fn write(&self, mut finished: Finished) -> Finished {
         if let Err((path, error)) = self.copy(&finished.output) {
             let text = format!("its output could not be written to {}: {error}", path.display());

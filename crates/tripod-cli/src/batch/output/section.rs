@@ -13,21 +13,21 @@ pub(crate) struct Section {
 }
 
 impl Section {
-    /// Whether its file has all of it: after a power failure, the end may be missing.
+    /// Whether the file has the whole section. After a power failure, the end may be missing.
     pub(crate) fn is_whole(&self) -> bool {
         self.path.symlink_metadata().is_ok_and(|file| file.len() >= self.start + self.bytes)
     }
 
-    /// Its last `bytes`.
+    /// The last `bytes` of the section.
     pub(crate) fn tail(self, bytes: u64) -> Self {
         let cut = self.bytes.saturating_sub(bytes);
         Self { start: self.start + cut, bytes: self.bytes - cut, ..self }
     }
 
-    /// Reads it from its file, which the caller has opened.
+    /// Returns a reader of the section in `file`, which the caller has opened.
     ///
     /// # Errors
-    /// If the system cannot move in the file.
+    /// If seeking fails.
     pub(crate) fn read_from(&self, mut file: File) -> io::Result<Take<File>> {
         file.seek(SeekFrom::Start(self.start))?;
         Ok(file.take(self.bytes))

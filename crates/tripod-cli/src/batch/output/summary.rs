@@ -17,7 +17,7 @@ pub(crate) struct Summary {
     pub(crate) commands: u64,
     pub(crate) succeeded: u64,
     pub(crate) failed: u64,
-    /// Those of the failed that may fail.
+    /// How many of the failed tasks have `may_fail`.
     pub(crate) failed_allowed: u64,
     /// Tasks that did not have to run.
     pub(crate) skipped: u64,

@@ -4,14 +4,14 @@ use tokio::sync::oneshot;
 use tripod_runner::command::Stream;
 
 #[derive(Debug)]
-pub(crate) struct Lookout {
+pub(crate) struct TextWatch {
     text: Vec<u8>,
     /// The end of each stream so far, in which the text may have begun.
     tails: [Vec<u8>; 2],
     seen: Option<oneshot::Sender<()>>,
 }
 
-impl Lookout {
+impl TextWatch {
     /// Returns the watch, and a receiver that completes when `text` has been printed.
     pub(crate) fn new(text: &str) -> (Self, oneshot::Receiver<()>) {
         let (sender, seen) = oneshot::channel();
@@ -38,12 +38,12 @@ mod tests {
 
     #[test]
     fn a_text_is_found_across_pieces_of_one_stream() {
-        let (mut lookout, _probe) = Lookout::new("ready");
-        lookout.read(Stream::Out, b"it is almost rea");
-        lookout.read(Stream::Err, b"dy");
-        lookout.read(Stream::Out, b"d");
-        assert!(lookout.seen.is_some());
-        lookout.read(Stream::Out, b"y now");
-        assert!(lookout.seen.is_none());
+        let (mut text_watch, _probe) = TextWatch::new("ready");
+        text_watch.read(Stream::Out, b"it is almost rea");
+        text_watch.read(Stream::Err, b"dy");
+        text_watch.read(Stream::Out, b"d");
+        assert!(text_watch.seen.is_some());
+        text_watch.read(Stream::Out, b"y now");
+        assert!(text_watch.seen.is_none());
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tripod_text::printable::one_line;
 
-use super::freshness::{Claim, Tracked, Verdict};
+use super::freshness::{Claim, Freshness, TrackedTask};
 use super::job::Job;
 use crate::batch::output::ConsoleWriter;
 
@@ -20,14 +20,14 @@ use crate::batch::output::ConsoleWriter;
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
 const NO_PANIC: &str = "hashing does not panic, and the runtime ends after it";
 
-/// The jobs of which it is not yet known whether they are up to date.
+/// The jobs whose up-to-date check has not ended.
 pub(crate) struct Checks {
     jobs: BTreeMap<u64, Job>,
-    /// Those of them that wait for another run.
+    /// The numbers of the jobs that wait for another run.
     locked: HashSet<u64>,
-    /// One for each thread. They are given in the order in which jobs were added.
+    /// Limits how many checks run at once. Permits are granted in the order in which jobs were added.
     permits: Arc<Semaphore>,
-    verdicts: FuturesUnordered<BoxFuture<'static, (u64, Verdict)>>,
+    results: FuturesUnordered<BoxFuture<'static, (u64, Freshness)>>,
     recorder: Recorder,
     abandon: watch::Sender<bool>,
 }
@@ -46,7 +46,7 @@ impl Checks {
             jobs: BTreeMap::new(),
             locked: HashSet::new(),
             permits: Arc::new(Semaphore::new(running_max.get().min(Semaphore::MAX_PERMITS))),
-            verdicts: FuturesUnordered::new(),
+            results: FuturesUnordered::new(),
             recorder: Recorder { stderr, is_abandoned },
             abandon,
         }
@@ -56,47 +56,47 @@ impl Checks {
         self.jobs.is_empty()
     }
 
-    /// Whether a verdict will come without the help of another run. Two runs that each held back
-    /// their tasks for those of the other would wait for ever.
+    /// Whether a check is under way that does not depend on another run. Only such a check may hold back other
+    /// tasks: two runs could otherwise wait for each other for ever.
     pub(crate) fn is_comparing(&self) -> bool {
         self.jobs.len() > self.locked.len()
     }
 
-    pub(crate) fn add(&mut self, job: Job, task: Tracked) {
+    pub(crate) fn add(&mut self, job: Job, task: TrackedTask) {
         let (number, has_succeeded) = (job.number, job.finished.is_some());
         let permits = Arc::clone(&self.permits);
         self.jobs.insert(number, job);
-        self.verdicts
+        self.results
             .push(Box::pin(async move { (number, check(task, has_succeeded, &permits).await) }));
     }
 
     /// Checks a job that was [locked](Verdict::Locked) again and again, until it is not.
-    pub(crate) fn add_locked(&mut self, job: Job, task: Tracked) {
+    pub(crate) fn add_locked(&mut self, job: Job, task: TrackedTask) {
         let (number, has_succeeded) = (job.number, job.finished.is_some());
         let permits = Arc::clone(&self.permits);
         self.jobs.insert(number, job);
         self.locked.insert(number);
-        self.verdicts.push(Box::pin(async move {
+        self.results.push(Box::pin(async move {
             loop {
                 tokio::time::sleep(LOCK_PAUSE).await;
                 match check(task.clone(), has_succeeded, &permits).await {
-                    Verdict::Locked => {}
-                    verdict => return (number, verdict),
+                    Freshness::Locked => {}
+                    freshness => return (number, freshness),
                 }
             }
         }));
     }
 
     /// Waits for the next verdict; `None` if no job is being checked. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Option<(Job, Verdict)> {
-        let (number, verdict) = self.verdicts.next().await?;
+    pub(crate) async fn next(&mut self) -> Option<(Job, Freshness)> {
+        let (number, freshness) = self.results.next().await?;
         self.locked.remove(&number);
-        Some((self.jobs.remove(&number)?, verdict))
+        Some((self.jobs.remove(&number)?, freshness))
     }
 
     /// Gives all jobs back without waiting for their verdicts.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = Job> {
-        self.verdicts.clear();
+        self.results.clear();
         self.locked.clear();
         std::mem::take(&mut self.jobs).into_values()
     }
@@ -105,13 +105,13 @@ impl Checks {
         self.recorder.clone()
     }
 
-    /// Lets no recorder wait any longer: hashing large outputs takes minutes.
+    /// Stops waiting for records to be written, since hashing large outputs can take minutes.
     pub(crate) fn abandon(&self) {
         self.abandon.send_replace(true);
     }
 }
 
-async fn check(task: Tracked, has_succeeded: bool, permits: &Semaphore) -> Verdict {
+async fn check(task: TrackedTask, has_succeeded: bool, permits: &Semaphore) -> Freshness {
     let _permit = permits.acquire().await;
     spawn_blocking(move || task.check(has_succeeded)).await.expect(NO_PANIC)
 }

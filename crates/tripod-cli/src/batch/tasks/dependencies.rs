@@ -1,5 +1,5 @@
-//! Holds back jobs until their dependencies have succeeded, and those that always run until the
-//! finale: the time after all others.
+//! Holds back jobs until their dependencies have succeeded. Tasks with `always` are held until all others have
+//! ended; that last phase of a run is called the finale.
 //!
 //! A service counts as done once it could start; [`super::services`] starts it for the tasks that
 //! really run. The scheduler has dependencies as well, but there each attempt is a task: a failed
@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 
 use super::job::Job;
 use super::step::{Effect, Step, Steps};
-use super::work::{NamedTask, Role, place_of};
+use super::work::{NamedTask, Role, index_of};
 
 #[derive(Debug)]
 pub(crate) struct Dependencies {
-    /// By the place of the task; empty for `tripod map`.
-    nodes: Vec<Node>,
+    /// One for each task; empty for `tripod map`.
+    nodes: Vec<DependencyNode>,
     held: BTreeMap<u64, Job>,
     /// How many ordinary tasks have not ended.
     open: usize,
@@ -22,11 +22,11 @@ pub(crate) struct Dependencies {
 }
 
 #[derive(Debug, Default)]
-struct Node {
+struct DependencyNode {
     is_service: bool,
     is_always: bool,
     dependents: Vec<u64>,
-    /// How many things it still waits for: dependencies, and the finale.
+    /// How many dependencies have not ended, plus one if the task waits for the finale.
     missing: usize,
     /// Whether a dependency has run in this run, and not in one that it resumes.
     is_stale: bool,
@@ -34,19 +34,24 @@ struct Node {
 
 impl Dependencies {
     pub(crate) fn of(tasks: &[NamedTask]) -> Self {
-        let mut nodes = Vec::<Node>::with_capacity(tasks.len());
+        let mut nodes = Vec::<DependencyNode>::with_capacity(tasks.len());
         for (task, number) in tasks.iter().zip(1..) {
             let (is_service, is_always) = (task.service().is_some(), task.role == Role::Always);
             let mut missing = usize::from(is_always);
             for needed in &task.after {
-                let needed = &mut nodes[place_of(*needed)];
+                let needed = &mut nodes[index_of(*needed)];
                 // The finale comes after all other tasks, however they have ended.
                 if needed.is_always == is_always {
                     needed.dependents.push(number);
                     missing += 1;
                 }
             }
-            nodes.push(Node { is_service, is_always, missing, ..Node::default() });
+            nodes.push(DependencyNode {
+                is_service,
+                is_always,
+                missing,
+                ..DependencyNode::default()
+            });
         }
         let open = tasks.iter().filter(|task| task.role == Role::Ordinary).count();
         Self { nodes, held: BTreeMap::new(), open, is_in_finale: false }
@@ -54,22 +59,22 @@ impl Dependencies {
 
     /// Adds a job. All are added before the first one ends.
     pub(crate) fn add(&mut self, job: Job, steps: &mut Steps) {
-        match self.nodes.get(place_of(job.number)) {
+        match self.nodes.get(index_of(job.number)) {
             Some(node) if node.missing > 0 => drop(self.held.insert(job.number, job)),
             _ => steps.push_back(Step::Release(job)),
         }
     }
 
-    /// Lets the dependents of a service go on that could start now.
+    /// Releases the dependents of a service that could start now.
     pub(crate) fn offer(&mut self, service: u64, has_changed: bool, steps: &mut Steps) {
-        for dependent in self.nodes[place_of(service)].dependents.clone() {
+        for dependent in self.nodes[index_of(service)].dependents.clone() {
             self.count_down(dependent, has_changed, steps);
         }
     }
 
     /// Records the end of a job.
     pub(crate) fn ended(&mut self, number: u64, effect: Effect, steps: &mut Steps) {
-        let Some(node) = self.nodes.get_mut(place_of(number)) else { return };
+        let Some(node) = self.nodes.get_mut(index_of(number)) else { return };
         let (is_service, is_always) = (node.is_service, node.is_always);
         self.open -= usize::from(!is_service && !is_always);
         for dependent in std::mem::take(&mut node.dependents) {
@@ -85,7 +90,7 @@ impl Dependencies {
     }
 
     fn count_down(&mut self, number: u64, is_stale: bool, steps: &mut Steps) {
-        let node = &mut self.nodes[place_of(number)];
+        let node = &mut self.nodes[index_of(number)];
         node.missing -= 1;
         node.is_stale |= is_stale;
         if node.missing == 0
@@ -105,7 +110,7 @@ impl Dependencies {
 
     pub(crate) fn begin_finale(&mut self, steps: &mut Steps) {
         self.is_in_finale = true;
-        let is_always = |number: &u64| self.nodes[place_of(*number)].is_always;
+        let is_always = |number: &u64| self.nodes[index_of(*number)].is_always;
         for number in self.held.keys().copied().filter(is_always).collect::<Vec<_>>() {
             self.count_down(number, false, steps);
         }
@@ -115,11 +120,11 @@ impl Dependencies {
         self.is_in_finale
     }
 
-    /// Gives the held jobs back, except for those of the finale if it `is_spared`.
+    /// Removes and returns the held jobs. If the finale `is_spared`, its jobs stay.
     pub(crate) fn drain(&mut self, is_spared: bool) -> impl Iterator<Item = Job> {
         let nodes = &self.nodes;
         let goes =
-            move |number: &u64, _: &mut Job| !(is_spared && nodes[place_of(*number)].is_always);
+            move |number: &u64, _: &mut Job| !(is_spared && nodes[index_of(*number)].is_always);
         self.held.extract_if(.., goes).map(|(_, job)| job)
     }
 

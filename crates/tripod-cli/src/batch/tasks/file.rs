@@ -12,14 +12,14 @@ use tripod_machine::estimates::Kind;
 use tripod_machine::ledger;
 use tripod_runner::Limits;
 
-use super::freshness::{RecordStore, Tracked, Tracking};
+use super::freshness::{RecordStore, TrackedTask, Tracking};
 use super::work::{CommandOptions, NamedTask};
 use crate::batch::template::Shell;
 use error::TaskFileError;
 use order::Ordered;
 use preamble::Preamble;
 pub(crate) use source::TaskFile;
-use task::{Context, Task};
+use task::{FileContext, FileTask};
 
 mod command;
 mod dotenv;
@@ -58,10 +58,10 @@ impl TaskList {
         let invalid = |problems| TaskFileError::invalid(&file.shown(), problems);
         let preamble = Preamble::read(&file.contents.preamble, vars)
             .map_err(|problem| invalid(vec![problem]))?;
-        let context = Context { preamble: &preamble, options: defaults, limits, ledger };
+        let context = FileContext { preamble: &preamble, options: defaults, limits, ledger };
         let (mut tasks, mut problems) = (Vec::new(), Vec::new());
         for entry in &file.contents.entries {
-            match Task::read(entry, context) {
+            match FileTask::read(entry, context) {
                 Ok(read) => tasks.extend(read),
                 Err(found) => problems.extend(found),
             }
@@ -122,7 +122,7 @@ impl TaskList {
             recipes.extend(has_records.then(|| task.into_recipe(&new, shell, needs)));
             named.push(new);
         }
-        for (task, tracked) in named.iter_mut().zip(Tracked::all(recipes, records, is_forced)) {
+        for (task, tracked) in named.iter_mut().zip(TrackedTask::all(recipes, records, is_forced)) {
             task.tracked = tracked;
         }
         named

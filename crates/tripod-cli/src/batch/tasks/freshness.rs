@@ -1,13 +1,12 @@
 //! Decides whether a task with `inputs` or `outputs` is up to date.
 //!
-//! It is if its fingerprint and its outputs are those of its last success. The fingerprint covers
-//! its command, its variables, its inputs, and the outputs and fingerprints of its dependencies,
-//! and so everything before it. A task has none if it is unknown what it has done, and then no task
-//! behind it has one.
+//! A task is up to date if its fingerprint and its outputs are those of its last success. The fingerprint covers
+//! its command, its variables, its inputs, and the outputs and fingerprints of its dependencies. A task that may
+//! have read any file has no fingerprint, and neither has any task that depends on it.
 //!
-//! The record is removed before the task runs, so a task that fails or is killed has none. It is
-//! written only if no file that the task may have read has changed meanwhile. The task is locked
-//! against other runs from its check until then. Everything here may block for long.
+//! The record of a task is removed before it runs, so a task that fails or is killed has none. A new record is
+//! written only if no file that the task may have read has changed meanwhile. The task is locked against other runs
+//! from its check until then. Everything here may block for long.
 
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
@@ -21,7 +20,7 @@ use digest::Snapshot;
 use file_set::Unreadable;
 pub(crate) use file_set::{FileSet, PatternError};
 pub(crate) use record::RecordStore;
-use record::{Lock, Record};
+use record::{TaskLock, TaskRecord};
 use survey::Survey;
 
 mod digest;
@@ -31,25 +30,25 @@ mod survey;
 
 /// The files of a task.
 #[derive(Debug)]
-pub(crate) struct Files {
+pub(crate) struct TaskFiles {
     directory: PathBuf,
     inputs: FileSet,
     outputs: FileSet,
 }
 
-/// What decides about the result of a task.
+/// Everything that determines the result of a task.
 #[derive(Debug)]
 pub(crate) struct Recipe {
     pub(crate) name: String,
     pub(crate) tracking: Tracking,
     pub(crate) shell: Arc<OsStr>,
     pub(crate) script: OsString,
-    /// Those of `env` and `dotenv`.
+    /// The variables of `env` and `dotenv`.
     pub(crate) variables: Vec<(OsString, OsString)>,
     /// The other variables of the environment that the script names.
     pub(crate) inherited: Vec<(OsString, OsString)>,
-    pub(crate) files: Files,
-    /// The places of its dependencies, which come first.
+    pub(crate) files: TaskFiles,
+    /// The indexes of the dependencies, which are lower than that of the task.
     pub(crate) after: Vec<usize>,
 }
 
@@ -57,7 +56,7 @@ pub(crate) struct Recipe {
 pub(crate) enum Tracking {
     /// It has a record, and is skipped when it is up to date.
     Recorded,
-    /// It is never up to date, but has a fingerprint for the tasks behind it.
+    /// It is never up to date, but has a fingerprint for the tasks that depend on it.
     Transparent,
     /// It may read any file, so it has no fingerprint.
     Opaque,
@@ -65,36 +64,37 @@ pub(crate) enum Tracking {
 
 /// A task that has a record, or whose fingerprint such a task needs.
 #[derive(Debug, Clone)]
-pub(crate) struct Tracked {
-    graph: Arc<Graph>,
-    place: usize,
+pub(crate) struct TrackedTask {
+    graph: Arc<TrackedGraph>,
+    position: usize,
 }
 
-/// The tasks of a run. They refer to each other by place, since a chain of them can be long.
+/// The tasks of a run. They refer to each other by index, since dropping a long chain of pointers would overflow
+/// the stack.
 #[derive(Debug)]
-struct Graph {
-    nodes: Vec<Node>,
+struct TrackedGraph {
+    nodes: Vec<TrackedNode>,
     records: RecordStore,
     /// Whether tasks run even if they are up to date.
     is_forced: bool,
 }
 
 #[derive(Debug)]
-struct Node {
+struct TrackedNode {
     recipe: Recipe,
-    /// Whether a task with a record comes behind it.
+    /// Whether a task with a record depends on this one, directly or not.
     is_needed: bool,
-    /// The place of an opaque task that it is, or is behind without a record in between.
+    /// The index of this task if it is opaque, or of an opaque dependency with no recorded task in between.
     opaque: Option<usize>,
-    /// Set before its dependents are checked, if it is needed and has a fingerprint.
-    state: OnceLock<State>,
+    /// Set before the dependents are checked, if the task is needed and has a fingerprint.
+    state: OnceLock<Fingerprinted>,
 }
 
-/// What the tasks behind a task know of it.
+/// What the dependents of a task need to know about it.
 #[derive(Debug)]
-struct State {
+struct Fingerprinted {
     fingerprint: String,
-    /// Whether neither it nor a task before it has run since records have had `after`.
+    /// Whether the record is from before the field `after`, and neither this task nor a dependency has run since.
     is_migrated: bool,
     inputs: Snapshot,
     outputs: Snapshot,
@@ -102,15 +102,15 @@ struct State {
 
 /// The result of a check.
 #[derive(Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum Freshness {
     /// The task is transparent, so there is nothing to decide.
     Passed,
     UpToDate,
-    /// Another run has the task.
+    /// Another run has locked the task.
     Locked,
     Outdated {
         changes: Vec<Change>,
-        /// Why the task can never be up to date, if it has no claim.
+        /// The claim, or the reason why the task can never be up to date.
         claim: Result<Box<Claim>, Change>,
     },
     /// The task is transparent, but has no fingerprint.
@@ -120,9 +120,9 @@ pub(crate) enum Verdict {
 /// A task that has to run: its lock, and what to record once it has succeeded.
 #[derive(Debug)]
 pub(crate) struct Claim {
-    task: Tracked,
+    task: TrackedTask,
     before: Survey,
-    _lock: Lock,
+    _lock: TaskLock,
 }
 
 /// Why a task that has succeeded will not count as up to date.
@@ -138,7 +138,7 @@ pub(crate) enum NotRecorded {
     Write(std::io::Error),
 }
 
-impl Files {
+impl TaskFiles {
     /// The patterns are relative to `directory`.
     pub(crate) fn new(directory: Option<&str>, inputs: FileSet, outputs: FileSet) -> Self {
         let directory = record::without_dots(Path::new(directory.unwrap_or_default()));
@@ -146,31 +146,33 @@ impl Files {
     }
 }
 
-impl Tracked {
-    /// One for each of `recipes`; `None` for a task that need not be checked.
+impl TrackedTask {
+    /// Returns an item for each of `recipes`: `None` if that task need not be checked.
     pub(crate) fn all(
         recipes: Vec<Recipe>,
         records: RecordStore,
         is_forced: bool,
     ) -> impl Iterator<Item = Option<Self>> {
-        let mut nodes = Vec::<Node>::with_capacity(recipes.len());
-        for (place, recipe) in recipes.into_iter().enumerate() {
+        let mut nodes = Vec::<TrackedNode>::with_capacity(recipes.len());
+        for (position, recipe) in recipes.into_iter().enumerate() {
             let opaque = match recipe.tracking {
                 Tracking::Recorded => None,
                 Tracking::Transparent => recipe.after.iter().find_map(|need| nodes[*need].opaque),
-                Tracking::Opaque => Some(place),
+                Tracking::Opaque => Some(position),
             };
-            nodes.push(Node { recipe, is_needed: false, opaque, state: OnceLock::new() });
+            nodes.push(TrackedNode { recipe, is_needed: false, opaque, state: OnceLock::new() });
         }
-        for place in (0..nodes.len()).rev() {
-            let (before, rest) = nodes.split_at_mut(place);
+        for position in (0..nodes.len()).rev() {
+            let (before, rest) = nodes.split_at_mut(position);
             if rest[0].is_checked() {
-                rest[0].recipe.after.iter().for_each(|need| before[*need].is_needed = true);
+                for need in &rest[0].recipe.after {
+                    before[*need].is_needed = true;
+                }
             }
         }
-        let graph = Arc::new(Graph { nodes, records, is_forced });
-        (0..graph.nodes.len()).map(move |place| {
-            graph.nodes[place].is_checked().then(|| Self { graph: Arc::clone(&graph), place })
+        let graph = Arc::new(TrackedGraph { nodes, records, is_forced });
+        (0..graph.nodes.len()).map(move |position| {
+            graph.nodes[position].is_checked().then(|| Self { graph: Arc::clone(&graph), position })
         })
     }
 
@@ -178,7 +180,7 @@ impl Tracked {
         &self.node().recipe.name
     }
 
-    /// Whether the task would be skipped now; ask for its dependencies first. Writes nothing.
+    /// Whether the task would be skipped now. Call this for its dependencies first. It writes nothing.
     pub(crate) fn is_up_to_date(&self) -> bool {
         if self.node().recipe.tracking == Tracking::Transparent {
             self.pass();
@@ -193,14 +195,14 @@ impl Tracked {
 
     /// Checks a task that runs next unless it is up to date.
     ///
-    /// If it `has_succeeded` in the run that this one resumes, no dependency has run since. Then
-    /// they need no fingerprints, and `--force` does not apply.
-    pub(crate) fn check(&self, has_succeeded: bool) -> Verdict {
+    /// `has_succeeded` says that the task succeeded in the resumed run, and no dependency has run since. Its
+    /// dependencies then need no fingerprints, and `--force` does not apply.
+    pub(crate) fn check(&self, has_succeeded: bool) -> Freshness {
         if self.node().recipe.tracking == Tracking::Transparent {
             return self.pass();
         }
         let records = &self.graph.records;
-        let Some(lock) = records.lock(self.name()) else { return Verdict::Locked };
+        let Some(lock) = records.lock(self.name()) else { return Freshness::Locked };
         let old = records.read(self.name());
         let new = self.survey(old.as_ref());
         let mut changes = match (&old, &new) {
@@ -218,39 +220,39 @@ impl Tracked {
                     self.warn(records.write(&new.record));
                 }
                 self.publish(new);
-                Verdict::UpToDate
+                Freshness::UpToDate
             }
             (_, new) => {
                 self.warn(records.remove(self.name()).map(drop));
                 let claim = |before| Box::new(Claim { task: self.clone(), before, _lock: lock });
-                Verdict::Outdated { changes, claim: new.map(claim) }
+                Freshness::Outdated { changes, claim: new.map(claim) }
             }
         }
     }
 
     /// The opaque task that keeps this one from ever being up to date.
     pub(crate) fn opaque_dependency(&self) -> Option<&str> {
-        let place = self.dependencies().find_map(|need| need.opaque)?;
-        Some(&self.graph.nodes[place].recipe.name)
+        let position = self.dependencies().find_map(|need| need.opaque)?;
+        Some(&self.graph.nodes[position].recipe.name)
     }
 
-    fn pass(&self) -> Verdict {
+    fn pass(&self) -> Freshness {
         match self.survey(None) {
             Ok(mut survey) => {
                 survey.record.migrated = self.node().recipe.files.inputs.is_empty()
-                    && self.dependencies().all(Node::is_migrated);
+                    && self.dependencies().all(TrackedNode::is_migrated);
                 self.publish(survey);
-                Verdict::Passed
+                Freshness::Passed
             }
-            Err(obstacle) => Verdict::Obstructed(obstacle),
+            Err(obstacle) => Freshness::Obstructed(obstacle),
         }
     }
 
-    fn survey(&self, old: Option<&Record>) -> Result<Survey, Change> {
+    fn survey(&self, old: Option<&TaskRecord>) -> Result<Survey, Change> {
         Survey::take(&self.node().recipe, &self.dependencies().collect::<Vec<_>>(), old)
     }
 
-    /// Gives the tasks behind this one its fingerprint.
+    /// Makes the fingerprint of this task available to its dependents.
     fn publish(&self, survey: Survey) {
         let node = self.node();
         if let Some(state) = node.is_needed.then(|| survey.into_state()).flatten() {
@@ -262,8 +264,8 @@ impl Tracked {
     /// A file that an earlier task has read, and that has changed since. Those in `own` do not count.
     fn change_upstream(&self, own: &Survey) -> Option<PathBuf> {
         let (mut open, mut seen) = (self.node().recipe.after.clone(), HashSet::new());
-        while let Some(place) = open.pop() {
-            let node = &self.graph.nodes[place];
+        while let Some(position) = open.pop() {
+            let node = &self.graph.nodes[position];
             let files = node.state.get().into_iter().flat_map(|state| &state.inputs);
             let mut files = files.filter(|(path, _)| !own.has(path));
             if let Some((path, _)) = files.find(|(path, file)| !file.is_still_at(path)) {
@@ -274,11 +276,11 @@ impl Tracked {
         None
     }
 
-    fn node(&self) -> &Node {
-        &self.graph.nodes[self.place]
+    fn node(&self) -> &TrackedNode {
+        &self.graph.nodes[self.position]
     }
 
-    fn dependencies(&self) -> impl Iterator<Item = &Node> {
+    fn dependencies(&self) -> impl Iterator<Item = &TrackedNode> {
         self.node().recipe.after.iter().map(|need| &self.graph.nodes[*need])
     }
 
@@ -289,7 +291,7 @@ impl Tracked {
     }
 }
 
-impl Node {
+impl TrackedNode {
     fn is_checked(&self) -> bool {
         match self.recipe.tracking {
             Tracking::Recorded => true,
@@ -312,7 +314,7 @@ impl Claim {
     pub(crate) fn remember(self) -> Result<(), NotRecorded> {
         let Self { task, before, _lock } = self;
         let records = &task.graph.records;
-        // Only on a file system without locks.
+        // A record can only exist here if the file system has no locks.
         if records.remove(task.name()).unwrap_or(false) {
             return Err(NotRecorded::Concurrent);
         }

@@ -16,14 +16,14 @@ use tripod_text::printable::one_line;
 
 use super::checks::{Checks, Recorder};
 use super::dependencies::Dependencies;
-use super::freshness::{Tracked, Verdict};
+use super::freshness::{Freshness, TrackedTask};
 use super::job::Job;
 use super::readiness::{self, NotReady, Probe, Readiness};
-use super::services::{Phase, Services};
+use super::services::{ServicePhase, Services};
 use super::step::{Effect, Step, Steps};
 use super::work::Work;
 use crate::batch::log::journal::Journal;
-use crate::batch::output::{Capture, Cause, ConsoleWriter, Lookout, Skip};
+use crate::batch::output::{Capture, ConsoleWriter, OmissionCause, Skip, TextWatch};
 
 /// How long a service without a `timeout` may take to get ready.
 const READY_PATIENCE: Duration = Duration::from_secs(60);
@@ -46,7 +46,7 @@ pub(crate) struct TaskGraph<'a> {
 pub(crate) enum Decision {
     /// Let it start when there is room.
     Queue(Job),
-    Omit(Job, Cause),
+    Omit(Job, OmissionCause),
     /// Stop the command with this number, if it was submitted.
     Cancel(u64),
 }
@@ -107,7 +107,7 @@ impl<'a> TaskGraph<'a> {
         loop {
             match self.steps.pop_front()? {
                 Step::Release(job) | Step::Admit(job) if !may_start => {
-                    return Some(Decision::Omit(job, Cause::Stopped));
+                    return Some(Decision::Omit(job, OmissionCause::Stopped));
                 }
                 Step::Release(job) => self.release(job),
                 Step::Admit(job) if job.finished.is_none() => {
@@ -133,7 +133,7 @@ impl<'a> TaskGraph<'a> {
         }
     }
 
-    fn tracked(&self, number: u64) -> Option<&'a Tracked> {
+    fn tracked(&self, number: u64) -> Option<&'a TrackedTask> {
         self.work.task(number)?.tracked.as_ref()
     }
 
@@ -161,28 +161,30 @@ impl<'a> TaskGraph<'a> {
                     self.on_probed(probed);
                 }
             }
-            Some((job, verdict)) = self.checks.next() => self.on_checked(job, verdict),
+            Some((job, freshness)) = self.checks.next() => self.on_checked(job, freshness),
             else => std::future::pending().await,
         }
     }
 
-    fn on_checked(&mut self, mut job: Job, verdict: Verdict) {
+    fn on_checked(&mut self, mut job: Job, freshness: Freshness) {
         let name = one_line(job.values.text());
         let task = self.tracked(job.number).expect("only tracked tasks are checked");
-        match verdict {
-            Verdict::Locked => {
+        match freshness {
+            Freshness::Locked => {
                 self.stderr.line(format!("tripod: {name} waits for another run in this directory"));
                 return self.checks.add_locked(job, task.clone());
             }
-            Verdict::UpToDate if job.finished.is_none() => {
-                return self.steps.push_back(Step::Omit(job, Cause::Skipped(Skip::UpToDate)));
+            Freshness::UpToDate if job.finished.is_none() => {
+                return self
+                    .steps
+                    .push_back(Step::Omit(job, OmissionCause::Skipped(Skip::UpToDate)));
             }
             // A resumed run prints the result that it has.
-            Verdict::UpToDate | Verdict::Passed => {}
-            Verdict::Obstructed(obstacle) => {
+            Freshness::UpToDate | Freshness::Passed => {}
+            Freshness::Obstructed(obstacle) => {
                 self.stderr.line(format!("tripod: the tasks behind {name} always run: {obstacle}"));
             }
-            Verdict::Outdated { changes, claim } => {
+            Freshness::Outdated { changes, claim } => {
                 self.journal.outdated(job.entry, changes);
                 job.begin_anew();
                 let reason = match &claim {
@@ -205,7 +207,7 @@ impl<'a> TaskGraph<'a> {
 
     fn on_probed(&mut self, probed: Probed) {
         let Probed { number, entry, label, result } = probed;
-        if self.services.phase(number) != Some(&Phase::Starting) {
+        if self.services.phase(number) != Some(&ServicePhase::Starting) {
             return;
         }
         if result.is_ok() {
@@ -235,8 +237,8 @@ impl<'a> TaskGraph<'a> {
                 reaper: reaper.clone(),
             },
             Readiness::Output(text) => {
-                let (watch, seen) = Lookout::new(text);
-                output.lookout = Some(Box::new(watch));
+                let (watch, seen) = TextWatch::new(text);
+                output.text_watch = Some(Box::new(watch));
                 Probe::Output { text: text.clone(), seen }
             }
         };
@@ -264,7 +266,8 @@ impl<'a> TaskGraph<'a> {
         };
         let port = port_of(number)?;
         let is_leaving = |other: u64| {
-            port_of(other) == Some(port) && self.services.phase(other) == Some(&Phase::Retiring)
+            port_of(other) == Some(port)
+                && self.services.phase(other) == Some(&ServicePhase::Retiring)
         };
         if self.services.numbers().any(is_leaving) {
             return Some(PortConflict::Leaving);
@@ -273,7 +276,7 @@ impl<'a> TaskGraph<'a> {
     }
 
     /// Why a queued job must not start after all.
-    pub(crate) fn obstacle(&self, number: u64) -> Option<Cause> {
+    pub(crate) fn obstacle(&self, number: u64) -> Option<OmissionCause> {
         self.services.obstacle(number)
     }
 
@@ -282,22 +285,24 @@ impl<'a> TaskGraph<'a> {
     pub(crate) fn judge(&self, number: u64, outcome: Outcome, is_aborted: bool) -> Outcome {
         let was_stopped = outcome == Outcome::Killed || outcome.is_shortage();
         let reason = match (self.services.phase(number), self.services.obstacle(number)) {
-            (Some(Phase::Retiring), _) if was_stopped => {
+            (Some(ServicePhase::Retiring), _) if was_stopped => {
                 return Outcome::Exited(ExitStatus::Code(0));
             }
-            (Some(Phase::Unready(reason)), _) => reason.clone(),
+            (Some(ServicePhase::Unready(reason)), _) => reason.clone(),
             _ if is_aborted => return outcome,
-            (_, Some(Cause::Failed(service))) if was_stopped => {
+            (_, Some(OmissionCause::Failed(service))) if was_stopped => {
                 let name = self.work.task(service).map_or("", |task| &task.name);
                 format!("stopped because the service {name} has failed")
             }
-            (Some(Phase::Starting), _) if outcome.is_success() => {
+            (Some(ServicePhase::Starting), _) if outcome.is_success() => {
                 "it ended before it was ready; a service has to stay in the foreground".to_owned()
             }
-            (Some(Phase::Ready), _) if outcome.is_success() && !self.services.stays(number) => {
+            (Some(ServicePhase::Ready), _)
+                if outcome.is_success() && !self.services.stays(number) =>
+            {
                 "it ended while tasks needed it; a service has to stay in the foreground".to_owned()
             }
-            (Some(Phase::Ready), _) if outcome == Outcome::OutOfMemory => {
+            (Some(ServicePhase::Ready), _) if outcome == Outcome::OutOfMemory => {
                 "it outgrew its reservation, and the budget had no room; raise `memory`".to_owned()
             }
             _ => return outcome,
@@ -320,7 +325,7 @@ impl<'a> TaskGraph<'a> {
     pub(crate) fn give_up(&mut self, queued: impl Iterator<Item = Job>, spares_finale: bool) {
         let held = self.dependencies.drain(spares_finale);
         let waiting = queued.chain(self.checks.drain()).chain(held);
-        self.steps.extend(waiting.map(|job| Step::Omit(job, Cause::Stopped)));
+        self.steps.extend(waiting.map(|job| Step::Omit(job, OmissionCause::Stopped)));
         self.services.give_up(&mut self.steps);
     }
 

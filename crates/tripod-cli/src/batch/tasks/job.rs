@@ -7,7 +7,7 @@ use tripod_runner::{Limits, Need};
 use super::freshness::Claim;
 use super::work::{CommandOptions, Work};
 use crate::batch::input::{Argument, Block};
-use crate::batch::log::journal::{Attempt, Known};
+use crate::batch::log::journal::{AttemptId, JobHistory};
 use crate::batch::output::{Composed, Finished};
 use crate::batch::template::Values;
 
@@ -15,7 +15,7 @@ use crate::batch::template::Values;
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) number: u64,
-    /// Its number in the run log.
+    /// The number of the job in the run log.
     pub(crate) entry: u64,
     pub(crate) values: Values,
     pub(crate) stdin: Option<Arc<Block>>,
@@ -24,52 +24,52 @@ pub(crate) struct Job {
     pub(crate) need: Need,
     pub(crate) attempts: u32,
     pub(crate) options: CommandOptions,
-    /// Its result in the resumed run, if it has already ended.
+    /// The result in the resumed run, if the job has already ended there.
     pub(crate) finished: Option<Box<Finished>>,
-    /// Whether the resumed run had it, and none of its dependencies has run since.
+    /// Whether the resumed run had this job, and none of its dependencies has run since.
     pub(crate) is_resumed: bool,
-    /// What to record once it has succeeded.
+    /// The lock of a task that is out of date, and what to record when it has succeeded.
     pub(crate) claim: Option<Box<Claim>>,
 }
 
 impl Job {
-    /// Creates a job; `known` is its state in an earlier run.
+    /// Creates a job. `history` is what the resumed run has logged about it.
     pub(crate) fn new(
         number: u64,
         argument: Argument,
-        known: Known,
+        mut history: JobHistory,
         work: &Work,
         limits: Limits,
     ) -> Self {
         let (mut options, kind) = (work.options(number), work.kind_of(&argument.values, number));
         options.retries = argument.composed.as_ref().map_or(options.retries, |it| it.retries());
         let traits = work.traits(number);
-        let known = match traits.service || traits.always {
-            // Their earlier result is of no use to this run.
-            true => Known { entry: known.entry, is_resumed: known.is_resumed, ..Known::default() },
-            false => known,
-        };
-        let (size_bytes, memory_stops) = (argument.size_bytes, known.memory_stops);
+        if traits.service || traits.always {
+            // These have to run in every run, so their earlier result does not count.
+            let JobHistory { entry, is_resumed, .. } = history;
+            history = JobHistory { entry, is_resumed, ..JobHistory::default() };
+        }
+        let (size_bytes, memory_stops) = (argument.size_bytes, history.memory_stops);
         let mut need = Need::new(kind, size_bytes, options.memory_bytes, memory_stops, limits);
         need.is_service = traits.service;
         Self {
             number,
-            entry: known.entry,
+            entry: history.entry,
             values: argument.values,
             stdin: argument.stdin,
             composed: argument.composed,
             need,
-            attempts: known.attempts,
+            attempts: history.attempts,
             options,
-            finished: known.finished.map(Box::new),
-            is_resumed: known.is_resumed,
+            finished: history.finished.map(Box::new),
+            is_resumed: history.is_resumed,
             claim: None,
         }
     }
 
     /// The current attempt, or the last one.
-    pub(crate) fn attempt(&self) -> Attempt {
-        Attempt { entry: self.entry, number: self.attempts }
+    pub(crate) fn attempt(&self) -> AttemptId {
+        AttemptId { entry: self.entry, number: self.attempts }
     }
 
     /// Drops the result of the resumed run.

@@ -15,7 +15,7 @@ use tripod_runner::child::Child;
 use tripod_runner::command::Program;
 use tripod_text::units::Elapsed;
 
-/// The pause between two tries doubles from the first to the second.
+/// The pause between two checks starts at the minimum, and doubles up to the maximum.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
@@ -36,7 +36,7 @@ pub(crate) enum Readiness {
     Output(String),
 }
 
-/// The check of one attempt.
+/// Checks whether one attempt of a service is ready.
 #[derive(Debug)]
 pub(crate) enum Probe {
     None,

@@ -10,44 +10,44 @@ use super::job::Job;
 use super::readiness::NotReady;
 use super::step::{Effect, Step, Steps};
 use super::work::{NamedTask, Role};
-use crate::batch::output::{Cause, Skip};
+use crate::batch::output::{OmissionCause, Skip};
 
-const NOT_NEEDED: Cause = Cause::Skipped(Skip::NotNeeded);
+const NOT_NEEDED: OmissionCause = OmissionCause::Skipped(Skip::NotNeeded);
 
 #[derive(Debug, Default)]
 pub(crate) struct Services {
     /// The services that have not ended.
-    nodes: BTreeMap<u64, Node>,
-    /// The tasks with services that have not ended.
-    users: HashMap<u64, User>,
+    nodes: BTreeMap<u64, ServiceNode>,
+    /// The tasks that need a service and have not ended.
+    users: HashMap<u64, ServiceUser>,
     /// The jobs that wait until a service is ready.
     parked: BTreeMap<u64, Job>,
 }
 
 #[derive(Debug)]
-struct Node {
-    phase: Phase,
-    /// Its job, from when it could start until it is needed.
+struct ServiceNode {
+    phase: ServicePhase,
+    /// The job of the service, while it could start but no task needs it yet.
     dormant: Option<Job>,
-    /// Those that have not ended.
+    /// The users that have not ended.
     users: BTreeSet<u64>,
-    /// Whether the run has no user for it at all, so that it starts without one.
+    /// Whether no task of the run needs the service, which then starts without a user.
     is_alone: bool,
-    /// Whether it then runs until the run is stopped.
+    /// Whether the service has no user, and keeps running until the run is stopped.
     stays: bool,
 }
 
 #[derive(Debug)]
-struct User {
+struct ServiceUser {
     services: Vec<u64>,
-    /// Whether it runs even without them.
+    /// Whether the task runs even if its services have failed.
     is_always: bool,
-    /// Why one of them is gone.
-    obstacle: Option<Cause>,
+    /// Why one of its services has ended.
+    obstacle: Option<OmissionCause>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum ServicePhase {
     /// No task has asked for it yet.
     Idle,
     Starting,
@@ -71,12 +71,15 @@ impl Services {
             }
             if !services.is_empty() {
                 let is_always = task.role == Role::Always;
-                all.users.insert(number, User { services, is_always, obstacle: None });
+                all.users.insert(number, ServiceUser { services, is_always, obstacle: None });
             }
             if let Some(service) = task.service() {
-                let (phase, users, stays) = (Phase::Idle, BTreeSet::new(), service.is_asked_for);
-                all.nodes
-                    .insert(number, Node { phase, dormant: None, users, is_alone: true, stays });
+                let (phase, users, stays) =
+                    (ServicePhase::Idle, BTreeSet::new(), service.is_asked_for);
+                all.nodes.insert(
+                    number,
+                    ServiceNode { phase, dormant: None, users, is_alone: true, stays },
+                );
             }
         }
         all
@@ -87,8 +90,8 @@ impl Services {
         self.nodes.keys().copied()
     }
 
-    /// `None` if it is no service, or has ended.
-    pub(crate) fn phase(&self, number: u64) -> Option<&Phase> {
+    /// `None` if the job is not a service, or has ended.
+    pub(crate) fn phase(&self, number: u64) -> Option<&ServicePhase> {
         self.nodes.get(&number).map(|node| &node.phase)
     }
 
@@ -97,15 +100,15 @@ impl Services {
         self.nodes.get(&number).is_some_and(|node| node.stays)
     }
 
-    /// Whether each service that has not ended has a user that has not.
+    /// Whether every remaining service still has a remaining user.
     pub(crate) fn are_all_needed(&self) -> bool {
         self.nodes.values().all(|node| !node.users.is_empty())
     }
 
     /// Why a job must not start or go on.
-    pub(crate) fn obstacle(&self, number: u64) -> Option<Cause> {
+    pub(crate) fn obstacle(&self, number: u64) -> Option<OmissionCause> {
         match self.phase(number) {
-            Some(Phase::Retiring) => Some(NOT_NEEDED),
+            Some(ServicePhase::Retiring) => Some(NOT_NEEDED),
             _ => self.users.get(&number)?.obstacle,
         }
     }
@@ -114,7 +117,7 @@ impl Services {
     pub(crate) fn offer(&mut self, job: Job, steps: &mut Steps) {
         let Some(node) = self.nodes.get_mut(&job.number) else { return };
         if node.is_alone {
-            node.phase = Phase::Starting;
+            node.phase = ServicePhase::Starting;
             steps.push_back(Step::Admit(job));
         } else if node.users.is_empty() {
             steps.push_back(Step::Omit(job, NOT_NEEDED));
@@ -132,10 +135,10 @@ impl Services {
         for service in self.users.get(&job.number).iter().flat_map(|user| &user.services) {
             let Some(node) = self.nodes.get_mut(service) else { continue };
             if let Some(service) = node.dormant.take() {
-                node.phase = Phase::Starting;
+                node.phase = ServicePhase::Starting;
                 steps.push_back(Step::Admit(service));
             }
-            has_to_wait |= node.phase != Phase::Ready;
+            has_to_wait |= node.phase != ServicePhase::Ready;
         }
         if has_to_wait {
             self.parked.insert(job.number, job);
@@ -144,19 +147,19 @@ impl Services {
         }
     }
 
-    /// Records whether a service that is starting has got ready, or else why not.
+    /// Records that a starting service is ready, or why it is not.
     pub(crate) fn probed(&mut self, number: u64, result: Result<(), NotReady>, steps: &mut Steps) {
         let Some(node) = self.nodes.get_mut(&number) else { return };
         match result {
             Ok(()) if node.is_alone && !node.stays => self.retire(number, steps),
             Ok(()) => {
-                node.phase = Phase::Ready;
+                node.phase = ServicePhase::Ready;
                 steps.extend(
                     node.users.iter().filter_map(|user| self.parked.remove(user)).map(Step::Admit),
                 );
             }
             Err(reason) => {
-                node.phase = Phase::Unready(reason.to_string());
+                node.phase = ServicePhase::Unready(reason.to_string());
                 steps.push_back(Step::Cancel(number));
             }
         }
@@ -165,10 +168,10 @@ impl Services {
     /// Returns whether a job that has ended may be started again, and prepares for that. A service
     /// that was ready may not: its users would not notice that it has lost its state.
     pub(crate) fn restart(&mut self, number: u64) -> bool {
-        if self.obstacle(number).is_some() || self.phase(number) == Some(&Phase::Ready) {
+        if self.obstacle(number).is_some() || self.phase(number) == Some(&ServicePhase::Ready) {
             return false;
         }
-        self.nodes.entry(number).and_modify(|node| node.phase = Phase::Starting);
+        self.nodes.entry(number).and_modify(|node| node.phase = ServicePhase::Starting);
         true
     }
 
@@ -191,11 +194,11 @@ impl Services {
         }
     }
 
-    /// Gives up what has not started, because the run was stopped.
+    /// Omits the jobs that have not started, and stops services without users, because the run was stopped.
     pub(crate) fn give_up(&mut self, steps: &mut Steps) {
         let dormant = self.nodes.values_mut().filter_map(|node| node.dormant.take());
         let waiting = dormant.chain(std::mem::take(&mut self.parked).into_values());
-        steps.extend(waiting.map(|job| Step::Omit(job, Cause::Stopped)));
+        steps.extend(waiting.map(|job| Step::Omit(job, OmissionCause::Stopped)));
         let alone = self.nodes.iter().filter(|(_, node)| node.is_alone);
         for number in alone.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.retire(number, steps);
@@ -206,8 +209,8 @@ impl Services {
         let Some(node) = self.nodes.get_mut(&number) else { return };
         if let Some(job) = node.dormant.take().or_else(|| self.parked.remove(&number)) {
             steps.push_back(Step::Omit(job, NOT_NEEDED));
-        } else if matches!(node.phase, Phase::Starting | Phase::Ready) {
-            node.phase = Phase::Retiring;
+        } else if matches!(node.phase, ServicePhase::Starting | ServicePhase::Ready) {
+            node.phase = ServicePhase::Retiring;
             steps.push_back(Step::Cancel(number));
         }
     }

@@ -1,15 +1,16 @@
-//! What the state machines for [dependencies](super::dependencies) and [services](super::services)
-//! and a run tell each other.
+//! The messages between the [task graph](super::graph) and its state machines for
+//! [dependencies](super::dependencies) and [services](super::services).
 
 use std::collections::VecDeque;
 
 use super::job::Job;
-use crate::batch::output::Cause;
+use crate::batch::output::OmissionCause;
 
-/// What a run has to do, in this order. A queue and not calls, since a chain of tasks can be long.
+/// The steps to take, in order. They are queued, because direct calls along a long chain of tasks would overflow
+/// the stack.
 pub(crate) type Steps = VecDeque<Step>;
 
-/// A job goes through the first three in order.
+/// A job is released, admitted and queued, in this order.
 #[derive(Debug)]
 pub(crate) enum Step {
     /// Its dependencies are done: find out whether it has to run.
@@ -18,7 +19,7 @@ pub(crate) enum Step {
     Admit(Job),
     /// Its services are ready: let it start.
     Queue(Job),
-    Omit(Job, Cause),
+    Omit(Job, OmissionCause),
     /// Stop the command with this number, if it was submitted.
     Cancel(u64),
 }
@@ -26,8 +27,8 @@ pub(crate) enum Step {
 /// What the end of a task means for those that depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// They go on. If it `has_run` now, their results of a resumed run no longer count.
+    /// The dependents may run. If the task `has_run` now, their results from a resumed run no longer count.
     Frees { has_run: bool },
-    /// They are not run.
-    Blocks(Cause),
+    /// The dependents are omitted.
+    Blocks(OmissionCause),
 }

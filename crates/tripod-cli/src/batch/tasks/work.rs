@@ -11,7 +11,7 @@ use tripod_machine::estimates::Kind;
 use tripod_machine::resources::Uses;
 use tripod_runner::command::Program;
 
-use super::freshness::Tracked;
+use super::freshness::TrackedTask;
 use super::readiness::Readiness;
 use crate::batch::log::event::Traits;
 use crate::batch::log::journal::Naming;
@@ -33,7 +33,7 @@ pub(crate) struct CommandOptions {
 pub(crate) enum Work {
     Map {
         template: Template,
-        /// `None` if each command is a program of its own.
+        /// What the commands learn their estimates under; `None` if each argument is a command line of its own.
         kind: Option<Kind>,
         options: Box<CommandOptions>,
     },
@@ -57,8 +57,8 @@ pub(crate) struct NamedTask {
     pub(crate) role: Role,
     /// Whether the run goes on after its failure as after a success.
     pub(crate) may_fail: bool,
-    /// `None` if neither it nor a task behind it can be up to date.
-    pub(crate) tracked: Option<Tracked>,
+    /// `None` if neither this task nor one that depends on it can be up to date.
+    pub(crate) tracked: Option<TrackedTask>,
 }
 
 /// When a task runs.
@@ -66,9 +66,9 @@ pub(crate) struct NamedTask {
 pub(crate) enum Role {
     /// After its dependencies have succeeded.
     Ordinary,
-    /// While the tasks that depend on it do.
+    /// For as long as the tasks that depend on it run.
     Service(Service),
-    /// After all tasks of the other roles, whatever has become of them.
+    /// After all other tasks, whether or not they have succeeded.
     Always,
 }
 
@@ -99,7 +99,7 @@ impl Work {
 
     /// `None` for `tripod map`.
     pub(crate) fn task(&self, number: u64) -> Option<&NamedTask> {
-        self.tasks().get(place_of(number))
+        self.tasks().get(index_of(number))
     }
 
     /// The numbers of the services.
@@ -191,10 +191,10 @@ fn program(shell: &Shell, script: &OsStr) -> Program {
 }
 
 fn task(tasks: &[NamedTask], number: u64) -> &NamedTask {
-    &tasks[place_of(number)]
+    &tasks[index_of(number)]
 }
 
-/// The place of a command among the [tasks](Work::tasks).
-pub(crate) fn place_of(number: u64) -> usize {
+/// The index of command `number` among the [tasks](Work::tasks).
+pub(crate) fn index_of(number: u64) -> usize {
     usize::try_from(number - 1).unwrap_or(usize::MAX)
 }

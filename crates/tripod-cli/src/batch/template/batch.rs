@@ -3,42 +3,43 @@
 //! Each argument gets the text around its placeholder: `rm cache/{}` must not become `rm cache/one two`.
 
 use super::TemplateError;
-use super::program_text::{Place, Word};
-use super::segment::{Context, Segment};
+use super::program_text::{Word, WordPosition};
+use super::segment::{QuoteContext, Segment};
 
 /// How a command gets several arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Batch {
+pub(crate) enum Bundling {
     /// `-n`, `-L`. A placeholder that is a word of a quoted sentence lists them there.
     Counted,
     /// `-X`.
     Fitting,
 }
 
-impl Batch {
-    /// The segments for `word`, which is at `place`. Those that are not repeated get all arguments as one text.
+impl Bundling {
+    /// The segments for `word`, which stands at `place`. A segment that is not repeated gets all arguments as one
+    /// text.
     ///
     /// # Errors
     /// If the word cannot be repeated, and would have to be.
     pub(super) fn arrange(
         self,
         word: &Word,
-        place: Place,
+        place: WordPosition,
         segments: Vec<Segment>,
     ) -> Result<Vec<Segment>, TemplateError> {
         let Some(placeholder) = word.slots.iter().copied().find(|slot| slot.is_of_all()) else {
             return Ok(segments);
         };
-        let is_bare = |segment: &Segment| matches!(segment, Segment::Slot { placeholder, context: Context::Bare } if placeholder.is_of_all());
+        let is_bare = |segment: &Segment| matches!(segment, Segment::Slot { placeholder, context: QuoteContext::Bare } if placeholder.is_of_all());
         let is_quoted = !segments.iter().any(is_bare);
         let refused = |place| Err(TemplateError::SeveralArguments { placeholder, place });
         match place {
-            Place::Argument if !is_quoted && segments.len() == 1 => Ok(segments),
-            Place::Argument if is_quoted && self.lists_in(word) => Ok(segments),
-            Place::Argument => Ok(vec![Segment::Each(segments)]),
-            Place::File if is_quoted => Ok(segments),
-            Place::File => refused("a redirection"),
-            Place::Assignment => {
+            WordPosition::Argument if !is_quoted && segments.len() == 1 => Ok(segments),
+            WordPosition::Argument if is_quoted && self.lists_in(word) => Ok(segments),
+            WordPosition::Argument => Ok(vec![Segment::Each(segments)]),
+            WordPosition::File if is_quoted => Ok(segments),
+            WordPosition::File => refused("a redirection"),
+            WordPosition::Assignment => {
                 let value = word.text.splitn(2, |byte| *byte == b'=').last().unwrap_or_default();
                 if is_quoted && is_set_off(word, value) {
                     Ok(segments)
@@ -46,8 +47,8 @@ impl Batch {
                     refused("an assignment")
                 }
             }
-            Place::Input if is_quoted && is_set_off(word, &word.text) => Ok(segments),
-            Place::Input => refused("the text for standard input"),
+            WordPosition::Input if is_quoted && is_set_off(word, &word.text) => Ok(segments),
+            WordPosition::Input => refused("the text for standard input"),
         }
     }
 
@@ -59,7 +60,7 @@ impl Batch {
     }
 }
 
-/// Whether no other text touches the placeholders of `word` for all values in `text`.
+/// Whether each placeholder of `word` that stands for all values is a word of its own in `text`.
 fn is_set_off(word: &Word, text: &[u8]) -> bool {
     word.slots.iter().filter(|slot| slot.is_of_all()).all(|slot| {
         let slot = slot.to_string().into_bytes();

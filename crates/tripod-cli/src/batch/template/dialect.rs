@@ -1,6 +1,7 @@
 //! Whether a script means the same to `sh` and to bash.
 //!
-//! What only bash has cannot be listed, so this recognises plain scripts instead. In doubt, a script is not plain.
+//! The features that only bash has cannot all be listed, so this recognises plain scripts instead. In doubt, a
+//! script is not plain.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;

@@ -27,7 +27,7 @@ pub(crate) const PLACEHOLDERS: [(&str, &str); 9] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Placeholder {
     /// `{}`, `{.}`, `{2}`, `{2/.}`: values, or parts of them.
-    Value { which: Which, part: Part },
+    Value { which: ValueSelector, part: Part },
     /// `{#}`: the number of the command, from 1.
     Number,
     /// `{%}`: the number of its job slot, from 1: no two that run at once have the same.
@@ -36,7 +36,7 @@ pub(crate) enum Placeholder {
 
 /// The values that a placeholder refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Which {
+pub(crate) enum ValueSelector {
     All,
     None,
     /// A position from 1, or from the end if it is negative.
@@ -56,7 +56,7 @@ pub(crate) enum Part {
 
 impl Placeholder {
     /// `{}`.
-    pub(crate) const ALL: Self = Self::Value { which: Which::All, part: Part::Path(0) };
+    pub(crate) const ALL: Self = Self::Value { which: ValueSelector::All, part: Part::Path(0) };
 
     /// Whether only Tripod determines the text, so that it is harmless anywhere.
     pub(super) fn is_number(self) -> bool {
@@ -65,7 +65,7 @@ impl Placeholder {
 
     /// Whether it stands for all values of a command.
     pub(super) fn is_of_all(self) -> bool {
-        matches!(self, Self::Value { which: Which::All, .. })
+        matches!(self, Self::Value { which: ValueSelector::All, .. })
     }
 
     /// Which of its [texts](Self::texts) replace it in the repetition of a word for the value at `index`.
@@ -76,37 +76,39 @@ impl Placeholder {
         }
     }
 
-    /// The texts that replace it in the repetition of a word for the value at `index`, or else all.
+    /// The texts that replace the placeholder. With an `index`, it is in a word that is repeated for that value.
     pub(super) fn texts_at(self, values: &Values, index: Option<usize>) -> Vec<OsString> {
         match (self, index) {
-            (Self::Value { which: Which::All, part }, Some(index)) => {
+            (Self::Value { which: ValueSelector::All, part }, Some(index)) => {
                 values.iter().nth(index).map(|value| part.of(value)).into_iter().collect()
             }
             _ => self.texts(values),
         }
     }
 
-    /// The texts that replace it: one for each value that it refers to, and that there is.
+    /// The texts that replace the placeholder: one for each existing value that it refers to.
     pub(super) fn texts(self, values: &Values) -> Vec<OsString> {
         match self {
-            Self::Value { which: Which::All, part } => {
+            Self::Value { which: ValueSelector::All, part } => {
                 values.iter().map(|value| part.of(value)).collect()
             }
-            Self::Value { which: Which::At(position), part } => {
+            Self::Value { which: ValueSelector::At(position), part } => {
                 values.at(position).map(|value| part.of(value)).into_iter().collect()
             }
-            Self::Value { which: Which::None, .. } | Self::Number | Self::Slot => Vec::new(),
+            Self::Value { which: ValueSelector::None, .. } | Self::Number | Self::Slot => {
+                Vec::new()
+            }
         }
     }
 
-    /// The number of those texts, for a command with `count` values.
+    /// The number of [texts](Self::texts) for a command with `count` values.
     pub(super) fn texts_count(self, count: usize) -> usize {
         match self {
-            Self::Value { which: Which::All, .. } => count,
-            Self::Value { which: Which::At(position), .. } => {
+            Self::Value { which: ValueSelector::All, .. } => count,
+            Self::Value { which: ValueSelector::At(position), .. } => {
                 usize::from(position.unsigned_abs() as usize <= count)
             }
-            Self::Value { which: Which::None, .. } | Self::Number | Self::Slot => 0,
+            Self::Value { which: ValueSelector::None, .. } | Self::Number | Self::Slot => 0,
         }
     }
 }
@@ -119,7 +121,7 @@ impl fmt::Display for Placeholder {
             Self::Slot => return f.write_str("{%}"),
         };
         f.write_str("{")?;
-        if let Which::At(position) = which {
+        if let ValueSelector::At(position) = which {
             write!(f, "{position}")?;
         }
         let (slashes, extensions) = match part {

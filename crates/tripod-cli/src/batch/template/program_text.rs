@@ -205,7 +205,7 @@ pub(super) struct Word {
     pub(super) slots: Vec<Placeholder>,
     /// Whether a word has begun: `''` is an empty word.
     pub(super) started: bool,
-    /// The refusal of a name in braces that no column has, unless the word is a program.
+    /// The error for a name in braces that no column has. It applies unless the word turns out to be program text.
     pub(super) missing_column: Option<TemplateError>,
 }
 
@@ -227,7 +227,7 @@ impl Word {
         self.slots.iter().copied().find(|placeholder| !placeholder.is_number())
     }
 
-    /// The same, unless the word consists of that placeholder alone: `sh -c {}` is meant to run the
+    /// Like [`slot`](Self::slot), unless the word is that placeholder alone: `sh -c {}` is meant to run the
     /// argument.
     pub(super) fn slot_within_text(&self) -> Option<Placeholder> {
         let slot = self.slot()?;
@@ -235,7 +235,7 @@ impl Word {
     }
 }
 
-/// The interpreter that would run a marked one of the `words` of a command as program text.
+/// The interpreter that would run one of the marked `words` of a command as program text.
 pub(crate) fn interpreter_of<'a>(
     mut words: impl Iterator<Item = (&'a str, bool)>,
 ) -> Option<&'static str> {
@@ -260,7 +260,7 @@ pub(super) enum Target {
 
 /// Where a word is in a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum WordPosition {
     Argument,
     Assignment,
     /// After `>` or `<`.
@@ -294,16 +294,16 @@ pub(super) struct CommandWords {
 }
 
 impl CommandWords {
-    /// Where `word` is, if it comes next.
-    pub(super) fn place_of(&self, word: &Word) -> Place {
+    /// Where `word` would stand if it came next.
+    pub(super) fn place_of(&self, word: &Word) -> WordPosition {
         let may_assign = !self.named || self.declares;
         match self.target {
-            Some(Target::File) => Place::File,
-            Some(Target::HereString) => Place::Input,
+            Some(Target::File) => WordPosition::File,
+            Some(Target::HereString) => WordPosition::Input,
             None if may_assign && is_assignment(&String::from_utf8_lossy(&word.text)) => {
-                Place::Assignment
+                WordPosition::Assignment
             }
-            None => Place::Argument,
+            None => WordPosition::Argument,
         }
     }
 
@@ -570,7 +570,7 @@ impl Reading {
     fn flags(&mut self, letters: &str) -> Role {
         let count = |of: &str| letters.chars().filter(|letter| of.contains(*letter)).count();
         self.values_due += count(self.grammar.valued);
-        // The letter of every shell for "the program is on standard input".
+        // In every shell, `-s` says that the program is on standard input.
         self.runs_stdin |= count("s") > 0 && count(self.grammar.text) == 0;
         if count(self.grammar.text) > 0 {
             self.text_announced = true;

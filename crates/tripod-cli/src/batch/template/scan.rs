@@ -6,8 +6,8 @@ use std::os::unix::ffi::OsStrExt;
 use super::TemplateError;
 use super::here_document::HereDocument;
 use super::placeholder::Placeholder;
-use super::program_text::{CommandWords, Place, Target, Word};
-use super::segment::{Context, Segment};
+use super::program_text::{CommandWords, Target, Word, WordPosition};
+use super::segment::{QuoteContext, Segment};
 use super::syntax::{self, Syntax};
 
 /// Scans a shell program. Without a placeholder the argument is appended, unless `syntax` says
@@ -37,7 +37,7 @@ pub(super) fn words(
         command.push(&text)?;
         templates.push(match syntax.batch {
             Some(batch) if batch.lists_in(&text) => segments.into_iter().map(as_one_text).collect(),
-            Some(batch) => batch.arrange(&text, Place::Argument, segments)?,
+            Some(batch) => batch.arrange(&text, WordPosition::Argument, segments)?,
             None => segments,
         });
     }
@@ -54,7 +54,7 @@ pub(super) fn words(
 fn as_one_text(segment: Segment) -> Segment {
     match segment {
         Segment::Slot { placeholder, .. } => {
-            Segment::Slot { placeholder, context: Context::DoubleQuoted }
+            Segment::Slot { placeholder, context: QuoteContext::DoubleQuoted }
         }
         other => other,
     }
@@ -77,17 +77,15 @@ fn scan_literal_word(text: &[u8], syntax: &Syntax) -> Result<(Word, Vec<Segment>
         }
     };
     while position < text.len() {
-        let found = match syntax.may_begin_with(text[position]) {
-            true => syntax.at(text, position)?,
-            false => None,
-        };
+        let found =
+            if syntax.may_begin_with(text[position]) { syntax.at(text, position)? } else { None };
         let Some((placeholder, len)) = found else {
             word.missing_column = word.missing_column.or(syntax.missing_column(text, position)?);
             position += 1;
             continue;
         };
         push_text(&text[text_start..position], &mut word, &mut segments);
-        segments.push(Segment::Slot { placeholder, context: Context::Bare });
+        segments.push(Segment::Slot { placeholder, context: QuoteContext::Bare });
         word.push_slot(placeholder);
         position += len;
         text_start = position;
@@ -102,7 +100,7 @@ fn has_slot(segments: &[Segment]) -> bool {
 
 /// `{}` outside of quotes.
 fn argument() -> Segment {
-    Segment::Slot { placeholder: Placeholder::ALL, context: Context::Bare }
+    Segment::Slot { placeholder: Placeholder::ALL, context: QuoteContext::Bare }
 }
 
 /// A nested context of the scanner. The bottom of the stack is the program itself.
@@ -120,7 +118,7 @@ enum Frame {
     Backquotes,
     /// The body of a here-document, where quotes are ordinary characters.
     HereDocument,
-    /// The same without expansion.
+    /// The body of a here-document with a quoted delimiter, where nothing is expanded.
     QuotedHereDocument,
 }
 
@@ -140,7 +138,7 @@ struct Scanner<'a> {
     segments: Vec<Segment>,
     text: Vec<u8>,
     word: Word,
-    /// Its first segment, if commands have several arguments.
+    /// The index of the word's first segment, if commands have several arguments.
     word_start: usize,
     command: CommandWords,
     /// Here-documents of finished commands, whose bodies begin at the next newline.
@@ -187,8 +185,8 @@ impl<'a> Scanner<'a> {
                 Frame::Expansion => self.step_expansion(byte)?,
                 Frame::Arithmetic(open) => self.step_arithmetic(byte, open)?,
                 Frame::Backquotes => self.step_backquotes(byte)?,
-                Frame::HereDocument => self.step_common(byte, Context::HereDocument)?,
-                Frame::QuotedHereDocument => self.step_literal(Context::HereDocument)?,
+                Frame::HereDocument => self.step_common(byte, QuoteContext::HereDocument)?,
+                Frame::QuotedHereDocument => self.step_literal(QuoteContext::HereDocument)?,
             }
         }
         Ok(())
@@ -236,12 +234,12 @@ impl<'a> Scanner<'a> {
             b')' => {
                 self.end_command()?;
                 match self.frames.len() {
-                    // Of `case ... in pattern)`.
+                    // This parenthesis ends a pattern of `case`.
                     1 => self.skip(1),
                     _ => self.close_program(),
                 }
             }
-            _ => self.step_common(byte, Context::Bare)?,
+            _ => self.step_common(byte, QuoteContext::Bare)?,
         }
         Ok(())
     }
@@ -249,7 +247,7 @@ impl<'a> Scanner<'a> {
     fn step_double(&mut self, byte: u8) -> Result<(), TemplateError> {
         match byte {
             b'"' => self.close(1),
-            _ => self.step_common(byte, Context::DoubleQuoted)?,
+            _ => self.step_common(byte, QuoteContext::DoubleQuoted)?,
         }
         Ok(())
     }
@@ -259,9 +257,9 @@ impl<'a> Scanner<'a> {
             b'}' => self.close(1),
             b'"' => self.open(Frame::Double, 1),
             _ if self.is_quoted() => {
-                self.step_common(byte, Context::QuotedExpansion)?;
+                self.step_common(byte, QuoteContext::QuotedExpansion)?;
             }
-            _ => self.step_common(byte, Context::Bare)?,
+            _ => self.step_common(byte, QuoteContext::Bare)?,
         }
         Ok(())
     }
@@ -271,7 +269,7 @@ impl<'a> Scanner<'a> {
             b'(' => self.set_arithmetic(open + 1),
             b')' if open > 0 => self.set_arithmetic(open - 1),
             b')' => self.close(self.rest().iter().take_while(|b| **b == b')').take(2).count()),
-            _ => self.step_common(byte, Context::DoubleQuoted)?,
+            _ => self.step_common(byte, QuoteContext::DoubleQuoted)?,
         }
         Ok(())
     }
@@ -279,13 +277,13 @@ impl<'a> Scanner<'a> {
     fn step_backquotes(&mut self, byte: u8) -> Result<(), TemplateError> {
         match byte {
             b'`' => self.close(1),
-            _ => self.step_common(byte, Context::Bare)?,
+            _ => self.step_common(byte, QuoteContext::Bare)?,
         }
         Ok(())
     }
 
     /// Handles the syntax that all frames share: escapes, expansions and placeholders.
-    fn step_common(&mut self, byte: u8, context: Context) -> Result<(), TemplateError> {
+    fn step_common(&mut self, byte: u8, context: QuoteContext) -> Result<(), TemplateError> {
         let rest = self.rest();
         match byte {
             b'\\' if rest.starts_with(b"\\\n") => self.skip(2),
@@ -312,7 +310,7 @@ impl<'a> Scanner<'a> {
         &mut self,
         placeholder: Placeholder,
         len: usize,
-        context: Context,
+        context: QuoteContext,
     ) -> Result<(), TemplateError> {
         // A number is safe anywhere, so it is written into the program.
         if !placeholder.is_number() {
@@ -327,7 +325,7 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    fn push_slot(&mut self, placeholder: Placeholder, len: usize, context: Context) {
+    fn push_slot(&mut self, placeholder: Placeholder, len: usize, context: QuoteContext) {
         self.flush_text();
         self.segments.push(Segment::Slot { placeholder, context });
         self.word.push_slot(placeholder);
@@ -347,7 +345,7 @@ impl<'a> Scanner<'a> {
         self.skip(1);
         self.word.started = true;
         while self.position < end {
-            self.step_literal(Context::SingleQuoted)?;
+            self.step_literal(QuoteContext::SingleQuoted)?;
         }
         self.skip(1);
         Ok(())
@@ -355,7 +353,7 @@ impl<'a> Scanner<'a> {
 
     /// Scans text in which only placeholders are special. A placeholder cannot extend beyond the
     /// end of the quoted text, since it contains neither quotes nor newlines.
-    fn step_literal(&mut self, context: Context) -> Result<(), TemplateError> {
+    fn step_literal(&mut self, context: QuoteContext) -> Result<(), TemplateError> {
         match self.syntax.at(self.source, self.position)? {
             Some((placeholder, len)) => self.push_slot(placeholder, len, context),
             None => self.take_other()?,
@@ -529,7 +527,7 @@ fn here_document_body(
         return Err(TemplateError::InsideQuotedHereDocument { placeholder, delimiter });
     }
     match syntax.batch {
-        Some(batch) => batch.arrange(&scanner.word, Place::Input, scanner.segments),
+        Some(batch) => batch.arrange(&scanner.word, WordPosition::Input, scanner.segments),
         None => Ok(scanner.segments),
     }
 }

@@ -14,7 +14,7 @@ pub(super) enum Segment {
     Text(Vec<u8>),
     Slot {
         placeholder: Placeholder,
-        context: Context,
+        context: QuoteContext,
     },
     /// A word that is repeated for each value of a command with several arguments.
     Each(Vec<Segment>),
@@ -40,7 +40,7 @@ impl Segment {
 
 /// How the shell reads the text around a placeholder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Context {
+pub(super) enum QuoteContext {
     Bare,
     DoubleQuoted,
     /// `"${x:-...}"`: as in double quotes, but a brace would close the expansion.
@@ -52,7 +52,7 @@ pub(super) enum Context {
     HereDocument,
 }
 
-impl Context {
+impl QuoteContext {
     /// Writes references to the parameters at `positions`, which begin at 1. Outside of quotes each
     /// is a word. With a `prefix`, they are variables.
     pub(super) fn write_references(self, prefix: &str, positions: Range<usize>, out: &mut Vec<u8>) {

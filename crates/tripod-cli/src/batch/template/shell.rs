@@ -73,8 +73,8 @@ impl Shell {
 
     /// The program that runs the script `text`.
     ///
-    /// `sh` would not refuse what only bash has, but do something else: `sort x &> y` leaves `y` empty. It starts
-    /// sooner, though.
+    /// `sh` starts faster than bash, so it runs the scripts that surely mean the same to both. It would not refuse
+    /// the others, but misread them: `sort x &> y` leaves `y` empty.
     pub(crate) fn program(&self, text: OsString, parameters: Vec<OsString>) -> Program {
         let script = text.as_bytes();
         let suits_sh = || dialect::is_plain(script, &parameters) || dialect::needs_sh(script);
@@ -91,8 +91,9 @@ impl Shell {
         !self.is_fixed && BASH.is_none() && dialect::is_for_bash(text)
     }
 
-    /// Whether the shell would do no more with `program` than to start it: it is a plain name, and nobody has chosen a
-    /// shell that may know it as well. It then starts sooner, with all variables of the environment.
+    /// Whether the shell would only start `program`: it is a plain name, and the user has not chosen a shell that
+    /// may have a function of that name. The program then starts faster without a shell, and gets all variables of
+    /// the environment.
     pub(super) fn only_starts(&self, program: &OsStr) -> bool {
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._+-".contains(byte);
         *self.name == *DEFAULT

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use super::TemplateError;
-use super::batch::Batch;
-use super::placeholder::{Part, Placeholder, Which};
+use super::batch::Bundling;
+use super::placeholder::{Part, Placeholder, ValueSelector};
 
 /// The spelling of placeholders, and the values that there are to refer to.
 #[derive(Debug, Clone)]
@@ -20,7 +20,7 @@ pub(crate) struct Syntax {
     /// Whether a template without a placeholder gets the argument at its end.
     pub(crate) appends: bool,
     /// How a command gets several arguments, if it does.
-    pub(crate) batch: Option<Batch>,
+    pub(crate) batch: Option<Bundling>,
     /// Whether `{1}` is `{}`: the only column of any number of arguments.
     pub(crate) is_first_all: bool,
     /// Whether placeholders for values are replaced by nothing, as for `-N0`.
@@ -61,10 +61,10 @@ impl Syntax {
     fn meaning(&self, written: Placeholder) -> Placeholder {
         match written {
             Placeholder::Value { part, .. } if self.withholds => {
-                Placeholder::Value { which: Which::None, part }
+                Placeholder::Value { which: ValueSelector::None, part }
             }
-            Placeholder::Value { which: Which::At(1), part } if self.is_first_all => {
-                Placeholder::Value { which: Which::All, part }
+            Placeholder::Value { which: ValueSelector::At(1), part } if self.is_first_all => {
+                Placeholder::Value { which: ValueSelector::All, part }
             }
             _ => written,
         }
@@ -98,7 +98,7 @@ impl Syntax {
         let before = position.checked_sub(1).map(|index| text[index]);
         let (name, part) = split_part(inner);
         match name {
-            b"" => found(Placeholder::Value { which: Which::All, part }),
+            b"" => found(Placeholder::Value { which: ValueSelector::All, part }),
             b"+" if part != Part::Path(0) => Err(self.unsupported(inner)),
             _ => match position_of(name) {
                 None => Ok(None),
@@ -106,7 +106,7 @@ impl Syntax {
                 Some(_) if before == Some(b'$') => Ok(None),
                 Some(at) if part == Part::Path(0) && self.is_repetition(at, before) => Ok(None),
                 Some(at) if self.has(at) => {
-                    found(Placeholder::Value { which: Which::At(at), part })
+                    found(Placeholder::Value { which: ValueSelector::At(at), part })
                 }
                 Some(_) => Err(self.unsupported(inner)),
             },
@@ -120,16 +120,16 @@ impl Syntax {
             let tail = rest.strip_prefix(&name[..])?;
             let len = tail.iter().position(|b| *b == b'}')?;
             let (b"", part) = split_part(&tail[..len]) else { return None };
-            let which = Which::At(position);
+            let which = ValueSelector::At(position);
             Some((Placeholder::Value { which, part }, name.len() + len + 2))
         })
     }
 
-    /// The refusal of text at `position` that is no placeholder, but looks like the name of a column. It does not
-    /// apply within a program, such as `{print}` for awk.
+    /// The error for text at `position` that is not a placeholder, but looks like the name of a column. The caller
+    /// ignores it within a program, such as `{print}` for awk.
     ///
     /// # Errors
-    /// If it applies even there, because the header has that name in another form.
+    /// If the header has that name in another form, which is an error even within a program.
     pub(super) fn missing_column(
         &self,
         text: &[u8],

@@ -127,13 +127,13 @@ fn each_value_is_a_word_and_has_a_position() {
     assert_eq!(all(&["printf '<%s>' \"{}\" '{2} {1}'"]), "<a b c.x><c.x a b>");
 }
 
-fn in_batches(batch: Batch) -> Syntax {
+fn in_batches(batch: Bundling) -> Syntax {
     Syntax { count: None, batch: Some(batch), ..Syntax::default() }
 }
 
 #[test]
 fn each_of_several_arguments_gets_the_text_around_its_placeholder() {
-    for syntax in [Batch::Counted, Batch::Fitting].map(in_batches) {
+    for syntax in [Bundling::Counted, Bundling::Fitting].map(in_batches) {
         let all = |words: &[&str]| output(words, &syntax, &["d/a b.c", "$e"]);
         for (word, expected) in [
             ("x/{}", "<x/d/a b.c><x/$e>"),
@@ -166,8 +166,8 @@ fn a_sentence_lists_a_counted_batch() {
         &["command", "printf", "<%s>", "got {}"],
         &["printf '<%s>' 'got {}'"],
     ] {
-        assert_eq!(output(words, &in_batches(Batch::Counted), &["a", "b"]), "<got a b>");
-        assert_eq!(output(words, &in_batches(Batch::Fitting), &["a", "b"]), "<got a><got b>");
+        assert_eq!(output(words, &in_batches(Bundling::Counted), &["a", "b"]), "<got a b>");
+        assert_eq!(output(words, &in_batches(Bundling::Fitting), &["a", "b"]), "<got a><got b>");
     }
 }
 
@@ -177,7 +177,7 @@ fn a_word_that_cannot_be_repeated_is_refused() {
         ["ls > {}.out", "a={}; ls", "export a=\"x/{}\"", "cat <<< x{}", "cat <<E\nx/{}\nE"]
     {
         let parsed =
-            Template::parse(&[script.into()], &in_batches(Batch::Fitting), Shell::default());
+            Template::parse(&[script.into()], &in_batches(Bundling::Fitting), Shell::default());
         assert!(matches!(parsed, Err(TemplateError::SeveralArguments { .. })), "{script}");
     }
 }
@@ -185,7 +185,8 @@ fn a_word_that_cannot_be_repeated_is_refused() {
 #[test]
 fn repetition_may_make_a_script_longer_than_an_argument_can_be() {
     let script = format!("printf '%.1s' {{}}{}", "x".repeat(argument_bytes_max() / 100));
-    let template = Template::parse(&[script.into()], &in_batches(Batch::Fitting), Shell::default());
+    let template =
+        Template::parse(&[script.into()], &in_batches(Bundling::Fitting), Shell::default());
     let program = template.unwrap().program(&values(&["a", "b"].map(OsStr::new).repeat(100)), 1);
     assert_eq!(program.command().output().unwrap().stdout, b"ab".repeat(100));
 }

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
-/// One argument, or one from each list, column or place in a group. There is at least one.
+/// The values of one command: a single argument, or one from each list, column or member of a group. There is at
+/// least one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Values {
     first: OsString,
@@ -37,7 +38,7 @@ impl Values {
         self.iter().all(OsStr::is_empty)
     }
 
-    /// All of them, as they are shown: with a blank between two.
+    /// All values, separated by blanks.
     pub(crate) fn text(&self) -> Cow<'_, OsStr> {
         if self.others.is_empty() {
             return self.first.as_os_str().into();
@@ -50,12 +51,12 @@ impl Values {
         text.into()
     }
 
-    /// The memory that they use, roughly.
+    /// The approximate memory that the values use.
     pub(crate) fn bytes(&self) -> usize {
         self.iter().map(|value| value.as_bytes().len() + size_of::<OsString>()).sum()
     }
 
-    /// Adds those of another command to it.
+    /// Appends the values of `other`.
     pub(crate) fn append(&mut self, other: Self) {
         self.others.push(other.first);
         self.others.extend(other.others);

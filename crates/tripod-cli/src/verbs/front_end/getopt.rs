@@ -14,10 +14,10 @@ use super::OWN;
 
 /// An option: its names, separated by blanks, its value and its help. The first name identifies it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Known {
-    /// One of the original program. Without help, the help does not list it.
+pub(crate) enum OptionSpec {
+    /// An option of the original program. If its help is empty, `--help` does not list it.
     Taken(&'static str, Takes, &'static str),
-    /// One of Tripod's. It cannot be abbreviated, so it takes no abbreviation from the others.
+    /// An option of Tripod. It cannot be abbreviated, so that the abbreviations of the original keep working.
     Own(&'static str, Takes, &'static str),
     /// Options of the original that are missing here, and the way to do the same.
     Lacking(&'static str, &'static str),
@@ -40,14 +40,14 @@ pub(crate) enum Takes {
 #[derive(Debug)]
 pub(crate) struct Table {
     pub(crate) program: &'static str,
-    pub(crate) options: &'static [Known],
+    pub(crate) options: &'static [OptionSpec],
     /// Whether `--j` means `-j`.
     pub(crate) has_long_letters: bool,
 }
 
 /// The options of a command line, in their order.
 #[derive(Debug)]
-pub(crate) struct Given {
+pub(crate) struct GivenOptions {
     table: &'static Table,
     options: Vec<(&'static str, Option<Vec<u8>>)>,
 }
@@ -78,7 +78,7 @@ impl From<OptionError> for Failure {
     }
 }
 
-impl Known {
+impl OptionSpec {
     fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
         let (Self::Taken(names, ..) | Self::Own(names, ..) | Self::Lacking(names, _)) = *self;
         names.split(' ')
@@ -94,9 +94,9 @@ impl Table {
     pub(crate) fn parse(
         &'static self,
         words: impl IntoIterator<Item = OsString>,
-    ) -> Result<(Given, Vec<OsString>), OptionError> {
+    ) -> Result<(GivenOptions, Vec<OsString>), OptionError> {
         let mut words: VecDeque<OsString> = words.into_iter().collect();
-        let mut given = Given { table: self, options: Vec::new() };
+        let mut given = GivenOptions { table: self, options: Vec::new() };
         while let Some(word) = words.pop_front_if(|word| is_option(word.as_bytes())) {
             match word.as_bytes() {
                 b"--" => break,
@@ -123,7 +123,7 @@ impl Table {
         }
     }
 
-    fn find_long(&self, typed: &str) -> Result<&'static Known, OptionError> {
+    fn find_long(&self, typed: &str) -> Result<&'static OptionSpec, OptionError> {
         if let Some(own) = OWN.iter().find(|own| own.name() == typed) {
             return Ok(own);
         }
@@ -152,11 +152,11 @@ impl Table {
         &self,
         mut letters: &[u8],
         words: &mut VecDeque<OsString>,
-        given: &mut Given,
+        given: &mut GivenOptions,
     ) -> Result<(), OptionError> {
         while let [letter, rest @ ..] = letters {
             let flag = format!("-{}", letter.escape_ascii());
-            let has_letter = |known: &&Known| known.names().any(|name| name == &flag[1..]);
+            let has_letter = |known: &&OptionSpec| known.names().any(|name| name == &flag[1..]);
             let known = self.options.iter().find(has_letter).ok_or_else(|| self.unknown(&flag))?;
             let (value, after) = match self.takes(known, &flag)? {
                 Takes::Nothing => (None, rest),
@@ -173,10 +173,10 @@ impl Table {
         Ok(())
     }
 
-    fn takes(&self, known: &Known, flag: &str) -> Result<Takes, OptionError> {
+    fn takes(&self, known: &OptionSpec, flag: &str) -> Result<Takes, OptionError> {
         match known {
-            Known::Taken(_, takes, _) | Known::Own(_, takes, _) => Ok(*takes),
-            Known::Lacking(_, way) => {
+            OptionSpec::Taken(_, takes, _) | OptionSpec::Own(_, takes, _) => Ok(*takes),
+            OptionSpec::Lacking(_, way) => {
                 Err(OptionError::Lacking { program: self.program, flag: flag.to_owned(), way })
             }
         }
@@ -195,11 +195,11 @@ impl Table {
     }
 }
 
-fn describe(known: &Known) -> Option<Arg> {
+fn describe(known: &OptionSpec) -> Option<Arg> {
     let (takes, help, heading) = match *known {
-        Known::Taken(.., "") | Known::Lacking(..) => return None,
-        Known::Taken(_, takes, help) => (takes, help, None),
-        Known::Own(_, takes, help) => (takes, help, Some("Options of Tripod")),
+        OptionSpec::Taken(.., "") | OptionSpec::Lacking(..) => return None,
+        OptionSpec::Taken(_, takes, help) => (takes, help, None),
+        OptionSpec::Own(_, takes, help) => (takes, help, Some("Options of Tripod")),
     };
     let letter = known.names().find(|name| name.len() == 1).and_then(|name| name.chars().next());
     let long = known.names().find(|name| name.len() > 1);
@@ -217,7 +217,7 @@ fn is_option(word: &[u8]) -> bool {
     word.len() > 1 && word.starts_with(b"-")
 }
 
-/// A long name without what may differ: GNU parallel knows most with and without hyphens, in any letter case.
+/// A long name in normal form. GNU parallel accepts most names with and without hyphens, in any letter case.
 fn plain(name: &str) -> String {
     name.replace(['-', '_'], "").to_ascii_lowercase()
 }
@@ -241,13 +241,13 @@ fn next_value(
     Ok(value.map(OsString::into_vec))
 }
 
-impl Given {
+impl GivenOptions {
     /// All options by their first names, with their values.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, Option<&[u8]>)> {
         self.options.iter().map(|(name, value)| (*name, value.as_deref()))
     }
 
-    /// Those of Tripod.
+    /// Tripod's own options among those given.
     pub(super) fn own(&self) -> impl Iterator<Item = (&'static str, Option<&[u8]>)> {
         self.iter().filter(|(name, _)| OWN.iter().any(|own| own.name() == *name))
     }
@@ -259,7 +259,7 @@ impl Given {
         uses.map(|(_, value)| value.unwrap_or_default())
     }
 
-    /// The value of its last use.
+    /// The value of the last use of an option.
     pub(crate) fn value(&self, name: &'static str) -> Option<&[u8]> {
         self.all(name).last()
     }
@@ -296,7 +296,7 @@ pub(crate) fn flag(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::Known::{Lacking, Taken};
+    use super::OptionSpec::{Lacking, Taken};
     use super::Takes::{Attached, Nothing, Optional, OptionalNumber, Value};
     use super::*;
 

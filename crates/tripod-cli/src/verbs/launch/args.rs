@@ -15,7 +15,7 @@ use super::output_args::OutputArgs;
 use crate::batch::engine::halt::Halt;
 use crate::batch::engine::{BatchOptions, OutputTiming};
 use crate::batch::log::journal::Resume;
-use crate::batch::log::location::LogPlace;
+use crate::batch::log::location::LogLocation;
 use crate::batch::output::ProgressMode;
 use crate::batch::template::Shell;
 use crate::settings::HEADING;
@@ -138,7 +138,7 @@ pub(crate) struct BatchArgs {
 
     /// Where new run logs go
     #[arg(long, value_name = "WHERE", default_value = "here", help_heading = HEADING, hide_short_help = true)]
-    pub(crate) logs: LogPlace,
+    pub(crate) logs: LogLocation,
 
     /// Remove the oldest run logs of this directory beyond SIZE; the latest two always stay
     #[arg(long, value_name = "SIZE", default_value = "1G", value_parser = parse_size, help_heading = HEADING, hide_short_help = true)]
@@ -225,7 +225,7 @@ impl ValueEnum for ProgressMode {
     }
 }
 
-impl ValueEnum for LogPlace {
+impl ValueEnum for LogLocation {
     fn value_variants<'a>() -> &'a [Self] {
         &[Self::Here, Self::Home]
     }

@@ -10,7 +10,7 @@ use tripod_text::printable::{self, one_line};
 use crate::batch::EXIT_FAILED;
 use crate::batch::input::Source;
 use crate::batch::output::Skip;
-use crate::batch::tasks::{NamedTask, Work, place_of};
+use crate::batch::tasks::{NamedTask, Work, index_of};
 
 /// Prints each command as a person would type it. On a terminal, hidden characters are escaped.
 pub(super) fn main(work: &Work, source: Source) -> ExitCode {
@@ -35,18 +35,17 @@ fn print_commands(work: &Work, source: Source) -> io::Result<()> {
         for argument in batch? {
             number += 1;
             let text = argument.values.text();
-            if let Some(Some(skip)) = skips.get(place_of(number)) {
+            if let Some(Some(skip)) = skips.get(index_of(number)) {
                 out.flush()?;
                 say(format_args!("{} is {}", text.display(), skip.in_words()));
                 continue;
             }
             let command = work.display(&argument.values, number);
-            let (name, command) = match is_terminal {
-                true => {
-                    let command = printable::command(&command, &['\n', '\t']);
-                    (one_line(text).into(), command)
-                }
-                false => (text.into_owned(), command.as_bytes().into()),
+            let (name, command) = if is_terminal {
+                let command = printable::command(&command, &['\n', '\t']);
+                (one_line(text).into(), command)
+            } else {
+                (text.into_owned(), command.as_bytes().into())
             };
             if work.has_names() {
                 out.write_all(&[name.as_bytes(), b": "].concat())?;
@@ -64,19 +63,19 @@ fn skips(tasks: &[NamedTask]) -> Vec<Option<Skip>> {
     let mut is_settled = Vec::<bool>::new();
     for task in tasks {
         let is_current = || task.tracked.as_ref().is_some_and(|task| task.is_up_to_date());
-        let follows_settled = task.after.iter().all(|needed| is_settled[place_of(*needed)]);
+        let follows_settled = task.after.iter().all(|needed| is_settled[index_of(*needed)]);
         is_settled.push(follows_settled && (is_current() || task.service().is_some()));
     }
     // For each task, whether one of its dependents runs; `None` if it has none.
     let mut is_needed = vec![None; tasks.len()];
     let mut skips = vec![None; tasks.len()];
-    for (place, task) in tasks.iter().enumerate().rev() {
-        skips[place] = match task.service() {
-            Some(_) => (is_needed[place] == Some(false)).then_some(Skip::NotNeeded),
-            None => is_settled[place].then_some(Skip::UpToDate),
+    for (position, task) in tasks.iter().enumerate().rev() {
+        skips[position] = match task.service() {
+            Some(_) => (is_needed[position] == Some(false)).then_some(Skip::NotNeeded),
+            None => is_settled[position].then_some(Skip::UpToDate),
         };
         for needed in &task.after {
-            *is_needed[place_of(*needed)].get_or_insert(false) |= skips[place].is_none();
+            *is_needed[index_of(*needed)].get_or_insert(false) |= skips[position].is_none();
         }
     }
     skips

@@ -34,7 +34,7 @@ Examples:
   find . -name '*.svg' -print0 | tripod map -0 --timeout 90s convert {} {.}.png
   tripod map 'convert {1} -resize {2} {1.}-{2}.png' ::: *.svg ::: 100 400";
 
-/// The placeholders, and what no option says.
+/// The end of `--help`: the placeholders, exit codes and examples.
 fn after_long_help() -> String {
     let line = |(text, meaning)| format!("  {text:<5} {meaning}\n");
     let placeholders: String = PLACEHOLDERS.into_iter().map(line).collect();

@@ -6,56 +6,58 @@ use std::sync::Arc;
 
 use tripod_runner::slots::Slots;
 
-use super::batches::{Batches, Grouping};
-use super::composer::{Composer, Wishes};
+use super::batches::{RowBatches, RowGrouping};
+use super::composer::{Composer, JobOptions};
 use super::edit::{Edit, Editor};
 use super::error::ParallelError;
 use super::feed::{self, Feeds};
-use super::list::{self, Named, Origin, Syntax};
+use super::list::{self, ListArgument, ListSyntax, Origin};
 use super::notation::count;
 use super::pacing::Pacing;
 use super::perl::Perl;
 use super::placeholder::Vocabulary;
-use super::records::Past;
+use super::records::PastJoblog;
 use super::rows::{self, Names, Rows};
-use super::setting::{self, Setting};
-use super::shell::Shell;
-use super::texts::Texts;
-use crate::verbs::front_end::getopt::Given;
+use super::setting::{self, RunSetup};
+use super::shell::CallerShell;
+use super::texts::Templates;
+use crate::verbs::front_end::getopt::GivenOptions;
 
-/// How many jobs to compose beyond those that run, if they are small, and if they have many arguments.
+/// How many jobs to compose ahead of the running ones: of one row each, and of several rows.
 const AHEAD_MAX: usize = 1024;
 const AHEAD_MAX_OF_BATCHES: usize = 8;
 
-/// What commands are made for.
+/// The arguments and the data for the commands.
 #[derive(Default)]
-struct Input {
+struct JobInput {
     rows: Option<Rows>,
     names: Names,
     feeds: Option<Feeds>,
 }
 
 /// Whether blocks of standard input are held in memory.
-pub(super) fn reads_blocks(given: &Given) -> bool {
+pub(super) fn reads_blocks(given: &GivenOptions) -> bool {
     ["pipe", "cat", "fifo"].iter().any(|name| given.has(name))
         && !given.has("pipe-part")
         && !given.has("tee")
 }
 
-/// Leaves only the command in `words`.
+/// Builds the composer from the options. Removes the lists of arguments from `words`, so that only the command is
+/// left.
 pub(super) fn composer(
-    given: &Given,
+    given: &GivenOptions,
     words: &mut Vec<OsString>,
     jobs: NonZeroUsize,
 ) -> Result<Composer, ParallelError> {
-    let (grouping, past, shell) = (Grouping::of(given)?, Past::read(given)?, Shell::of_caller()?);
+    let (grouping, past, shell) =
+        (RowGrouping::of(given)?, PastJoblog::read(given)?, CallerShell::of_caller()?);
     let lists = list::split_off(words, given)?;
     let (numbers, input): (Box<dyn Iterator<Item = u64> + Send>, _) = if given.has("retry-failed") {
         words.clear();
         let rows = past.failed.clone().into_values().map(|command| Ok(vec![command]));
         (
             Box::new(past.failed.clone().into_keys()),
-            Input { rows: Some(Box::new(rows)), ..Input::default() },
+            JobInput { rows: Some(Box::new(rows)), ..JobInput::default() },
         )
     } else {
         (Box::new(1..), input(given, lists, grouping, jobs.get())?)
@@ -66,16 +68,16 @@ pub(super) fn composer(
     }
     let vocabulary = Vocabulary::of(given, input.names.clone())?;
     let (texts, meter) =
-        Texts::of(words, given, &vocabulary, shell.quoting, grouping.repeats_text, is_fed)?;
+        Templates::of(words, given, &vocabulary, shell.quoting, grouping.repeats_text, is_fed)?;
     let editor = editor(given, &texts, jobs.get())?;
     let pacing = Pacing::of(given)?;
-    let setting = Setting::of(given, shell, input.names, &past, jobs.get())?;
-    let needs_total =
-        setting.tally.needs_total() || texts.holes().any(|hole| hole.edit.needs_total());
+    let setting = RunSetup::of(given, shell, input.names, &past, jobs.get())?;
+    let needs_total = setting.tally.needs_total()
+        || texts.placeholders().any(|placeholder| placeholder.edit.needs_total());
     if needs_total && input.rows.is_none() {
         return Err(ParallelError::UnknownTotal);
     }
-    let is_timely = texts.holes().any(|hole| hole.edit.is_timely())
+    let is_timely = texts.placeholders().any(|placeholder| placeholder.edit.is_timely())
         || pacing.is_some()
         || input.feeds.is_some()
         || ["process-slot-var", "interactive", "verbose", "filter"]
@@ -83,7 +85,7 @@ pub(super) fn composer(
             .any(|name| given.has(name));
     let ahead = if grouping.rows_max() == 1 { AHEAD_MAX } else { AHEAD_MAX_OF_BATCHES };
     let shows_total = (given.has("bar") || given.has("eta")) && editor.total == 0;
-    let wishes = Wishes {
+    let options = JobOptions {
         reads_all: shows_total || given.has("shuf") || (needs_total && editor.total == 0),
         shuffles: given.has("shuf"),
         is_mute: if input.rows.is_some() {
@@ -102,79 +104,65 @@ pub(super) fn composer(
         setting: Arc::new(setting),
         texts,
         editor,
-        batches: input.rows.map(|rows| Batches::new(rows, grouping, meter)),
+        batches: input.rows.map(|rows| RowBatches::new(rows, grouping, meter)),
         feeds: input.feeds,
         numbers,
         done: past.done,
-        wishes,
+        options,
         pacing,
         slots: Slots::default(),
-        places: jobs.saturating_add(if is_timely { 0 } else { ahead }),
+        permits: jobs.saturating_add(if is_timely { 0 } else { ahead }),
     })
 }
 
 fn input(
-    given: &Given,
-    mut lists: Vec<Named>,
-    grouping: Grouping,
+    given: &GivenOptions,
+    mut lists: Vec<ListArgument>,
+    grouping: RowGrouping,
     jobs: usize,
-) -> Result<Input, ParallelError> {
-    let file_of = |list: Named| match list.origin {
+) -> Result<JobInput, ParallelError> {
+    let file_of = |list: ListArgument| match list.origin {
         Origin::File(name) => Ok(name),
         Origin::Words(_) => Err(ParallelError::Refused {
             reason: "--pipe-part reads files",
             way: "write -a FILE or :::: FILE",
         }),
     };
-    let has_parts = given.has("pipe-part");
-    let feeds = match () {
-        () if (has_parts || given.has("tee"))
-            && lists.len() < usize::from(has_parts) + usize::from(given.has("tee")) =>
-        {
-            return Err(ParallelError::Needs(
-                "--pipe-part",
-                "-a FILE, and --tee needs arguments after :::",
-            ));
-        }
-        () if given.has("tee") => {
-            let file = has_parts.then(|| list::open(&file_of(lists.remove(0))?)).transpose()?;
-            Some(feed::whole(file, setting::temporary(given)))
-        }
-        () if has_parts => {
-            let names = lists.into_iter().map(file_of).collect::<Result<Vec<_>, _>>()?;
-            return Ok(Input {
-                feeds: Some(feed::of_files(&names, given, jobs)?),
-                ..Input::default()
-            });
-        }
-        () if reads_blocks(given) && lists.is_empty() => {
-            return Ok(Input {
-                feeds: Some(feed::of_stdin(given, grouping, jobs)?),
-                ..Input::default()
-            });
-        }
-        () if reads_blocks(given) => {
-            return Err(ParallelError::Refused {
-                reason: "--pipe reads standard input",
-                way: "add --tee for arguments, or use --pipe-part for a file",
-            });
-        }
-        () => None,
-    };
-    let syntax = Syntax::of(given, grouping.lines.is_some_and(|lines| lines > 0))?;
+    let (has_parts, has_tee) = (given.has("pipe-part"), given.has("tee"));
+    let only_data = |feeds| JobInput { feeds: Some(feeds), ..JobInput::default() };
+    if lists.len() < usize::from(has_parts) + usize::from(has_tee) {
+        return Err(ParallelError::Needs(
+            "--pipe-part",
+            "-a FILE, and --tee needs arguments after :::",
+        ));
+    }
+    if has_parts && !has_tee {
+        let names = lists.into_iter().map(file_of).collect::<Result<Vec<_>, _>>()?;
+        return feed::of_files(&names, given, jobs).map(only_data);
+    }
+    if reads_blocks(given) && lists.is_empty() {
+        return feed::of_stdin(given, grouping, jobs).map(only_data);
+    }
+    if reads_blocks(given) {
+        let way = "add --tee for arguments, or use --pipe-part for a file";
+        return Err(ParallelError::Refused { reason: "--pipe reads standard input", way });
+    }
+    let file = has_parts.then(|| list::open(&file_of(lists.remove(0))?)).transpose()?;
+    let feeds = has_tee.then(|| feed::whole(file, setting::temporary(given)));
+    let syntax = ListSyntax::of(given, grouping.lines.is_some_and(|lines| lines > 0))?;
     let (rows, names) = rows::open(lists, given, syntax)?;
-    Ok(Input { rows: Some(rows), names, feeds })
+    Ok(JobInput { rows: Some(rows), names, feeds })
 }
 
-fn editor(given: &Given, texts: &Texts, jobs: usize) -> Result<Editor, ParallelError> {
+fn editor(given: &GivenOptions, texts: &Templates, jobs: usize) -> Result<Editor, ParallelError> {
     let sides = |text: &str| {
         ["n", "l", "r", "lr", "rl"]
             .contains(&text)
             .then(|| (text.contains('l'), text.contains('r')))
     };
     let has_columns = given.has("colsep");
-    let has_perl =
-        given.has("filter") || texts.holes().any(|hole| matches!(hole.edit, Edit::Perl(_)));
+    let has_perl = given.has("filter")
+        || texts.placeholders().any(|placeholder| matches!(placeholder.edit, Edit::Perl(_)));
     Ok(Editor {
         trims: given.read("trim", "n, l, r or lr", sides)?.unwrap_or((has_columns, has_columns)),
         jobs,

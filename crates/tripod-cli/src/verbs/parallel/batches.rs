@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::io;
 
-use super::edit::{Call, Editor};
+use super::edit::{Editor, PartialCommand};
 use super::error::ParallelError;
 use super::notation::count;
 use super::rows::{Row, Rows};
-use super::template::Meter;
+use super::template::LengthMeter;
 use crate::batch::input::shuffle;
-use crate::verbs::front_end::getopt::Given;
+use crate::verbs::front_end::getopt::GivenOptions;
 
 /// The longest command line that GNU parallel finds possible on Linux, and the part of it that it uses.
 pub(super) const LINE_BYTES_POSSIBLE: usize = 130_329;
@@ -17,7 +17,7 @@ const LINE_BYTES_MAX: usize = (LINE_BYTES_POSSIBLE - 3000) / 2;
 
 /// What the options say about the rows of a command.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Grouping {
+pub(super) struct RowGrouping {
     /// `-n` or `-N`.
     pub(super) rows: Option<usize>,
     /// `-L` or `-l`.
@@ -31,17 +31,17 @@ pub(super) struct Grouping {
     bytes_max: usize,
 }
 
-pub(super) struct Batches {
+pub(super) struct RowBatches {
     rows: Rows,
     /// Rows that were read ahead.
     ahead: VecDeque<Row>,
     rows_max: usize,
-    grouping: Grouping,
-    meter: Meter,
+    grouping: RowGrouping,
+    meter: LengthMeter,
 }
 
-impl Grouping {
-    pub(super) fn of(given: &Given) -> Result<Self, ParallelError> {
+impl RowGrouping {
+    pub(super) fn of(given: &GivenOptions) -> Result<Self, ParallelError> {
         let read = |name| given.read(name, "a number", count);
         let old_lines =
             given.read("max-lines", "a number", |n| Some(count(n).unwrap_or(0).max(1)))?;
@@ -68,7 +68,7 @@ impl Grouping {
         self.rows.or(self.lines)
     }
 
-    /// Whether rows are read, and not passed: `-N0`.
+    /// Whether rows only count commands, and are not passed to them, as with `-N0`.
     pub(super) fn is_mute(&self) -> bool {
         self.count() == Some(0)
     }
@@ -79,8 +79,8 @@ impl Grouping {
     }
 }
 
-impl Batches {
-    pub(super) fn new(rows: Rows, grouping: Grouping, meter: Meter) -> Self {
+impl RowBatches {
+    pub(super) fn new(rows: Rows, grouping: RowGrouping, meter: LengthMeter) -> Self {
         Self { rows, ahead: VecDeque::new(), rows_max: grouping.rows_max(), grouping, meter }
     }
 
@@ -111,7 +111,11 @@ impl Batches {
     ///
     /// # Errors
     /// If a list cannot be read, or a single row is too long.
-    pub(super) fn fill(&mut self, editor: &mut Editor, call: &mut Call) -> io::Result<()> {
+    pub(super) fn fill(
+        &mut self,
+        editor: &mut Editor,
+        call: &mut PartialCommand,
+    ) -> io::Result<()> {
         let mut values_bytes = 0;
         while call.widths.len() < self.rows_max && self.has_more()? {
             let start = call.values.len();
@@ -140,7 +144,7 @@ impl Batches {
     }
 
     /// Takes back all rows of `call` but the first `count`.
-    fn keep(&mut self, count: usize, call: &mut Call) {
+    fn keep(&mut self, count: usize, call: &mut PartialCommand) {
         for _ in count..call.widths.len() {
             self.ahead.push_front(call.pop().unwrap_or_default());
         }

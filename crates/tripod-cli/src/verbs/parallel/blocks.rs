@@ -9,17 +9,17 @@ use std::os::unix::fs::FileExt;
 use memchr::memmem;
 use regex::bytes::Regex;
 
-use super::batches::Grouping;
+use super::batches::RowGrouping;
 use super::error::ParallelError;
 use super::notation::{regex, unescape_separator};
-use crate::verbs::front_end::getopt::Given;
+use crate::verbs::front_end::getopt::GivenOptions;
 
 /// How much of a file is searched at a time for the end of a record.
 const WINDOW_BYTES: usize = 128 << 10;
 
 /// What the options say about records.
 #[derive(Debug, Clone)]
-pub(super) struct Records {
+pub(super) struct RecordRules {
     border: Border,
     /// Matches what `--rrs` removes: between records, at the start of a block, and at its end.
     removed: Vec<Regex>,
@@ -34,7 +34,7 @@ enum Border {
         both: Vec<u8>,
         end_len: usize,
     },
-    /// In both, the first group ends where the record does.
+    /// In `next` and `last`, the first group ends where the record does.
     Pattern {
         next: Regex,
         last: Regex,
@@ -44,30 +44,33 @@ enum Border {
 
 /// Reads blocks from a stream.
 #[derive(Debug)]
-pub(super) struct Blocks<R> {
+pub(super) struct BlockSplitter<R> {
     input: BufReader<R>,
-    records: Records,
-    grouping: Grouping,
+    records: RecordRules,
+    grouping: RowGrouping,
     block_bytes: usize,
     blank_lines: Option<Regex>,
-    /// `None` until it is read.
+    /// `None` until the header is read.
     header: Option<Vec<u8>>,
     buffer: Vec<u8>,
     ready: VecDeque<Vec<u8>>,
     is_over: bool,
 }
 
-impl Records {
-    pub(super) fn of(given: &Given) -> Result<Self, ParallelError> {
+impl RecordRules {
+    pub(super) fn of(given: &GivenOptions) -> Result<Self, ParallelError> {
         let start = given.value("recstart").unwrap_or_default();
         let end = given.value("recend").unwrap_or(if given.has("recstart") { b"" } else { b"\n" });
         let is_pattern = given.has("regexp") && !(start.is_empty() && end.is_empty());
-        let [start_pattern, end_pattern] = [start, end].map(|text| match is_pattern {
-            true => [b"(?m:", text, b")"].concat(),
-            false => unescape_separator(text)
-                .iter()
-                .flat_map(|b| format!("\\x{b:02x}").into_bytes())
-                .collect(),
+        let [start_pattern, end_pattern] = [start, end].map(|text| {
+            if is_pattern {
+                [b"(?m:", text, b")"].concat()
+            } else {
+                unescape_separator(text)
+                    .iter()
+                    .flat_map(|b| format!("\\x{b:02x}").into_bytes())
+                    .collect()
+            }
         });
         let (s, e) = (&start_pattern[..], &end_pattern[..]);
         let compile = |parts: &[&[u8]]| regex(&parts.concat());
@@ -97,7 +100,7 @@ impl Records {
         })
     }
 
-    /// What a command reads of `block`.
+    /// Removes from `block` what `--rrs` keeps from the command.
     pub(super) fn passed(&self, block: Vec<u8>) -> Vec<u8> {
         let remove =
             |block: Vec<u8>, pattern: &Regex| pattern.replace_all(&block, b"$newline").into_owned();
@@ -107,7 +110,7 @@ impl Records {
     /// The header of `file`, and its parts, each a little longer than `block_bytes`.
     ///
     /// # Errors
-    /// If it cannot be read at any place, such as a pipe.
+    /// If the file cannot seek, as a pipe cannot.
     pub(super) fn parts(
         &self,
         mut file: &File,
@@ -146,7 +149,7 @@ impl Records {
         Ok(len)
     }
 
-    /// Leaves in `buffer` what was read after it.
+    /// Reads and returns the header. What was read beyond it stays in `buffer`.
     fn read_header(
         &self,
         input: &mut impl BufRead,
@@ -194,11 +197,11 @@ impl Border {
     }
 }
 
-impl<R: Read> Blocks<R> {
+impl<R: Read> BlockSplitter<R> {
     pub(super) fn new(
         input: R,
-        records: Records,
-        grouping: Grouping,
+        records: RecordRules,
+        grouping: RowGrouping,
         block_bytes: usize,
         skips_blank: bool,
     ) -> Self {
@@ -215,7 +218,7 @@ impl<R: Read> Blocks<R> {
         }
     }
 
-    /// What the next command reads, if it is the first block `of_command`, or else what follows.
+    /// The next block. It begins with the header if it is the first one for its command.
     ///
     /// # Errors
     /// If the input cannot be read.

@@ -10,37 +10,38 @@ use std::sync::{Arc, Mutex};
 
 use tripod_runner::slots::{Slot, Slots};
 
-use super::batches::Batches;
-use super::edit::{Call, Editor};
+use super::batches::RowBatches;
+use super::edit::{Editor, PartialCommand};
 use super::feed::{Feed, Feeds};
-use super::job::{Held, Job};
+use super::job::{JobResources, ParallelJob};
 use super::pacing::Pacing;
-use super::setting::{Delivery, Setting};
-use super::template::Template;
-use super::texts::Texts;
+use super::setting::{Delivery, RunSetup};
+use super::template::TextTemplate;
+use super::texts::Templates;
 use crate::batch::output::Tag;
 use crate::verbs::front_end::is_confirmed;
 
 pub(super) struct Composer {
-    pub(super) setting: Arc<Setting>,
-    pub(super) texts: Texts,
+    pub(super) setting: Arc<RunSetup>,
+    pub(super) texts: Templates,
     pub(super) editor: Editor,
-    pub(super) batches: Option<Batches>,
+    pub(super) batches: Option<RowBatches>,
     pub(super) feeds: Option<Feeds>,
     /// The numbers of the commands.
     pub(super) numbers: Box<dyn Iterator<Item = u64> + Send>,
-    /// Those that an earlier run has done.
+    /// The numbers of the commands that an earlier run has done.
     pub(super) done: BTreeSet<u64>,
-    pub(super) wishes: Wishes,
+    pub(super) options: JobOptions,
     pub(super) pacing: Option<Pacing>,
     pub(super) slots: Slots,
-    /// How many jobs may exist at a time. If those are just the running ones, a place is a job slot.
-    pub(super) places: NonZeroUsize,
+    /// How many jobs may exist at a time. If that is the number that run at once, each job's permit is its job
+    /// slot.
+    pub(super) permits: NonZeroUsize,
 }
 
 /// Options that concern each job.
 #[derive(Debug)]
-pub(super) struct Wishes {
+pub(super) struct JobOptions {
     /// Whether all rows are still to be read in advance, and whether to shuffle them.
     pub(super) reads_all: bool,
     pub(super) shuffles: bool,
@@ -52,22 +53,22 @@ pub(super) struct Wishes {
 }
 
 impl Composer {
-    /// Waits for a place, and returns the next job.
+    /// Waits until another job may exist, and returns it.
     ///
     /// # Errors
     /// If the input cannot be read, or a command not be composed.
-    pub(super) fn next(&mut self) -> io::Result<Option<Job>> {
+    pub(super) fn next(&mut self) -> io::Result<Option<ParallelJob>> {
         if let Some(batches) =
-            self.batches.as_mut().filter(|_| std::mem::take(&mut self.wishes.reads_all))
+            self.batches.as_mut().filter(|_| std::mem::take(&mut self.options.reads_all))
         {
-            self.editor.total = batches.read_all(self.wishes.shuffles)?;
+            self.editor.total = batches.read_all(self.options.shuffles)?;
             self.setting.tally.total.get_or_init(|| self.editor.total);
         }
-        while self.batches.as_mut().map_or(Ok(true), Batches::has_more)? {
+        while self.batches.as_mut().map_or(Ok(true), RowBatches::has_more)? {
             let feed = self.feeds.as_mut().map(Iterator::next);
             let (Some(number), None | Some(Some(_))) = (self.numbers.next(), &feed) else { break };
-            let place = self.slots.wait_for_one_of(self.places);
-            let mut call = Call::new(number, place.number(), self.wishes.is_mute);
+            let permit = self.slots.wait_for_one_of(self.permits);
+            let mut call = PartialCommand::new(number, permit.number(), self.options.is_mute);
             match &mut self.batches {
                 Some(batches) => batches.fill(&mut self.editor, &mut call)?,
                 None if self.setting.delivery != Delivery::Stdin => {
@@ -77,26 +78,28 @@ impl Composer {
             }
             let results = self.texts.results(&self.setting, &mut self.editor, &mut call)?;
             let is_saved =
-                self.wishes.skips_saved && results.as_ref().is_some_and(|[out, ..]| out.is_file());
+                self.options.skips_saved && results.as_ref().is_some_and(|[out, ..]| out.is_file());
             if self.done.contains(&number) || is_saved {
                 self.setting.tally.count_resumed();
                 continue;
             }
-            self.pacing.iter_mut().for_each(Pacing::wait);
-            return self.job(call, results, place, feed.flatten().transpose()?).map(Some);
+            if let Some(pacing) = &mut self.pacing {
+                pacing.wait();
+            }
+            return self.job(call, results, permit, feed.flatten().transpose()?).map(Some);
         }
         Ok(None)
     }
 
     fn job(
         &mut self,
-        mut call: Call,
+        mut call: PartialCommand,
         results: Option<[PathBuf; 3]>,
-        place: Slot,
+        permit: Slot,
         feed: Option<Feed>,
-    ) -> io::Result<Job> {
-        let Self { texts, editor, setting, wishes, .. } = self;
-        let mut fill = |template: &Template| template.fill(editor, &mut call);
+    ) -> io::Result<ParallelJob> {
+        let Self { texts, editor, setting, options, .. } = self;
+        let mut fill = |template: &TextTemplate| template.fill(editor, &mut call);
         let path = |bytes| PathBuf::from(OsString::from_vec(bytes));
         let text = fill(&texts.command)?;
         let tag = texts.tag.as_ref().map(&mut fill).transpose()?;
@@ -115,11 +118,11 @@ impl Composer {
             call.is_skipped |= !editor.is_true(&condition, &mut call)?;
         }
         let is_skipped =
-            call.is_skipped || (wishes.asks && !is_confirmed(&[&text, &b" ?..."[..]].concat())?);
-        let script = match wishes.quotings {
+            call.is_skipped || (options.asks && !is_confirmed(&[&text, &b" ?..."[..]].concat())?);
+        let script = match options.quotings {
             _ if is_skipped => Some(b"true".to_vec()),
             0 => None,
-            // Once more for the shell that prints it.
+            // Quote once more, for the shell that prints the text.
             count => Some(
                 [
                     b"printf '%s\\n' ".to_vec(),
@@ -128,13 +131,13 @@ impl Composer {
                 .concat(),
             ),
         };
-        Ok(Job {
+        Ok(ParallelJob {
             setting: Arc::clone(setting),
             number: call.number,
             text: OsString::from_vec(text),
             script,
             is_skipped,
-            slot: (self.places.get() <= editor.jobs).then_some(call.slot),
+            slot: (self.permits.get() <= editor.jobs).then_some(call.slot),
             values: call.values,
             retries: retries.filter(|_| !is_skipped).unwrap_or(0),
             tag: tag.map(|tag| Tag::new(&[&tag, &b"\t"[..]].concat()).also_after_returns()),
@@ -148,7 +151,7 @@ impl Composer {
                 .map(Feed::len)
                 .sum(),
             followed: Mutex::default(),
-            held: Held::new(place, feed),
+            held: JobResources::new(permit, feed),
             problem: Arc::default(),
         })
     }

@@ -10,11 +10,11 @@ use super::rows::Row;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Edit {
-    /// The argument without so many extensions, if it has as many.
+    /// The argument without this many extensions, if it has as many.
     Path(usize),
-    /// The same for its last component.
+    /// The last component of the argument, without this many extensions.
     Base(usize),
-    /// So many of its extensions.
+    /// The last extensions of the argument, this many.
     Extensions(usize),
     /// Its directory, as by `dirname`.
     Directory,
@@ -22,7 +22,7 @@ pub(super) enum Edit {
     BeforeBase,
     /// This text if the argument is empty or `0`.
     Fallback(Vec<u8>),
-    /// From a byte on, up to a length.
+    /// A part of the argument: its offset and its maximum length, in bytes.
     Slice(usize, usize),
     Substitute(Substitution),
     /// The argument; the command is skipped unless its arguments ascend.
@@ -41,18 +41,18 @@ pub(super) enum Edit {
     Perl(Vec<u8>),
 }
 
-/// Changes the matches of a regular expression. Its first group, if `keeps_group`, is not a part of them.
+/// Changes the matches of a regular expression. With `keeps_group`, the first group of each match stays as it is.
 #[derive(Debug, Clone)]
 pub(super) struct Substitution {
     pub(super) pattern: Regex,
     pub(super) keeps_group: bool,
-    pub(super) change: Change,
+    pub(super) change: Replacement,
     /// 0 for all.
     pub(super) count_max: usize,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Change {
+pub(super) enum Replacement {
     To(Vec<u8>),
     Upper,
     Lower,
@@ -63,31 +63,31 @@ const WITHHELD: &[u8] = b"\0noarg";
 
 /// A command while it is composed.
 #[derive(Debug, Default)]
-pub(super) struct Call {
+pub(super) struct PartialCommand {
     pub(super) number: u64,
     pub(super) slot: u32,
     /// The values of all its rows.
     pub(super) values: Vec<Vec<u8>>,
     /// The number of values in each row.
     pub(super) widths: Vec<usize>,
-    /// Whether the values only count, and stand for no text: `-N0`.
+    /// Whether the values are withheld from the command, as with `-N0`.
     pub(super) is_mute: bool,
     pub(super) is_skipped: bool,
-    /// For each value, what expressions have made of it. They may have side effects, so each runs once.
+    /// For each value, the results of Perl expressions. These may have side effects, so each runs only once.
     evaluated: Vec<Vec<(Vec<u8>, Value)>>,
 }
 
 /// What replaces a placeholder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Value {
-    /// Needs quotes.
+    /// Text that has to be quoted for the shell.
     Data(Vec<u8>),
     Code(Vec<u8>),
-    /// Not even an empty word.
+    /// No text at all, not even an empty word.
     Nothing,
 }
 
-/// What edits need to know of the run.
+/// Applies edits, with what they need to know about the run.
 #[derive(Debug)]
 pub(super) struct Editor {
     /// Whether blanks are removed on the left, and on the right.
@@ -119,7 +119,7 @@ impl Edit {
     }
 }
 
-impl Call {
+impl PartialCommand {
     pub(super) fn new(number: u64, slot: u32, is_mute: bool) -> Self {
         Self { number, slot, is_mute, ..Self::default() }
     }
@@ -149,7 +149,7 @@ impl Editor {
     pub(super) fn apply(
         &mut self,
         edit: &Edit,
-        call: &mut Call,
+        call: &mut PartialCommand,
         index: usize,
     ) -> io::Result<Value> {
         let text = call.values.get(index).map_or(&[][..], Vec::as_slice);
@@ -195,7 +195,11 @@ impl Editor {
     ///
     /// # Errors
     /// If it is not valid Perl.
-    pub(super) fn is_true(&mut self, condition: &[u8], call: &mut Call) -> io::Result<bool> {
+    pub(super) fn is_true(
+        &mut self,
+        condition: &[u8],
+        call: &mut PartialCommand,
+    ) -> io::Result<bool> {
         let code = b"$_ = eval($_) ? 1 : 0; die $@ if $@";
         let perl = self.perl.as_mut().expect("it is started for filters");
         Ok(perl.evaluate(code, condition, call, self.total)? == Value::Data(b"1".to_vec()))
@@ -205,7 +209,7 @@ impl Editor {
         &mut self,
         code: &[u8],
         text: &[u8],
-        call: &mut Call,
+        call: &mut PartialCommand,
         at: usize,
     ) -> io::Result<Value> {
         call.evaluated.resize(call.evaluated.len().max(at + 1), Vec::new());
@@ -237,9 +241,9 @@ impl Substitution {
         let changed = |groups: &Captures<'_>| {
             let kept = if self.keeps_group { &groups[1] } else { &[] };
             match &self.change {
-                Change::To(other) => [kept, other].concat(),
-                Change::Upper => groups[0].to_ascii_uppercase(),
-                Change::Lower => groups[0].to_ascii_lowercase(),
+                Replacement::To(other) => [kept, other].concat(),
+                Replacement::Upper => groups[0].to_ascii_uppercase(),
+                Replacement::Lower => groups[0].to_ascii_lowercase(),
             }
         };
         self.pattern.replacen(text, self.count_max, changed).into_owned()

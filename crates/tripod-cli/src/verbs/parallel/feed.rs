@@ -8,12 +8,12 @@ use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::batches::Grouping;
-use super::blocks::{Blocks, Records};
+use super::batches::RowGrouping;
+use super::blocks::{BlockSplitter, RecordRules};
 use super::error::ParallelError;
 use super::list::open;
 use super::notation::size;
-use crate::verbs::front_end::getopt::Given;
+use crate::verbs::front_end::getopt::GivenOptions;
 
 /// The data of one command.
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ pub(super) enum Feed {
     /// `--round-robin`: a first block, then those that no other command has taken.
     Share {
         first: Arc<Vec<u8>>,
-        rest: Arc<Mutex<Blocks<Stdin>>>,
+        rest: Arc<Mutex<BlockSplitter<Stdin>>>,
         is_read: Arc<AtomicBool>,
     },
 }
@@ -35,7 +35,7 @@ pub(super) enum Feed {
 pub(super) type Feeds = Box<dyn Iterator<Item = io::Result<Feed>> + Send>;
 
 /// The length of the blocks of standard input.
-pub(super) fn block_bytes(given: &Given) -> Result<usize, ParallelError> {
+pub(super) fn block_bytes(given: &GivenOptions) -> Result<usize, ParallelError> {
     let bytes =
         given.read("block", "a size such as 10M", |text| size(text).filter(|s| *s >= 1.0))?;
     Ok(bytes.map_or(1 << 20, |bytes| bytes as usize))
@@ -43,12 +43,13 @@ pub(super) fn block_bytes(given: &Given) -> Result<usize, ParallelError> {
 
 /// The blocks of standard input; with `--round-robin`, up to `jobs` shares of them.
 pub(super) fn of_stdin(
-    given: &Given,
-    grouping: Grouping,
+    given: &GivenOptions,
+    grouping: RowGrouping,
     jobs: usize,
 ) -> Result<Feeds, ParallelError> {
-    let (records, skips_blank) = (Records::of(given)?, given.has("no-run-if-empty"));
-    let mut blocks = Blocks::new(io::stdin(), records, grouping, block_bytes(given)?, skips_blank);
+    let (records, skips_blank) = (RecordRules::of(given)?, given.has("no-run-if-empty"));
+    let mut blocks =
+        BlockSplitter::new(io::stdin(), records, grouping, block_bytes(given)?, skips_blank);
     if !given.has("round-robin") {
         let next = move || blocks.next(true).transpose();
         return Ok(Box::new(std::iter::from_fn(next).map(|block| Ok(Feed::Block(block?.into())))));
@@ -67,14 +68,14 @@ pub(super) fn of_stdin(
 /// The parts of the files called `names`.
 pub(super) fn of_files(
     names: &[OsString],
-    given: &Given,
+    given: &GivenOptions,
     jobs: usize,
 ) -> Result<Feeds, ParallelError> {
     let files = names.iter().map(|name| open(name)).collect::<Result<Vec<_>, _>>()?;
     let block =
         given.read("block", "a size such as 10M, or -1", size)?.filter(|block| *block != 0.0);
     let block_bytes = match if given.has("round-robin") { -1.0 } else { block.unwrap_or(-10.0) } {
-        // So many parts for each job.
+        // A negative size is the number of parts for each job.
         parts @ ..0.0 => {
             let bytes: u64 =
                 files.iter().filter_map(|mut file| file.seek(SeekFrom::End(0)).ok()).sum();
@@ -82,7 +83,7 @@ pub(super) fn of_files(
         }
         bytes => (bytes as u64).max(1),
     };
-    let (records, mut feeds) = (Records::of(given)?, Vec::new());
+    let (records, mut feeds) = (RecordRules::of(given)?, Vec::new());
     for (name, file) in names.iter().zip(files) {
         let (header, parts) = records
             .parts(&file, block_bytes)
@@ -116,7 +117,7 @@ pub(super) fn whole(file: Option<File>, folder: std::path::PathBuf) -> Feeds {
 }
 
 impl Feed {
-    /// Its length, as far as it is known.
+    /// The length of the data. For `--round-robin`, only the first block is known.
     pub(super) fn len(&self) -> u64 {
         match self {
             Self::Block(block) | Self::Share { first: block, .. } => block.len() as u64,
@@ -124,7 +125,7 @@ impl Feed {
         }
     }
 
-    /// Writes all of it.
+    /// Writes all the data to `out`.
     ///
     /// # Errors
     /// Those of reading it, and of `out`.

@@ -1,6 +1,7 @@
 //! `--keep-order --line-buffer` of `tripod parallel`: prints the lines of the job whose turn it is, while it runs.
 //!
-//! All jobs write to files, so none waits for its turn. When a job is printed, what was followed is left out.
+//! All jobs write to files, so none has to wait for its turn. When a job's result is printed, the lines that were
+//! printed while it ran are left out.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use tripod_os::signal::{self, SIGTERM};
 
-use super::job::Job;
+use super::job::ParallelJob;
 use crate::batch::output::Tag;
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -20,8 +21,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct Follower {
-    /// In their order. A job is dropped after it is printed.
-    jobs: Mutex<VecDeque<Weak<Job>>>,
+    /// The jobs in their order. A job is dropped after it is printed.
+    jobs: Mutex<VecDeque<Weak<ParallelJob>>>,
     started: Once,
 }
 
@@ -29,12 +30,12 @@ pub(super) struct Follower {
 #[derive(Debug, Default)]
 pub(super) struct Followed {
     read_bytes: u64,
-    /// With the tags.
+    /// The bytes that were printed, including tags.
     printed_bytes: usize,
     tag: Option<Tag>,
 }
 
-/// Drops the bytes that were followed.
+/// A writer that leaves out the bytes that are already printed.
 pub(super) struct Rest<W> {
     skipped_bytes: usize,
     out: W,
@@ -46,7 +47,7 @@ impl Follower {
     }
 
     /// Adds the next job. Call it in the runner process, where the thread has to be.
-    pub(super) fn add(self: &Arc<Self>, job: &Arc<Job>) {
+    pub(super) fn add(self: &Arc<Self>, job: &Arc<ParallelJob>) {
         self.jobs().push_back(Arc::downgrade(job));
         self.started.call_once(|| {
             let follower = Arc::clone(self);
@@ -81,13 +82,13 @@ impl Follower {
         }
     }
 
-    fn first(&self) -> Option<Arc<Job>> {
+    fn first(&self) -> Option<Arc<ParallelJob>> {
         let mut jobs = self.jobs();
         while jobs.pop_front_if(|job| job.strong_count() == 0).is_some() {}
         jobs.front()?.upgrade()
     }
 
-    fn jobs(&self) -> MutexGuard<'_, VecDeque<Weak<Job>>> {
+    fn jobs(&self) -> MutexGuard<'_, VecDeque<Weak<ParallelJob>>> {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

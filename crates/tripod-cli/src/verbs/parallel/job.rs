@@ -22,44 +22,44 @@ use tripod_text::units::unix_ms;
 
 use super::feed::Feed;
 use super::follower::Followed;
-use super::records::Entry;
-use super::setting::{Delivery, Printing, Setting};
-use super::tally::End;
+use super::records::JoblogRow;
+use super::setting::{Delivery, Printing, RunSetup};
+use super::tally::JobEnd;
 use crate::batch::output::{Composed, ConsoleWriter, Finished, Halting, Tag};
 use crate::verbs::front_end::open_terminal;
 
 #[derive(Debug)]
-pub(super) struct Job {
-    pub(super) setting: Arc<Setting>,
+pub(super) struct ParallelJob {
+    pub(super) setting: Arc<RunSetup>,
     pub(super) number: u64,
     pub(super) text: OsString,
     /// What the shell gets in place of the text, if that differs.
     pub(super) script: Option<Vec<u8>>,
     pub(super) values: Vec<Vec<u8>>,
     pub(super) is_skipped: bool,
-    /// Its job slot, if the text or a variable needs it before the start.
+    /// The job slot, if the text or a variable needs it before the start.
     pub(super) slot: Option<u32>,
     pub(super) retries: u32,
     pub(super) tag: Option<Tag>,
     pub(super) directory: Option<PathBuf>,
-    /// The files for its two streams and its number.
+    /// The files of `--results`: for standard output, standard error and the number of the job.
     pub(super) results: Option<[PathBuf; 3]>,
     /// Files of `--template`, and their contents.
     pub(super) copies: Vec<(PathBuf, Vec<u8>)>,
-    /// The length of its data, and what the job log counts of that: parts of a file are not sent.
+    /// The length of the job's data. The job log counts only `sent_bytes`, which leaves out parts of a file.
     pub(super) fed_bytes: u64,
     pub(super) sent_bytes: u64,
-    pub(super) held: Mutex<Held>,
+    pub(super) held: Mutex<JobResources>,
     /// What was printed of its two streams while it ran. Locked before `held`.
     pub(super) followed: Mutex<[Followed; 2]>,
     /// An error outside of the command, which ends the run.
     pub(super) problem: Arc<OnceLock<String>>,
 }
 
-/// What a job has until its end.
+/// What a job holds until it ends.
 #[derive(Debug, Default)]
-pub(super) struct Held {
-    pub(super) place: Option<Slot>,
+pub(super) struct JobResources {
+    pub(super) permit: Option<Slot>,
     pub(super) feed: Option<Feed>,
     delivered: Option<Delivered>,
     streams: Option<[Arc<File>; 2]>,
@@ -86,14 +86,14 @@ impl Drop for Delivered {
     }
 }
 
-impl Held {
-    pub(super) fn new(place: Slot, feed: Option<Feed>) -> Mutex<Self> {
-        Mutex::new(Self { place: Some(place), feed, ..Self::default() })
+impl JobResources {
+    pub(super) fn new(permit: Slot, feed: Option<Feed>) -> Mutex<Self> {
+        Mutex::new(Self { permit: Some(permit), feed, ..Self::default() })
     }
 }
 
-impl Job {
-    fn held(&self) -> MutexGuard<'_, Held> {
+impl ParallelJob {
+    fn held(&self) -> MutexGuard<'_, JobResources> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -130,7 +130,7 @@ impl Job {
         self.connect_output(command, held)
     }
 
-    fn connect_input(&self, command: &mut Command, held: &mut Held) -> io::Result<()> {
+    fn connect_input(&self, command: &mut Command, held: &mut JobResources) -> io::Result<()> {
         let (reader, writer) = io::pipe()?;
         let terminal = self.setting.has_terminal.then(open_terminal).and_then(Result::ok);
         command.stdin(terminal.filter(|_| held.feed.is_none()).map_or(reader.into(), Stdio::from));
@@ -166,7 +166,7 @@ impl Job {
         std::thread::Builder::new().name("feed".to_owned()).spawn(write).map(drop)
     }
 
-    fn connect_output(&self, command: &mut Command, held: &mut Held) -> io::Result<()> {
+    fn connect_output(&self, command: &mut Command, held: &mut JobResources) -> io::Result<()> {
         let setting = &self.setting;
         let unnamed =
             || tempfile::tempfile_in(&setting.temporary).map_err(|e| about(&setting.temporary, e));
@@ -200,12 +200,12 @@ impl Job {
         Ok(())
     }
 
-    /// `None` if the run has killed it.
-    fn end(&self, outcome: &Outcome) -> Option<End> {
+    /// The end as the job log shows it; `None` if the run has killed the command.
+    fn end(&self, outcome: &Outcome) -> Option<JobEnd> {
         let (code, signal) = match *outcome {
             Outcome::Killed => return None,
             _ if self.problem.get().is_some() => (-1, 0),
-            _ if self.is_skipped => return Some(End::SKIPPED),
+            _ if self.is_skipped => return Some(JobEnd::SKIPPED),
             Outcome::Exited(ExitStatus::Code(code)) => (code.into(), 0),
             // GNU parallel has a shell around a command that it feeds.
             Outcome::Exited(ExitStatus::Signal(signal)) if self.fed_bytes > 0 => (128 + signal, 0),
@@ -214,10 +214,10 @@ impl Job {
             Outcome::OutOfMemory => (-1, SIGKILL),
             Outcome::Starved(_) | Outcome::Error(_) => (-1, 0),
         };
-        Some(End { code, signal })
+        Some(JobEnd { code, signal })
     }
 
-    /// Writes the stream that is called `stream`, with the tag.
+    /// Writes one stream of the output, with the tag before each line.
     fn copy(&self, finished: &Finished, stream: Stream, to: &mut impl Write) -> io::Result<()> {
         finished.output.stream(stream).write_to(self.tag.clone(), to)
     }
@@ -225,7 +225,7 @@ impl Job {
     fn print_output(
         &self,
         finished: &Finished,
-        entry: &Entry<'_>,
+        entry: &JoblogRow<'_>,
         console: &ConsoleWriter,
     ) -> io::Result<()> {
         let setting = &self.setting;
@@ -283,7 +283,7 @@ impl Job {
     }
 }
 
-impl Starter for Job {
+impl Starter for ParallelJob {
     fn shares_process_group(&self) -> bool {
         self.setting.has_terminal
     }
@@ -307,13 +307,13 @@ impl Starter for Job {
     }
 }
 
-impl Composed for Job {
+impl Composed for ParallelJob {
     fn text(&self) -> &OsStr {
         &self.text
     }
 
     fn program(&self) -> Program {
-        let Setting { shell, prelude, niceness, .. } = &*self.setting;
+        let RunSetup { shell, prelude, niceness, .. } = &*self.setting;
         let change = self.directory.iter().flat_map(|directory| {
             let name = shell.quoting.quote(Path::new(".").join(directory).as_os_str().as_bytes());
             [b"cd ", &name[..], b" || exit 255; "].concat()
@@ -359,7 +359,7 @@ impl Composed for Job {
         held.feed = None;
         if self.setting.keeps_order {
             // Otherwise the next command would wait for the turn of this output.
-            held.place = None;
+            held.permit = None;
         }
         for (path, _) in self.copies.iter().filter(|_| self.setting.removes_copies) {
             // The command may have removed it.
@@ -376,11 +376,11 @@ impl Composed for Job {
         budget_bytes: u64,
         console: &ConsoleWriter,
     ) -> io::Result<()> {
-        let Setting { tally, keeps_order, joblog, received, .. } = &*self.setting;
+        let RunSetup { tally, keeps_order, joblog, received, .. } = &*self.setting;
         let end = self.end(&finished.outcome).filter(|_| !self.held().is_late);
         let is_behind_gap = *keeps_order && tally.has_gap(end.is_none());
         let Some(end) = end else { return Ok(()) };
-        let entry = Entry {
+        let entry = JoblogRow {
             number: self.number,
             started_ms: unix_ms(finished.started),
             seconds: finished.wall_time.as_secs_f64(),
@@ -392,7 +392,7 @@ impl Composed for Job {
         };
         if !is_behind_gap {
             self.print_output(finished, &entry, console)?;
-            // After the output: `--resume` does not print it again.
+            // Log the job only after its output is printed, because `--resume` does not print it again.
             joblog.as_ref().map_or(Ok(()), |mut log| log.write_all(&entry.line()))?;
         }
         if end.code == -1 || tally.halts_at(end) {
@@ -414,10 +414,11 @@ fn create(path: &Path) -> io::Result<File> {
     created.map_err(|error| about(path, error))
 }
 
-/// Adds the name of a file to an error, unless the run can wait for what is lacking.
+/// Adds the name of a file to an error. A shortage stays as it is, so that the runner recognises it and waits.
 fn about(path: &Path, error: io::Error) -> io::Error {
-    match tripod_os::process::is_shortage(&error) {
-        true => error,
-        false => io::Error::other(format!("cannot write {}: {error}", path.display())),
+    if tripod_os::process::is_shortage(&error) {
+        error
+    } else {
+        io::Error::other(format!("cannot write {}: {error}", path.display()))
     }
 }

@@ -10,13 +10,13 @@ use tripod_text::console::say;
 
 use super::error::ParallelError;
 use super::notation::{is_space, unescape};
-use crate::verbs::front_end::getopt::Given;
+use crate::verbs::front_end::getopt::GivenOptions;
 
 /// A list on the command line.
 #[derive(Debug)]
-pub(super) struct Named {
+pub(super) struct ListArgument {
     pub(super) origin: Origin,
-    /// Whether it goes on together with the list before it.
+    /// Whether this list advances together with the one before it.
     pub(super) is_linked: bool,
 }
 
@@ -29,15 +29,15 @@ pub(super) enum Origin {
 
 /// How arguments are written.
 #[derive(Debug)]
-pub(super) struct Syntax {
-    /// Not empty.
+pub(super) struct ListSyntax {
+    /// The text between two arguments. It is never empty.
     delimiter: Vec<u8>,
     /// The argument at which a list ends.
     end: Option<Vec<u8>>,
     skips_blank: bool,
-    /// Whether an argument that ends in a blank goes on in the next one.
+    /// Whether an argument that ends in a blank continues in the next one.
     continues: bool,
-    /// Whether it goes on while a quote is open.
+    /// Whether an argument continues while a quote is open.
     is_csv: bool,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Syntax {
 pub(super) struct List {
     /// `None` for standard input, whose buffer several lists can share.
     reader: Option<Box<dyn BufRead + Send>>,
-    syntax: Arc<Syntax>,
+    syntax: Arc<ListSyntax>,
     is_over: bool,
     is_first: bool,
     has_had_nul: bool,
@@ -54,11 +54,11 @@ pub(super) struct List {
 /// Takes the lists from the end of `words`, and adds those of `-a`.
 pub(super) fn split_off(
     words: &mut Vec<OsString>,
-    given: &Given,
-) -> Result<Vec<Named>, ParallelError> {
+    given: &GivenOptions,
+) -> Result<Vec<ListArgument>, ParallelError> {
     let separators = [("arg-sep", &b":::"[..]), ("arg-file-sep", b"::::")];
     let [of_words, of_files] = separators.map(|(name, text)| given.value(name).unwrap_or(text));
-    // Whether it names files, and whether it links.
+    // For a separator: whether files follow it, and whether it links lists.
     let separator = |word: &OsString| match word.as_bytes() {
         word if word == of_words || word == of_files => Some((word == of_files, false)),
         [word @ .., b'+'] if word == of_words || word == of_files => Some((word == of_files, true)),
@@ -66,7 +66,8 @@ pub(super) fn split_off(
     };
     let start = words.iter().position(|word| separator(word).is_some()).unwrap_or(words.len());
     let rest = words.split_off(start);
-    let file = |name: &OsStr, is_linked| Named { origin: Origin::File(name.into()), is_linked };
+    let file =
+        |name: &OsStr, is_linked| ListArgument { origin: Origin::File(name.into()), is_linked };
     let mut lists: Vec<_> =
         given.all("arg-file").map(|f| file(OsStr::from_bytes(f), false)).collect();
     // A lone separator begins no list, so standard input is read.
@@ -74,7 +75,7 @@ pub(super) fn split_off(
         match separator(&group[0]).unwrap_or_default() {
             (true, is_linked) => lists.extend(group[1..].iter().map(|name| file(name, is_linked))),
             (false, is_linked) => {
-                lists.push(Named { origin: Origin::Words(group[1..].to_vec()), is_linked });
+                lists.push(ListArgument { origin: Origin::Words(group[1..].to_vec()), is_linked });
             }
         }
     }
@@ -87,9 +88,9 @@ pub(super) fn split_off(
     Ok(lists)
 }
 
-impl Syntax {
+impl ListSyntax {
     /// `continues` is for `-L`.
-    pub(super) fn of(given: &Given, continues: bool) -> Result<Self, ParallelError> {
+    pub(super) fn of(given: &GivenOptions, continues: bool) -> Result<Self, ParallelError> {
         let usual = vec![if given.has("null") { 0 } else { b'\n' }];
         let delimiter = given.value("delimiter").map_or(usual, unescape);
         if delimiter.is_empty() {
@@ -106,7 +107,7 @@ impl Syntax {
 }
 
 impl List {
-    pub(super) fn open(origin: Origin, syntax: &Arc<Syntax>) -> Result<Self, ParallelError> {
+    pub(super) fn open(origin: Origin, syntax: &Arc<ListSyntax>) -> Result<Self, ParallelError> {
         let reader: Option<Box<dyn BufRead + Send>> = match origin {
             // So a word with the delimiter in it is several arguments, as in GNU parallel.
             Origin::Words(words) => {
@@ -173,7 +174,7 @@ impl List {
         Ok((!self.is_over || !line.is_empty()).then_some(line))
     }
 
-    /// No program can receive a NUL byte.
+    /// Replaces NUL bytes, which no program can receive in an argument.
     fn passable(&mut self, value: Vec<u8>) -> Vec<u8> {
         if !value.contains(&0) {
             return value;
@@ -185,7 +186,7 @@ impl List {
     }
 }
 
-/// Names what GNU parallel leaves in the arguments, and few expect there.
+/// Warns of a byte-order mark or CR, which GNU parallel leaves in the arguments.
 fn warn_of_windows(first_line: &[u8]) {
     match first_line {
         [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {

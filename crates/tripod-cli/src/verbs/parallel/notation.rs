@@ -49,7 +49,8 @@ pub(super) fn duration(text: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(seconds).ok().filter(|_| !text.is_empty())
 }
 
-/// A number, or one relative to `processors`: `+2`, `-1`, `50%`. `None` also stands for a file that has it.
+/// A number of jobs, perhaps relative to `processors`: `+2`, `-1`, `50%`. For `None`, the text may be the name of a
+/// file.
 pub(super) fn jobs(text: &str, processors: usize) -> Option<usize> {
     let text = text.trim();
     let whole = |digits: &str| digits.parse::<usize>().ok().filter(|_| !digits.starts_with('+'));
@@ -74,7 +75,8 @@ pub(super) fn unescape(text: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The same in a separator of records, which knows `\\`, `\'` and `\"`, and no codes but `\0`.
+/// Like [`unescape`], for a separator of records. That also knows `\\`, `\'` and `\"`, but no octal code other than
+/// `\0`.
 pub(super) fn unescape_separator(text: &[u8]) -> Vec<u8> {
     let (mut bytes, mut rest) = (Vec::new(), text);
     while let Some((byte, len)) = match rest {

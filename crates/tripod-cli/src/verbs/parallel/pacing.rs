@@ -7,7 +7,7 @@ use tripod_text::console::say;
 
 use super::error::ParallelError;
 use super::notation::{jobs, size};
-use crate::verbs::front_end::getopt::Given;
+use crate::verbs::front_end::getopt::GivenOptions;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -15,14 +15,14 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 pub(super) struct Pacing {
     busy_max: Option<f64>,
     free_bytes_min: Option<f64>,
-    /// The pages swapped in and out at the last look, if that matters.
+    /// With `--noswap`, the pages swapped in and out at the last check.
     swapped: Option<[u64; 2]>,
     has_told: bool,
 }
 
 impl Pacing {
     /// `None` if nothing holds commands back.
-    pub(super) fn of(given: &Given) -> Result<Option<Self>, ParallelError> {
+    pub(super) fn of(given: &GivenOptions) -> Result<Option<Self>, ParallelError> {
         let busy_max =
             |text: &str| jobs(text, capacity::processors().get()).map(|n| n as f64).or(size(text));
         let [free, suspend] =

@@ -9,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use super::edit::{Call, Value};
+use super::edit::{PartialCommand, Value};
 use super::error::ParallelError;
 
 #[derive(Debug)]
@@ -23,7 +23,7 @@ impl Perl {
         let start = || {
             let (ours, theirs) = UnixStream::pair()?;
             let mut command = Command::new("perl");
-            // Ctrl-C must not end it before the run. It ends with its channel.
+            // Ctrl-C must not end perl before the run. It exits when its channel closes.
             command.args(["-e", include_str!("perl.pl")]).process_group(0);
             command.stdin(OwnedFd::from(theirs)).spawn()?;
             Ok(Self { channel: BufReader::new(ours) })
@@ -39,13 +39,13 @@ impl Perl {
         &mut self,
         code: &[u8],
         text: &[u8],
-        call: &mut Call,
+        call: &mut PartialCommand,
         total: u64,
     ) -> io::Result<Value> {
         let numbers = [call.number, call.slot.into(), total].map(|number| number.to_string());
         let mut request = vec![code, text];
         request.extend(numbers.iter().map(String::as_bytes));
-        // A long row is sent for each of its values, so only to code that can look at it.
+        // Sending the whole row for each of its values is slow, so do it only for code that may read `@arg`.
         let is_curious =
             memchr::memmem::find(code, b"arg").is_some() || code.starts_with(b"$_ = eval");
         request.extend(call.values.iter().map(Vec::as_slice).filter(|_| is_curious));

@@ -2,21 +2,21 @@
 
 use memchr::memmem;
 
-use super::edit::{Change, Edit, Substitution};
+use super::edit::{Edit, Replacement, Substitution};
 use super::error::ParallelError;
 use super::notation::{is_space, regex};
 use super::rows::Names;
-use crate::verbs::front_end::getopt::Given;
+use crate::verbs::front_end::getopt::GivenOptions;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Piece {
     Text(Vec<u8>),
-    Hole(Placeholder),
+    Placeholder(Placeholder),
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Placeholder {
-    /// The value that it is for, from 1 or from -1; 0 for all.
+    /// The position of the value: from 1, or from -1 at the end. 0 stands for all values.
     pub(super) position: i64,
     pub(super) edit: Edit,
 }
@@ -24,16 +24,16 @@ pub(super) struct Placeholder {
 /// All placeholders of a run.
 #[derive(Debug)]
 pub(super) struct Vocabulary {
-    /// Around Perl code.
+    /// The texts before and after Perl code.
     parens: (Vec<u8>, Vec<u8>),
     /// In the order in which they are looked for.
-    tags: Vec<Tag>,
+    tags: Vec<Spelling>,
     names: Names,
 }
 
 /// The spelling of a placeholder. From its first `(` to its last `)`, that is a regular expression.
 #[derive(Debug)]
-struct Tag {
+struct Spelling {
     text: Vec<u8>,
     meaning: Meaning,
 }
@@ -59,8 +59,8 @@ const USUAL: [(&str, &str, Edit); 7] = [
 ];
 
 const PLUS: [(&str, Meaning); 30] = {
-    use Change::{Lower, To, Upper};
     use Meaning::{Fixed, Made};
+    use Replacement::{Lower, To, Upper};
     [
         ("{..}", Fixed(Edit::Path(2))),
         ("{...}", Fixed(Edit::Path(3))),
@@ -95,14 +95,14 @@ const PLUS: [(&str, Meaning); 30] = {
     ]
 };
 
-/// Begins a pattern that matches as little as it can, as late as it can.
+/// The start of a pattern that matches as little and as late as it can.
 const KEEPING: &str = "(.*)(?U:";
 
 fn substitute(
     before: &str,
     pattern: &[u8],
     after: &str,
-    change: Change,
+    change: Replacement,
     count_max: usize,
 ) -> Result<Edit, ParallelError> {
     let pattern = regex(&[before.as_bytes(), pattern, after.as_bytes()].concat())?;
@@ -114,17 +114,17 @@ fn substitute(
     }))
 }
 
-/// No limit if there are no `digits`.
+/// Parses an offset or a length; without digits, there is no limit.
 fn index(digits: &[u8]) -> usize {
     String::from_utf8_lossy(digits).parse().unwrap_or(usize::MAX)
 }
 
 impl Vocabulary {
-    pub(super) fn of(given: &Given, names: Names) -> Result<Self, ParallelError> {
+    pub(super) fn of(given: &GivenOptions, names: Names) -> Result<Self, ParallelError> {
         let mut tags = Vec::new();
         let mut define = |text: &[u8], meaning| {
-            tags.retain(|tag: &Tag| tag.text != text);
-            tags.push(Tag { text: text.to_vec(), meaning });
+            tags.retain(|tag: &Spelling| tag.text != text);
+            tags.push(Spelling { text: text.to_vec(), meaning });
         };
         for (text, meaning) in PLUS.into_iter().filter(|_| given.has("plus")) {
             define(text.as_bytes(), meaning);
@@ -190,7 +190,7 @@ impl Vocabulary {
         let mut pieces = Vec::new();
         while let Some((before, code, after)) = self.expression(text) {
             pieces.extend((!before.is_empty()).then(|| Piece::Text(before.to_vec())));
-            pieces.push(Piece::Hole(perl(0, code)?));
+            pieces.push(Piece::Placeholder(perl(0, code)?));
             text = after;
         }
         pieces.extend((!text.is_empty() || pieces.is_empty()).then(|| Piece::Text(text.to_vec())));
@@ -241,7 +241,7 @@ fn replaced(text: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
     [&out, &text[copied..]].concat()
 }
 
-impl Tag {
+impl Spelling {
     fn replace_in(&self, pieces: Vec<Piece>) -> Result<Vec<Piece>, ParallelError> {
         let mut out = Vec::new();
         for piece in pieces {
@@ -260,7 +260,7 @@ impl Tag {
             if let Some((placeholder, len)) = self.at_start(&text[start..])? {
                 let after = &text[start + len..];
                 pieces.extend((!after.is_empty()).then(|| Piece::Text(after.to_vec())));
-                pieces.push(Piece::Hole(placeholder));
+                pieces.push(Piece::Placeholder(placeholder));
                 text = &text[..start];
             }
         }

@@ -1,4 +1,4 @@
-//! Completes the command line of `tripod parallel` with what stands elsewhere: profiles, `$PARALLEL`, and the first
+//! Adds to the command line of `tripod parallel` the options from profiles, from `$PARALLEL`, and from the first
 //! line of a script.
 
 use std::env;
@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use super::error::ParallelError;
 use super::table::TABLE;
-use crate::verbs::front_end::getopt::Given;
+use crate::verbs::front_end::getopt::GivenOptions;
 
 /// Returns all options, and the words after them. A profile may have the first words of the command.
-pub(super) fn read(words: Vec<OsString>) -> Result<(Given, Vec<OsString>), ParallelError> {
+pub(super) fn read(words: Vec<OsString>) -> Result<(GivenOptions, Vec<OsString>), ParallelError> {
     let (typed, command) = TABLE.parse(of_script(words)?)?;
     if typed.has("plain") {
         return Ok((typed, command));
@@ -62,8 +62,8 @@ fn of_script(mut words: Vec<OsString>) -> Result<Vec<OsString>, ParallelError> {
     Ok([options, rest].concat())
 }
 
-/// The files with options, the weakest first.
-fn profiles(typed: &Given) -> Result<Vec<PathBuf>, ParallelError> {
+/// The files with options, in ascending precedence.
+fn profiles(typed: &GivenOptions) -> Result<Vec<PathBuf>, ParallelError> {
     let home = PathBuf::from(env::var_os("HOME").unwrap_or_else(|| "/tmp".into()));
     let shared = ["XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"].into_iter().filter_map(env::var_os);
     let shared = shared.flat_map(|paths| env::split_paths(&paths).collect::<Vec<_>>());

@@ -10,25 +10,25 @@ use std::os::unix::ffi::OsStrExt;
 
 use super::error::ParallelError;
 use super::notation::is_space;
-use super::tally::End;
+use super::tally::JobEnd;
 use crate::batch::output::joblog::HEADER;
-use crate::verbs::front_end::getopt::Given;
+use crate::verbs::front_end::getopt::GivenOptions;
 
 /// A command that has ended.
 #[derive(Debug)]
-pub(super) struct Entry<'a> {
+pub(super) struct JoblogRow<'a> {
     pub(super) number: u64,
     pub(super) started_ms: u64,
     pub(super) seconds: f64,
     pub(super) sent_bytes: u64,
     pub(super) received_bytes: u64,
-    pub(super) end: End,
+    pub(super) end: JobEnd,
     pub(super) command: &'a [u8],
 }
 
 /// What the job log of an earlier run says.
 #[derive(Debug, Default)]
-pub(super) struct Past {
+pub(super) struct PastJoblog {
     /// The numbers of the commands that are not run again.
     pub(super) done: BTreeSet<u64>,
     /// The commands that have failed and not succeeded since.
@@ -45,9 +45,9 @@ pub(super) struct ResultsTable {
     has_header: bool,
 }
 
-impl Entry<'_> {
+impl JoblogRow<'_> {
     fn fields(&self) -> [String; 8] {
-        let (number, End { code, signal }) = (self.number.to_string(), self.end);
+        let (number, JobEnd { code, signal }) = (self.number.to_string(), self.end);
         let times =
             [self.started_ms as f64 / 1000.0, self.seconds].map(|time| format!("{time:.3}"));
         let [sent, received] =
@@ -56,7 +56,7 @@ impl Entry<'_> {
         [number, ":".into(), started, seconds, sent, received, code.to_string(), signal.to_string()]
     }
 
-    /// Its line in the job log. The lines of a command are separated by NUL.
+    /// The line in the job log. Line feeds in the command become NUL bytes.
     pub(super) fn line(&self) -> Vec<u8> {
         let mut fields = self.fields();
         fields[3] = format!("{:>10}", fields[3]);
@@ -65,8 +65,8 @@ impl Entry<'_> {
     }
 }
 
-impl Past {
-    pub(super) fn read(given: &Given) -> Result<Self, ParallelError> {
+impl PastJoblog {
+    pub(super) fn read(given: &GivenOptions) -> Result<Self, ParallelError> {
         let keeps_failed = !given.has("resume-failed") && !given.has("retry-failed");
         let path = match given.value("joblog") {
             _ if keeps_failed && !given.has("resume") => return Ok(Self::default()),
@@ -121,11 +121,10 @@ impl Past {
 
 fn create(name: &[u8], is_stdout: bool, appends: bool) -> Result<File, ParallelError> {
     let name = OsStr::from_bytes(name);
-    let file = match is_stdout {
-        true => io::stdout().as_fd().try_clone_to_owned().map(File::from),
-        false => {
-            File::options().create(true).write(true).append(appends).truncate(!appends).open(name)
-        }
+    let file = if is_stdout {
+        io::stdout().as_fd().try_clone_to_owned().map(File::from)
+    } else {
+        File::options().create(true).write(true).append(appends).truncate(!appends).open(name)
     };
     file.map_err(ParallelError::file("write", name))
 }
@@ -152,7 +151,7 @@ impl ResultsTable {
     /// If the file cannot be written.
     pub(super) fn add(
         &mut self,
-        entry: &Entry<'_>,
+        entry: &JoblogRow<'_>,
         names: Vec<Vec<u8>>,
         values: &[Vec<u8>],
         streams: [Vec<u8>; 2],
@@ -171,20 +170,18 @@ impl ResultsTable {
 }
 
 fn csv(fields: impl Iterator<Item = Vec<u8>>, separator: u8) -> Vec<u8> {
-    let quoted = |field: Vec<u8>| match field
-        .iter()
-        .any(|b| is_space(b) || [b'"', 0, separator].contains(b))
-    {
-        true => {
+    let quoted = |field: Vec<u8>| {
+        if field.iter().any(|b| is_space(b) || [b'"', 0, separator].contains(b)) {
             [b"\"", &field.split(|b| *b == b'"').collect::<Vec<_>>().join(&b"\"\""[..])[..], b"\""]
                 .concat()
+        } else {
+            field
         }
-        false => field,
     };
     [fields.map(quoted).collect::<Vec<_>>().join(&separator), vec![b'\n']].concat()
 }
 
-fn json(entry: &Entry<'_>, values: &[Vec<u8>], [out, err]: &[Vec<u8>; 2]) -> Vec<u8> {
+fn json(entry: &JoblogRow<'_>, values: &[Vec<u8>], [out, err]: &[Vec<u8>; 2]) -> Vec<u8> {
     let string = |text: &[u8]| {
         let escaped = text.iter().flat_map(|byte| match byte {
             b'"' | b'\\' => vec![b'\\', *byte],

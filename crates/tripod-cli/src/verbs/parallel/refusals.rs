@@ -1,7 +1,7 @@
 //! Options of `tripod parallel` that cannot be combined, in GNU parallel or here.
 
 use super::error::ParallelError;
-use crate::verbs::front_end::getopt::Given;
+use crate::verbs::front_end::getopt::GivenOptions;
 
 /// Options, those that they cannot be combined with, and the way out.
 const CONFLICTS: [(&[&str], &[&str], &str); 11] = [
@@ -26,7 +26,7 @@ const CONFLICTS: [(&[&str], &[&str], &str); 11] = [
     (&["csv"], &["L", "max-lines"], "use -N"),
 ];
 
-pub(super) fn check(given: &Given) -> Result<(), ParallelError> {
+pub(super) fn check(given: &GivenOptions) -> Result<(), ParallelError> {
     for (some, others, way) in CONFLICTS {
         let [one, other] = [some, others].map(|names| names.iter().find(|name| given.has(name)));
         if let Some((one, other)) = one.zip(other) {

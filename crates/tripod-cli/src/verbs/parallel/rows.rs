@@ -8,24 +8,25 @@ use regex::bytes::Regex;
 use tripod_text::console::say;
 
 use super::error::ParallelError;
-use super::list::{List, Named, Origin, Syntax};
+use super::list::{List, ListArgument, ListSyntax, Origin};
 use super::notation::regex;
 use crate::batch::input::Columns;
-use crate::verbs::front_end::getopt::Given;
+use crate::verbs::front_end::getopt::GivenOptions;
 
 /// An argument of each list, or its columns.
 pub(super) type Row = Vec<Vec<u8>>;
 
 pub(super) type Rows = Box<dyn Iterator<Item = io::Result<Row>> + Send>;
 
-/// What `--header` calls the values of a row, with their positions from 1. Of two for a position, the later counts.
+/// The names from `--header`, each with the position of its value, from 1. If a position has two names, the later
+/// one counts.
 pub(super) type Names = Vec<(usize, Vec<u8>)>;
 
 /// Opens the lists, or standard input if there is none, and reads their headers.
 pub(super) fn open(
-    mut named: Vec<Named>,
-    given: &Given,
-    syntax: Syntax,
+    mut named: Vec<ListArgument>,
+    given: &GivenOptions,
+    syntax: ListSyntax,
 ) -> Result<(Rows, Names), ParallelError> {
     let files = named.iter().filter_map(|list| match &list.origin {
         Origin::File(name) if given.has("header") => Some(name.as_bytes().to_vec()),
@@ -33,7 +34,7 @@ pub(super) fn open(
     });
     let files: Vec<_> = files.collect();
     if named.is_empty() {
-        named.push(Named { origin: Origin::File("-".into()), is_linked: false });
+        named.push(ListArgument { origin: Origin::File("-".into()), is_linked: false });
     }
     let (syntax, links) = (Arc::new(syntax), named.iter().map(|list| list.is_linked).collect());
     let opened = named.into_iter().map(|list| List::open(list.origin, &syntax));
@@ -43,9 +44,10 @@ pub(super) fn open(
     }
     let mut names: Names = (1..).zip(header(&mut lists, given)?).collect();
     names.extend((1..).zip(files));
-    let rows: Rows = match given.has("link") && lists.len() > 1 {
-        true => Box::new(paired(lists)),
-        false => Box::new(combined(lists, links)),
+    let rows: Rows = if given.has("link") && lists.len() > 1 {
+        Box::new(paired(lists))
+    } else {
+        Box::new(combined(lists, links))
     };
     let Some(columns) = columns(given)? else { return Ok((rows, names)) };
     let divided =
@@ -53,7 +55,7 @@ pub(super) fn open(
     Ok((Box::new(rows.map(move |row| row.map(&divided))), names))
 }
 
-fn separator(given: &Given) -> Option<&[u8]> {
+fn separator(given: &GivenOptions) -> Option<&[u8]> {
     let usual = if given.has("csv") {
         Some(&b","[..])
     } else {
@@ -62,7 +64,7 @@ fn separator(given: &Given) -> Option<&[u8]> {
     given.value("colsep").or(usual)
 }
 
-fn columns(given: &Given) -> Result<Option<Columns>, ParallelError> {
+fn columns(given: &GivenOptions) -> Result<Option<Columns>, ParallelError> {
     Ok(match (separator(given), given.has("csv")) {
         (None, _) => None,
         (Some(pattern), false) => Some(Columns::At(regex(pattern)?)),
@@ -73,7 +75,7 @@ fn columns(given: &Given) -> Result<Option<Columns>, ParallelError> {
     })
 }
 
-fn header(lists: &mut [List], given: &Given) -> Result<Row, ParallelError> {
+fn header(lists: &mut [List], given: &GivenOptions) -> Result<Row, ParallelError> {
     let mut names = Vec::new();
     if given.value("header").is_some_and(|header| header != b"0") {
         let separator = regex(separator(given).unwrap_or_default())?;
@@ -123,7 +125,7 @@ fn split_at(separator: &Regex, text: &[u8]) -> Row {
     columns
 }
 
-/// `--link`: the lists go on together, and short ones begin again until the longest ends.
+/// `--link`: the lists advance together, and short ones begin again until the longest ends.
 fn paired(mut lists: Vec<List>) -> impl Iterator<Item = io::Result<Row>> {
     let (mut seen, mut index) = (vec![Vec::new(); lists.len()], 0);
     let mut next = move || {
@@ -142,7 +144,7 @@ fn paired(mut lists: Vec<List>) -> impl Iterator<Item = io::Result<Row>> {
     std::iter::from_fn(move || next().transpose())
 }
 
-/// Each row of a group of linked lists with each of the other groups; the first group changes slowest.
+/// All combinations of the groups of linked lists. The first group changes slowest.
 fn combined(lists: Vec<List>, links: Vec<bool>) -> impl Iterator<Item = io::Result<Row>> {
     let mut groups: Vec<Vec<List>> = Vec::new();
     for (list, is_linked) in lists.into_iter().zip(links) {
@@ -151,7 +153,7 @@ fn combined(lists: Vec<List>, links: Vec<bool>) -> impl Iterator<Item = io::Resu
             None => groups.push(vec![list]),
         }
     }
-    let mut combinations = Combinations { groups, read: Vec::new(), places: Vec::new() };
+    let mut combinations = Combinations { groups, read: Vec::new(), positions: Vec::new() };
     std::iter::from_fn(move || combinations.next().transpose()).fuse()
 }
 
@@ -161,13 +163,14 @@ struct Combinations {
     /// The rows of each group so far; of the first group, only the current one.
     read: Vec<Vec<Row>>,
     /// The current row of each group.
-    places: Vec<usize>,
+    positions: Vec<usize>,
 }
 
 impl Combinations {
     fn next(&mut self) -> io::Result<Option<Row>> {
         let has_row = if self.read.is_empty() { self.begin()? } else { self.advance()? };
-        let current = self.read.iter().zip(&self.places).flat_map(|(rows, place)| &rows[*place]);
+        let current =
+            self.read.iter().zip(&self.positions).flat_map(|(rows, position)| &rows[*position]);
         Ok(has_row.then(|| current.cloned().collect()))
     }
 
@@ -178,28 +181,28 @@ impl Combinations {
             let first = group.iter_mut().map(List::next).collect::<io::Result<Vec<_>>>()?;
             has_any |= first.iter().any(Option::is_some);
             self.read.push(vec![first.into_iter().map(Option::unwrap_or_default).collect()]);
-            self.places.push(0);
+            self.positions.push(0);
         }
         Ok(has_any)
     }
 
     fn advance(&mut self) -> io::Result<bool> {
         for (index, group) in self.groups.iter_mut().enumerate().rev() {
-            let (rows, place) = (&mut self.read[index], &mut self.places[index]);
-            if *place + 1 == rows.len() && !group.is_empty() {
+            let (rows, position) = (&mut self.read[index], &mut self.positions[index]);
+            if *position + 1 == rows.len() && !group.is_empty() {
                 let row: io::Result<Option<Row>> = group.iter_mut().map(List::next).collect();
                 rows.extend(row?);
             }
-            if *place + 1 < rows.len() {
+            if *position + 1 < rows.len() {
                 match index {
                     0 => drop(rows.remove(0)),
-                    _ => *place += 1,
+                    _ => *position += 1,
                 }
                 return Ok(true);
             }
             // Linked lists end with the shortest.
             group.clear();
-            *place = 0;
+            *position = 0;
         }
         Ok(false)
     }

@@ -13,18 +13,18 @@ use tripod_os::signal::Signal;
 use tripod_runner::command::Stream;
 
 use super::error::ParallelError;
-use super::records::{Past, ResultsTable};
+use super::records::{PastJoblog, ResultsTable};
 use super::rows::Names;
-use super::shell::Shell;
+use super::shell::CallerShell;
 use super::tally::Tally;
-use crate::verbs::front_end::getopt::Given;
+use crate::verbs::front_end::getopt::GivenOptions;
 
 /// When output is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Printing {
     AtTheEnd,
     ByLine,
-    /// By the commands themselves.
+    /// The commands write to the streams of the run themselves.
     Direct,
     /// Never: it stays in files, whose names may be printed.
     Saved {
@@ -41,8 +41,8 @@ pub(super) enum Delivery {
 }
 
 #[derive(Debug)]
-pub(super) struct Setting {
-    pub(super) shell: Shell,
+pub(super) struct RunSetup {
+    pub(super) shell: CallerShell,
     pub(super) variables: Vec<(OsString, OsString)>,
     pub(super) slot_variable: Option<OsString>,
     /// Code that `env_parallel` wants before each command.
@@ -57,9 +57,11 @@ pub(super) struct Setting {
     pub(super) keeps_order: bool,
     /// The streams that the job log counts as received.
     pub(super) received: &'static [Stream],
-    /// `-v`, `-t` and `--cleanup`.
+    /// `-v`: whether each command is printed on standard output.
     pub(super) prints_commands: bool,
+    /// `-t`: whether each command is printed on standard error.
     pub(super) announces: bool,
+    /// `--cleanup`: whether the files of `--template` are removed.
     pub(super) removes_copies: bool,
     pub(super) names: Names,
     pub(super) joblog: Option<File>,
@@ -78,13 +80,13 @@ const SIGNALS: [(&str, Signal); 8] = [
     ("ALRM", Signal::ALARM),
 ];
 
-impl Setting {
-    /// Creates the tables too, unless it is for `--dry-run`.
+impl RunSetup {
+    /// Reads the options. Also creates the job log and the table of results, except for `--dry-run`.
     pub(super) fn of(
-        given: &Given,
-        shell: Shell,
+        given: &GivenOptions,
+        shell: CallerShell,
         names: Names,
-        past: &Past,
+        past: &PastJoblog,
         jobs: usize,
     ) -> Result<Self, ParallelError> {
         let temporary = temporary(given);
@@ -144,7 +146,7 @@ impl Setting {
     }
 }
 
-pub(super) fn temporary(given: &Given) -> PathBuf {
+pub(super) fn temporary(given: &GivenOptions) -> PathBuf {
     let named = given.value("tmpdir").map(|name| OsStr::from_bytes(name).to_owned());
     named
         .or_else(|| env::var_os("TMPDIR"))
@@ -153,8 +155,8 @@ pub(super) fn temporary(given: &Given) -> PathBuf {
         .into()
 }
 
-/// Lines cannot be printed as they come while they `wait_for_others`.
-fn printing(given: &Given, waits_for_others: bool) -> Result<Printing, ParallelError> {
+/// `waits_for_others` says that output has to keep its order, so that lines cannot be printed as they come.
+fn printing(given: &GivenOptions, waits_for_others: bool) -> Result<Printing, ParallelError> {
     let is_direct = given.has("ungroup") || (given.has("tty") && !given.has("group"));
     let (by_line, to_files) = (given.has("line-buffer"), given.has("files"));
     let results = given.value("results");

@@ -18,7 +18,7 @@ const NAMES: [&str; 21] = [
 ];
 
 #[derive(Debug, Clone)]
-pub(super) struct Shell {
+pub(super) struct CallerShell {
     pub(super) program: PathBuf,
     pub(super) quoting: Quoting,
 }
@@ -29,11 +29,11 @@ pub(super) enum Quoting {
     Posix,
     /// A backslash is special even in single quotes.
     Fish,
-    /// So are `!` and the end of a line.
+    /// `!` and line feeds are special even in single quotes.
     Csh,
 }
 
-impl Shell {
+impl CallerShell {
     /// `$PARALLEL_SHELL`, or the nearest shell among the ancestors of this process, or `$SHELL`, or `/bin/sh`.
     pub(super) fn of_caller() -> Result<Self, ParallelError> {
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());

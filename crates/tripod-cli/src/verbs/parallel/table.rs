@@ -1,6 +1,6 @@
 //! All options of GNU parallel 20221122: those that `tripod parallel` takes, and the way to do without the others.
 
-use crate::verbs::front_end::getopt::Known::{Lacking, Taken};
+use crate::verbs::front_end::getopt::OptionSpec::{Lacking, Taken};
 use crate::verbs::front_end::getopt::Table;
 use crate::verbs::front_end::getopt::Takes::{Nothing, Optional, OptionalNumber, Value};
 

@@ -12,9 +12,10 @@ use crate::batch::output::Halting;
 /// The exit code for more than 100 failures.
 const FAILURES_MAX: u64 = 101;
 
-/// The end of a command, as in the job log: its exit code, or -1 if it was stopped, -2 if skipped; and its signal.
+/// The end of a command, as the job log shows it. The exit code is -1 if the command was stopped, and -2 if it was
+/// skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct End {
+pub(super) struct JobEnd {
     pub(super) code: i32,
     pub(super) signal: i32,
 }
@@ -35,12 +36,12 @@ struct Counts {
     halted: Option<u8>,
     /// Whether `--halt now` has taken effect.
     is_cut: bool,
-    /// Whether a result was dropped because of that.
+    /// Whether `--halt now` has dropped a result.
     has_gap: bool,
     has_lost_reader: bool,
 }
 
-impl End {
+impl JobEnd {
     pub(super) const SUCCESS: Self = Self { code: 0, signal: 0 };
     pub(super) const SKIPPED: Self = Self { code: -2, signal: 0 };
 }
@@ -73,9 +74,9 @@ impl Tally {
     }
 
     /// Counts a final result, and says whether it ends the run.
-    pub(super) fn count(&self, end: End) -> Option<Halting> {
+    pub(super) fn count(&self, end: JobEnd) -> Option<Halting> {
         let mut counts = self.counts();
-        let has_failed = end != End::SUCCESS;
+        let has_failed = end != JobEnd::SUCCESS;
         counts.ended += 1;
         counts.failed += u64::from(has_failed);
         let halt = self.halt?;
@@ -96,10 +97,10 @@ impl Tally {
         }
         let code = match end {
             _ if halt.what == What::Successes => 0,
-            End { code: 0, signal: 1.. } if limit == 1.0 => 128 + end.signal as u8,
-            // As the kernel takes it: -1 is 255.
+            JobEnd { code: 0, signal: 1.. } if limit == 1.0 => 128 + end.signal as u8,
+            // The kernel keeps the low byte, so -1 becomes 255.
             _ if limit == 1.0 => end.code as u8,
-            // GNU parallel does so when it has no failure to count.
+            // This is what GNU parallel returns when it has no failure to count.
             _ if counts.failed == 0 && !self.needs_total() => FAILURES_MAX as u8,
             _ => self.code_for(counts.failed, total),
         };
@@ -109,8 +110,8 @@ impl Tally {
     }
 
     /// Whether `end` is a failure that counts towards an early end, which the user then wants to see.
-    pub(super) fn halts_at(&self, end: End) -> bool {
-        end != End::SUCCESS && self.halt.is_some_and(|halt| halt.what == What::Failures)
+    pub(super) fn halts_at(&self, end: JobEnd) -> bool {
+        end != JobEnd::SUCCESS && self.halt.is_some_and(|halt| halt.what == What::Failures)
     }
 
     /// Ends the run after an error of `tripod parallel` itself.
@@ -126,9 +127,10 @@ impl Tally {
 
     /// The number of failures, or their share if `--halt` is about one.
     fn code_for(&self, failed: u64, of: u64) -> u8 {
-        match self.needs_total() {
-            true => (failed as f64 / of.max(1) as f64 * 100.0).ceil() as u8,
-            false => failed.min(FAILURES_MAX) as u8,
+        if self.needs_total() {
+            (failed as f64 / of.max(1) as f64 * 100.0).ceil() as u8
+        } else {
+            failed.min(FAILURES_MAX) as u8
         }
     }
 

@@ -6,19 +6,19 @@
 use std::io;
 use std::ops::Range;
 
-use super::edit::{Call, Edit, Editor, Value};
+use super::edit::{Edit, Editor, PartialCommand, Value};
 use super::notation::is_space;
 use super::placeholder::{Piece, Placeholder};
 use super::shell::Quoting;
 
 #[derive(Debug)]
-pub(super) struct Template {
+pub(super) struct TextTemplate {
     /// For each word, the parts that are repeated as a whole for each value.
     words: Vec<Vec<Vec<Piece>>>,
     quotes: Quotes,
 }
 
-/// What is kept from the shell.
+/// What is quoted for the shell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Quotes {
     None,
@@ -28,40 +28,47 @@ pub(super) enum Quotes {
 
 /// Estimates the length of a command as GNU parallel does, so that both give it the same arguments.
 #[derive(Debug)]
-pub(super) struct Meter {
-    holes: Vec<Placeholder>,
+pub(super) struct LengthMeter {
+    placeholders: Vec<Placeholder>,
     quotes: Quotes,
-    /// The bytes besides the values: so many with one value, and so many more for each further one.
+    /// The length of the command without its values: with one value, and the increase for each further one.
     first_bytes: usize,
     further_bytes: usize,
 }
 
 pub(super) const WHOLE: Placeholder = Placeholder { position: 0, edit: Edit::Path(0) };
 
-impl Template {
+impl TextTemplate {
     /// With `repeats_text`, each value gets the text between the blanks around its placeholder.
     pub(super) fn new(words: Vec<Vec<Piece>>, repeats_text: bool, quotes: Quotes) -> Self {
-        let parts = |word: Vec<Piece>| match repeats_text {
-            true => between_blanks(word),
-            false => word.into_iter().map(|piece| vec![piece]).collect(),
+        let parts = |word: Vec<Piece>| {
+            if repeats_text {
+                between_blanks(word)
+            } else {
+                word.into_iter().map(|piece| vec![piece]).collect()
+            }
         };
         Self { words: words.into_iter().map(parts).collect(), quotes }
     }
 
-    pub(super) fn holes(&self) -> impl Iterator<Item = &Placeholder> {
-        holes(self.words.iter().flatten().flatten())
+    pub(super) fn placeholders(&self) -> impl Iterator<Item = &Placeholder> {
+        placeholders(self.words.iter().flatten().flatten())
     }
 
     /// # Errors
     /// If an expression of Perl fails.
-    pub(super) fn fill(&self, editor: &mut Editor, call: &mut Call) -> io::Result<Vec<u8>> {
+    pub(super) fn fill(
+        &self,
+        editor: &mut Editor,
+        call: &mut PartialCommand,
+    ) -> io::Result<Vec<u8>> {
         // `None` for a word of which nothing is left, not even an empty text.
         let mut words: Vec<Option<Vec<u8>>> = Vec::new();
         let count = call.values.len().max(1);
         for word in &self.words {
             words.push(None);
             for part in word {
-                let is_repeated = holes(part).any(|hole| hole.position == 0);
+                let is_repeated = placeholders(part).any(|placeholder| placeholder.position == 0);
                 for index in 0..if is_repeated { count } else { 1 } {
                     words.extend((index > 0).then_some(None));
                     for piece in part {
@@ -86,22 +93,22 @@ impl Template {
         &self,
         piece: &Piece,
         editor: &mut Editor,
-        call: &mut Call,
+        call: &mut PartialCommand,
         index: usize,
     ) -> io::Result<Option<Vec<u8>>> {
-        let hole = match piece {
+        let placeholder = match piece {
             Piece::Text(text) => return Ok(Some(text.clone())),
-            Piece::Hole(hole) => hole,
+            Piece::Placeholder(placeholder) => placeholder,
         };
         let count = call.values.len().max(1);
-        let index = match hole.position {
+        let index = match placeholder.position {
             0 => Some(index),
             // Positions before the first begin at the last again, once.
             position => place(position, count)
                 .or_else(|| place(position + count as i64, count).filter(|_| position < 0)),
         };
         match index {
-            Some(index) => Ok(self.quotes.apply(editor.apply(&hole.edit, call, index)?)),
+            Some(index) => Ok(self.quotes.apply(editor.apply(&placeholder.edit, call, index)?)),
             None => Ok(Some(Vec::new())),
         }
     }
@@ -117,7 +124,7 @@ impl Quotes {
     }
 }
 
-impl Meter {
+impl LengthMeter {
     /// The placeholders of `others`, such as a tag, count too.
     pub(super) fn new<'a>(
         words: &[Vec<Piece>],
@@ -125,10 +132,10 @@ impl Meter {
         quotes: Quotes,
         others: impl Iterator<Item = &'a Placeholder>,
     ) -> Self {
-        let mut holes: Vec<_> = holes(words.iter().flatten()).cloned().collect();
+        let mut placeholders: Vec<_> = placeholders(words.iter().flatten()).cloned().collect();
         for other in others {
-            if !holes.contains(other) {
-                holes.push(other.clone());
+            if !placeholders.contains(other) {
+                placeholders.push(other.clone());
             }
         }
         let (mut first_bytes, mut repeated_bytes) = (words.len().saturating_sub(1), 0);
@@ -136,7 +143,7 @@ impl Meter {
             // `None` for a placeholder.
             let bytes = word.iter().flat_map(|piece| match piece {
                 Piece::Text(text) => text.iter().copied().map(Some).collect(),
-                Piece::Hole(_) => vec![None],
+                Piece::Placeholder(_) => vec![None],
             });
             let bytes: Vec<Option<u8>> = bytes.collect();
             first_bytes += bytes.iter().flatten().count();
@@ -144,8 +151,8 @@ impl Meter {
             let repeated = parts.filter(|part| part.contains(&None));
             repeated_bytes += repeated.map(|part| part.iter().flatten().count() + 1).sum::<usize>();
         }
-        let further_bytes = if repeats_text { repeated_bytes } else { holes.len() };
-        Self { holes, quotes, first_bytes, further_bytes }
+        let further_bytes = if repeats_text { repeated_bytes } else { placeholders.len() };
+        Self { placeholders, quotes, first_bytes, further_bytes }
     }
 
     /// The bytes that the values of `row`, the last one of `call`, add.
@@ -156,10 +163,10 @@ impl Meter {
         &self,
         row: Range<usize>,
         editor: &mut Editor,
-        call: &mut Call,
+        call: &mut PartialCommand,
     ) -> io::Result<usize> {
         let mut bytes = 0;
-        for Placeholder { position, edit } in &self.holes {
+        for Placeholder { position, edit } in &self.placeholders {
             let indexes = match place(*position, row.len()) {
                 _ if *position == 0 => row.clone(),
                 Some(place) => row.start + place..row.start + place + 1,
@@ -174,7 +181,7 @@ impl Meter {
     }
 
     /// The length of `call`, whose values have `values_bytes`.
-    pub(super) fn length(&self, call: &Call, values_bytes: usize) -> usize {
+    pub(super) fn length(&self, call: &PartialCommand, values_bytes: usize) -> usize {
         let count = call.widths.len() * call.widths.first().copied().unwrap_or(0);
         let bytes = self.first_bytes + count.saturating_sub(1) * self.further_bytes + values_bytes;
         // Room for the quotes.
@@ -182,22 +189,24 @@ impl Meter {
     }
 }
 
-pub(super) fn holes<'a>(
+pub(super) fn placeholders<'a>(
     pieces: impl IntoIterator<Item = &'a Piece>,
 ) -> impl Iterator<Item = &'a Placeholder> {
     pieces.into_iter().filter_map(|piece| match piece {
-        Piece::Hole(hole) => Some(hole),
+        Piece::Placeholder(placeholder) => Some(placeholder),
         Piece::Text(_) => None,
     })
 }
 
 /// Whether a placeholder is in the name of the program. The values are then code, such as whole command lines.
-pub(super) fn begins_with_hole(words: &[Vec<Piece>]) -> bool {
+pub(super) fn begins_with_placeholder(words: &[Vec<Piece>]) -> bool {
     let is_in_name = |piece: &&Piece| match piece {
         Piece::Text(text) => !text.iter().any(|byte| b" \t\n=".contains(byte)),
-        Piece::Hole(_) => true,
+        Piece::Placeholder(_) => true,
     };
-    words.first().is_some_and(|word| holes(word.iter().take_while(is_in_name)).next().is_some())
+    words
+        .first()
+        .is_some_and(|word| placeholders(word.iter().take_while(is_in_name)).next().is_some())
 }
 
 /// The index of a position from 1, or from -1 at the end, among `count` values.

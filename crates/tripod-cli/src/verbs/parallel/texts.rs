@@ -5,52 +5,57 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 
-use super::edit::{Call, Editor};
+use super::edit::{Editor, PartialCommand};
 use super::error::ParallelError;
 use super::notation::unescape;
 use super::placeholder::{Piece, Placeholder, Vocabulary};
 use super::records::ResultsTable;
-use super::setting::Setting;
+use super::setting::RunSetup;
 use super::shell::Quoting;
-use super::template::{Meter, Quotes, Template, WHOLE, begins_with_hole, holes};
-use crate::verbs::front_end::getopt::Given;
+use super::template::{
+    LengthMeter, Quotes, TextTemplate, WHOLE, begins_with_placeholder, placeholders,
+};
+use crate::verbs::front_end::getopt::GivenOptions;
 
 /// The longest name of a file that most systems allow.
 const NAME_BYTES_MAX: usize = 255;
 
 #[derive(Debug)]
-pub(super) struct Texts {
-    pub(super) command: Template,
-    pub(super) tag: Option<Template>,
-    pub(super) directory: Option<Template>,
-    pub(super) retries: Option<Template>,
-    results: Option<Template>,
-    pub(super) filters: Vec<Template>,
+pub(super) struct Templates {
+    pub(super) command: TextTemplate,
+    pub(super) tag: Option<TextTemplate>,
+    pub(super) directory: Option<TextTemplate>,
+    pub(super) retries: Option<TextTemplate>,
+    results: Option<TextTemplate>,
+    pub(super) filters: Vec<TextTemplate>,
     /// The names and contents of the copies of `--template`.
-    pub(super) copies: Vec<[Template; 2]>,
+    pub(super) copies: Vec<[TextTemplate; 2]>,
 }
 
-impl Texts {
-    /// Also returns the meter for the command. If that `is_fed` on its standard input, no argument is appended.
+impl Templates {
+    /// Parses all texts, and also returns the meter for the command. A command that `is_fed` on its standard input
+    /// gets no argument appended.
     pub(super) fn of(
         words: &[OsString],
-        given: &Given,
+        given: &GivenOptions,
         vocabulary: &Vocabulary,
         quoting: Quoting,
         repeats_text: bool,
         is_fed: bool,
-    ) -> Result<(Self, Meter), ParallelError> {
+    ) -> Result<(Self, LengthMeter), ParallelError> {
         let mut words =
             vocabulary.scan_words(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())?;
-        if holes(words.iter().flatten()).next().is_none() && !is_fed {
-            words.push(vec![Piece::Hole(WHOLE)]);
+        if placeholders(words.iter().flatten()).next().is_none() && !is_fed {
+            words.push(vec![Piece::Placeholder(WHOLE)]);
         }
-        let quotes = match () {
-            () if given.has("quote") => Quotes::Words(quoting),
-            () if begins_with_hole(&words) || given.has("cat") || given.has("fifo") => Quotes::None,
-            () => Quotes::Values(quoting),
+        let quotes = if given.has("quote") {
+            Quotes::Words(quoting)
+        } else if begins_with_placeholder(&words) || given.has("cat") || given.has("fifo") {
+            Quotes::None
+        } else {
+            Quotes::Values(quoting)
         };
-        let of_pieces = |pieces| Template::new(vec![pieces], repeats_text, Quotes::None);
+        let of_pieces = |pieces| TextTemplate::new(vec![pieces], repeats_text, Quotes::None);
         let text = |text: &[u8]| vocabulary.scan(text).map(of_pieces);
         let tag = given
             .value("tagstring")
@@ -65,10 +70,10 @@ impl Texts {
             Ok([text(&definition[at + 1..])?, text(&contents)?])
         };
         let texts = Self {
-            command: Template::new(words.clone(), repeats_text, quotes),
+            command: TextTemplate::new(words.clone(), repeats_text, quotes),
             tag: tag
                 .transpose()?
-                .or_else(|| given.has("tag").then(|| of_pieces(vec![Piece::Hole(WHOLE)]))),
+                .or_else(|| given.has("tag").then(|| of_pieces(vec![Piece::Placeholder(WHOLE)]))),
             directory: given
                 .value("workdir")
                 .filter(|name| !name.is_empty())
@@ -79,15 +84,15 @@ impl Texts {
             filters: given.all("filter").map(text).collect::<Result<_, _>>()?,
             copies: given.all("template").map(copy).collect::<Result<_, ParallelError>>()?,
         };
-        let meter = Meter::new(&words, repeats_text, quotes, texts.holes());
+        let meter = LengthMeter::new(&words, repeats_text, quotes, texts.placeholders());
         Ok((texts, meter))
     }
 
-    pub(super) fn holes(&self) -> impl Iterator<Item = &Placeholder> {
+    pub(super) fn placeholders(&self) -> impl Iterator<Item = &Placeholder> {
         let optional =
             [&self.tag, &self.directory, &self.retries, &self.results].into_iter().flatten();
         let all = [&self.command].into_iter().chain(optional).chain(&self.filters);
-        all.chain(self.copies.iter().flatten()).flat_map(Template::holes)
+        all.chain(self.copies.iter().flatten()).flat_map(TextTemplate::placeholders)
     }
 
     /// The files of `--results` for the two streams and the number of a command.
@@ -96,13 +101,13 @@ impl Texts {
     /// If an expression of Perl fails.
     pub(super) fn results(
         &self,
-        setting: &Setting,
+        setting: &RunSetup,
         editor: &mut Editor,
-        call: &mut Call,
+        call: &mut PartialCommand,
     ) -> io::Result<Option<[PathBuf; 3]>> {
         let Some(results) = &self.results else { return Ok(None) };
         let mut path = results.fill(editor, call)?;
-        if results.holes().next().is_none() {
+        if results.placeholders().next().is_none() {
             path.push(b'/');
             path.extend(call.rows().flat_map(|row| folders(row, setting)));
         }
@@ -113,7 +118,7 @@ impl Texts {
 }
 
 /// `NAME/VALUE/` for each value, sorted by the numbers in their names, then by the names.
-fn folders(row: &[Vec<u8>], setting: &Setting) -> Vec<u8> {
+fn folders(row: &[Vec<u8>], setting: &RunSetup) -> Vec<u8> {
     let name =
         |at: usize| setting.name_of(at).map_or_else(|| at.to_string().into(), <[u8]>::to_vec);
     let mut named: Vec<(Vec<u8>, &Vec<u8>)> = (1..).map(name).zip(row).collect();

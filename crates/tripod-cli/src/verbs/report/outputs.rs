@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::Serialize;
 use tripod_os::private;
 
-use crate::batch::log::{End, Log};
+use crate::batch::log::{AttemptEnd, RunLog};
 use crate::batch::output::Section;
 
 /// The maximum number of failures to show with their output.
@@ -16,15 +16,15 @@ const TAIL_BYTES_MAX: u64 = 8 << 10;
 
 /// A failed command with its output.
 #[derive(Debug, Serialize)]
-pub(super) struct Failure {
+pub(super) struct FailedOutput {
     number: u64,
     /// Standard error first.
-    outputs: Vec<Output>,
+    outputs: Vec<OutputTail>,
 }
 
 /// The end of one output.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Output {
+pub(super) struct OutputTail {
     name: &'static str,
     text: String,
     /// How many bytes of it come before `text`.
@@ -35,26 +35,26 @@ pub(super) struct Output {
 }
 
 /// The first failed commands, by number.
-pub(super) fn failures(log: &Log) -> Vec<Failure> {
-    let failed = log.commands.iter().filter(|(_, command)| command.end == Some(End::Failed));
+pub(super) fn failures(log: &RunLog) -> Vec<FailedOutput> {
+    let failed = log.commands.iter().filter(|(_, command)| command.end == Some(AttemptEnd::Failed));
     let failures = failed.take(FAILURES_MAX).map(|(number, command)| {
         let [out, err] = command.outputs.sections(&log.directory, *number);
         let outputs = [(err, "standard error"), (out, "standard output")];
         let outputs = outputs.into_iter().filter_map(|(section, name)| output(name, section?).ok());
-        Failure { number: *number, outputs: outputs.collect() }
+        FailedOutput { number: *number, outputs: outputs.collect() }
     });
     failures.collect()
 }
 
 /// Reads the last part of an output, as text without colours.
-fn output(name: &'static str, section: Section) -> io::Result<Output> {
+fn output(name: &'static str, section: Section) -> io::Result<OutputTail> {
     let Section { start, bytes, .. } = section;
     let tail = section.tail(TAIL_BYTES_MAX);
     let mut text = Vec::new();
     tail.read_from(private::open_plain(&tail.path)?)?.read_to_end(&mut text)?;
     let text = String::from_utf8_lossy(&text);
     let text = console::strip_ansi_codes(&text).into_owned();
-    Ok(Output { name, text, cut_bytes: bytes - tail.bytes, path: tail.path, start })
+    Ok(OutputTail { name, text, cut_bytes: bytes - tail.bytes, path: tail.path, start })
 }
 
 #[cfg(test)]
@@ -68,7 +68,7 @@ mod tests {
         let long = "0123456789".repeat(1000) + "\x1b[31mthe end\x1b[0m";
         std::fs::write(&path, format!("before{long}after")).unwrap();
         let section = Section { path, start: 6, bytes: long.len() as u64 };
-        let Output { text, cut_bytes, .. } = output("standard output", section).unwrap();
+        let OutputTail { text, cut_bytes, .. } = output("standard output", section).unwrap();
         assert_eq!(cut_bytes, long.len() as u64 - TAIL_BYTES_MAX);
         assert!(text.starts_with("4567890") && text.ends_with("9the end"), "{text}");
     }

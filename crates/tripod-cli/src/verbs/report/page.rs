@@ -11,11 +11,11 @@ use std::slice::Chunks;
 
 use serde::{Serialize, Serializer};
 
-use super::outputs::{self, Failure};
+use super::outputs::{self, FailedOutput};
 use super::totals::Totals;
 use crate::batch::log::event::Sample;
-use crate::batch::log::queue::{self, Queue};
-use crate::batch::log::{Attempt, End, Log};
+use crate::batch::log::queue::{self, QueueLength};
+use crate::batch::log::{AttemptEnd, LoggedAttempt, RunLog};
 
 /// The maximum number of attempts on the page: about 15 MB, which a browser opens in seconds.
 const ATTEMPTS_MAX: usize = 200_000;
@@ -43,7 +43,7 @@ const SCRIPT: &str = concat!(
 ///
 /// # Errors
 /// Those of `out`.
-pub(super) fn write(log: &Log, totals: &Totals, out: &mut dyn Write) -> io::Result<()> {
+pub(super) fn write(log: &RunLog, totals: &Totals, out: &mut dyn Write) -> io::Result<()> {
     let mut rest = PAGE;
     let mut write_until = |out: &mut dyn Write, marker: &str| {
         let (before, after) = rest.split_once(marker).expect("the page has a place for each part");
@@ -92,11 +92,11 @@ struct Data<'a> {
     attempts: Attempts<'a>,
     queue: QueueColumns,
     memory: MemoryColumns,
-    failures: Vec<Failure>,
+    failures: Vec<FailedOutput>,
 }
 
 impl<'a> Data<'a> {
-    fn of(log: &'a Log, totals: &'a Totals) -> Self {
+    fn of(log: &'a RunLog, totals: &'a Totals) -> Self {
         let attempts = select_attempts(&log.attempts, ATTEMPTS_MAX);
         let lanes = log.attempts.iter().map(|attempt| attempt.lane + 1).max().unwrap_or(0);
         Self {
@@ -116,10 +116,10 @@ impl<'a> Data<'a> {
 }
 
 /// Selects at most `count_max` attempts, in their order: the failed ones and the longest.
-fn select_attempts(attempts: &[Attempt], count_max: usize) -> Vec<&Attempt> {
-    let mut chosen: Vec<&Attempt> = attempts.iter().collect();
+fn select_attempts(attempts: &[LoggedAttempt], count_max: usize) -> Vec<&LoggedAttempt> {
+    let mut chosen: Vec<&LoggedAttempt> = attempts.iter().collect();
     if chosen.len() > count_max {
-        chosen.sort_by_key(|a| (a.end == End::Succeeded, Reverse(a.wall_ms)));
+        chosen.sort_by_key(|a| (a.end == AttemptEnd::Succeeded, Reverse(a.wall_ms)));
         chosen.truncate(count_max);
         chosen.sort_by_key(|attempt| attempt.start_ms);
     }
@@ -151,7 +151,7 @@ struct Commands<'a> {
 }
 
 impl<'a> Commands<'a> {
-    fn of(log: &'a Log, attempts: &[&Attempt]) -> Self {
+    fn of(log: &'a RunLog, attempts: &[&LoggedAttempt]) -> Self {
         let mut numbers: Vec<u64> = attempts.iter().map(|attempt| attempt.number).collect();
         numbers.sort_unstable();
         numbers.dedup();
@@ -212,9 +212,9 @@ struct Attempts<'a> {
 }
 
 impl<'a> Attempts<'a> {
-    fn of(attempts: &[&'a Attempt]) -> Self {
+    fn of(attempts: &[&'a LoggedAttempt]) -> Self {
         let column =
-            |value: fn(&Attempt) -> u64| Column(attempts.iter().map(|a| value(a)).collect());
+            |value: fn(&LoggedAttempt) -> u64| Column(attempts.iter().map(|a| value(a)).collect());
         let (reason, reasons) = deduplicate(attempts.iter().map(|attempt| attempt.reason.as_str()));
         Self {
             number: column(|a| a.number),
@@ -272,7 +272,7 @@ struct QueueColumns {
 }
 
 impl QueueColumns {
-    fn of(queue: &[(u64, Queue)]) -> Self {
+    fn of(queue: &[(u64, QueueLength)]) -> Self {
         let queue = Pieces::of(queue);
         Self {
             at_ms: queue.at_ms(),

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 
-use crate::batch::log::{End, Log, State};
+use crate::batch::log::{AttemptEnd, RunLog, RunStatus};
 
 /// The version of the JSON record.
 const VERSION: u32 = 1;
@@ -12,12 +12,12 @@ const VERSION: u32 = 1;
 /// The totals of the run, counted from its log so that they also exist for a killed run.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Totals {
-    state: State,
-    /// Commands that ended for good: those that succeeded and those that failed.
+    state: RunStatus,
+    /// Commands with a final result: those that succeeded and those that failed.
     commands: u64,
     succeeded: u64,
     pub(super) failed: u64,
-    /// Commands that were started and have not ended for good.
+    /// Commands that were started and have no final result.
     unfinished: u64,
     not_run: u64,
     /// Tasks that did not have to run.
@@ -35,10 +35,11 @@ pub(super) struct Totals {
 }
 
 impl Totals {
-    pub(super) fn of(log: &Log) -> Self {
+    pub(super) fn of(log: &RunLog) -> Self {
         let commands = |end| log.commands.values().filter(|c| c.end == end).count() as u64;
         let attempts = |end| log.attempts.iter().filter(|a| a.end == end).count() as u64;
-        let (succeeded, failed) = (commands(Some(End::Succeeded)), commands(Some(End::Failed)));
+        let (succeeded, failed) =
+            (commands(Some(AttemptEnd::Succeeded)), commands(Some(AttemptEnd::Failed)));
         let skipped = log.commands.values().filter(|command| command.skip.is_some()).count() as u64;
         let not_run = commands(None) - skipped;
         let memory_sampled = log.memory.iter().map(|(_, sample)| sample.memory_used_bytes).max();
@@ -52,8 +53,8 @@ impl Totals {
             not_run,
             skipped,
             attempts: log.attempts.len() as u64,
-            retries: attempts(End::Retried),
-            memory_stops: attempts(End::StoppedForMemory),
+            retries: attempts(AttemptEnd::Retried),
+            memory_stops: attempts(AttemptEnd::StoppedForMemory),
             memory_waits: log.summary.as_ref().map(|summary| summary.memory_waits),
             wall_ms: log.end_ms,
             processor_ms: log.attempts.iter().map(|attempt| attempt.processor_ms).sum(),

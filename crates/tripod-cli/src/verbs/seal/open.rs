@@ -9,7 +9,7 @@ use tripod::memory::sealed::{OpenError, Opener};
 use tripod_os::output_file::Output;
 use tripod_text::console::{EXIT_USAGE, say};
 
-use super::{Failure, Input, memory, open_output, public_keys};
+use super::{FileError, NamedInput, memory, open_output, public_keys};
 use crate::verbs::key::OwnKeys;
 
 /// The exit code if the file is damaged, or lacks the required signature.
@@ -74,29 +74,29 @@ fn exit_code(error: &OpenError) -> u8 {
 
 enum Refusal {
     Envelope { name: String, error: OpenError },
-    Other(Failure),
+    Other(FileError),
 }
 
-impl<F: Into<Failure>> From<F> for Refusal {
+impl<F: Into<FileError>> From<F> for Refusal {
     fn from(failure: F) -> Self {
         Self::Other(failure.into())
     }
 }
 
 fn open(args: &OpenArgs) -> Result<(), Refusal> {
-    let mut opener = Opener::new(&args.own.keyring().map_err(Failure::from)?);
+    let mut opener = Opener::new(&args.own.keyring().map_err(FileError::from)?);
     for text in &args.from {
         for verifier in public_keys::verifiers(text)? {
             opener = opener.expecting(verifier);
         }
     }
     let memory = memory()?;
-    let (input, mut progress) = Input::open(args.file.as_deref())?;
+    let (input, mut progress) = NamedInput::open(args.file.as_deref())?;
     let name = input.name.clone();
     let refused = |error| Refusal::Envelope { name: name.clone(), error };
     let mut reader = opener.reader(input.reader, memory.root()).map_err(refused)?;
     let (output_name, mut output) = open_output(args.output.as_deref(), Output::create_private)?;
-    let cannot_write = |error| Failure::Write { name: output_name.clone(), error };
+    let cannot_write = |error| FileError::Write { name: output_name.clone(), error };
     while let Some(bytes) = reader.next_chunk().map_err(refused)? {
         output.write_all(bytes).map_err(cannot_write)?;
         progress.add(bytes.len());

@@ -6,14 +6,14 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 const PATIENCE: Duration = Duration::from_secs(1);
 
-pub(super) struct Progress {
+pub(super) struct ByteProgress {
     started: Instant,
     /// Counts from the start, so that the speed is correct when the bar appears.
     bar: ProgressBar,
     is_shown: bool,
 }
 
-impl Progress {
+impl ByteProgress {
     /// `total` is the length in bytes, if known.
     pub(super) fn new(total: Option<u64>) -> Self {
         let template = match total {
@@ -37,7 +37,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for ByteProgress {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
     }

@@ -71,17 +71,19 @@ fn not_empty<K>(
     argument: &str,
     start: &'static str,
 ) -> Result<Vec<K>, PublicKeyError> {
-    match keys.is_empty() {
-        true => Err(PublicKeyError::Missing { name: name(argument), start }),
-        false => Ok(keys),
+    if keys.is_empty() {
+        Err(PublicKeyError::Missing { name: name(argument), start })
+    } else {
+        Ok(keys)
     }
 }
 
 /// Shortens the argument for messages, since keys are long.
 fn name(argument: &str) -> String {
-    match is_text(argument) {
-        true => argument.chars().take(40).chain("...".chars()).collect(),
-        false => argument.to_owned(),
+    if is_text(argument) {
+        argument.chars().take(40).chain("...".chars()).collect()
+    } else {
+        argument.to_owned()
     }
 }
 
@@ -113,10 +115,8 @@ struct PublicKeys {
 
 impl PublicKeys {
     fn of(argument: &str) -> Result<Self, PublicKeyError> {
-        let keys = match is_text(argument) {
-            true => Self::parse(argument),
-            false => Self::parse(&read(argument)?),
-        };
+        let keys =
+            if is_text(argument) { Self::parse(argument) } else { Self::parse(&read(argument)?) };
         keys.map_err(|(line, problem)| PublicKeyError::Line { name: name(argument), line, problem })
     }
 

@@ -7,10 +7,10 @@ use serde::Serialize;
 use tripod_text::printable::one_line;
 use tripod_text::units::Size;
 
-use super::limits::Limits;
+use super::limits::LimitTimes;
 use super::time;
 use crate::batch::log::change::Change;
-use crate::batch::log::{Attempt, Command, End, Log, State};
+use crate::batch::log::{AttemptEnd, LoggedAttempt, LoggedCommand, RunLog, RunStatus};
 use crate::batch::output::Skip;
 
 /// A command of a run. Times are in milliseconds from the start of the run, without pauses between
@@ -32,7 +32,7 @@ pub(super) struct CommandExplanation<'a> {
     queued_ms: u64,
     /// The names of its dependencies.
     after: &'a [String],
-    /// From when on it could run.
+    /// When the command was ready to run.
     ready_ms: Option<u64>,
     started_ms: Option<u64>,
     ended_ms: Option<u64>,
@@ -43,8 +43,8 @@ pub(super) struct CommandExplanation<'a> {
     /// Commands that were read later and started earlier.
     passed_by_younger: u64,
     /// The reasons why its first start was delayed.
-    waited: Limits,
-    attempts: Vec<&'a Attempt>,
+    waited: LimitTimes,
+    attempts: Vec<&'a LoggedAttempt>,
     /// The maximum number of commands that run at once.
     jobs: u64,
 }
@@ -64,9 +64,9 @@ enum CommandState {
 
 impl<'a> CommandExplanation<'a> {
     /// Explains command `number`; `None` if the run has no such command.
-    pub(super) fn of(log: &'a Log, number: u64) -> Option<Self> {
+    pub(super) fn of(log: &'a RunLog, number: u64) -> Option<Self> {
         let command = log.commands.get(&number)?;
-        let attempts: Vec<&Attempt> = log.attempts_of(number).collect();
+        let attempts: Vec<&LoggedAttempt> = log.attempts_of(number).collect();
         let state = command.skip.map_or_else(|| state(log, &attempts), |_| CommandState::Skipped);
         let started_ms = attempts.first().map(|attempt| attempt.start_ms);
         let is_over = matches!(state, CommandState::Succeeded | CommandState::Failed);
@@ -92,7 +92,7 @@ impl<'a> CommandExplanation<'a> {
             start_rank: rank.map(|rank| rank as u64 + 1),
             passed_older: if rank.is_some() { older.saturating_sub(older_started) } else { 0 },
             passed_by_younger: before.len() as u64 - older_started,
-            waited: Limits::between(
+            waited: LimitTimes::between(
                 log,
                 command.ready_ms.unwrap_or(log.end_ms),
                 started_ms.unwrap_or(log.end_ms),
@@ -103,19 +103,19 @@ impl<'a> CommandExplanation<'a> {
     }
 }
 
-fn failed_dependency<'a>(log: &Log, task: &'a Command) -> Option<&'a str> {
+fn failed_dependency<'a>(log: &RunLog, task: &'a LoggedCommand) -> Option<&'a str> {
     let has_failed = |name: &&String| {
         let mut named = log.commands.values().filter(|command| command.argument == **name);
-        named.any(|command| command.end == Some(End::Failed) && !command.traits.may_fail)
+        named.any(|command| command.end == Some(AttemptEnd::Failed) && !command.traits.may_fail)
     };
     task.after.iter().find(has_failed).filter(|_| !task.traits.always).map(String::as_str)
 }
 
-fn state(log: &Log, attempts: &[&Attempt]) -> CommandState {
-    let is_live = log.state() == State::Running;
+fn state(log: &RunLog, attempts: &[&LoggedAttempt]) -> CommandState {
+    let is_live = log.state() == RunStatus::Running;
     match attempts.last() {
-        Some(Attempt { end: End::Succeeded, .. }) => CommandState::Succeeded,
-        Some(Attempt { end: End::Failed, .. }) => CommandState::Failed,
+        Some(LoggedAttempt { end: AttemptEnd::Succeeded, .. }) => CommandState::Succeeded,
+        Some(LoggedAttempt { end: AttemptEnd::Failed, .. }) => CommandState::Failed,
         Some(attempt) if log.is_running(attempt) => CommandState::Running,
         _ if is_live => CommandState::Waiting,
         Some(_) => CommandState::Interrupted,
@@ -124,7 +124,7 @@ fn state(log: &Log, attempts: &[&Attempt]) -> CommandState {
 }
 
 /// The numbers of the commands in the order of their first starts.
-fn first_starts(log: &Log) -> Vec<u64> {
+fn first_starts(log: &RunLog) -> Vec<u64> {
     let mut seen = HashSet::new();
     log.attempts.iter().map(|attempt| attempt.number).filter(|n| seen.insert(*n)).collect()
 }
@@ -190,7 +190,7 @@ impl CommandExplanation<'_> {
     }
 
     fn write_waits(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Limits { jobs_ms, memory_ms, others_ms, output_ms, .. } = self.waited;
+        let LimitTimes { jobs_ms, memory_ms, others_ms, output_ms, .. } = self.waited;
         let waits = [
             (jobs_ms, format!("for one of the {} jobs", self.jobs)),
             (memory_ms, "for memory".to_owned()),
@@ -203,10 +203,7 @@ impl CommandExplanation<'_> {
             .map(|(waited_ms, what)| format!("{} {what}", time(waited_ms)))
             .collect();
         let verb = if self.started_ms.is_some() { "waited" } else { "has waited" };
-        match waits.is_empty() {
-            true => Ok(()),
-            false => writeln!(f, "It {verb} {}.", waits.join(", ")),
-        }
+        if waits.is_empty() { Ok(()) } else { writeln!(f, "It {verb} {}.", waits.join(", ")) }
     }
 
     fn write_order(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -227,7 +224,7 @@ impl CommandExplanation<'_> {
         &self,
         f: &mut fmt::Formatter<'_>,
         index: usize,
-        attempt: &Attempt,
+        attempt: &LoggedAttempt,
     ) -> fmt::Result {
         match self.attempts.len() {
             1 => write!(f, "It ")?,
@@ -235,18 +232,22 @@ impl CommandExplanation<'_> {
         }
         let (wall, reserved) = (time(attempt.wall_ms), Size(attempt.memory_reserved_bytes));
         match (attempt.end, attempt.memory_peak_bytes) {
-            (End::Succeeded, Some(peak_bytes)) => write!(f, "took {wall} and {}", Size(peak_bytes)),
-            (End::Succeeded, None) => write!(f, "took {wall}"),
-            (End::Failed | End::Retried, _) => {
+            (AttemptEnd::Succeeded, Some(peak_bytes)) => {
+                write!(f, "took {wall} and {}", Size(peak_bytes))
+            }
+            (AttemptEnd::Succeeded, None) => write!(f, "took {wall}"),
+            (AttemptEnd::Failed | AttemptEnd::Retried, _) => {
                 write!(f, "failed after {wall}: {}", one_line(&attempt.reason))
             }
-            (End::StoppedForMemory, _) => {
+            (AttemptEnd::StoppedForMemory, _) => {
                 write!(
                     f,
                     "was killed after {wall}: it exceeded its reservation of {reserved}, and the budget had no room"
                 )
             }
-            (End::Unfinished, _) => write!(f, "has run for {wall}, with {reserved} reserved"),
+            (AttemptEnd::Unfinished, _) => {
+                write!(f, "has run for {wall}, with {reserved} reserved")
+            }
         }?;
         writeln!(f, ".")?;
         write_prediction(f, attempt)
@@ -259,7 +260,7 @@ fn commands(count: u64, which: &str) -> String {
     format!("{count} {which} command{plural}")
 }
 
-fn write_prediction(f: &mut fmt::Formatter<'_>, attempt: &Attempt) -> fmt::Result {
+fn write_prediction(f: &mut fmt::Formatter<'_>, attempt: &LoggedAttempt) -> fmt::Result {
     let Some(predicted_ms) = attempt.predicted_ms else { return Ok(()) };
     write!(f, "Expected: {}", time(predicted_ms))?;
     if let Some(predicted_bytes) = attempt.predicted_memory_bytes {

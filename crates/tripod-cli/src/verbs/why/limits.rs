@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use crate::batch::log::queue::{self, Queue};
-use crate::batch::log::{Attempt, Log, State};
+use crate::batch::log::queue::{self, QueueLength};
+use crate::batch::log::{LoggedAttempt, RunLog, RunStatus};
 
 /// A job slot that is free for a shorter time counts as taken, since starting a command takes time.
 const HANDOVER_MS: u64 = 100;
@@ -28,7 +28,7 @@ pub(super) enum Limit {
 
 /// How long each limit applied, in milliseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Limits {
+pub(super) struct LimitTimes {
     pub(super) jobs_ms: u64,
     pub(super) memory_ms: u64,
     pub(super) others_ms: u64,
@@ -37,9 +37,9 @@ pub(super) struct Limits {
     pub(super) end_ms: u64,
 }
 
-impl Limits {
+impl LimitTimes {
     /// The limits during a part of the run.
-    pub(super) fn between(log: &Log, start_ms: u64, end_ms: u64) -> Self {
+    pub(super) fn between(log: &RunLog, start_ms: u64, end_ms: u64) -> Self {
         let queue = queue::over_time(&log.commands, &log.attempts);
         let read_ms = log.commands.values().map(|command| command.queued_ms).max().unwrap_or(0);
         let ends = queue.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([log.end_ms]);
@@ -76,21 +76,21 @@ impl Limits {
 
 /// The time from one change of the queue to the next.
 struct Span {
-    queue: Queue,
+    queue: QueueLength,
     from_ms: u64,
     until_ms: u64,
 }
 
 impl Span {
     /// The limit in this span; `read_ms` is when the last argument was read.
-    fn limit(&self, log: &Log, read_ms: u64) -> Limit {
+    fn limit(&self, log: &RunLog, read_ms: u64) -> Limit {
         let next = log.attempts.partition_point(|attempt| attempt.start_ms < self.until_ms);
         let next = log.attempts.get(next);
         if self.queue.running >= log.jobs.cast_signed() {
             Limit::Jobs
         } else if self.queue.waiting <= 0 && self.from_ms < read_ms {
             Limit::Input
-        } else if self.queue.waiting <= 0 || (next.is_none() && log.state() != State::Running) {
+        } else if self.queue.waiting <= 0 || (next.is_none() && log.state() != RunStatus::Running) {
             Limit::End
         } else if next.is_some_and(|next| self.is_wait_for_others(next)) {
             Limit::Others
@@ -107,13 +107,13 @@ impl Span {
     }
 
     /// Whether the `next` attempt has spent most of this span waiting for the ledger of the machine.
-    fn is_wait_for_others(&self, next: &Attempt) -> bool {
+    fn is_wait_for_others(&self, next: &LoggedAttempt) -> bool {
         let asked_ms = next.start_ms.saturating_sub(next.others_ms);
         next.others_ms >= HANDOVER_MS && asked_ms <= self.from_ms.midpoint(self.until_ms)
     }
 
     /// The larger of the attempts' reservations and the sampled total, which includes output in memory.
-    fn reserved_bytes(&self, log: &Log) -> u64 {
+    fn reserved_bytes(&self, log: &RunLog) -> u64 {
         let first = log.memory.partition_point(|(at_ms, _)| *at_ms < self.from_ms);
         let samples = log.memory[first..].iter().take_while(|(at_ms, _)| *at_ms < self.until_ms);
         let sampled_bytes = samples.map(|(_, sample)| sample.memory_reserved_bytes).max();

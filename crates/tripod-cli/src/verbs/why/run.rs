@@ -5,28 +5,28 @@ use std::fmt;
 use serde::Serialize;
 use tripod_text::printable::one_line;
 
-use super::limits::{Limit, Limits};
+use super::limits::{Limit, LimitTimes};
 use super::time;
-use crate::batch::log::{Log, State};
+use crate::batch::log::{RunLog, RunStatus};
 
 /// The run as a whole. Times are in milliseconds, without pauses between a stop and a resume.
 #[derive(Debug, Serialize)]
 pub(super) struct RunExplanation<'a> {
-    state: State,
+    state: RunStatus,
     wall_ms: u64,
     limited_by: Limit,
-    limits: Limits,
+    limits: LimitTimes,
     jobs: u64,
     /// The processor use of a command while it ran.
     processor_percent: u64,
     /// The command that ended last.
-    last: Option<Last<'a>>,
+    last: Option<LastCommand<'a>>,
     /// What such commands need, as `xz: 1.23 s/MiB`.
     learned: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
-struct Last<'a> {
+struct LastCommand<'a> {
     number: u64,
     #[serde(skip)]
     title: String,
@@ -36,8 +36,8 @@ struct Last<'a> {
 }
 
 impl<'a> RunExplanation<'a> {
-    pub(super) fn of(log: &'a Log, learned: Option<String>) -> Self {
-        let limits = Limits::between(log, 0, log.end_ms);
+    pub(super) fn of(log: &'a RunLog, learned: Option<String>) -> Self {
+        let limits = LimitTimes::between(log, 0, log.end_ms);
         let busy_ms: u64 = log.attempts.iter().map(|attempt| attempt.wall_ms).sum();
         let processor_ms: u64 = log.attempts.iter().map(|attempt| attempt.processor_ms).sum();
         Self {
@@ -53,14 +53,19 @@ impl<'a> RunExplanation<'a> {
     }
 }
 
-fn last(log: &Log) -> Option<Last<'_>> {
+fn last(log: &RunLog) -> Option<LastCommand<'_>> {
     let mut ended: Vec<_> = log.commands.iter().filter(|(_, c)| c.end.is_some()).collect();
     ended.sort_by_key(|(_, command)| command.end_ms);
     let (number, command) = ended.pop()?;
     let others_ms = ended.last().map_or(0, |(_, command)| command.end_ms);
     let started_ms = log.attempts_of(*number).last().map_or(0, |attempt| attempt.start_ms);
     let alone_ms = command.end_ms - others_ms.max(started_ms);
-    Some(Last { number: *number, title: log.title(*number), command: &command.text, alone_ms })
+    Some(LastCommand {
+        number: *number,
+        title: log.title(*number),
+        command: &command.text,
+        alone_ms,
+    })
 }
 
 impl fmt::Display for RunExplanation<'_> {
@@ -68,14 +73,14 @@ impl fmt::Display for RunExplanation<'_> {
         let limited_ms = *{ self.limits }.of(self.limited_by);
         let percent = limited_ms * 100 / self.wall_ms.max(1);
         let state = match self.state {
-            State::Ended => "The run took",
-            State::Running => "The run is still active after",
-            State::Killed => "The run was killed after",
+            RunStatus::Ended => "The run took",
+            RunStatus::Running => "The run is still active after",
+            RunStatus::Killed => "The run was killed after",
         };
         write!(f, "{state} {}. For {percent} % of that time, ", time(self.wall_ms))?;
         self.write_limit(f)?;
         match &self.last {
-            Some(Last { title, command, alone_ms, .. }) if *alone_ms * 10 > self.wall_ms => {
+            Some(LastCommand { title, command, alone_ms, .. }) if *alone_ms * 10 > self.wall_ms => {
                 let [title, command] = [title, *command].map(one_line);
                 writeln!(f, "The last command ran alone for {}: {title} {command}", time(*alone_ms))
             }

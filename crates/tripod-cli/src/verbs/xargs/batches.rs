@@ -7,34 +7,38 @@ use std::os::unix::ffi::OsStrExt;
 use memchr::memmem;
 
 use super::items::{Item, Items};
-use super::options::{Grouping, Length, Options};
+use super::options::{ItemGrouping, LengthLimits, XargsOptions};
 
 /// A command line, and the items in it.
 #[derive(Debug)]
-pub(super) struct Batch {
+pub(super) struct CommandLine {
     pub(super) words: Vec<Vec<u8>>,
     pub(super) items: Vec<Vec<u8>>,
 }
 
 #[derive(Debug)]
-pub(super) struct Batches<R> {
+pub(super) struct CommandLines<R> {
     first_words: Vec<Vec<u8>>,
     items: Items<R>,
-    grouping: Grouping,
-    length: Length,
+    grouping: ItemGrouping,
+    length: LengthLimits,
     is_strict: bool,
     /// Whether the command is to run once even without items.
     owes_run: bool,
-    /// What did not fit into the last batch, or has ended it.
+    /// The item that did not fit into the last command line, or the error that ended it.
     held: Option<io::Result<Item>>,
 }
 
-impl<R: BufRead + Seek> Batches<R> {
+impl<R: BufRead + Seek> CommandLines<R> {
     /// # Errors
     /// If `words` alone are too long for a command line.
-    pub(super) fn new(words: &[OsString], items: Items<R>, options: &Options) -> io::Result<Self> {
+    pub(super) fn new(
+        words: &[OsString],
+        items: Items<R>,
+        options: &XargsOptions,
+    ) -> io::Result<Self> {
         let first_words: Vec<_> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
-        let is_replacing = matches!(options.grouping, Grouping::Replacing(_));
+        let is_replacing = matches!(options.grouping, ItemGrouping::Replacing(_));
         if !is_replacing && bytes_of(&first_words) > options.length.bytes_max {
             return Err(too_long("the command is"));
         }
@@ -51,8 +55,8 @@ impl<R: BufRead + Seek> Batches<R> {
 
     /// # Errors
     /// If the input is unreadable or invalid, or a command line would be too long.
-    pub(super) fn next(&mut self) -> io::Result<Option<Batch>> {
-        if let Grouping::Replacing(text) = &self.grouping {
+    pub(super) fn next(&mut self) -> io::Result<Option<CommandLine>> {
+        if let ItemGrouping::Replacing(text) = &self.grouping {
             let item = self.items.next(self.length.bytes_max.saturating_sub(1))?;
             return item.map(|item| self.replaced(text, item.text)).transpose();
         }
@@ -60,15 +64,15 @@ impl<R: BufRead + Seek> Batches<R> {
         if !std::mem::take(&mut self.owes_run) && items.is_empty() {
             return Ok(None);
         }
-        Ok(Some(Batch { words: [&self.first_words[..], &items].concat(), items }))
+        Ok(Some(CommandLine { words: [&self.first_words[..], &items].concat(), items }))
     }
 
     fn next_items(&mut self) -> io::Result<Vec<Vec<u8>>> {
         let first_bytes = bytes_of(&self.first_words);
         let item_bytes_max = self.length.bytes_max.saturating_sub(first_bytes + 1);
         let (mut items, mut bytes, mut lines) = (Vec::new(), first_bytes, 0);
-        while self.grouping != Grouping::Items(items.len())
-            && self.grouping != Grouping::Lines(lines)
+        while self.grouping != ItemGrouping::Items(items.len())
+            && self.grouping != ItemGrouping::Lines(lines)
         {
             let next = self.held.take().or_else(|| self.items.next(item_bytes_max).transpose());
             let item = match next {
@@ -82,7 +86,7 @@ impl<R: BufRead + Seek> Batches<R> {
             };
             bytes += item.text.len() + 1;
             if !self.fits(bytes, self.first_words.len() + items.len() + 1) {
-                if items.is_empty() || (self.is_strict && self.grouping != Grouping::Fitting) {
+                if items.is_empty() || (self.is_strict && self.grouping != ItemGrouping::Fitting) {
                     return Err(too_long("the items of a command are"));
                 }
                 self.held = Some(Ok(item));
@@ -95,7 +99,7 @@ impl<R: BufRead + Seek> Batches<R> {
     }
 
     /// The command line with `item` in the place of `text`, except in the name of the program.
-    fn replaced(&self, text: &[u8], item: Vec<u8>) -> io::Result<Batch> {
+    fn replaced(&self, text: &[u8], item: Vec<u8>) -> io::Result<CommandLine> {
         if text.is_empty() && self.first_words.len() > 1 {
             return Err(io::Error::other("-I needs a text to replace"));
         }
@@ -108,11 +112,10 @@ impl<R: BufRead + Seek> Batches<R> {
             }
             word.splice(..copied, replaced);
         }
-        match self.fits(bytes_of(&words), words.len()) {
-            true => {
-                Ok(Batch { words: words.into_iter().map(up_to_nul).collect(), items: vec![item] })
-            }
-            false => Err(too_long("the command with its item is")),
+        if self.fits(bytes_of(&words), words.len()) {
+            Ok(CommandLine { words: words.into_iter().map(up_to_nul).collect(), items: vec![item] })
+        } else {
+            Err(too_long("the command with its item is"))
         }
     }
 

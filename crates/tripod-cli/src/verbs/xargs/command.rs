@@ -17,7 +17,7 @@ use tripod_runner::slots::Slot;
 use tripod_text::printable::one_line;
 
 use super::EXIT_ERROR;
-use super::options::Options;
+use super::options::XargsOptions;
 use crate::batch::engine::FrontEnd;
 use crate::batch::output::{Composed, ConsoleWriter, Finished, Halting};
 use crate::verbs::front_end::open_terminal;
@@ -30,30 +30,30 @@ const EXIT_NOT_FOUND: u8 = 127;
 
 /// What all commands of a run share.
 #[derive(Debug)]
-pub(super) struct Shared {
-    pub(super) options: Options,
+pub(super) struct XargsRun {
+    pub(super) options: XargsOptions,
     failed: OnceLock<()>,
     /// The exit code for the command that has ended the run.
     halted: OnceLock<u8>,
 }
 
 #[derive(Debug)]
-pub(super) struct Command {
+pub(super) struct XargsCommand {
     words: Vec<OsString>,
     text: OsString,
     slot: Slot,
     not_found: OnceLock<()>,
     has_started: OnceLock<()>,
-    shared: Arc<Shared>,
+    shared: Arc<XargsRun>,
 }
 
-impl Shared {
-    pub(super) fn new(options: Options) -> Self {
+impl XargsRun {
+    pub(super) fn new(options: XargsOptions) -> Self {
         Self { options, failed: OnceLock::new(), halted: OnceLock::new() }
     }
 }
 
-impl FrontEnd for Shared {
+impl FrontEnd for XargsRun {
     fn halting_for(&self, signal: i32) -> Halting {
         // A terminal sends these to the commands too, which may want to clean up.
         if matches!(signal, SIGINT | SIGHUP) { Halting::Soon } else { Halting::Now }
@@ -70,9 +70,9 @@ impl FrontEnd for Shared {
     }
 }
 
-impl Command {
+impl XargsCommand {
     /// `words` has at least the name of the program.
-    pub(super) fn new(words: Vec<Vec<u8>>, slot: Slot, shared: Arc<Shared>) -> Self {
+    pub(super) fn new(words: Vec<Vec<u8>>, slot: Slot, shared: Arc<XargsRun>) -> Self {
         let text = words.iter().map(|word| shown(word)).collect::<Vec<_>>().join(&b' ');
         let words = words.into_iter().map(OsString::from_vec).collect();
         Self {
@@ -85,7 +85,7 @@ impl Command {
         }
     }
 
-    /// What `-p` asks.
+    /// The question that `-p` asks about this command.
     pub(super) fn question(&self) -> Vec<u8> {
         [self.text.as_bytes(), b"?..."].concat()
     }
@@ -103,7 +103,7 @@ impl Command {
             (false, Some(_)) => Stdio::inherit(),
             (false, None) => Stdio::null(),
         });
-        // It belongs to a `parallel` around this program, if there is one.
+        // The runner sets this variable, but here it belongs to a `parallel` around this program, if there is one.
         match std::env::var_os(SLOT) {
             Some(slot) => command.env(SLOT, slot),
             None => command.env_remove(SLOT),
@@ -114,7 +114,7 @@ impl Command {
         command.spawn().inspect(|_| *self.has_started.get_or_init(|| ()))
     }
 
-    /// The exit code with which its end stops the run, if it does.
+    /// The exit code of `xargs`, if this outcome stops the run.
     fn fatal_code(&self, outcome: &Outcome) -> Option<u8> {
         match outcome {
             Outcome::Exited(ExitStatus::Code(255)) => Some(EXIT_GAVE_UP),
@@ -126,7 +126,7 @@ impl Command {
     }
 }
 
-impl Starter for Command {
+impl Starter for XargsCommand {
     fn shares_process_group(&self) -> bool {
         true
     }
@@ -153,7 +153,7 @@ impl Starter for Command {
     }
 }
 
-impl Composed for Command {
+impl Composed for XargsCommand {
     fn text(&self) -> &OsStr {
         &self.text
     }

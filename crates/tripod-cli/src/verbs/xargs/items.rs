@@ -6,7 +6,7 @@ use tripod_text::console::say;
 
 /// How items are written.
 #[derive(Debug, Clone)]
-pub(super) enum Syntax {
+pub(super) enum ItemSyntax {
     Delimited(u8),
     /// Words on lines, up to the word `end`.
     Words {
@@ -25,7 +25,7 @@ pub(super) struct Item {
 #[derive(Debug)]
 pub(super) struct Items<R> {
     input: R,
-    syntax: Syntax,
+    syntax: ItemSyntax,
     is_over: bool,
     /// Whether the current line has had an item.
     is_in_line: bool,
@@ -33,7 +33,7 @@ pub(super) struct Items<R> {
 }
 
 impl<R: BufRead + Seek> Items<R> {
-    pub(super) fn new(input: R, syntax: Syntax) -> Self {
+    pub(super) fn new(input: R, syntax: ItemSyntax) -> Self {
         Self { input, syntax, is_over: false, is_in_line: false, has_warned: false }
     }
 
@@ -44,8 +44,8 @@ impl<R: BufRead + Seek> Items<R> {
     pub(super) fn next(&mut self, bytes_max: usize) -> io::Result<Option<Item>> {
         let item = match self.syntax {
             _ if self.is_over => None,
-            Syntax::Delimited(delimiter) => self.delimited(delimiter, bytes_max)?,
-            Syntax::Words { splits_at_blanks, .. } => self.word(splits_at_blanks, bytes_max)?,
+            ItemSyntax::Delimited(delimiter) => self.delimited(delimiter, bytes_max)?,
+            ItemSyntax::Words { splits_at_blanks, .. } => self.word(splits_at_blanks, bytes_max)?,
         };
         if item.is_none() && !std::mem::replace(&mut self.is_over, true) {
             // What follows the end marker in a file is for its next reader. A pipe cannot go back.
@@ -114,7 +114,7 @@ impl<R: BufRead + Seek> Items<R> {
 
     fn unless_end(&self, item: Item) -> Option<Item> {
         let is_end =
-            matches!(&self.syntax, Syntax::Words { end: Some(end), .. } if *end == item.text);
+            matches!(&self.syntax, ItemSyntax::Words { end: Some(end), .. } if *end == item.text);
         (!is_end).then_some(item)
     }
 

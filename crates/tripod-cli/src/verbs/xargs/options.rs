@@ -9,10 +9,10 @@ use tripod_text::failure::Failure;
 use tripod_text::units::JOBS_MAX;
 
 use super::XargsError;
-use super::items::Syntax;
-use crate::verbs::front_end::getopt::Known::Taken;
+use super::items::ItemSyntax;
+use crate::verbs::front_end::getopt::OptionSpec::Taken;
 use crate::verbs::front_end::getopt::Takes::{Attached, Nothing, Value};
-use crate::verbs::front_end::getopt::{Given, OptionError, Table, flag};
+use crate::verbs::front_end::getopt::{GivenOptions, OptionError, Table, flag};
 
 pub(super) static TABLE: Table = Table {
     program: super::NAME,
@@ -49,30 +49,30 @@ const HEADROOM_BYTES: usize = 2048;
 
 /// Which items a command gets.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Grouping {
+pub(super) enum ItemGrouping {
     /// As many as fit.
     Fitting,
     Items(usize),
     Lines(usize),
-    /// A line, in the place of this text.
+    /// One line, which replaces this text.
     Replacing(Vec<u8>),
 }
 
 /// The limits of a command line. Each word counts with its closing NUL.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Length {
+pub(super) struct LengthLimits {
     pub(super) bytes_max: usize,
     /// What the kernel accepts beside the environment. It also counts a pointer for each word.
     pub(super) system_bytes_max: usize,
 }
 
 #[derive(Debug)]
-pub(super) struct Options {
+pub(super) struct XargsOptions {
     /// `None` for standard input.
     pub(super) file: Option<Vec<u8>>,
-    pub(super) syntax: Syntax,
-    pub(super) grouping: Grouping,
-    pub(super) length: Length,
+    pub(super) syntax: ItemSyntax,
+    pub(super) grouping: ItemGrouping,
+    pub(super) length: LengthLimits,
     /// Whether a group that does not fit is an error, and not divided.
     pub(super) is_strict: bool,
     pub(super) runs_without_items: bool,
@@ -83,8 +83,8 @@ pub(super) struct Options {
     pub(super) is_verbose: bool,
 }
 
-impl Options {
-    pub(super) fn of(given: &Given) -> Result<Self, Failure> {
+impl XargsOptions {
+    pub(super) fn of(given: &GivenOptions) -> Result<Self, Failure> {
         let grouping = grouping(given)?;
         let slot_variable = given.value("process-slot-var").map(<[u8]>::to_vec);
         if slot_variable.as_ref().is_some_and(|name| name.is_empty() || name.contains(&b'=')) {
@@ -96,7 +96,7 @@ impl Options {
             syntax: syntax(given, &grouping)?,
             length: length(given)?,
             is_strict: given.has("exit")
-                || matches!(grouping, Grouping::Lines(_) | Grouping::Replacing(_)),
+                || matches!(grouping, ItemGrouping::Lines(_) | ItemGrouping::Replacing(_)),
             grouping,
             runs_without_items: !given.has("no-run-if-empty"),
             jobs: NonZeroUsize::new(jobs).unwrap_or(JOBS_MAX),
@@ -109,8 +109,8 @@ impl Options {
 }
 
 /// The last of `-I`, `-L` and `-n` counts.
-fn grouping(given: &Given) -> Result<Grouping, OptionError> {
-    let mut grouping = Grouping::Fitting;
+fn grouping(given: &GivenOptions) -> Result<ItemGrouping, OptionError> {
+    let mut grouping = ItemGrouping::Fitting;
     for (name, value) in given.iter() {
         let count = || {
             let text = String::from_utf8_lossy(value.unwrap_or(b"1"));
@@ -122,14 +122,14 @@ fn grouping(given: &Given) -> Result<Grouping, OptionError> {
             })
         };
         let next = match name {
-            "I" | "replace" => Grouping::Replacing(value.unwrap_or(b"{}").to_vec()),
-            "L" | "max-lines" => Grouping::Lines(count()?),
-            "max-args" => Grouping::Items(count()?),
+            "I" | "replace" => ItemGrouping::Replacing(value.unwrap_or(b"{}").to_vec()),
+            "L" | "max-lines" => ItemGrouping::Lines(count()?),
+            "max-args" => ItemGrouping::Items(count()?),
             _ => continue,
         };
         match (&grouping, &next) {
-            (Grouping::Replacing(_), Grouping::Items(1)) => continue,
-            (Grouping::Fitting, _) => {}
+            (ItemGrouping::Replacing(_), ItemGrouping::Items(1)) => continue,
+            (ItemGrouping::Fitting, _) => {}
             (old, new) if std::mem::discriminant(old) == std::mem::discriminant(new) => {}
             _ => say(format_args!("-I, -L and -n exclude each other; {} counts", flag(name))),
         }
@@ -138,7 +138,7 @@ fn grouping(given: &Given) -> Result<Grouping, OptionError> {
     Ok(grouping)
 }
 
-fn syntax(given: &Given, grouping: &Grouping) -> Result<Syntax, OptionError> {
+fn syntax(given: &GivenOptions, grouping: &ItemGrouping) -> Result<ItemSyntax, OptionError> {
     let (mut delimiter, mut end) = (None, None);
     for (name, value) in given.iter() {
         match name {
@@ -151,8 +151,8 @@ fn syntax(given: &Given, grouping: &Grouping) -> Result<Syntax, OptionError> {
     if delimiter.is_some() && end.is_some() {
         say("-E has no effect with -0 or -d");
     }
-    let splits_at_blanks = !matches!(grouping, Grouping::Replacing(_));
-    Ok(delimiter.map_or(Syntax::Words { end, splits_at_blanks }, Syntax::Delimited))
+    let splits_at_blanks = !matches!(grouping, ItemGrouping::Replacing(_));
+    Ok(delimiter.map_or(ItemSyntax::Words { end, splits_at_blanks }, ItemSyntax::Delimited))
 }
 
 /// A byte, or its escape as in C.
@@ -180,15 +180,15 @@ fn number(text: &str) -> Option<usize> {
     text.trim_start().parse().ok()
 }
 
-fn length(given: &Given) -> Result<Length, OptionError> {
+fn length(given: &GivenOptions) -> Result<LengthLimits, OptionError> {
     let variables = std::env::vars_os().map(|(name, value)| name.len() + value.len() + 2);
     let taken_bytes = variables.map(|bytes| bytes + size_of::<usize>()).sum::<usize>();
     let system_bytes_max = exec::arguments_bytes_max().saturating_sub(taken_bytes + HEADROOM_BYTES);
     let wanted = given.read("max-chars", "a number", number)?.unwrap_or(LINE_BYTES);
-    Ok(Length { bytes_max: wanted.min(system_bytes_max), system_bytes_max })
+    Ok(LengthLimits { bytes_max: wanted.min(system_bytes_max), system_bytes_max })
 }
 
-impl fmt::Display for Length {
+impl fmt::Display for LengthLimits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { bytes_max, system_bytes_max } = self;
         write!(f, "a command line has up to {bytes_max} bytes; -s can allow {system_bytes_max}")

@@ -19,7 +19,7 @@ use tripod_text::console::say;
 use super::old_runs;
 use crate::batch::log::event::{Event, Line, RunBegan, VERSION};
 use crate::batch::log::location::{
-    EVENTS, JOBLOG, LOCK, LogPlace, PROJECT_DIR, RUNS, latest_begun, numbers, of_number,
+    EVENTS, JOBLOG, LOCK, LogLocation, PROJECT_DIR, RUNS, latest_begun, numbers, of_number,
 };
 use crate::batch::output::joblog;
 use crate::batch::template;
@@ -32,7 +32,7 @@ const START_BYTES: u64 = 100;
 /// How to use an earlier run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Resume {
-    /// Nothing: this is a new one.
+    /// The run is a new one.
     No,
     /// Continues with the commands that have not ended.
     Unfinished,
@@ -43,12 +43,12 @@ pub(crate) enum Resume {
 /// The directory of a run log. It stays locked while this process or a fork of it has it open.
 #[derive(Debug)]
 pub(crate) struct RunLogDir {
-    /// As people know it.
+    /// The path for messages.
     path: PathBuf,
     handle: File,
-    /// The directory of all runs, unless this one was named.
+    /// The directory with all numbered runs; `None` if the user has named this one.
     runs: Option<File>,
-    /// How much the others there may take.
+    /// How much disk space the older runs in `runs` may take.
     old_bytes_max: u64,
     lock: File,
     resume: Resume,
@@ -57,25 +57,25 @@ pub(crate) struct RunLogDir {
 
 /// Which directory to use.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Choice<'a> {
-    /// By name; otherwise it is a new one, or to resume, the latest.
+pub(crate) struct LogDirChoice<'a> {
+    /// The directory that the user has named. Without one, a new run gets the next number.
     pub(crate) named: Option<&'a Path>,
-    /// Where a new one is created.
-    pub(crate) place: LogPlace,
-    /// How much older runs there may take.
+    /// Where a numbered directory is created.
+    pub(crate) location: LogLocation,
+    /// How much disk space older runs may take.
     pub(crate) old_bytes_max: u64,
-    /// Which one to resume, if none is named.
-    pub(crate) resumed: Resumed,
+    /// Which run to resume if no directory is named.
+    pub(crate) resumed: ResumeTarget,
 }
 
 /// Which run to resume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Resumed {
-    /// The latest one of the same command. If there are only others, it is refused.
+pub(crate) enum ResumeTarget {
+    /// The latest run of the same command. If there are only runs of other commands, that is an error.
     Latest,
-    /// The latest one of the same command, or else a new one.
+    /// The latest run of the same command. If there is none, a new run begins.
     SameCommand,
-    /// None: a new one begins.
+    /// No run is resumed, and a new one begins.
     Nothing,
 }
 
@@ -119,20 +119,20 @@ impl RunLogDir {
     /// # Errors
     /// If it cannot be written, or contains a run that this one cannot resume.
     pub(crate) fn open(
-        choice: Choice<'_>,
+        choice: LogDirChoice<'_>,
         resume: Resume,
         command: &[OsString],
     ) -> Result<Self, RunLogDirError> {
         let resumed = match choice.resumed {
             _ if resume == Resume::No => None,
-            Resumed::Latest => latest_of(command).or_else(latest_begun),
-            Resumed::SameCommand => latest_of(command),
-            Resumed::Nothing => None,
+            ResumeTarget::Latest => latest_of(command).or_else(latest_begun),
+            ResumeTarget::SameCommand => latest_of(command),
+            ResumeTarget::Nothing => None,
         };
         let directory = match (choice.named, resumed) {
             (Some(path), _) => Directory::named(path)?,
             (None, Some(latest)) => Directory::of_run(latest)?,
-            (None, None) => Directory::create(choice.place, numbers().last().copied())?,
+            (None, None) => Directory::create(choice.location, numbers().last().copied())?,
         };
         let Directory { path, handle, runs } = directory;
         let mut options = File::options();
@@ -147,7 +147,7 @@ impl RunLogDir {
         Ok(log_dir)
     }
 
-    /// The path for people.
+    /// The path for messages.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
@@ -162,7 +162,7 @@ impl RunLogDir {
         self.runs.is_none()
     }
 
-    /// Removes the oldest runs next to this one; may take long.
+    /// Returns a function that removes the oldest runs beside this one, which may take long.
     pub(super) fn remove_old_runs(&self) -> Option<impl FnOnce() + Send + 'static> {
         let (runs, bytes_max) = (self.runs.as_ref()?.try_clone().ok()?, self.old_bytes_max);
         Some(move || old_runs::remove(&runs, bytes_max))
@@ -190,7 +190,7 @@ impl RunLogDir {
                 return Err(RunLogDirError::Taken { path: self.path.clone() });
             }
             Err(TryLockError::WouldBlock) => {
-                // Otherwise it would wait for nothing, and for ever if that run waits for this one.
+                // Refuse a run that cannot be resumed before waiting for it: that run may be waiting for this one.
                 self.find_begun()?;
                 say(format_args!("waiting until the run in {} ends", self.path.display()));
                 self.lock.lock()
@@ -201,7 +201,7 @@ impl RunLogDir {
         locked.map_err(|error| RunLogDirError::Unusable { path: self.path.clone(), error })
     }
 
-    /// Refuses a log that this run cannot continue, and files that are not of a log.
+    /// Refuses a log that this run cannot continue, and files that belong to no log.
     fn check(&self) -> Result<(), RunLogDirError> {
         if self.find_begun()? {
             return Ok(());
@@ -218,7 +218,7 @@ impl RunLogDir {
     /// Whether there is a run that this one continues.
     ///
     /// # Errors
-    /// If there is one that it cannot continue.
+    /// If the directory has a run that this one cannot continue.
     fn find_begun(&self) -> Result<bool, RunLogDirError> {
         let path = self.path.clone();
         let Some(run) = first_run(&self.files()) else { return Ok(false) };
@@ -245,8 +245,8 @@ impl RunLogDir {
     }
 }
 
-/// The name of a file in `path` that a log would replace, if it is not of one. A run that was killed early has left
-/// nothing, or the beginning of its first lines.
+/// A file in `path` that has the name of a log file but other contents, and so must not be replaced. A run that was
+/// killed early has left empty files, or the beginning of their first lines.
 fn foreign_file(path: &Path) -> Option<&'static str> {
     let start = |name: &str| {
         let mut start = Vec::new();
@@ -261,12 +261,12 @@ fn foreign_file(path: &Path) -> Option<&'static str> {
         })
     };
     let is_number = |start: Vec<u8>| start.trim_ascii().iter().all(u8::is_ascii_digit);
-    match () {
-        () if !begins_like(EVENTS, FIRST_EVENT) => Some(EVENTS),
-        () if !begins_like(JOBLOG, joblog::HEADER) => Some(JOBLOG),
-        () if !start(LOCK).is_none_or(is_number) => Some(LOCK),
-        () => None,
-    }
+    let checks = [
+        (EVENTS, begins_like(EVENTS, FIRST_EVENT)),
+        (JOBLOG, begins_like(JOBLOG, joblog::HEADER)),
+        (LOCK, start(LOCK).is_none_or(is_number)),
+    ];
+    checks.into_iter().find(|(_, is_of_log)| !is_of_log).map(|(name, _)| name)
 }
 
 /// The first event of the log in `path`, if there is one.
@@ -300,12 +300,12 @@ impl Directory {
         Ok(Self { path: path.to_owned(), handle, runs: None })
     }
 
-    fn create(place: LogPlace, latest: Option<u64>) -> Result<Self, RunLogDirError> {
-        let path = place.runs().ok_or(RunLogDirError::NoHome)?;
+    fn create(location: LogLocation, latest: Option<u64>) -> Result<Self, RunLogDirError> {
+        let path = location.runs().ok_or(RunLogDirError::NoHome)?;
         let unusable = |error| RunLogDirError::Unusable { path: path.clone(), error };
-        match place {
-            LogPlace::Here => open_project_dir()?,
-            LogPlace::Home => private::create_folders(&path).map_err(unusable)?,
+        match location {
+            LogLocation::Here => open_project_dir()?,
+            LogLocation::Home => private::create_folders(&path).map_err(unusable)?,
         }
         let runs = PrivateFolder::open(&path)?.handle;
         let number = create_next(&runs, latest).map_err(unusable)?;

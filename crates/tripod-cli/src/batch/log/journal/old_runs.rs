@@ -16,9 +16,9 @@ use crate::batch::log::location::{EVENTS, JOBLOG, LOCK, OUTPUT, REPORT, is_outpu
 /// The maximum number of runs to keep for a directory.
 const RUNS_MAX: usize = 50;
 
-/// Removes the oldest runs in `runs`: beyond [`RUNS_MAX`], and those that would need more than
-/// `bytes_max` together with all later ones. Running ones stay, and so do the latest two: this one and
-/// the one before it, which may be about to be explained.
+/// Removes the runs in `runs` that are older than the latest [`RUNS_MAX`], or that need more than `bytes_max`
+/// together with all later runs. Active runs stay. So do the latest two, because the user may be about to ask why
+/// the previous one failed.
 pub(super) fn remove(runs: &File, bytes_max: u64) {
     const LATEST: usize = 2;
     let runs = private::path_of(runs);
@@ -35,7 +35,7 @@ pub(super) fn remove(runs: &File, bytes_max: u64) {
     }
 }
 
-/// What the files of a run take on the disk.
+/// The disk space that the files of a run take.
 fn bytes_of(path: &Path) -> io::Result<u64> {
     const BLOCK_BYTES: u64 = 512;
     let mut bytes = 0;
@@ -62,7 +62,7 @@ fn remove_run(path: &Path) -> io::Result<()> {
     if is_there(&OUTPUT) {
         fs::remove_dir_all(files.join(OUTPUT))?;
     }
-    // The events last, because they identify the directory as a log.
+    // Remove the events last, because they identify the directory as a log.
     for name in [JOBLOG, REPORT, LOCK, EVENTS].iter().filter(|name| is_there(name)) {
         fs::remove_file(files.join(name))?;
     }

@@ -1,8 +1,9 @@
 //! Keeps the output of commands in the run log.
 //!
-//! Most outputs are short. They are copied, and the thread that writes the events appends them to the files that all
-//! commands share: waking another thread took three times as long as writing. Long ones have files of their own, and
-//! so have all in a directory that the user has named, where scripts look for them.
+//! Most outputs are short. They are copied, and the thread that writes the events appends them to two files that
+//! all commands share; waking another thread for each would take three times as long as writing it. A long output
+//! gets files of its own. So does every output in a directory that the user has named, because scripts look for it
+//! there.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -12,8 +13,8 @@ use tripod_os::private;
 use tripod_runner::command::Stream;
 
 use crate::batch::log::location;
-use crate::batch::log::output::Kept;
-use crate::batch::output::{Capture, Stored};
+use crate::batch::log::output::KeptOutput;
+use crate::batch::output::{Capture, CapturedStream};
 
 /// Output up to this length is copied, both streams together.
 const SHORT_BYTES_MAX: u64 = 64 << 10;
@@ -24,33 +25,33 @@ pub(super) const STREAMS: [Stream; 2] = [Stream::Out, Stream::Err];
 
 /// Copies of short outputs of one stream, which are appended to their shared file together.
 #[derive(Debug, Default)]
-pub(super) struct Copies {
+pub(super) struct ShortOutputs {
     /// The length of the file with all copies in it.
     end: u64,
     waiting: Vec<u8>,
 }
 
-impl Copies {
-    /// Those for a file that has this length.
+impl ShortOutputs {
+    /// Starts with a shared file that is `end` bytes long.
     pub(super) fn after(end: u64) -> Self {
         Self { end, waiting: Vec::new() }
     }
 
     /// Copies an output that [`is_short`], and returns where it will be.
-    pub(super) fn add(&mut self, stored: &Stored) -> Kept {
+    pub(super) fn add(&mut self, stored: &CapturedStream) -> KeptOutput {
         let at = self.end;
         for chunk in stored.chunks() {
             self.waiting.extend_from_slice(chunk);
             self.end += chunk.len() as u64;
         }
-        Kept { bytes: self.end - at, at: Some(at) }
+        KeptOutput { bytes: self.end - at, at: Some(at) }
     }
 
     pub(super) fn are_many(&self) -> bool {
         self.waiting.len() >= WAITING_BYTES_MAX
     }
 
-    /// What is to be written now.
+    /// Returns the bytes that wait to be written.
     pub(super) fn take(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.waiting)
     }
@@ -69,7 +70,7 @@ pub(super) fn write(folder: &Path, number: u64, output: &Capture) -> io::Result<
             let mut options = File::options();
             let file = private::open_own(path, options.write(true).create(true).truncate(true))?;
             if let Err(error) = stored.copy_to(file) {
-                // On a full disk, a part of it would only take the room of others.
+                // On a full disk, an incomplete file would only take space from others.
                 let _ = fs::remove_file(path);
                 return Err(error);
             }
@@ -87,7 +88,7 @@ pub(super) fn write(folder: &Path, number: u64, output: &Capture) -> io::Result<
 pub(super) struct SharedFiles([Option<File>; 2]);
 
 impl SharedFiles {
-    /// Opens those that exist, and returns their lengths.
+    /// Opens the files that exist, and returns their lengths.
     ///
     /// # Errors
     /// If one cannot be opened.

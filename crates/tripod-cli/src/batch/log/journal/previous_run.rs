@@ -30,13 +30,13 @@ pub(crate) struct PreviousRun {
     path: PathBuf,
     has_numbers: bool,
     /// By [`key`], sorted by their numbers.
-    commands: HashMap<Vec<u8>, VecDeque<Record>>,
+    commands: HashMap<Vec<u8>, VecDeque<PastCommand>>,
 }
 
 /// The state of a command in the log.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
-    /// Its number in the log, which is also its number in the input unless that has changed.
+pub(crate) struct JobHistory {
+    /// The number of the command in the log. It equals the number in the input unless the input has changed.
     pub(crate) entry: u64,
     /// Whether the resumed run had it, with the same command and variables.
     pub(crate) is_resumed: bool,
@@ -48,7 +48,7 @@ pub(crate) struct Known {
     pub(crate) finished: Option<Finished>,
 }
 
-impl Known {
+impl JobHistory {
     /// The number of retries, including one that is still due.
     pub(crate) fn retries(&self) -> u32 {
         let last_attempts = u32::from(self.finished.is_some());
@@ -58,7 +58,7 @@ impl Known {
 
 /// The events of a command, combined.
 #[derive(Debug, Default)]
-struct Record {
+struct PastCommand {
     number: u64,
     variables_hash: Option<String>,
     attempts: u32,
@@ -70,20 +70,20 @@ struct Record {
 
 /// The events that were read.
 #[derive(Debug, Default)]
-pub(super) struct Reading {
-    /// The first line.
+pub(super) struct PastEvents {
+    /// The first event of the log.
     pub(super) run: Option<RunBegan>,
-    /// The time of the last one.
+    /// The time of the last event.
     pub(super) at_ms: u64,
-    /// The version of the run that wrote them.
+    /// The format version of the latest run in the log.
     version: u32,
-    commands: BTreeMap<u64, (Vec<u8>, Record)>,
+    commands: BTreeMap<u64, (Vec<u8>, PastCommand)>,
     /// The ended commands whose output is gone.
     pub(super) lost: Vec<u64>,
     has_numbers: bool,
 }
 
-impl Reading {
+impl PastEvents {
     /// Reads the log in `folder`, and removes an incomplete last line.
     /// `has_numbers` says whether the number of a command is part of it.
     ///
@@ -100,8 +100,8 @@ impl Reading {
         Ok(reading)
     }
 
-    /// Marks commands as not done whose output is not there any more, as after a power failure. The log has to say so
-    /// before more output is added, which would take the place of theirs.
+    /// Marks commands as not done if their output is missing, as after a power failure. The log must record this
+    /// before it gets more output, which would take the same positions in the shared files.
     fn forget_lost(&mut self, folder: &Path) {
         for (number, (_, record)) in &mut self.commands {
             if matches!(record.outputs, Outputs::Known(_)) && record.ended.is_some() {
@@ -119,7 +119,8 @@ impl Reading {
         for (_, record) in self.commands.values_mut() {
             if record.ended.as_ref().is_some_and(|ended| ended.outcome != "succeeded") {
                 let variables_hash = record.variables_hash.take();
-                *record = Record { number: record.number, variables_hash, ..Record::default() };
+                *record =
+                    PastCommand { number: record.number, variables_hash, ..PastCommand::default() };
             }
         }
     }
@@ -167,7 +168,7 @@ impl Reading {
         let [argument, command] = [argument, command].map(Option::unwrap_or_default);
         let key = key(&argument, &command, self.has_numbers);
         let Queued { number, variables_hash, .. } = queued;
-        let record = Record { number, variables_hash, ..Record::default() };
+        let record = PastCommand { number, variables_hash, ..PastCommand::default() };
         self.commands.insert(number, (key, record));
     }
 
@@ -184,9 +185,9 @@ impl Reading {
 }
 
 impl PreviousRun {
-    /// That of a run without one.
+    /// For a run that resumes nothing.
     pub(super) fn none(memory: MemoryManager) -> Self {
-        Reading::default().into_previous_run(Path::new(""), memory)
+        PastEvents::default().into_previous_run(Path::new(""), memory)
     }
 
     /// Removes and returns the state of the next command with this argument; `None` if it is new.
@@ -195,14 +196,15 @@ impl PreviousRun {
         argument: &OsStr,
         command: &OsStr,
         variables: &Variables,
-    ) -> Option<Known> {
+    ) -> Option<JobHistory> {
         if self.commands.is_empty() {
             return None;
         }
         let records = self.commands.get_mut(&key(argument, command, self.has_numbers))?;
-        let is_it = |record: &Record| variables::is_of(record.variables_hash.as_deref(), variables);
+        let is_it =
+            |record: &PastCommand| variables::is_of(record.variables_hash.as_deref(), variables);
         let record = records.remove(records.iter().position(is_it)?)?;
-        Some(Known {
+        Some(JobHistory {
             entry: record.number,
             is_resumed: true,
             attempts: record.attempts,
@@ -211,7 +213,7 @@ impl PreviousRun {
         })
     }
 
-    fn finished(&self, record: &Record) -> Option<Finished> {
+    fn finished(&self, record: &PastCommand) -> Option<Finished> {
         let ended = record.ended.as_deref()?;
         Some(Finished {
             outcome: outcome(ended),
@@ -292,11 +294,11 @@ mod tests {
         )
     }
 
-    fn read(lines: &[String], tail: &str, has_numbers: bool) -> (tempfile::TempDir, Reading) {
+    fn read(lines: &[String], tail: &str, has_numbers: bool) -> (tempfile::TempDir, PastEvents) {
         let folder = tempfile::tempdir().unwrap();
         let text = format!("{BEGAN}\n{}\n{tail}", lines.join("\n"));
         std::fs::write(folder.path().join(EVENTS), text).unwrap();
-        let reading = Reading::of(folder.path(), has_numbers).unwrap();
+        let reading = PastEvents::of(folder.path(), has_numbers).unwrap();
         (folder, reading)
     }
 
@@ -377,7 +379,7 @@ mod tests {
     fn a_line_of_somebody_else_is_refused_by_name() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(EVENTS), "something\n").unwrap();
-        let error = Reading::of(folder.path(), false).unwrap_err().to_string();
+        let error = PastEvents::of(folder.path(), false).unwrap_err().to_string();
         assert!(error.starts_with("events.jsonl: expected value"), "{error}");
     }
 }

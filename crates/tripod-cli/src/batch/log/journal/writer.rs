@@ -15,22 +15,22 @@ use tripod_os::private;
 use tripod_runner::command::Environment;
 use tripod_text::units::whole_ms;
 
-use super::output::{Copies, SharedFiles};
+use super::output::{SharedFiles, ShortOutputs};
 use crate::batch::log::event::{Event, Line, Sample};
 use crate::batch::log::location::{EVENTS, JOBLOG};
 use crate::batch::output::{ConsoleWriter, joblog};
 
-/// How long lines gather.
+/// How long lines are collected before they are written.
 const GATHER: Duration = Duration::from_millis(10);
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
 /// The lines to write, and the state of the writer thread.
 #[derive(Debug)]
-pub(super) struct Writer {
-    lines: Mutex<Lines>,
+pub(super) struct LogWriter {
+    lines: Mutex<PendingLines>,
     /// Notified after the first line, and at the end.
     woken: Condvar,
-    /// Started when the time of the log was `began_ms`.
+    /// The moment at which the time of the log was `began_ms`.
     clock: Instant,
     began_ms: u64,
     stderr: ConsoleWriter,
@@ -39,10 +39,10 @@ pub(super) struct Writer {
 }
 
 #[derive(Debug)]
-pub(super) struct Lines {
-    pub(super) batch: Batch,
+pub(super) struct PendingLines {
+    pub(super) batch: LineBatch,
     /// Short outputs on standard output and standard error, to be written with the batch.
-    pub(super) copies: [Copies; 2],
+    pub(super) copies: [ShortOutputs; 2],
     /// The number of commands without a final result.
     pub(super) unfinished: usize,
     /// Whether the log is closed.
@@ -51,16 +51,16 @@ pub(super) struct Lines {
     has_failed: bool,
 }
 
-/// What is written together.
+/// Lines that are written together.
 #[derive(Debug, Default)]
-pub(super) struct Batch {
+pub(super) struct LineBatch {
     events: Vec<u8>,
     pub(super) joblog: Vec<u8>,
 }
 
 /// The open files of the log.
 #[derive(Debug)]
-pub(super) struct Files {
+pub(super) struct LogFiles {
     folder: PathBuf,
     events: File,
     joblog: File,
@@ -69,7 +69,7 @@ pub(super) struct Files {
     output_ends: [u64; 2],
 }
 
-impl Files {
+impl LogFiles {
     pub(super) fn open(folder: &Path) -> io::Result<Self> {
         let open =
             |name| private::open_own(&folder.join(name), File::options().append(true).create(true));
@@ -90,25 +90,25 @@ impl Files {
     }
 
     /// Write the events last, because they refer to the other files.
-    fn write(&mut self, batch: &Batch, outputs: &[Vec<u8>; 2]) -> io::Result<()> {
+    fn write(&mut self, batch: &LineBatch, outputs: &[Vec<u8>; 2]) -> io::Result<()> {
         self.outputs.append(&self.folder, outputs)?;
         self.joblog.write_all(&batch.joblog)?;
         self.events.write_all(&batch.events)
     }
 }
 
-impl Writer {
+impl LogWriter {
     /// `began_ms` is the current time of the log, and `unfinished` the number of commands that an
     /// earlier run has left.
     pub(super) fn new(
-        files: &Files,
+        files: &LogFiles,
         began_ms: u64,
         unfinished: usize,
         stderr: ConsoleWriter,
     ) -> Self {
-        let lines = Lines {
-            batch: Batch::default(),
-            copies: files.output_ends.map(Copies::after),
+        let lines = PendingLines {
+            batch: LineBatch::default(),
+            copies: files.output_ends.map(ShortOutputs::after),
             unfinished,
             is_closed: false,
             has_failed: false,
@@ -123,7 +123,7 @@ impl Writer {
     /// If the system refuses a thread.
     pub(super) fn start(
         self: &Arc<Self>,
-        mut files: Files,
+        mut files: LogFiles,
         environment: Arc<Environment>,
     ) -> io::Result<()> {
         let writer = Arc::clone(self);
@@ -140,8 +140,9 @@ impl Writer {
         self.add_with(|_| event);
     }
 
-    /// Adds the event that `make` returns, with what it adds itself.
-    pub(super) fn add_with<'a>(&self, make: impl FnOnce(&mut Lines) -> Event<'a>) {
+    /// Adds the event that `make` returns. `make` runs under the lock, and may add output and a line of the job
+    /// log.
+    pub(super) fn add_with<'a>(&self, make: impl FnOnce(&mut PendingLines) -> Event<'a>) {
         let mut lines = self.lock();
         if lines.is_closed {
             return;
@@ -162,9 +163,9 @@ impl Writer {
         self.written.notified().await;
     }
 
-    /// Whether the queue is so long that nothing should be added.
+    /// Whether so much output waits to be written that no more should be copied.
     pub(super) fn is_behind(&self) -> bool {
-        self.lock().copies.iter().any(Copies::are_many)
+        self.lock().copies.iter().any(ShortOutputs::are_many)
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -181,8 +182,8 @@ impl Writer {
                  rerun the commands that end from now on"
             ));
         }
-        lines.batch = Batch::default();
-        let _ = lines.copies.each_mut().map(Copies::take);
+        lines.batch = LineBatch::default();
+        let _ = lines.copies.each_mut().map(ShortOutputs::take);
         self.woken.notify_one();
     }
 
@@ -191,13 +192,17 @@ impl Writer {
         self.began_ms + whole_ms(self.clock.elapsed())
     }
 
-    fn write_until_closed(&self, files: &mut Files, environment: &Environment) -> io::Result<()> {
+    fn write_until_closed(
+        &self,
+        files: &mut LogFiles,
+        environment: &Environment,
+    ) -> io::Result<()> {
         let mut last_sample = None;
         let mut sample_due = Instant::now() + SAMPLE_EVERY;
         loop {
             let mut lines = self.gather(sample_due);
             let mut batch = std::mem::take(&mut lines.batch);
-            let outputs = lines.copies.each_mut().map(Copies::take);
+            let outputs = lines.copies.each_mut().map(ShortOutputs::take);
             let (unfinished, is_closed, now_ms) =
                 (lines.unfinished, lines.is_closed, self.now_ms());
             // The monitor may take a moment to respond, and no lock may be held meanwhile.
@@ -218,16 +223,16 @@ impl Writer {
     }
 
     /// Waits for the first line, or until `due`, and then a little longer for more lines.
-    fn gather(&self, due: Instant) -> MutexGuard<'_, Lines> {
+    fn gather(&self, due: Instant) -> MutexGuard<'_, PendingLines> {
         let patience = due.saturating_duration_since(Instant::now());
-        let is_idle = |lines: &mut Lines| lines.batch.events.is_empty() && !lines.is_closed;
+        let is_idle = |lines: &mut PendingLines| lines.batch.events.is_empty() && !lines.is_closed;
         let waited = self.woken.wait_timeout_while(self.lock(), patience, is_idle);
         let (lines, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let waited = self.woken.wait_timeout_while(lines, GATHER, |lines| !lines.is_closed);
         waited.unwrap_or_else(PoisonError::into_inner).0
     }
 
-    fn lock(&self) -> MutexGuard<'_, Lines> {
+    fn lock(&self) -> MutexGuard<'_, PendingLines> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -7,10 +7,10 @@ use crate::batch::log::queue;
 
 const RUN: &str = r#"{"type":"run","at_ms":0,"v":1,"started_unix_ms":1000,"command":["xz"],"jobs":2,"memory_budget_bytes":1024,"directory":"/","resumed":false,"reruns_failed":false}"#;
 
-fn read(lines: &[&str]) -> Result<Log, LogError> {
+fn read(lines: &[&str]) -> Result<RunLog, LogError> {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("events.jsonl"), lines.join("\n")).unwrap();
-    Log::read(folder.path())
+    RunLog::read(folder.path())
 }
 
 fn started(at_ms: u64, number: u64) -> String {
@@ -26,7 +26,7 @@ fn ended(at_ms: u64, number: u64, outcome: &str, is_final: bool) -> String {
 }
 
 /// Number, start, duration and end of each attempt.
-fn spans(log: &Log) -> Vec<(u64, u64, u64, End)> {
+fn spans(log: &RunLog) -> Vec<(u64, u64, u64, AttemptEnd)> {
     log.attempts.iter().map(|a| (a.number, a.start_ms, a.wall_ms, a.end)).collect()
 }
 
@@ -34,8 +34,11 @@ fn spans(log: &Log) -> Vec<(u64, u64, u64, End)> {
 fn a_run_that_was_killed_ends_where_its_log_does() {
     let log = read(&[RUN, &started(10, 1), &started(30, 2), r#"{"type":"ended","at_ms":40,"nu"#]);
     let log = log.unwrap();
-    assert_eq!(spans(&log), [(1, 10, 20, End::Unfinished), (2, 30, 0, End::Unfinished)]);
-    assert_eq!(log.state(), State::Killed);
+    assert_eq!(
+        spans(&log),
+        [(1, 10, 20, AttemptEnd::Unfinished), (2, 30, 0, AttemptEnd::Unfinished)]
+    );
+    assert_eq!(log.state(), RunStatus::Killed);
 }
 
 #[test]
@@ -44,7 +47,10 @@ fn the_pause_before_a_resumption_is_left_out() {
     let lines =
         [RUN, &started(10, 1), &resumed, &started(5010, 1), &ended(5015, 1, "succeeded", true)];
     let log = read(&lines).unwrap();
-    assert_eq!(spans(&log), [(1, 10, 0, End::Unfinished), (1, 20, 5, End::Succeeded)]);
+    assert_eq!(
+        spans(&log),
+        [(1, 10, 0, AttemptEnd::Unfinished), (1, 20, 5, AttemptEnd::Succeeded)]
+    );
     let period = |start_ms, start_unix_ms| ActivePeriod { start_ms, start_unix_ms };
     assert_eq!(log.periods, [period(0, 1000), period(10, 6000)]);
     assert_eq!((log.end_ms, log.commands[&1].end_ms), (25, 25));
@@ -63,8 +69,11 @@ fn an_attempt_that_is_not_the_last_tells_why() {
         &ended(20, 2, "error", true),
     ];
     let log = read(&[&[RUN], &lines.map(String::as_str)[..]].concat()).unwrap();
-    let ends: Vec<End> = log.attempts.iter().map(|attempt| attempt.end).collect();
-    assert_eq!(ends, [End::StoppedForMemory, End::Retried, End::Failed, End::Failed]);
+    let ends: Vec<AttemptEnd> = log.attempts.iter().map(|attempt| attempt.end).collect();
+    assert_eq!(
+        ends,
+        [AttemptEnd::StoppedForMemory, AttemptEnd::Retried, AttemptEnd::Failed, AttemptEnd::Failed]
+    );
     assert_eq!(log.attempts[3].start_ms, 15);
 }
 

@@ -1,7 +1,7 @@
 //! The terminal as the progress bar sees it.
 //!
-//! The library fills the last line of the bar with blanks. What the terminal then shows of Ctrl-C and Ctrl-Z, `^C` and
-//! `^Z`, begins another line, and the library would clear one line too few.
+//! `indicatif` pads the last line of the bar with blanks. The `^C` or `^Z` that the terminal echoes would then wrap
+//! to another line, and `indicatif` would clear one line too few.
 
 use std::io::{self, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use indicatif::TermLike;
 /// The columns at the end of a line that stay free, for `^C`.
 pub(super) const MARGIN: usize = 3;
 
-/// Standard error, which gets what is drawn at once and without blanks at its end.
+/// Collects what is drawn, and writes it to standard error in one piece, without trailing blanks.
 #[derive(Debug)]
 pub(super) struct BarScreen {
     terminal: Term,
@@ -28,7 +28,8 @@ impl BarScreen {
         self.drawn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a control sequence that moves the cursor by `count`. Zero would mean one.
+    /// Adds a control sequence that moves the cursor by `count`. Terminals read a count of zero as one, so that
+    /// adds nothing.
     fn move_cursor(&self, count: usize, direction: char) -> io::Result<()> {
         if count > 0 {
             self.drawn().push_str(&format!("\x1b[{count}{direction}"));

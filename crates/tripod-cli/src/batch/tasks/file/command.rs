@@ -17,20 +17,20 @@ use crate::batch::template::{interpreter_of, quote};
 /// Variables that a command does not inherit: its shell or its run sets them.
 const SET_ANEW: [&str; 6] = ["_", "OLDPWD", "PWD", "SHLVL", SLOT, MARKER];
 
-/// A shell that lacks the option would end at it, so a subshell tries it first.
+/// A shell without this option would exit on it, so a subshell tries it first.
 const PIPEFAIL: &str = "(set -o pipefail) 2>/dev/null && set -o pipefail; ";
 
 /// The field `command`.
 #[derive(Debug, Default)]
-pub(super) struct Command {
-    /// What the shell runs, once it has the variables.
+pub(super) struct TaskCommand {
+    /// The script, without the assignments of variables before it.
     text: String,
-    /// The variables of the file and of the matrix that it gets.
+    /// The variables of the file and of the matrix that the script gets.
     vars: Pairs,
     stops_on_error: bool,
 }
 
-impl Command {
+impl TaskCommand {
     /// A string is a shell program; a list is a program and its arguments.
     pub(super) fn read(
         value: &Value,
@@ -48,7 +48,7 @@ impl Command {
         Ok(Self { vars: scope.for_script(&text), text, stops_on_error })
     }
 
-    /// The variables of the environment that it names as `$NAME`, `${NAME}` or `$((NAME + 1))`.
+    /// The variables of the environment that the script names as `$NAME`, `${NAME}` or `$((NAME + 1))`.
     pub(super) fn inherited(&self) -> impl Iterator<Item = (OsString, OsString)> {
         let starts = self.text.split('$').skip(1).map(|rest| rest.trim_start_matches(['{', '#']));
         let sums = self.text.split("((").skip(1).filter_map(|rest| rest.split("))").next());
@@ -95,8 +95,9 @@ fn of_words(written: &[String], scope: Scope<'_>) -> Result<String, FieldError> 
     };
     let values: Vec<String> = written.iter().zip(&expanded).map(value).collect();
     let mut words = Vec::new();
-    for (place, (word, parts)) in written.iter().zip(expanded).enumerate() {
-        let marked = values[..place].iter().map(|it| (it.as_str(), false)).chain([(&**word, true)]);
+    for (position, (word, parts)) in written.iter().zip(expanded).enumerate() {
+        let marked =
+            values[..position].iter().map(|it| (it.as_str(), false)).chain([(&**word, true)]);
         words.push(match word.contains("${").then(|| interpreter_of(marked)).flatten() {
             Some(interpreter) => program_text(word, interpreter, scope)?,
             None => shell_word(&parts?, scope),
@@ -112,9 +113,10 @@ fn program_text(
     scope: Scope<'_>,
 ) -> Result<String, FieldError> {
     let mut names = word.split("${").skip(1).map(split_name);
-    match names.any(|(name, rest)| rest.starts_with('}') && scope.var(name).is_some()) {
-        true => Err(FieldError::InProgramText(interpreter)),
-        false => Ok(quoted(word)),
+    if names.any(|(name, rest)| rest.starts_with('}') && scope.var(name).is_some()) {
+        Err(FieldError::InProgramText(interpreter))
+    } else {
+        Ok(quoted(word))
     }
 }
 
@@ -142,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_variable_in_arithmetic_is_named_without_a_dollar() {
-        let command = |text: &str| Command { text: text.to_owned(), ..Command::default() };
+        let command = |text: &str| TaskCommand { text: text.to_owned(), ..TaskCommand::default() };
         assert_eq!(command("echo $((1+PATH))").inherited().count(), 1);
         assert_eq!(command("echo $((1)) PATH").inherited().count(), 0);
     }

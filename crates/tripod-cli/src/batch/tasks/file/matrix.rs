@@ -6,7 +6,7 @@ use super::error::FieldError;
 use super::value::{self, Pairs};
 use super::vars::Scope;
 
-/// More are surely a mistake, and a short file could fill the memory with them.
+/// More combinations are surely a mistake, and a short file could fill the memory with them.
 pub(super) const COMBINATIONS_MAX: usize = 100_000;
 
 /// All combinations of a table of lists, or those of several such tables one after the other.

@@ -41,7 +41,7 @@ fn twice<E: Error>(name: &str) -> E {
     E::custom(format_args!("duplicate field `{name}`; remove one"))
 }
 
-/// Any value, with the same check.
+/// Any JSON value whose objects have no duplicate keys.
 struct Unique(Value);
 
 impl<'de> Deserialize<'de> for Unique {

@@ -6,29 +6,31 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet};
 use super::error::TaskFileError;
 use super::error::{PROBLEMS_MAX, Problem};
 use super::hint::suggest;
-use super::task::Task;
+use super::task::FileTask;
 
 /// Tasks with the positions of their dependencies, which come first.
-pub(super) type Ordered = Vec<(Task, Vec<usize>)>;
+pub(super) type Ordered = Vec<(FileTask, Vec<usize>)>;
 
 /// Sorts `tasks` by their dependencies; otherwise they keep their order, except that those
 /// that always run come last.
 ///
 /// # Errors
 /// All duplicate and unknown names, or else a cycle.
-pub(super) fn sort(tasks: Vec<Task>) -> Result<Ordered, Vec<Problem>> {
+pub(super) fn sort(tasks: Vec<FileTask>) -> Result<Ordered, Vec<Problem>> {
     let needs = needs(&tasks)?;
     let mut dependents = vec![Vec::new(); tasks.len()];
     for (task, needs) in needs.iter().enumerate() {
-        needs.iter().for_each(|need| dependents[*need].push(task));
+        for need in needs {
+            dependents[*need].push(task);
+        }
     }
     let mut missing: Vec<usize> = needs.iter().map(HashSet::len).collect();
     let rank = |task: usize| Reverse((tasks[task].is_always, task));
     let ready = |(task, missing): (usize, &usize)| (*missing == 0).then(|| rank(task));
     let mut ready: BinaryHeap<_> = missing.iter().enumerate().filter_map(ready).collect();
-    let mut places = HashMap::new();
+    let mut positions = HashMap::new();
     while let Some(Reverse((_, task))) = ready.pop() {
-        places.insert(task, places.len());
+        positions.insert(task, positions.len());
         for dependent in &dependents[task] {
             missing[*dependent] -= 1;
             if missing[*dependent] == 0 {
@@ -40,45 +42,47 @@ pub(super) fn sort(tasks: Vec<Task>) -> Result<Ordered, Vec<Problem>> {
         return Err(vec![cycle(&tasks, &needs, &missing, first)]);
     }
     let mut ordered: Vec<_> = tasks.into_iter().zip(needs).enumerate().collect();
-    ordered.sort_by_key(|(task, _)| places[task]);
-    let place = |(_, (task, needs)): (usize, (Task, HashSet<usize>))| {
-        (task, needs.iter().map(|need| places[need]).collect())
+    ordered.sort_by_key(|(task, _)| positions[task]);
+    let position = |(_, (task, needs)): (usize, (FileTask, HashSet<usize>))| {
+        (task, needs.iter().map(|need| positions[need]).collect())
     };
-    let mut ordered: Ordered = ordered.into_iter().map(place).collect();
+    let mut ordered: Ordered = ordered.into_iter().map(position).collect();
     look_through_groups(&mut ordered);
     Ok(ordered)
 }
 
-/// Replaces each dependency without a command by its own. So a task behind it uses its services.
+/// Replaces each dependency that has no command with its own dependencies, so that a task can use the services in a
+/// group.
 fn look_through_groups(ordered: &mut Ordered) {
-    for place in 0..ordered.len() {
+    for position in 0..ordered.len() {
         let members = |need: &usize| match &ordered[*need] {
             (task, members) if task.is_group => members.clone(),
             _ => vec![*need],
         };
-        let needs: BTreeSet<usize> = ordered[place].1.iter().flat_map(members).collect();
-        ordered[place].1 = needs.into_iter().collect();
+        let needs: BTreeSet<usize> = ordered[position].1.iter().flat_map(members).collect();
+        ordered[position].1 = needs.into_iter().collect();
     }
 }
 
 /// The positions of the tasks that each name stands for: a task, or all tasks of a matrix.
-fn places<'a>(tasks: impl Iterator<Item = &'a Task>) -> BTreeMap<&'a str, Vec<usize>> {
-    let mut places = BTreeMap::<_, Vec<_>>::new();
-    for (place, task) in tasks.enumerate() {
+fn positions<'a>(tasks: impl Iterator<Item = &'a FileTask>) -> BTreeMap<&'a str, Vec<usize>> {
+    let mut positions = BTreeMap::<_, Vec<_>>::new();
+    for (position, task) in tasks.enumerate() {
         for name in task.family.iter().chain([&task.name]) {
-            places.entry(name.as_str()).or_default().push(place);
+            positions.entry(name.as_str()).or_default().push(position);
         }
     }
-    places
+    positions
 }
 
 /// The tasks whose name is already taken.
-fn duplicates(tasks: &[Task], places: &BTreeMap<&str, Vec<usize>>) -> Vec<Problem> {
+fn duplicates(tasks: &[FileTask], positions: &BTreeMap<&str, Vec<usize>>) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for (name, places) in places {
-        let first = &tasks[places[0]];
-        let is_sibling = |task: &Task| task.line == first.line && task.name != **name;
-        for task in places[1..].iter().map(|place| &tasks[*place]).filter(|task| !is_sibling(task))
+    for (name, positions) in positions {
+        let first = &tasks[positions[0]];
+        let is_sibling = |task: &FileTask| task.line == first.line && task.name != **name;
+        for task in
+            positions[1..].iter().map(|position| &tasks[*position]).filter(|task| !is_sibling(task))
         {
             let text = format!("task `{name}` already exists in line {}", first.line);
             problems.push(Problem { line: task.line, text: text + "; rename one of them" });
@@ -88,26 +92,27 @@ fn duplicates(tasks: &[Task], places: &BTreeMap<&str, Vec<usize>>) -> Vec<Proble
 }
 
 /// The dependencies of each task, as positions in the file.
-fn needs(tasks: &[Task]) -> Result<Vec<HashSet<usize>>, Vec<Problem>> {
-    let places = places(tasks.iter());
-    let (mut needs, mut problems) = (Vec::new(), duplicates(tasks, &places));
-    for Task { name, family, after, after_line: line, is_always, .. } in tasks {
+fn needs(tasks: &[FileTask]) -> Result<Vec<HashSet<usize>>, Vec<Problem>> {
+    let positions = positions(tasks.iter());
+    let (mut needs, mut problems) = (Vec::new(), duplicates(tasks, &positions));
+    for FileTask { name, family, after, after_line: line, is_always, .. } in tasks {
         let (mut found, name) = (HashSet::new(), family.as_ref().unwrap_or(name));
         for need in after {
-            match places.get(need.as_str()) {
-                Some(places) if tasks[places[0]].is_always && !is_always => {
+            match positions.get(need.as_str()) {
+                Some(positions) if tasks[positions[0]].is_always && !is_always => {
                     let text = format!(
                         "task `{name}`: after: `{need}` runs at the very end; add always = true here as well"
                     );
                     problems.push(Problem { line: *line, text });
                 }
-                Some(places) => found.extend(places),
+                Some(positions) => found.extend(positions),
                 None => {
                     // Each suggestion compares all names, so only the errors that are shown get
                     // one.
-                    let remedy = match problems.len() < PROBLEMS_MAX {
-                        true => suggest(need, places.keys().copied()),
-                        false => String::new(),
+                    let remedy = if problems.len() < PROBLEMS_MAX {
+                        suggest(need, positions.keys().copied())
+                    } else {
+                        String::new()
                     };
                     let text = format!("task `{name}`: after: there is no task `{need}`; {remedy}");
                     problems.push(Problem { line: *line, text });
@@ -120,7 +125,7 @@ fn needs(tasks: &[Task]) -> Result<Vec<HashSet<usize>>, Vec<Problem>> {
 }
 
 /// Follows unmet dependencies from `task` on, until a task appears again.
-fn cycle(tasks: &[Task], needs: &[HashSet<usize>], missing: &[usize], task: usize) -> Problem {
+fn cycle(tasks: &[FileTask], needs: &[HashSet<usize>], missing: &[usize], task: usize) -> Problem {
     let mut path = vec![task];
     let start = loop {
         let last = path[path.len() - 1];
@@ -142,46 +147,50 @@ fn cycle(tasks: &[Task], needs: &[HashSet<usize>], missing: &[usize], task: usiz
 /// other dependencies are dropped.
 pub(super) fn select(mut ordered: Ordered, names: &[String]) -> Result<Ordered, TaskFileError> {
     let mut is_wanted = vec![names.is_empty(); ordered.len()];
-    for place in asked_for(&ordered, names)? {
-        (is_wanted[place], ordered[place].0.is_asked_for) = (true, true);
+    for position in asked_for(&ordered, names)? {
+        (is_wanted[position], ordered[position].0.is_asked_for) = (true, true);
     }
     // Every dependency comes before the tasks that need it.
-    for (place, (_, needs)) in ordered.iter().enumerate().rev() {
-        if is_wanted[place] {
-            needs.iter().for_each(|need| is_wanted[*need] = true);
+    for (position, (_, needs)) in ordered.iter().enumerate().rev() {
+        if is_wanted[position] {
+            for need in needs {
+                is_wanted[*need] = true;
+            }
         }
     }
-    for (place, (task, needs)) in ordered.iter().enumerate() {
+    for (position, (task, needs)) in ordered.iter().enumerate() {
         let follows = needs.is_empty() || needs.iter().any(|need| is_wanted[*need]);
-        is_wanted[place] = !task.is_group && (is_wanted[place] || (task.is_always && follows));
+        is_wanted[position] =
+            !task.is_group && (is_wanted[position] || (task.is_always && follows));
     }
     Ok(keep(ordered, &is_wanted))
 }
 
-/// The places of the tasks with `names`, and of the members of those without a command.
+/// The positions of the tasks with `names`. A task without a command also stands for its dependencies.
 fn asked_for(ordered: &Ordered, names: &[String]) -> Result<Vec<usize>, TaskFileError> {
-    let (named, mut asked) = (places(ordered.iter().map(|(task, _)| task)), Vec::new());
+    let (named, mut asked) = (positions(ordered.iter().map(|(task, _)| task)), Vec::new());
     for name in names {
-        let places = named.get(name.as_str()).ok_or_else(|| TaskFileError::UnknownTask {
+        let positions = named.get(name.as_str()).ok_or_else(|| TaskFileError::UnknownTask {
             name: name.clone(),
             suggestion: suggest(name, named.keys().copied()),
         })?;
-        let groups = places.iter().map(|place| &ordered[*place]).filter(|(task, _)| task.is_group);
-        asked.extend(places.iter().chain(groups.flat_map(|(_, members)| members)));
+        let groups =
+            positions.iter().map(|position| &ordered[*position]).filter(|(task, _)| task.is_group);
+        asked.extend(positions.iter().chain(groups.flat_map(|(_, members)| members)));
     }
     Ok(asked)
 }
 
 fn keep(ordered: Ordered, is_wanted: &[bool]) -> Ordered {
-    let places = is_wanted.iter().scan(0, |next, is_wanted| {
-        let place = *next;
+    let positions = is_wanted.iter().scan(0, |next, is_wanted| {
+        let position = *next;
         *next += usize::from(*is_wanted);
-        Some(place)
+        Some(position)
     });
-    let places: Vec<usize> = places.collect();
-    let kept = ordered.into_iter().enumerate().filter(|(place, _)| is_wanted[*place]);
+    let positions: Vec<usize> = positions.collect();
+    let kept = ordered.into_iter().enumerate().filter(|(position, _)| is_wanted[*position]);
     let moved = |needs: Vec<usize>| {
-        needs.into_iter().filter(|need| is_wanted[*need]).map(|need| places[need]).collect()
+        needs.into_iter().filter(|need| is_wanted[*need]).map(|need| positions[need]).collect()
     };
     kept.map(|(_, (task, needs))| (task, moved(needs))).collect()
 }

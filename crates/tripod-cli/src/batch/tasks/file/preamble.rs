@@ -33,7 +33,7 @@ impl Preamble {
     /// # Errors
     /// The first invalid field.
     pub(super) fn read(fields: &[Field], given: &[(String, String)]) -> Result<Self, Problem> {
-        let [vars, dotenv, env, stop_on_error] = KEYS.map(|name| Key::find(name, fields));
+        let [vars, dotenv, env, stop_on_error] = KEYS.map(|name| FileKey::find(name, fields));
         let written_vars: Table = vars.parse(value::variables)?.into_iter().collect();
         let written_env: Table = env.parse(value::variables)?.into_iter().collect();
         check_given(given, &written_vars).map_err(|error| vars.problem(error))?;
@@ -62,9 +62,10 @@ fn check_given(given: &[(String, String)], vars: &Table) -> Result<(), FieldErro
     let Some((name, _)) = given.iter().find(|(name, _)| !vars.contains_key(name)) else {
         return Ok(());
     };
-    let remedy = match vars.is_empty() {
-        true => "give it a default in [vars]".to_owned(),
-        false => suggest(name, vars.keys().map(String::as_str)),
+    let remedy = if vars.is_empty() {
+        "give it a default in [vars]".to_owned()
+    } else {
+        suggest(name, vars.keys().map(String::as_str))
     };
     Err(FieldError::UnknownVariable { name: name.clone(), remedy })
 }
@@ -81,12 +82,12 @@ fn add_dotenv(path: &str, variables: &mut Table) -> Result<(), FieldError> {
 }
 
 /// A key that the file may have.
-struct Key<'a> {
+struct FileKey<'a> {
     name: &'static str,
     field: Option<&'a Field>,
 }
 
-impl<'a> Key<'a> {
+impl<'a> FileKey<'a> {
     fn find(name: &'static str, fields: &'a [Field]) -> Self {
         Self { name, field: fields.iter().find(|field| field.name == name) }
     }

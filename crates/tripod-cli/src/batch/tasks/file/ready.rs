@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::command::Command;
+use super::command::TaskCommand;
 use super::error::FieldError;
 use super::value;
 use super::vars::Scope;
@@ -10,8 +10,8 @@ use crate::batch::tasks::readiness::Readiness;
 
 #[derive(Debug)]
 pub(super) enum Ready {
-    /// It runs in the directory of its task, which is known only after all fields.
-    Command(Command),
+    /// The command runs in the directory of its task, which is known only when all fields are read.
+    Command(TaskCommand),
     Other(Readiness),
 }
 
@@ -22,7 +22,7 @@ impl Ready {
         stops_on_error: bool,
     ) -> Result<Self, FieldError> {
         let Value::Object(_) = value else {
-            return Command::read(value, scope, stops_on_error).map(Self::Command);
+            return TaskCommand::read(value, scope, stops_on_error).map(Self::Command);
         };
         Ok(Self::Other(of_table(&scope.fill(value)?)?))
     }

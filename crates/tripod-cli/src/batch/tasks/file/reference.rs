@@ -35,7 +35,7 @@ pub(super) enum Form {
 #[derive(Debug)]
 pub(super) struct Part<'a> {
     pub(super) text: String,
-    /// The variable whose value it is.
+    /// The variable that the text comes from, if any.
     pub(super) name: Option<&'a str>,
 }
 
@@ -47,7 +47,7 @@ pub(super) fn expand(text: &str, find: &mut Find<'_>) -> Result<String, ExpandEr
     Ok(parts(text, find)?.into_iter().map(|part| part.text).collect())
 }
 
-/// The same in pieces.
+/// Like [`expand`], but keeps the values of variables apart from the text around them.
 pub(super) fn parts<'a>(text: &'a str, find: &mut Find<'_>) -> Result<Vec<Part<'a>>, ExpandError> {
     let (mut parts, mut rest) = (Vec::new(), text);
     let plain = |text: &str| Part { text: text.to_owned(), name: None };
@@ -65,7 +65,7 @@ pub(super) fn parts<'a>(text: &'a str, find: &mut Find<'_>) -> Result<Vec<Part<'
     Ok(parts)
 }
 
-/// The value of the reference that `text` continues after its `$`, and the text behind it.
+/// Expands the reference at the start of `text`, which follows a `$`. Also returns the text after the reference.
 fn reference<'a>(
     text: &'a str,
     find: &mut Find<'_>,

@@ -20,16 +20,16 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 pub(crate) struct TaskFile {
     /// Relative to the directory in which the tasks run.
     pub(crate) path: PathBuf,
-    /// That directory, unless it is the working directory.
+    /// The directory in which the tasks run; `None` if it is the working directory.
     pub(crate) directory: Option<PathBuf>,
     pub(super) contents: Contents,
 }
 
 impl TaskFile {
-    /// Reads the file that `words` mean, and returns it with those that are names of tasks.
+    /// Finds and reads the task file for the `words` of the command line. Also returns the words that name tasks.
     ///
-    /// The first word is a file if that has tasks. Other files do not hide a task, which often makes
-    /// a file of its own name.
+    /// The first word names the task file if that file has tasks. Any other file does not hide a task, because a
+    /// task often creates a file of its own name.
     pub(crate) fn find(words: &[OsString]) -> Result<(Self, &[OsString]), TaskFileError> {
         let Some((first, rest)) = words.split_first() else {
             return Ok((Self::nearest().ok_or(TaskFileError::NoFile)??, words));
@@ -65,7 +65,7 @@ impl TaskFile {
         Some(read(&file.shown()).map(|contents| Self { contents, ..file }))
     }
 
-    /// Whether it has such a task, or one whose matrix may have it.
+    /// Whether the file has a task with this name, or one whose matrix may produce the name.
     fn has(&self, name: &str) -> bool {
         let mut rests = self.contents.entries.iter().filter_map(|it| name.strip_prefix(&it.name));
         rests.any(|rest| rest.is_empty() || rest.starts_with(':'))
@@ -83,9 +83,10 @@ fn read(path: &Path) -> Result<Contents, TaskFileError> {
     if is_stdin && io::stdin().is_terminal() {
         say("reading tasks from the terminal; end with Ctrl-D");
     }
-    let text = match is_stdin {
-        true => text_file::read_from(io::stdin(), FILE_BYTES_MAX),
-        false => text_file::read(path, FILE_BYTES_MAX),
+    let text = if is_stdin {
+        text_file::read_from(io::stdin(), FILE_BYTES_MAX)
+    } else {
+        text_file::read(path, FILE_BYTES_MAX)
     };
     let text = text.map_err(|error| TaskFileError::Read { file: path.into(), error })?;
     syntax::read(&text).map_err(|problem| TaskFileError::invalid(path, vec![problem]))

@@ -18,12 +18,12 @@ use super::preamble::KEYS;
 pub(super) struct Contents {
     /// The keys for the whole file.
     pub(super) preamble: Vec<Field>,
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<TaskEntry>,
 }
 
 /// A task as written in the file.
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(super) struct TaskEntry {
     pub(super) name: String,
     pub(super) line: usize,
     pub(super) fields: Vec<Field>,
@@ -50,7 +50,7 @@ pub(super) fn read(text: &str) -> Result<Contents, Problem> {
     }
 }
 
-/// The format, detected from the first line that is not a comment.
+/// The text from its first line that is not a comment.
 fn behind_comments(text: &str) -> &str {
     let mut rest = text.trim_start();
     while is_comment(rest) {
@@ -67,18 +67,18 @@ fn is_comment(text: &str) -> bool {
 fn read_json(text: &str, lines: &Lines, is_list: bool) -> Result<Contents, Problem> {
     let bad = |error: &serde_json::Error| {
         let line = error.line().max(1);
-        let text = match text.lines().nth(line - 1).is_some_and(|line| is_comment(line.trim())) {
-            true => "JSON has no comments; remove this line".to_owned(),
-            false => format!("this is not valid JSON: {error}{}", lookalike(text, line)),
+        let text = if text.lines().nth(line - 1).is_some_and(|line| is_comment(line.trim())) {
+            "JSON has no comments; remove this line".to_owned()
+        } else {
+            format!("this is not valid JSON: {error}{}", lookalike(text, line))
         };
         Problem { line, text }
     };
-    let objects: Vec<&RawValue> = match is_list {
-        true => serde_json::from_str(text).map_err(|error| bad(&error))?,
-        false => {
-            let objects = serde_json::Deserializer::from_str(text).into_iter();
-            objects.collect::<Result<_, _>>().map_err(|error| bad(&error))?
-        }
+    let objects: Vec<&RawValue> = if is_list {
+        serde_json::from_str(text).map_err(|error| bad(&error))?
+    } else {
+        let objects = serde_json::Deserializer::from_str(text).into_iter();
+        objects.collect::<Result<_, _>>().map_err(|error| bad(&error))?
     };
     let line = |object: &RawValue| lines.at(object.get().as_ptr().addr() - text.as_ptr().addr());
     let mut contents = Contents::default();
@@ -104,12 +104,12 @@ fn add_json(contents: &mut Contents, text: &str, line: usize) -> Result<(), Prob
         return Ok(());
     }
     let name = fields.iter().position(|field| field.name == "name");
-    let Some(Value::String(name)) = name.map(|place| fields.remove(place).value) else {
+    let Some(Value::String(name)) = name.map(|position| fields.remove(position).value) else {
         return Err(problem(
             "the task has no name; add for example \"name\": \"build\"".to_owned(),
         ));
     };
-    contents.entries.push(Entry { name, line, fields });
+    contents.entries.push(TaskEntry { name, line, fields });
     Ok(())
 }
 
@@ -141,7 +141,7 @@ fn read_toml(text: &str, lines: &Lines) -> Result<Contents, Problem> {
             entries.push(entry_of_toml(name, task, lines)?);
         }
     }
-    // The parser has them by name.
+    // The parser has sorted the tasks by name.
     entries.sort_by_key(|entry| entry.line);
     Ok(Contents { preamble, entries })
 }
@@ -150,7 +150,7 @@ fn entry_of_toml(
     name: &Spanned<impl ToString>,
     task: &Spanned<DeValue<'_>>,
     lines: &Lines,
-) -> Result<Entry, Problem> {
+) -> Result<TaskEntry, Problem> {
     let (name, line) = (name.get_ref().to_string(), lines.at(name.span().start));
     let DeValue::Table(fields) = task.get_ref() else {
         let text =
@@ -158,7 +158,7 @@ fn entry_of_toml(
         return Err(Problem { line, text });
     };
     let fields = fields.iter().map(|(name, value)| field_of_toml(name, value, lines));
-    Ok(Entry { name, line, fields: fields.collect() })
+    Ok(TaskEntry { name, line, fields: fields.collect() })
 }
 
 fn field_of_toml(

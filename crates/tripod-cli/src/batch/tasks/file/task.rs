@@ -8,16 +8,16 @@ use tripod_machine::resources::{Request, Uses};
 use tripod_runner::{Limits, RESERVATION_BYTES_MIN};
 use tripod_text::units::{parse_duration, parse_size};
 
-use super::command::{Command, export};
+use super::command::{TaskCommand, export};
 use super::error::{FieldError, Problem};
 use super::preamble::Preamble;
 use super::ready::Ready;
 use super::reference::ExpandError;
-use super::syntax::{Entry, Field};
+use super::syntax::{Field, TaskEntry};
 use super::value::{self, Pairs, switch, text, texts};
 use super::vars::Scope;
 use super::{hint, matrix};
-use crate::batch::tasks::freshness::{FileSet, Files, Recipe, Tracking};
+use crate::batch::tasks::freshness::{FileSet, Recipe, TaskFiles, Tracking};
 use crate::batch::tasks::readiness::Readiness;
 use crate::batch::tasks::work::{CommandOptions, NamedTask, Role, Service};
 use crate::batch::template::Shell;
@@ -47,7 +47,7 @@ const GROUP_FIELDS: [&str; 4] = ["after", "always", "description", "matrix"];
 
 /// What all tasks of a run have in common.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Context<'a> {
+pub(super) struct FileContext<'a> {
     pub(super) preamble: &'a Preamble,
     /// The defaults of the command line.
     pub(super) options: CommandOptions,
@@ -57,7 +57,7 @@ pub(super) struct Context<'a> {
 
 /// A task of a file.
 #[derive(Debug)]
-pub(super) struct Task {
+pub(super) struct FileTask {
     pub(super) name: String,
     /// The name that all tasks of its matrix share.
     pub(super) family: Option<String>,
@@ -74,23 +74,26 @@ pub(super) struct Task {
     pub(super) is_service: bool,
     pub(super) is_always: bool,
     pub(super) may_fail: bool,
-    /// The fields that name a variable without a value. They are errors only if it is to run.
+    /// Problems with variables that are not set. They count only if the task is selected to run.
     pub(super) unset: Vec<Problem>,
     ready: Option<Ready>,
-    /// An empty list says that it reads no files.
+    /// An empty list says that the task reads no files; `None` says nothing.
     inputs: Option<FileSet>,
     outputs: FileSet,
-    command: Command,
+    command: TaskCommand,
     directory: Option<String>,
     env: Pairs,
 }
 
-impl Task {
+impl FileTask {
     /// Parses `entry`: one task, or one for each combination of its matrix.
     ///
     /// # Errors
     /// All invalid fields.
-    pub(super) fn read(entry: &Entry, context: Context<'_>) -> Result<Vec<Self>, Vec<Problem>> {
+    pub(super) fn read(
+        entry: &TaskEntry,
+        context: FileContext<'_>,
+    ) -> Result<Vec<Self>, Vec<Problem>> {
         let scope = context.preamble.scope();
         let combinations = match entry.fields.iter().find(|field| field.name == "matrix") {
             Some(field) => matrix::combinations(&field.value, scope)
@@ -101,8 +104,12 @@ impl Task {
         combinations.iter().map(read).collect()
     }
 
-    fn one(entry: &Entry, scope: Scope<'_>, context: Context<'_>) -> Result<Self, Vec<Problem>> {
-        let Entry { name, line, fields } = entry;
+    fn one(
+        entry: &TaskEntry,
+        scope: Scope<'_>,
+        context: FileContext<'_>,
+    ) -> Result<Self, Vec<Problem>> {
+        let TaskEntry { name, line, fields } = entry;
         let mut task = Self {
             name: matrix::name(name, scope.combination),
             family: (!scope.combination.is_empty()).then(|| name.clone()),
@@ -120,7 +127,7 @@ impl Task {
             ready: None,
             inputs: None,
             outputs: FileSet::default(),
-            command: Command::default(),
+            command: TaskCommand::default(),
             directory: None,
             env: Vec::new(),
         };
@@ -136,7 +143,7 @@ impl Task {
         }
         problems.extend(task.set_all(entry, scope, context));
         if task.is_service && !fields.iter().any(|field| field.name == "use") {
-            // It would keep the units of `--use` from the tasks that it serves.
+            // A service would otherwise keep the units of `--use` from the tasks that need it.
             task.options.uses = Uses::default();
         }
         if let Some(text) = task.contradiction() {
@@ -162,7 +169,12 @@ impl Task {
     }
 
     /// Returns the invalid fields.
-    fn set_all(&mut self, entry: &Entry, scope: Scope<'_>, context: Context<'_>) -> Vec<Problem> {
+    fn set_all(
+        &mut self,
+        entry: &TaskEntry,
+        scope: Scope<'_>,
+        context: FileContext<'_>,
+    ) -> Vec<Problem> {
         let (mut problems, mut own_env) = (Vec::new(), Pairs::new());
         // The other fields see the variables of `env`.
         let (env, others): (Vec<_>, Vec<_>) = entry.fields.iter().partition(|it| it.name == "env");
@@ -183,14 +195,14 @@ impl Task {
         &mut self,
         field: &Field,
         scope: Scope<'_>,
-        context: Context<'_>,
+        context: FileContext<'_>,
     ) -> Result<(), FieldError> {
         let stops_on_error = context.preamble.stops_on_error;
         match field.name.as_str() {
             "matrix" => {}
             "description" => self.description = text(&field.value)?,
             "env" => self.env = scope.fill_env(value::variables(&field.value)?)?,
-            "command" => self.command = Command::read(&field.value, scope, stops_on_error)?,
+            "command" => self.command = TaskCommand::read(&field.value, scope, stops_on_error)?,
             "ready" => self.ready = Some(Ready::read(&field.value, scope, stops_on_error)?),
             "after" => {
                 (self.after, self.after_line) = (texts(&scope.fill(&field.value)?)?, field.line)
@@ -208,7 +220,7 @@ impl Task {
         &mut self,
         name: &str,
         value: &Value,
-        context: Context<'_>,
+        context: FileContext<'_>,
     ) -> Result<(), FieldError> {
         match name {
             "priority" => self.options.priority = text(value)?.parse()?,
@@ -258,7 +270,7 @@ impl Task {
         }
     }
 
-    /// `named` is the same task, and `after` are the places of its dependencies.
+    /// `named` is the same task, and `after` has the indexes of its dependencies.
     pub(super) fn into_recipe(self, named: &NamedTask, shell: &Shell, after: Vec<usize>) -> Recipe {
         let is_own = |name: &OsString| named.variables.iter().any(|(own, _)| own == name);
         let (tracking, directory) = (self.tracking(), self.directory.as_deref());
@@ -269,7 +281,7 @@ impl Task {
             script: named.script.clone(),
             variables: named.variables.clone(),
             inherited: self.command.inherited().filter(|(name, _)| !is_own(name)).collect(),
-            files: Files::new(directory, self.inputs.unwrap_or_default(), self.outputs),
+            files: TaskFiles::new(directory, self.inputs.unwrap_or_default(), self.outputs),
             after,
         }
     }
@@ -290,7 +302,8 @@ impl Task {
         self.script_with(|name, _| format!("export {name}; "))
     }
 
-    /// The same with the values, which is what the run logs of version 0.1.0 have; `None` without variables.
+    /// The script with the values of the variables, as the run logs of version 0.1.0 have it; `None` without
+    /// variables.
     pub(super) fn script_with_values(&self) -> Option<OsString> {
         (!self.env.is_empty()).then(|| self.script_with(export))
     }
@@ -301,7 +314,7 @@ impl Task {
     }
 }
 
-fn problem(entry: &Entry, field: &Field, error: &FieldError) -> Problem {
+fn problem(entry: &TaskEntry, field: &Field, error: &FieldError) -> Problem {
     Problem { line: field.line, text: format!("task `{}`: {}: {error}", entry.name, field.name) }
 }
 

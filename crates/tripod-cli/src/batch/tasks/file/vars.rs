@@ -22,7 +22,7 @@ pub(super) fn inherited(name: &str) -> Option<String> {
     if name != "PWD" {
         return value;
     }
-    // Only a shell keeps it right.
+    // Only a shell keeps `PWD` up to date.
     let id = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
     let is_here = |path: &String| id(path.as_ref()) == id(".".as_ref());
     value.filter(is_here).or_else(|| env::current_dir().ok()?.into_os_string().into_string().ok())
@@ -38,7 +38,7 @@ pub(super) enum Key {
 pub(super) struct Resolver<'a> {
     vars: &'a Table,
     env: &'a Table,
-    /// What a name means outside of both.
+    /// Looks up a name that is in neither table.
     outer: &'a dyn Fn(&str) -> Option<String>,
     done: BTreeMap<(Key, String), String>,
     /// The entries that are being expanded, outermost first.
@@ -89,8 +89,8 @@ impl<'a> Resolver<'a> {
         Ok(value)
     }
 
-    /// An entry that names itself means the value from outside. In `env`, it may do so without
-    /// braces: `PATH = "bin:$PATH"` is never meant as text.
+    /// An entry that refers to itself gets the value from outside. In `env` it may do so without braces, because
+    /// `PATH = "bin:$PATH"` is never meant as plain text.
     fn find(&mut self, name: &str, form: Form) -> Result<Option<String>, ExpandError> {
         let from = self.open.last();
         let (key, is_self) = (from.map(|from| from.0), from.is_some_and(|from| from.1 == name));
@@ -107,11 +107,11 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// The variables that one task sees. Those of an earlier field hide those of a later one, and all
-/// hide the environment of this process.
+/// The variables that one task sees. The fields are searched in their order, and then the environment of this
+/// process.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scope<'a> {
-    /// Its values of the matrix.
+    /// The task's values from the matrix.
     pub(super) combination: &'a [(String, String)],
     pub(super) vars: &'a Table,
     pub(super) own_env: &'a [(String, String)],

@@ -35,7 +35,7 @@ pub(super) struct Digest {
     stamp: Option<String>,
 }
 
-/// A file at one time of this run.
+/// A file as it was seen at one moment of this run.
 #[derive(Debug)]
 pub(super) struct Sighting {
     pub(super) digest: Digest,
@@ -58,7 +58,7 @@ impl Digest {
         (&self.sha256, self.mode, self.link.as_deref())
     }
 
-    /// Whether it is the same as far as `old` says.
+    /// Whether this digest equals `old` in all fields that `old` has.
     pub(super) fn matches(&self, old: &Self) -> bool {
         match old.mode {
             Some(_) => self.identity() == old.identity(),
@@ -77,7 +77,7 @@ impl Sighting {
             || (new.changed != old.changed && !is_linked)
     }
 
-    /// Whether `path` is still such a file. It is read only if its inode has changed.
+    /// Whether `path` still has these contents. The file is read only if its inode has changed.
     pub(super) fn is_still_at(&self, path: &Path) -> bool {
         fs::metadata(path).is_ok_and(|file| Some(Inode::of(&file)) == self.inode)
             || of_file(SystemTime::now(), path, None)
@@ -97,7 +97,7 @@ impl Inode {
     }
 }
 
-/// Looks at `files`; those whose stamps are `known` by name or path are not read again.
+/// Hashes `files`. A file is not read if `known` returns a digest with its current stamp.
 pub(super) fn of_files<'a>(
     now: SystemTime,
     files: impl Iterator<Item = &'a PathBuf>,
@@ -114,7 +114,7 @@ pub(super) fn by_name(files: &Snapshot) -> Digests {
     files.iter().map(|(path, file)| (name_of(path), file.digest.clone())).collect()
 }
 
-/// A path as a record has it.
+/// A path as it is written in a record.
 pub(super) fn name_of(path: &Path) -> String {
     let escaped = || path.as_os_str().as_encoded_bytes().escape_ascii().to_string();
     path.to_str().map_or_else(escaped, str::to_owned)
@@ -158,7 +158,8 @@ fn of_contents(path: &Path) -> io::Result<String> {
     Ok(hex(&hash.finalize()))
 }
 
-/// It has the time of the last change of the inode, which no program can set back.
+/// The stamp includes the change time of the inode, which no program can set back. A file that has just changed
+/// gets none.
 fn stamp(now: SystemTime, file: &Metadata) -> Option<String> {
     let changed = Duration::new(file.ctime().try_into().ok()?, file.ctime_nsec().try_into().ok()?);
     let is_settled = UNIX_EPOCH + changed + SETTLED_AFTER < now;

@@ -50,8 +50,8 @@ struct Match {
     precision: Precision,
 }
 
-/// How narrowly a pattern names its files: by the names before its first wildcard, and then by all
-/// of its parts but `**`. So `**/*.js` < `dist` < `dist/*.js` < `dist/main.js`.
+/// How specific a pattern is: the number of names before its first wildcard, then the number of its parts other
+/// than `**`. So `**/*.js` < `dist` < `dist/*.js` < `dist/main.js`.
 type Precision = (usize, usize);
 
 /// A file or directory that cannot be read.
@@ -96,7 +96,9 @@ impl FileSet {
             if pattern.excludes {
                 found.matches.retain(|path, _| !search.matches.contains_key(path));
             } else if search.has_match {
-                search.matches.into_iter().for_each(|(path, new)| found.add(path, new));
+                for (path, new) in search.matches {
+                    found.add(path, new);
+                }
             } else {
                 found.unmatched.push(pattern.text.clone());
             }
@@ -120,7 +122,7 @@ impl Found {
         self.matches.contains_key(path)
     }
 
-    /// Whether it has `path`, and by a more precise pattern than `other`.
+    /// Whether `path` was found here by a more specific pattern than in `other`.
     pub(super) fn has_more_precisely(&self, path: &Path, other: &Self) -> bool {
         let precision = |found: &Self| found.matches.get(path).map(|found| found.precision);
         precision(self) > precision(other)
@@ -185,8 +187,8 @@ struct Search {
     precision: Precision,
     /// The directories that are being searched at any depth, outermost first.
     open: Vec<DirectoryId>,
-    /// Those that a link has led to, with the number of parts that were left. Each is entered once:
-    /// the ways through a tree of linked packages are countless.
+    /// The directories that a link has led to, each with the number of parts left in the pattern. Each is entered
+    /// once, because a tree of linked packages has countless paths.
     linked: HashSet<(DirectoryId, usize)>,
 }
 
@@ -242,7 +244,7 @@ impl Search {
         let entries = entries(path)?;
         match rest {
             Some(rest) => {
-                // That search has circles of its own.
+                // The search for the rest detects its own loops.
                 let open = std::mem::take(&mut self.open);
                 self.follow(path, rest)?;
                 self.open = open;
@@ -264,7 +266,7 @@ impl Search {
         Ok(())
     }
 
-    /// The directory that an entry is or leads to, unless that would go in a circle.
+    /// The directory that an entry is or links to, unless entering it would be a loop.
     fn enter(
         &mut self,
         path: &Path,
@@ -287,7 +289,7 @@ impl Search {
     }
 }
 
-/// What is in a directory, by name; nothing if there is none.
+/// The entries of a directory, sorted by name; none if it does not exist.
 fn entries(directory: &Path) -> Result<Vec<(OsString, FileType)>, Unreadable> {
     let read = |directory| {
         let entry = |entry: fs::DirEntry| Ok((entry.file_name(), entry.file_type()?));

@@ -1,4 +1,4 @@
-//! The file that says with what a task has last succeeded: a [`Record`] as JSON.
+//! The file that describes the last success of a task: a [`TaskRecord`] as JSON.
 //!
 //! It is `.tripod/tasks/KEY.json`, or `tripod/tasks/NAME-HASH/KEY.json` below `$XDG_STATE_HOME`
 //! with `--logs home`. `KEY` is the start of the SHA-256 of the path of the task file and the name
@@ -20,19 +20,20 @@ use tripod_os::private::{self, PrivateFolder};
 
 use super::digest::{self, Digests};
 use crate::batch::log::journal::open_project_dir;
-use crate::batch::log::location::LogPlace;
+use crate::batch::log::location::LogLocation;
 
 pub(super) const VERSION: u32 = 1;
 const NAME_DIGITS: usize = 32;
 const LOCKS: &str = "lock";
-/// How much of its name gives the byte of a task: an offset has a sign.
+/// How many hex digits of a record's name select its byte in the lock file. Offsets are signed, hence one less than
+/// fit.
 const LOCK_DIGITS: usize = usize::BITS as usize / 4 - 1;
 
 /// A salted hash for each name; the values may be secret.
 pub(super) type Hashes = BTreeMap<String, String>;
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct TaskRecord {
     pub(super) v: u32,
     pub(super) task: String,
     pub(super) command_sha256: String,
@@ -41,7 +42,7 @@ pub(super) struct Record {
     pub(super) inherited: Hashes,
     /// The fingerprints of its dependencies. Records that lack them lack `inherited` as well.
     pub(super) after: Option<Hashes>,
-    /// Whether it comes from such a record, and the task has not run since.
+    /// Whether this record was converted from one without `after`, and the task has not run since.
     #[serde(default)]
     pub(super) migrated: bool,
     pub(super) inputs: Digests,
@@ -51,44 +52,44 @@ pub(super) struct Record {
 /// Where the records of one task file are.
 #[derive(Debug)]
 pub(crate) struct RecordStore {
-    place: LogPlace,
-    /// The task file, the same however its path was written.
+    location: LogLocation,
+    /// The path of the task file, normalised so that it does not depend on how it was typed.
     file: PathBuf,
-    /// `None` if it cannot be opened.
+    /// The lock file; `None` if it cannot be opened.
     locks: OnceLock<Option<Arc<File>>>,
 }
 
-/// Keeps other runs from a task until it is dropped, where the file system can.
+/// Keeps other runs from running a task until it is dropped, if the file system has locks.
 #[derive(Debug)]
-pub(super) struct Lock(Option<(Arc<File>, usize)>);
+pub(super) struct TaskLock(Option<(Arc<File>, usize)>);
 
 impl RecordStore {
-    pub(crate) fn of(file: &Path, place: LogPlace) -> Self {
+    pub(crate) fn of(file: &Path, location: LogLocation) -> Self {
         let here = std::env::current_dir().unwrap_or_default();
         let file = without_dots(file.strip_prefix(here).unwrap_or(file));
-        Self { place, file, locks: OnceLock::new() }
+        Self { location, file, locks: OnceLock::new() }
     }
 
-    /// `None` if another run has the task.
-    pub(super) fn lock(&self, task: &str) -> Option<Lock> {
+    /// `None` if another run has locked the task.
+    pub(super) fn lock(&self, task: &str) -> Option<TaskLock> {
         let locks = self.locks.get_or_init(|| self.open_locks().ok().map(Arc::new));
-        let Some(file) = locks else { return Some(Lock(None)) };
+        let Some(file) = locks else { return Some(TaskLock(None)) };
         let byte = usize::from_str_radix(&self.name(task)[..LOCK_DIGITS], 16).unwrap_or_default();
         match byte_lock::lock(file, byte, 1) {
-            Ok(is_free) => is_free.then(|| Lock(Some((Arc::clone(file), byte)))),
-            Err(_) => Some(Lock(None)),
+            Ok(is_free) => is_free.then(|| TaskLock(Some((Arc::clone(file), byte)))),
+            Err(_) => Some(TaskLock(None)),
         }
     }
 
-    /// `None` if there is none, or it is damaged, of another user or of a later version.
-    pub(super) fn read(&self, task: &str) -> Option<Record> {
+    /// `None` if the record is missing, damaged, of another user or of a later version.
+    pub(super) fn read(&self, task: &str) -> Option<TaskRecord> {
         let path = self.folder().ok()?.join(self.name(task));
         let file = private::open_own(&path, File::options().read(true)).ok()?;
-        let record: Record = serde_json::from_reader(BufReader::new(file)).ok()?;
+        let record: TaskRecord = serde_json::from_reader(BufReader::new(file)).ok()?;
         (record.v == VERSION).then_some(record)
     }
 
-    pub(super) fn write(&self, record: &Record) -> io::Result<()> {
+    pub(super) fn write(&self, record: &TaskRecord) -> io::Result<()> {
         let handle = self.open_folder()?;
         let folder = private::path_of(&handle);
         let mut file = tempfile::NamedTempFile::new_in(&folder)?;
@@ -97,7 +98,7 @@ impl RecordStore {
         Ok(())
     }
 
-    /// Returns whether there was one.
+    /// Returns whether the task had a record.
     pub(super) fn remove(&self, task: &str) -> io::Result<bool> {
         match fs::remove_file(self.folder()?.join(self.name(task))) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -111,18 +112,18 @@ impl RecordStore {
         private::open_own(&path, File::options().write(true).create(true))
     }
 
-    /// Creates it if necessary.
+    /// Opens the directory of the records, and creates it if necessary.
     fn open_folder(&self) -> io::Result<File> {
         let folder = self.folder()?;
-        match self.place {
-            LogPlace::Here => open_project_dir().map_err(io::Error::other)?,
-            LogPlace::Home => private::create_folders(&folder)?,
+        match self.location {
+            LogLocation::Here => open_project_dir().map_err(io::Error::other)?,
+            LogLocation::Home => private::create_folders(&folder)?,
         }
         Ok(PrivateFolder::open(&folder).map_err(io::Error::other)?.handle)
     }
 
     fn folder(&self) -> io::Result<PathBuf> {
-        self.place.tasks().ok_or_else(|| io::Error::other("there is no home; use --logs here"))
+        self.location.tasks().ok_or_else(|| io::Error::other("there is no home; use --logs here"))
     }
 
     fn name(&self, task: &str) -> String {
@@ -131,7 +132,7 @@ impl RecordStore {
     }
 }
 
-impl Drop for Lock {
+impl Drop for TaskLock {
     fn drop(&mut self) {
         if let Some((file, byte)) = &self.0 {
             // At the latest, the end of the run releases it.

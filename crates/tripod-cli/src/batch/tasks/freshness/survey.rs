@@ -7,38 +7,38 @@ use std::time::SystemTime;
 
 use super::digest::{self, Digests, Snapshot};
 use super::file_set::Found;
-use super::record::{self, Hashes, Record};
-use super::{Node, Recipe, State};
+use super::record::{self, Hashes, TaskRecord};
+use super::{Fingerprinted, Recipe, TrackedNode};
 use crate::batch::log::change::{Change, ChangeKind};
 use crate::batch::log::journal::variables;
 
 #[derive(Debug)]
 pub(super) struct Survey {
-    pub(super) record: Record,
+    pub(super) record: TaskRecord,
     /// The patterns of outputs that match nothing.
     pub(super) missing_outputs: Vec<String>,
-    /// Its own, and the outputs of its dependencies.
+    /// The inputs of the task, and the outputs of its dependencies.
     inputs: Snapshot,
     outputs: Snapshot,
-    /// What its own `inputs` match, including outputs.
+    /// The paths that the task's `inputs` match, even if they are also outputs.
     named: BTreeSet<PathBuf>,
     /// The names of the dependencies that have no fingerprint.
     unknown: BTreeSet<String>,
-    /// A hash of all but its files.
+    /// A hash of the command, the variables and the fingerprints of the dependencies.
     recipe_sha256: String,
 }
 
 impl Survey {
-    /// Files whose stamps are in `old` are not read. Without `old`, no outputs are.
+    /// Hashes the files of a task, except those whose stamps are in `old`. Without `old`, the outputs are left out.
     ///
     /// # Errors
     /// Why the task cannot be up to date.
     pub(super) fn take(
         recipe: &Recipe,
-        dependencies: &[&Node],
-        old: Option<&Record>,
+        dependencies: &[&TrackedNode],
+        old: Option<&TaskRecord>,
     ) -> Result<Self, Change> {
-        let (now, files, none) = (SystemTime::now(), &recipe.files, Record::default());
+        let (now, files, none) = (SystemTime::now(), &recipe.files, TaskRecord::default());
         let named = files.inputs.find(&files.directory)?;
         // A pattern without a match is most likely mistyped, and would hide every change.
         if let Some(pattern) = named.unmatched.first() {
@@ -54,7 +54,7 @@ impl Survey {
         let outputs = digest::of_files(now, outputs, |name, _| known.outputs.get(name))?;
         let fingerprints = fingerprints(dependencies);
         let command = [&*recipe.shell, &recipe.script].map(OsStr::as_encoded_bytes).join(&0);
-        let record = Record {
+        let record = TaskRecord {
             v: record::VERSION,
             task: recipe.name.clone(),
             command_sha256: digest::of_bytes(&command),
@@ -81,7 +81,7 @@ impl Survey {
 
     /// Why the task is not up to date. If it `has_succeeded` since its dependencies last ran, they
     /// need no fingerprints.
-    pub(super) fn changes(&self, old: &Record, has_succeeded: bool) -> Vec<Change> {
+    pub(super) fn changes(&self, old: &TaskRecord, has_succeeded: bool) -> Vec<Change> {
         let (new, mut changes) = (&self.record, Vec::new());
         if old.command_sha256 != new.command_sha256 {
             changes.push(ChangeKind::Command.into());
@@ -105,20 +105,21 @@ impl Survey {
         changes
     }
 
-    /// A file among the outputs that the task has not left there is one as well, if `inputs` match it.
-    fn new_inputs(&self, old: &Record) -> impl Iterator<Item = String> {
+    /// The inputs that `old` lacks. A file that both `inputs` and `outputs` match counts if the task has not
+    /// produced it.
+    fn new_inputs(&self, old: &TaskRecord) -> impl Iterator<Item = String> {
         let among_outputs = self.named.iter().filter(|path| self.outputs.contains_key(*path));
         let all: BTreeSet<_> = self.inputs.keys().chain(among_outputs).collect();
         let names = all.into_iter().map(|path| digest::name_of(path));
         names.filter(|name| !old.inputs.contains_key(name) && !old.outputs.contains_key(name))
     }
 
-    fn changed_dependencies(&self, old: &Record, has_succeeded: bool) -> Vec<Change> {
+    fn changed_dependencies(&self, old: &TaskRecord, has_succeeded: bool) -> Vec<Change> {
         let none = Hashes::new();
         let new = self.record.after.as_ref().unwrap_or(&none);
         let changed = match &old.after {
             Some(old) => differing(old, new),
-            // The record says nothing of them, so it holds only until one of them runs.
+            // An old record does not list dependencies, so it holds only until one of them runs.
             None if self.record.migrated || has_succeeded => BTreeSet::new(),
             None => new.keys().collect(),
         };
@@ -129,8 +130,8 @@ impl Survey {
 
     /// An input that is not as it was `before` the task ran.
     ///
-    /// It may also have changed and changed back, which only its times show. They do not count for
-    /// the outputs of any task: tasks that share a directory would keep each other outdated.
+    /// A file may also have changed and changed back, which only its times show. Times are ignored for outputs,
+    /// because tasks that share a directory would keep each other out of date.
     pub(super) fn change_since(&self, before: &Self) -> Option<PathBuf> {
         let has_changed = |path: &&PathBuf| match (before.inputs.get(*path), self.inputs.get(*path))
         {
@@ -143,16 +144,16 @@ impl Survey {
         before.inputs.keys().chain(self.inputs.keys()).find(has_changed).cloned()
     }
 
-    /// Whether it is an input or an output.
+    /// Whether `path` is an input or an output.
     pub(super) fn has(&self, path: &Path) -> bool {
         self.inputs.contains_key(path) || self.outputs.contains_key(path)
     }
 
-    /// `None` if the task has no fingerprint. That leaves out its outputs, which are inputs of the
-    /// next tasks unless these write them as well.
-    pub(super) fn into_state(self) -> Option<State> {
+    /// `None` if the task has no fingerprint. The fingerprint leaves out the outputs: those are inputs of the
+    /// dependents, unless these write them too.
+    pub(super) fn into_state(self) -> Option<Fingerprinted> {
         let inputs = self.record.inputs.iter().map(|(name, digest)| (name, digest.identity()));
-        self.unknown.is_empty().then_some(State {
+        self.unknown.is_empty().then_some(Fingerprinted {
             fingerprint: digest::of_parts(&(self.recipe_sha256, inputs.collect::<Vec<_>>())),
             is_migrated: self.record.migrated,
             inputs: self.inputs,
@@ -164,7 +165,7 @@ impl Survey {
 /// The outputs of `dependency` that a task has not `written` itself.
 fn outputs_of(
     now: SystemTime,
-    dependency: &Node,
+    dependency: &TrackedNode,
     written: &Found,
     known: &Digests,
 ) -> Result<Snapshot, Change> {
@@ -175,9 +176,9 @@ fn outputs_of(
     Ok(digest::of_files(now, files, |name, path| seen(path).or_else(|| known.get(name)))?)
 }
 
-/// By name; empty for a task that has none.
-fn fingerprints(tasks: &[&Node]) -> Vec<(OsString, OsString)> {
-    let pair = |task: &&Node| {
+/// The names and fingerprints of `tasks`, sorted. A task without a fingerprint gets an empty one.
+fn fingerprints(tasks: &[&TrackedNode]) -> Vec<(OsString, OsString)> {
+    let pair = |task: &&TrackedNode| {
         let fingerprint = task.state.get().map_or("", |state| &state.fingerprint);
         (OsString::from(&task.recipe.name), OsString::from(fingerprint))
     };

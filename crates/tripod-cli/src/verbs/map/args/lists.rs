@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use regex::bytes::{Regex, RegexBuilder};
 
-use crate::batch::input::{Blocks, Columns, Grouping, Input, Items, ListOf, Origin};
-use crate::batch::template::{Batch, Syntax};
+use crate::batch::input::{BlockInput, Columns, Grouping, Input, Items, ListOrigin, ListSpec};
+use crate::batch::template::{Bundling, Syntax};
 
 /// How the arguments are read and shared out.
 #[derive(Debug, Args)]
@@ -87,33 +87,33 @@ pub(crate) struct ListArgs {
     mark: Option<String>,
 }
 
-/// What separates lists after COMMAND: where the values are, and whether they go on together with
-/// the list before.
+/// The words that begin a list after COMMAND. Each comes with whether files follow, and whether the list is linked
+/// to the one before.
 const SEPARATORS: [(&str, bool, bool); 4] =
     [(":::", false, false), (":::+", false, true), ("::::", true, false), ("::::+", true, true)];
 
-/// The separator that `word` is: whether files follow, and whether they are linked.
+/// If `word` is a separator: whether files follow, and whether they are linked.
 fn separator(word: &OsString) -> Option<(bool, bool)> {
     let found = SEPARATORS.iter().find(|(text, ..)| word == text);
     found.map(|(_, has_files, is_linked)| (*has_files, *is_linked))
 }
 
 /// Splits the lists off the words of COMMAND.
-pub(crate) fn split_lists(command: &mut Vec<OsString>) -> Vec<ListOf> {
+pub(crate) fn split_lists(command: &mut Vec<OsString>) -> Vec<ListSpec> {
     let start = command.iter().position(|word| separator(word).is_some()).unwrap_or(command.len());
-    let mut lists: Vec<ListOf> = Vec::new();
+    let mut lists: Vec<ListSpec> = Vec::new();
     let (mut has_files, mut links) = (false, false);
     for word in command.split_off(start) {
         if let Some((files, is_linked)) = separator(&word) {
             (has_files, links) = (files, is_linked);
             if !has_files {
                 let is_linked = links && !lists.is_empty();
-                lists.push(ListOf { origin: Origin::Given(Vec::new()), is_linked });
+                lists.push(ListSpec { origin: ListOrigin::Given(Vec::new()), is_linked });
             }
         } else if has_files {
             let is_linked = links && !lists.is_empty();
-            lists.push(ListOf { origin: file(Path::new(&word)), is_linked });
-        } else if let Some(ListOf { origin: Origin::Given(values), .. }) = lists.last_mut() {
+            lists.push(ListSpec { origin: file(Path::new(&word)), is_linked });
+        } else if let Some(ListSpec { origin: ListOrigin::Given(values), .. }) = lists.last_mut() {
             values.push(word);
         }
     }
@@ -121,8 +121,8 @@ pub(crate) fn split_lists(command: &mut Vec<OsString>) -> Vec<ListOf> {
 }
 
 /// `-` is standard input.
-fn file(path: &Path) -> Origin {
-    if path == Path::new("-") { Origin::Stdin } else { Origin::File(path.to_owned()) }
+fn file(path: &Path) -> ListOrigin {
+    if path == Path::new("-") { ListOrigin::Stdin } else { ListOrigin::File(path.to_owned()) }
 }
 
 impl ListArgs {
@@ -130,24 +130,25 @@ impl ListArgs {
     /// commands share the last arguments, if each gets as many as fit.
     pub(crate) fn input(
         &self,
-        given: Vec<ListOf>,
-        blocks: Option<Blocks>,
+        given: Vec<ListSpec>,
+        blocks: Option<BlockInput>,
         jobs: NonZeroUsize,
     ) -> Input {
         let files = self.arg_file.iter();
-        let files = files.map(|path| ListOf { origin: file(path), is_linked: false });
-        let mut lists: Vec<ListOf> = files.chain(given).collect();
+        let files = files.map(|path| ListSpec { origin: file(path), is_linked: false });
+        let mut lists: Vec<ListSpec> = files.chain(given).collect();
         if lists.is_empty() {
-            lists.push(ListOf { origin: Origin::Stdin, is_linked: false });
+            lists.push(ListSpec { origin: ListOrigin::Stdin, is_linked: false });
         }
         let (items, columns) = self.format();
-        let is_read = lists.iter().all(|list| !matches!(list.origin, Origin::Given(_)));
+        let is_read = lists.iter().all(|list| !matches!(list.origin, ListOrigin::Given(_)));
         let count_max = self.count_max();
         let suggests_words =
             count_max.is_some() && is_read && items == Items::Lines && columns.is_none();
-        let grouping = match self.fits && !self.withholds_arguments() {
-            true => Grouping { count_max, fits: Some(jobs) },
-            false => Grouping { count_max: count_max.or(Some(NonZeroUsize::MIN)), fits: None },
+        let grouping = if self.fits && !self.withholds_arguments() {
+            Grouping { count_max, fits: Some(jobs) }
+        } else {
+            Grouping { count_max: count_max.or(Some(NonZeroUsize::MIN)), fits: None }
         };
         Input {
             lists,
@@ -209,8 +210,8 @@ impl ListArgs {
             count: count.map(|count| count * input.lists.len()),
             batch: match input.grouping {
                 Grouping { count_max: Some(NonZeroUsize::MIN), .. } => None,
-                Grouping { fits: Some(_), .. } => Some(Batch::Fitting),
-                Grouping { fits: None, .. } => Some(Batch::Counted),
+                Grouping { fits: Some(_), .. } => Some(Bundling::Fitting),
+                Grouping { fits: None, .. } => Some(Bundling::Counted),
             },
             is_first_all: input.grouping.count_max.is_none()
                 && input.lists.len() == 1
@@ -255,18 +256,21 @@ fn parse_byte(text: &str) -> Result<u8, &'static str> {
 mod tests {
     use super::*;
 
-    fn split(words: &str) -> (Vec<OsString>, Vec<ListOf>) {
+    fn split(words: &str) -> (Vec<OsString>, Vec<ListSpec>) {
         let mut command: Vec<_> = words.split_whitespace().map(OsString::from).collect();
         let lists = split_lists(&mut command);
         (command, lists)
     }
 
-    fn given(values: &[&str], is_linked: bool) -> ListOf {
-        ListOf { origin: Origin::Given(values.iter().map(OsString::from).collect()), is_linked }
+    fn given(values: &[&str], is_linked: bool) -> ListSpec {
+        ListSpec {
+            origin: ListOrigin::Given(values.iter().map(OsString::from).collect()),
+            is_linked,
+        }
     }
 
-    fn named(path: &str, is_linked: bool) -> ListOf {
-        ListOf { origin: Origin::File(path.into()), is_linked }
+    fn named(path: &str, is_linked: bool) -> ListSpec {
+        ListSpec { origin: ListOrigin::File(path.into()), is_linked }
     }
 
     #[test]
@@ -278,7 +282,7 @@ mod tests {
 
     #[test]
     fn each_file_is_a_list() {
-        let stdin = ListOf { origin: Origin::Stdin, is_linked: false };
+        let stdin = ListSpec { origin: ListOrigin::Stdin, is_linked: false };
         let lists = vec![stdin, named("x", false), named("y", true), given(&["a"], false)];
         assert_eq!(split(":::: - x ::::+ y ::: a"), (vec![], lists));
         assert_eq!(split("::::+ x y").1, [named("x", false), named("y", true)]);

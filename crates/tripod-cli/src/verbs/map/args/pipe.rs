@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use clap::Args;
 use tripod_text::units::{SizeError, parse_size};
 
-use crate::batch::input::Records;
+use crate::batch::input::RecordFormat;
 
 /// How standard input is divided among the commands.
 #[derive(Debug, Args)]
@@ -43,7 +43,11 @@ pub(crate) struct PipeArgs {
 
 impl PipeArgs {
     /// How to divide the input, if it is for the standard input of commands.
-    pub(crate) fn records(&self, count: Option<NonZeroUsize>, has_header: bool) -> Option<Records> {
+    pub(crate) fn records(
+        &self,
+        count: Option<NonZeroUsize>,
+        has_header: bool,
+    ) -> Option<RecordFormat> {
         if !self.pipe && !self.pipe_part {
             return None;
         }
@@ -54,7 +58,7 @@ impl PipeArgs {
         };
         let start = self.recstart.clone().unwrap_or_default().0;
         let count = count.map(NonZeroUsize::get);
-        Some(Records { block_bytes: self.block, count, end, start, has_header })
+        Some(RecordFormat { block_bytes: self.block, count, end, start, has_header })
     }
 }
 
