@@ -18,6 +18,7 @@ mod add;
 mod cancel;
 #[cfg(feature = "serve")]
 mod cluster;
+mod completions;
 mod config;
 #[cfg(feature = "serve")]
 mod dashboard;
@@ -31,8 +32,10 @@ mod launch;
 mod log;
 #[cfg(feature = "serve")]
 mod ls;
-mod manual;
+mod man;
 pub(crate) mod map;
+#[cfg(feature = "seal")]
+mod open;
 pub(crate) mod parallel;
 #[cfg(feature = "serve")]
 mod pause;
@@ -88,15 +91,15 @@ pub(crate) enum Verb {
     #[cfg(feature = "seal")]
     Seal(seal::SealArgs),
     #[cfg(feature = "seal")]
-    Open(seal::open::OpenArgs),
+    Open(open::OpenArgs),
     #[cfg(feature = "seal")]
     Key(key::KeyArgs),
     #[cfg(feature = "serve")]
     #[command(flatten)]
     Tasks(TaskVerb),
     Config(config::ConfigArgs),
-    Completions(manual::CompletionsArgs),
-    Man(manual::ManArgs),
+    Completions(completions::CompletionsArgs),
+    Man(man::ManArgs),
 }
 
 impl Verb {
@@ -125,14 +128,14 @@ impl Verb {
             #[cfg(feature = "seal")]
             Self::Seal(args) => seal::main(&args),
             #[cfg(feature = "seal")]
-            Self::Open(args) => seal::open::main(&args),
+            Self::Open(args) => open::main(&args),
             #[cfg(feature = "seal")]
             Self::Key(args) => key::main(&args),
             #[cfg(feature = "serve")]
             Self::Tasks(verb) => remote::run(verb.run()),
             Self::Config(args) => config::main(&args, settable_options()),
-            Self::Completions(args) => manual::print_completions(&args, definition()),
-            Self::Man(args) => manual::write_pages(&args, definition()),
+            Self::Completions(args) => completions::main(&args, definition()),
+            Self::Man(args) => man::main(&args, definition()),
         }
     }
 }

@@ -11,6 +11,7 @@ use super::imports::Module;
 use super::tree::Tree;
 
 const CRATES: &[&str] = &[
+    "tripod-cli",
     "tripod-os",
     "tripod-text",
     "tripod-machine",

@@ -1,4 +1,8 @@
 //! Captures the output of commands, and prints results and progress.
+//!
+//! A [`Capture`] collects what one attempt writes. When the job has its final result, the [`ResultQueue`] puts it in
+//! order, and the [`Printer`] writes it on a thread of its own. Messages go through the [`ConsoleWriter`], which keeps
+//! them clear of the progress bar among the [`Displays`].
 
 pub(crate) use capture::{Capture, CapturedStream, Finished, GateCloser, MEMORY_BYTES_MAX};
 pub(crate) use composed::{Composed, Halting};

@@ -1,4 +1,4 @@
-//! `tripod seal` and `tripod open`: encrypt files for their recipients, and decrypt them.
+//! `tripod seal`: encrypts a file for its recipients. [`tripod open`](super::open) shares its way to open files.
 //!
 //! Files are processed in chunks of 64 KiB, within a memory budget of 1 MiB, so they can have any
 //! length.
@@ -18,9 +18,8 @@ use self::progress::ByteProgress;
 use self::public_keys::PublicKeyError;
 use crate::verbs::key::{KeyError, OwnKeys};
 
-pub(crate) mod open;
-mod progress;
-mod public_keys;
+pub(super) mod progress;
+pub(super) mod public_keys;
 
 /// The size of the chunks to read, encrypt and write.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -55,7 +54,7 @@ pub(crate) struct SealArgs {
 
 /// Why a file was not encrypted or decrypted.
 #[derive(Debug, thiserror::Error)]
-enum FileError {
+pub(super) enum FileError {
     #[error(transparent)]
     Key(#[from] KeyError),
     #[error(transparent)]
@@ -86,7 +85,7 @@ pub(crate) fn main(args: &SealArgs) -> ExitCode {
 
 impl FileError {
     /// Reports the error, unless the reader of the output is gone, and returns the exit code.
-    fn exit(self) -> ExitCode {
+    pub(super) fn exit(self) -> ExitCode {
         match self {
             Self::Write { error, .. } if error.kind() == io::ErrorKind::BrokenPipe => {}
             failure => say(failure),
@@ -127,11 +126,8 @@ fn sealer(args: &SealArgs) -> Result<Sealer, FileError> {
     for text in &args.recipients {
         recipients.extend(public_keys::recipients(text)?);
     }
-    match &own {
-        Some(own) if recipients.is_empty() => {
-            recipients.push(own.newest().identity.recipient().clone());
-        }
-        _ => {}
+    if let Some(own) = own.as_ref().filter(|_| recipients.is_empty()) {
+        recipients.push(own.newest().identity.recipient().clone());
     }
     let sealer = Sealer::new(&recipients)?;
     Ok(match own {
@@ -140,19 +136,19 @@ fn sealer(args: &SealArgs) -> Result<Sealer, FileError> {
     })
 }
 
-fn memory() -> Result<MemoryManager, FileError> {
+pub(super) fn memory() -> Result<MemoryManager, FileError> {
     let builder = MemoryManager::builder().budget_bytes(MEMORY_BYTES).background_collection(false);
     Ok(builder.build()?)
 }
 
 /// A file or standard input, with its name for messages.
-struct NamedInput {
-    name: String,
-    reader: Box<dyn Read>,
+pub(super) struct NamedInput {
+    pub(super) name: String,
+    pub(super) reader: Box<dyn Read>,
 }
 
 impl NamedInput {
-    fn open(path: Option<&Path>) -> Result<(Self, ByteProgress), FileError> {
+    pub(super) fn open(path: Option<&Path>) -> Result<(Self, ByteProgress), FileError> {
         let Some(path) = path.filter(|path| *path != Path::new("-")) else {
             let reader = Box::new(io::stdin().lock());
             return Ok((
@@ -186,7 +182,7 @@ impl NamedInput {
 
 /// Opens standard output if there is no path or it is `-`; otherwise calls `create` with the path.
 /// Also returns the name for messages.
-fn open_output(
+pub(super) fn open_output(
     path: Option<&Path>,
     create: impl FnOnce(&Path) -> io::Result<Output>,
 ) -> Result<(String, Output), FileError> {

@@ -6,7 +6,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 const PATIENCE: Duration = Duration::from_secs(1);
 
-pub(super) struct ByteProgress {
+pub(crate) struct ByteProgress {
     started: Instant,
     /// Counts from the start, so that the speed is correct when the bar appears.
     bar: ProgressBar,
@@ -15,7 +15,7 @@ pub(super) struct ByteProgress {
 
 impl ByteProgress {
     /// `total` is the length in bytes, if known.
-    pub(super) fn new(total: Option<u64>) -> Self {
+    pub(crate) fn new(total: Option<u64>) -> Self {
         let template = match total {
             Some(_) => {
                 "{bar:30.green/dim} {bytes} of {total_bytes}, {binary_bytes_per_sec}, {eta} left"
@@ -27,7 +27,7 @@ impl ByteProgress {
         Self { started: Instant::now(), bar: bar.with_style(style), is_shown: false }
     }
 
-    pub(super) fn add(&mut self, bytes: usize) {
+    pub(crate) fn add(&mut self, bytes: usize) {
         self.bar.inc(bytes as u64);
         if !self.is_shown && self.started.elapsed() > PATIENCE {
             self.is_shown = true;

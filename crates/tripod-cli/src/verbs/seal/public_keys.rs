@@ -26,7 +26,7 @@ const VERIFIER: &str = "tripod_verifier";
 /// Why public keys cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub(super) enum PublicKeyError {
+pub(crate) enum PublicKeyError {
     #[error("cannot read {name}: {error}")]
     Read { name: String, error: io::Error },
     #[error("{name} is larger than {FILE_BYTES_MAX} bytes, the limit for a file with public keys")]
@@ -40,7 +40,7 @@ pub(super) enum PublicKeyError {
 /// The problem with a line. The line itself is not shown, since it may be a secret key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub(super) enum Problem {
+pub(crate) enum Problem {
     #[error(transparent)]
     Key(#[from] TextError),
     #[error(
@@ -55,13 +55,13 @@ pub(super) enum Problem {
 }
 
 /// Returns the recipients in an argument: a key, or a file with keys.
-pub(super) fn recipients(argument: &str) -> Result<Vec<Recipient>, PublicKeyError> {
+pub(crate) fn recipients(argument: &str) -> Result<Vec<Recipient>, PublicKeyError> {
     let keys = PublicKeys::of(argument)?.recipients;
     not_empty(keys, argument, RECIPIENT)
 }
 
 /// Returns the signers in an argument: a key, or a file with keys.
-pub(super) fn verifiers(argument: &str) -> Result<Vec<Verifier>, PublicKeyError> {
+pub(crate) fn verifiers(argument: &str) -> Result<Vec<Verifier>, PublicKeyError> {
     let keys = PublicKeys::of(argument)?.verifiers;
     not_empty(keys, argument, VERIFIER)
 }

@@ -9,8 +9,8 @@ use tripod::memory::sealed::{OpenError, Opener};
 use tripod_os::output_file::Output;
 use tripod_text::console::{EXIT_USAGE, say};
 
-use super::{FileError, NamedInput, memory, open_output, public_keys};
 use crate::verbs::key::OwnKeys;
+use crate::verbs::seal::{FileError, NamedInput, memory, open_output, public_keys};
 
 /// The exit code if the file is damaged, or lacks the required signature.
 const EXIT_REFUSED: u8 = 1;
