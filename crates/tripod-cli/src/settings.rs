@@ -115,9 +115,6 @@ fn is_switch(arg: &Arg) -> bool {
 }
 
 /// Reads all settings, in ascending precedence. [`flags`] checks them.
-///
-/// # Errors
-/// [`SettingsError`] if a file cannot be read.
 pub(crate) fn load(options: &Command) -> Result<Vec<Setting>, SettingsError> {
     let mut settings = Vec::new();
     for (path, of_user) in [(user_file(), true), (project_file(), false)] {

@@ -136,34 +136,22 @@ impl<'a> Engine<'a> {
         if let Some((listener, hosts)) = metrics {
             displays.serve(listener, hosts, runner.tripod().metrics(), &stderr)?;
         }
-        let (journal, previous_run) =
+        let (journal, resumed) =
             Journal::start(log, work.naming(), limits, runner.environment(), &stderr)?;
         let memory = runner.tripod().memory().clone();
         let reporter = Reporter::start(work, reporting, limits, memory, &stderr)?;
-        let (templates, niceness, batches) =
-            (&reporting.templates, options.niceness, source.start()?);
-        let order = if limits.is_one_by_one() {
-            Order::OneByOne
-        } else if timing == OutputTiming::InOrder || !options.learns || is_composed {
-            Order::OldestFirst
-        } else {
-            Order::LongestFirst
-        };
+        let (templates, niceness) = (&reporting.templates, options.niceness);
+        let intake =
+            Intake::new(work, source.start()?, journal.clone(), resumed, &stderr, is_quiet);
+        let keeps_order = timing == OutputTiming::InOrder;
         Ok(Self {
             work,
             limits,
             retry_delay: options.retry_delay,
-            intake: Intake::new(
-                work,
-                batches,
-                journal.clone(),
-                previous_run,
-                stderr.clone(),
-                is_quiet,
-            ),
+            intake,
             graph: TaskGraph::new(work, limits, journal.clone(), stderr.clone(), is_quiet),
-            backlog: Backlog::new(order),
-            reservations: Reservations::new(limits, timing == OutputTiming::InOrder),
+            backlog: Backlog::new(Order::of(limits, keeps_order || !options.learns || is_composed)),
+            reservations: Reservations::new(limits, keeps_order),
             attempts: Attempts::new(work, templates, journal.clone(), terminal, niceness),
             runner,
             casualties: Casualties::default(),

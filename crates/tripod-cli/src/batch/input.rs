@@ -184,9 +184,6 @@ impl Source {
     }
 
     /// Opens all lists, and reads the names of the columns if there is a header.
-    ///
-    /// # Errors
-    /// If a list cannot be opened, or its header not be read.
     pub(crate) fn open(mut input: Input) -> Result<(Self, Vec<Vec<u8>>), InputError> {
         if let Some(BlockInput { records, count_max }) = input.blocks.take() {
             let origin = input.lists.pop().map_or(ListOrigin::Stdin, |list| list.origin);
@@ -239,9 +236,6 @@ impl Source {
     }
 
     /// Starts to read on a separate thread. The channel closes after the last argument.
-    ///
-    /// # Errors
-    /// If the system refuses a thread.
     pub(crate) fn start(mut self) -> io::Result<ArgumentChannel> {
         let input = std::thread::Builder::new().name("input".to_owned());
         let blocks = self.blocks.take().map(|blocks| ArgumentStream(Box::new(of_blocks(blocks))));

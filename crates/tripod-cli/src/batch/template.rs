@@ -170,8 +170,6 @@ fn remedy(interpreter: &str, placeholder: Placeholder) -> String {
 pub(crate) struct Text(Vec<Segment>);
 
 impl Text {
-    /// # Errors
-    /// If a placeholder in it is unknown.
     pub(crate) fn parse(text: &OsStr, syntax: &Syntax) -> Result<Self, TemplateError> {
         Ok(Self(scan::literal_word(text.as_bytes(), syntax)?))
     }

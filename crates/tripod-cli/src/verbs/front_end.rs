@@ -102,9 +102,6 @@ pub(crate) fn argument(command: Arc<dyn Composed>, values: &[Vec<u8>]) -> Argume
 }
 
 /// Shows `question` and reads the answer from the terminal.
-///
-/// # Errors
-/// If there is no terminal.
 pub(crate) fn is_confirmed(question: &[u8]) -> io::Result<bool> {
     let mut terminal = BufReader::new(open_terminal()?);
     io::stderr().write_all(question)?;
@@ -113,8 +110,6 @@ pub(crate) fn is_confirmed(question: &[u8]) -> io::Result<bool> {
     Ok(matches!(answer.trim_ascii_start(), [b'y' | b'Y', ..]))
 }
 
-/// # Errors
-/// If there is no terminal.
 pub(crate) fn open_terminal() -> io::Result<File> {
     File::open("/dev/tty")
         .map_err(|error| io::Error::other(format!("cannot open the terminal: {error}")))

@@ -255,10 +255,6 @@ pub(crate) fn transcript(output: &Output) -> String {
     transcript_with(output, &[])
 }
 
-/// For [`transcript_with`]: sizes that were measured, or that depend on the machine.
-#[allow(dead_code, reason = "no snapshot has a measured size yet")]
-pub(crate) const SIZES: (&str, &str) = (r"\b\d+(\.\d+)? ?([KMGT]i)?B\b", "[SIZE]");
-
 /// Like [`transcript`], but first replaces the matches of each regular expression with the text beside it.
 pub(crate) fn transcript_with(output: &Output, redactions: &[(&str, &str)]) -> String {
     const USUAL: [(&str, &str); 5] = [

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use tripod_runner::Limits;
 use tripod_text::units::whole_ms;
 
 use crate::batch::tasks::Job;
@@ -37,6 +38,18 @@ pub(crate) struct Backlog {
     ranks: BTreeMap<u64, u64>,
     /// How many jobs were taken since the last oldest one.
     taken: u32,
+}
+
+impl Order {
+    pub(crate) fn of(limits: Limits, wants_oldest_first: bool) -> Self {
+        if limits.is_one_by_one() {
+            Self::OneByOne
+        } else if wants_oldest_first {
+            Self::OldestFirst
+        } else {
+            Self::LongestFirst
+        }
+    }
 }
 
 impl Backlog {
@@ -154,8 +167,6 @@ mod tests {
     use crate::batch::template::Values;
     use crate::batch::template::{Shell, Syntax, Template};
     use tripod_machine::estimates::Kind;
-    use tripod_runner::Limits;
-
     fn backlog(order: Order, seconds: &[u64]) -> Backlog {
         let limits =
             Limits { jobs: NonZeroUsize::MIN, budget_bytes: 1 << 30, reservation_bytes: 1 << 20 };

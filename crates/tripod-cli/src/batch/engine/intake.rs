@@ -30,7 +30,7 @@ impl<'a> Intake<'a> {
         batches: ArgumentChannel,
         journal: Journal,
         previous_run: PreviousRun,
-        stderr: ConsoleWriter,
+        stderr: &ConsoleWriter,
         is_quiet: bool,
     ) -> Self {
         Self {
@@ -39,7 +39,7 @@ impl<'a> Intake<'a> {
             count: 0,
             journal,
             previous_run,
-            stderr,
+            stderr: stderr.clone(),
             has_noted_log_file: false,
             has_noted_blank_line: false,
             has_noted_words: is_quiet,

@@ -122,9 +122,6 @@ impl<'a> Reporter<'a> {
     }
 
     /// Reports a task that has no result. Commands without a name are only counted.
-    ///
-    /// # Errors
-    /// Those of [`ResultQueue::show`].
     pub(super) fn show_omission(&mut self, number: u64, cause: OmissionCause) -> io::Result<()> {
         let name_of = |number| self.work.task(number).map(|task| task.name.clone());
         let Some(name) = name_of(number) else { return Ok(()) };

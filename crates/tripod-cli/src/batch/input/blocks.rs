@@ -61,9 +61,6 @@ impl Drop for Block {
 
 impl Block {
     /// Opens the block anew, so that each attempt reads it from the beginning.
-    ///
-    /// # Errors
-    /// If there are no file descriptors left.
     pub(crate) fn reader(&self) -> io::Result<File> {
         File::open(private::path_of(&self.file))
     }
@@ -95,9 +92,6 @@ impl<R: Read> BlockReader<R> {
 
     /// The next block and its name. The name has the position and a checksum, by which a resumed run recognises the
     /// block.
-    ///
-    /// # Errors
-    /// If the input cannot be read, or there is no memory for the block.
     pub(super) fn next(&mut self) -> io::Result<Option<(Values, Block)>> {
         self.permits.take();
         // If there is no block after all, dropping this one returns the permit.

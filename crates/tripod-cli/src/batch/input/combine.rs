@@ -80,9 +80,6 @@ impl Combinations {
     }
 
     /// Takes the first line of each list, and returns the names of the columns there.
-    ///
-    /// # Errors
-    /// If a list cannot be read.
     pub(super) fn take_header(&mut self) -> io::Result<Vec<OsString>> {
         let mut names = Vec::new();
         for list in std::iter::once(&mut self.first).chain(&mut self.others).flat_map(Linked::lists)
@@ -99,8 +96,6 @@ impl Combinations {
         }
     }
 
-    /// # Errors
-    /// If a list cannot be read.
     pub(super) fn next(&mut self) -> io::Result<Option<Vec<OsString>>> {
         if self.others.is_empty() {
             let row = self.first.next()?;

@@ -35,9 +35,6 @@ pub(super) struct Groups {
 
 impl Groups {
     /// The values of the next command, from the rows of `next`.
-    ///
-    /// # Errors
-    /// Those of `next`.
     pub(super) fn next(
         &mut self,
         grouping: Grouping,

@@ -68,8 +68,6 @@ pub(super) enum InputFile {
 }
 
 impl List {
-    /// # Errors
-    /// If the file cannot be opened or is a directory.
     pub(super) fn open(origin: ListOrigin, items: Items) -> io::Result<Self> {
         match origin {
             ListOrigin::Given(arguments) => Ok(Self::Given(arguments.into_iter())),
@@ -91,8 +89,6 @@ impl List {
         }
     }
 
-    /// # Errors
-    /// If it cannot be read, or is not what its format wants.
     pub(super) fn next(&mut self) -> io::Result<Option<OsString>> {
         match self {
             Self::Given(arguments) => Ok(arguments.next()),
@@ -220,8 +216,6 @@ fn next_item(reader: &mut BufReader<InputFile>, separator: u8) -> io::Result<Opt
 }
 
 impl InputFile {
-    /// # Errors
-    /// If the file cannot be opened or is a directory, or there is none.
     pub(super) fn open(origin: ListOrigin) -> io::Result<Self> {
         let path = match origin {
             ListOrigin::Given(_) => return Err(ErrorKind::Unsupported.into()),

@@ -160,9 +160,6 @@ impl RunLog {
     /// Reads the log in `directory`.
     ///
     /// Lines that are not valid events are skipped: a killed process may leave an incomplete one.
-    ///
-    /// # Errors
-    /// [`LogError`] if there is no log, or one of another version.
     pub(crate) fn read(directory: &Path) -> Result<Self, LogError> {
         // If the run ends meanwhile, its log says so.
         let is_live = location::is_live(directory);

@@ -83,9 +83,6 @@ impl Capture {
     }
 
     /// Takes the `files` to which the command has written its two streams.
-    ///
-    /// # Errors
-    /// If they cannot be read.
     pub(crate) fn adopt(&mut self, files: [&File; 2]) -> io::Result<()> {
         for (stored, file) in [&mut self.out, &mut self.err].into_iter().zip(files) {
             // Only a limited number of results may wait in files, so short output moves to memory.
@@ -121,9 +118,6 @@ impl Capture {
     }
 
     /// Moves the output from memory to temporary files.
-    ///
-    /// # Errors
-    /// If they cannot be written.
     pub(crate) fn spill(&mut self) -> io::Result<()> {
         self.out.spill()?;
         self.err.spill()
@@ -217,9 +211,6 @@ impl CapturedStream {
     }
 
     /// Copies the output of this run to a file.
-    ///
-    /// # Errors
-    /// If it cannot be written, or a temporary file cannot be read.
     pub(crate) fn copy_to(&self, mut copy: File) -> io::Result<()> {
         if let Some(mut file) = self.file.as_ref() {
             file.rewind()?;
@@ -286,9 +277,6 @@ impl CapturedStream {
     }
 
     /// The last `bytes` of the output.
-    ///
-    /// # Errors
-    /// If its file cannot be read.
     pub(crate) fn tail(&self, bytes: u64) -> io::Result<Vec<u8>> {
         let (start, mut tail) = (self.len().saturating_sub(bytes), Vec::new());
         if let Some(section) = &self.past {
@@ -304,9 +292,6 @@ impl CapturedStream {
     }
 
     /// Writes all output, with `tag` before each line.
-    ///
-    /// # Errors
-    /// Those of `to`, and of reading a temporary file.
     pub(crate) fn write_to(&self, tag: Option<Tag>, to: &mut impl Write) -> io::Result<()> {
         match tag {
             Some(mut tag) => self.for_each_chunk(|chunk| tag.write(chunk, to)),
@@ -315,9 +300,6 @@ impl CapturedStream {
     }
 
     /// Passes all output to `take`, in pieces.
-    ///
-    /// # Errors
-    /// Those of `take`, and of reading a temporary file.
     pub(crate) fn for_each_chunk(
         &self,
         mut take: impl FnMut(&[u8]) -> io::Result<()>,

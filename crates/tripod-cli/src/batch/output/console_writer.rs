@@ -35,9 +35,6 @@ struct Screen {
 
 impl ConsoleWriter {
     /// Starts the thread; `bar` is hidden while a line is written.
-    ///
-    /// # Errors
-    /// If the system refuses a thread.
     pub(crate) fn start(bar: Option<MultiProgress>) -> io::Result<Self> {
         let (queue, notes) = mpsc::channel();
         let screen = Screen { bar, shows_output: io::stdout().is_terminal() };
@@ -86,9 +83,6 @@ impl ConsoleWriter {
     }
 
     /// Writes to standard output; may block.
-    ///
-    /// # Errors
-    /// Those of `write`.
     pub(crate) fn write_output(
         &self,
         write: impl FnOnce(&mut LineTracker<'_>) -> io::Result<()>,

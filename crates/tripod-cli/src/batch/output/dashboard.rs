@@ -41,9 +41,6 @@ pub(crate) struct Dashboard {
 
 impl Dashboard {
     /// Returns the dashboard, its routes and its token.
-    ///
-    /// # Errors
-    /// If the system has no random numbers.
     pub(crate) fn new() -> io::Result<(Self, Router, String)> {
         let mut secret = [0; 18];
         tripod_os::random::fill(&mut secret)?;

@@ -85,9 +85,6 @@ pub(crate) struct JoblogWriter {
 
 impl JoblogWriter {
     /// Creates the file; a resumed run adds to it.
-    ///
-    /// # Errors
-    /// If it cannot be written, or the system refuses a thread.
     pub(crate) fn start(
         joblog: &Joblog,
         is_resumed: bool,

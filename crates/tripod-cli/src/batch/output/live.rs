@@ -35,9 +35,6 @@ impl Tag {
     }
 
     /// Writes the next part of a stream.
-    ///
-    /// # Errors
-    /// Those of `out`.
     pub(crate) fn write(&mut self, bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
         for line in bytes.split_inclusive(|byte| self.ends.contains(byte)) {
             if !self.is_in_line {

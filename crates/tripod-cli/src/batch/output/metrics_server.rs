@@ -24,9 +24,6 @@ pub(crate) enum Hosts {
 
 /// Serves the dashboard at `/` and `/metrics`, in the format that the scraper accepts, until the runtime ends.
 /// The routes in `own` go first. Returns the address.
-///
-/// # Errors
-/// If the runtime cannot use the listener, or there can be no thread for the live metrics.
 pub(crate) fn start(
     listener: std::net::TcpListener,
     collector: &MetricsCollector,

@@ -53,9 +53,6 @@ impl Omission {
     }
 
     /// Writes the record as one line of JSON.
-    ///
-    /// # Errors
-    /// Those of `out`.
     pub(crate) fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
         #[derive(Serialize)]
         struct Record<'a> {

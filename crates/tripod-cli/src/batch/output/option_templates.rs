@@ -25,8 +25,6 @@ pub(crate) enum TagOption<'a> {
 }
 
 impl OptionTemplates {
-    /// # Errors
-    /// If one of the options has an unknown placeholder.
     pub(crate) fn parse(
         tag: Option<TagOption<'_>>,
         directory: Option<&str>,

@@ -54,9 +54,6 @@ struct Written {
 
 impl Printer {
     /// Starts the thread.
-    ///
-    /// # Errors
-    /// If the system refuses a thread.
     pub(crate) fn start(style: PrintStyle) -> io::Result<Self> {
         let (messages, receiver) = thread_mpsc::channel::<PrinterMessage>();
         let (sender, written) = mpsc::unbounded_channel();
@@ -114,9 +111,6 @@ impl Printer {
     }
 
     /// Waits until another result is written, or until live text could not be written. Cancel-safe.
-    ///
-    /// # Errors
-    /// If it could not be written.
     pub(crate) async fn written(&mut self) -> io::Result<()> {
         match self.written.recv().await {
             Some(Written { is_report, result }) => {
@@ -133,9 +127,6 @@ impl Printer {
     /// Writes the summary as a last record if the output is JSON.
     ///
     /// Results that are still unwritten are dropped: their reader has stopped reading.
-    ///
-    /// # Errors
-    /// If it cannot be written.
     pub(crate) fn finish(&self, summary: &Summary) -> io::Result<()> {
         if self.style.json && self.backlog == 0 {
             let mut out = io::stdout().lock();

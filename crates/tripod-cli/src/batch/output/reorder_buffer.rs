@@ -78,9 +78,6 @@ impl ReorderBuffer {
     }
 
     /// Moves all output to files, to free memory for a large command.
-    ///
-    /// # Errors
-    /// If some of the files could not be created.
     pub(crate) fn spill(&mut self) -> io::Result<()> {
         let in_memory = self.records.values_mut().filter(|record| memory_bytes(record) > 0);
         let spilled = in_memory.map(spill).fold(Ok(()), Result::and);

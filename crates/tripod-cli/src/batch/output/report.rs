@@ -89,9 +89,6 @@ impl CommandReport {
     }
 
     /// Writes the record as one line of JSON.
-    ///
-    /// # Errors
-    /// Those of `out`, and of reading output from a temporary file.
     pub(crate) fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
         serde_json::to_writer(&mut *out, self)?;
         out.write_all(b"\n")

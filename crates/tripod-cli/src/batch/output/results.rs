@@ -51,9 +51,6 @@ impl ResultQueue {
     }
 
     /// Frees memory for a command that is about to be submitted.
-    ///
-    /// # Errors
-    /// If buffered output cannot be moved to a file.
     pub(crate) fn make_room(&mut self, need: &Need) -> io::Result<()> {
         if !self.is_large(need) {
             return Ok(());

@@ -25,9 +25,6 @@ impl Section {
     }
 
     /// Returns a reader of the section in `file`, which the caller has opened.
-    ///
-    /// # Errors
-    /// If seeking fails.
     pub(crate) fn read_from(&self, mut file: File) -> io::Result<Take<File>> {
         file.seek(SeekFrom::Start(self.start))?;
         Ok(file.take(self.bytes))

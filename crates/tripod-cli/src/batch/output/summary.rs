@@ -47,9 +47,6 @@ impl Summary {
     }
 
     /// Writes the summary as one line of JSON.
-    ///
-    /// # Errors
-    /// Those of `out`.
     pub(crate) fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
         #[derive(Serialize)]
         struct Record<'a> {

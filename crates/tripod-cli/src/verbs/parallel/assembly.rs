@@ -33,6 +33,17 @@ struct JobInput {
     rows: Option<Rows>,
     names: Names,
     feeds: Option<Feeds>,
+    /// The numbers of the commands, unless they count from 1.
+    numbers: Option<Box<dyn Iterator<Item = u64> + Send>>,
+}
+
+impl JobInput {
+    /// The commands that have failed in an earlier run, with their old numbers.
+    fn of_failures(past: &PastJoblog) -> Self {
+        let rows = past.failed.clone().into_values().map(|command| Ok(vec![command]));
+        let numbers = past.failed.clone().into_keys();
+        Self { rows: Some(Box::new(rows)), numbers: Some(Box::new(numbers)), ..Self::default() }
+    }
 }
 
 /// Whether blocks of standard input are held in memory.
@@ -52,16 +63,13 @@ pub(super) fn composer(
     let (grouping, past, shell) =
         (RowGrouping::of(given)?, PastJoblog::read(given)?, CallerShell::of_caller()?);
     let lists = list::split_off(words, given)?;
-    let (numbers, input): (Box<dyn Iterator<Item = u64> + Send>, _) = if given.has("retry-failed") {
+    let mut input = if given.has("retry-failed") {
         words.clear();
-        let rows = past.failed.clone().into_values().map(|command| Ok(vec![command]));
-        (
-            Box::new(past.failed.clone().into_keys()),
-            JobInput { rows: Some(Box::new(rows)), ..JobInput::default() },
-        )
+        JobInput::of_failures(&past)
     } else {
-        (Box::new(1..), input(given, lists, grouping, jobs.get())?)
+        input(given, lists, grouping, jobs.get())?
     };
+    let numbers = input.numbers.take().unwrap_or_else(|| Box::new(1..));
     let is_fed = input.feeds.is_some() && !given.has("cat") && !given.has("fifo");
     if is_fed && words.is_empty() {
         return Err(ParallelError::Needs("--pipe", "a command to read the blocks, such as cat"));
@@ -77,26 +85,12 @@ pub(super) fn composer(
     if needs_total && input.rows.is_none() {
         return Err(ParallelError::UnknownTotal);
     }
-    let is_timely = texts.placeholders().any(|placeholder| placeholder.edit.is_timely())
-        || pacing.is_some()
-        || input.feeds.is_some()
-        || ["process-slot-var", "interactive", "verbose", "filter"]
-            .iter()
-            .any(|name| given.has(name));
+    let is_timely = pacing.is_some() || input.feeds.is_some() || is_timely(given, &texts);
     let ahead = if grouping.rows_max() == 1 { AHEAD_MAX } else { AHEAD_MAX_OF_BATCHES };
-    let shows_total = (given.has("bar") || given.has("eta")) && editor.total == 0;
-    let options = JobOptions {
-        reads_all: shows_total || given.has("shuf") || (needs_total && editor.total == 0),
-        shuffles: given.has("shuf"),
-        is_mute: if input.rows.is_some() {
-            grouping.is_mute()
-        } else {
-            is_fed && given.has("pipe-part")
-        },
-        skips_saved: given.has("resume"),
-        asks: given.has("interactive"),
-        quotings: given.all("shell-quote").count(),
-    };
+    let has_rows = input.rows.is_some();
+    let is_mute = if has_rows { grouping.is_mute() } else { is_fed && given.has("pipe-part") };
+    let wants_total = needs_total || given.has("bar") || given.has("eta");
+    let options = job_options(given, wants_total && editor.total == 0, is_mute);
     if editor.total > 0 {
         setting.tally.total.get_or_init(|| editor.total);
     }
@@ -113,6 +107,25 @@ pub(super) fn composer(
         slots: Slots::default(),
         permits: jobs.saturating_add(if is_timely { 0 } else { ahead }),
     })
+}
+
+/// Whether a command can be composed only when it is about to start.
+fn is_timely(given: &GivenOptions, texts: &Templates) -> bool {
+    texts.placeholders().any(|placeholder| placeholder.edit.is_timely())
+        || ["process-slot-var", "interactive", "verbose", "filter"]
+            .iter()
+            .any(|name| given.has(name))
+}
+
+fn job_options(given: &GivenOptions, has_to_count: bool, is_mute: bool) -> JobOptions {
+    JobOptions {
+        reads_all: has_to_count || given.has("shuf"),
+        shuffles: given.has("shuf"),
+        is_mute,
+        skips_saved: given.has("resume"),
+        asks: given.has("interactive"),
+        quotings: given.all("shell-quote").count(),
+    }
 }
 
 fn input(
@@ -151,7 +164,7 @@ fn input(
     let feeds = has_tee.then(|| feed::whole(file, setting::temporary(given)));
     let syntax = ListSyntax::of(given, grouping.lines.is_some_and(|lines| lines > 0))?;
     let (rows, names) = rows::open(lists, given, syntax)?;
-    Ok(JobInput { rows: Some(rows), names, feeds })
+    Ok(JobInput { rows: Some(rows), names, feeds, numbers: None })
 }
 
 fn editor(given: &GivenOptions, texts: &Templates, jobs: usize) -> Result<Editor, ParallelError> {

@@ -85,9 +85,6 @@ impl RowBatches {
     }
 
     /// Reads all rows, and returns the number of commands, as far as the number of rows decides it.
-    ///
-    /// # Errors
-    /// If a list cannot be read.
     pub(super) fn read_all(&mut self, shuffles: bool) -> io::Result<u64> {
         self.ahead.extend(self.rows.by_ref().collect::<io::Result<Vec<_>>>()?);
         if shuffles {
@@ -97,9 +94,6 @@ impl RowBatches {
     }
 
     /// Waits until there is a row; false after the last.
-    ///
-    /// # Errors
-    /// If a list cannot be read.
     pub(super) fn has_more(&mut self) -> io::Result<bool> {
         if self.ahead.is_empty() {
             self.ahead.extend(self.rows.next().transpose()?);

@@ -219,9 +219,6 @@ impl<R: Read> BlockSplitter<R> {
     }
 
     /// The next block. It begins with the header if it is the first one for its command.
-    ///
-    /// # Errors
-    /// If the input cannot be read.
     pub(super) fn next(&mut self, is_first_of_command: bool) -> io::Result<Option<Vec<u8>>> {
         if self.header.is_none() {
             let header =

@@ -54,9 +54,6 @@ pub(super) struct JobOptions {
 
 impl Composer {
     /// Waits until another job may exist, and returns it.
-    ///
-    /// # Errors
-    /// If the input cannot be read, or a command not be composed.
     pub(super) fn next(&mut self) -> io::Result<Option<ParallelJob>> {
         if let Some(batches) =
             self.batches.as_mut().filter(|_| std::mem::take(&mut self.options.reads_all))

@@ -143,9 +143,6 @@ impl PartialCommand {
 
 impl Editor {
     /// Applies `edit` to the value at `index`, which is empty if there is none.
-    ///
-    /// # Errors
-    /// If an expression of Perl fails.
     pub(super) fn apply(
         &mut self,
         edit: &Edit,

@@ -126,9 +126,6 @@ impl Feed {
     }
 
     /// Writes all the data to `out`.
-    ///
-    /// # Errors
-    /// Those of reading it, and of `out`.
     pub(super) fn write_to(&self, out: &mut impl Write) -> io::Result<()> {
         match self {
             Self::Block(block) => out.write_all(block),

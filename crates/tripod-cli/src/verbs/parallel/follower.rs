@@ -99,9 +99,6 @@ impl Followed {
     }
 
     /// Prints the next complete lines of `file`, and returns whether there were any.
-    ///
-    /// # Errors
-    /// If they cannot be read or written.
     pub(super) fn advance(&mut self, file: &File, mut out: impl Write) -> io::Result<bool> {
         let new_bytes = file.metadata()?.len().saturating_sub(self.read_bytes);
         let mut chunk = vec![0; new_bytes.min(CHUNK_BYTES as u64) as usize];

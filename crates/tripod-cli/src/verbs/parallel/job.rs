@@ -102,9 +102,6 @@ impl ParallelJob {
     }
 
     /// Prints new lines of the running command, and returns whether there were any.
-    ///
-    /// # Errors
-    /// If they cannot be read or written.
     pub(super) fn follow(&self) -> io::Result<bool> {
         let [followed_out, followed_err] = &mut *self.followed();
         let Some([out, err]) = self.held().streams.clone() else { return Ok(false) };
@@ -263,9 +260,6 @@ impl ParallelJob {
     }
 
     /// Writes `text` and a line end, with the tag.
-    ///
-    /// # Errors
-    /// Those of `to`.
     pub(super) fn write_line(&self, text: &OsStr, to: &mut impl Write) -> io::Result<()> {
         let line = [text.as_bytes(), b"\n"].concat();
         match self.tag.clone() {

@@ -125,9 +125,6 @@ impl List {
     }
 
     /// The next argument.
-    ///
-    /// # Errors
-    /// If the list cannot be read.
     pub(super) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut begun: Option<Vec<u8>> = None;
         while let Some(line) = self.line()? {
@@ -150,9 +147,6 @@ impl List {
     }
 
     /// The text up to the next delimiter, whatever it is.
-    ///
-    /// # Errors
-    /// If the list cannot be read.
     pub(super) fn line(&mut self) -> io::Result<Option<Vec<u8>>> {
         let delimiter = &self.syntax.delimiter;
         let (mut line, last) = (Vec::new(), delimiter[delimiter.len() - 1]);

@@ -146,9 +146,6 @@ impl ResultsTable {
     }
 
     /// Adds a command with its `values`, whose columns have `names`, and its two streams.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
     pub(super) fn add(
         &mut self,
         entry: &JoblogRow<'_>,

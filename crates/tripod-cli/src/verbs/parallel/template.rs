@@ -55,8 +55,6 @@ impl TextTemplate {
         placeholders(self.words.iter().flatten().flatten())
     }
 
-    /// # Errors
-    /// If an expression of Perl fails.
     pub(super) fn fill(
         &self,
         editor: &mut Editor,
@@ -156,9 +154,6 @@ impl LengthMeter {
     }
 
     /// The bytes that the values of `row`, the last one of `call`, add.
-    ///
-    /// # Errors
-    /// If an expression of Perl fails.
     pub(super) fn bytes_of(
         &self,
         row: Range<usize>,

@@ -96,9 +96,6 @@ impl Templates {
     }
 
     /// The files of `--results` for the two streams and the number of a command.
-    ///
-    /// # Errors
-    /// If an expression of Perl fails.
     pub(super) fn results(
         &self,
         setting: &RunSetup,

@@ -40,9 +40,6 @@ const SCRIPT: &str = concat!(
 );
 
 /// Writes the page of a run.
-///
-/// # Errors
-/// Those of `out`.
 pub(super) fn write(log: &RunLog, totals: &Totals, out: &mut dyn Write) -> io::Result<()> {
     let mut rest = PAGE;
     let mut write_until = |out: &mut dyn Write, marker: &str| {

@@ -66,9 +66,6 @@ impl Totals {
     }
 
     /// Writes the totals as one line of JSON.
-    ///
-    /// # Errors
-    /// Those of `out`.
     pub(super) fn write_json(&self, mut out: impl Write) -> io::Result<()> {
         #[derive(Serialize)]
         struct Record<'a> {

@@ -89,9 +89,6 @@ pub(super) struct SharedFiles([Option<File>; 2]);
 
 impl SharedFiles {
     /// Opens the files that exist, and returns their lengths.
-    ///
-    /// # Errors
-    /// If one cannot be opened.
     pub(super) fn open(folder: &Path) -> io::Result<(Self, [u64; 2])> {
         let open = |path: &Path| match private::open_own(path, File::options().append(true)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -118,9 +118,6 @@ impl LogWriter {
     }
 
     /// Starts the thread.
-    ///
-    /// # Errors
-    /// If the system refuses a thread.
     pub(super) fn start(
         self: &Arc<Self>,
         mut files: LogFiles,
