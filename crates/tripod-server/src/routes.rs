@@ -30,7 +30,6 @@ pub(crate) fn all() -> Vec<Arc<Route>> {
         leases::routes(),
         queues::routes(),
         queues::schedule_routes(),
-        events::routes(),
         health::routes(),
         dashboard::routes(),
         why::routes(),
@@ -39,7 +38,7 @@ pub(crate) fn all() -> Vec<Arc<Route>> {
     all.into_iter()
         .flatten()
         .chain([output::route(), workers::route(), backup::route()])
-        .chain([preview::route(), incidents::route()])
+        .chain([events::route(), preview::route(), incidents::route()])
         .map(Route::allowing_stale)
         .map(Arc::new)
         .collect()

@@ -3,6 +3,7 @@
 //! Enums are matched without a wildcard, and requests and settings are destructured in full. So a new variant or field
 //! does not compile until it is converted here.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -366,6 +367,11 @@ pub(crate) fn problem(error: QueueError) -> Problem {
 /// Converts an error in the query of a request.
 pub(crate) fn malformed(error: QueryError) -> Problem {
     Problem::new(ProblemKind::Malformed, error)
+}
+
+/// Converts an error of the server that may pass.
+pub(crate) fn unavailable(error: impl Display) -> Problem {
+    Problem::new(ProblemKind::Unavailable, error)
 }
 
 fn refused(refusal: &Refusal) -> Problem {

@@ -5,9 +5,10 @@ use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::response::Response;
 use serde::Serialize;
 use tripod::{Budget, Reservation};
-use tripod_api::{Problem, ProblemKind};
+use tripod_api::Problem;
 
 use crate::memory::{SMALL_BYTES, busy};
+use crate::wire::unavailable;
 
 /// The approximate maximum length of a list in a response. Clients get the rest with further
 /// requests.
@@ -37,12 +38,8 @@ pub(crate) fn json(
     budget: &Budget,
     has_changed: bool,
 ) -> Result<Response, Problem> {
-    let bytes = serde_json::to_vec(value).map_err(|error| {
-        Problem::new(
-            ProblemKind::Unavailable,
-            format_args!("cannot serialize the response: {error}"),
-        )
-    })?;
+    let bytes = serde_json::to_vec(value)
+        .map_err(|error| unavailable(format_args!("cannot serialize the response: {error}")))?;
     let body = if bytes.len() > SMALL_BYTES {
         // There is no await since the text was created, so each thread has at most one that is
         // not counted.
@@ -84,6 +81,7 @@ pub(crate) fn split_off_rest<T>(items: &mut Vec<T>, bytes: impl Fn(&T) -> usize)
 #[cfg(test)]
 mod tests {
     use tripod::MemoryManager;
+    use tripod_api::ProblemKind;
 
     use super::*;
 

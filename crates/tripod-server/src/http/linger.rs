@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use axum::body::Bytes;
-use axum::http::HeaderMap;
+use axum::body::{Body, Bytes, HttpBody};
+use axum::extract::Request;
 use axum::http::header::EXPECT;
 use futures_util::future::poll_fn;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::body::{Frame, Incoming, SizeHint};
 use tokio::runtime::Handle;
 
 use crate::server::Server;
@@ -26,18 +26,17 @@ const BYTES_MAX: usize = 64 << 20;
 pub(crate) struct Lingering(Option<Incoming>, Arc<Server>);
 
 impl Lingering {
-    pub(crate) fn new(body: Incoming, server: &Arc<Server>) -> Self {
-        Self(Some(body), Arc::clone(server))
-    }
-
-    /// Whether the client sends the body without being asked. With `Expect: 100-continue`, reading
+    /// Wraps the body of a request, unless its client waits to be asked for it: with `Expect: 100-continue`, reading
     /// would request it.
-    pub(crate) fn is_needed(headers: &HeaderMap) -> bool {
-        !headers.contains_key(EXPECT)
+    pub(crate) fn wrap(request: Request<Incoming>, server: &Arc<Server>) -> Request {
+        if request.headers().contains_key(EXPECT) {
+            return request.map(Body::new);
+        }
+        request.map(|body| Body::new(Self(Some(body), Arc::clone(server))))
     }
 }
 
-impl Body for Lingering {
+impl HttpBody for Lingering {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -52,11 +51,11 @@ impl Body for Lingering {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(Body::is_end_stream)
+        self.0.as_ref().is_none_or(HttpBody::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().map_or_else(SizeHint::default, Body::size_hint)
+        self.0.as_ref().map_or_else(SizeHint::default, HttpBody::size_hint)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
-use schemars::{JsonSchema, Schema, SchemaGenerator};
+use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use tripod_api::{Problem, ProblemKind};
 
@@ -165,7 +165,12 @@ fn responses(route: &Route, problem: &Value, generator: &mut SchemaGenerator) ->
     responses.into()
 }
 
-/// Returns the schema of a type, or a reference to it.
-pub(crate) fn schema_of<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
-    generator.subschema_for::<T>()
+/// The schema of a parameter that is an ID or an offset.
+pub(crate) fn whole_number() -> Value {
+    json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX })
+}
+
+/// The schema of a parameter that is a text.
+pub(crate) fn text(chars_max: usize) -> Value {
+    json!({ "type": "string", "maxLength": chars_max })
 }

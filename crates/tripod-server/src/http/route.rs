@@ -3,7 +3,6 @@
 //! The router and the OpenAPI document are generated from the same routes, and the schemas from the
 //! types of the handlers, so the document always matches the server.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -14,9 +13,11 @@ use axum::extract::{RawPathParams, Request};
 use axum::http::header::{HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{Method, StatusCode, request};
 use axum::response::Response;
+use futures_util::future::BoxFuture;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tripod::Reservation;
 use tripod::queue::cluster::Cluster;
 use tripod_api::limits::BODY_BYTES_MAX;
@@ -24,15 +25,14 @@ use tripod_api::{Problem, ProblemKind};
 
 use super::answer::{JSON, json, response};
 use super::limits::SchemaLimits;
-use super::openapi::{self, schema_of};
-use super::{body, freshness, head};
+use super::{body, freshness, head, openapi};
 use crate::access::tokens::{self, Role};
 use crate::access::{Caller, ListenerKind};
 use crate::memory::{COPIES, SMALL_BYTES};
 use crate::server::Server;
 use crate::wire;
 
-type Answer = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
+type Answer = BoxFuture<'static, Result<Response, Problem>>;
 pub(crate) type MakeSchema = fn(&mut SchemaGenerator) -> Schema;
 
 /// A request that has passed the access check.
@@ -64,7 +64,7 @@ pub(crate) struct Parameter {
     pub(crate) name: &'static str,
     pub(crate) location: &'static str,
     pub(crate) about: &'static str,
-    pub(crate) schema: serde_json::Value,
+    pub(crate) schema: Value,
     /// The limits in the schema.
     pub(crate) limits: SchemaLimits,
 }
@@ -78,7 +78,8 @@ pub(crate) struct ResponseSpec {
 }
 
 impl ResponseSpec {
-    fn json(schema: MakeSchema) -> Self {
+    fn json<T: JsonSchema>() -> Self {
+        let schema: MakeSchema = SchemaGenerator::subschema_for::<T>;
         Self { status: StatusCode::OK, content_type: JSON, schema: Some(schema) }
     }
 }
@@ -122,8 +123,7 @@ impl Route {
         R: Serialize + JsonSchema,
         F: Future<Output = Result<R, Problem>> + Send + 'static,
     {
-        let response = ResponseSpec::json(schema_of::<R>);
-        Self::new(method, path, Some(role), response, move |call, _| {
+        Self::new(method, path, Some(role), ResponseSpec::json::<R>(), move |call, _| {
             let server = Arc::clone(&call.server);
             let has_changed = call.head.method != Method::GET;
             let answer = answer(call);
@@ -143,14 +143,14 @@ impl Route {
         R: Serialize + JsonSchema + 'static,
         F: Future<Output = Result<R, Problem>> + Send + 'static,
     {
-        let response = ResponseSpec::json(schema_of::<R>);
-        let (limits, role) = (Arc::new(openapi::limits(schema_of::<T>)), role.into());
+        let schema: MakeSchema = SchemaGenerator::subschema_for::<T>;
+        let (limits, role) = (Arc::new(openapi::limits(schema)), role.into());
         let known = Arc::clone(&limits);
-        let route = Self::new(method, path, role, response, move |call, body| {
+        let route = Self::new(method, path, role, ResponseSpec::json::<R>(), move |call, body| {
             let limits = Arc::clone(&known);
             Box::pin(async move { read_and_answer(call, body, &limits, role, answer).await })
         });
-        Self { body: Some(schema_of::<T>), limits, ..route }
+        Self { body: Some(schema), limits, ..route }
     }
 
     /// A route whose response is not JSON.
@@ -222,7 +222,7 @@ impl Route {
             return self;
         }
         let about = "In a cluster: answer from this member's copy, which may be old, even without a majority.";
-        self.parameter("query", "stale", about, serde_json::json!({ "type": "boolean" }))
+        self.query("stale", about, serde_json::json!({ "type": "boolean" }))
     }
 
     pub(crate) fn status(mut self, status: StatusCode) -> Self {
@@ -230,14 +230,18 @@ impl Route {
         self
     }
 
+    pub(crate) fn query(self, name: &'static str, about: &'static str, schema: Value) -> Self {
+        self.parameter("query", name, about, schema)
+    }
+
     pub(crate) fn parameter(
         mut self,
         location: &'static str,
         name: &'static str,
         about: &'static str,
-        schema: serde_json::Value,
+        schema: Value,
     ) -> Self {
-        let limits = SchemaLimits::of(&schema, &serde_json::Value::Null);
+        let limits = SchemaLimits::of(&schema, &Value::Null);
         self.parameters.push(Parameter { name, location, about, schema, limits });
         self
     }
@@ -371,12 +375,6 @@ impl Route {
             freshness::describe(cluster, is_stale, response.headers_mut());
         }
         Ok(response.map(|body| caller.hold(body)))
-    }
-}
-
-impl std::fmt::Debug for Route {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {}", self.method, self.path)
     }
 }
 

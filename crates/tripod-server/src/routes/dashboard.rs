@@ -21,12 +21,11 @@ use tripod_text::units::whole_ms;
 
 use super::tasks::{self, search_off_thread};
 use super::why;
+use crate::access::tokens::Role;
 use crate::access::tokens::sessions::SESSION_AGE;
-use crate::access::tokens::{Role, TokenError};
 use crate::http::answer::BYTES;
 use crate::http::route::{AuthorizedRequest, Route};
-use crate::server::Server;
-use crate::wire;
+use crate::wire::{self, unavailable};
 
 /// How many errors to list.
 const ERRORS_MAX: usize = 20;
@@ -80,8 +79,7 @@ async fn code(call: AuthorizedRequest) -> Result<SignInCode, Problem> {
             "codes are given through the socket of the server, or for a token with the role admin";
         Problem::new(ProblemKind::Forbidden, detail)
     })?;
-    let code = call.server.tokens.sessions.new_code(sponsor);
-    let code = code.map_err(unavailable)?;
+    let code = call.server.tokens.sessions.new_code(sponsor).map_err(unavailable)?;
     Ok(SignInCode { code, url: call.server.url.get().cloned().unwrap_or_default() })
 }
 
@@ -93,10 +91,6 @@ async fn sign_in(call: AuthorizedRequest, SignIn { code }: SignIn) -> Result<Ses
         Problem::new(ProblemKind::Unauthorized, detail)
     })?;
     Ok(Session { token, age_max_ms: whole_ms(SESSION_AGE) })
-}
-
-fn unavailable(error: TokenError) -> Problem {
-    Problem::new(ProblemKind::Unavailable, error)
 }
 
 async fn commands(call: AuthorizedRequest) -> Result<Workload, Problem> {
@@ -137,18 +131,13 @@ fn to_api(found: &QueueSummary) -> Summary {
 
 async fn live(call: AuthorizedRequest) -> Result<Response, Problem> {
     let Some(sampler) = &call.server.sampler else {
-        return Err(Problem::new(ProblemKind::Unavailable, "the server cannot record its metrics"));
+        return Err(unavailable("the server cannot record its metrics"));
     };
     if sampler.subscriber_count() >= SUBSCRIBERS_MAX {
-        let detail = format!("{SUBSCRIBERS_MAX} clients follow the metrics already");
-        return Err(Problem::new(ProblemKind::Unavailable, detail));
+        return Err(unavailable(format!("{SUBSCRIBERS_MAX} clients follow the metrics already")));
     }
     let server = Arc::clone(&call.server);
-    Ok(http::follow(sampler).map(|body| until_stop(server, body)))
-}
-
-/// Ends a body when the server begins to stop.
-fn until_stop(server: Arc<Server>, body: Body) -> Body {
     let stopping = Box::pin(async move { server.stopping().await });
-    Body::from_stream(body.into_data_stream().take_until(stopping))
+    let until_stop = |body: Body| Body::from_stream(body.into_data_stream().take_until(stopping));
+    Ok(http::follow(sampler).map(until_stop))
 }

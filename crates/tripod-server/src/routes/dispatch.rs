@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::Request;
 use axum::http::Method;
 use axum::http::header::ALLOW;
@@ -50,10 +49,7 @@ impl RequestHandler {
     /// Adding tasks is the most frequent request. It bypasses the router and its boxed future,
     /// which saves about a sixth of the processor time of a small task.
     pub(crate) async fn answer(&self, request: Request<Incoming>) -> Result<Response, Infallible> {
-        let lingers = Lingering::is_needed(request.headers());
-        let request = request.map(|body| {
-            if lingers { Body::new(Lingering::new(body, &self.server)) } else { Body::new(body) }
-        });
+        let request = Lingering::wrap(request, &self.server);
         if request.method() != Method::POST || request.uri().path() != tasks::PATH {
             return self.router.call(request).await;
         }

@@ -7,9 +7,8 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::http::header::{CACHE_CONTROL, HeaderValue};
 use axum::response::Response;
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use serde::Serialize;
-use serde_json::json;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
@@ -20,6 +19,7 @@ use tripod_api::{EventFilter, Missed, Problem, ProblemKind, TaskEvent};
 
 use crate::access::tokens::Role;
 use crate::http::answer::streamed;
+use crate::http::openapi::{text, whole_number};
 use crate::http::route::{AuthorizedRequest, Route};
 use crate::server::Server;
 use crate::wire::{self, malformed};
@@ -29,26 +29,15 @@ const STREAM: &str = "text/event-stream";
 /// The longest silence on a stream, shorter than the timeouts of usual proxies.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
-pub(crate) fn routes() -> Vec<Route> {
-    let events = Route::raw("/v1/events", Some(Role::Read), STREAM, events)
+pub(crate) fn route() -> Route {
+    Route::raw("/v1/events", Some(Role::Read), STREAM, events)
         .about(
             "Stream an event `task` for each change of a task, and `missed` if events were \
              dropped.",
         )
-        .parameter(
-            "query",
-            "queue",
-            "Only events of tasks in this queue.",
-            json!({ "type": "string", "maxLength": QUEUE_CHARS_MAX }),
-        )
-        .parameter(
-            "query",
-            "task",
-            "Only events of this task.",
-            json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX }),
-        )
-        .errors(&[ProblemKind::UnknownQueue]);
-    vec![events]
+        .query("queue", "Only events of tasks in this queue.", text(QUEUE_CHARS_MAX))
+        .query("task", "Only events of this task.", whole_number())
+        .errors(&[ProblemKind::UnknownQueue])
 }
 
 fn covers(filter: &EventFilter, change: &Change) -> bool {
@@ -66,18 +55,16 @@ async fn events(call: AuthorizedRequest) -> Result<Response, Problem> {
     let subscriber =
         Subscriber { gaps, changes: call.server.queue.changes(), filter, server: call.server };
     // Tells the client that it receives all events from now on.
-    let begin = match call.head.headers.contains_key("last-event-id") {
+    let begin = if call.head.headers.contains_key("last-event-id") {
         // The client has reconnected, and earlier events are not stored.
-        true => event("missed", None, &Missed { missed: 0 }),
-        false => Bytes::from_static(b": every change from now on\n\n"),
+        event("missed", None, &Missed { missed: 0 })
+    } else {
+        Bytes::from_static(b": every change from now on\n\n")
     };
-    let events = stream::unfold((Some(begin), subscriber), async |(begin, mut subscriber)| {
-        let event = match begin {
-            Some(begin) => begin,
-            None => subscriber.next().await?,
-        };
-        Some((Ok::<_, Infallible>(event), (None, subscriber)))
+    let later = stream::unfold(subscriber, async |mut subscriber| {
+        Some((subscriber.next().await?, subscriber))
     });
+    let events = stream::iter([begin]).chain(later).map(Ok::<_, Infallible>);
     let mut response = streamed(STREAM, Body::from_stream(events));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)

@@ -13,6 +13,7 @@ use crate::http::answer::{JSON, response};
 use crate::http::route::{AuthorizedRequest, Route};
 use crate::members::own_status;
 use crate::server::Server;
+use crate::wire::unavailable;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
@@ -48,16 +49,14 @@ async fn alive(_: AuthorizedRequest) -> Result<Response, Problem> {
 
 async fn ready(call: AuthorizedRequest) -> Result<Response, Problem> {
     if call.server.is_stopping() {
-        return Err(Problem::new(ProblemKind::Unavailable, "the server is stopping"));
+        return Err(unavailable("the server is stopping"));
     }
     if let Some(cluster) = call.server.cluster() {
         return match cluster.check() {
             Ok(()) => Ok(response(TEXT, "ready\n")),
             // This route needs no token, so its response must not name the other members.
             Err(_) => Err(match own_status(cluster).and_then(|status| status.trouble) {
-                Some(trouble) if cluster.status().spare().is_some() => {
-                    Problem::new(ProblemKind::Unavailable, trouble)
-                }
+                Some(trouble) if cluster.status().spare().is_some() => unavailable(trouble),
                 _ => Problem::new(
                     ProblemKind::NoMajority,
                     "this member reaches no majority, or is behind",
@@ -66,7 +65,7 @@ async fn ready(call: AuthorizedRequest) -> Result<Response, Problem> {
         };
     }
     let asked = check_disk(&call.server).await.and(check_writer(&call.server.queue).await);
-    asked.map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
+    asked.map_err(unavailable)?;
     Ok(response(TEXT, "ready\n"))
 }
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use axum::http::Method;
-use futures_util::future::{Either, join_all, select};
+use futures_util::future::join_all;
 use tripod::queue::{self, Answers, Claim, QueueError, Refusal, Table, TaskId};
 use tripod_api::{
     Completions, Failures, Heartbeats, LeaseRequest, Leases, Problem, ProblemKind, Releases,
@@ -61,7 +61,7 @@ async fn lease(call: AuthorizedRequest, request: LeaseRequest) -> Result<Leases,
         return Err(Problem::new(ProblemKind::Invalid, detail));
     }
     if call.server.is_stopping() {
-        return Err(Problem::new(ProblemKind::Unavailable, "the server is stopping; retry later"));
+        return Err(wire::unavailable("the server is stopping; retry later"));
     }
     // The memory of the body is not needed while waiting for tasks.
     drop(call.memory);
@@ -87,15 +87,10 @@ async fn lease(call: AuthorizedRequest, request: LeaseRequest) -> Result<Leases,
     let leases = if wait.is_zero() || !at_once.as_ref().is_ok_and(Vec::is_empty) {
         at_once
     } else {
-        let leased = std::pin::pin!(queue.lease(&wanted));
-        match select(
-            leased,
-            std::pin::pin!(call.server.sleep_while_connected(wait.min(WAIT_LONGEST))),
-        )
-        .await
-        {
-            Either::Left((leases, _)) => leases,
-            Either::Right((slept, _)) => slept.map(|()| Ok(Vec::new()))?,
+        tokio::select! {
+            biased;
+            leases = queue.lease(&wanted) => leases,
+            slept = call.server.sleep_while_connected(wait.min(WAIT_LONGEST)) => slept.map(|()| Ok(Vec::new()))?,
         }
     };
     let leases = leases.map_err(wire::problem)?;

@@ -1,12 +1,12 @@
 //! The routes that show and change a cluster.
 
 use axum::http::{Method, StatusCode};
-use serde_json::json;
 use tripod::queue::cluster::{Cluster, MemberStatus};
 use tripod_api::{Invitation, Member, Problem, ProblemKind};
 
 use crate::access::tokens::sessions::Sponsor;
 use crate::access::tokens::{Replacement, Role};
+use crate::http::openapi::text;
 use crate::http::route::{AuthorizedRequest, Route};
 use crate::members::invitation;
 use crate::wire;
@@ -15,9 +15,8 @@ const TOKENS: &str = "/v1/cluster/tokens";
 
 pub(crate) fn routes() -> Vec<Route> {
     let named = |route: Route| {
-        let name = json!({ "type": "string", "maxLength": 64 });
         route
-            .parameter("path", "name", "The name of the member.", name)
+            .parameter("path", "name", "The name of the member.", text(64))
             .status(StatusCode::NO_CONTENT)
     };
     let all = [

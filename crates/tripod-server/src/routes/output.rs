@@ -20,10 +20,11 @@ use crate::access::tokens::Role;
 use crate::commands::command_queue::stored_command;
 use crate::commands::{TaskAttempt, output_log};
 use crate::http::answer::{BYTES, streamed};
+use crate::http::openapi::whole_number;
 use crate::http::route::{AuthorizedRequest, Route};
 use crate::members::transport::Topic;
 use crate::server::Server;
-use crate::wire::malformed;
+use crate::wire::{malformed, unavailable};
 use crate::worker;
 
 /// The size of the parts in which files are read.
@@ -36,20 +37,13 @@ pub(crate) fn route() -> Route {
     let route = Route::raw("/v1/tasks/{id}/output", Some(Role::Read), BYTES, output);
     tasks::with_task_id(route)
         .about("Get the output of the last attempt of a command.")
-        .parameter(
-            "query",
+        .query(
             "stream",
             "The stream, if the command splits its output; default: out.",
             json!({ "enum": ["out", "err"] }),
         )
-        .parameter(
-            "query",
-            "from",
-            "How many bytes to skip.",
-            json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX }),
-        )
-        .parameter(
-            "query",
+        .query("from", "How many bytes to skip.", whole_number())
+        .query(
             "follow",
             "Continue with new output until the task has ended.",
             json!({ "type": "boolean" }),
@@ -73,9 +67,7 @@ async fn output(call: AuthorizedRequest) -> Result<Response, Problem> {
     };
     // Check first that the output is available. Once the response has begun, an error can only cut it off.
     if call.server.membership.is_some() && task.attempts > 0 {
-        let (part, _) = fetch(&call.server, &task, position)
-            .await
-            .map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
+        let (part, _) = fetch(&call.server, &task, position).await.map_err(unavailable)?;
         let is_joined = stored_command(&task).is_some_and(|stored| !stored.command.splits_output);
         if part.is_empty()
             && is_joined

@@ -14,6 +14,7 @@ use tripod_api::{
 use crate::access::tokens::Role;
 use crate::commands::command_queue;
 use crate::http::answer::split_off_rest;
+use crate::http::openapi::{text, whole_number};
 use crate::http::route::{AuthorizedRequest, Route};
 use crate::wire::{self, malformed};
 use crate::worker;
@@ -72,8 +73,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "Wait until a task has ended or the timeout has passed, then return it like \
              `/v1/tasks/{id}`.",
         )
-        .parameter(
-            "query",
+        .query(
             "timeout_ms",
             "How long to wait; default: 30 s.",
             json!({ "type": "integer", "minimum": 0, "maximum": WAIT_MAX.as_millis() as u64 }),
@@ -115,22 +115,21 @@ const SELECTED: &[ProblemKind] =
     &[ProblemKind::UnknownQueue, ProblemKind::UnknownTask, ProblemKind::WrongState];
 
 pub(crate) fn with_task_id(route: Route) -> Route {
-    let schema = json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX });
-    route.parameter("path", "id", "The ID of the task.", schema)
+    route.parameter("path", "id", "The ID of the task.", whole_number())
 }
 
 /// The parameters of [`TaskQuery::from_query`] for a page of tasks.
 fn filtered(route: Route) -> Route {
     let limit = json!({ "type": "integer", "minimum": 1, "maximum": LIMIT_MAX });
-    let cursor = json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX });
-    matching(route)
-        .parameter("query", "limit", "The maximum number of tasks; default: 100.", limit)
-        .parameter("query", "cursor", "The `next` of the previous page.", cursor)
+    matching(route).query("limit", "The maximum number of tasks; default: 100.", limit).query(
+        "cursor",
+        "The `next` of the previous page.",
+        whole_number(),
+    )
 }
 
 /// The parameters of [`TaskQuery::from_query`] that select tasks.
 pub(crate) fn matching(route: Route) -> Route {
-    let text = |chars_max| json!({ "type": "string", "maxLength": chars_max });
     let time =
         || json!({ "type": "string", "format": "date-time", "maxLength": limits::TIME_CHARS_MAX });
     let states = json!({ "enum": tripod_api::TaskState::ALL });
@@ -140,30 +139,27 @@ pub(crate) fn matching(route: Route) -> Route {
     let label = json!({ "type": "string", "pattern": "^[^:]*:", "maxLength": label_chars_max });
     let labels = json!({ "type": "array", "maxItems": limits::LABELS_MAX, "items": label });
     route
-        .parameter("query", "queue", "In this queue.", text(limits::QUEUE_CHARS_MAX))
-        .parameter("query", "state", "Only tasks in this state; repeatable.", states)
-        .parameter("query", "kind", "Of this kind.", text(limits::NAME_CHARS_MAX))
-        .parameter(
-            "query",
+        .query( "queue", "In this queue.", text(limits::QUEUE_CHARS_MAX))
+        .query( "state", "Only tasks in this state; repeatable.", states)
+        .query( "kind", "Of this kind.", text(limits::NAME_CHARS_MAX))
+        .query(
             "label",
             "Only tasks with this label, as name:value; repeatable.",
             labels,
         )
-        .parameter(
-            "query",
+        .query(
             "search",
             "Only tasks with this text in their kind, keys, labels, command, payload, progress, result, or \
              the worker or error of an attempt. Letter case and the escapes and spacing of JSON do not matter.",
             text(limits::NAME_CHARS_MAX),
         )
-        .parameter(
-            "query",
+        .query(
             "error",
             "Only tasks whose last error is of the same group as this one, as in the summary.",
             text(limits::NAME_CHARS_MAX),
         )
-        .parameter("query", "added_from", "Only tasks added at this time or later.", time())
-        .parameter("query", "added_before", "Added before.", time())
+        .query( "added_from", "Only tasks added at this time or later.", time())
+        .query( "added_before", "Added before.", time())
 }
 
 pub(crate) async fn add(
@@ -281,8 +277,7 @@ pub(crate) async fn search_off_thread<T: Send + 'static>(
 ) -> Result<T, Problem> {
     let queue = call.server.queue.clone();
     let found = tokio::task::spawn_blocking(move || search(&queue)).await;
-    let found = found.map_err(|error| Problem::new(ProblemKind::Unavailable, error))?;
-    found.map_err(wire::problem)
+    found.map_err(wire::unavailable)?.map_err(wire::problem)
 }
 
 pub(crate) fn query(call: &AuthorizedRequest) -> Result<TaskQuery, Problem> {
@@ -361,19 +356,17 @@ async fn wait(call: AuthorizedRequest) -> Result<Task, Problem> {
 }
 
 fn timeout(query: &str) -> Result<Duration, QueryError> {
-    let Some((name, value)) = query.split_once('=') else {
-        return match query {
-            "" => Ok(WAIT),
-            name => Err(QueryError::Unknown { name: name.to_owned(), known: "timeout_ms" }),
-        };
-    };
-    if name != "timeout_ms" {
-        return Err(QueryError::Unknown { name: name.to_owned(), known: "timeout_ms" });
+    if query.is_empty() {
+        return Ok(WAIT);
     }
+    let Some(value) = query.strip_prefix("timeout_ms=") else {
+        let name = query.split_once('=').map_or(query, |(name, _)| name).to_owned();
+        return Err(QueryError::Unknown { name, known: "timeout_ms" });
+    };
     let timeout = value.parse().map(Duration::from_millis);
     timeout.ok().filter(|timeout| *timeout <= WAIT_MAX).ok_or_else(|| {
         let problem = format!("it must be a number from 0 to {}", WAIT_MAX.as_millis());
-        QueryError::invalid(name, value, problem)
+        QueryError::invalid("timeout_ms", value, problem)
     })
 }
 
