@@ -105,13 +105,7 @@ impl Caller {
     /// Whether the caller may run commands on the server's machine: through the socket, or with the
     /// role admin. A local connection is not enough.
     pub(crate) fn may_run_commands(&self) -> bool {
-        match &self.credential {
-            Credential::Owner | Credential::Session(_) => true,
-            Credential::Anonymous => false,
-            Credential::Token(token) => {
-                self.tokens.renew(token).is_some_and(|token| token.roles.contains(&Role::Admin))
-            }
-        }
+        !matches!(self.credential, Credential::Anonymous) && self.has(Role::Admin)
     }
 
     /// Whether the caller may send requests that need this role.
@@ -133,7 +127,7 @@ impl Caller {
         match &self.credential {
             Credential::Owner => Some(Sponsor::Owner),
             Credential::Token(token) if self.may_run_commands() => {
-                Some(Sponsor::Token(token.hash().into()))
+                Some(Sponsor::Token(token.sha256[..].into()))
             }
             _ => None,
         }
@@ -247,15 +241,12 @@ fn refuse_pages(listener_kind: ListenerKind, headers: &HeaderMap) -> Result<(), 
 
 /// The token of a request. Behind a proxy that asks for a password, `Authorization` belongs to the proxy.
 fn bearer(headers: &HeaderMap) -> Option<&str> {
-    if let Some(token) = text(headers, TOKEN) {
+    let text = |name: HeaderName| headers.get(name)?.to_str().ok();
+    if let Some(token) = text(TOKEN) {
         return Some(token.trim());
     }
-    let (scheme, token) = text(headers, AUTHORIZATION)?.split_once(' ')?;
+    let (scheme, token) = text(AUTHORIZATION)?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
-}
-
-fn text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
-    headers.get(name)?.to_str().ok()
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ pub fn read(directory: &Path) -> Result<(Seed, Vec<u8>), BackupDirectoryError> {
     check_own(directory)?;
     let seed = Seed::read(directory)?;
     let tokens = match seed.settings() {
-        _ if !is_member(directory) => tokens::export(directory)?,
+        _ if !is_member(directory) => tokens::export(directory, &[])?,
         [] => tokens::NONE.into(),
         settings => settings.to_vec(),
     };

@@ -10,11 +10,10 @@
 //! [`supervisor::split`](tripod_os::process::supervisor::split), and no other code may start children.
 
 use std::ffi::OsString;
-use std::future::Future;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc as thread_mpsc};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tripod::{MetricsCollector, Priority};
@@ -88,7 +87,6 @@ pub struct CommandEnd {
     pub signal: Option<i32>,
     /// Why the command did not succeed, as a phrase.
     pub reason: Option<String>,
-    pub started: SystemTime,
     /// How long it ran. If it was rerun for memory, this and the following fields describe the last
     /// run.
     pub wall_time: Duration,
@@ -151,7 +149,6 @@ pub struct KeptOutput {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RunningCommand {
     pub attempt: TaskAttempt,
-    pub started: Instant,
     pub used_bytes: u64,
 }
 
@@ -171,20 +168,11 @@ struct Load {
     used: usize,
 }
 
-impl Load {
-    fn capacity(self) -> usize {
-        self.slots.saturating_sub(self.used)
-    }
-}
-
 impl CommandThread {
     /// Starts the thread that runs commands.
     ///
     /// The thread keeps a copy of each file descriptor that is open now, so call this before there
     /// are connections.
-    ///
-    /// # Errors
-    /// If the directory for output cannot be created, or the system refuses a thread.
     pub fn start(settings: CommandSettings) -> io::Result<Self> {
         private::create_folders(&settings.folder)?;
         let (requests, receiver) = mpsc::unbounded_channel();
@@ -202,8 +190,8 @@ impl CommandThread {
     /// few more so that one is always ready. Cancel-safe; waits forever after a stop.
     pub async fn until_capacity(&self) -> usize {
         let mut loads = self.load.subscribe();
-        let load = loads.wait_for(|load| load.capacity() > 0).await;
-        load.expect("the sender is ours").capacity()
+        let load = loads.wait_for(|load| load.slots > load.used).await.expect("the sender is ours");
+        load.slots - load.used
     }
 
     /// Submits a command; it waits until there is room.
@@ -216,7 +204,7 @@ impl CommandThread {
         let is_stopped = self.requests.send(request).is_err();
         async move {
             let lost = if is_stopped { Ending::NotStarted } else { Ending::Error };
-            end.await.unwrap_or_else(|_| CommandEnd::without_a_run(lost, None))
+            end.await.unwrap_or_else(|_| CommandEnd::without_a_run(lost))
         }
     }
 
@@ -254,18 +242,17 @@ impl CommandThread {
 
 impl CommandEnd {
     /// The end of a command that did not run, or whose result is unknown.
-    fn without_a_run(ending: Ending, reason: Option<String>) -> Self {
-        let reason = reason.unwrap_or_else(|| match ending {
-            Ending::Cancelled => "cancelled before it started".to_owned(),
-            Ending::NotStarted => "the server was stopped before it started".to_owned(),
-            _ => "the server lost track of the command".to_owned(),
-        });
+    fn without_a_run(ending: Ending) -> Self {
+        let reason = match ending {
+            Ending::Cancelled => "cancelled before it started",
+            Ending::NotStarted => "the server was stopped before it started",
+            _ => "the server lost track of the command",
+        };
         Self {
             ending,
             exit_code: None,
             signal: None,
-            reason: Some(reason),
-            started: SystemTime::now(),
+            reason: Some(reason.to_owned()),
             wall_time: Duration::ZERO,
             user_time: Duration::ZERO,
             system_time: Duration::ZERO,

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use tripod::queue::cluster::{FOLDER, is_member};
 use tripod_os::private::{self, open_folder, open_plain, path_of};
+use tripod_os::process::procfs;
 
 use crate::access::tokens;
 use crate::commands::output_log;
@@ -29,6 +30,17 @@ pub enum DirectoryError {
 pub fn is_in_use(directory: &Path) -> bool {
     let lock = File::open(directory.join("log.lock"));
     lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
+/// The ID of the process that last used the directory. If both processes of that server were killed at the same time,
+/// its commands still run, and would run twice.
+pub(crate) fn last_server(directory: &Path) -> Option<i32> {
+    fs::read_to_string(directory.join("log.lock")).ok()?.trim().parse().ok()
+}
+
+/// Whether the last server has ended, but the system has not released its lock yet.
+pub(crate) fn is_ending(directory: &Path) -> bool {
+    last_server(directory).is_none_or(|server| !procfs::is_alive(server))
 }
 
 /// Refuses a directory that is in use, and that of another user, whose server could not read new files.
@@ -72,9 +84,6 @@ pub(crate) enum Closed {
 }
 
 /// Removes the access of other users to a directory and to the server's files in it.
-///
-/// # Errors
-/// If the directory cannot be read.
 pub(crate) fn close(directory: &Path) -> io::Result<Closed> {
     let folder = match File::open(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Closed::Already),

@@ -7,7 +7,7 @@ use std::num::NonZeroUsize;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
@@ -38,7 +38,6 @@ use crate::{Options, ServeError, demand, worker};
 use listeners::{ConnectionContext, Listeners, listener_kind};
 
 mod joining;
-mod leftovers;
 mod listeners;
 
 /// How long to wait for the lock of a killed server, and between two attempts.
@@ -71,7 +70,7 @@ pub fn run(
     joining::check_directory(options)?;
     let closed = directory::close(&options.directory);
     let note = DirectoryNote { directory: &options.directory, closed };
-    let last = leftovers::last_server(&options.directory);
+    let last = directory::last_server(&options.directory);
     // Before the address is bound, so that a second server on the same directory reports that
     // conflict first.
     joining::join(options)?;
@@ -125,7 +124,7 @@ fn open_queue(options: &Options) -> Result<Opened, ServeError> {
         let queue = queue.election_timeout(options.member.election_timeout);
         match Membership::open(directory, queue.memory_bytes_max(memory_bytes_max)) {
             Err(MemberError::Open(OpenError::Log(LogError::InUse { .. })))
-                if leftovers::is_ending(directory) && start.elapsed() < LOCK_PATIENCE =>
+                if directory::is_ending(directory) && start.elapsed() < LOCK_PATIENCE =>
             {
                 std::thread::sleep(LOCK_PAUSE);
             }
@@ -227,7 +226,7 @@ fn create_server(
         openapi: openapi::document(routes.iter().map(AsRef::as_ref)).to_string(),
         memory: BodyBudgets::new(capacity::own_memory_bytes().unwrap_or(0) / 8),
         is_stopping: watch::Sender::new(false),
-        commands_held: Mutex::new(None),
+        commands_held: watch::Sender::new(None),
         demands: demand::Demands::new(),
         is_disk_full: AtomicBool::new(false),
     })
@@ -274,10 +273,7 @@ async fn failure(server: &Server) -> ServeError {
 
 /// Watches the tokens for changes, so that the open requests of a removed token end.
 async fn follow_tokens(server: Arc<Server>) {
-    tokio::select! {
-        () = server.tokens.follow() => {}
-        () = server.stopping() => {}
-    }
+    server.unless_stopping(server.tokens.follow()).await;
 }
 
 /// Finishes the open requests, stops the commands and closes the queue.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -39,7 +39,7 @@ pub(crate) struct Server {
     pub(crate) memory: BodyBudgets,
     pub(crate) is_stopping: watch::Sender<bool>,
     /// Why commands cannot run; `None` if they can.
-    pub(crate) commands_held: Mutex<Option<String>>,
+    pub(crate) commands_held: watch::Sender<Option<String>>,
     /// Whether a write has failed because the disk was full, and none has succeeded since.
     pub(crate) is_disk_full: AtomicBool,
 }
@@ -78,7 +78,7 @@ impl Server {
 
     /// Sleeps on behalf of a client that waits for a change.
     ///
-    /// As soon as this member loses contact with the majority, since it would miss the change.
+    /// Fails as soon as this member loses contact with the majority, since it would miss the change.
     pub(crate) async fn sleep_while_connected(&self, duration: Duration) -> Result<(), Problem> {
         let Some(cluster) = self.cluster() else {
             self.sleep(duration).await;
@@ -87,6 +87,14 @@ impl Server {
         tokio::select! {
             () = self.sleep(duration) => Ok(()),
             outage = cluster.cut_off() => Err(crate::wire::problem(outage)),
+        }
+    }
+
+    /// Runs `work`; returns `None` if the server begins to stop first.
+    pub(crate) async fn unless_stopping<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            done = work => Some(done),
+            () = self.stopping() => None,
         }
     }
 

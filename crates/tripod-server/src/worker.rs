@@ -7,8 +7,8 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::ffi::OsStr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use serde_json::json;
@@ -120,9 +120,8 @@ pub(crate) async fn take_over(server: &Server) -> bool {
         // So that `/readyz` checks whether there is free space again.
         server.is_disk_full.store(true, Ordering::Relaxed);
     }
-    let mut held = server.commands_held.lock().unwrap_or_else(PoisonError::into_inner);
-    *held = error.map(|error| error.to_string());
-    held.is_none()
+    server.commands_held.send_replace(error.as_ref().map(QueueError::to_string));
+    error.is_none()
 }
 
 fn warn(error: &QueueError) {

@@ -20,7 +20,7 @@ use tripod_api::Time;
 use tripod_os::private;
 
 pub use cluster::Replacement;
-pub(crate) use cluster::{export, export_with};
+pub(crate) use cluster::export;
 pub(crate) use current::{AGE_MAX, Tokens};
 
 mod cluster;
@@ -72,13 +72,7 @@ pub struct Token {
     pub roles: Vec<Role>,
     pub added_at: Time,
     /// SHA-256 of the text. A slow hash is only needed for passwords, and this has 256 random bits.
-    sha256: String,
-}
-
-impl Token {
-    pub(crate) fn hash(&self) -> &str {
-        &self.sha256
-    }
+    pub(super) sha256: String,
 }
 
 /// The tokens of a server, as they are stored.
@@ -115,13 +109,15 @@ pub enum TokenError {
 }
 
 impl TokenSet {
-    /// The state of a directory without the file, where no token was ever created.
-    const NEVER: Self = Self { tokens: Vec::new(), is_open: true };
-
     /// Reads the tokens of a single server.
     pub fn read(directory: &Path) -> Result<Self, TokenError> {
         directory.metadata().map_err(|error| TokenError::File { path: directory.into(), error })?;
-        Ok(read(&path(directory))?.unwrap_or(Self::NEVER))
+        Self::in_directory(directory)
+    }
+
+    /// A directory without the file has never had a token, and needs none.
+    fn in_directory(directory: &Path) -> Result<Self, TokenError> {
+        Ok(read(&path(directory))?.unwrap_or(Self { tokens: Vec::new(), is_open: true }))
     }
 
     /// Creates a token and returns its text, which is not stored.
@@ -175,9 +171,6 @@ pub(crate) fn has_any(text: &[u8]) -> bool {
 }
 
 /// Gives the directory of a single server the tokens of a backup.
-///
-/// # Errors
-/// [`TokenError`], if the text is not that of tokens, or the file cannot be written.
 pub(crate) fn import(directory: &Path, text: &[u8]) -> Result<(), TokenError> {
     let stored: TokenSet = serde_json::from_slice(text)?;
     private::write_json(directory, &path(directory), &stored)
@@ -194,7 +187,7 @@ pub fn change_file<T>(
     let folder = File::open(directory).map_err(failed)?;
     // Otherwise, one of two simultaneous changes could be lost. The lock ends with the file handle.
     folder.lock().map_err(failed)?;
-    let mut stored = read(&path)?.unwrap_or(TokenSet::NEVER);
+    let mut stored = TokenSet::in_directory(directory)?;
     let changed = change(&mut stored)?;
     private::write_json(directory, &path, &stored).map_err(failed)?;
     Ok(changed)

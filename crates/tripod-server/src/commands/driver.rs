@@ -201,7 +201,7 @@ impl Driver {
             Ok(end) => self.in_flight.push(Box::pin(async move { (number, end.await) })),
             Err(error) => {
                 tracing::debug!(%error, "not started");
-                self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted, None));
+                self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted));
             }
         }
     }
@@ -239,7 +239,7 @@ impl Driver {
         self.pending
             .insert(number, PendingCommand { command, need, runs: 0, requested_end: None, reply });
         match self.stopping {
-            Some(_) => self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted, None)),
+            Some(_) => self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted)),
             None => self.waiting.push_back(number),
         }
     }
@@ -254,7 +254,7 @@ impl Driver {
             && let Some(place) = self.waiting.iter().position(|waiting| *waiting == number)
         {
             self.waiting.remove(place);
-            self.conclude(number, CommandEnd::without_a_run(Ending::Cancelled, None));
+            self.conclude(number, CommandEnd::without_a_run(Ending::Cancelled));
         }
     }
 
@@ -262,11 +262,7 @@ impl Driver {
         let running = self.runner.monitor().running().into_iter();
         let known = running.filter_map(|command| {
             let attempt = self.pending.get(&command.number)?.command.attempt;
-            Some(RunningCommand {
-                attempt,
-                started: command.started,
-                used_bytes: command.used_bytes,
-            })
+            Some(RunningCommand { attempt, used_bytes: command.used_bytes })
         });
         known.collect()
     }
@@ -309,7 +305,7 @@ impl Driver {
         stopping.due = stopping.due.map(|planned| planned.min(due));
         stopping.replies.extend(reply);
         for number in std::mem::take(&mut self.waiting) {
-            self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted, None));
+            self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted));
         }
         // The scheduler would return the commands that have not started only after all running ones
         // have ended.
@@ -403,11 +399,13 @@ impl PendingCommand {
 
     fn end_without_a_run(&self, no_result: NoResult) -> CommandEnd {
         match no_result {
-            NoResult::Lost(reason) => CommandEnd::without_a_run(Ending::Error, Some(reason)),
-            NoResult::NotRun if self.requested_end == Some(Ending::Cancelled) => {
-                CommandEnd::without_a_run(Ending::Cancelled, None)
+            NoResult::Lost(reason) => {
+                CommandEnd { reason: Some(reason), ..CommandEnd::without_a_run(Ending::Error) }
             }
-            NoResult::NotRun => CommandEnd::without_a_run(Ending::NotStarted, None),
+            NoResult::NotRun if self.requested_end == Some(Ending::Cancelled) => {
+                CommandEnd::without_a_run(Ending::Cancelled)
+            }
+            NoResult::NotRun => CommandEnd::without_a_run(Ending::NotStarted),
         }
     }
 
@@ -434,7 +432,6 @@ impl PendingCommand {
             exit_code: finished.outcome.exit_code(),
             signal: finished.outcome.signal(),
             reason,
-            started: finished.started,
             wall_time: finished.wall_time,
             user_time: finished.user_time,
             system_time: finished.system_time,

@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -137,7 +136,7 @@ pub(super) struct ConnectionContext {
 impl ConnectionContext {
     /// Accepts connections from the socket until the server stops.
     pub(super) async fn accept_at_socket(self, listener: UnixListener) {
-        while let Some(accepted) = self.unless_stopping(listener.accept()).await {
+        while let Some(accepted) = self.server.unless_stopping(listener.accept()).await {
             match accepted {
                 Ok((stream, _)) => drop(tokio::spawn(self.clone().serve(stream))),
                 Err(error) => wait_on_shortage(&error).await,
@@ -147,7 +146,7 @@ impl ConnectionContext {
 
     /// Accepts connections from a TCP address until the server stops.
     pub(super) async fn accept_at_address(self, listener: TcpListener) {
-        while let Some(accepted) = self.unless_stopping(listener.accept()).await {
+        while let Some(accepted) = self.server.unless_stopping(listener.accept()).await {
             match accepted {
                 Ok((stream, _)) => {
                     // Responses are written at once, so Nagle's algorithm would only delay them.
@@ -162,13 +161,6 @@ impl ConnectionContext {
                 }
                 Err(error) => wait_on_shortage(&error).await,
             }
-        }
-    }
-
-    async fn unless_stopping<T>(&self, accept: impl Future<Output = T>) -> Option<T> {
-        tokio::select! {
-            accepted = accept => Some(accepted),
-            () = self.server.stopping() => None,
         }
     }
 
@@ -193,10 +185,10 @@ impl ConnectionContext {
         builder.max_buf_size(HEAD_BYTES_MAX);
         let connection = builder.serve_connection(TokioIo::new(stream), service);
         let mut connection = std::pin::pin!(connection);
-        let stopping = std::pin::pin!(self.server.stopping());
-        let ended = match select(connection.as_mut(), stopping).await {
-            Either::Left((ended, _)) => ended,
-            Either::Right(_) => {
+        let ended = tokio::select! {
+            biased;
+            ended = connection.as_mut() => ended,
+            () = self.server.stopping() => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }

@@ -105,7 +105,7 @@ impl Formation<'_> {
             sleep(pause).await;
             pause = (2 * pause).min(PAUSE[1]);
         }
-        let settings = tokens::export_with(self.directory, &tokens).map_err(MemberError::from)?;
+        let settings = tokens::export(self.directory, &tokens).map_err(MemberError::from)?;
         if self.needs_tokens && !tokens::has_any(&settings) {
             return Err(JoinError::NoTokens);
         }

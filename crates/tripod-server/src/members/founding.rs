@@ -30,7 +30,7 @@ pub fn new_cluster(
     }
     check_own(directory)?;
     let (identity, mut seed) = (Identity::new(name, address)?, Seed::read(directory)?);
-    seed.set_settings(&tokens::export(directory)?);
+    seed.set_settings(&tokens::export(directory, &[])?);
     convert(directory, seed, &identity)
 }
 

@@ -179,14 +179,9 @@ async fn admit(cluster: &Cluster, links: &Links, new: Member) -> io::Result<Vec<
     // A server that states a wrong address must not replace the member that really has it.
     let found =
         tokio::time::timeout(super::formation::LOOK_TIMEOUT, links.meet(&new.address)).await;
-    match found.map_err(io::Error::from).flatten() {
-        Ok(found) if found.key == new.key => {}
-        Ok(_) => {
-            return Err(io::Error::other(format!("it finds another server at {}", new.address)));
-        }
-        Err(error) => {
-            return Err(io::Error::other(format!("it cannot reach {}: {error}", new.address)));
-        }
+    let unreachable = |error| io::Error::other(format!("it cannot reach {}: {error}", new.address));
+    if found.map_err(io::Error::from).flatten().map_err(unreachable)?.key != new.key {
+        return Err(io::Error::other(format!("it finds another server at {}", new.address)));
     }
     let mut members = cluster.status().members.into_iter().map(|status| status.member);
     if let Some(old) = members.find(|old| old.address == new.address && old.key != new.key) {

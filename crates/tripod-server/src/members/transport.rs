@@ -173,7 +173,13 @@ impl Links {
     /// member's key.
     async fn connect(&self, to: &Member) -> io::Result<TlsStream<TcpStream>> {
         let known = self.addresses.known(&to.address);
-        let attempt = async |address| (address, self.connect_at(to, address).await);
+        let attempt = async |address| {
+            let stream = self.shake_hands(address).await?;
+            if *tls::key_of(stream.get_ref().1)? != *to.key {
+                return Err(io::Error::other("a server with another key is at its address"));
+            }
+            Ok((address, stream))
+        };
         let mut attempts: FuturesUnordered<_> = known.iter().copied().map(attempt).collect();
         let mut look_up = std::pin::pin!(self.addresses.look_up(&to.address));
         let (mut is_looking, mut failure) = (true, None);
@@ -186,8 +192,8 @@ impl Links {
                         Err(error) => failure = failure.or(Some(error)),
                     }
                 }
-                Some((address, connected)) = attempts.next() => match connected {
-                    Ok(stream) => {
+                Some(connected) = attempts.next() => match connected {
+                    Ok((address, stream)) => {
                         self.addresses.note_worked(&to.address, address);
                         return Ok(stream);
                     }
@@ -196,18 +202,6 @@ impl Links {
                 else => return Err(failure.unwrap_or_else(|| io::Error::other(NO_ADDRESS))),
             }
         }
-    }
-
-    async fn connect_at(
-        &self,
-        to: &Member,
-        address: SocketAddr,
-    ) -> io::Result<TlsStream<TcpStream>> {
-        let stream = self.shake_hands(address).await?;
-        if *tls::key_of(stream.get_ref().1)? != *to.key {
-            return Err(io::Error::other("a server with another key is at its address"));
-        }
-        Ok(stream)
     }
 
     async fn shake_hands(&self, address: SocketAddr) -> io::Result<TlsStream<TcpStream>> {

@@ -1,6 +1,5 @@
 //! The route that lists incidents, for the dashboard and `tripod top`.
 
-use std::sync::PoisonError;
 use std::time::{Duration, SystemTime};
 
 use axum::http::Method;
@@ -25,7 +24,7 @@ async fn list(call: AuthorizedRequest) -> Result<Incidents, Problem> {
     let server = &call.server;
     let troubles = tasks::search_off_thread(&call, |queue| Ok(queue.troubles())).await?;
     let (workers, now) = (workers::all(server).await, Timestamp::from(SystemTime::now()));
-    let held = server.commands_held.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let held = server.commands_held.borrow().clone();
     let own = server.command_queue();
     let stalled = server.queue.queues().into_iter().filter_map(|queue| {
         let why = match held.as_ref().filter(|_| *queue.name == *own) {

@@ -1,6 +1,5 @@
 //! The routes that explain why a task is not running, how it has failed, and what waits for it.
 
-use std::sync::PoisonError;
 use std::time::SystemTime;
 
 use axum::http::Method;
@@ -60,7 +59,7 @@ async fn why(call: AuthorizedRequest) -> Result<Why, Problem> {
     let (task, reasons) = found.ok_or_else(|| tasks::unknown(id))?;
     let (state, is_command) = (task.state, *task.queue == *call.server.command_queue());
     let mut reasons: Vec<_> = reasons.iter().map(reason).collect();
-    let held = call.server.commands_held.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let held = call.server.commands_held.borrow().clone();
     // If commands cannot run, a running task is still leased by an earlier server.
     let is_due = matches!(state, queue::TaskState::Queued | queue::TaskState::Running);
     if let Some(error) = held.filter(|_| is_command && is_due) {

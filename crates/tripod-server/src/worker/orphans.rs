@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tripod::queue::cluster::Cluster;
-use tripod::queue::{Claim, QueueError, Table};
+use tripod::queue::{QueueError, Table};
 use tripod_api::{command_queue_of, is_command_queue};
 
 use super::{LEASE, leases_in};
@@ -47,15 +47,16 @@ async fn look_after(server: &Server, cluster: &Cluster) -> Result<(), QueueError
     for name in
         queue.queues().into_iter().map(|info| info.name).filter(|name| is_command_queue(name))
     {
-        let (is_pinned, now) =
-            (pinned.iter().any(|pinned| **pinned == *name), queue.look(Table::now));
-        let claims: Vec<Claim> =
-            leases_in(queue, &name, |lease| lease.until + RELEASE_AFTER <= now + LEASE)?;
-        match is_pinned {
-            _ if claims.is_empty() => continue,
-            true => queue.heartbeat(&claims, LEASE).await?,
-            false => queue.release(&claims).await?,
-        };
+        let now = queue.look(Table::now);
+        let claims = leases_in(queue, &name, |lease| lease.until + RELEASE_AFTER <= now + LEASE)?;
+        if claims.is_empty() {
+            continue;
+        }
+        if pinned.iter().any(|pinned| **pinned == *name) {
+            queue.heartbeat(&claims, LEASE).await?;
+        } else {
+            queue.release(&claims).await?;
+        }
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Role, TokenError, TokenSet, path, read};
+use super::{Role, TokenError, TokenSet};
 
 /// Enough for 5,000 tokens.
 const CHARS_MAX: usize = 1 << 20;
@@ -39,17 +39,9 @@ impl Replacement {
     }
 }
 
-/// The tokens of a single server, as JSON.
-pub(crate) fn export(directory: &Path) -> Result<Vec<u8>, TokenError> {
-    export_with(directory, &[])
-}
-
-/// Like [`export`], but adds tokens that are named after their roles.
-pub(crate) fn export_with(
-    directory: &Path,
-    more: &[(Role, String)],
-) -> Result<Vec<u8>, TokenError> {
-    let mut stored = read(&path(directory))?.unwrap_or(TokenSet::NEVER);
+/// The tokens of a single server as JSON, with `more` tokens that are named after their roles.
+pub(crate) fn export(directory: &Path, more: &[(Role, String)]) -> Result<Vec<u8>, TokenError> {
+    let mut stored = TokenSet::in_directory(directory)?;
     for (role, text) in more {
         stored.tokens.retain(|token| token.name != role.as_str());
         stored.insert(role.as_str(), &[*role], text);

@@ -82,24 +82,19 @@ impl Tokens {
         let source = TokenSource::File(path(directory));
         // Read the version before the contents, so that a change in between is noticed next time.
         let version = source.version();
-        Ok(Self::new(
-            source,
-            CachedTokens::new(read(&path(directory))?.unwrap_or(TokenSet::NEVER), version),
-        ))
+        Ok(Self::new(source, TokenSet::in_directory(directory)?, version))
     }
 
     /// The tokens of a cluster. All requests that need one are refused until the member has received them.
     pub(crate) fn of(cluster: Cluster) -> Self {
-        Self::new(
-            TokenSource::Cluster(cluster),
-            CachedTokens::new(TokenSet { tokens: Vec::new(), is_open: false }, None),
-        )
+        let none = TokenSet { tokens: Vec::new(), is_open: false };
+        Self::new(TokenSource::Cluster(cluster), none, None)
     }
 
-    fn new(source: TokenSource, known: CachedTokens) -> Self {
+    fn new(source: TokenSource, stored: TokenSet, version: Option<Version>) -> Self {
         Self {
             source,
-            known: RwLock::new(known),
+            known: RwLock::new(CachedTokens::new(stored, version)),
             changes: watch::Sender::new(()),
             sessions: Sessions::default(),
         }

@@ -41,17 +41,11 @@ struct SessionEntry {
 
 impl Sessions {
     /// Creates a code to sign in with.
-    ///
-    /// # Errors
-    /// [`TokenError::NoRandomness`].
     pub(crate) fn new_code(&self, sponsor: Sponsor) -> Result<String, TokenError> {
         self.add(sponsor, true, CODE_AGE)
     }
 
     /// Exchanges a code for a token; `None` if it was used before, or is too old.
-    ///
-    /// # Errors
-    /// [`TokenError::NoRandomness`].
     pub(crate) fn redeem(&self, code: &str) -> Result<Option<String>, TokenError> {
         let code = hash(code);
         let sponsor = {
