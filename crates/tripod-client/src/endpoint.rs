@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{env, io};
 
-use axum::body::{Body, Bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use axum::http::{Method, Request, Response, StatusCode};
-use futures_util::StreamExt;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
@@ -122,21 +121,13 @@ impl Endpoint {
         &self,
         answer: Response<Body>,
     ) -> Result<T, ClientError> {
-        let body = self.collect(answer.into_body()).await?;
+        let body = to_bytes(answer.into_body(), usize::MAX).await;
+        let body = body.map_err(|error| self.connection_lost(&error))?;
         serde_json::from_slice(&body).map_err(|error| self.unexpected(error.to_string()))
     }
 
-    async fn collect(&self, body: Body) -> Result<Vec<u8>, ClientError> {
-        let mut parts = body.into_data_stream();
-        let mut all = Vec::new();
-        while let Some(part) = parts.next().await {
-            all.extend_from_slice(&part.map_err(|error| self.connection_lost(&error))?);
-        }
-        Ok(all)
-    }
-
     async fn refusal(&self, status: StatusCode, body: Body) -> ClientError {
-        let body = self.collect(body).await.unwrap_or_default();
+        let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
         match serde_json::from_slice::<Problem>(&body) {
             Ok(problem) if problem.kind == ProblemKind::Unauthorized && self.token.is_none() => {
                 ClientError::NoToken

@@ -2,7 +2,6 @@
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use serde::de::DeserializeOwned;
 use tripod_api::{Missed, TaskEvent};
 
 use crate::{Client, ClientError};
@@ -60,8 +59,8 @@ impl Decoder {
             "" if line.is_empty() => {
                 let (kind, data) = (std::mem::take(&mut self.kind), std::mem::take(&mut self.data));
                 return match kind.as_str() {
-                    "task" => read(&data).map(Event::Task),
-                    "missed" => read(&data).map(Event::Missed),
+                    "task" => serde_json::from_str(&data).ok().map(Event::Task),
+                    "missed" => serde_json::from_str(&data).ok().map(Event::Missed),
                     _ => None,
                 };
             }
@@ -69,10 +68,6 @@ impl Decoder {
         }
         None
     }
-}
-
-fn read<T: DeserializeOwned>(data: &str) -> Option<T> {
-    serde_json::from_str(data).ok()
 }
 
 #[cfg(test)]

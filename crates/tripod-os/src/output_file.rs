@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use tempfile::NamedTempFile;
 
 use crate::descriptor::{Descriptor, folder, links};
-use crate::private::{FILE_MODE, is_planted};
+use crate::private::{FILE_MODE, is_planted, path_of};
 
 const STDOUT: i32 = 1;
 
@@ -177,8 +177,7 @@ fn copy_permissions(file: &File, path: &Path, existing: &Metadata, mode: u32) {
 }
 
 fn name(file: &File, path: &Path, replaces: bool) -> io::Result<()> {
-    let own = format!("/proc/self/fd/{}", file.as_raw_fd());
-    let link = |name: &Path| linkat(CWD, &own, CWD, name, AtFlags::SYMLINK_FOLLOW);
+    let link = |name: &Path| linkat(CWD, path_of(file), CWD, name, AtFlags::SYMLINK_FOLLOW);
     match link(path) {
         // Unlike a rename, a link cannot replace a file. So create it under a temporary name first.
         Err(Errno::EXIST) if replaces => {
@@ -230,8 +229,8 @@ mod tests {
     #[test]
     fn a_non_blocking_pipe_receives_all_output() {
         let (reader, writer) = pipe_with(PipeFlags::NONBLOCK | PipeFlags::CLOEXEC).unwrap();
-        let path = PathBuf::from(format!("/proc/self/fd/{}", writer.as_raw_fd()));
-        let mut output = Output::create(&path, FILE_MODE).unwrap();
+        let writer = File::from(writer);
+        let mut output = Output::create(&path_of(&writer), FILE_MODE).unwrap();
         drop(writer);
         let bytes: Vec<u8> = (0..300_000u32).map(|index| (index / 7) as u8).collect();
         std::thread::scope(|scope| {

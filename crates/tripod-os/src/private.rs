@@ -64,7 +64,6 @@ fn makes_files_of(folder: &Path, owner: u32) -> bool {
 
 /// Why a directory is not used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum NotPrivate {
     #[error("{} is a link or a file, possibly created by another user", path.display())]
     NoFolder { path: PathBuf },
@@ -95,18 +94,12 @@ impl PrivateFolder {
     pub fn open(path: &Path) -> Result<Self, NotPrivate> {
         let system = |error| NotPrivate::System { path: path.to_owned(), error };
         match DirBuilder::new().mode(FOLDER_MODE).create(path) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                return Err(system(error));
-            }
-            _ => {}
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(system(error)),
+            _ => Self::open_existing(path),
         }
-        Self::open_existing(path)
     }
 
     /// Like [`open`](Self::open), but does not create the directory.
-    ///
-    /// # Errors
-    /// The same; [`NotPrivate::System`] if it does not exist.
     pub fn open_existing(path: &Path) -> Result<Self, NotPrivate> {
         let system = |error| NotPrivate::System { path: path.to_owned(), error };
         let handle = match open_folder(path) {
@@ -160,17 +153,16 @@ pub fn create_folders(path: &Path) -> io::Result<()> {
 pub fn open_own(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     // Opening a pipe would otherwise wait for its other end.
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
-    let file = options.mode(FILE_MODE).custom_flags(flags.bits().cast_signed()).open(path);
-    let file = file.map_err(|error| match is_no_folder(&error) {
-        true => io::Error::new(io::ErrorKind::PermissionDenied, "it is a link"),
-        false => error,
-    })?;
+    let refuse = |reason| Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
+    let file = match options.mode(FILE_MODE).custom_flags(flags.bits().cast_signed()).open(path) {
+        Err(error) if is_no_folder(&error) => return refuse("it is a link"),
+        file => file?,
+    };
     let metadata = file.metadata()?;
     let folder = path.parent().unwrap_or(path);
     let is_ours = is_own(&metadata) || makes_files_of(folder, metadata.uid());
     if !metadata.is_file() || !is_ours {
-        let problem = "it is not a file of this user";
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, problem));
+        return refuse("it is not a file of this user");
     }
     Ok(file)
 }
@@ -180,21 +172,17 @@ pub fn open_own(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
 pub fn open_plain(path: &Path) -> io::Result<File> {
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let file = File::options().read(true).custom_flags(flags.bits().cast_signed()).open(path)?;
-    match file.metadata()?.is_file() {
-        true => Ok(file),
-        false => Err(io::ErrorKind::InvalidInput.into()),
-    }
+    if file.metadata()?.is_file() { Ok(file) } else { Err(io::ErrorKind::InvalidInput.into()) }
 }
 
 /// Gives a new file to the owner of its directory when root acts for another user, who could not
 /// read it otherwise.
 pub fn give_to_owner_of(folder: &Path, file: &File) -> io::Result<()> {
     let (folder, own) = (folder.metadata()?, file.metadata()?);
-    let is_root = rustix::process::geteuid().is_root();
-    match is_root && folder.uid() != own.uid() {
-        true => fchown(file, Some(folder.uid()), Some(folder.gid())),
-        false => Ok(()),
+    if rustix::process::geteuid().is_root() && folder.uid() != own.uid() {
+        fchown(file, Some(folder.uid()), Some(folder.gid()))?;
     }
+    Ok(())
 }
 
 /// Replaces a private file in `directory` as a whole, and durably.

@@ -22,7 +22,6 @@ const OF_ALL: u32 = 0o007;
 
 /// A secret is used although other users may know it.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Exposed {
     #[error("other users may read {0}; `chmod {1} {0}` prevents that", path.display(), if *is_own { "go=" } else { "o=" })]
     Readable { path: PathBuf, is_own: bool },

@@ -63,9 +63,6 @@ type Id = (u64, u64, Option<SystemTime>);
 
 impl BoundSocket {
     /// Listens on `path`, which only this user can open. Replaces a socket without a listener.
-    ///
-    /// # Errors
-    /// [`SocketError`] if the path is in use by anything else.
     pub fn bind(path: &Path) -> Result<Self, SocketError> {
         let failed = |error: io::Error| SocketError::System { path: path.to_owned(), error };
         if path == default_path() {

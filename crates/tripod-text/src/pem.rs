@@ -12,7 +12,6 @@ use crate::text_file;
 
 /// Why a file contains no usable certificate or key.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum PemError {
     #[error(transparent)]
     Read(#[from] io::Error),

@@ -39,10 +39,10 @@ pub fn argument_label(text: impl AsRef<OsStr>, is_file: bool, width_max: usize) 
     let label = one_line(text);
     let surplus = label.chars().count().saturating_sub(width_max);
     let is_path = is_file || (label.contains('/') && !label.contains(' '));
-    match is_path && surplus > 0 {
-        true => std::iter::once('\u{2026}').chain(label.chars().skip(surplus + 1)).collect(),
-        false => self::label(label, width_max),
+    if is_path && surplus > 0 {
+        return std::iter::once('\u{2026}').chain(label.chars().skip(surplus + 1)).collect();
     }
+    self::label(label, width_max)
 }
 
 /// A command that is equivalent to `command`, without hidden characters other than `kept`.

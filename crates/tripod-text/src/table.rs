@@ -50,10 +50,8 @@ pub struct Table<const N: usize> {
 impl<const N: usize> Table<N> {
     /// Writes the header of a table; `rows` determine the widths.
     pub fn begin(out: &mut dyn Write, head: [&str; N], rows: &[[Cell; N]]) -> io::Result<Self> {
-        let width_max = match io::stdout().is_terminal() {
-            true => usize::from(Term::stdout().size().1),
-            false => usize::MAX,
-        };
+        let width_max =
+            if io::stdout().is_terminal() { Term::stdout().size().1.into() } else { usize::MAX };
         let table = Self::new(width_max, head, rows);
         table.write_row(out, &head.map(|name| Cell::styled(name, Style::new().dim())))?;
         Ok(table)
@@ -76,9 +74,10 @@ impl<const N: usize> Table<N> {
             let is_last = index + 1 == N;
             let room = if is_last { left } else { width.min(left) };
             let text = console::truncate_str(&cell.text, room, "\u{2026}");
-            let text = match is_last {
-                true => text,
-                false => console::pad_str(&text, room, Alignment::Left, None).into_owned().into(),
+            let text = if is_last {
+                text
+            } else {
+                console::pad_str(&text, room, Alignment::Left, None).into_owned().into()
             };
             write!(out, "{}", cell.style.apply_to(text))?;
             left = left.saturating_sub(room + GAP.len());

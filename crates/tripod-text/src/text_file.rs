@@ -8,7 +8,6 @@ use std::path::Path;
 
 /// Why a file cannot be read as text.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TextFileError {
     #[error(transparent)]
     Read(#[from] io::Error),
@@ -33,17 +32,11 @@ impl TextFileError {
 }
 
 /// Reads a file of at most `bytes_max` bytes.
-///
-/// # Errors
-/// [`TextFileError`]
 pub fn read(path: &Path, bytes_max: u64) -> Result<String, TextFileError> {
     read_from(File::open(path)?, bytes_max)
 }
 
 /// Like [`read`], for an open file.
-///
-/// # Errors
-/// The same.
 pub fn read_from(reader: impl Read, bytes_max: u64) -> Result<String, TextFileError> {
     let mut bytes = Vec::new();
     if reader.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
@@ -53,9 +46,6 @@ pub fn read_from(reader: impl Read, bytes_max: u64) -> Result<String, TextFileEr
 }
 
 /// Decodes text; line ends become line feeds.
-///
-/// # Errors
-/// [`TextFileError::NotUtf8`], [`TextFileError::Binary`] or [`TextFileError::Fenced`]
 pub fn decode(bytes: Vec<u8>) -> Result<String, TextFileError> {
     let text = match &bytes[..] {
         [0xff, 0xfe, text @ ..] => from_utf16(text, u16::from_le_bytes)?,

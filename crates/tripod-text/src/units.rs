@@ -57,7 +57,10 @@ pub fn parse_size(text: &str) -> Result<u64, SizeError> {
     let scale = unit_scale(unit).ok_or_else(|| SizeError::UnknownUnit(unit.to_owned()))?;
     let bytes = match number.parse::<u64>() {
         Ok(whole) => whole.checked_mul(scale),
-        Err(_) => scale_fraction(number, scale).ok_or_else(no_number)?,
+        Err(_) => {
+            let bytes = number.parse::<f64>().map_err(|_| no_number())? * scale as f64;
+            (bytes < u64::MAX as f64).then_some(bytes as u64)
+        }
     };
     bytes.ok_or_else(|| SizeError::TooLarge(text.to_owned()))
 }
@@ -84,13 +87,6 @@ fn unit_scale(unit: &str) -> Option<u64> {
         _ => return None,
     };
     Some(base.pow(power))
-}
-
-/// `Some(None)` if the number is valid but too large, `None` if it is not a number.
-fn scale_fraction(number: &str, scale: u64) -> Option<Option<u64>> {
-    let value: f64 = number.parse().ok()?;
-    let bytes = value * scale as f64;
-    Some((bytes < u64::MAX as f64).then_some(bytes as u64))
 }
 
 /// Parses a memory budget: a [size](parse_size), or a share of the available memory, such as `50%`.
