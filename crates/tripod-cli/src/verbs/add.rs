@@ -25,7 +25,7 @@ use tripod_text::units::{parse_duration, parse_size, whole_ms};
 
 use super::remote::filter::pair;
 use super::remote::time::parse_time;
-use super::remote::{Done, ServerArgs, print, print_json};
+use super::remote::{Done, ServerArgs, print_as};
 use super::wait;
 
 const AFTER_HELP: &str = "\
@@ -211,20 +211,14 @@ pub(super) async fn run(args: &AddArgs) -> Done {
         let new = NewSchedule { cron: cron.clone(), zone: args.zone.clone(), task };
         let schedule: ScheduleState =
             client.put(&format!("/v1/schedules/{}", segment(name)), &new).await?;
-        if args.json {
-            print_json(&schedule)?;
-        } else {
-            print(|out| writeln!(out, "the first task is added at {}", schedule.next))?;
-        }
+        print_as(args.json, &schedule, |out| {
+            writeln!(out, "the first task is added at {}", schedule.next)
+        })?;
         return Ok(true);
     }
     let AddedTasks { tasks } = submit(&client, task).await?;
     for added in &tasks {
-        if args.json {
-            print_json(added)?;
-        } else {
-            print(|out| writeln!(out, "{}", added.id))?;
-        }
+        print_as(args.json, added, |out| writeln!(out, "{}", added.id))?;
     }
     let ids: Vec<_> = tasks.iter().map(|Added { id, .. }| *id).collect();
     if args.wait { wait::wait(&client, &ids, args.json).await } else { Ok(true) }

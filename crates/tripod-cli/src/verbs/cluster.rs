@@ -16,7 +16,7 @@ use tripod_text::printable::one_line;
 use tripod_text::table::Cell;
 
 use super::remote::display::Tasks;
-use super::remote::{Done, ServerArgs, print, write_json, write_table};
+use super::remote::{Done, ServerArgs, print, print_as, write_table};
 
 const AFTER_HELP: &str = "\
 Three members go on when one fails, five when two do. Without a command, this lists the members.
@@ -148,7 +148,7 @@ pub(super) fn member_failure(error: MemberError) -> Failure {
 async fn list(server: &ServerArgs, is_json: bool) -> Done {
     let client = server.client()?;
     let cluster: Cluster = client.get("/v1/cluster").await?;
-    print(|out| if is_json { write_json(out, &cluster) } else { write_members(out, &cluster) })?;
+    print_as(is_json, &cluster, |out| write_members(out, &cluster))?;
     if cluster.spare.is_none() {
         // Without a majority this request is refused, and the refusal says what is safe and what to do.
         client.get::<Queues>("/v1/queues").await?;

@@ -10,7 +10,7 @@ use tripod_text::table::{Cell, Table};
 
 use super::remote::display::{self, between, is_waiting, task_note};
 use super::remote::filter::TaskFilterArgs;
-use super::remote::{Done, EXIT_CODES, ServerArgs, print, write_json};
+use super::remote::{Done, EXIT_CODES, ServerArgs, print, print_as, write_json};
 
 /// List tasks, newest first.
 #[derive(Debug, Args)]
@@ -40,9 +40,7 @@ pub(super) async fn run(args: &LsArgs) -> Done {
     let search = args.filter.to_search();
     if args.count {
         let summary = client.get(&format!("/v1/tasks/summary?{}", search.to_query())).await?;
-        print(
-            |out| if args.json { write_json(out, &summary) } else { write_summary(out, &summary) },
-        )?;
+        print_as(args.json, &summary, |out| write_summary(out, &summary))?;
         return Ok(true);
     }
     let mut pages = Pages::new(&client, search, args.limit);

@@ -124,6 +124,15 @@ pub(super) fn print_json(value: &impl Serialize) -> io::Result<()> {
     print(|out| write_json(out, value))
 }
 
+/// Prints a value as JSON, or else the text that `write` gives it.
+pub(super) fn print_as(
+    is_json: bool,
+    value: &impl Serialize,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<()> {
+    if is_json { print_json(value) } else { print(write) }
+}
+
 pub(super) fn write_json(out: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
     let mut line = serde_json::to_string(value)?;
     // A payload is raw JSON and may span lines. Line breaks inside strings are escaped, so it is safe to replace the

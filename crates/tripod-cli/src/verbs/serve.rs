@@ -142,16 +142,7 @@ fn parse_election_timeout(text: &str) -> Result<Duration, Box<dyn Error + Send +
 
 impl From<ServeArgs> for Options {
     fn from(args: ServeArgs) -> Self {
-        let MemberArgs {
-            peers,
-            secret_file,
-            first_token,
-            join,
-            address,
-            name,
-            cluster_listen,
-            election_timeout,
-        } = args.member;
+        let member = args.member;
         Self {
             directory: args.directory,
             listen: args.listen,
@@ -163,14 +154,14 @@ impl From<ServeArgs> for Options {
             queue_memory_bytes: args.queue_mem,
             require: args.require,
             member: MemberOptions {
-                peers,
-                secret_file,
-                first_tokens: first_token,
-                invitation: join,
-                address,
-                name,
-                listen: cluster_listen,
-                election_timeout,
+                peers: member.peers,
+                secret_file: member.secret_file,
+                first_tokens: member.first_token,
+                invitation: member.join,
+                address: member.address,
+                name: member.name,
+                listen: member.cluster_listen,
+                election_timeout: member.election_timeout,
             },
         }
     }

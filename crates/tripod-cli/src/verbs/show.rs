@@ -8,7 +8,7 @@ use tripod_api::{Dependents, FailedAttempt, FailedAttempts, RawValue, Task, Time
 use tripod_text::printable::one_line;
 
 use super::remote::display::{between, command_line, now, progress_text, state};
-use super::remote::{Done, EXIT_CODES, ServerArgs, print, print_json};
+use super::remote::{Done, EXIT_CODES, ServerArgs, print_as};
 
 /// Show a task in detail.
 #[derive(Debug, Args)]
@@ -33,11 +33,7 @@ pub(super) async fn run(args: &ShowArgs) -> Done {
         client.get_if_known(&path("failures")).await?.unwrap_or_default();
     let Dependents { tasks } = client.get_if_known(&path("dependents")).await?.unwrap_or_default();
     let details = Details { task, failures, needed_by: tasks };
-    if args.json {
-        print_json(&details)?;
-    } else {
-        print(|out| details.write(out, now()))?;
-    }
+    print_as(args.json, &details, |out| details.write(out, now()))?;
     Ok(true)
 }
 

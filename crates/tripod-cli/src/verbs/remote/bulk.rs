@@ -58,7 +58,7 @@ impl TaskArgs {
         if !self.ids.is_empty() {
             return apply(&client, action, &self.ids, &search, self.json).await;
         }
-        if self.filter.is_all() {
+        if search == TaskQuery::default() {
             return Err(Failure::usage(SelectionError::Missing).into());
         }
         if search.filter.states.is_empty() {

@@ -39,11 +39,6 @@ pub(crate) struct TaskFilterArgs {
 }
 
 impl TaskFilterArgs {
-    /// Whether no filter is given, so that all tasks match.
-    pub(crate) fn is_all(&self) -> bool {
-        self.to_search() == TaskQuery::default()
-    }
-
     pub(crate) fn to_search(&self) -> TaskQuery {
         let filter = Filter {
             queue: self.queue.clone(),

@@ -1,7 +1,8 @@
 //! Renders `tripod top`, for terminals of at least 80 columns and 24 lines.
 
 use ratatui::Frame;
-use ratatui::layout::{Constraint, Layout, Rect};
+use ratatui::layout::Constraint::{self, Fill, Length, Min};
+use ratatui::layout::{Layout, Rect};
 use ratatui::style::{Color, Style, Stylize};
 use ratatui::text::{Line, Span, Text};
 use ratatui::widgets::{Row, Sparkline, Table, TableState};
@@ -22,15 +23,15 @@ const KEYS: &str = "Tab list  \u{2191}\u{2193} line  c cancel  r retry  p pause 
 
 /// Draws everything; `now` is the estimated time of the server.
 pub(super) fn draw(frame: &mut Frame<'_>, top: &Top, now: Time) {
-    let lines = |len: usize| Constraint::Length(len.clamp(1, LINES_MAX) as u16 + 1);
+    let lines = |len: usize| Length(len.clamp(1, LINES_MAX) as u16 + 1);
     let [title, incidents, queues, plot, running, dead, foot] = Layout::vertical([
-        Constraint::Length(1),
-        Constraint::Length(top.incidents.len().min(LINES_MAX) as u16),
+        Length(1),
+        Length(top.incidents.len().min(LINES_MAX) as u16),
         lines(top.snapshot.queues.len()),
-        Constraint::Length(PLOT_LINES),
-        Constraint::Min(3),
+        Length(PLOT_LINES),
+        Min(3),
         lines(top.snapshot.dead.len()),
-        Constraint::Length(1),
+        Length(1),
     ])
     .areas(frame.area());
     frame.render_widget(
@@ -78,14 +79,7 @@ fn draw_queues(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
             Span::raw(queue_note(now, queue, None)),
         ])
     };
-    let widths = [
-        Constraint::Fill(2),
-        Constraint::Length(8),
-        Constraint::Length(8),
-        Constraint::Length(8),
-        Constraint::Length(8),
-        Constraint::Fill(3),
-    ];
+    let widths = [Fill(2), Length(8), Length(8), Length(8), Length(8), Fill(3)];
     let head = ["QUEUE", "  QUEUED", " RUNNING", "    DEAD", " ENDED/S", ""];
     let rows = top.snapshot.queues.iter().map(row);
     draw_list(frame, area, top, List::Queues, head, widths, rows.collect());
@@ -97,7 +91,7 @@ fn number(count: u32, style: Style) -> Span<'static> {
 }
 
 fn draw_plot(frame: &mut Frame<'_>, area: Rect, top: &Top) {
-    let [title, plot] = Layout::vertical([Constraint::Length(1), Constraint::Fill(1)]).areas(area);
+    let [title, plot] = Layout::vertical([Length(1), Fill(1)]).areas(area);
     let width = usize::from(plot.width);
     let mut ended: Vec<u64> = top.ended().rev().take(width).collect();
     let most = ended.iter().copied().max().unwrap_or(0);
@@ -127,13 +121,7 @@ fn draw_running(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
             progress,
         ])
     };
-    let widths = [
-        Constraint::Length(8),
-        Constraint::Fill(3),
-        Constraint::Fill(2),
-        Constraint::Length(8),
-        Constraint::Fill(2),
-    ];
+    let widths = [Length(8), Fill(3), Fill(2), Length(8), Fill(2)];
     let head = ["RUNNING", "WHAT", "WORKER", "FOR", "PROGRESS"];
     let rows = top.snapshot.running.iter().map(row);
     draw_list(frame, area, top, List::Running, head, widths, rows.collect());
@@ -147,8 +135,7 @@ fn draw_dead(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
             one_line(&*headline(end.and_then(|end| end.error.as_deref()).unwrap_or_default()));
         Row::new([task.id.to_string(), description(task), ago, error])
     };
-    let widths =
-        [Constraint::Length(8), Constraint::Fill(1), Constraint::Length(8), Constraint::Fill(2)];
+    let widths = [Length(8), Fill(1), Length(8), Fill(2)];
     let rows = top.snapshot.dead.iter().map(row).collect();
     draw_list(frame, area, top, List::Dead, ["DEAD", "WHAT", "SINCE", "ERROR"], widths, rows);
 }

@@ -17,17 +17,13 @@ impl RawScreen {
     pub(super) fn take() -> io::Result<Self> {
         let screen = Self { terminal: Arc::new(io::stdout().into_raw_mode()?) };
         write!(io::stdout(), "{ToAlternateScreen}")?;
-        screen.release_on_panic();
-        Ok(screen)
-    }
-
-    /// The message of a panic would be lost on the alternate screen.
-    fn release_on_panic(&self) {
-        let (terminal, say) = (Arc::clone(&self.terminal), panic::take_hook());
+        // The message of a panic would be lost on the alternate screen.
+        let (terminal, say) = (Arc::clone(&screen.terminal), panic::take_hook());
         panic::set_hook(Box::new(move |info| {
             release(&terminal);
             say(info);
         }));
+        Ok(screen)
     }
 }
 

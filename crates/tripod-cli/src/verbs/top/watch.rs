@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tripod_api::{Filter, Incidents, Queues, TaskState};
 use tripod_client::{Client, ClientError, Event};
 
@@ -23,9 +23,11 @@ const DEAD_MAX: u32 = 100;
 
 /// Polls the server until the receiver is gone.
 pub(super) async fn watch(client: Client, events: UnboundedSender<UiEvent>) {
-    let mut counter = EventCounter::default();
+    let mut stream = None;
     loop {
-        let ended = counter.listen(&client).await;
+        let mut ended = BTreeMap::new();
+        // If the timeout interrupts an event, the next turn continues it.
+        let _ = timeout(POLL_INTERVAL, count_ended(&client, &mut stream, &mut ended)).await;
         let event = match snapshot(&client).await {
             Ok(snapshot) => UiEvent::Snapshot(Box::new(Snapshot { ended, ..snapshot })),
             Err(error) => UiEvent::Note(client_failure(error).to_string()),
@@ -68,36 +70,24 @@ pub(super) async fn snapshot(client: &Client) -> Result<Snapshot, ClientError> {
     Ok(Snapshot { queues, running, dead, ended: BTreeMap::new() })
 }
 
-/// The event stream of the server, which is opened again when it ends.
-#[derive(Default)]
-struct EventCounter {
-    events: Option<BoxStream<'static, Result<Event, ClientError>>>,
-}
-
-impl EventCounter {
-    /// Counts events until the next poll is due; returns how many tasks have ended, by queue.
-    async fn listen(&mut self, client: &Client) -> BTreeMap<String, u32> {
-        let mut ended = BTreeMap::new();
-        let due = Instant::now() + POLL_INTERVAL;
-        // If the timeout interrupts an event, the next call continues it.
-        let _ = tokio::time::timeout_at(due, self.count(client, &mut ended)).await;
-        ended
+/// Counts the tasks that end, by queue; never completes. Opens the stream of events if the last one has ended.
+async fn count_ended(
+    client: &Client,
+    stream: &mut Option<BoxStream<'static, Result<Event, ClientError>>>,
+    ended: &mut BTreeMap<String, u32>,
+) {
+    if stream.is_none() {
+        *stream = client.events().await.ok();
     }
-
-    async fn count(&mut self, client: &Client, ended: &mut BTreeMap<String, u32>) {
-        if self.events.is_none() {
-            self.events = client.events().await.ok();
-        }
-        while let Some(events) = &mut self.events {
-            match events.next().await {
-                Some(Ok(Event::Task(task))) if task.state.is_final() => {
-                    *ended.entry(task.queue).or_insert(0) += 1
-                }
-                Some(Ok(_)) => {}
-                Some(Err(_)) | None => self.events = None,
+    while let Some(events) = stream {
+        match events.next().await {
+            Some(Ok(Event::Task(task))) if task.state.is_final() => {
+                *ended.entry(task.queue).or_insert(0) += 1
             }
+            Some(Ok(_)) => {}
+            Some(Err(_)) | None => *stream = None,
         }
-        // Without a stream, wait for the next poll.
-        std::future::pending().await
     }
+    // Without a stream, wait for the next poll.
+    std::future::pending().await
 }
