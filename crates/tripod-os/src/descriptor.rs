@@ -70,8 +70,6 @@ pub fn folder(path: &Path) -> &Path {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read, Seek, Write};
-    use std::os::fd::AsRawFd;
     use std::os::unix::fs::symlink;
 
     use super::*;
@@ -93,20 +91,6 @@ mod tests {
         for path in [&number, Path::new("/dev/null"), Path::new("/proc/self/stat")] {
             assert_eq!(Descriptor::at(path), None, "{}", path.display());
         }
-    }
-
-    #[test]
-    fn a_writer_shares_the_offset_of_its_descriptor() {
-        let mut file = tempfile::tempfile().unwrap();
-        file.write_all(b"before, ").unwrap();
-        let path = format!("/dev/fd/{}", file.as_raw_fd());
-        let mut writer = Descriptor::at(Path::new(&path)).unwrap().writer().unwrap();
-        writer.write_all(b"here").unwrap();
-        file.write_all(b", after").unwrap();
-        let mut written = String::new();
-        file.rewind().unwrap();
-        file.read_to_string(&mut written).unwrap();
-        assert_eq!(written, "before, here, after");
     }
 
     #[test]

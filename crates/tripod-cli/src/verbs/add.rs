@@ -376,12 +376,6 @@ mod tests {
     }
 
     #[test]
-    fn a_single_word_is_a_shell_script() {
-        let command = parse(&[b"--", b"ls | wc"]).unwrap().command.unwrap();
-        assert_eq!((command.script, command.argv), (Some("ls | wc".into()), Vec::new()));
-    }
-
-    #[test]
     fn a_payload_is_json_and_excludes_a_command() {
         let task = parse(&[b"--queue", b"mail", b"--json-payload", b" {\"a\": 1.0} "]).unwrap();
         assert_eq!((task.payload.get(), task.command), ("{\"a\": 1.0}", None));

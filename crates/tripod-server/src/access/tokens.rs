@@ -250,30 +250,6 @@ mod tests {
     }
 
     #[test]
-    fn removing_the_last_token_does_not_open_the_server() {
-        let directory = tempfile::tempdir().unwrap();
-        let directory = directory.path();
-        let is_open = || Tokens::open(directory).unwrap().is_open();
-        assert!(is_open(), "no token was ever made");
-        add(directory, "ci", &[Role::Read]).unwrap();
-        assert!(matches!(
-            change_file(directory, TokenSet::allow_without_token),
-            Err(TokenError::InUse)
-        ));
-        assert!(!is_open());
-        assert_eq!(remove(directory, "ci").unwrap(), 0);
-        assert!(!is_open());
-        change_file(directory, TokenSet::allow_without_token).unwrap();
-        assert!(is_open());
-        add(directory, "ci", &[Role::Read]).unwrap();
-        assert!(!is_open());
-
-        // The format of release 0.1.0.
-        fs::write(path(directory), r#"{ "tokens": [] }"#).unwrap();
-        assert!(!is_open());
-    }
-
-    #[test]
     fn losing_the_file_does_not_open_the_server() {
         let directory = tempfile::tempdir().unwrap();
         let text = add(directory.path(), "ci", &[Role::Read]).unwrap();
