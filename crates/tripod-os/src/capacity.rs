@@ -126,9 +126,10 @@ impl MemoryGroup {
     fn limits_of(&self, directory: &Path) -> [Option<u64>; 2] {
         // No limit is `max` in version 2, and a number close to 2^63 in version 1.
         let read = |name| read_number(&directory.join(name)).filter(|bytes| *bytes < 1 << 60);
-        match self.unified {
-            true => [read("memory.max"), read("memory.high")],
-            false => [read("memory.limit_in_bytes"), None],
+        if self.unified {
+            [read("memory.max"), read("memory.high")]
+        } else {
+            [read("memory.limit_in_bytes"), None]
         }
     }
 
@@ -149,9 +150,10 @@ impl MemoryGroup {
     /// same that /proc/meminfo counts as available. It can fill most of a group that has read many
     /// files.
     fn droppable_bytes(&self, stat: &str) -> u64 {
-        let names: &[&str] = match self.unified {
-            true => &["inactive_file", "active_file", "slab_reclaimable"],
-            false => &["total_inactive_file", "total_active_file"],
+        let names: &[&str] = if self.unified {
+            &["inactive_file", "active_file", "slab_reclaimable"]
+        } else {
+            &["total_inactive_file", "total_active_file"]
         };
         let fields = stat.lines().filter_map(|line| line.split_once(' '));
         let droppable = fields.filter(|(name, _)| names.contains(name));
