@@ -13,6 +13,7 @@ mod machine_paths;
 mod manifests;
 mod map;
 mod module_layers;
+mod system_calls;
 mod test_modules;
 mod tree;
 
@@ -52,11 +53,12 @@ impl fmt::Display for Finding {
 /// A rule of the tree: its name and how it is checked.
 type Check = (&'static str, fn(&Tree) -> Vec<Finding>);
 
-const CHECKS: [Check; 11] = [
+const CHECKS: [Check; 12] = [
     ("map", map::check),
     ("layers", layers::check),
     ("module-layers", module_layers::check),
     ("cycles", cycles::check),
+    ("system-calls", system_calls::check),
     ("manifests", manifests::check),
     ("lock", lock::check),
     ("test-modules", test_modules::check),

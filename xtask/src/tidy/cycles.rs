@@ -10,7 +10,7 @@ use super::Finding;
 use super::imports::Module;
 use super::tree::Tree;
 
-const CRATES: &[&str] = &[
+pub(super) const CRATES: &[&str] = &[
     "tripod-cli",
     "tripod-os",
     "tripod-text",

@@ -9,14 +9,13 @@ use super::manifests::{Crate, members, workspace};
 use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
-const LAYERS: [(&str, &[&str]); 20] = [
+const LAYERS: [(&str, &[&str]); 19] = [
     ("tripod-history", &[]),
     ("tripod-metrics", &["tripod-history"]),
     ("tripod-memory", &["tripod-metrics"]),
     ("tripod-model", &[]),
     ("tripod-scheduler", &["tripod-metrics", "tripod-memory", "tripod-model"]),
     ("tripod-queue", &["tripod-metrics", "tripod-scheduler"]),
-    ("tripod-cluster", &["tripod-queue", "tripod-metrics"]),
     ("tripod-api", &[]),
     ("tripod-dashboard", &[]),
     (
@@ -26,7 +25,6 @@ const LAYERS: [(&str, &[&str]); 20] = [
             "tripod-memory",
             "tripod-scheduler",
             "tripod-queue",
-            "tripod-cluster",
             "tripod-dashboard",
         ],
     ),

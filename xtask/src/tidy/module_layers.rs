@@ -16,7 +16,8 @@ const METRICS: &str = "crates/tripod-metrics/src";
 /// everything.
 type Layer = (&'static str, &'static [&'static str]);
 
-const LAYERS: [(&str, &[Layer]); 4] = [
+const LAYERS: [(&str, &[Layer]); 5] = [
+    ("crates/tripod-machine/src", &[("resources", &[]), ("rules", &["resources"])]),
     (CLI, &[("batch", &[])]),
     (METRICS, &[("frames", &[])]),
     (
