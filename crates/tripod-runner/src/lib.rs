@@ -59,6 +59,8 @@ mod workload;
 pub const RESERVATION_BYTES_MIN: u64 = 1 << 20;
 /// How often the rules for the machine are asked. A command can allocate 100 MiB in that time.
 const TURN_EVERY: Duration = Duration::from_millis(100);
+/// The same while the machine is short of memory, so that a command is killed before the kernel kills anything.
+const TURN_EVERY_WHEN_SHORT: Duration = Duration::from_millis(10);
 
 /// How much longer than its own grace a command has before the scheduler drops its task.
 const STOP_GRACE: Duration = Duration::from_secs(10);
@@ -446,6 +448,9 @@ impl Runner {
         let next_bytes = self.submitted.next_need_bytes(&running, self.limits, self.room_bytes());
         self.throttle.update(&ledger, running.len(), next_bytes);
         limit_commands(&self.tripod, self.name, self.throttle.places());
+        if self.throttle.is_braking() && running.len() > 1 {
+            self.sample_due = now + TURN_EVERY_WHEN_SHORT;
+        }
         self.throttle.shortage().filter(|_| self.throttle.delay().is_zero())
     }
 

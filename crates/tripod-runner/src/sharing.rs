@@ -161,8 +161,6 @@ impl Shared {
     }
 
     /// Applies the rules to the `running` commands alone. Returns what they have seen, and the entries that change.
-    ///
-    /// Only the ledger keeps track of which commands are idle. Without that, a pause might never end, so there is none.
     fn decide_alone(&self, running: &[(Entry, Option<Duration>)]) -> (Ledger, Vec<Entry>) {
         let (member, readings) = (self.member.id(), self.member.viewer().readings());
         let (group, active, budget_bytes) = (readings.group, readings.now, self.budget_bytes);
@@ -171,7 +169,6 @@ impl Shared {
             group,
             active,
             budget_bytes,
-            may_pause: false,
             ..*entry
         });
         let ledger = Ledger::new(own.collect(), readings);

@@ -198,6 +198,9 @@ impl Watcher {
             match event {
                 ChildEvent::Stopped { signal: SIGSTOP } if started.is_paused() => {}
                 ChildEvent::Stopped { signal } => {
+                    // If the command was stopped before, it has run since, as after `bg`. The new stop has then
+                    // discarded both the report of that and the stand-in's SIGCONT.
+                    started.end_suspension();
                     let wants_terminal = [SIGTTIN, SIGTTOU].contains(&signal);
                     if !(wants_terminal && started.lend_terminal()) {
                         self.suspend(signal);

@@ -98,6 +98,23 @@ fn the_command_of_lower_priority_is_killed_although_it_is_older() {
 }
 
 #[test]
+fn a_child_that_borrows_the_memory_of_its_parent_does_not_count() {
+    // The child of `posix_spawn` waits for the pipe before it executes its program.
+    let python = "import os; held = b'x' * (100 << 20); open('full', 'w'); \
+        os.posix_spawn('/bin/true', ['true'], {}, file_actions=[(os.POSIX_SPAWN_OPEN, 0, 'pipe', os.O_RDONLY, 0)])";
+    let bench = Bench::new();
+    std::fs::write(bench.path().join("spawn.py"), python).unwrap();
+    let program = "mkfifo pipe; python3 {} & until test -e full; do sleep 0.01; done; sleep 0.3; : > pipe; wait";
+    let output = bench.run(&["--json", "--mem", "170M", program, ":::", "spawn.py"], b"");
+    let record = &records(&output)[0];
+    assert_eq!(
+        (&record["outcome"], &record["memory_stops"]),
+        (&"succeeded".into(), &0.into()),
+        "{record}"
+    );
+}
+
+#[test]
 fn the_memory_of_a_command_is_that_of_its_whole_tree() {
     // Two processes below the shell, and one that has left its process group.
     let hog = hog();

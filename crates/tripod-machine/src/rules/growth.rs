@@ -4,6 +4,9 @@
 //! A pause frees no memory. It only leaves the rest to senior commands, so that these end and free theirs. So **a
 //! command is paused only while a senior one is active**: the most senior always runs, and one that waits for a paused
 //! command, such as for its lock, becomes idle and lets that command go on.
+//!
+//! A run that has the machine to itself is not paused here. Its commands may poll for each other, which looks like
+//! work, and it can free memory for real, by killing one.
 
 use super::{Entry, Ledger, State, victim};
 
@@ -36,12 +39,14 @@ impl Ledger {
         for entry in holders {
             let follows_active =
                 is_pushed || most_senior_active.is_some_and(|ahead| ahead < entry.seniority());
-            let lacks_memory = self.supply(entry).is_short(headroom_bytes(entry))
-                || (!is_exempt && exceeds_budget(entry, taken_bytes));
+            let lacks_memory = exceeds_budget(entry, taken_bytes)
+                || self.supply(entry).is_short(headroom_bytes(entry));
             let state = match entry.state {
                 State::Claiming | State::Evicted => entry.state,
                 _ if evicted == Some(entry.id()) => State::Evicted,
-                _ if follows_active && lacks_memory && entry.may_pause => State::Paused,
+                _ if follows_active && lacks_memory && entry.may_pause && !is_exempt => {
+                    State::Paused
+                }
                 _ => State::Running,
             };
             if entry.member == member && state != entry.state {

@@ -234,7 +234,7 @@ fn a_machine_that_is_short_brakes_all_but_the_oldest() {
 
 #[test]
 fn a_run_that_is_alone_makes_way_for_other_programs_by_priority() {
-    use State::{Evicted, Paused, Running};
+    use State::{Evicted, Running};
     let of_run = |number, priority| Entry {
         member: 1,
         number,
@@ -250,9 +250,8 @@ fn a_run_that_is_alone_makes_way_for_other_programs_by_priority() {
             .map(|number| next.iter().find(|it| it.number == number).map_or(Running, |it| it.state))
             .collect()
     };
-    assert_eq!(changes(200), [Running; 3]);
-    assert_eq!(changes(199), [Paused, Paused, Running]);
-    assert_eq!(changes(49), [Evicted, Paused, Running]);
+    assert_eq!(changes(50), [Running; 3]);
+    assert_eq!(changes(49), [Evicted, Running, Running]);
 }
 
 #[test]

@@ -90,6 +90,11 @@ impl Throttle {
         self.places
     }
 
+    /// Whether the machine is short of memory.
+    pub fn is_braking(&self) -> bool {
+        self.is_braking
+    }
+
     /// Why a command that is otherwise ready cannot start.
     pub fn shortage(&self) -> Option<Shortage> {
         self.shortage

@@ -107,6 +107,12 @@ impl Processes {
     pub(super) fn pss_bytes(&self) -> io::Result<Option<u64>> {
         let mut sum = None;
         for pid in &self.pids {
+            let parent = read_stat(*pid)?.map(|stat| stat.parent);
+            if parent
+                .is_some_and(|parent| self.pids.contains(&parent) && have_same_memory(parent, *pid))
+            {
+                continue;
+            }
             // A process of another user, as below `sudo`, tells its resident size only.
             let rss_bytes =
                 || Ok::<_, io::Error>(read_stat(*pid)?.map(|stat| stat.rss_pages * page_bytes()));
@@ -224,6 +230,16 @@ pub fn signal_child_tree(child: i32, signal: Signal) -> io::Result<()> {
         signal::send(pid, signal.as_raw());
     }
     read
+}
+
+/// Whether two processes have one address space, as from `vfork` until the child executes a program. Both then report
+/// all of it as their own. False if the kernel does not tell.
+#[allow(unsafe_code, reason = "kcmp is not offered by a safe crate")]
+fn have_same_memory(one: i32, other: i32) -> bool {
+    const KCMP_VM: libc::c_long = 1;
+    let [one, other, unused] = [one, other, 0].map(libc::c_long::from);
+    // SAFETY: with this type of comparison, the call takes and returns numbers.
+    unsafe { libc::syscall(libc::SYS_kcmp, one, other, KCMP_VM, unused, unused) == 0 }
 }
 
 /// Whether `pid` is a child of this process that was not reaped. Needs no file descriptor.

@@ -141,6 +141,7 @@ impl Tree {
     /// # Errors
     /// If the system lacks a resource.
     pub fn count_shared_pages_once(&mut self, now: Instant) -> io::Result<()> {
+        self.processes = self.read_processes()?;
         let rss_bytes = self.processes.rss_bytes;
         self.used_bytes = self.processes.pss_bytes()?.map_or(rss_bytes, |pss| pss.min(rss_bytes));
         let bytes = rss_bytes - self.used_bytes;

@@ -129,8 +129,9 @@ fn ctrl_z_fg_and_ctrl_c_work_as_without_it() {
     terminal.read_until("A2");
     terminal.type_in("\x1a");
     terminal.read_until("Stopped");
-    terminal.type_in("echo code $?; fg\n");
-    terminal.read_until("code 148");
+    // In the background, the command is stopped again as soon as it reads.
+    terminal.type_in("first=$?; bg; wait %1; echo codes $first $?; fg\n");
+    terminal.read_until("codes 148 149");
     terminal.type_in("hello\n");
     terminal.read_until("HELLO");
     terminal.type_in("\x03");
