@@ -45,8 +45,7 @@ pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
 
 /// Returns how the command has ended; `None` if the watcher was killed.
 fn relay(signals: &SignalQueue, line: &Line, watcher: i32) -> Option<ExitStatus> {
-    loop {
-        let has_message = fifo::wait_for_any(&[line.as_fd(), signals.as_fd()], None)[0];
+    let pass_on_signals = || {
         while let Some((signal, sender)) = signals.pop() {
             // SIGCONT from the watcher, or SIGPIPE from a write to it after its end.
             let is_own = [watcher, own_id()].contains(&sender);
@@ -54,12 +53,18 @@ fn relay(signals: &SignalQueue, line: &Line, watcher: i32) -> Option<ExitStatus>
                 line.send(Message::Received(signal));
             }
         }
+    };
+    loop {
+        let has_message = fifo::wait_for_any(&[line.as_fd(), signals.as_fd()], None)[0];
+        pass_on_signals();
         if !has_message {
             continue;
         }
         match line.receive()? {
             Message::Stopped(signal) => {
                 ending::suffer(signal);
+                // SIGCONT goes first, or the watcher would stop this process again for a command that is still stopped.
+                pass_on_signals();
                 line.send(Message::Continued);
             }
             Message::Ended(status) => return Some(status),

@@ -48,8 +48,10 @@ struct Watcher {
     started: Option<StartedCommand>,
     /// The signals of the terminal that this process has received, and when.
     received: BTreeMap<i32, Instant>,
-    /// How often the stand-in was told to stop and has not yet run again.
-    stops: u32,
+    /// The signal that has last stopped the command.
+    stop_signal: i32,
+    /// Whether the stand-in was told to stop, and has not yet reported that it runs again.
+    is_stand_in_stopped: bool,
     turn_due: Instant,
 }
 
@@ -71,7 +73,8 @@ pub(super) fn run(
         stand_in,
         started: None,
         received,
-        stops: 0,
+        stop_signal: SIGTSTP,
+        is_stand_in_stopped: false,
         turn_due,
     };
     let status = watcher.start().unwrap_or_else(|| watcher.watch());
@@ -123,6 +126,7 @@ impl Watcher {
             if let Some(status) = ended {
                 return status;
             }
+            self.mirror_command();
         }
     }
 
@@ -146,11 +150,11 @@ impl Watcher {
     fn on_message(&mut self) -> Option<ExitStatus> {
         match self.line.receive() {
             Some(Message::Received(signal)) => return self.pass_on(signal),
-            Some(_) => self.stops = self.stops.saturating_sub(1),
+            Some(_) => self.is_stand_in_stopped = false,
             None => {
                 // The stand-in was killed, which was meant for the command.
                 procfs::kill_all_descendants();
-                self.stops = 0;
+                self.is_stand_in_stopped = false;
                 return Some(ExitStatus::Signal(SIGKILL));
             }
         }
@@ -180,12 +184,24 @@ impl Watcher {
         None
     }
 
-    /// Stops the stand-in, so that the shell takes over.
+    /// Records that `signal` has stopped the command.
     fn suspend(&mut self, signal: i32) {
-        if let Some(started) = self.started.as_mut().filter(|started| started.suspended.is_none()) {
-            started.suspended = Some(Instant::now());
-            self.stops += 1;
-            self.line.send(Message::Stopped(signal));
+        if let Some(started) = &mut self.started {
+            started.suspended.get_or_insert_with(Instant::now);
+            self.stop_signal = signal;
+        }
+    }
+
+    /// Stops the stand-in while the command is stopped, so that the shell takes over, and continues it otherwise.
+    ///
+    /// The stand-in gets one order at a time. A second one would stop it again after `fg`.
+    fn mirror_command(&mut self) {
+        let is_suspended = self.started.as_ref().is_some_and(|started| started.suspended.is_some());
+        if is_suspended && !self.is_stand_in_stopped {
+            self.is_stand_in_stopped = true;
+            self.line.send(Message::Stopped(self.stop_signal));
+        } else if !is_suspended && self.is_stand_in_stopped {
+            signal::send(self.stand_in, SIGCONT);
         }
     }
 
@@ -198,8 +214,8 @@ impl Watcher {
             match event {
                 ChildEvent::Stopped { signal: SIGSTOP } if started.is_paused() => {}
                 ChildEvent::Stopped { signal } => {
-                    // If the command was stopped before, it has run since, as after `bg`. The new stop has then
-                    // discarded both the report of that and the stand-in's SIGCONT.
+                    // If the command was stopped before, it has run since, as after `bg`. The kernel has then
+                    // replaced the report of that with this one.
                     started.end_suspension();
                     let wants_terminal = [SIGTTIN, SIGTTOU].contains(&signal);
                     if !(wants_terminal && started.lend_terminal()) {
@@ -217,12 +233,6 @@ impl Watcher {
         self.turn_due = Instant::now() + TURN_EVERY_MAX;
         self.report();
         let turn = self.member.turn();
-        if self.stops > 0
-            && self.started.as_ref().is_some_and(|started| started.suspended.is_none())
-        {
-            // Somebody has continued the command, but not the stand-in.
-            signal::send(self.stand_in, SIGCONT);
-        }
         match turn {
             Ok(ledger) => return self.obey(&ledger),
             Err(error) => tracing::warn!(%error, "cannot use the ledger"),
@@ -308,7 +318,7 @@ impl Watcher {
             self.member.remove(COMMAND);
             self.invocation.notices.clear();
         }
-        while self.stops > 0 {
+        while self.is_stand_in_stopped {
             signal::send(self.stand_in, SIGCONT);
             self.turn_due = Instant::now() + TURN_EVERY_MIN;
             self.receive_signals();
