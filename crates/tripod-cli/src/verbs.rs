@@ -189,8 +189,8 @@ pub(crate) fn settable_options() -> Command {
     launch::BatchArgs::augment_args(Command::new("map"))
 }
 
-/// Runs `tripod parallel` or `tripod xargs`, also if the program is called by such a name. They read their options
-/// themselves.
+/// Runs a verb that reads its options itself: `share`, `parallel` or `xargs`. The program can also be called by the
+/// names of the last two.
 pub(crate) fn run_front_end() -> Option<ExitCode> {
     let mut words = env::args_os();
     let of_name = |name: &OsStr| match name.to_str()? {
@@ -199,7 +199,13 @@ pub(crate) fn run_front_end() -> Option<ExitCode> {
         _ => None,
     };
     let of_link = Path::new(&words.next()?).file_name().and_then(of_name);
-    let main = of_link.or_else(|| of_name(&words.next()?))?;
+    // `share` stands before other commands, so it spares them the time to define all verbs.
+    let share = |words| tripod_share::main(Command::new("tripod share"), words);
+    let main = of_link.or_else(|| {
+        words
+            .next()
+            .and_then(|verb| if verb == "share" { Some(share as _) } else { of_name(&verb) })
+    })?;
     start_log(LogFormat::Text, LevelFilter::ERROR);
     Some(main(words.collect()))
 }

@@ -144,10 +144,9 @@ struct Invocation {
     notices: Notices,
 }
 
-/// Runs the program called `name` with these arguments, and returns its exit code.
-pub fn main(name: &'static str, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let definition = ShareArgs::augment_args(clap::Command::new(name)).no_binary_name(true);
-    let definition = definition.version(env!("CARGO_PKG_VERSION")).max_term_width(100);
+/// Parses the `arguments` as those of `program`, runs the verb, and returns its exit code.
+pub fn main(program: clap::Command, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let definition = ShareArgs::augment_args(program).no_binary_name(true).max_term_width(100);
     let args = definition
         .try_get_matches_from(arguments)
         .and_then(|matches| ShareArgs::from_arg_matches(&matches));

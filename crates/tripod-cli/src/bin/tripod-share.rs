@@ -3,5 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    tripod_share::main("tripod-share", std::env::args_os().skip(1))
+    let program = clap::Command::new("tripod-share").version(env!("CARGO_PKG_VERSION"));
+    tripod_share::main(program, std::env::args_os().skip(1))
 }
