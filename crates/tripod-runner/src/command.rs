@@ -25,19 +25,16 @@ use tripod_os::process::{is_shortage, procfs, spares_leftovers};
 use tripod_os::signal::{SIGINT, SIGKILL, Signal};
 use tripod_text::units::{Elapsed, Size};
 
-use super::STOP_GRACE;
 use super::child::Child;
 use super::gate::Gate;
 use super::leftovers::{self, Notes};
 use super::monitor::{MARKER, MemoryMonitor, MonitorHandle, NewCommand, own_marker};
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
+use super::{CommandError, STOP_GRACE};
 
 /// The variable with the number of the [slot](super::slots) of a command, as GNU parallel has it.
 pub const SLOT: &str = "PARALLEL_JOBSLOT";
-
-const WANTED_TERMINAL: &str = "it asked for something on the terminal; --tty lets one command at a \
-    time do that, and options such as `ssh -o BatchMode=yes` or `sudo -n` prevent it";
 
 /// The time between SIGTERM and SIGKILL after a timeout.
 pub const TERMINATE_GRACE: Duration = Duration::from_secs(1);
@@ -186,7 +183,7 @@ impl Program {
         Self::Words { name: "nice".into(), found: None, arguments }
     }
 
-    fn name(&self) -> &OsStr {
+    pub(crate) fn name(&self) -> &OsStr {
         match self {
             Self::Script { shell, .. } => shell,
             Self::Words { name, .. } => name,
@@ -204,9 +201,9 @@ pub enum Outcome {
     /// The run was interrupted.
     Killed,
     /// It could not be started for lack of processes, memory or file descriptors.
-    Starved(String),
+    Starved(CommandError),
     /// It could not be started, or its output could not be stored.
-    Error(String),
+    Error(CommandError),
 }
 
 impl Outcome {
@@ -297,12 +294,12 @@ impl<O> Finished<O> {
             Outcome::Exited(ExitStatus::Signal(signal)) => format!("killed by signal {signal}"),
             Outcome::TimedOut => format!("timed out after {}", Elapsed(self.wall_time)),
             Outcome::OutOfMemory => format!(
-                "used {} running alone, more than the whole budget of {}; raise --mem",
+                "used {} running alone, more than the whole budget of {}",
                 Size(self.memory_peak_bytes.unwrap_or(0)),
                 Size(budget_bytes)
             ),
             Outcome::Killed => "killed when the run was stopped".to_owned(),
-            Outcome::Starved(error) | Outcome::Error(error) => error.clone(),
+            Outcome::Starved(error) | Outcome::Error(error) => error.to_string(),
         }
     }
 }
@@ -322,8 +319,10 @@ pub(crate) async fn run<O: Output>(
     }
     finished.outcome = match start(environment, &spec, entry, context).await {
         Ok(started) => follow(&environment.leftovers, started, &spec, context, &mut finished).await,
-        Err(error) if is_shortage(&error) => Outcome::Starved(describe_start_error(&spec, &error)),
-        Err(error) => Outcome::Error(describe_start_error(&spec, &error)),
+        Err(error) if is_shortage(&error) => {
+            Outcome::Starved(CommandError::of_start(&spec, &error))
+        }
+        Err(error) => Outcome::Error(CommandError::of_start(&spec, &error)),
     };
     finished.wall_time = clock.elapsed();
     finished.output.ended(&finished.outcome);
@@ -404,24 +403,6 @@ fn receiver(reader: io::PipeReader) -> io::Result<pipe::Receiver> {
     pipe::Receiver::from_owned_fd(reader.into())
 }
 
-fn describe_start_error(spec: &Spec, error: &io::Error) -> String {
-    // The system reports the same error for a missing program and a missing directory.
-    let directory = spec.directory.as_ref().filter(|directory| !directory.is_dir());
-    if let Some(directory) = directory {
-        return format!("cannot start in {}: {error}", directory.display());
-    }
-    match error.kind() {
-        io::ErrorKind::ArgumentListTooLong => {
-            "the command line is longer than the system allows, or a variable is; pass long data by file"
-                .to_owned()
-        }
-        io::ErrorKind::InvalidInput => {
-            "the argument contains a NUL byte; separate arguments by NUL with -0".to_owned()
-        }
-        _ => format!("cannot start {}: {error}", spec.program.name().display()),
-    }
-}
-
 /// Collects the output of `started` until all its processes have ended.
 async fn follow<O: Output>(
     notes: &Notes,
@@ -444,7 +425,7 @@ async fn follow<O: Output>(
                 watching.leftovers();
             }
             until_empty(&watching).await;
-            Ok::<_, &str>(end)
+            Ok::<_, CommandError>(end)
         });
         tokio::select! {
             () = &mut collected => ended.await,
@@ -458,7 +439,7 @@ async fn follow<O: Output>(
     };
     let End { exit, reason, problem, is_cut, has_cut_work, .. } = match end {
         Ok(end) => end,
-        Err(problem) => return Outcome::Error(problem.to_owned()),
+        Err(problem) => return Outcome::Error(problem),
     };
     finished.has_cut_work = has_cut_work;
     finished.user_time = exit.user_time;
@@ -476,8 +457,8 @@ async fn follow<O: Output>(
         }
     }
     match (output_error, reason) {
-        _ if exit.wanted_terminal => Outcome::Error(WANTED_TERMINAL.to_owned()),
-        (Some(error), _) => Outcome::Error(format!("its output could not be stored: {error}")),
+        _ if exit.wanted_terminal => Outcome::Error(CommandError::WantedTerminal),
+        (Some(error), _) => Outcome::Error(CommandError::Output(error.to_string())),
         (None, Some(StopReason::TimedOut)) => Outcome::TimedOut,
         (None, Some(_)) => Outcome::Killed,
         (None, None) if was_stopped => Outcome::OutOfMemory,
@@ -496,7 +477,7 @@ struct End {
     is_cut: bool,
     has_cut_work: bool,
     /// Why its result may be incomplete.
-    problem: Option<String>,
+    problem: Option<CommandError>,
 }
 
 impl End {
@@ -549,19 +530,16 @@ fn peak_bytes(exit: &Exit, watching: &MonitorHandle) -> Option<u64> {
 
 /// Waits for the child to end. Stops it if the task is cancelled or times out, gracefully if there
 /// is time for that.
-///
-/// # Errors
-/// A phrase, if its end is unknown.
 async fn wait_or_stop(
     child: &mut Child,
     watching: &MonitorHandle,
     spec: &Spec,
     context: &TaskContext,
-) -> Result<End, &'static str> {
+) -> Result<End, CommandError> {
     let pid = child.pid;
     let exit = &mut child.exit;
     let reason = tokio::select! {
-        exit = &mut *exit => return exit.map(|exit| End::of(exit, None)).map_err(|_| "lost track of the process"),
+        exit = &mut *exit => return exit.map(|exit| End::of(exit, None)).map_err(|_| CommandError::Lost),
         () = context.cancelled() => context.stop_reason(),
     };
     if let Some(grace) = reason.and_then(|reason| spec.grace(reason)) {
@@ -588,7 +566,7 @@ async fn wait_or_stop(
             Err(_) => {}
         }
     }
-    Err("it could not be stopped")
+    Err(CommandError::Unstoppable)
 }
 
 /// Sends each of `signals` to the whole process tree, and waits for its time.

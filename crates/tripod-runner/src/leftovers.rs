@@ -14,6 +14,7 @@ use tripod_os::process::procfs::{self, Processes};
 use tripod_os::process::{groups, own_id, supervisor};
 use tripod_os::signal::{SIGINT, Signal};
 
+use super::CommandError;
 use super::monitor::MonitorHandle;
 
 const LOOK_EVERY_MIN: Duration = Duration::from_millis(1);
@@ -21,7 +22,7 @@ const LOOK_EVERY_MAX: Duration = Duration::from_millis(50);
 /// How long a busy process may take to open its pipe, or to end by itself.
 const SETTLE: Duration = Duration::from_millis(250);
 /// How long readers may be idle, and how long feeders (trees that write to a reader) may run.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 /// How long feeders may be idle while their pipes are empty.
 const FEEDER_PATIENCE: Duration = Duration::from_secs(1);
 /// A second of processor time makes up for this many idle seconds.
@@ -183,8 +184,8 @@ impl Observations {
 /// Returns whether one was stopped that is not a daemon.
 ///
 /// # Errors
-/// A phrase, if the result of the command may be incomplete.
-pub(super) async fn finish(watching: &MonitorHandle, notes: &Notes) -> Result<bool, String> {
+/// If the result of the command may be incomplete.
+pub(super) async fn finish(watching: &MonitorHandle, notes: &Notes) -> Result<bool, CommandError> {
     let (mut watch, mut interval, mut inherited) = (Observations::default(), Duration::ZERO, None);
     while watching.state() != State::Evicted {
         let mut roots = watching.leftovers();
@@ -213,12 +214,7 @@ pub(super) async fn finish(watching: &MonitorHandle, notes: &Notes) -> Result<bo
         interval = (2 * interval).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX);
         tokio::time::sleep(interval).await;
     }
-    watch.abandoned.map_or(Ok(watch.has_cut_work), |name| {
-        Err(format!(
-            "`{name}` still read from its pipe, did nothing for {} s, and was stopped; start it with `&` on a named pipe, and `wait` for it",
-            PATIENCE.as_secs()
-        ))
-    })
+    watch.abandoned.map_or(Ok(watch.has_cut_work), |name| Err(CommandError::AbandonedReader(name)))
 }
 
 /// Asks the leftovers of a command to end, and waits until they have.

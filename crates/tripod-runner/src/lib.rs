@@ -33,6 +33,7 @@ use tripod_os::process::cgroup::CgroupRoot;
 use tripod_os::process::reaper::Reaper;
 
 use command::{Environment, Finished, Outcome, Output, Spec};
+pub use error::CommandError;
 use gate::Gate;
 use monitor::MemoryMonitor;
 pub use need::Need;
@@ -43,6 +44,7 @@ use telemetry::Telemetry;
 
 pub mod child;
 pub mod command;
+mod error;
 pub mod eta;
 pub mod gate;
 mod leftovers;
@@ -208,8 +210,8 @@ impl Runner {
         let telemetry = telemetry.map_err(io::Error::other)?;
         // A group cannot be removed while processes are left in it.
         let groups = (!tripod_os::process::spares_leftovers()).then(CgroupRoot::create);
-        let groups =
-            groups.and_then(|it| it.map_err(|why| tracing::debug!(why, "measuring by /proc")).ok());
+        let groups = groups
+            .and_then(|it| it.map_err(|why| tracing::debug!(%why, "measuring by /proc")).ok());
         let memory = tripod.memory().clone();
         let (slots, gate) = (Slots::default(), Arc::new(Gate::new(delay, starts_in_order)));
         let reaper = Reaper::start()?;

@@ -15,6 +15,7 @@ use tripod_machine::ledger::reason::{Reason, making_way};
 use tripod_machine::ledger::{self, Member, Settings};
 use tripod_machine::rules::{Entry, Ledger, State};
 
+use super::CommandError;
 use super::monitor::MemoryMonitor;
 
 #[derive(Debug)]
@@ -27,7 +28,7 @@ struct Shared {
     accounts: bool,
     /// The budget of the machine when the run began.
     budget_bytes: u64,
-    waiting: BTreeMap<u64, oneshot::Sender<Result<(), String>>>,
+    waiting: BTreeMap<u64, oneshot::Sender<Result<(), CommandError>>>,
     /// How much each evicted command used.
     evicted: BTreeMap<u64, u64>,
     /// Why the first waiting command waits, as of the last turn.
@@ -70,8 +71,8 @@ impl Sharing {
     /// Waits until the command may start. Cancel-safe.
     ///
     /// # Errors
-    /// Why it cannot get its resources.
-    pub(super) async fn enter(&self, entry: &Entry) -> Result<Admission<'_>, String> {
+    /// If the command needs resources, and the ledger cannot be used.
+    pub(super) async fn enter(&self, entry: &Entry) -> Result<Admission<'_>, CommandError> {
         let admission = Admission { sharing: self, number: entry.number };
         let admitted = self.lock().ask(entry);
         if let Some(admitted) = admitted {
@@ -125,7 +126,7 @@ impl Sharing {
 
 impl Shared {
     /// Returns what to wait for, unless the command may start without asking.
-    fn ask(&mut self, entry: &Entry) -> Option<oneshot::Receiver<Result<(), String>>> {
+    fn ask(&mut self, entry: &Entry) -> Option<oneshot::Receiver<Result<(), CommandError>>> {
         if entry.uses.is_empty() && (!self.accounts || entry.need_bytes == 0) {
             return None;
         }
@@ -181,8 +182,8 @@ impl Shared {
         self.reason = None;
         self.member.entries().next()?;
         let turn = self.member.turn().map_err(|error| {
-            let directory = self.member.viewer().settings().directory.path().display();
-            format!("cannot use the ledger in {directory}: {error}")
+            let directory = self.member.viewer().settings().directory.path().to_owned();
+            CommandError::Ledger { directory, cause: error.to_string() }
         });
         for (number, admit) in std::mem::take(&mut self.waiting) {
             let Some(entry) = self.member.entry(number).copied() else { continue };

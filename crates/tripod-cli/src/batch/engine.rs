@@ -17,6 +17,7 @@ use tripod_os::process;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::terminal::Terminal;
 use tripod_os::signal::{self, SIGINT, SIGSTOP, SIGTSTP};
+use tripod_runner::CommandError;
 use tripod_runner::command::Outcome;
 use tripod_runner::signals::Signals;
 use tripod_runner::{Limits, NoResult, RetryReason, Runner, Setup};
@@ -439,7 +440,7 @@ impl Engine<'_> {
             && self.reservations.room_beside_services(job.number, &self.runner).is_some()
         {
             // That outcome would claim that the command has had the whole budget.
-            finished.outcome = Outcome::Error(NO_ROOM.to_owned());
+            finished.outcome = Outcome::Error(CommandError::Given(NO_ROOM.to_owned()));
         }
         self.conclude_job(job, finished);
     }

@@ -34,7 +34,7 @@ mod option_templates;
 mod printer;
 mod progress;
 mod reorder_buffer;
-mod report;
+pub(crate) mod report;
 mod results;
 mod results_dir;
 mod section;

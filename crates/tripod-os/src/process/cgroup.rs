@@ -53,12 +53,12 @@ impl CgroupRoot {
     ///
     /// # Errors
     /// The reason for each candidate, for the debug log.
-    pub fn create() -> Result<Self, String> {
+    pub fn create() -> io::Result<Self> {
         let groups = kernel_file::read("/proc/self/cgroup").unwrap_or_default();
         let mounts = kernel_file::read("/proc/self/mountinfo").unwrap_or_default();
         let unified = memory_groups(&groups, &mounts).into_iter().find(|group| group.unified);
         let Some(own) = unified else {
-            return Err("no control groups of version 2 are mounted".to_owned());
+            return Err(io::Error::other("no control groups of version 2 are mounted"));
         };
         let name = format!("{NAME_PREFIX}{}", std::process::id());
         let mut refusals = Vec::new();
@@ -69,7 +69,7 @@ impl CgroupRoot {
                 Err(error) => refusals.push(format!("{}: {error}", place.display())),
             }
         }
-        Err(refusals.join("; "))
+        Err(io::Error::other(refusals.join("; ")))
     }
 
     fn create_in(place: &Path, name: &str) -> io::Result<Self> {

@@ -425,6 +425,9 @@ impl PendingCommand {
             Ending::Succeeded => None,
             Ending::Cancelled => Some("cancelled".to_owned()),
             Ending::Interrupted => Some("stopped with the server".to_owned()),
+            _ if finished.outcome == Outcome::OutOfMemory => {
+                Some(finished.reason(budget_bytes) + "; raise --mem")
+            }
             _ => Some(finished.reason(budget_bytes)),
         };
         CommandEnd {

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use tripod::MemoryManager;
+use tripod_runner::CommandError;
 use tripod_runner::Limits;
 use tripod_runner::command::{Outcome, Output, Stream};
 
@@ -91,7 +92,10 @@ impl<'a> Reporter<'a> {
 
     /// The result of a job that has failed before its command could start.
     pub(super) fn failure(&self, reason: String) -> Finished {
-        Finished::without_a_run(Capture::new(self.memory.clone()), Outcome::Error(reason))
+        Finished::without_a_run(
+            Capture::new(self.memory.clone()),
+            Outcome::Error(CommandError::Given(reason)),
+        )
     }
 
     /// The name above the output of a task, unless each line has a tag.

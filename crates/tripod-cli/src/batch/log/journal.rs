@@ -21,6 +21,7 @@ use super::change::Change;
 use super::event::{Ended, Event, Lost, Outdated, Queued, Ready, RunBegan, Skipped, Started};
 use super::location::{self, OUTPUT};
 use super::output::KeptOutput;
+use crate::batch::output::report::reason_with_hint;
 use crate::batch::output::{CommandReport, ConsoleWriter, Finished, Skip, Summary, joblog};
 use crate::batch::template::Values;
 pub(crate) use log_dir::{
@@ -332,7 +333,7 @@ impl OpenLog {
             outcome: outcome.name().into(),
             exit_code: outcome.exit_code(),
             signal: outcome.signal(),
-            reason: (!outcome.is_success()).then(|| finished.reason(self.budget_bytes)),
+            reason: (!outcome.is_success()).then(|| reason_with_hint(finished, self.budget_bytes)),
             is_final,
             wall_ms: whole_ms(finished.wall_time),
             user_ms: whole_ms(finished.user_time),

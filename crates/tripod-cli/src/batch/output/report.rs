@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
+use tripod_runner::CommandError;
+use tripod_runner::command::Outcome;
 use tripod_runner::command::Stream;
 use tripod_text::printable::{label, one_line};
 use tripod_text::units::{unix_ms, whole_ms};
@@ -78,7 +80,7 @@ impl CommandReport {
             attempts => format!(", {attempts} attempts"),
         };
         let command = label(&self.command, COMMAND_WIDTH_MAX);
-        let reason = one_line(self.finished.reason(self.budget_bytes));
+        let reason = one_line(reason_with_hint(&self.finished, self.budget_bytes));
         let name = if self.is_named {
             label(self.values.text(), COMMAND_WIDTH_MAX)
         } else {
@@ -112,7 +114,7 @@ impl Serialize for CommandReport {
         map.serialize_entry("exit_code", &finished.outcome.exit_code())?;
         map.serialize_entry("signal", &finished.outcome.signal())?;
         if !self.is_success() {
-            map.serialize_entry("reason", &finished.reason(self.budget_bytes))?;
+            map.serialize_entry("reason", &reason_with_hint(finished, self.budget_bytes))?;
         }
         if self.is_failure_allowed {
             map.serialize_entry("may_fail", &true)?;
@@ -243,6 +245,19 @@ impl Write for IntoFmt<'_, '_> {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Why a command has not succeeded, with the option of a run that helps.
+pub(crate) fn reason_with_hint(finished: &Finished, budget_bytes: u64) -> String {
+    let hint = match &finished.outcome {
+        Outcome::OutOfMemory => "; raise --mem",
+        Outcome::Error(CommandError::NulByte) => "; separate arguments by NUL with -0",
+        Outcome::Error(CommandError::WantedTerminal) => {
+            "; --tty lets one command at a time do that, and options such as `ssh -o BatchMode=yes` or `sudo -n` prevent it"
+        }
+        _ => "",
+    };
+    finished.reason(budget_bytes) + hint
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
+use tripod_runner::CommandError;
 use tripod_runner::command::{Outcome, Stream};
 
 use super::capture::{Capture, Finished};
@@ -61,7 +62,7 @@ impl ResultFiles {
     pub(crate) fn write(&self, mut finished: Finished) -> Finished {
         if let Err((path, error)) = self.copy(&finished.output) {
             let text = format!("its output could not be written to {}: {error}", path.display());
-            finished.outcome = Outcome::Error(text);
+            finished.outcome = Outcome::Error(CommandError::Given(text));
         }
         finished
     }

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::oneshot;
 use tripod_os::process::reaper::{ExitStatus, Reaper};
+use tripod_runner::CommandError;
 use tripod_runner::Limits;
 use tripod_runner::command::Outcome;
 use tripod_text::printable::one_line;
@@ -307,7 +308,7 @@ impl<'a> TaskGraph<'a> {
             }
             _ => return outcome,
         };
-        Outcome::Error(reason)
+        Outcome::Error(CommandError::Given(reason))
     }
 
     /// Prepares for another attempt of a job. Returns false if its services forbid one.

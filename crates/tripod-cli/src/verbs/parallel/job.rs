@@ -25,6 +25,7 @@ use super::follower::Followed;
 use super::records::JoblogRow;
 use super::setting::{Delivery, Printing, RunSetup};
 use super::tally::JobEnd;
+use crate::batch::output::report::reason_with_hint;
 use crate::batch::output::{Composed, ConsoleWriter, Finished, Halting, Tag};
 use crate::verbs::front_end::open_terminal;
 
@@ -390,8 +391,11 @@ impl Composed for ParallelJob {
             joblog.as_ref().map_or(Ok(()), |mut log| log.write_all(&entry.line()))?;
         }
         if end.code == -1 || tally.halts_at(end) {
-            let reason =
-                self.problem.get().cloned().unwrap_or_else(|| finished.reason(budget_bytes));
+            let reason = self
+                .problem
+                .get()
+                .cloned()
+                .unwrap_or_else(|| reason_with_hint(finished, budget_bytes));
             let (number, command) = (self.number, label(&self.text, 400));
             console.write_printable(&format!(
                 "tripod: #{number} failed ({}): {command}",

@@ -19,6 +19,7 @@ use tripod_text::printable::one_line;
 use super::EXIT_ERROR;
 use super::options::XargsOptions;
 use crate::batch::engine::FrontEnd;
+use crate::batch::output::report::reason_with_hint;
 use crate::batch::output::{Composed, ConsoleWriter, Finished, Halting};
 use crate::verbs::front_end::open_terminal;
 
@@ -180,7 +181,8 @@ impl Composed for XargsCommand {
     ) -> io::Result<()> {
         let is_interrupt = finished.outcome.is_interrupt();
         if self.fatal_code(&finished.outcome).is_some() && !is_interrupt {
-            let (name, reason) = (self.words[0].display(), finished.reason(budget_bytes));
+            let (name, reason) =
+                (self.words[0].display(), reason_with_hint(finished, budget_bytes));
             let note = match finished.outcome {
                 Outcome::Error(_) | Outcome::Starved(_) => format!("tripod: {reason}"),
                 _ => format!("tripod: {name}: {reason}; no more commands start"),

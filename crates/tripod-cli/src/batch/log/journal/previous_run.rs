@@ -15,6 +15,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use tripod::MemoryManager;
 use tripod_os::private;
 use tripod_os::process::reaper::ExitStatus;
+use tripod_runner::CommandError;
 use tripod_runner::command::Outcome;
 
 use super::variables::{self, Variables};
@@ -248,7 +249,7 @@ fn outcome(ended: &Ended<'_>) -> Outcome {
         (_, _, Some(signal)) => Outcome::Exited(ExitStatus::Signal(signal)),
         ("timed_out", ..) => Outcome::TimedOut,
         ("out_of_memory", ..) => Outcome::OutOfMemory,
-        _ => Outcome::Error(ended.reason.clone().unwrap_or_default()),
+        _ => Outcome::Error(CommandError::Given(ended.reason.clone().unwrap_or_default())),
     }
 }
 
