@@ -10,6 +10,9 @@ use std::iter;
 use std::os::fd::{FromRawFd, RawFd};
 use std::path::{Path, PathBuf};
 
+/// The paths at which a program finds its standard input.
+pub const STDIN_PATHS: [&str; 3] = ["/dev/stdin", "/dev/fd/0", "/proc/self/fd/0"];
+
 /// The maximum number of links to follow; the same as the limit of Linux.
 const LINKS_MAX: usize = 40;
 

@@ -598,5 +598,5 @@ impl Reading {
 }
 
 fn is_stdin(name: &str) -> bool {
-    matches!(name, "-" | "/dev/stdin" | "/dev/fd/0" | "/proc/self/fd/0")
+    name == "-" || tripod_os::descriptor::STDIN_PATHS.contains(&name)
 }
