@@ -25,12 +25,12 @@ const STDOUT: i32 = 1;
 pub struct Output {
     /// With all links resolved, so that they are not replaced.
     path: PathBuf,
-    file: Kind,
+    file: Destination,
     replaces: bool,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum Destination {
     Nameless(File),
     /// For file systems without nameless files.
     Temporary(NamedTempFile),
@@ -108,14 +108,16 @@ impl Output {
     }
 
     fn existing_file(path: &Path, file: File) -> Self {
-        Self { path: path.to_owned(), file: Kind::Special(file), replaces: false }
+        Self { path: path.to_owned(), file: Destination::Special(file), replaces: false }
     }
 
     fn file(path: PathBuf, mode: u32, replaces: bool) -> io::Result<Self> {
         let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
         let file = match openat(CWD, folder(&path), flags, Mode::from_raw_mode(mode)) {
-            Ok(file) => Kind::Nameless(file.into()),
-            Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => Kind::temporary(&path, mode)?,
+            Ok(file) => Destination::Nameless(file.into()),
+            Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => {
+                Destination::temporary(&path, mode)?
+            }
             Err(error) => return Err(error.into()),
         };
         Ok(Self { path, file, replaces })
@@ -124,20 +126,20 @@ impl Output {
     /// Syncs the file to the disk, then gives it its name.
     pub fn keep(self) -> io::Result<()> {
         let Self { path, file, replaces } = self;
-        if !matches!(file, Kind::Special(_)) {
+        if !matches!(file, Destination::Special(_)) {
             file.as_file().sync_all()?;
         }
         match file {
-            Kind::Special(_) => return Ok(()),
-            Kind::Nameless(file) => name(&file, &path, replaces)?,
-            Kind::Temporary(file) if replaces => drop(file.persist(&path)?),
-            Kind::Temporary(file) => drop(file.persist_noclobber(&path)?),
+            Destination::Special(_) => return Ok(()),
+            Destination::Nameless(file) => name(&file, &path, replaces)?,
+            Destination::Temporary(file) if replaces => drop(file.persist(&path)?),
+            Destination::Temporary(file) => drop(file.persist_noclobber(&path)?),
         }
         sync_folder(folder(&path))
     }
 }
 
-impl Kind {
+impl Destination {
     fn temporary(path: &Path, mode: u32) -> io::Result<Self> {
         let rights = Permissions::from_mode(mode);
         let file = tempfile::Builder::new().permissions(rights).tempfile_in(folder(path))?;
@@ -248,7 +250,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("out");
         let written = |text: &str, replaces| {
-            let file = Kind::temporary(&path, 0o400).unwrap();
+            let file = Destination::temporary(&path, 0o400).unwrap();
             let mut output = Output { path: path.clone(), file, replaces };
             output.write_all(text.as_bytes()).unwrap();
             output

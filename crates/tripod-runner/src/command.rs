@@ -1,16 +1,14 @@
-//! Runs one command: starts it, collects its output, and stops it if necessary.
+//! Runs one command: starts it, waits for all its processes, and stops them if necessary.
 
-use std::cell::RefCell;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fs::File;
-use std::future::Future;
 use std::io;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::pin;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use tokio::net::unix::pipe;
 use tokio::sync::{Notify, oneshot};
@@ -22,8 +20,7 @@ use tripod_os::process::groups;
 use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
 use tripod_os::process::terminal::Terminal;
 use tripod_os::process::{is_shortage, procfs, spares_leftovers};
-use tripod_os::signal::{SIGINT, SIGKILL, Signal};
-use tripod_text::units::{Elapsed, Size};
+use tripod_os::signal::{SIGKILL, Signal};
 
 use super::child::Child;
 use super::gate::Gate;
@@ -32,45 +29,25 @@ use super::monitor::{MARKER, MemoryMonitor, MonitorHandle, NewCommand, own_marke
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
 use super::{CommandError, STOP_GRACE};
+pub use outcome::{Finished, Outcome};
+use output::collect;
+pub use output::{Output, Stream};
+pub use program::Program;
+
+mod outcome;
+mod output;
+mod program;
 
 /// The variable with the number of the [slot](super::slots) of a command, as GNU parallel has it.
 pub const SLOT: &str = "PARALLEL_JOBSLOT";
 
 /// The time between SIGTERM and SIGKILL after a timeout.
 pub const TERMINATE_GRACE: Duration = Duration::from_secs(1);
-/// How long to wait for the output of an ended command if another process still holds its pipe.
-const OUTPUT_GRACE: Duration = Duration::from_secs(1);
-/// How many reads empty the largest pipe, of 1 MiB.
-const LAST_READS_MAX: usize = 16;
 /// How often, and for how long, to check whether the background processes of a command have ended.
 const GROUP_GRACE: Duration = Duration::from_secs(5);
 const GROUP_LOOK_EVERY: Duration = Duration::from_millis(1);
 /// How often to repeat SIGKILL, for processes that were forked during the scan.
 const KILL_AGAIN_AFTER: Duration = Duration::from_millis(20);
-
-/// Which of the two streams.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stream {
-    Out,
-    Err,
-}
-
-/// Keeps what a command writes.
-pub trait Output: Send + 'static {
-    /// Receives output from `stream` as soon as it was written.
-    ///
-    /// # Errors
-    /// If it cannot be stored. The rest is then dropped, and the command counts as failed.
-    fn append(&mut self, stream: Stream, bytes: &[u8]) -> io::Result<()>;
-
-    /// Waits until it can take more.
-    fn ready(&mut self) -> impl Future<Output = ()> + Send {
-        std::future::ready(())
-    }
-
-    /// Is called when the command has ended, before another one can start in its place.
-    fn ended(&mut self, _outcome: &Outcome) {}
-}
 
 /// The parts of the runner that all commands share.
 #[derive(Debug)]
@@ -141,169 +118,6 @@ impl Spec {
     }
 }
 
-/// The program of a command.
-#[derive(Debug, Clone)]
-pub enum Program {
-    /// A program for a shell, and its positional parameters.
-    Script { shell: Arc<OsStr>, text: OsString, parameters: Vec<OsString> },
-    /// A program and its arguments, without a shell. Where it was `found` spares a search in PATH for each command.
-    Words { name: OsString, found: Option<Arc<Path>>, arguments: Vec<OsString> },
-}
-
-impl Program {
-    pub fn command(&self) -> Command {
-        match self {
-            Self::Script { shell, text, parameters } => {
-                let mut command = Command::new(shell);
-                command.args(["-c", "--"]).arg(text).arg("sh").args(parameters);
-                command
-            }
-            Self::Words { name, found, arguments } => {
-                let mut command = match found {
-                    Some(path) => Command::new(&**path),
-                    None => Command::new(name),
-                };
-                command.arg0(name).args(arguments);
-                command
-            }
-        }
-    }
-
-    /// Lowers its priority by `niceness`.
-    pub fn with_niceness(self, niceness: u8) -> Self {
-        let options = ["-n".into(), niceness.to_string().into()].into_iter();
-        let program: Vec<OsString> = match self {
-            Self::Script { shell, text, parameters } => {
-                let words = [(*shell).into(), "-c".into(), "--".into(), text, "sh".into()];
-                words.into_iter().chain(parameters).collect()
-            }
-            Self::Words { name, arguments, .. } => std::iter::once(name).chain(arguments).collect(),
-        };
-        let arguments = options.chain(program).collect();
-        Self::Words { name: "nice".into(), found: None, arguments }
-    }
-
-    pub(crate) fn name(&self) -> &OsStr {
-        match self {
-            Self::Script { shell, .. } => shell,
-            Self::Words { name, .. } => name,
-        }
-    }
-}
-
-/// How a command ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
-    Exited(ExitStatus),
-    TimedOut,
-    /// It exceeded its reservation, and the budget had no room.
-    OutOfMemory,
-    /// The run was interrupted.
-    Killed,
-    /// It could not be started for lack of processes, memory or file descriptors.
-    Starved(CommandError),
-    /// It could not be started, or its output could not be stored.
-    Error(CommandError),
-}
-
-impl Outcome {
-    pub fn is_success(&self) -> bool {
-        *self == Self::Exited(ExitStatus::Code(0))
-    }
-
-    /// Whether Ctrl-C has ended it. Shells turn the signal into a code.
-    pub fn is_interrupt(&self) -> bool {
-        let ends = [ExitStatus::Signal(SIGINT), ExitStatus::Code(130)];
-        matches!(self, Self::Exited(status) if ends.contains(status))
-    }
-
-    /// Whether the machine lacked something, so that the command is rerun whatever its retries are.
-    pub fn is_shortage(&self) -> bool {
-        matches!(self, Self::OutOfMemory | Self::Starved(_))
-    }
-
-    /// All names in records, logs and metrics.
-    pub const NAMES: [&'static str; 6] =
-        ["succeeded", "failed", "timed_out", "out_of_memory", "killed", "error"];
-
-    pub fn name(&self) -> &'static str {
-        let [succeeded, failed, timed_out, out_of_memory, killed, error] = Self::NAMES;
-        match self {
-            Self::Exited(ExitStatus::Code(0)) => succeeded,
-            Self::Exited(_) => failed,
-            Self::TimedOut => timed_out,
-            Self::OutOfMemory => out_of_memory,
-            Self::Killed => killed,
-            Self::Starved(_) | Self::Error(_) => error,
-        }
-    }
-
-    /// The exit code of the shell, if it exited by itself.
-    pub fn exit_code(&self) -> Option<u8> {
-        match self {
-            Self::Exited(ExitStatus::Code(code)) => Some(*code),
-            _ => None,
-        }
-    }
-
-    /// The signal that ended the shell, if it was not sent by the run.
-    pub fn signal(&self) -> Option<i32> {
-        match self {
-            Self::Exited(ExitStatus::Signal(signal)) => Some(*signal),
-            _ => None,
-        }
-    }
-}
-
-/// A command that has ended, with its output.
-#[derive(Debug)]
-pub struct Finished<O> {
-    pub outcome: Outcome,
-    pub output: O,
-    pub started: SystemTime,
-    pub wall_time: Duration,
-    pub user_time: Duration,
-    pub system_time: Duration,
-    /// `None` for a command that was too small and too short to measure.
-    pub memory_peak_bytes: Option<u64>,
-    pub memory_reserved_bytes: u64,
-    /// Whether work that it had left in the background was stopped.
-    pub has_cut_work: bool,
-}
-
-impl<O> Finished<O> {
-    /// A command of which only the outcome is known.
-    pub fn without_a_run(output: O, outcome: Outcome) -> Self {
-        Self {
-            outcome,
-            output,
-            started: SystemTime::now(),
-            wall_time: Duration::ZERO,
-            user_time: Duration::ZERO,
-            system_time: Duration::ZERO,
-            memory_peak_bytes: None,
-            memory_reserved_bytes: 0,
-            has_cut_work: false,
-        }
-    }
-
-    /// Why the command did not succeed under a budget of `budget_bytes`, as a phrase.
-    pub fn reason(&self, budget_bytes: u64) -> String {
-        match &self.outcome {
-            Outcome::Exited(ExitStatus::Code(code)) => format!("exit code {code}"),
-            Outcome::Exited(ExitStatus::Signal(signal)) => format!("killed by signal {signal}"),
-            Outcome::TimedOut => format!("timed out after {}", Elapsed(self.wall_time)),
-            Outcome::OutOfMemory => format!(
-                "used {} running alone, more than the whole budget of {}",
-                Size(self.memory_peak_bytes.unwrap_or(0)),
-                Size(budget_bytes)
-            ),
-            Outcome::Killed => "killed when the run was stopped".to_owned(),
-            Outcome::Starved(error) | Outcome::Error(error) => error.to_string(),
-        }
-    }
-}
-
 /// Runs `spec` until it ends, or until the task that it belongs to ends.
 pub(crate) async fn run<O: Output>(
     environment: &Environment,
@@ -319,10 +133,8 @@ pub(crate) async fn run<O: Output>(
     }
     finished.outcome = match start(environment, &spec, entry, context).await {
         Ok(started) => follow(&environment.leftovers, started, &spec, context, &mut finished).await,
-        Err(error) if is_shortage(&error) => {
-            Outcome::Starved(CommandError::of_start(&spec, &error))
-        }
-        Err(error) => Outcome::Error(CommandError::of_start(&spec, &error)),
+        Err(error) if is_shortage(&error) => Outcome::Starved(start_error(&spec, &error)),
+        Err(error) => Outcome::Error(start_error(&spec, &error)),
     };
     finished.wall_time = clock.elapsed();
     finished.output.ended(&finished.outcome);
@@ -330,7 +142,7 @@ pub(crate) async fn run<O: Output>(
 }
 
 /// A started command and its resources.
-struct Started {
+struct RunningProcess {
     child: Child,
     watching: MonitorHandle,
     out: pipe::Receiver,
@@ -343,7 +155,7 @@ async fn start(
     spec: &Spec,
     entry: Entry,
     context: &TaskContext,
-) -> io::Result<Started> {
+) -> io::Result<RunningProcess> {
     let (out, out_writer) = io::pipe()?;
     let (err, err_writer) = io::pipe()?;
     let (out, err) = (receiver(out)?, receiver(err)?);
@@ -387,7 +199,7 @@ async fn start(
     let child =
         Child::start(&environment.reaper, spawn, Leftovers::Spared, watching.on_start()).await?;
     drop(turn);
-    Ok(Started { child, watching, out, err, slot })
+    Ok(RunningProcess { child, watching, out, err, slot })
 }
 
 /// Creates a group for the command; it runs without one if the system refuses, for example beyond
@@ -403,15 +215,28 @@ fn receiver(reader: io::PipeReader) -> io::Result<pipe::Receiver> {
     pipe::Receiver::from_owned_fd(reader.into())
 }
 
+fn start_error(spec: &Spec, error: &io::Error) -> CommandError {
+    let cause = error.to_string();
+    // The system reports the same error for a missing program and a missing directory.
+    if let Some(directory) = spec.directory.clone().filter(|directory| !directory.is_dir()) {
+        return CommandError::Directory { directory, cause };
+    }
+    match error.kind() {
+        io::ErrorKind::ArgumentListTooLong => CommandError::TooLong,
+        io::ErrorKind::InvalidInput => CommandError::NulByte,
+        _ => CommandError::Start { program: spec.program.name().to_owned(), cause },
+    }
+}
+
 /// Collects the output of `started` until all its processes have ended.
 async fn follow<O: Output>(
     notes: &Notes,
-    started: Started,
+    started: RunningProcess,
     spec: &Spec,
     context: &TaskContext,
     finished: &mut Finished<O>,
 ) -> Outcome {
-    let Started { mut child, watching, out, err, slot: _slot } = started;
+    let RunningProcess { mut child, watching, out, err, slot: _slot } = started;
     let (mut output_error, has_ended) = (None, Notify::new());
     let end = {
         let mut collected =
@@ -586,81 +411,4 @@ async fn until_ended(pid: i32, exit: &mut oneshot::Receiver<Exit>, ended: &mut O
     while ended.is_some_and(|exit| exit.leaves_group) && groups::has_members(pid) {
         tokio::time::sleep(GROUP_LOOK_EVERY).await;
     }
-}
-
-/// Reads both streams to their end, or for a while after the command `has_ended`. The time for which `output` takes
-/// nothing does not count: the pipes still hold the last of what the command wrote.
-async fn collect(
-    out: pipe::Receiver,
-    err: pipe::Receiver,
-    output: &mut impl Output,
-    failure: &mut Option<io::Error>,
-    has_ended: &Notify,
-) {
-    let (mut out_open, mut err_open) = (true, true);
-    let mut deadline: Option<tokio::time::Instant> = None;
-    while out_open || err_open {
-        let blocked = Instant::now();
-        output.ready().await;
-        deadline = deadline.map(|deadline| deadline + blocked.elapsed());
-        let is_due = async {
-            tokio::time::sleep_until(deadline?).await;
-            Some(())
-        };
-        let (stream, read) = tokio::select! {
-            () = has_ended.notified() => {
-                deadline = Some(tokio::time::Instant::now() + OUTPUT_GRACE);
-                continue;
-            }
-            Some(()) = is_due => {
-                // This thread may have stalled, with output still in the pipes.
-                for (pipe, stream) in [(&out, Stream::Out), (&err, Stream::Err)] {
-                    let mut has_more = || take(pipe, stream, output, failure).is_ok_and(|len| len > 0);
-                    let _ = (0..LAST_READS_MAX).all(|_| has_more());
-                }
-                return;
-            }
-            ready = out.readable(), if out_open => {
-                (Stream::Out, ready.and_then(|()| take(&out, Stream::Out, output, failure)))
-            }
-            ready = err.readable(), if err_open => {
-                (Stream::Err, ready.and_then(|()| take(&err, Stream::Err, output, failure)))
-            }
-        };
-        let open = match stream {
-            Stream::Out => &mut out_open,
-            Stream::Err => &mut err_open,
-        };
-        match read {
-            Ok(0) => *open = false,
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => {
-                *open = false;
-                failure.get_or_insert(error);
-            }
-        }
-    }
-}
-
-/// Reads the available output once, and stores it.
-fn take(
-    pipe: &pipe::Receiver,
-    stream: Stream,
-    output: &mut impl Output,
-    failure: &mut Option<io::Error>,
-) -> io::Result<usize> {
-    thread_local! {
-        /// The default capacity of a pipe, shared by all commands because most of them write
-        /// little.
-        static BYTES: RefCell<Vec<u8>> = RefCell::new(vec![0; 64 << 10]);
-    }
-    BYTES.with_borrow_mut(|bytes| {
-        let len = pipe.try_read(bytes)?;
-        // After an error, keep reading and drop the output, so that the command is not blocked.
-        if len > 0 && failure.is_none() {
-            *failure = output.append(stream, &bytes[..len]).err();
-        }
-        Ok(len)
-    })
 }

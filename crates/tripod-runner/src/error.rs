@@ -1,11 +1,7 @@
 //! Why a command has no exit status of its own. The texts name no option; each verb adds its advice.
 
 use std::ffi::OsString;
-use std::io;
 use std::path::PathBuf;
-
-use super::command::Spec;
-use super::leftovers::PATIENCE;
 
 /// The text of each variant is a phrase that follows the name of the command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -27,11 +23,10 @@ pub enum CommandError {
     #[error("its output could not be stored: {0}")]
     Output(String),
     #[error(
-        "`{0}` still read from its pipe, did nothing for {seconds} s, and was stopped; start it with `&` on a named \
-         pipe, and `wait` for it",
-        seconds = PATIENCE.as_secs()
+        "`{name}` still read from its pipe, did nothing for {seconds} s, and was stopped; start it with `&` on a named \
+         pipe, and `wait` for it"
     )]
-    AbandonedReader(String),
+    AbandonedReader { name: String, seconds: u64 },
     #[error("lost track of the process")]
     Lost,
     #[error("it could not be stopped")]
@@ -39,19 +34,4 @@ pub enum CommandError {
     /// A reason that the runner's caller has given, or has read from a log.
     #[error("{0}")]
     Given(String),
-}
-
-impl CommandError {
-    pub(crate) fn of_start(spec: &Spec, error: &io::Error) -> Self {
-        let cause = error.to_string();
-        // The system reports the same error for a missing program and a missing directory.
-        if let Some(directory) = spec.directory.clone().filter(|directory| !directory.is_dir()) {
-            return Self::Directory { directory, cause };
-        }
-        match error.kind() {
-            io::ErrorKind::ArgumentListTooLong => Self::TooLong,
-            io::ErrorKind::InvalidInput => Self::NulByte,
-            _ => Self::Start { program: spec.program.name().to_owned(), cause },
-        }
-    }
 }

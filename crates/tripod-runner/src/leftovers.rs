@@ -22,7 +22,7 @@ const LOOK_EVERY_MAX: Duration = Duration::from_millis(50);
 /// How long a busy process may take to open its pipe, or to end by itself.
 const SETTLE: Duration = Duration::from_millis(250);
 /// How long readers may be idle, and how long feeders (trees that write to a reader) may run.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(10);
 /// How long feeders may be idle while their pipes are empty.
 const FEEDER_PATIENCE: Duration = Duration::from_secs(1);
 /// A second of processor time makes up for this many idle seconds.
@@ -214,7 +214,9 @@ pub(super) async fn finish(watching: &MonitorHandle, notes: &Notes) -> Result<bo
         interval = (2 * interval).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX);
         tokio::time::sleep(interval).await;
     }
-    watch.abandoned.map_or(Ok(watch.has_cut_work), |name| Err(CommandError::AbandonedReader(name)))
+    watch.abandoned.map_or(Ok(watch.has_cut_work), |name| {
+        Err(CommandError::AbandonedReader { name, seconds: PATIENCE.as_secs() })
+    })
 }
 
 /// Asks the leftovers of a command to end, and waits until they have.

@@ -19,10 +19,10 @@ use super::CommandError;
 use super::monitor::MemoryMonitor;
 
 #[derive(Debug)]
-pub struct Sharing(Mutex<Shared>);
+pub struct Sharing(Mutex<Membership>);
 
 #[derive(Debug)]
-struct Shared {
+struct Membership {
     member: Member,
     /// Whether the memory and jobs of the commands are for this runner to account for.
     accounts: bool,
@@ -51,7 +51,7 @@ impl Sharing {
         let label = Label::here(["tripod".into()].into_iter().chain(words));
         let (accounts, member) = (settings.accounts, Member::new(settings, label));
         let budget_bytes = member.viewer().budget_bytes(&[], member.viewer().readings());
-        Self(Mutex::new(Shared {
+        Self(Mutex::new(Membership {
             accounts,
             budget_bytes,
             member,
@@ -85,19 +85,21 @@ impl Sharing {
     /// Returns what the rules have seen.
     pub(super) fn take_turn(&self, monitor: &MemoryMonitor) -> Ledger {
         // With the lock held, no command that the monitor lists can have left the ledger.
-        let mut shared = self.lock();
+        let mut membership = self.lock();
         let running = monitor.entries();
-        shared.report(&running);
-        let ledger = shared.turn();
+        membership.report(&running);
+        let ledger = membership.turn();
         if let Some(ledger) = &ledger {
-            shared.explain(ledger);
+            membership.explain(ledger);
         }
         let (ledger, decided) = match ledger {
-            Some(ledger) if shared.accounts => (ledger, shared.member.entries().copied().collect()),
-            _ => shared.decide_alone(&running),
+            Some(ledger) if membership.accounts => {
+                (ledger, membership.member.entries().copied().collect())
+            }
+            _ => membership.decide_alone(&running),
         };
         for entry in decided.iter().filter(|entry| entry.state == State::Evicted) {
-            shared.evicted.entry(entry.number).or_insert(entry.used_bytes);
+            membership.evicted.entry(entry.number).or_insert(entry.used_bytes);
         }
         let states: BTreeMap<u64, State> =
             decided.iter().map(|entry| (entry.number, entry.state)).collect();
@@ -119,12 +121,12 @@ impl Sharing {
         std::mem::take(&mut self.lock().news)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Shared> {
+    fn lock(&self) -> MutexGuard<'_, Membership> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Shared {
+impl Membership {
     /// Returns what to wait for, unless the command may start without asking.
     fn ask(&mut self, entry: &Entry) -> Option<oneshot::Receiver<Result<(), CommandError>>> {
         if entry.uses.is_empty() && (!self.accounts || entry.need_bytes == 0) {
@@ -241,12 +243,12 @@ impl Admission<'_> {
 
 impl Drop for Admission<'_> {
     fn drop(&mut self) {
-        let mut shared = self.sharing.lock();
-        shared.waiting.remove(&self.number);
-        if shared.member.entry(self.number).is_some() {
-            shared.member.remove(self.number);
-            if !shared.waiting.is_empty() {
-                shared.turn();
+        let mut membership = self.sharing.lock();
+        membership.waiting.remove(&self.number);
+        if membership.member.entry(self.number).is_some() {
+            membership.member.remove(self.number);
+            if !membership.waiting.is_empty() {
+                membership.turn();
             }
         }
     }

@@ -38,7 +38,7 @@ struct Row {
 }
 
 /// What there is for the commands of this control group, and how much is taken.
-struct Totals {
+struct BudgetTotals {
     budget_bytes: u64,
     reserved_bytes: u64,
     used_bytes: u64,
@@ -58,7 +58,9 @@ enum ListError {
 pub(super) fn main(args: &ListArgs, settings: Settings) -> Result<ExitCode, Failure> {
     let directory = settings.directory.path().to_owned();
     let (totals, rows) = Viewer::new(settings)
-        .view(|viewer, ledger, absent| (Totals::of(viewer, ledger), rows(viewer, ledger, absent)))
+        .view(|viewer, ledger, absent| {
+            (BudgetTotals::of(viewer, ledger), rows(viewer, ledger, absent))
+        })
         .map_err(|error| Failure::new(ListError::Read { directory, error }))?;
     let mut out = io::BufWriter::new(io::stdout().lock());
     let print = if args.json { print_records } else { print_table };
@@ -70,7 +72,7 @@ pub(super) fn main(args: &ListArgs, settings: Settings) -> Result<ExitCode, Fail
     }
 }
 
-fn print_records(out: &mut dyn Write, totals: &Totals, rows: &[Row]) -> io::Result<()> {
+fn print_records(out: &mut dyn Write, totals: &BudgetTotals, rows: &[Row]) -> io::Result<()> {
     writeln!(out, "{}", totals.record())?;
     rows.iter().try_for_each(|row| writeln!(out, "{}", row.record()))
 }
@@ -98,7 +100,7 @@ fn rows(viewer: &Viewer, ledger: &Ledger, absent: &[Entry]) -> Vec<Row> {
     holders.chain(waiters).chain(absent.iter().map(|entry| row(entry, "stopped", None))).collect()
 }
 
-fn print_table(out: &mut dyn Write, totals: &Totals, rows: &[Row]) -> io::Result<()> {
+fn print_table(out: &mut dyn Write, totals: &BudgetTotals, rows: &[Row]) -> io::Result<()> {
     if !rows.is_empty() {
         let cells: Vec<_> = rows.iter().map(Row::cells).collect();
         let table = Table::begin(
@@ -108,7 +110,7 @@ fn print_table(out: &mut dyn Write, totals: &Totals, rows: &[Row]) -> io::Result
         )?;
         cells.iter().try_for_each(|row| table.write_row(out, row))?;
     }
-    let Totals { budget_bytes, reserved_bytes, used_bytes, jobs, resources } = totals;
+    let BudgetTotals { budget_bytes, reserved_bytes, used_bytes, jobs, resources } = totals;
     let [budget, reserved, used] =
         [budget_bytes, reserved_bytes, used_bytes].map(|bytes| Size(*bytes));
     write!(
@@ -179,7 +181,7 @@ impl Row {
     }
 }
 
-impl Totals {
+impl BudgetTotals {
     fn of(viewer: &Viewer, ledger: &Ledger) -> Self {
         let readings = ledger.readings();
         let uses = || ledger.holders().flat_map(|entry| entry.uses.iter());

@@ -18,7 +18,7 @@ use tripod_text::units::{Elapsed, Size, whole_ms};
 pub(super) const VERSION: u32 = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum NoticeFormat {
     Text,
     Json,
     Quiet,
@@ -26,7 +26,7 @@ enum Form {
 
 #[derive(Debug)]
 pub(super) struct Notices {
-    form: Form,
+    form: NoticeFormat,
     /// When the current wait began.
     since: Instant,
     has_told: bool,
@@ -37,22 +37,22 @@ pub(super) struct Notices {
 impl Notices {
     pub(super) fn new(is_json: bool, is_quiet: bool) -> Self {
         let form = match (is_json, is_quiet) {
-            (true, _) => Form::Json,
-            (false, true) => Form::Quiet,
-            (false, false) => Form::Text,
+            (true, _) => NoticeFormat::Json,
+            (false, true) => NoticeFormat::Quiet,
+            (false, false) => NoticeFormat::Text,
         };
         Self { form, since: Instant::now(), has_told: false, has_line: false }
     }
 
     /// Whether [`waiting`](Self::waiting) would print something.
     pub(super) fn wants_reason(&self) -> bool {
-        self.form != Form::Quiet && (!self.has_told || self.has_line)
+        self.form != NoticeFormat::Quiet && (!self.has_told || self.has_line)
     }
 
     /// On a terminal, the line is kept up to date, and removed when the command starts.
     pub(super) fn waiting(&mut self, viewer: &Viewer, reason: &Reason) {
         let has_told = std::mem::replace(&mut self.has_told, true);
-        if self.form == Form::Text && is_on_screen() {
+        if self.form == NoticeFormat::Text && is_on_screen() {
             let width = usize::from(console::Term::stderr().size().1).saturating_sub(1);
             let line = format!("tripod: {}", reason.describe(viewer));
             let _ = write!(io::stderr(), "\r{}\x1b[K", console::truncate_str(&line, width, "..."));
@@ -131,8 +131,8 @@ impl Notices {
 
     fn tell(&mut self, event: &str, fields: Value, text: Option<String>) {
         match (self.form, text) {
-            (Form::Json, _) => write_record(event, fields),
-            (Form::Text, Some(text)) => say(text),
+            (NoticeFormat::Json, _) => write_record(event, fields),
+            (NoticeFormat::Text, Some(text)) => say(text),
             _ => {}
         }
     }
@@ -140,7 +140,7 @@ impl Notices {
     /// Prints a message even with `--quiet`.
     fn warn(&mut self, event: &str, fields: Value, text: String) {
         self.clear();
-        if self.form == Form::Json { write_record(event, fields) } else { say(text) }
+        if self.form == NoticeFormat::Json { write_record(event, fields) } else { say(text) }
     }
 }
 

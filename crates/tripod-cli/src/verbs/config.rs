@@ -125,13 +125,13 @@ fn toml_value(value: &str) -> String {
 
 fn print_json(options: &[Effective<'_>], out: &mut impl Write) -> io::Result<()> {
     #[derive(Serialize)]
-    struct Entry<'a> {
+    struct SettingRecord<'a> {
         value: Option<&'a str>,
         #[serde(flatten)]
         origin: Option<&'a Origin>,
     }
     let entry = |option: &'_ Effective<'_>| {
-        let entry = Entry { value: option.value.as_deref(), origin: option.origin };
+        let entry = SettingRecord { value: option.value.as_deref(), origin: option.origin };
         (option.name.to_owned(), serde_json::json!(entry))
     };
     let settings: serde_json::Map<_, _> = options.iter().map(entry).collect();

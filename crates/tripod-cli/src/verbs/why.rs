@@ -133,7 +133,7 @@ fn number_of(log: &RunLog, asked: &str) -> Option<u64> {
 
 fn print(r#type: &str, explanation: &(impl Display + Serialize), is_json: bool) -> io::Result<()> {
     #[derive(Serialize)]
-    struct Record<'a, T> {
+    struct AnswerRecord<'a, T> {
         v: u32,
         r#type: &'a str,
         #[serde(flatten)]
@@ -143,7 +143,7 @@ fn print(r#type: &str, explanation: &(impl Display + Serialize), is_json: bool) 
     if !is_json {
         return write!(out, "{explanation}");
     }
-    serde_json::to_writer(&mut out, &Record { v: VERSION, r#type, explanation })?;
+    serde_json::to_writer(&mut out, &AnswerRecord { v: VERSION, r#type, explanation })?;
     writeln!(out)
 }
 

@@ -27,14 +27,14 @@ const CHECKSUM_AT: usize = RECORD_BYTES - 4;
 
 /// What a record holds.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Record {
+pub(super) enum RecordState {
     Empty,
     /// It was read while it was written, or it is damaged.
     Torn,
     Whole,
 }
 
-impl Record {
+impl RecordState {
     pub(super) fn check(bytes: &[u8; RECORD_BYTES]) -> Self {
         let (content, checksum) = bytes.split_at(CHECKSUM_AT);
         match bytes[0] {
@@ -200,8 +200,8 @@ mod tests {
             67707500000000000000000000000000 02 01 0f00000000000000 0a00000000000000";
         assert_eq!(hex, expected.split_whitespace().collect::<String>());
         assert_eq!(
-            (Record::check(&record), Entry::decode(&record)),
-            (Record::Whole, Some(sample()))
+            (RecordState::check(&record), Entry::decode(&record)),
+            (RecordState::Whole, Some(sample()))
         );
     }
 
@@ -210,8 +210,8 @@ mod tests {
         let mut record = sample().encode();
         let new = Entry { state: State::Running, used_bytes: 0, ..sample() }.encode();
         record[..64].copy_from_slice(&new[..64]);
-        assert_eq!(Record::check(&record), Record::Torn);
-        assert_eq!(Record::check(&[0; RECORD_BYTES]), Record::Empty);
+        assert_eq!(RecordState::check(&record), RecordState::Torn);
+        assert_eq!(RecordState::check(&[0; RECORD_BYTES]), RecordState::Empty);
     }
 
     proptest! {

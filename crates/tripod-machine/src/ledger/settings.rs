@@ -30,14 +30,14 @@ pub enum SettingsError {
     #[error("cannot read {}: {}", path.display(), error.or("make the file readable, or remove it"))]
     Unreadable { path: PathBuf, error: TextFileError },
     #[error("{}:{line}: {error}", path.display())]
-    InFile { path: PathBuf, line: usize, error: ValueError },
+    InFile { path: PathBuf, line: usize, error: InvalidSetting },
     #[error("${name}: {error}")]
-    InVariable { name: String, error: ValueError },
+    InVariable { name: String, error: InvalidSetting },
 }
 
 /// What is wrong with one setting.
 #[derive(Debug, thiserror::Error)]
-pub enum ValueError {
+pub enum InvalidSetting {
     #[error("this is not valid TOML: {0}")]
     Toml(String),
     #[error("it is not UTF-8")]
@@ -125,7 +125,7 @@ impl Settings {
             if let Some(value) = env::var_os(&name).filter(|value| !value.is_empty()) {
                 let set = value
                     .to_str()
-                    .ok_or(ValueError::NotUtf8)
+                    .ok_or(InvalidSetting::NotUtf8)
                     .and_then(|value| settings.set(key, value));
                 set.map_err(|error| SettingsError::InVariable { name, error })?;
             }
@@ -141,11 +141,11 @@ impl Settings {
     }
 
     /// Applies the text of a file. An error comes with its offset.
-    fn read(&mut self, text: &str) -> Result<(), (usize, ValueError)> {
+    fn read(&mut self, text: &str) -> Result<(), (usize, InvalidSetting)> {
         let file = DeTable::parse(text).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
             let lookalike = lookalike(text, Lines::of(text).at(offset));
-            (offset, ValueError::Toml(format!("{}{lookalike}", error.message())))
+            (offset, InvalidSetting::Toml(format!("{}{lookalike}", error.message())))
         })?;
         let Some(DeValue::Table(table)) = file.get_ref().get(TABLE).map(|value| value.get_ref())
         else {
@@ -167,23 +167,23 @@ impl Settings {
         Ok(())
     }
 
-    fn set(&mut self, key: &str, value: &str) -> Result<(), ValueError> {
+    fn set(&mut self, key: &str, value: &str) -> Result<(), InvalidSetting> {
         match key {
             "dir" if Path::new(value).is_absolute() => {
                 self.directory = Directory::Given(value.into())
             }
-            "dir" => return Err(ValueError::RelativeDirectory(value.to_owned())),
+            "dir" => return Err(InvalidSetting::RelativeDirectory(value.to_owned())),
             "enabled" if ["true", "1"].contains(&value) => self.accounts = true,
             "enabled" if ["false", "0"].contains(&value) => self.accounts = false,
-            "enabled" => return Err(ValueError::NoBoolean(value.to_owned())),
+            "enabled" => return Err(InvalidSetting::NoBoolean(value.to_owned())),
             "jobs" => self.jobs = Some(parse_jobs(value)?),
             "mem" => self.budget_bytes = Some(parse_memory(value)?),
-            _ => return Err(ValueError::UnknownKey(key.to_owned())),
+            _ => return Err(InvalidSetting::UnknownKey(key.to_owned())),
         }
         Ok(())
     }
 
-    fn add_resource(&mut self, name: &str, units: &DeValue<'_>) -> Result<(), ValueError> {
+    fn add_resource(&mut self, name: &str, units: &DeValue<'_>) -> Result<(), InvalidSetting> {
         let units: Option<Vec<String>> = match units {
             DeValue::Array(names) => names.iter().map(|name| text_of(name.get_ref())).collect(),
             count => text_of(count)
@@ -196,7 +196,7 @@ impl Settings {
             };
             units.len() <= UNITS_MAX && units.iter().enumerate().all(is_new)
         };
-        let units = units.filter(is_valid).ok_or_else(|| ValueError::Units(name.to_owned()))?;
+        let units = units.filter(is_valid).ok_or_else(|| InvalidSetting::Units(name.to_owned()))?;
         self.resources.0.insert(Name::parse(name)?, units);
         Ok(())
     }

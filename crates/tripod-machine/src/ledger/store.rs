@@ -22,7 +22,7 @@ use std::time::Duration;
 use tripod_os::private::{self, NotPrivate, PrivateFolder};
 use tripod_os::{byte_lock, fifo};
 
-use super::record::{RECORD_BYTES, Record};
+use super::record::{RECORD_BYTES, RecordState};
 use super::settings::Directory;
 use crate::rules::Entry;
 
@@ -164,17 +164,17 @@ impl Store {
         for (slot, record) in bytes.as_chunks().0.iter().enumerate() {
             let mut record = *record;
             loop {
-                match Record::check(&record) {
-                    Record::Whole => {
+                match RecordState::check(&record) {
+                    RecordState::Whole => {
                         entries.extend(Entry::decode(&record).map(|entry| (slot, entry)))
                     }
-                    Record::Torn if tries_left > 0 && !self.sweep(slot, None)? => {
+                    RecordState::Torn if tries_left > 0 && !self.sweep(slot, None)? => {
                         tries_left -= 1;
                         std::thread::sleep(TRY_AFTER);
                         self.file.read_exact_at(&mut record, (slot * RECORD_BYTES) as u64)?;
                         continue;
                     }
-                    Record::Torn | Record::Empty => {}
+                    RecordState::Torn | RecordState::Empty => {}
                 }
                 break;
             }

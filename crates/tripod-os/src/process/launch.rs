@@ -13,7 +13,7 @@ use std::{env, io, ptr};
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
 /// What the child needs, prepared by the parent because the child must not allocate.
-struct Launch {
+struct ExecRequest {
     words: Vec<*const c_char>,
     environment: Vec<*const c_char>,
     mask: libc::sigset_t,
@@ -38,8 +38,13 @@ pub(super) fn spawn(
     let list =
         |texts: &[CString]| texts.iter().map(|text| text.as_ptr()).chain([ptr::null()]).collect();
     let parent = super::own_id();
-    let mut launch =
-        Launch { words: list(&words), environment: list(&environment), mask, parent, error: None };
+    let mut launch = ExecRequest {
+        words: list(&words),
+        environment: list(&environment),
+        mask,
+        parent,
+        error: None,
+    };
     // 64 KiB, and room for the arguments, which `execvpe` copies there for a script without `#!`.
     let mut stack = Vec::<u128>::with_capacity(4096 + words.len());
     let top = stack.spare_capacity_mut().as_mut_ptr_range().end;
@@ -58,7 +63,7 @@ pub(super) fn spawn(
 /// Runs in the child, and returns only if the program cannot be executed.
 extern "C" fn execute(launch: *mut c_void) -> c_int {
     // SAFETY: `spawn` passes its `Launch`, and does not use it meanwhile.
-    let launch = unsafe { &mut *launch.cast::<Launch>() };
+    let launch = unsafe { &mut *launch.cast::<ExecRequest>() };
     let _ = set_parent_process_death_signal(Some(Signal::KILL));
     // Rust programs ignore SIGPIPE, which the program would inherit.
     // SAFETY: the default action involves no handler, and the child has its own table of actions.

@@ -50,18 +50,18 @@ pub enum Leftovers {
 /// A start that was announced with [`Reaper::begin`].
 #[derive(Debug)]
 pub struct Start {
-    shared: Arc<Shared>,
+    registry: Arc<Registry>,
     number: u64,
 }
 
 /// Starts children, each in its own process group.
 #[derive(Debug, Clone)]
 pub struct Reaper {
-    shared: Arc<Shared>,
+    registry: Arc<Registry>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct Registry {
     children: Mutex<Children>,
     /// Notified when a child is registered, or a start has failed.
     settled: Condvar,
@@ -98,24 +98,24 @@ impl Reaper {
     /// # Errors
     /// If the system refuses a thread.
     pub fn start() -> io::Result<Self> {
-        let shared = Arc::new(Shared::default());
-        let reaper = Self { shared: Arc::clone(&shared) };
-        std::thread::Builder::new().name("reaper".to_owned()).spawn(move || shared.reap_all())?;
+        let registry = Arc::new(Registry::default());
+        let reaper = Self { registry: Arc::clone(&registry) };
+        std::thread::Builder::new().name("reaper".to_owned()).spawn(move || registry.reap_all())?;
         Ok(reaper)
     }
 
     /// Announces a start, so that a child which ends before it is registered is not taken for an orphan.
     pub fn begin(&self) -> Start {
-        let mut children = self.shared.lock();
+        let mut children = self.registry.lock();
         children.starts += 1;
         let number = children.starts;
         children.starting.insert(number);
-        Start { shared: Arc::clone(&self.shared), number }
+        Start { registry: Arc::clone(&self.registry), number }
     }
 
     /// Suspends the whole run when the user suspends a child, which has the terminal.
     pub fn stop_with_children(&self) {
-        self.shared.stops_with_children.store(true, Ordering::Relaxed);
+        self.registry.stops_with_children.store(true, Ordering::Relaxed);
     }
 }
 
@@ -128,9 +128,9 @@ impl Start {
         leftovers: Leftovers,
         on_exit: impl FnOnce(Exit) + Send + 'static,
     ) -> io::Result<i32> {
-        let mut children = self.shared.lock();
+        let mut children = self.registry.lock();
         children.starting.remove(&self.number);
-        self.shared.settled.notify_one();
+        self.registry.settled.notify_one();
         let pid = i32::try_from(spawned?.id()).expect("a process id fits");
         let known = Known { on_exit: Box::new(on_exit), leftovers, wanted_terminal: false };
         children.known.insert(pid, known);
@@ -138,7 +138,7 @@ impl Start {
     }
 }
 
-impl Shared {
+impl Registry {
     fn lock(&self) -> MutexGuard<'_, Children> {
         self.children.lock().unwrap_or_else(PoisonError::into_inner)
     }

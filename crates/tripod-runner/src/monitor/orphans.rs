@@ -18,7 +18,7 @@ use super::{MARKER, is_own};
 /// The adopted processes as of the last scan.
 #[derive(Debug, Default)]
 pub(super) struct Orphans {
-    known: HashMap<i32, Origin>,
+    known: HashMap<i32, Owner>,
     /// The processes found in the trees of commands, with the markers of the commands.
     members: HashMap<i32, String>,
     scanned: Option<Instant>,
@@ -28,7 +28,7 @@ pub(super) struct Orphans {
 
 /// The command from which an adopted process comes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Origin {
+enum Owner {
     /// The command with this marker.
     Marked(String),
     /// One of the commands up to this one, in the order of starts.
@@ -54,19 +54,19 @@ impl Orphans {
             if commands.iter().any(|command| command.phase() == Phase::Running(pid)) {
                 continue;
             }
-            let origin = self.origin(pid, commands, started);
-            match belongs_to(&origin, commands) {
+            let owner = self.owner(pid, commands, started);
+            match belongs_to(&owner, commands) {
                 // It may be the main process of a command that is just starting.
                 Belongs::Starting => continue,
                 Belongs::Nobody if tripod_os::process::spares_leftovers() => continue,
                 // Processes that this misses are found again as orphans.
                 Belongs::Nobody => {
-                    self.note_if_stray(pid, &origin);
+                    self.note_if_stray(pid, &owner);
                     let _ = procfs::signal_child_tree(pid, Signal::KILL);
                 }
                 Belongs::Running => {}
             }
-            known.insert(pid, origin);
+            known.insert(pid, owner);
         }
         let is_current =
             |pid: &i32| commands.iter().any(|command| command.tree.pids().contains(pid));
@@ -79,41 +79,39 @@ impl Orphans {
 
     /// The roots of the adopted trees that belong to the command with this marker.
     pub(super) fn of(&self, own: &str) -> impl Iterator<Item = i32> {
-        self.known.iter().filter_map(move |(pid, origin)| match origin {
-            Origin::Marked(marker) if marker == own => Some(*pid),
+        self.known.iter().filter_map(move |(pid, owner)| match owner {
+            Owner::Marked(marker) if marker == own => Some(*pid),
             _ => None,
         })
     }
 
     /// The roots of the adopted trees that no single command can be charged with.
     pub(super) fn unattributed(&self) -> impl Iterator<Item = i32> {
-        self.known.iter().filter_map(|(pid, origin)| match origin {
-            Origin::UpTo(_) => Some(*pid),
-            Origin::Marked(_) => None,
+        self.known.iter().filter_map(|(pid, owner)| match owner {
+            Owner::UpTo(_) => Some(*pid),
+            Owner::Marked(_) => None,
         })
     }
 
-    fn note_if_stray(&mut self, pid: i32, origin: &Origin) {
+    fn note_if_stray(&mut self, pid: i32, owner: &Owner) {
         let mut tree = procfs::Processes::default();
         // A process that is ending by itself has lost its marker together with its memory.
-        if matches!(origin, Origin::UpTo(_))
-            && tree.add_child_tree(pid).is_ok()
-            && tree.rss_bytes > 0
+        if matches!(owner, Owner::UpTo(_)) && tree.add_child_tree(pid).is_ok() && tree.rss_bytes > 0
         {
             self.killed_stray = procfs::name(pid);
         }
     }
 
-    fn origin(&mut self, pid: i32, commands: &[MonitoredCommand], started: u64) -> Origin {
+    fn owner(&mut self, pid: i32, commands: &[MonitoredCommand], started: u64) -> Owner {
         let before = self.known.remove(&pid);
-        if let Some(Origin::Marked(marker)) = before {
-            return Origin::Marked(marker);
+        if let Some(Owner::Marked(marker)) = before {
+            return Owner::Marked(marker);
         }
         // Asked again each time: in the middle of an exec the environment is empty.
         let marker = procfs::environment_variable(pid, MARKER).filter(|marker| is_own(marker));
         let marker = marker.or_else(|| self.members.get(&pid).cloned());
         let marker = marker.or_else(|| marker_of_group(pid, commands));
-        marker.map(Origin::Marked).or(before).unwrap_or(Origin::UpTo(started))
+        marker.map(Owner::Marked).or(before).unwrap_or(Owner::UpTo(started))
     }
 }
 
@@ -131,10 +129,10 @@ enum Belongs {
     Nobody,
 }
 
-fn belongs_to(origin: &Origin, commands: &[MonitoredCommand]) -> Belongs {
-    let comes_from = |command: &&MonitoredCommand| match origin {
-        Origin::Marked(marker) => command.marker == *marker,
-        Origin::UpTo(id) => command.id <= *id,
+fn belongs_to(owner: &Owner, commands: &[MonitoredCommand]) -> Belongs {
+    let comes_from = |command: &&MonitoredCommand| match owner {
+        Owner::Marked(marker) => command.marker == *marker,
+        Owner::UpTo(id) => command.id <= *id,
     };
     let possible = || commands.iter().filter(comes_from).map(|command| command.phase());
     if possible().any(|phase| phase == Phase::Starting) {
@@ -158,9 +156,9 @@ mod tests {
     async fn a_process_is_a_leftover_once_no_command_can_own_it() {
         let tripod = Tripod::builder().build().unwrap();
         let context = context(&tripod, 0).await;
-        let marked = |id: u64| Origin::Marked(format!("marker-{id}"));
+        let marked = |id: u64| Owner::Marked(format!("marker-{id}"));
         let (starting, running, ended) = (Phase::Starting, Phase::Running(4711), Phase::Ended);
-        for (origin, phases, expected) in [
+        for (owner, phases, expected) in [
             (marked(1), &[][..], Belongs::Nobody),
             (marked(1), &[running], Belongs::Running),
             (marked(1), &[ended], Belongs::Nobody),
@@ -169,13 +167,13 @@ mod tests {
             (marked(1), &[starting, running], Belongs::Starting),
             (marked(2), &[starting, running], Belongs::Running),
             // Without a marker, it may belong to any command up to this one.
-            (Origin::UpTo(2), &[ended, running, running], Belongs::Running),
-            (Origin::UpTo(2), &[ended, ended, running], Belongs::Nobody),
-            (Origin::UpTo(0), &[running], Belongs::Nobody),
+            (Owner::UpTo(2), &[ended, running, running], Belongs::Running),
+            (Owner::UpTo(2), &[ended, ended, running], Belongs::Nobody),
+            (Owner::UpTo(0), &[running], Belongs::Nobody),
         ] {
             let commands: Vec<_> =
                 (1..).zip(phases).map(|(id, phase)| command(id, &context, *phase)).collect();
-            assert_eq!(belongs_to(&origin, &commands), expected, "{origin:?} {phases:?}");
+            assert_eq!(belongs_to(&owner, &commands), expected, "{owner:?} {phases:?}");
         }
         tripod.shutdown(Drain::Now).await;
     }

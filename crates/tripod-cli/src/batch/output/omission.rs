@@ -55,7 +55,7 @@ impl Omission {
     /// Writes the record as one line of JSON.
     pub(crate) fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
         #[derive(Serialize)]
-        struct Record<'a> {
+        struct OmissionRecord<'a> {
             v: u32,
             r#type: &'static str,
             number: u64,
@@ -70,7 +70,8 @@ impl Omission {
         };
         let (number, argument) = (self.number, self.name.as_str());
         let failed_dependency = self.failed_dependency.as_deref();
-        let record = Record { v: VERSION, r#type, number, argument, cause, failed_dependency };
+        let record =
+            OmissionRecord { v: VERSION, r#type, number, argument, cause, failed_dependency };
         serde_json::to_writer(&mut *out, &record)?;
         out.write_all(b"\n")
     }

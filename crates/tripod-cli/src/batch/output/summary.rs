@@ -49,13 +49,13 @@ impl Summary {
     /// Writes the summary as one line of JSON.
     pub(crate) fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
         #[derive(Serialize)]
-        struct Record<'a> {
+        struct SummaryRecord<'a> {
             v: u32,
             r#type: &'static str,
             #[serde(flatten)]
             summary: &'a Summary,
         }
-        let record = Record { v: VERSION, r#type: "summary", summary: self };
+        let record = SummaryRecord { v: VERSION, r#type: "summary", summary: self };
         serde_json::to_writer(&mut *out, &record)?;
         out.write_all(b"\n")
     }

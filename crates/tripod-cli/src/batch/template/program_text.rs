@@ -329,9 +329,9 @@ impl CommandWords {
         let name = reading.name;
         let role = reading.role_of(&text);
         let refused = match role {
-            Role::Text => word.slot_within_text(),
-            Role::MoreText => word.slot(),
-            Role::Plain | Role::Operand => word.check_columns().map(|()| None)?,
+            WordRole::Text => word.slot_within_text(),
+            WordRole::MoreText => word.slot(),
+            WordRole::Plain | WordRole::Operand => word.check_columns().map(|()| None)?,
         };
         if let Some(placeholder) = refused {
             return Err(TemplateError::InsideProgramText { placeholder, interpreter: name });
@@ -340,11 +340,11 @@ impl CommandWords {
             self.stdin_runner = Some(name);
         }
         let over = reading.over;
-        self.dollar_zero_next = over && role == Role::Text && reading.grammar.text_is_operand;
+        self.dollar_zero_next = over && role == WordRole::Text && reading.grammar.text_is_operand;
         if over {
             self.reading = None;
         }
-        if role == Role::Operand {
+        if role == WordRole::Operand {
             // In `docker run --name bash alpine sh -c TEXT`, a word that looks like an interpreter
             // may be data.
             self.look_for_interpreter(&text);
@@ -408,7 +408,7 @@ fn is_assignment(word: &str) -> bool {
 
 /// The meaning of a word for an interpreter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Role {
+enum WordRole {
     /// An option or its value.
     Plain,
     Operand,
@@ -458,7 +458,7 @@ impl Reading {
         }
     }
 
-    fn role_of(&mut self, word: &str) -> Role {
+    fn role_of(&mut self, word: &str) -> WordRole {
         match self.next.take() {
             Some(Next::Text) => return self.text(),
             Some(Next::File) => return self.file(word),
@@ -467,17 +467,17 @@ impl Reading {
         }
         if self.values_due > 0 {
             self.values_due -= 1;
-            return Role::Plain;
+            return WordRole::Plain;
         }
         if !self.options_over {
             match word {
                 "--" => {
                     self.options_over = true;
-                    return Role::Plain;
+                    return WordRole::Plain;
                 }
                 "-" if self.grammar.text_is_operand => {
                     self.options_over = true;
-                    return Role::Plain;
+                    return WordRole::Plain;
                 }
                 _ => {}
             }
@@ -494,25 +494,25 @@ impl Reading {
         self.operand(word)
     }
 
-    fn operand(&mut self, word: &str) -> Role {
+    fn operand(&mut self, word: &str) -> WordRole {
         let text_first = self.grammar.operands == Operands::TextFirst && !self.has_text;
         if self.grammar.operands == Operands::Text {
             return if std::mem::replace(&mut self.has_text, true) {
-                Role::MoreText
+                WordRole::MoreText
             } else {
-                Role::Text
+                WordRole::Text
             };
         }
         self.over = !self.grammar.permuted;
         if self.text_announced || text_first {
             self.has_text = true;
-            return Role::Text;
+            return WordRole::Text;
         }
         self.runs_stdin |= self.grammar.runs_stdin && is_stdin(word);
-        Role::Operand
+        WordRole::Operand
     }
 
-    fn long_option(&mut self, option: &str) -> Role {
+    fn long_option(&mut self, option: &str) -> WordRole {
         let (name, value) = option.split_once('=').map_or((option, None), |(n, v)| (n, Some(v)));
         // GNU programs accept any unique prefix of a long option.
         let among = |known: &[&str]| !name.is_empty() && known.iter().any(|k| k.starts_with(name));
@@ -530,10 +530,10 @@ impl Reading {
         } else if among(self.grammar.long_valued) && value.is_none() {
             self.values_due += 1;
         }
-        Role::Plain
+        WordRole::Plain
     }
 
-    fn short_options(&mut self, letters: &str) -> Role {
+    fn short_options(&mut self, letters: &str) -> WordRole {
         if self.grammar.text_is_operand {
             return self.flags(letters);
         }
@@ -547,15 +547,15 @@ impl Reading {
                 Next::Last
             } else if self.grammar.valued.contains(letter) {
                 self.values_due += usize::from(rest.is_empty());
-                return Role::Plain;
+                return WordRole::Plain;
             } else if self.grammar.attached.contains(letter) {
-                return Role::Plain;
+                return WordRole::Plain;
             } else {
                 continue;
             };
             if rest.is_empty() {
                 self.next = Some(next);
-                return Role::Plain;
+                return WordRole::Plain;
             }
             return match next {
                 Next::Text => self.text(),
@@ -563,37 +563,37 @@ impl Reading {
                 Next::Last => self.last(),
             };
         }
-        Role::Plain
+        WordRole::Plain
     }
 
     /// Options of a shell, none of which has its value attached.
-    fn flags(&mut self, letters: &str) -> Role {
+    fn flags(&mut self, letters: &str) -> WordRole {
         let count = |of: &str| letters.chars().filter(|letter| of.contains(*letter)).count();
         self.values_due += count(self.grammar.valued);
         // In every shell, `-s` says that the program is on standard input.
         self.runs_stdin |= count("s") > 0 && count(self.grammar.text) == 0;
         if count(self.grammar.text) > 0 {
             self.text_announced = true;
-            return Role::Text;
+            return WordRole::Text;
         }
-        Role::Plain
+        WordRole::Plain
     }
 
-    fn text(&mut self) -> Role {
+    fn text(&mut self) -> WordRole {
         self.has_text = true;
         self.over = self.grammar.text_is_last;
-        Role::Text
+        WordRole::Text
     }
 
-    fn file(&mut self, name: &str) -> Role {
+    fn file(&mut self, name: &str) -> WordRole {
         self.has_text = true;
         self.runs_stdin |= is_stdin(name);
-        Role::Plain
+        WordRole::Plain
     }
 
-    fn last(&mut self) -> Role {
+    fn last(&mut self) -> WordRole {
         self.over = true;
-        Role::Plain
+        WordRole::Plain
     }
 }
 

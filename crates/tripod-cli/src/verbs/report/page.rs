@@ -50,7 +50,7 @@ pub(super) fn write(log: &RunLog, totals: &Totals, out: &mut dyn Write) -> io::R
     write_until(out, "{{style}}")?;
     out.write_all(STYLE.as_bytes())?;
     write_until(out, "{{data}}")?;
-    serde_json::to_writer(WithoutTags(out), &Data::of(log, totals))?;
+    serde_json::to_writer(WithoutTags(out), &PageData::of(log, totals))?;
     write_until(out, "{{script}}")?;
     out.write_all(SCRIPT.as_bytes())?;
     out.write_all(rest.as_bytes())
@@ -78,21 +78,21 @@ impl Write for WithoutTags<'_> {
 
 /// The data for the scripts.
 #[derive(Serialize)]
-struct Data<'a> {
+struct PageData<'a> {
     directory: Cow<'a, str>,
     template: &'a [String],
     totals: &'a Totals,
     periods: Vec<[u64; 2]>,
     end_ms: u64,
     lanes: u32,
-    commands: Commands<'a>,
+    commands: CommandColumns<'a>,
     attempts: Attempts<'a>,
     queue: QueueColumns,
     memory: MemoryColumns,
     failures: Vec<FailedOutput>,
 }
 
-impl<'a> Data<'a> {
+impl<'a> PageData<'a> {
     fn of(log: &'a RunLog, totals: &'a Totals) -> Self {
         let attempts = select_attempts(&log.attempts, ATTEMPTS_MAX);
         let lanes = log.attempts.iter().map(|attempt| attempt.lane + 1).max().unwrap_or(0);
@@ -103,7 +103,7 @@ impl<'a> Data<'a> {
             periods: log.periods.iter().map(|s| [s.start_ms, s.start_unix_ms]).collect(),
             end_ms: log.end_ms,
             lanes,
-            commands: Commands::of(log, &attempts),
+            commands: CommandColumns::of(log, &attempts),
             attempts: Attempts::of(&attempts),
             queue: QueueColumns::of(&queue::over_time(&log.commands, &log.attempts)),
             memory: MemoryColumns::of(&log.memory),
@@ -140,14 +140,14 @@ impl Serialize for Column {
 
 /// The texts of the commands, without their common parts.
 #[derive(Serialize)]
-struct Commands<'a> {
+struct CommandColumns<'a> {
     number: Column,
     prefix: &'a str,
     suffix: &'a str,
     text: Vec<Cow<'a, str>>,
 }
 
-impl<'a> Commands<'a> {
+impl<'a> CommandColumns<'a> {
     fn of(log: &'a RunLog, attempts: &[&LoggedAttempt]) -> Self {
         let mut numbers: Vec<u64> = attempts.iter().map(|attempt| attempt.number).collect();
         numbers.sort_unstable();

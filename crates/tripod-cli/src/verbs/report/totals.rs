@@ -68,13 +68,16 @@ impl Totals {
     /// Writes the totals as one line of JSON.
     pub(super) fn write_json(&self, mut out: impl Write) -> io::Result<()> {
         #[derive(Serialize)]
-        struct Record<'a> {
+        struct TotalsRecord<'a> {
             v: u32,
             r#type: &'static str,
             #[serde(flatten)]
             totals: &'a Totals,
         }
-        serde_json::to_writer(&mut out, &Record { v: VERSION, r#type: "totals", totals: self })?;
+        serde_json::to_writer(
+            &mut out,
+            &TotalsRecord { v: VERSION, r#type: "totals", totals: self },
+        )?;
         out.write_all(b"\n")
     }
 }

@@ -159,8 +159,8 @@ impl PublicKeys {
     /// Adds the key that begins with `word`, if one does, and returns the line where it ends.
     fn take<'a>(
         &mut self,
-        word: &Word<'a>,
-        rest: &mut Peekable<impl Iterator<Item = Word<'a>>>,
+        word: &KeyWord<'a>,
+        rest: &mut Peekable<impl Iterator<Item = KeyWord<'a>>>,
     ) -> Result<Option<usize>, (usize, Problem)> {
         if word.text.starts_with(RECIPIENT) {
             let (key, last_line) = parse_key(word, rest)?;
@@ -176,19 +176,19 @@ impl PublicKeys {
     }
 }
 
-struct Word<'a> {
+struct KeyWord<'a> {
     /// Counted from 1.
     line: usize,
     text: &'a str,
 }
 
 /// Returns the words of `text`, without comments and the `>` of quoted lines in mails.
-fn words(text: &str) -> impl Iterator<Item = Word<'_>> {
+fn words(text: &str) -> impl Iterator<Item = KeyWord<'_>> {
     text.split(['\n', '\r']).zip(1..).flat_map(|(line, number)| {
         let line = line.trim_start_matches(|letter| letter == '>' || is_blank(letter));
         let line = line.split('#').next().unwrap_or_default();
         let words = line.split(is_blank).filter(|word| !word.is_empty());
-        words.map(move |text| Word { line: number, text })
+        words.map(move |text| KeyWord { line: number, text })
     })
 }
 
@@ -201,8 +201,8 @@ fn is_blank(letter: char) -> bool {
 /// Parses the key that begins with `first`; if a mail program has wrapped it, it continues in the
 /// next words. Also returns its last line.
 fn parse_key<'a, K: FromStr<Err = TextError>>(
-    first: &Word<'a>,
-    rest: &mut Peekable<impl Iterator<Item = Word<'a>>>,
+    first: &KeyWord<'a>,
+    rest: &mut Peekable<impl Iterator<Item = KeyWord<'a>>>,
 ) -> Result<(K, usize), (usize, Problem)> {
     let (mut key, mut line) = (first.text.to_owned(), first.line);
     loop {

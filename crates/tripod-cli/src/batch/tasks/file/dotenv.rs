@@ -19,11 +19,11 @@ enum LineError {
     #[error("the name before = is invalid; use letters, digits and _")]
     Name,
     #[error("{name}: {error}")]
-    Value { name: String, error: ValueError },
+    Value { name: String, error: DotenvValueError },
 }
 
 #[derive(Debug, thiserror::Error)]
-enum ValueError {
+enum DotenvValueError {
     #[error("the quotation mark is never closed")]
     Unclosed,
     #[error("the value begins with a typographic quotation mark")]
@@ -96,17 +96,17 @@ fn assignment(
 fn value(
     text: &str,
     find: impl Fn(&str, Form) -> Option<String>,
-) -> Result<(String, &str), ValueError> {
+) -> Result<(String, &str), DotenvValueError> {
     let start = text.trim_start_matches(|c: char| c.is_whitespace() && c != '\n');
     let (value, rest) = if let Some(inside) = start.strip_prefix('\'') {
-        let (value, rest) = inside.split_once('\'').ok_or(ValueError::Unclosed)?;
+        let (value, rest) = inside.split_once('\'').ok_or(DotenvValueError::Unclosed)?;
         (value.to_owned(), rest)
     } else if let Some(inside) = start.strip_prefix('"') {
-        let (parts, rest) = unescape(inside).ok_or(ValueError::Unclosed)?;
+        let (parts, rest) = unescape(inside).ok_or(DotenvValueError::Unclosed)?;
         let parts = parts.iter().map(|part| expand(part, &find));
         (parts.collect::<Result<Vec<_>, _>>()?.join("$"), rest)
     } else if start.starts_with(|c| ('\u{2018}'..='\u{201f}').contains(&c)) {
-        return Err(ValueError::Typographic);
+        return Err(DotenvValueError::Typographic);
     } else {
         let (line, rest) = split_line(text);
         let is_comment = |at: &usize| line[..*at].ends_with(char::is_whitespace);
@@ -115,7 +115,7 @@ fn value(
     };
     match split_line(rest) {
         (end, rest) if end.trim().is_empty() || end.trim().starts_with('#') => Ok((value, rest)),
-        _ => Err(ValueError::TextAfterQuote),
+        _ => Err(DotenvValueError::TextAfterQuote),
     }
 }
 
@@ -140,7 +140,10 @@ fn unescape(inside: &str) -> Option<(Vec<String>, &str)> {
     Some((parts, letters.as_str()))
 }
 
-fn expand(text: &str, find: impl Fn(&str, Form) -> Option<String>) -> Result<String, ValueError> {
+fn expand(
+    text: &str,
+    find: impl Fn(&str, Form) -> Option<String>,
+) -> Result<String, DotenvValueError> {
     Ok(reference::expand(text, &mut |name, form| Ok(find(name, form)))?)
 }
 

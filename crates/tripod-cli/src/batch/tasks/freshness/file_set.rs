@@ -24,11 +24,11 @@ struct Pattern {
     /// Whether it begins with `!`.
     excludes: bool,
     /// The components of a path for each alternative in its braces.
-    paths: Vec<Vec<Part>>,
+    paths: Vec<Vec<PatternPart>>,
 }
 
 #[derive(Debug)]
-enum Part {
+enum PatternPart {
     Name(OsString),
     Wildcard(glob::Pattern),
     /// `**`: any number of directories.
@@ -169,12 +169,14 @@ fn alternatives(pattern: &str) -> Option<Vec<String>> {
     Some(done)
 }
 
-fn parts(path: &str) -> Result<Vec<Part>, glob::PatternError> {
+fn parts(path: &str) -> Result<Vec<PatternPart>, glob::PatternError> {
     let names = Path::new(path).components().filter(|name| *name != Component::CurDir);
     let part = |name: Component<'_>| match &*name.as_os_str().to_string_lossy() {
-        "**" => Ok(Part::Deep),
-        name if name.contains(['*', '?', '[']) => glob::Pattern::new(name).map(Part::Wildcard),
-        name => Ok(Part::Name(name.into())),
+        "**" => Ok(PatternPart::Deep),
+        name if name.contains(['*', '?', '[']) => {
+            glob::Pattern::new(name).map(PatternPart::Wildcard)
+        }
+        name => Ok(PatternPart::Name(name.into())),
     };
     names.map(part).collect()
 }
@@ -196,25 +198,26 @@ struct Search {
 type DirectoryId = (u64, u64);
 
 impl Search {
-    fn start(&mut self, directory: &Path, parts: &[Part]) -> Result<(), Unreadable> {
-        let names = parts.iter().take_while(|part| matches!(part, Part::Name(_))).count();
-        self.precision = (names, parts.iter().filter(|part| !matches!(part, Part::Deep)).count());
+    fn start(&mut self, directory: &Path, parts: &[PatternPart]) -> Result<(), Unreadable> {
+        let names = parts.iter().take_while(|part| matches!(part, PatternPart::Name(_))).count();
+        self.precision =
+            (names, parts.iter().filter(|part| !matches!(part, PatternPart::Deep)).count());
         self.linked.clear();
         self.follow(directory, parts)
     }
 
-    fn follow(&mut self, path: &Path, parts: &[Part]) -> Result<(), Unreadable> {
+    fn follow(&mut self, path: &Path, parts: &[PatternPart]) -> Result<(), Unreadable> {
         match parts {
-            [] | [Part::Deep] => self.add(path),
-            [Part::Name(name), rest @ ..] => self.follow(&path.join(name), rest),
-            [Part::Wildcard(wildcard), rest @ ..] => {
+            [] | [PatternPart::Deep] => self.add(path),
+            [PatternPart::Name(name), rest @ ..] => self.follow(&path.join(name), rest),
+            [PatternPart::Wildcard(wildcard), rest @ ..] => {
                 // Names such as `[id].tsx` also stand for themselves.
                 let matches = |name: &str| wildcard.matches(name) || wildcard.as_str() == name;
                 let mut entries = entries(path)?;
                 entries.retain(|(name, _)| matches(&name.to_string_lossy()));
                 entries.iter().try_for_each(|(name, _)| self.follow(&path.join(name), rest))
             }
-            [Part::Deep, rest @ ..] => match if_present(path, fs::metadata)? {
+            [PatternPart::Deep, rest @ ..] => match if_present(path, fs::metadata)? {
                 Some(directory) => self.descend(path, &directory, Some(rest)),
                 None => Ok(()),
             },
@@ -239,7 +242,7 @@ impl Search {
         &mut self,
         path: &Path,
         directory: &Metadata,
-        rest: Option<&[Part]>,
+        rest: Option<&[PatternPart]>,
     ) -> Result<(), Unreadable> {
         let entries = entries(path)?;
         match rest {
@@ -255,7 +258,7 @@ impl Search {
         self.open.push((directory.dev(), directory.ino()));
         for (name, kind) in entries {
             let path = path.join(name);
-            if let Some(below) = self.enter(&path, kind, rest.map_or(0, <[Part]>::len))? {
+            if let Some(below) = self.enter(&path, kind, rest.map_or(0, <[PatternPart]>::len))? {
                 self.descend(&path, &below, rest)?;
             }
             if rest.is_none() && !kind.is_dir() {

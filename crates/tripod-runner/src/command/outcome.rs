@@ -1,0 +1,122 @@
+//! How a command has ended, and what it has used.
+
+use std::time::{Duration, SystemTime};
+
+use tripod_os::process::reaper::ExitStatus;
+use tripod_os::signal::SIGINT;
+use tripod_text::units::{Elapsed, Size};
+
+use crate::CommandError;
+
+/// How a command ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    Exited(ExitStatus),
+    TimedOut,
+    /// It exceeded its reservation, and the budget had no room.
+    OutOfMemory,
+    /// The run was interrupted.
+    Killed,
+    /// It could not be started for lack of processes, memory or file descriptors.
+    Starved(CommandError),
+    /// It could not be started, or its output could not be stored.
+    Error(CommandError),
+}
+
+impl Outcome {
+    pub fn is_success(&self) -> bool {
+        *self == Self::Exited(ExitStatus::Code(0))
+    }
+
+    /// Whether Ctrl-C has ended it. Shells turn the signal into a code.
+    pub fn is_interrupt(&self) -> bool {
+        let ends = [ExitStatus::Signal(SIGINT), ExitStatus::Code(130)];
+        matches!(self, Self::Exited(status) if ends.contains(status))
+    }
+
+    /// Whether the machine lacked something, so that the command is rerun whatever its retries are.
+    pub fn is_shortage(&self) -> bool {
+        matches!(self, Self::OutOfMemory | Self::Starved(_))
+    }
+
+    /// All names in records, logs and metrics.
+    pub const NAMES: [&'static str; 6] =
+        ["succeeded", "failed", "timed_out", "out_of_memory", "killed", "error"];
+
+    pub fn name(&self) -> &'static str {
+        let [succeeded, failed, timed_out, out_of_memory, killed, error] = Self::NAMES;
+        match self {
+            Self::Exited(ExitStatus::Code(0)) => succeeded,
+            Self::Exited(_) => failed,
+            Self::TimedOut => timed_out,
+            Self::OutOfMemory => out_of_memory,
+            Self::Killed => killed,
+            Self::Starved(_) | Self::Error(_) => error,
+        }
+    }
+
+    /// The exit code of the shell, if it exited by itself.
+    pub fn exit_code(&self) -> Option<u8> {
+        match self {
+            Self::Exited(ExitStatus::Code(code)) => Some(*code),
+            _ => None,
+        }
+    }
+
+    /// The signal that ended the shell, if it was not sent by the run.
+    pub fn signal(&self) -> Option<i32> {
+        match self {
+            Self::Exited(ExitStatus::Signal(signal)) => Some(*signal),
+            _ => None,
+        }
+    }
+}
+
+/// A command that has ended, with its output.
+#[derive(Debug)]
+pub struct Finished<O> {
+    pub outcome: Outcome,
+    pub output: O,
+    pub started: SystemTime,
+    pub wall_time: Duration,
+    pub user_time: Duration,
+    pub system_time: Duration,
+    /// `None` for a command that was too small and too short to measure.
+    pub memory_peak_bytes: Option<u64>,
+    pub memory_reserved_bytes: u64,
+    /// Whether work that it had left in the background was stopped.
+    pub has_cut_work: bool,
+}
+
+impl<O> Finished<O> {
+    /// A command of which only the outcome is known.
+    pub fn without_a_run(output: O, outcome: Outcome) -> Self {
+        Self {
+            outcome,
+            output,
+            started: SystemTime::now(),
+            wall_time: Duration::ZERO,
+            user_time: Duration::ZERO,
+            system_time: Duration::ZERO,
+            memory_peak_bytes: None,
+            memory_reserved_bytes: 0,
+            has_cut_work: false,
+        }
+    }
+
+    /// Why the command did not succeed under a budget of `budget_bytes`, as a phrase.
+    pub fn reason(&self, budget_bytes: u64) -> String {
+        match &self.outcome {
+            Outcome::Exited(ExitStatus::Code(code)) => format!("exit code {code}"),
+            Outcome::Exited(ExitStatus::Signal(signal)) => format!("killed by signal {signal}"),
+            Outcome::TimedOut => format!("timed out after {}", Elapsed(self.wall_time)),
+            Outcome::OutOfMemory => format!(
+                "used {} running alone, more than the whole budget of {}",
+                Size(self.memory_peak_bytes.unwrap_or(0)),
+                Size(budget_bytes)
+            ),
+            Outcome::Killed => "killed when the run was stopped".to_owned(),
+            Outcome::Starved(error) | Outcome::Error(error) => error.to_string(),
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Reads what a command writes, and hands it to the caller's [`Output`].
+
+use std::cell::RefCell;
+use std::io;
+use std::time::{Duration, Instant};
+
+use tokio::net::unix::pipe;
+use tokio::sync::Notify;
+
+use super::Outcome;
+
+/// How long to wait for the output of an ended command if another process still holds its pipe.
+const OUTPUT_GRACE: Duration = Duration::from_secs(1);
+/// How many reads empty the largest pipe, of 1 MiB.
+const LAST_READS_MAX: usize = 16;
+
+/// Which of the two streams.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stream {
+    Out,
+    Err,
+}
+
+/// Keeps what a command writes.
+pub trait Output: Send + 'static {
+    /// Receives output from `stream` as soon as it was written.
+    ///
+    /// # Errors
+    /// If it cannot be stored. The rest is then dropped, and the command counts as failed.
+    fn append(&mut self, stream: Stream, bytes: &[u8]) -> io::Result<()>;
+
+    /// Waits until it can take more.
+    fn ready(&mut self) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
+
+    /// Is called when the command has ended, before another one can start in its place.
+    fn ended(&mut self, _outcome: &Outcome) {}
+}
+
+/// Reads both streams to their end, or for a while after the command `has_ended`. The time for which `output` takes
+/// nothing does not count: the pipes still hold the last of what the command wrote.
+pub(super) async fn collect(
+    out: pipe::Receiver,
+    err: pipe::Receiver,
+    output: &mut impl Output,
+    failure: &mut Option<io::Error>,
+    has_ended: &Notify,
+) {
+    let (mut out_open, mut err_open) = (true, true);
+    let mut deadline: Option<tokio::time::Instant> = None;
+    while out_open || err_open {
+        let blocked = Instant::now();
+        output.ready().await;
+        deadline = deadline.map(|deadline| deadline + blocked.elapsed());
+        let is_due = async {
+            tokio::time::sleep_until(deadline?).await;
+            Some(())
+        };
+        let (stream, read) = tokio::select! {
+            () = has_ended.notified() => {
+                deadline = Some(tokio::time::Instant::now() + OUTPUT_GRACE);
+                continue;
+            }
+            Some(()) = is_due => {
+                // This thread may have stalled, with output still in the pipes.
+                for (pipe, stream) in [(&out, Stream::Out), (&err, Stream::Err)] {
+                    let mut has_more = || take(pipe, stream, output, failure).is_ok_and(|len| len > 0);
+                    let _ = (0..LAST_READS_MAX).all(|_| has_more());
+                }
+                return;
+            }
+            ready = out.readable(), if out_open => {
+                (Stream::Out, ready.and_then(|()| take(&out, Stream::Out, output, failure)))
+            }
+            ready = err.readable(), if err_open => {
+                (Stream::Err, ready.and_then(|()| take(&err, Stream::Err, output, failure)))
+            }
+        };
+        let open = match stream {
+            Stream::Out => &mut out_open,
+            Stream::Err => &mut err_open,
+        };
+        match read {
+            Ok(0) => *open = false,
+            Ok(_) => {}
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => {
+                *open = false;
+                failure.get_or_insert(error);
+            }
+        }
+    }
+}
+
+/// Reads the available output once, and stores it.
+fn take(
+    pipe: &pipe::Receiver,
+    stream: Stream,
+    output: &mut impl Output,
+    failure: &mut Option<io::Error>,
+) -> io::Result<usize> {
+    thread_local! {
+        /// The default capacity of a pipe, shared by all commands because most of them write
+        /// little.
+        static BYTES: RefCell<Vec<u8>> = RefCell::new(vec![0; 64 << 10]);
+    }
+    BYTES.with_borrow_mut(|bytes| {
+        let len = pipe.try_read(bytes)?;
+        // After an error, keep reading and drop the output, so that the command is not blocked.
+        if len > 0 && failure.is_none() {
+            *failure = output.append(stream, &bytes[..len]).err();
+        }
+        Ok(len)
+    })
+}
