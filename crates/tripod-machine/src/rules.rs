@@ -10,9 +10,12 @@
 //! | the `--mem` of a run, over its own commands | the run's scheduler, by reservation | [`cap`] |
 //!
 //! All of them protect commands in the order of [`Entry::seniority`], and kill the one that [`victim`] chooses.
+//! [`queue`] does not see two kinds of commands: those of a run that has the machine to itself, and those of a run that
+//! are known to be small. Only the cap and the throttle hold them back.
+//!
 //! [`tokens`] divides the processors, and [`forecast`] says when a waiting command will start.
 
-pub use entry::{Entry, Seniority, State};
+pub use entry::{Entry, EntryId, Seniority, State};
 pub use queue::Obstacle;
 pub use readings::Readings;
 
@@ -30,7 +33,7 @@ pub mod throttle;
 mod tokens;
 mod victim;
 
-/// The entries of all living members, as one of them has read them.
+/// The contents of the ledger at one moment: the entries of all living members, as one of them has read them.
 #[derive(Debug, Clone)]
 pub struct Ledger {
     /// In the order of the queue: by priority, then by arrival.

@@ -1,7 +1,15 @@
 //! What the program `tripod` asks of the operating system: processes, the machine's capacity, and files that other
 //! users must not reach.
 //!
-//! Every call that differs between systems belongs here. The crate has no async runtime and prints no results.
+//! Every call of `libc` or `rustix`, and every read of /proc or /sys, belongs here. The crate has no async runtime and
+//! prints no results.
+//!
+//! | subject | modules |
+//! |---|---|
+//! | processes | [`process`], with the [`Tree`](process::tree::Tree) of a command; [`exec`], [`signal`] |
+//! | the machine | [`capacity`], [`load`], [`clock`], [`random`], [`network`], [`systemd`] |
+//! | files that others must not reach | [`private`], [`secret`], [`socket`], [`user_dirs`] |
+//! | other files | [`files`], [`output_file`], [`descriptor`], [`byte_lock`], [`fifo`], [`hidden_input`] |
 #![allow(
     missing_docs,
     clippy::missing_errors_doc,

@@ -16,7 +16,7 @@ use std::{fs, io};
 use rustix::fs::{Mode, OFlags};
 
 pub mod cgroup;
-pub mod descriptors;
+pub mod descriptor_table;
 pub mod ending;
 pub mod groups;
 pub mod job_terminal;

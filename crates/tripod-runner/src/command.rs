@@ -105,7 +105,7 @@ pub trait Starter: std::fmt::Debug + Send + Sync {
     /// Whether it stays in the process group of this process, where it can use the terminal.
     fn shares_process_group(&self) -> bool;
 
-    /// The signals that ask it to end, each with the time that it has then.
+    /// The signals that ask the command to end, each with the time to wait before the next.
     fn stop_signals(&self) -> &[(Signal, Duration)] {
         &[(Signal::TERM, TERMINATE_GRACE)]
     }
@@ -159,7 +159,7 @@ async fn start(
     let (out, out_writer) = io::pipe()?;
     let (err, err_writer) = io::pipe()?;
     let (out, err) = (receiver(out)?, receiver(err)?);
-    // Otherwise the other pipe has no writer, and ends at once.
+    // With joined streams, the pipe for errors is left without a writer, so its reader sees the end at once.
     let err_writer = if spec.joins_streams { out_writer.try_clone()? } else { err_writer };
     let marker = own_marker(spec.number, spec.attempt);
     let group = environment.groups.as_ref().and_then(|groups| own_group(groups, &marker));
@@ -262,7 +262,7 @@ async fn follow<O: Output>(
             }
         }
     };
-    let End { exit, reason, problem, is_cut, has_cut_work, .. } = match end {
+    let End { exit, reason, problem, was_killed_with_leftovers, has_cut_work, .. } = match end {
         Ok(end) => end,
         Err(problem) => return Outcome::Error(problem),
     };
@@ -273,7 +273,7 @@ async fn follow<O: Output>(
     finished.memory_reserved_bytes = context.memory().map_or(0, |reservation| reservation.bytes());
     // A command that has just ended by itself is not rerun.
     let was_stopped = watching.state() == State::Evicted
-        && (is_cut || exit.status == ExitStatus::Signal(SIGKILL));
+        && (was_killed_with_leftovers || exit.status == ExitStatus::Signal(SIGKILL));
     drop(watching);
     if let Some(terminal) = &spec.terminal {
         terminal.take_back();
@@ -299,7 +299,7 @@ struct End {
     reason: Option<StopReason>,
     has_leftovers: bool,
     /// Whether it was killed for memory when only leftovers ran.
-    is_cut: bool,
+    was_killed_with_leftovers: bool,
     has_cut_work: bool,
     /// Why its result may be incomplete.
     problem: Option<CommandError>,
@@ -310,7 +310,14 @@ impl End {
         let are_spared = reason.is_none() && !exit.wanted_terminal && spares_leftovers();
         exit.leaves_group &= !are_spared;
         let has_leftovers = !are_spared && (exit.leaves_group || procfs::may_have_adopted());
-        Self { exit, reason, has_leftovers, is_cut: false, has_cut_work: false, problem: None }
+        Self {
+            exit,
+            reason,
+            has_leftovers,
+            was_killed_with_leftovers: false,
+            has_cut_work: false,
+            problem: None,
+        }
     }
 }
 
@@ -334,7 +341,7 @@ async fn finish_leftovers(
     if let Some(grace) = end.reason.and_then(|reason| spec.grace(reason)) {
         let _ = tokio::time::timeout(grace, leftovers::terminate(watching)).await;
     }
-    end.is_cut = had_work && watching.state() == State::Evicted;
+    end.was_killed_with_leftovers = had_work && watching.state() == State::Evicted;
 }
 
 /// Kills the processes that an ended command has left in its groups, and waits until their memory is free.

@@ -1,9 +1,18 @@
 //! Runs commands under a memory budget, for `tripod map`, `tripod run` and `tripod serve`.
 //!
-//! The runner decides how much memory to reserve for a command, when to submit it, and whether to rerun it with more.
-//! The scheduler starts the command once its reservation fits the run's cap, and [`sharing`] then asks the ledger of the
-//! machine. The [`monitor`] measures the commands, and carries out what the [rules](tripod_machine::rules) decide. The
-//! caller chooses the commands, handles retries and reports results.
+//! The [`Runner`] decides how much memory to reserve for a command, when to submit it, and whether to rerun it with
+//! more. The caller chooses the commands, handles retries and reports results. A command passes these modules:
+//!
+//! | module | job |
+//! |---|---|
+//! | `need` | estimates its memory; the scheduler starts it once that reservation fits the run's cap |
+//! | `sharing` | asks the ledger of the machine |
+//! | [`gate`], [`slots`] | keep starts apart, and number the commands that run at once |
+//! | [`command`], [`child`] | start its process, read its output, and wait for its end |
+//! | [`monitor`] | measures it, and carries out what the [rules](tripod_machine::rules) decide |
+//! | `leftovers` | decides which of its background processes may finish |
+//!
+//! [`eta`], `workload` and `telemetry` report progress, and [`signals`] receives those of the supervisor.
 //!
 //! A process can have only one runner, which owns all its child processes.
 #![allow(
@@ -84,23 +93,18 @@ impl Limits {
         Self { jobs, budget_bytes, reservation_bytes }
     }
 
-    /// Whether there is a single job, so that commands keep their order.
+    /// Whether only one command runs at a time, so that commands keep their order.
     pub fn is_one_by_one(&self) -> bool {
         self.jobs == NonZeroUsize::MIN
     }
 }
 
-/// The default budget: that of the ledger, since what its members use now becomes free again. `None` if the available
-/// memory is unknown.
-pub fn default_budget_bytes(ledger: &ledger::Settings) -> Option<u64> {
+/// The cap of a run without `--mem`: the machine's budget. The available memory alone would be too low while other
+/// members of the ledger run. `None` if the available memory is unknown.
+pub fn default_budget_bytes(settings: &ledger::Settings) -> Option<u64> {
     let own_bytes = capacity::default_budget_of(capacity::available_memory_bytes()?);
-    let shared_bytes = || {
-        let viewer = ledger::Viewer::new(ledger.clone());
-        viewer
-            .view(|viewer, ledger, _| viewer.budget_bytes(ledger.entries(), ledger.readings()))
-            .ok()
-    };
-    Some(ledger.accounts.then(shared_bytes).flatten().unwrap_or(own_bytes))
+    let shared_bytes = || ledger::Viewer::new(settings.clone()).current_budget_bytes().ok();
+    Some(settings.accounts.then(shared_bytes).flatten().unwrap_or(own_bytes))
 }
 
 /// Why a command has no result.
@@ -124,14 +128,14 @@ pub struct RetryDecision {
 /// Why a command is rerun although it has not failed by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetryReason {
-    /// It was killed for memory, and gets more.
+    /// The command was killed for memory, and gets more.
     OutOfMemory,
     /// The system lacked a resource to run it in parallel with the others.
     Starved,
 }
 
 /// From this duration on, a command counts as long.
-const LONG: Duration = Duration::from_millis(500);
+const LONG_COMMAND_MIN: Duration = Duration::from_millis(500);
 /// How many long commands are submitted beyond those that run.
 const AHEAD_MAX_OF_LONG: usize = 2;
 
@@ -156,6 +160,7 @@ pub struct Setup {
     pub services: usize,
 }
 
+/// Runs the commands that its owner submits, within the limits.
 #[derive(Debug)]
 pub struct Runner {
     name: &'static str,
@@ -169,8 +174,9 @@ pub struct Runner {
     submitted: Submitted,
     /// The maximum number of submitted commands. A shortage, such as of file descriptors, lowers
     /// it.
+    submitted_max_now: usize,
+    /// The same without a shortage.
     submitted_max: usize,
-    room_max: usize,
     throttle: Throttle,
     /// When to check the system memory again.
     sample_due: Instant,
@@ -225,7 +231,7 @@ impl Runner {
             sharing: Sharing::new(ledger),
             leftovers: leftovers::Notes::default(),
         };
-        let room_max = limits.jobs.get().saturating_add(queued_max);
+        let submitted_max = limits.jobs.get().saturating_add(queued_max);
         let throttle = Throttle::new(limits.jobs, environment.sharing.budget_bytes());
         // Keeps the other commands from the permits of the services.
         limit_commands(&tripod, name, throttle.places());
@@ -238,8 +244,8 @@ impl Runner {
             learning: Learning::start(remembers, tell),
             reserves_learned: remembers,
             submitted: Submitted::default(),
-            submitted_max: room_max,
-            room_max,
+            submitted_max_now: submitted_max,
+            submitted_max,
             throttle,
             sample_due: Instant::now(),
             is_stopping: false,
@@ -248,7 +254,7 @@ impl Runner {
 
     /// Whether another command can be submitted.
     pub fn has_room(&self) -> bool {
-        self.submitted.jobs() < self.submitted_max
+        self.submitted.jobs() < self.submitted_max_now
     }
 
     /// Whether this command can be submitted. One that takes long is submitted shortly before it can
@@ -258,7 +264,7 @@ impl Runner {
         if self.limits.is_one_by_one() {
             return self.submitted.jobs() == 0;
         }
-        let takes_long = need.expected.is_none_or(|expected| expected.duration > LONG);
+        let takes_long = need.expected.is_none_or(|expected| expected.duration > LONG_COMMAND_MIN);
         let ahead_max = if takes_long { AHEAD_MAX_OF_LONG } else { usize::MAX };
         self.has_room() && self.submitted.jobs() < self.limits.jobs.get().saturating_add(ahead_max)
     }
@@ -303,7 +309,7 @@ impl Runner {
         let task = Task::with_context(move |context| async move {
             let finished = run_in_turn(&environment, spec, entry, output, on_start, &context).await;
             if finished.is_none() {
-                // Or the metrics would count a command that never started as a success.
+                // Cancel the task, or the metrics would count a command that never started as a success.
                 scheduler.cancel(context.id());
             }
             *result_slot.lock().unwrap_or_else(PoisonError::into_inner) = finished;
@@ -347,10 +353,10 @@ impl Runner {
                 return RetryDecision { is_news, again: Some(RetryReason::OutOfMemory) };
             }
         }
-        RetryDecision { is_news, again: self.is_run_again(need, finished) }
+        RetryDecision { is_news, again: self.prepare_rerun(need, finished) }
     }
 
-    fn is_run_again<O>(&mut self, need: &mut Need, finished: &Finished<O>) -> Option<RetryReason> {
+    fn prepare_rerun<O>(&mut self, need: &mut Need, finished: &Finished<O>) -> Option<RetryReason> {
         match finished.outcome {
             Outcome::OutOfMemory => need
                 .outgrown(finished.memory_reserved_bytes, self.limits.budget_bytes)
@@ -359,7 +365,7 @@ impl Runner {
                 // The running commands will release the missing resource; until then, run no more
                 // of them at once.
                 let running = self.monitor().running().len();
-                self.submitted_max = self.submitted_max.min(running.max(1));
+                self.submitted_max_now = self.submitted_max_now.min(running.max(1));
                 Some(RetryReason::Starved)
             }
             _ => None,
@@ -369,7 +375,7 @@ impl Runner {
     /// Allows one more submitted command after a shortage of something other than memory, which may
     /// be over.
     pub fn try_more(&mut self) {
-        self.submitted_max = self.submitted_max.saturating_add(1).min(self.room_max);
+        self.submitted_max_now = self.submitted_max_now.saturating_add(1).min(self.submitted_max);
     }
 
     /// Stops a command, or prevents its start. Returns false if it has already ended.
@@ -407,7 +413,7 @@ impl Runner {
         let fitting = self.room_bytes() / typical_bytes.max(RESERVATION_BYTES_MIN);
         let running = self.monitor().running().len();
         let places = running.saturating_add(usize::try_from(fitting).unwrap_or(usize::MAX));
-        places.min(self.throttle.places()).min(self.submitted_max)
+        places.min(self.throttle.places()).min(self.submitted_max_now)
     }
 
     /// What is left of the budget.
@@ -529,7 +535,9 @@ async fn run_in_turn<O: Output>(
         () = context.cancelled() => return None,
     };
     let waited = asked.elapsed();
-    environment.gate.enter().await.then_some(())?;
+    if !environment.gate.enter().await {
+        return None;
+    }
     on_start(context.memory().map_or(0, |reservation| reservation.bytes()), waited);
     Some(match admission {
         Ok(admission) => {

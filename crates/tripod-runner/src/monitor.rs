@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tripod::{Budget, TaskContext};
 use tripod_machine::rules::{Entry, State};
 use tripod_os::process::cgroup::CommandGroup;
-use tripod_os::process::{descriptors, procfs, urgency};
+use tripod_os::process::{descriptor_table, procfs, urgency};
 use tripod_os::signal::Signal;
 
 use command::MonitoredCommand;
@@ -91,7 +91,7 @@ impl MemoryMonitor {
         let thread = std::thread::Builder::new().name("watch".to_owned());
         thread.spawn(move || {
             let urgency = urgency::raise();
-            let descriptors = descriptors::own_table();
+            let descriptors = descriptor_table::own_table();
             // The receiver is gone if the run was cancelled meanwhile.
             let _ = ready.send(());
             tracing::debug!(?urgency, ?descriptors, "watching memory");

@@ -16,6 +16,7 @@ const GUESS_BYTES_MAX: u64 = 256 << 20;
 /// Commands that are estimated to need less do not ask the ledger. A learned need has 50 MiB to spare.
 const SMALL_BYTES: u64 = 64 << 20;
 
+/// What is known of the memory of a command. It lasts over all attempts.
 #[derive(Debug, Clone)]
 pub struct Need {
     /// The kind of the command, for estimates.

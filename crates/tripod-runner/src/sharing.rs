@@ -18,6 +18,7 @@ use tripod_machine::rules::{Entry, Ledger, State};
 use super::CommandError;
 use super::monitor::MemoryMonitor;
 
+/// The run's membership in the ledger, for the runner and the tasks of its commands.
 #[derive(Debug)]
 pub struct Sharing(Mutex<Membership>);
 

@@ -99,7 +99,7 @@ pub struct ShareArgs {
     uses: Vec<Request>,
 
     /// Give up with exit code 75 if the command cannot start within TIME, such as 10m; 0 does not wait
-    #[arg(long, value_name = "TIME", value_parser = parse_patience)]
+    #[arg(long, value_name = "TIME", value_parser = parse_max_wait)]
     max_wait: Option<Duration>,
 
     /// Commands with a higher priority start first, and are paused last
@@ -210,6 +210,6 @@ fn cannot_start(words: &[OsString], error: &std::io::Error) -> u8 {
     if error.kind() == std::io::ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_CANNOT_RUN }
 }
 
-fn parse_patience(text: &str) -> Result<Duration, DurationError> {
+fn parse_max_wait(text: &str) -> Result<Duration, DurationError> {
     if ["0", "0s"].contains(&text) { Ok(Duration::ZERO) } else { parse_duration(text) }
 }

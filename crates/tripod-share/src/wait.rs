@@ -23,7 +23,7 @@ pub(super) enum NotAdmitted {
 pub(super) fn until_admitted(
     member: &mut Member,
     notices: &mut Notices,
-    patience: Option<Duration>,
+    max_wait: Option<Duration>,
 ) -> Result<(), NotAdmitted> {
     let clock = Instant::now();
     let failure = loop {
@@ -38,7 +38,7 @@ pub(super) fn until_admitted(
             return Ok(());
         }
         let left =
-            patience.map_or(Duration::MAX, |patience| patience.saturating_sub(clock.elapsed()));
+            max_wait.map_or(Duration::MAX, |max_wait| max_wait.saturating_sub(clock.elapsed()));
         if left.is_zero() {
             notices.gave_up(member.viewer(), Reason::of_member(&ledger, member.id()).as_ref());
             break NotAdmitted::TooLate;

@@ -109,7 +109,7 @@ impl Watcher {
 
     fn watch(&mut self) -> ExitStatus {
         loop {
-            let has_message = self.wait_for_news();
+            let has_message = self.wait_for_event();
             self.receive_signals();
             let mut ended = self.reap();
             if has_message && ended.is_none() {
@@ -131,7 +131,7 @@ impl Watcher {
     }
 
     /// Waits for a message, a signal, a token that is owed, or the next turn. Returns whether a message has come.
-    fn wait_for_news(&self) -> bool {
+    fn wait_for_event(&self) -> bool {
         let mut sources = vec![self.line.as_fd(), self.signals.as_fd()];
         let owing = self.started.as_ref().and_then(|started| started.jobserver.as_ref()?.owing());
         sources.extend(owing.map(AsFd::as_fd));
@@ -322,7 +322,7 @@ impl Watcher {
             signal::send(self.stand_in, SIGCONT);
             self.turn_due = Instant::now() + TURN_EVERY_MIN;
             self.receive_signals();
-            if self.wait_for_news() {
+            if self.wait_for_event() {
                 self.on_message();
             }
         }

@@ -59,9 +59,11 @@ impl Reason {
         start: Option<Duration>,
     ) -> Self {
         let ahead = || ledger.waiters().take_while(|other| other.id() != entry.id());
-        let mut rivals: Vec<Entry> = match obstacle {
+        let rivals: Vec<Entry> = match obstacle {
             Obstacle::Memory { .. } | Obstacle::Machine { .. } | Obstacle::Stalls => {
-                ledger.holders_in(entry.group).copied().collect()
+                let mut holders: Vec<Entry> = ledger.holders_in(entry.group).copied().collect();
+                holders.sort_by_key(|holder| std::cmp::Reverse(holder.held_bytes()));
+                holders
             }
             Obstacle::Queue => {
                 ahead().filter(|other| other.group == entry.group).copied().collect()
@@ -75,10 +77,6 @@ impl Reason {
                 ledger.holders().chain(ahead()).filter(uses_it).copied().collect()
             }
         };
-        if matches!(obstacle, Obstacle::Memory { .. } | Obstacle::Machine { .. } | Obstacle::Stalls)
-        {
-            rivals.sort_by_key(|rival| std::cmp::Reverse(rival.held_bytes()));
-        }
         let left = start.map(|start| start.saturating_sub(ledger.readings().now));
         Self { obstacle, rivals, left, need_bytes: entry.share_bytes() }
     }

@@ -90,7 +90,7 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        // Not by TMPDIR or XDG_RUNTIME_DIR, which differ between the terminals, services and cron jobs of a user.
+        // The path does not use TMPDIR or XDG_RUNTIME_DIR, which differ between the terminals, services and cron jobs of a user.
         let own = format!("/tmp/tripod-share-{}", tripod_os::process::own_user());
         let (directory, resources) = (Directory::Own(own.into()), Resources::default());
         Self {

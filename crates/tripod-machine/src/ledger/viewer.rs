@@ -58,6 +58,11 @@ impl Viewer {
         Ok(shown)
     }
 
+    /// The budget that a new member would find.
+    pub fn current_budget_bytes(self) -> io::Result<u64> {
+        self.view(|viewer, ledger, _| viewer.budget_bytes(ledger.entries(), ledger.readings()))
+    }
+
     /// What the member of `entry` runs, unless it is another user's.
     pub fn label(&self, entry: &Entry) -> Option<Label> {
         Label::read(self.store.as_ref()?, entry.member)
@@ -95,15 +100,16 @@ impl Viewer {
         }
     }
 
-    /// Reads the entries, and removes those of ended members that matter to the caller. `waits` is its last waiting entry.
-    pub(super) fn read(&mut self, waits: Option<&Entry>) -> io::Result<Vec<Entry>> {
+    /// Reads the entries, and removes those of ended members that matter to the caller.
+    pub(super) fn read(&mut self, last_waiting: Option<&Entry>) -> io::Result<Vec<Entry>> {
         let Some(store) = &mut self.store else { return Ok(Vec::new()) };
         let mut entries = store.read()?;
         entries.sort_unstable_by_key(|(_, entry)| (!entry.is_holder(), entry.rank()));
         let (holders, waiters) =
             entries.split_at(entries.partition_point(|(_, entry)| entry.is_holder()));
-        let ahead = waiters
-            .partition_point(|(_, entry)| waits.is_some_and(|own| entry.rank() < own.rank()));
+        let ahead = waiters.partition_point(|(_, entry)| {
+            last_waiting.is_some_and(|own| entry.rank() < own.rank())
+        });
         let (mut living, mut swept) = (BTreeSet::new(), BTreeSet::new());
         let mut check = |entries: &mut dyn Iterator<Item = &(usize, Entry)>, mut count: usize| {
             while let Some((slot, entry)) = entries.next().filter(|_| count > 0) {
@@ -141,10 +147,10 @@ impl Viewer {
         }
     }
 
-    /// Wakes the members other than `own` that may start. If a command has `left`, also wakes the front of the queue,
+    /// Wakes the members other than `own` that may start. If a command has left, also wakes the front of the queue,
     /// which has to take its turns more often now.
-    pub(super) fn wake(&self, ledger: &Ledger, own: u64, left: bool) {
-        let others = woken(ledger, left).into_iter().filter(|member| *member != own);
+    pub(super) fn wake(&self, ledger: &Ledger, own: u64, has_command_left: bool) {
+        let others = woken(ledger, has_command_left).into_iter().filter(|member| *member != own);
         others.filter_map(|member| self.door(member)).for_each(|door| door.ring());
     }
 

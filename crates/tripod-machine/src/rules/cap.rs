@@ -5,7 +5,7 @@
 //! senior of those that got no room. Unlike the machine's budget, the cap binds the most senior command too. So **no
 //! command stays paused for ever**: while one gets no room, one is being killed.
 
-use super::{Entry, State, victim};
+use super::{Entry, EntryId, State, victim};
 
 /// A running command of a run.
 #[derive(Debug, Clone, Copy)]
@@ -63,7 +63,7 @@ pub fn decide(commands: &[Reserved], mut room_bytes: u64) -> Vec<Verdict> {
 }
 
 /// The command to kill for the `refused` ones, which are in the order of seniority.
-fn victim(commands: &[Reserved], refused: &[&Entry]) -> Option<(u64, u64)> {
+fn victim(commands: &[Reserved], refused: &[&Entry]) -> Option<EntryId> {
     let (first, last) = (refused.first()?, refused.last()?);
     let holders: Vec<&Entry> = commands.iter().map(|command| &command.entry).collect();
     if victim::is_one_ending(&holders) {

@@ -1,4 +1,12 @@
 //! What the rules know of a command.
+//!
+//! | amount of memory | meaning |
+//! |---|---|
+//! | need | what the command asks for: given by the user, learned, or guessed |
+//! | share | what it gets at its start: its need, or less if that is more than the budget allows |
+//! | used, peak | what was measured last, and the most in the last minute |
+//! | held | what others cannot count on: the largest of share, used and peak. Users see it as "reserved" |
+//! | unallocated | held, but not used yet |
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -69,7 +77,14 @@ pub struct Entry {
 }
 
 /// The order in which running commands are protected: by priority, then by age. The lowest value is the most senior.
-pub type Seniority = (Reverse<Priority>, Duration, (u64, u64));
+pub type Seniority = (Reverse<Priority>, Duration, EntryId);
+
+/// Identifies a command among all entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EntryId {
+    pub member: u64,
+    pub number: u64,
+}
 
 /// The part of a budget that even the largest command leaves to small ones, such as editors.
 pub(super) fn kept_for_small_bytes(budget_bytes: u64) -> u64 {
@@ -77,9 +92,8 @@ pub(super) fn kept_for_small_bytes(budget_bytes: u64) -> u64 {
 }
 
 impl Entry {
-    /// Identifies the command among all entries.
-    pub fn id(&self) -> (u64, u64) {
-        (self.member, self.number)
+    pub fn id(&self) -> EntryId {
+        EntryId { member: self.member, number: self.number }
     }
 
     /// Whether the command holds its share, as all but waiting ones do.
@@ -128,7 +142,7 @@ impl Entry {
     }
 
     /// How much the command is still expected to allocate.
-    pub(super) fn promised_bytes(&self) -> u64 {
+    pub(super) fn unallocated_bytes(&self) -> u64 {
         self.held_bytes() - self.used_bytes
     }
 

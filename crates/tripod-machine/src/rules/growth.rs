@@ -11,7 +11,7 @@
 use super::{Entry, Ledger, State, victim};
 
 /// The part of the budget that commands beyond their share leave to the most senior one.
-fn reserve_bytes(entry: &Entry) -> u64 {
+fn senior_margin_bytes(entry: &Entry) -> u64 {
     entry.budget_bytes / 8
 }
 
@@ -30,7 +30,7 @@ impl Ledger {
         let mut holders: Vec<&Entry> = self.holders_in(own.group).collect();
         let evicted = self.victim(own, &holders).map(Entry::id);
         holders.sort_by_key(|entry| (entry.may_pause, entry.seniority()));
-        // What the commands ahead may use, plus what the rest do use.
+        // Begins as what all commands use. Each step adds what that command has yet to allocate, for its juniors.
         let mut taken_bytes = self.used_bytes(own.group);
         let mut most_senior_active = None;
         // Whether an active command that cannot be paused has outgrown its share. All others then make way.
@@ -52,7 +52,7 @@ impl Ledger {
             if entry.member == member && state != entry.state {
                 next.push(Entry { state, active: now, ..*entry });
             }
-            taken_bytes += entry.promised_bytes();
+            taken_bytes += entry.unallocated_bytes();
             if !entry.is_idle(now) {
                 most_senior_active =
                     most_senior_active.into_iter().chain([entry.seniority()]).min();
@@ -64,7 +64,7 @@ impl Ledger {
 
     /// Whether the commands of the group of `entry` should start no more jobs.
     pub(super) fn is_tight(&self, entry: &Entry) -> bool {
-        self.used_bytes(entry.group) > entry.budget_bytes - reserve_bytes(entry)
+        self.used_bytes(entry.group) > entry.budget_bytes - senior_margin_bytes(entry)
             || self.supply(entry).is_short(0)
     }
 
@@ -87,6 +87,6 @@ impl Ledger {
 
 fn exceeds_budget(entry: &Entry, taken_bytes: u64) -> bool {
     let has_outgrown = entry.used_bytes > entry.share_bytes();
-    let reserve_bytes = if has_outgrown { reserve_bytes(entry) } else { 0 };
-    taken_bytes + reserve_bytes + headroom_bytes(entry) > entry.budget_bytes
+    let senior_margin_bytes = if has_outgrown { senior_margin_bytes(entry) } else { 0 };
+    taken_bytes + senior_margin_bytes + headroom_bytes(entry) > entry.budget_bytes
 }

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::entry::kept_for_small_bytes;
+use super::readings::Supply;
 use super::{Entry, Ledger, State};
 use crate::resources::{Name, Use, Uses};
 
@@ -30,22 +31,22 @@ pub enum Obstacle {
 }
 
 /// The memory of a control group, while the queue is served.
-struct Group {
+struct GroupMemory {
     held_bytes: u64,
     /// How much the holders are still expected to allocate.
-    promised_bytes: u64,
+    unallocated_bytes: u64,
     /// Whether a holder can be expected to end.
     is_active: bool,
     /// The memory of the idle holders.
     idle_bytes: u64,
-    /// How much the first command that waits for memory can do without; `None` until there is one.
+    /// How much later commands may take without delaying the first one that waits; `None` until one waits.
     spare_bytes: Option<u64>,
 }
 
 /// The state of one pass over the queue.
 struct Pass<'a> {
     ledger: &'a Ledger,
-    groups: BTreeMap<u64, Group>,
+    groups: BTreeMap<u64, GroupMemory>,
     taken: BTreeMap<(Name, u8), u64>,
     awaited: BTreeSet<(Name, u8)>,
 }
@@ -71,7 +72,7 @@ impl Ledger {
         let lacks_memory = |(entry, claim): (&Entry, Result<Entry, Obstacle>)| {
             entry.group == own.group && matches!(claim, Err(Obstacle::Memory { .. }))
         };
-        if Group::of(self, own.group).is_active || !self.queue().any(lacks_memory) {
+        if GroupMemory::of(self, own.group).is_active || !self.queue().any(lacks_memory) {
             return Vec::new();
         }
         let own = self.holders_in(own.group).filter(|entry| entry.member == member);
@@ -100,9 +101,11 @@ impl Pass<'_> {
             })
         });
         match &claim {
-            Ok(claim) => claim.uses.iter().for_each(|used| {
-                *self.taken.entry(used.key()).or_default() |= used.units;
-            }),
+            Ok(claim) => {
+                for used in claim.uses.iter() {
+                    *self.taken.entry(used.key()).or_default() |= used.units;
+                }
+            }
             Err(_) => self.awaited.extend(entry.uses.iter().map(Use::key)),
         }
         claim
@@ -111,7 +114,7 @@ impl Pass<'_> {
     fn choose_units(&self, entry: &Entry) -> Result<Uses, Obstacle> {
         let mut uses = entry.uses;
         for used in uses.0.iter_mut().filter(|used| used.count > 0) {
-            // Those ahead may be waiting for the command that a nested one is a part of.
+            // A nested command skips the queue: the commands ahead may be waiting for its parent, which would deadlock.
             let has_turn = entry.is_nested || !self.awaited.contains(&used.key());
             let units = used.choose(self.taken.get(&used.key()).copied().unwrap_or(0));
             used.units = units.filter(|_| has_turn).ok_or(Obstacle::Resource(used.name))?;
@@ -126,48 +129,74 @@ impl Pass<'_> {
             return Ok(entry.need_bytes);
         }
         let group =
-            self.groups.entry(entry.group).or_insert_with(|| Group::of(ledger, entry.group));
-        let free_bytes = entry.budget_bytes.saturating_sub(group.held_bytes);
-        // A guess is no reason to wait for commands that may never end, and a run always makes progress.
-        let is_enough = entry.is_guess && free_bytes > kept_for_small_bytes(entry.budget_bytes);
-        let makes_do = !group.is_active && (is_enough || entry.has_cap);
-        let need_bytes = if makes_do { entry.need_bytes.min(free_bytes) } else { entry.need_bytes };
-        let share_bytes = Entry { need_bytes, ..*entry }.share_bytes();
-        let supply = ledger.supply(entry);
-        let of_machine_bytes = supply.room_bytes(group.promised_bytes);
-        let obstacle = if share_bytes > free_bytes {
-            Obstacle::Memory { free_bytes }
-        } else if share_bytes > of_machine_bytes && group.is_active {
-            Obstacle::Machine { free_bytes: of_machine_bytes }
-        } else if supply.is_stalled() && group.is_active {
-            Obstacle::Stalls
-        } else if group.spare_bytes.is_some_and(|spare_bytes| share_bytes > spare_bytes) {
-            Obstacle::Queue
-        } else {
-            group.add(share_bytes);
-            return Ok(need_bytes);
-        };
-        if share_bytes + group.idle_bytes > entry.budget_bytes {
-            // The command needs memory that may never become free, so it holds up nobody.
+            self.groups.entry(entry.group).or_insert_with(|| GroupMemory::of(ledger, entry.group));
+        let entry = Entry { need_bytes: group.need_now_bytes(entry), ..*entry };
+        if let Some(obstacle) = group.obstacle(&entry, ledger.supply(&entry)) {
+            group.protect_if_first(&entry, ledger);
             return Err(obstacle);
         }
-        group.spare_bytes.get_or_insert_with(|| {
-            let overtakers = ledger
-                .holders_in(entry.group)
-                .filter(|other| other.rank() > entry.rank() && other.started >= entry.arrived);
-            let overtaken_bytes: u64 = overtakers.map(Entry::held_bytes).sum();
-            entry.budget_bytes.saturating_sub(share_bytes + overtaken_bytes)
-        });
-        Err(obstacle)
+        group.add(entry.share_bytes());
+        Ok(entry.need_bytes)
     }
 }
 
-impl Group {
+impl GroupMemory {
+    /// Why `entry` cannot start now. A new rule for starts belongs here.
+    ///
+    /// Idle holders may be waiting for this very command, as in a pipeline. So a rule that waits for something other
+    /// than the budget applies only while the group `is_active`.
+    fn obstacle(&self, entry: &Entry, supply: Supply) -> Option<Obstacle> {
+        let share_bytes = entry.share_bytes();
+        let free_bytes = self.free_bytes(entry);
+        let machine_free_bytes = supply.room_bytes(self.unallocated_bytes);
+        if share_bytes > free_bytes {
+            Some(Obstacle::Memory { free_bytes })
+        } else if self.is_active && share_bytes > machine_free_bytes {
+            Some(Obstacle::Machine { free_bytes: machine_free_bytes })
+        } else if self.is_active && supply.is_stalled() {
+            Some(Obstacle::Stalls)
+        } else {
+            self.spare_bytes
+                .filter(|spare_bytes| share_bytes > *spare_bytes)
+                .map(|_| Obstacle::Queue)
+        }
+    }
+
+    /// If all holders are idle, none may ever free memory. A command of a run, or one whose need is a guess, then starts
+    /// with whatever is free.
+    fn need_now_bytes(&self, entry: &Entry) -> u64 {
+        let free_bytes = self.free_bytes(entry);
+        let guess_fits = entry.is_guess && free_bytes > kept_for_small_bytes(entry.budget_bytes);
+        if !self.is_active && (guess_fits || entry.has_cap) {
+            entry.need_bytes.min(free_bytes)
+        } else {
+            entry.need_bytes
+        }
+    }
+
+    /// Limits what later commands may take, if `entry` is the first that waits for memory which will become free.
+    fn protect_if_first(&mut self, entry: &Entry, ledger: &Ledger) {
+        let needs_idle_memory = entry.share_bytes() + self.idle_bytes > entry.budget_bytes;
+        if needs_idle_memory || self.spare_bytes.is_some() {
+            return;
+        }
+        let has_overtaken =
+            |other: &&Entry| other.rank() > entry.rank() && other.started >= entry.arrived;
+        let overtaken_bytes: u64 =
+            ledger.holders_in(entry.group).filter(has_overtaken).map(Entry::held_bytes).sum();
+        self.spare_bytes =
+            Some(entry.budget_bytes.saturating_sub(entry.share_bytes() + overtaken_bytes));
+    }
+
+    fn free_bytes(&self, entry: &Entry) -> u64 {
+        entry.budget_bytes.saturating_sub(self.held_bytes)
+    }
+
     fn of(ledger: &Ledger, group: u64) -> Self {
         let holders = || ledger.holders_in(group);
         Self {
             held_bytes: holders().map(Entry::held_bytes).sum(),
-            promised_bytes: holders().map(Entry::promised_bytes).sum(),
+            unallocated_bytes: holders().map(Entry::unallocated_bytes).sum(),
             is_active: holders().any(|entry| !entry.is_idle(ledger.readings.now)),
             idle_bytes: holders()
                 .filter(|entry| entry.is_idle(ledger.readings.now))
@@ -179,7 +208,7 @@ impl Group {
 
     fn add(&mut self, share_bytes: u64) {
         self.held_bytes += share_bytes;
-        self.promised_bytes += share_bytes;
+        self.unallocated_bytes += share_bytes;
         self.is_active = true;
         self.spare_bytes = self.spare_bytes.map(|spare_bytes| spare_bytes - share_bytes);
     }

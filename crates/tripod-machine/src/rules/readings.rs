@@ -59,8 +59,8 @@ impl Supply {
         self.available_bytes < self.floor_bytes / 4 && used_bytes >= self.floor_bytes
     }
 
-    /// The memory for new commands, once the running ones have allocated their `promised_bytes`.
-    pub(super) fn room_bytes(self, promised_bytes: u64) -> u64 {
-        self.available_bytes.saturating_sub(self.floor_bytes + promised_bytes)
+    /// The memory for new commands, once the running ones have allocated their `unallocated_bytes`.
+    pub(super) fn room_bytes(self, unallocated_bytes: u64) -> u64 {
+        self.available_bytes.saturating_sub(self.floor_bytes + unallocated_bytes)
     }
 }

@@ -25,6 +25,7 @@ pub(super) fn waits(member: u64, need: u64) -> Entry {
     Entry { member, arrived: Duration::from_secs(member), need_bytes: need * MIB, ..entry }
 }
 
+/// A running command, with its need and what it uses.
 pub(super) fn runs(member: u64, need: u64, used: u64) -> Entry {
     let (started, used_bytes) = (Duration::from_secs(900 + member), used * MIB);
     Entry { state: State::Running, started, active: NOW, used_bytes, ..waits(member, need) }
@@ -75,7 +76,7 @@ fn check_states(readings: Readings, entries: &[Entry], expected: &[State]) {
 }
 
 #[test]
-fn commands_start_while_their_shares_fit() {
+fn commands_start_by_priority_while_their_shares_fit() {
     check_queue(
         PLENTY,
         &[waits(1, 800), waits(2, 800), waits(3, 1)],
@@ -100,6 +101,7 @@ fn small_commands_overtake_only_with_what_the_first_can_do_without() {
 
 #[test]
 fn other_programs_delay_a_start_only_while_a_command_can_end() {
+    // The floor of 200, the 300 that the first has yet to allocate, and 400 for the second make 900.
     check_queue(available(900), &[runs(1, 500, 200), waits(2, 400)], &["starts"]);
     check_queue(available(899), &[runs(1, 500, 200), waits(2, 400)], &["machine"]);
     check_queue(available(1), &[idle(runs(1, 500, 200)), waits(2, 400)], &["starts"]);
@@ -132,7 +134,7 @@ fn a_command_that_waits_for_idle_ones_holds_up_nobody() {
 }
 
 #[test]
-pub(super) fn runs_do_not_wait_for_each_others_services() {
+fn runs_do_not_wait_for_each_others_services() {
     let service = |member| Entry { has_cap: true, ..runs(member, 900, 900) };
     let task = Entry { member: 1, number: 1, has_cap: true, may_rerun: true, ..waits(3, 600) };
     let ledger = Ledger::new(vec![service(1), service(2), task], PLENTY);
@@ -178,6 +180,7 @@ fn a_run_that_is_alone_keeps_to_its_own_budget() {
 #[test]
 fn what_outgrows_its_share_gets_what_is_free_and_then_the_youngest_is_paused() {
     use State::{Paused, Running};
+    // The share of the first, 800, and the margin of 200 leave 600.
     check_states(PLENTY, &[runs(1, 800, 100), runs(2, 100, 600)], &[Running, Running]);
     check_states(PLENTY, &[runs(1, 800, 100), runs(2, 100, 601)], &[Running, Paused]);
     check_states(
@@ -202,6 +205,7 @@ fn what_outgrows_its_share_gets_what_is_free_and_then_the_youngest_is_paused() {
 fn a_paused_command_goes_on_when_there_is_room_or_nobody_works() {
     use State::{Paused, Running};
     let paused = |used| Entry { state: Paused, ..runs(2, 100, used) };
+    // The share of the first, the margin of 200 and the headroom of 50 leave 550.
     check_states(PLENTY, &[runs(1, 800, 0), paused(551)], &[Running, Paused]);
     check_states(PLENTY, &[runs(1, 800, 0), paused(550)], &[Running, Running]);
     check_states(PLENTY, &[idle(runs(1, 800, 0)), paused(900)], &[Running, Running]);
@@ -290,7 +294,7 @@ fn starts_are_forecast_as_far_as_durations_are_known() {
         [takes(109, runs(1, 900, 0)), takes(50, waits(2, 900)), waits(3, 900), waits(4, 900)];
     let starts = Ledger::new(entries.to_vec(), PLENTY).starts();
     let left: Vec<_> =
-        starts.into_iter().map(|((member, _), start)| (member, (start - NOW).as_secs())).collect();
+        starts.into_iter().map(|(id, start)| (id.member, (start - NOW).as_secs())).collect();
     assert_eq!(left, [(2, 10), (3, 60)]);
     let overdue = [takes(1, runs(1, 900, 0)), waits(2, 900)];
     assert!(Ledger::new(overdue.to_vec(), PLENTY).starts().is_empty());

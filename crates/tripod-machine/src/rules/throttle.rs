@@ -1,6 +1,6 @@
 //! How many commands a run may have at once while other programs leave little memory.
 //!
-//! The [queue](super::queue) decides on one start at a time, which would cost a short command as much as its work. So
+//! The [queue](super::queue) decides on one start at a time, and asking it takes as long as a short command runs. So
 //! a run applies the same [supply](Supply) as a limit on the number of its commands. One command may always run, so the
 //! run makes progress.
 
@@ -58,12 +58,12 @@ impl Throttle {
         }
         self.updated = readings.now;
         let supply = readings.supply(readings.group, self.budget_bytes);
-        let promised_bytes: u64 =
-            ledger.holders_in(readings.group).map(Entry::promised_bytes).sum();
+        let unallocated_bytes: u64 =
+            ledger.holders_in(readings.group).map(Entry::unallocated_bytes).sum();
         let shortage = self.find_shortage(supply);
         self.is_braking = shortage.is_some();
         // Without a known need there is no limit.
-        let more = supply.room_bytes(promised_bytes).checked_div(next_bytes.unwrap_or(0));
+        let more = supply.room_bytes(unallocated_bytes).checked_div(next_bytes.unwrap_or(0));
         let fitting = running
             .saturating_add(more.and_then(|more| more.try_into().ok()).unwrap_or(usize::MAX));
         // One more place at a time, because a new command needs a while to allocate its memory.
@@ -71,7 +71,7 @@ impl Throttle {
             if self.is_braking { 1 } else { (self.places + 1).min(self.jobs).min(fitting).max(1) };
         self.shortage = next_bytes.filter(|_| running >= self.places).map(|next_bytes| {
             shortage.unwrap_or(Shortage::Free(
-                next_bytes.saturating_add(promised_bytes + supply.floor_bytes),
+                next_bytes.saturating_add(unallocated_bytes + supply.floor_bytes),
             ))
         });
     }

@@ -90,8 +90,7 @@ impl Tree {
         }
     }
 
-    /// Records that the first process was reaped, so that its ID may be reused, unless it has left its
-    /// `process_group` behind.
+    /// Records that the first process was reaped. Pass its `process_group` if that still has members.
     pub fn first_has_ended(&mut self, process_group: Option<i32>) {
         if let Roots::Chosen { first, .. } = &mut self.roots {
             *first = None;
@@ -277,7 +276,8 @@ impl Roots {
 }
 
 impl SharedPages {
-    /// The part of the count that still applies to the processes `pids`. It shrinks as the counted ones end.
+    /// The part of the count that still applies to the processes `pids`. A page that `n` processes share is counted
+    /// `n - 1` times too often, so the count shrinks in that proportion as they end.
     fn bytes_among(&self, pids: &[i32]) -> u64 {
         let counted = self.pids.len() as u64;
         let left = pids.iter().filter(|pid| self.pids.binary_search(pid).is_ok()).count() as u64;

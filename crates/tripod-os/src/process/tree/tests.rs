@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Resource, Rlimit, WaitId, WaitIdOptions, getrlimit, setrlimit, waitid};
 
 use super::*;
-use crate::process::descriptors;
+use crate::process::descriptor_table;
 
 const MIB: u64 = 1 << 20;
 
@@ -103,7 +103,7 @@ fn without_descriptors<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let current = limit.current.map(|number| number.min(4096));
     setrlimit(Resource::Nofile, Rlimit { current, ..limit }).unwrap();
     let in_thread = || {
-        descriptors::own_table().unwrap();
+        descriptor_table::own_table().unwrap();
         let null = std::fs::File::open("/dev/null").unwrap();
         let _copies: Vec<_> =
             std::iter::repeat_with(|| null.try_clone()).take_while(io::Result::is_ok).collect();
