@@ -39,7 +39,8 @@ impl Demands {
         queue: &DurableQueue,
         request: &'a LeaseRequest,
     ) -> Asking<'a> {
-        let (mut demands, mut queues) = (self.lock(), Vec::new());
+        let mut demands = self.lock();
+        let mut queues = Vec::new();
         for name in &request.queues {
             if !demands.contains_key(name) && queue.look(|table| table.queue(name).is_some()) {
                 demands.insert(name.clone(), Demand { queue: name.clone(), ..Demand::default() });

@@ -114,7 +114,8 @@ struct Opened {
 /// Opens the queue in a directory. A server that was just killed may still hold the lock for a
 /// moment.
 fn open_queue(options: &Options) -> Result<Opened, ServeError> {
-    let (directory, start) = (&options.directory, Instant::now());
+    let directory = &options.directory;
+    let start = Instant::now();
     let memory_bytes_max =
         options.queue_memory_bytes.or_else(|| Some(capacity::own_memory_bytes()? / 2));
     let memory_bytes_max = memory_bytes_max.unwrap_or(u64::MAX);

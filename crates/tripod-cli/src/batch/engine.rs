@@ -127,8 +127,8 @@ impl<'a> Engine<'a> {
         signals: OwnedFd,
     ) -> Result<Self, StartError> {
         let BatchPlan { source, limits, ledger, options, log, metrics, front_end } = plan;
-        let (timing, is_quiet, is_composed) =
-            (reporting.timing, reporting.is_quiet, front_end.is_some());
+        let Reporting { timing, is_quiet, ref templates, .. } = *reporting;
+        let is_composed = front_end.is_some();
         let terminal = options.lends_terminal.then(Terminal::open).transpose();
         let terminal = terminal.map_err(StartError::NoTerminal)?.map(Arc::new);
         let mut displays = Displays::new(Progress::new(reporting.progress));
@@ -141,7 +141,6 @@ impl<'a> Engine<'a> {
             Journal::start(log, work.naming(), limits, runner.environment(), &stderr)?;
         let memory = runner.tripod().memory().clone();
         let reporter = Reporter::start(work, reporting, limits, memory, &stderr)?;
-        let (templates, niceness) = (&reporting.templates, options.niceness);
         let intake =
             Intake::new(work, source.start()?, journal.clone(), resumed, &stderr, is_quiet);
         let keeps_order = timing == OutputTiming::InOrder;
@@ -153,7 +152,7 @@ impl<'a> Engine<'a> {
             graph: TaskGraph::new(work, limits, journal.clone(), stderr.clone(), is_quiet),
             backlog: Backlog::new(Order::of(limits, keeps_order || !options.learns || is_composed)),
             reservations: Reservations::new(limits, keeps_order),
-            attempts: Attempts::new(work, templates, journal.clone(), terminal, niceness),
+            attempts: Attempts::new(work, templates, journal.clone(), terminal, options.niceness),
             runner,
             casualties: Casualties::default(),
             stopping: Stopping::new(options.halt, front_end.clone()),
@@ -202,8 +201,8 @@ impl<'a> Engine<'a> {
             && self.stopping.level().is_none()
             && self.backlog.len() < BACKLOG_MIN;
         let next_due = self.backlog.next_due().into_iter().chain(self.casualties.next_due()).min();
-        let (is_graph_waiting, is_printing) =
-            (self.graph.is_waiting(), self.reporter.is_printing());
+        let is_graph_waiting = self.graph.is_waiting();
+        let is_printing = self.reporter.is_printing();
         tokio::select! {
             biased;
             signal = next_signal(&mut self.signals) => self.on_signal(signal),
@@ -498,7 +497,8 @@ impl Engine<'_> {
 
     /// Logs, counts and prints the final result of a job.
     fn conclude_job(&mut self, job: Job, finished: Finished) {
-        let (attempt, is_service) = (job.attempt(), job.need.is_service);
+        let attempt = job.attempt();
+        let is_service = job.need.is_service;
         // Ctrl-C on the terminal reaches only the command that has it.
         let is_ctrl_c = self.attempts.terminal.is_some() && finished.outcome.is_interrupt();
         if is_ctrl_c {

@@ -174,7 +174,8 @@ fn jobs(given: &GivenOptions) -> Result<NonZeroUsize, OptionError> {
 
 /// Prints the commands for `--dry-run`.
 fn print_commands(mut composer: Composer) -> io::Result<ExitCode> {
-    let (mut out, mut running) = (BufWriter::new(io::stdout().lock()), VecDeque::new());
+    let mut out = BufWriter::new(io::stdout().lock());
+    let mut running = VecDeque::new();
     while let Some(job) = composer.next()? {
         job.write_line(&job.text, &mut out)?;
         let end = if job.is_skipped { JobEnd::SKIPPED } else { JobEnd::SUCCESS };

@@ -57,7 +57,8 @@ pub(super) async fn run(args: &SchedulesArgs) -> Done {
         if args.json {
             return schedules.iter().try_for_each(|schedule| write_json(out, schedule));
         }
-        let (head, now) = (["SCHEDULE", "CRON", "ZONE", "QUEUE", "NEXT"], display::now());
+        let head = ["SCHEDULE", "CRON", "ZONE", "QUEUE", "NEXT"];
+        let now = display::now();
         write_table(out, head, schedules.iter().map(|schedule| row(now, schedule)))
     })?;
     Ok(true)

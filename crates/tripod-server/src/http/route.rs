@@ -144,7 +144,8 @@ impl Route {
         F: Future<Output = Result<R, Problem>> + Send + 'static,
     {
         let schema: MakeSchema = SchemaGenerator::subschema_for::<T>;
-        let (limits, role) = (Arc::new(openapi::limits(schema)), role.into());
+        let limits = Arc::new(openapi::limits(schema));
+        let role = role.into();
         let known = Arc::clone(&limits);
         let route = Self::new(method, path, role, ResponseSpec::json::<R>(), move |call, body| {
             let limits = Arc::clone(&known);

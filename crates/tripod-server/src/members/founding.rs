@@ -29,7 +29,8 @@ pub fn new_cluster(
         return Err(MemberError::AlreadyMember(directory.into()));
     }
     check_own(directory)?;
-    let (identity, mut seed) = (Identity::new(name, address)?, Seed::read(directory)?);
+    let identity = Identity::new(name, address)?;
+    let mut seed = Seed::read(directory)?;
     seed.set_settings(&tokens::export(directory, &[])?);
     convert(directory, seed, &identity)
 }

@@ -23,7 +23,8 @@ pub(crate) fn route() -> Route {
 async fn list(call: AuthorizedRequest) -> Result<Incidents, Problem> {
     let server = &call.server;
     let troubles = tasks::search_off_thread(&call, |queue| Ok(queue.troubles())).await?;
-    let (workers, now) = (workers::all(server).await, Timestamp::from(SystemTime::now()));
+    let workers = workers::all(server).await;
+    let now = Timestamp::from(SystemTime::now());
     let held = server.commands_held.borrow().clone();
     let own = server.command_queue();
     let stalled = server.queue.queues().into_iter().filter_map(|queue| {

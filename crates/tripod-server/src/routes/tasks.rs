@@ -264,7 +264,8 @@ async fn find(
         let error = QueryError::invalid("limit", &limit.to_string(), "it must be from 1 to 1000");
         return Err(malformed(error));
     }
-    let (below, search) = (search.filter.cursor.map(TaskId::new), permitted(call, search));
+    let below = search.filter.cursor.map(TaskId::new);
+    let search = permitted(call, search);
     let page =
         search_off_thread(call, move |queue| queue.search(&search, below, limit as usize)).await?;
     Ok((page.tasks, page.next.map(TaskId::get)))

@@ -80,7 +80,9 @@ impl<'a> Attempts<'a> {
         let spec = self.spec(&job, stdin, label_width_max);
         let probe = graph.probe(&job, &spec.label, &mut output, &runner.environment().reaper);
         let (started, alive) = probe.map(|link| (link.started, link.alive)).unzip();
-        let (journal, attempt, expected) = (self.journal.clone(), job.attempt(), job.need.expected);
+        let journal = self.journal.clone();
+        let attempt = job.attempt();
+        let expected = job.need.expected;
         let on_start = move |bytes, waited| {
             journal.started(attempt, bytes, waited, expected);
             if let Some(started) = started {

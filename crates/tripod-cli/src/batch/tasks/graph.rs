@@ -243,7 +243,8 @@ impl<'a> TaskGraph<'a> {
                 Probe::Output { text: text.clone(), seen }
             }
         };
-        let (patience, label) = (job.options.timeout.unwrap_or(READY_PATIENCE), label.to_owned());
+        let patience = job.options.timeout.unwrap_or(READY_PATIENCE);
+        let label = label.to_owned();
         let ((started, has_started), (alive, has_ended)) = (oneshot::channel(), oneshot::channel());
         let ready = async move {
             has_started.await.ok()?;

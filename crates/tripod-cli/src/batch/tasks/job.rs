@@ -41,7 +41,8 @@ impl Job {
         work: &Work,
         limits: Limits,
     ) -> Self {
-        let (mut options, kind) = (work.options(number), work.kind_of(&argument.values, number));
+        let mut options = work.options(number);
+        let kind = work.kind_of(&argument.values, number);
         options.retries = argument.composed.as_ref().map_or(options.retries, |it| it.retries());
         let traits = work.traits(number);
         if traits.service || traits.always {

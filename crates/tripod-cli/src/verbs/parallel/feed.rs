@@ -47,7 +47,8 @@ pub(super) fn of_stdin(
     grouping: RowGrouping,
     jobs: usize,
 ) -> Result<Feeds, ParallelError> {
-    let (records, skips_blank) = (RecordRules::of(given)?, given.has("no-run-if-empty"));
+    let records = RecordRules::of(given)?;
+    let skips_blank = given.has("no-run-if-empty");
     let mut blocks =
         BlockSplitter::new(io::stdin(), records, grouping, block_bytes(given)?, skips_blank);
     if !given.has("round-robin") {
@@ -83,7 +84,8 @@ pub(super) fn of_files(
         }
         bytes => (bytes as u64).max(1),
     };
-    let (records, mut feeds) = (RecordRules::of(given)?, Vec::new());
+    let records = RecordRules::of(given)?;
+    let mut feeds = Vec::new();
     for (name, file) in names.iter().zip(files) {
         let (header, parts) = records
             .parts(&file, block_bytes)

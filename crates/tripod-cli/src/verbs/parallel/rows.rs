@@ -36,7 +36,8 @@ pub(super) fn open(
     if named.is_empty() {
         named.push(ListArgument { origin: Origin::File("-".into()), is_linked: false });
     }
-    let (syntax, links) = (Arc::new(syntax), named.iter().map(|list| list.is_linked).collect());
+    let syntax = Arc::new(syntax);
+    let links = named.iter().map(|list| list.is_linked).collect();
     let opened = named.into_iter().map(|list| List::open(list.origin, &syntax));
     let mut lists = opened.collect::<Result<Vec<_>, _>>()?;
     if given.has("skip-first-line") {

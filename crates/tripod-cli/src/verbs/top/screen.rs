@@ -18,7 +18,8 @@ impl RawScreen {
         let screen = Self { terminal: Arc::new(io::stdout().into_raw_mode()?) };
         write!(io::stdout(), "{ToAlternateScreen}")?;
         // The message of a panic would be lost on the alternate screen.
-        let (terminal, say) = (Arc::clone(&screen.terminal), panic::take_hook());
+        let terminal = Arc::clone(&screen.terminal);
+        let say = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             release(&terminal);
             say(info);

@@ -22,7 +22,8 @@ pub(super) async fn explain(server: &ServerArgs, id: u64, is_json: bool) -> Done
                     let progress = task.lease.as_ref().and_then(|lease| lease.progress.as_deref());
                     let progress =
                         progress.map(|progress| format!(", {}", progress_text(progress)));
-                    let (note, progress) = (task_note(now(), &task), progress.unwrap_or_default());
+                    let note = task_note(now(), &task);
+                    let progress = progress.unwrap_or_default();
                     format!("task {id} is {}: {note}{progress}", state.as_str())
                 }
                 _ => describe_end(&task),

@@ -96,7 +96,8 @@ fn needs(tasks: &[FileTask]) -> Result<Vec<HashSet<usize>>, Vec<Problem>> {
     let positions = positions(tasks.iter());
     let (mut needs, mut problems) = (Vec::new(), duplicates(tasks, &positions));
     for FileTask { name, family, after, after_line: line, is_always, .. } in tasks {
-        let (mut found, name) = (HashSet::new(), family.as_ref().unwrap_or(name));
+        let mut found = HashSet::new();
+        let name = family.as_ref().unwrap_or(name);
         for need in after {
             match positions.get(need.as_str()) {
                 Some(positions) if tasks[positions[0]].is_always && !is_always => {
@@ -168,7 +169,8 @@ pub(super) fn select(mut ordered: Ordered, names: &[String]) -> Result<Ordered, 
 
 /// The positions of the tasks with `names`. A task without a command also stands for its dependencies.
 fn asked_for(ordered: &Ordered, names: &[String]) -> Result<Vec<usize>, TaskFileError> {
-    let (named, mut asked) = (positions(ordered.iter().map(|(task, _)| task)), Vec::new());
+    let named = positions(ordered.iter().map(|(task, _)| task));
+    let mut asked = Vec::new();
     for name in names {
         let positions = named.get(name.as_str()).ok_or_else(|| TaskFileError::UnknownTask {
             name: name.clone(),

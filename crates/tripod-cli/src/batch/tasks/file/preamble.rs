@@ -37,7 +37,8 @@ impl Preamble {
         let written_vars: Table = vars.parse(value::variables)?.into_iter().collect();
         let written_env: Table = env.parse(value::variables)?.into_iter().collect();
         check_given(given, &written_vars).map_err(|error| vars.problem(error))?;
-        let (written, mut loaded) = ([&written_vars, &written_env], Table::new());
+        let written = [&written_vars, &written_env];
+        let mut loaded = Table::new();
         for path in dotenv.parse(value::texts)? {
             let outer = |name: &str| loaded.get(name).cloned().or_else(|| inherited(name));
             let path = Resolver::new(written, given, &outer).expand(&path);

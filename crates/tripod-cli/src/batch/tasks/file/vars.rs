@@ -94,7 +94,8 @@ impl<'a> Resolver<'a> {
     fn find(&mut self, name: &str, form: Form) -> Result<Option<String>, ExpandError> {
         let from = self.open.last();
         let (key, is_self) = (from.map(|from| from.0), from.is_some_and(|from| from.1 == name));
-        let (outer, is_in_env) = ((self.outer)(name), key == Some(Key::Env));
+        let outer = (self.outer)(name);
+        let is_in_env = key == Some(Key::Env);
         if form == Form::Bare && !(is_self && is_in_env) {
             Ok(None)
         } else if self.vars.contains_key(name) && (is_in_env || !is_self) {

@@ -38,13 +38,16 @@ impl Survey {
         dependencies: &[&TrackedNode],
         old: Option<&TaskRecord>,
     ) -> Result<Self, Change> {
-        let (now, files, none) = (SystemTime::now(), &recipe.files, TaskRecord::default());
+        let now = SystemTime::now();
+        let files = &recipe.files;
+        let none = TaskRecord::default();
         let named = files.inputs.find(&files.directory)?;
         // A pattern without a match is most likely mistyped, and would hide every change.
         if let Some(pattern) = named.unmatched.first() {
             return Err(ChangeKind::InputMissing.of(pattern));
         }
-        let (written, known) = (files.outputs.find(&files.directory)?, old.unwrap_or(&none));
+        let written = files.outputs.find(&files.directory)?;
+        let known = old.unwrap_or(&none);
         let read = named.paths().filter(|path| !written.has_more_precisely(path, &named));
         let mut inputs = digest::of_files(now, read, |name, _| known.inputs.get(name))?;
         for dependency in dependencies {
