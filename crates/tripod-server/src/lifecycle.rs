@@ -41,7 +41,7 @@ mod joining;
 mod listeners;
 
 /// How long to wait for the lock of a killed server, and between two attempts.
-const LOCK_PATIENCE: Duration = Duration::from_secs(5);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long open requests may take when the server stops.
@@ -53,7 +53,7 @@ const COMMAND_PATIENCE: Duration = Duration::from_secs(3);
 const COMMAND_GRACE: Duration = Duration::from_secs(5);
 
 /// How long a member waits for its queues of commands before it serves clients anyway.
-const TAKE_OVER_PATIENCE: Duration = Duration::from_secs(2);
+const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs a server until a signal stops it. `on_ready` gets its URL once it accepts requests.
 ///
@@ -125,7 +125,7 @@ fn open_queue(options: &Options) -> Result<Opened, ServeError> {
         let queue = queue.election_timeout(options.member.election_timeout);
         match Membership::open(directory, queue.memory_bytes_max(memory_bytes_max)) {
             Err(MemberError::Open(OpenError::Log(LogError::InUse { .. })))
-                if directory::is_ending(directory) && start.elapsed() < LOCK_PATIENCE =>
+                if directory::is_ending(directory) && start.elapsed() < LOCK_TIMEOUT =>
             {
                 std::thread::sleep(LOCK_PAUSE);
             }
@@ -250,7 +250,7 @@ async fn start(
     };
     // Prepare the queue of commands before accepting connections, because the first request may add a command. A member
     // must answer even without a majority, so it does not wait long.
-    let patience = if server.membership.is_some() { TAKE_OVER_PATIENCE } else { Duration::MAX };
+    let patience = if server.membership.is_some() { TAKE_OVER_TIMEOUT } else { Duration::MAX };
     let has_taken_over =
         tokio::time::timeout(patience, worker::take_over(server)).await == Ok(true);
     tokio::spawn(context(listener_kind, tls).accept_at_address(listener));

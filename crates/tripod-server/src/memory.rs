@@ -21,7 +21,7 @@ pub(crate) const SMALL_BYTES: usize = 64 << 10;
 pub(crate) const COPIES: usize = 3;
 
 /// How long a request waits for memory.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The budgets of a server.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl BodyBudgets {
 
 /// Reserves memory for a request, and waits for it if necessary.
 pub(crate) async fn reserve(bytes: usize, budget: &Budget) -> Result<Reservation, Problem> {
-    match tokio::time::timeout(PATIENCE, budget.reserve(bytes as u64)).await {
+    match tokio::time::timeout(WAIT_MAX, budget.reserve(bytes as u64)).await {
         Ok(Ok(memory)) => Ok(memory),
         Ok(Err(error)) => Err(too_costly(&error)),
         Err(_) => Err(busy()),

@@ -31,24 +31,24 @@ use crate::batch::output::{
     Progress, Refresh, Summary,
 };
 use crate::batch::tasks::{Decision, Effect, Job, PortConflict, TaskGraph, Work};
-use attempts::{Attempts, EndedAttempt, Equipment};
+use attempts::{AttemptInputs, Attempts, EndedAttempt};
 use backlog::{Backlog, Order};
-use casualties::Casualties;
 use intake::Intake;
 pub(crate) use plan::{Advice, BatchOptions, BatchPlan, FrontEnd, OutputTiming, Reporting};
 use reporter::Reporter;
 use reservations::{NO_ROOM, Reservations};
-use statistics::{Outlook, Statistics};
+use signalled::SignalledResults;
+use statistics::{RunExtent, Statistics};
 use stopping::{Stop, Stopping};
 
 mod attempts;
 mod backlog;
-mod casualties;
 pub(crate) mod halt;
 mod intake;
 mod plan;
 mod reporter;
 mod reservations;
+mod signalled;
 mod statistics;
 mod stopping;
 
@@ -61,7 +61,7 @@ const BACKLOG_MIN: usize = 1024;
 /// How long to wait before checking again whether a stopped service has left its port.
 const PORT_PAUSE: Duration = Duration::from_millis(20);
 /// How long writing may stall after the run was stopped by force.
-const WRITE_PATIENCE: Duration = Duration::from_secs(1);
+const WRITE_GRACE: Duration = Duration::from_secs(1);
 
 /// Why no command was started.
 #[derive(Debug, thiserror::Error)]
@@ -107,7 +107,7 @@ struct Engine<'a> {
     reservations: Reservations,
     attempts: Attempts<'a>,
     runner: Runner,
-    casualties: Casualties,
+    signalled: SignalledResults,
     stopping: Stopping,
     /// `None` after the death of the supervisor.
     signals: Option<Signals>,
@@ -154,7 +154,7 @@ impl<'a> Engine<'a> {
             reservations: Reservations::new(limits, keeps_order),
             attempts: Attempts::new(work, templates, journal.clone(), terminal, options.niceness),
             runner,
-            casualties: Casualties::default(),
+            signalled: SignalledResults::default(),
             stopping: Stopping::new(options.halt, front_end.clone()),
             signals: Some(Signals::listen(signals)?),
             statistics: Statistics::new(limits),
@@ -175,7 +175,7 @@ impl<'a> Engine<'a> {
         }
         loop {
             let now = Instant::now();
-            while let Some(ended) = self.casualties.release(now, self.stopping.is_interrupted) {
+            while let Some(ended) = self.signalled.release(now, self.stopping.is_interrupted) {
                 self.on_ended(ended);
             }
             self.backlog.wake(now);
@@ -200,7 +200,7 @@ impl<'a> Engine<'a> {
         let wants_input = self.intake.is_open()
             && self.stopping.level().is_none()
             && self.backlog.len() < BACKLOG_MIN;
-        let next_due = self.backlog.next_due().into_iter().chain(self.casualties.next_due()).min();
+        let next_due = self.backlog.next_due().into_iter().chain(self.signalled.next_due()).min();
         let is_graph_waiting = self.graph.is_waiting();
         let is_printing = self.reporter.is_printing();
         tokio::select! {
@@ -210,12 +210,13 @@ impl<'a> Engine<'a> {
             Some(ended) = self.attempts.next() => {
                 // The run may be over before the loop looks for news again.
                 self.print_news();
-                if let Some(ended) = self.casualties.screen(ended, self.attempts.terminal.is_some()) {
+                let had_terminal = self.attempts.terminal.is_some();
+                if let Some(ended) = self.signalled.hold_if_signalled(ended, had_terminal) {
                     self.on_ended(ended);
                 }
             }
             () = self.graph.wait(), if is_graph_waiting => {}
-            written = self.reporter.results.printer.written(), if is_printing => self.on_written(written),
+            written = self.reporter.written(), if is_printing => self.on_written(written),
             arguments = self.intake.read(), if wants_input => self.on_input(arguments),
             () = sleep_until(next_due) => {}
             refresh = self.displays.next() => self.on_refresh(refresh),
@@ -228,7 +229,7 @@ impl<'a> Engine<'a> {
             && self.backlog.is_empty()
             && self.graph.checks().is_empty()
             && self.attempts.is_empty()
-            && self.casualties.is_empty()
+            && self.signalled.is_empty()
     }
 
     fn print_news(&self) {
@@ -244,28 +245,28 @@ impl<'a> Engine<'a> {
             }
             _ => {
                 let snapshot =
-                    self.statistics.progress(&self.runner, self.outlook(), self.work.has_names());
+                    self.statistics.progress(&self.runner, self.extent(), self.work.has_names());
                 self.displays.progress.update(&snapshot, &self.stderr);
             }
         }
     }
 
     fn dashboard_state(&self) -> tripod_api::Run {
-        self.statistics.dashboard(&self.runner, self.outlook(), !self.backlog.is_empty())
+        self.statistics.dashboard(&self.runner, self.extent(), !self.backlog.is_empty())
     }
 
-    fn outlook(&self) -> Outlook {
+    fn extent(&self) -> RunExtent {
         let count = self.intake.count();
         if self.intake.is_open() {
             let total = self.front_end.as_ref().and_then(|front_end| front_end.total());
-            return Outlook {
+            return RunExtent {
                 total: total.unwrap_or(count),
                 is_total_final: total.is_some(),
                 eta: None,
             };
         }
         let eta = self.statistics.eta(&self.runner, self.backlog.iter().chain(self.graph.held()));
-        Outlook { total: count, is_total_final: true, eta }
+        RunExtent { total: count, is_total_final: true, eta }
     }
 }
 
@@ -274,12 +275,14 @@ impl Engine<'_> {
     fn on_input(&mut self, arguments: io::Result<Vec<Argument>>) {
         let mut arguments = match arguments {
             Ok(arguments) => arguments,
-            // A front end reports the error after the output of the commands before it.
-            Err(error) if self.front_end.is_some() => return self.stopping.error = Some(error),
-            Err(error) => {
-                let error = io::Error::other(format!("cannot read more arguments: {error}"));
-                self.stderr.line(format!("tripod: {error}"));
-                return self.stopping.error = Some(error);
+            Err(mut error) => {
+                // A front end reports the error only after the output of the commands before it.
+                if self.front_end.is_none() {
+                    error = io::Error::other(format!("cannot read more arguments: {error}"));
+                    self.stderr.line(format!("tripod: {error}"));
+                }
+                self.stopping.error = Some(error);
+                return;
             }
         };
         if !self.work.has_names() && self.front_end.is_none() {
@@ -339,12 +342,11 @@ impl Engine<'_> {
     }
 
     fn has_room_for(&self, job: &Job) -> bool {
-        let results = &self.reporter.results;
         // A command that is rerun may be the one that all buffered results wait for.
-        let has_turn = job.attempts > 0 || results.has_room_for(job.number);
+        let has_turn = job.attempts > 0 || self.reporter.results.has_room_for(job.number);
         // With one job, a task that is about to be queued may be earlier in the order.
         let is_overtaking = self.limits.is_one_by_one() && self.graph.expects_job();
-        results.printer.backlog() < UNWRITTEN_MAX
+        self.reporter.unwritten() < UNWRITTEN_MAX
             && has_turn
             && (job.need.is_service || (self.runner.has_room_for(&job.need) && !is_overtaking))
     }
@@ -358,10 +360,8 @@ impl Engine<'_> {
         job.attempts += 1;
         if let Some(PortConflict::Taken(port)) = conflict {
             let remedy = "stop the program that has it, or choose another port";
-            return self.fail(
-                job,
-                format!("port {port} answers before the service has started; {remedy}"),
-            );
+            let reason = format!("port {port} answers before the service has started; {remedy}");
+            return self.fail(job, reason);
         }
         let stdin = match job.stdin.as_ref().map(|block| block.reader()).transpose() {
             Ok(stdin) => stdin,
@@ -379,13 +379,11 @@ impl Engine<'_> {
             self.abort(error, Stop::Starts);
             return self.omit(job, OmissionCause::Stopped);
         }
-        let output = self.reporter.capture(&job).closing(self.closing(&job));
+        let output = self.reporter.capture(&job).with_gate_closer(self.gate_closer(&job));
         let label_width_max = self.displays.progress.label_width_max();
-        let equipment = Equipment { stdin, output, reservation_bytes, label_width_max };
+        let inputs = AttemptInputs { stdin, output, reservation_bytes, label_width_max };
         self.reservations.add(&job, reservation_bytes);
-        if let Err(refused) =
-            self.attempts.submit(job, equipment, &mut self.runner, &mut self.graph)
-        {
+        if let Err(refused) = self.attempts.submit(job, inputs, &mut self.runner, &mut self.graph) {
             let (job, error) = *refused;
             self.reservations.remove(job.number);
             self.backlog.add_again(job);
@@ -393,8 +391,9 @@ impl Engine<'_> {
         }
     }
 
-    /// The outcomes of this attempt that must keep the next command from starting, before the loop hears of them.
-    fn closing(&self, job: &Job) -> Option<GateCloser> {
+    /// Returns a hook that closes the gate as soon as this attempt fails or is interrupted, so that no command starts
+    /// before the loop sees the result.
+    fn gate_closer(&self, job: &Job) -> Option<GateCloser> {
         if job.need.is_service || self.graph.is_in_finale() || self.reporter.is_passed_through(job)
         {
             return None;
@@ -438,7 +437,7 @@ impl Engine<'_> {
         if finished.outcome == Outcome::OutOfMemory
             && self.reservations.room_beside_services(job.number, &self.runner).is_some()
         {
-            // That outcome would claim that the command has had the whole budget.
+            // Services held part of the budget, so the message of `OutOfMemory` would be wrong.
             finished.outcome = Outcome::Error(CommandError::Given(NO_ROOM.to_owned()));
         }
         self.conclude_job(job, finished);
@@ -505,7 +504,7 @@ impl Engine<'_> {
             self.stopping.has_taken_ctrl_c |= finished.outcome.signal().is_some();
             self.on_signal(Some(SIGINT));
         }
-        if self.stopping.has_reached_aim && finished.outcome == Outcome::Killed {
+        if self.stopping.has_enough_successes && finished.outcome == Outcome::Killed {
             // Nobody needs this result any more.
             self.journal.ended(attempt, &finished);
             return self.omit(job, OmissionCause::Stopped);
@@ -519,7 +518,7 @@ impl Engine<'_> {
         } else {
             self.journal.concluded(attempt, &report);
             if matches!(report.finished.outcome, Outcome::Exited(_)) && !report.is_success() {
-                self.casualties.note_failure(Instant::now(), attempt.entry);
+                self.signalled.note_failure(Instant::now(), attempt.entry);
             }
         }
         if let Some(joblog) = &self.reporter.joblog {
@@ -583,7 +582,7 @@ impl Engine<'_> {
         if signal == Some(SIGTSTP) {
             return self.suspend();
         }
-        self.casualties.note_signal(Instant::now());
+        self.signalled.note_signal(Instant::now());
         let running = || {
             let running = self.runner.monitor().running().into_iter();
             running.filter(|command| !self.reservations.is_service(command.number)).count()
@@ -640,11 +639,11 @@ impl Engine<'_> {
 
     /// Waits until all results are written, but not for long after a forced stop.
     async fn write_results(&mut self) {
-        while self.reporter.results.printer.backlog() > 0 && !self.stopping.is_output_closed {
+        while self.reporter.unwritten() > 0 && !self.stopping.is_output_closed {
             tokio::select! {
-                written = self.reporter.results.printer.written() => self.on_written(written),
+                written = self.reporter.written() => self.on_written(written),
                 signal = next_signal(&mut self.signals) => self.on_signal(signal),
-                () = tokio::time::sleep(WRITE_PATIENCE), if self.stopping.is_forced() => return,
+                () = tokio::time::sleep(WRITE_GRACE), if self.stopping.is_forced() => return,
             }
         }
     }
@@ -655,7 +654,7 @@ impl Engine<'_> {
         let mut exit_code = self.stopping.exit_code(&self.statistics.counts);
         let summary =
             self.statistics.summary(&self.runner, self.stopping.is_interrupted, exit_code);
-        if let Err(error) = self.reporter.results.printer.finish(&summary)
+        if let Err(error) = self.reporter.finish(&summary)
             && error.kind() != io::ErrorKind::BrokenPipe
         {
             self.stderr.line(format!("tripod: cannot write results: {error}"));
@@ -676,7 +675,7 @@ impl Engine<'_> {
     /// Prints the summary, closes all logs, and returns how the process has to end.
     async fn conclude(mut self) -> ExitStatus {
         self.displays.progress.finish();
-        for entry in self.casualties.to_retract(self.stopping.exit_signal) {
+        for entry in self.signalled.to_retract(self.stopping.exit_signal) {
             self.journal.retract(entry);
         }
         let (summary, exit_code) = self.print_summary();
@@ -700,7 +699,7 @@ impl Engine<'_> {
             () = written => {}
             // The reader does not read, and the user has interrupted again.
             _ = next_signal(&mut self.signals) => {}
-            () = tokio::time::sleep(WRITE_PATIENCE), if self.stopping.level() >= Some(Stop::Running) => {}
+            () = tokio::time::sleep(WRITE_GRACE), if self.stopping.level() >= Some(Stop::Running) => {}
         }
         self.stopping.exit_status(exit_code)
     }

@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use crate::server::Server;
 
 /// Stop reading after this time, or after this number of bytes.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIME_MAX: Duration = Duration::from_secs(10);
 const BYTES_MAX: usize = 64 << 20;
 
 /// A request body. If it is dropped early, the rest is read in the background.
@@ -67,7 +67,7 @@ impl Drop for Lingering {
             runtime.spawn(async move {
                 tokio::select! {
                     () = drain(body) => {}
-                    () = server.sleep(PATIENCE) => {}
+                    () = server.sleep(TIME_MAX) => {}
                 }
             });
         }

@@ -13,7 +13,7 @@ use crate::http::route::{AuthorizedRequest, Route};
 use crate::wire;
 
 /// How long tasks may wait while none is running before that counts as an incident.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STALLED_AFTER: Duration = Duration::from_secs(60);
 
 pub(crate) fn route() -> Route {
     Route::json(Method::GET, "/v1/incidents", Role::Read, list)
@@ -69,10 +69,10 @@ fn neglect(now: Timestamp, queue: &QueueInfo, workers: &Workers) -> Option<Strin
     // The server runs commands itself.
     let silence = workers.silent_since(&queue.name).filter(|_| !is_command_queue(&queue.name));
     match silence.map(|since| now.since(wire::time_in(since))) {
-        Some(silence) if silence >= PATIENCE || workers.of(&queue.name).is_none() => {
+        Some(silence) if silence >= STALLED_AFTER || workers.of(&queue.name).is_none() => {
             Some(format!("and no worker has asked for {}", Elapsed(silence)))
         }
-        _ => (waited >= PATIENCE)
+        _ => (waited >= STALLED_AFTER)
             .then(|| format!("the oldest ready to start for {}", Elapsed(waited))),
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct Attempts<'a> {
 }
 
 /// What an attempt needs besides its job.
-pub(super) struct Equipment {
+pub(super) struct AttemptInputs {
     pub(super) stdin: Option<File>,
     pub(super) output: Capture,
     pub(super) reservation_bytes: u64,
@@ -72,11 +72,11 @@ impl<'a> Attempts<'a> {
     pub(super) fn submit(
         &mut self,
         job: Job,
-        equipment: Equipment,
+        inputs: AttemptInputs,
         runner: &mut Runner,
         graph: &mut TaskGraph<'_>,
     ) -> Result<(), Box<(Job, SubmitError)>> {
-        let Equipment { stdin, mut output, reservation_bytes, label_width_max } = equipment;
+        let AttemptInputs { stdin, mut output, reservation_bytes, label_width_max } = inputs;
         let spec = self.spec(&job, stdin, label_width_max);
         let probe = graph.probe(&job, &spec.label, &mut output, &runner.environment().reaper);
         let (started, alive) = probe.map(|link| (link.started, link.alive)).unzip();

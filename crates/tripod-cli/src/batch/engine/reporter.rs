@@ -62,9 +62,23 @@ impl<'a> Reporter<'a> {
         })
     }
 
-    /// Whether the printer may have something to say: that a result is written, or that live output could not be.
+    /// The number of results that are not yet written.
+    pub(super) fn unwritten(&self) -> usize {
+        self.results.printer.backlog()
+    }
+
+    /// Waits until another result is written, or until live output could not be written. Cancel-safe.
+    pub(super) async fn written(&mut self) -> io::Result<()> {
+        self.results.printer.written().await
+    }
+
+    pub(super) fn finish(&self, summary: &Summary) -> io::Result<()> {
+        self.results.printer.finish(summary)
+    }
+
+    /// Whether [`written`](Self::written) may complete.
     pub(super) fn is_printing(&self) -> bool {
-        self.results.printer.backlog() > 0 || self.live.is_some()
+        self.unwritten() > 0 || self.live.is_some()
     }
 
     /// Whether the output of `job` is printed live, by the rules of its front end.

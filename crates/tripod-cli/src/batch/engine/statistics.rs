@@ -25,7 +25,7 @@ pub(super) struct Statistics {
 
 /// How much work a run has.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Outlook {
+pub(super) struct RunExtent {
     /// The number of commands, as far as they are known.
     pub(super) total: u64,
     pub(super) is_total_final: bool,
@@ -71,7 +71,7 @@ impl Statistics {
     pub(super) fn progress(
         &self,
         runner: &Runner,
-        outlook: Outlook,
+        extent: RunExtent,
         has_names: bool,
     ) -> ProgressSnapshot {
         let now = Instant::now();
@@ -82,12 +82,12 @@ impl Statistics {
             used_bytes: command.used_bytes,
         });
         ProgressSnapshot {
-            total: outlook.total,
-            is_total_final: outlook.is_total_final,
+            total: extent.total,
+            is_total_final: extent.is_total_final,
             done: self.counts.commands + self.counts.skipped,
             failed: self.counts.failed,
             elapsed: self.started.elapsed(),
-            eta: outlook.eta,
+            eta: extent.eta,
             memory_used_bytes: runner.monitor().totals().used_bytes,
             memory_budget_bytes: self.limits.budget_bytes,
             shortage: runner.throttle().shortage(),
@@ -99,16 +99,16 @@ impl Statistics {
     pub(super) fn dashboard(
         &self,
         runner: &Runner,
-        outlook: Outlook,
+        extent: RunExtent,
         has_backlog: bool,
     ) -> tripod_api::Run {
         tripod_api::Run {
-            total: outlook.total,
-            is_total_final: outlook.is_total_final,
+            total: extent.total,
+            is_total_final: extent.is_total_final,
             done: self.counts.commands + self.counts.skipped,
             failed: self.counts.failed,
             elapsed_ms: whole_ms(self.started.elapsed()),
-            workload: runner.workload(outlook.eta, has_backlog),
+            workload: runner.workload(extent.eta, has_backlog),
             failures: Vec::new(),
             has_texts: true,
             exit_code: None,

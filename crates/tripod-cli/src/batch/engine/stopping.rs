@@ -41,7 +41,7 @@ pub(super) struct Stopping {
     counted: Summary,
     level: Option<Stop>,
     /// Whether `--halt` has ended the run because enough commands succeeded.
-    pub(super) has_reached_aim: bool,
+    pub(super) has_enough_successes: bool,
     /// Whether a signal has asked the run to end.
     pub(super) is_interrupted: bool,
     /// Whether the reader of standard output has gone.
@@ -95,7 +95,7 @@ impl Stopping {
         let halt = self
             .halt
             .filter(|halt| self.level.is_none() && halt.is_reached(&self.counted, total))?;
-        self.has_reached_aim = halt.is_success();
+        self.has_enough_successes = halt.is_success();
         Some(if halt.kills { Stop::Running } else { Stop::Starts })
     }
 
@@ -161,7 +161,7 @@ impl Stopping {
             summary.failed > summary.failed_allowed || summary.not_run > 0 || self.error.is_some();
         match self.exit_signal {
             Some(signal) => 128 + u8::try_from(signal).unwrap_or(0),
-            None if has_failed && !self.has_reached_aim => EXIT_FAILED,
+            None if has_failed && !self.has_enough_successes => EXIT_FAILED,
             None => 0,
         }
     }

@@ -38,7 +38,7 @@ pub(crate) struct Capture {
     /// The length of each stream so far, if the output is only printed and not kept.
     passed_bytes: Option<[u64; 2]>,
     /// Keeps further commands from starting if this one ends badly.
-    closing: Option<GateCloser>,
+    gate_closer: Option<GateCloser>,
     /// Waits for the text that says that a service is ready.
     pub(crate) text_watch: Option<Box<TextWatch>>,
 }
@@ -61,7 +61,7 @@ impl Capture {
             is_logged: false,
             live: None,
             passed_bytes: None,
-            closing: None,
+            gate_closer: None,
             text_watch: None,
         }
     }
@@ -103,8 +103,8 @@ impl Capture {
         self.passed_bytes.map_or_else(|| self.stream(stream).len(), |bytes| bytes[stream as usize])
     }
 
-    pub(crate) fn closing(self, closing: Option<GateCloser>) -> Self {
-        Self { closing, ..self }
+    pub(crate) fn with_gate_closer(self, gate_closer: Option<GateCloser>) -> Self {
+        Self { gate_closer, ..self }
     }
 
     /// Whether the output was printed while the command ran.
@@ -176,7 +176,7 @@ impl Output for Capture {
             live.finish();
         }
         let has_failed = !outcome.is_success() && !outcome.is_shortage();
-        if let Some(GateCloser { gate, at_failure }) = &self.closing
+        if let Some(GateCloser { gate, at_failure }) = &self.gate_closer
             && (outcome.is_interrupt() || (*at_failure && has_failed))
         {
             gate.close();

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::job::Job;
 use super::step::{Effect, Step, Steps};
-use super::work::{NamedTask, Role, index_of};
+use super::work::{NamedTask, TaskRole, index_of};
 
 #[derive(Debug)]
 pub(crate) struct Dependencies {
@@ -36,7 +36,7 @@ impl Dependencies {
     pub(crate) fn of(tasks: &[NamedTask]) -> Self {
         let mut nodes = Vec::<DependencyNode>::with_capacity(tasks.len());
         for (task, number) in tasks.iter().zip(1..) {
-            let (is_service, is_always) = (task.service().is_some(), task.role == Role::Always);
+            let (is_service, is_always) = (task.service().is_some(), task.role == TaskRole::Always);
             let mut missing = usize::from(is_always);
             for needed in &task.after {
                 let needed = &mut nodes[index_of(*needed)];
@@ -53,7 +53,7 @@ impl Dependencies {
                 ..DependencyNode::default()
             });
         }
-        let open = tasks.iter().filter(|task| task.role == Role::Ordinary).count();
+        let open = tasks.iter().filter(|task| task.role == TaskRole::Ordinary).count();
         Self { nodes, held: BTreeMap::new(), open, is_in_finale: false }
     }
 

@@ -27,7 +27,7 @@ use crate::batch::log::journal::Journal;
 use crate::batch::output::{Capture, ConsoleWriter, OmissionCause, Skip, TextWatch};
 
 /// How long a service without a `timeout` may take to get ready.
-const READY_PATIENCE: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct TaskGraph<'a> {
     work: &'a Work,
@@ -243,7 +243,7 @@ impl<'a> TaskGraph<'a> {
                 Probe::Output { text: text.clone(), seen }
             }
         };
-        let patience = job.options.timeout.unwrap_or(READY_PATIENCE);
+        let patience = job.options.timeout.unwrap_or(READY_TIMEOUT);
         let label = label.to_owned();
         let ((started, has_started), (alive, has_ended)) = (oneshot::channel(), oneshot::channel());
         let ready = async move {

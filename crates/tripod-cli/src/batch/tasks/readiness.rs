@@ -21,7 +21,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 const LOCAL: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 /// The local machine answers at once, unless a firewall or a full queue drops the request.
-const ANSWER_PATIENCE: Duration = Duration::from_millis(100);
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// What shows that a service is ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,7 +109,7 @@ impl Probe {
 /// Whether a program listens on `port` already.
 pub(crate) fn is_taken(port: u16) -> bool {
     let connect =
-        |address| net::TcpStream::connect_timeout(&(address, port).into(), ANSWER_PATIENCE);
+        |address| net::TcpStream::connect_timeout(&(address, port).into(), ANSWER_TIMEOUT);
     LOCAL.into_iter().any(|address| connect(address).is_ok())
 }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::job::Job;
 use super::readiness::NotReady;
 use super::step::{Effect, Step, Steps};
-use super::work::{NamedTask, Role};
+use super::work::{NamedTask, TaskRole};
 use crate::batch::output::{OmissionCause, Skip};
 
 const NOT_NEEDED: OmissionCause = OmissionCause::Skipped(Skip::NotNeeded);
@@ -70,7 +70,7 @@ impl Services {
                 services.push(*needed);
             }
             if !services.is_empty() {
-                let is_always = task.role == Role::Always;
+                let is_always = task.role == TaskRole::Always;
                 all.users.insert(number, ServiceUser { services, is_always, obstacle: None });
             }
             if let Some(service) = task.service() {

@@ -54,7 +54,7 @@ pub(crate) struct NamedTask {
     pub(crate) kind: Kind,
     /// The numbers of its dependencies.
     pub(crate) after: Vec<u64>,
-    pub(crate) role: Role,
+    pub(crate) role: TaskRole,
     /// Whether the run goes on after its failure as after a success.
     pub(crate) may_fail: bool,
     /// `None` if neither this task nor one that depends on it can be up to date.
@@ -63,7 +63,7 @@ pub(crate) struct NamedTask {
 
 /// When a task runs.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum TaskRole {
     /// After its dependencies have succeeded.
     Ordinary,
     /// For as long as the tasks that depend on it run.
@@ -82,8 +82,8 @@ pub(crate) struct Service {
 impl NamedTask {
     pub(crate) fn service(&self) -> Option<&Service> {
         match &self.role {
-            Role::Service(service) => Some(service),
-            Role::Ordinary | Role::Always => None,
+            TaskRole::Service(service) => Some(service),
+            TaskRole::Ordinary | TaskRole::Always => None,
         }
     }
 }
@@ -111,7 +111,7 @@ impl Work {
     pub(crate) fn traits(&self, number: u64) -> Traits {
         self.task(number).map_or_else(Traits::default, |task| Traits {
             service: task.service().is_some(),
-            always: task.role == Role::Always,
+            always: task.role == TaskRole::Always,
             may_fail: task.may_fail,
         })
     }

@@ -11,7 +11,7 @@ use super::composer::{Composer, JobOptions};
 use super::edit::{Edit, Editor};
 use super::error::ParallelError;
 use super::feed::{self, Feeds};
-use super::list::{self, ListArgument, ListSyntax, Origin};
+use super::list::{self, ListArgument, ListSource, ListSyntax};
 use super::notation::count;
 use super::pacing::Pacing;
 use super::perl::Perl;
@@ -135,8 +135,8 @@ fn input(
     jobs: usize,
 ) -> Result<JobInput, ParallelError> {
     let file_of = |list: ListArgument| match list.origin {
-        Origin::File(name) => Ok(name),
-        Origin::Words(_) => Err(ParallelError::Refused {
+        ListSource::File(name) => Ok(name),
+        ListSource::Words(_) => Err(ParallelError::Refused {
             reason: "--pipe-part reads files",
             way: "write -a FILE or :::: FILE",
         }),

@@ -15,13 +15,13 @@ use crate::verbs::front_end::getopt::GivenOptions;
 /// A list on the command line.
 #[derive(Debug)]
 pub(super) struct ListArgument {
-    pub(super) origin: Origin,
+    pub(super) origin: ListSource,
     /// Whether this list advances together with the one before it.
     pub(super) is_linked: bool,
 }
 
 #[derive(Debug)]
-pub(super) enum Origin {
+pub(super) enum ListSource {
     Words(Vec<OsString>),
     /// `-` is standard input.
     File(OsString),
@@ -42,7 +42,7 @@ pub(super) struct ListSyntax {
 }
 
 /// A list that is being read.
-pub(super) struct List {
+pub(super) struct ListReader {
     /// `None` for standard input, whose buffer several lists can share.
     reader: Option<Box<dyn BufRead + Send>>,
     syntax: Arc<ListSyntax>,
@@ -67,7 +67,7 @@ pub(super) fn split_off(
     let start = words.iter().position(|word| separator(word).is_some()).unwrap_or(words.len());
     let rest = words.split_off(start);
     let file =
-        |name: &OsStr, is_linked| ListArgument { origin: Origin::File(name.into()), is_linked };
+        |name: &OsStr, is_linked| ListArgument { origin: ListSource::File(name.into()), is_linked };
     let mut lists: Vec<_> =
         given.all("arg-file").map(|f| file(OsStr::from_bytes(f), false)).collect();
     // A lone separator begins no list, so standard input is read.
@@ -75,7 +75,10 @@ pub(super) fn split_off(
         match separator(&group[0]).unwrap_or_default() {
             (true, is_linked) => lists.extend(group[1..].iter().map(|name| file(name, is_linked))),
             (false, is_linked) => {
-                lists.push(ListArgument { origin: Origin::Words(group[1..].to_vec()), is_linked });
+                lists.push(ListArgument {
+                    origin: ListSource::Words(group[1..].to_vec()),
+                    is_linked,
+                });
             }
         }
     }
@@ -106,16 +109,19 @@ impl ListSyntax {
     }
 }
 
-impl List {
-    pub(super) fn open(origin: Origin, syntax: &Arc<ListSyntax>) -> Result<Self, ParallelError> {
+impl ListReader {
+    pub(super) fn open(
+        origin: ListSource,
+        syntax: &Arc<ListSyntax>,
+    ) -> Result<Self, ParallelError> {
         let reader: Option<Box<dyn BufRead + Send>> = match origin {
             // So a word with the delimiter in it is several arguments, as in GNU parallel.
-            Origin::Words(words) => {
+            ListSource::Words(words) => {
                 let ended = |word: OsString| [word.into_vec(), syntax.delimiter.clone()].concat();
                 Some(Box::new(Cursor::new(words.into_iter().flat_map(ended).collect::<Vec<_>>())))
             }
-            Origin::File(name) if name == "-" => None,
-            Origin::File(name) => Some(Box::new(BufReader::new(open(&name)?))),
+            ListSource::File(name) if name == "-" => None,
+            ListSource::File(name) => Some(Box::new(BufReader::new(open(&name)?))),
         };
         if reader.is_none() && io::stdin().is_terminal() {
             say("reading arguments from the terminal, one per line; end with Ctrl-D");

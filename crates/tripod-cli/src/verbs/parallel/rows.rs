@@ -8,7 +8,7 @@ use regex::bytes::Regex;
 use tripod_text::console::say;
 
 use super::error::ParallelError;
-use super::list::{List, ListArgument, ListSyntax, Origin};
+use super::list::{ListArgument, ListReader, ListSource, ListSyntax};
 use super::notation::regex;
 use crate::batch::input::Columns;
 use crate::verbs::front_end::getopt::GivenOptions;
@@ -29,16 +29,16 @@ pub(super) fn open(
     syntax: ListSyntax,
 ) -> Result<(Rows, Names), ParallelError> {
     let files = named.iter().filter_map(|list| match &list.origin {
-        Origin::File(name) if given.has("header") => Some(name.as_bytes().to_vec()),
+        ListSource::File(name) if given.has("header") => Some(name.as_bytes().to_vec()),
         _ => None,
     });
     let files: Vec<_> = files.collect();
     if named.is_empty() {
-        named.push(ListArgument { origin: Origin::File("-".into()), is_linked: false });
+        named.push(ListArgument { origin: ListSource::File("-".into()), is_linked: false });
     }
     let syntax = Arc::new(syntax);
     let links = named.iter().map(|list| list.is_linked).collect();
-    let opened = named.into_iter().map(|list| List::open(list.origin, &syntax));
+    let opened = named.into_iter().map(|list| ListReader::open(list.origin, &syntax));
     let mut lists = opened.collect::<Result<Vec<_>, _>>()?;
     if given.has("skip-first-line") {
         lists[0].line()?;
@@ -76,7 +76,7 @@ fn columns(given: &GivenOptions) -> Result<Option<Columns>, ParallelError> {
     })
 }
 
-fn header(lists: &mut [List], given: &GivenOptions) -> Result<Row, ParallelError> {
+fn header(lists: &mut [ListReader], given: &GivenOptions) -> Result<Row, ParallelError> {
     let mut names = Vec::new();
     if given.value("header").is_some_and(|header| header != b"0") {
         let separator = regex(separator(given).unwrap_or_default())?;
@@ -127,7 +127,7 @@ fn split_at(separator: &Regex, text: &[u8]) -> Row {
 }
 
 /// `--link`: the lists advance together, and short ones begin again until the longest ends.
-fn paired(mut lists: Vec<List>) -> impl Iterator<Item = io::Result<Row>> {
+fn paired(mut lists: Vec<ListReader>) -> impl Iterator<Item = io::Result<Row>> {
     let (mut seen, mut index) = (vec![Vec::new(); lists.len()], 0);
     let mut next = move || {
         for (list, seen) in lists.iter_mut().zip(&mut seen) {
@@ -146,8 +146,8 @@ fn paired(mut lists: Vec<List>) -> impl Iterator<Item = io::Result<Row>> {
 }
 
 /// All combinations of the groups of linked lists. The first group changes slowest.
-fn combined(lists: Vec<List>, links: Vec<bool>) -> impl Iterator<Item = io::Result<Row>> {
-    let mut groups: Vec<Vec<List>> = Vec::new();
+fn combined(lists: Vec<ListReader>, links: Vec<bool>) -> impl Iterator<Item = io::Result<Row>> {
+    let mut groups: Vec<Vec<ListReader>> = Vec::new();
     for (list, is_linked) in lists.into_iter().zip(links) {
         match groups.last_mut().filter(|_| is_linked) {
             Some(group) => group.push(list),
@@ -160,7 +160,7 @@ fn combined(lists: Vec<List>, links: Vec<bool>) -> impl Iterator<Item = io::Resu
 
 /// Reads each group only as far as the next row needs it.
 struct Combinations {
-    groups: Vec<Vec<List>>,
+    groups: Vec<Vec<ListReader>>,
     /// The rows of each group so far; of the first group, only the current one.
     read: Vec<Vec<Row>>,
     /// The current row of each group.
@@ -179,7 +179,7 @@ impl Combinations {
     fn begin(&mut self) -> io::Result<bool> {
         let mut has_any = false;
         for group in &mut self.groups {
-            let first = group.iter_mut().map(List::next).collect::<io::Result<Vec<_>>>()?;
+            let first = group.iter_mut().map(ListReader::next).collect::<io::Result<Vec<_>>>()?;
             has_any |= first.iter().any(Option::is_some);
             self.read.push(vec![first.into_iter().map(Option::unwrap_or_default).collect()]);
             self.positions.push(0);
@@ -191,7 +191,7 @@ impl Combinations {
         for (index, group) in self.groups.iter_mut().enumerate().rev() {
             let (rows, position) = (&mut self.read[index], &mut self.positions[index]);
             if *position + 1 == rows.len() && !group.is_empty() {
-                let row: io::Result<Option<Row>> = group.iter_mut().map(List::next).collect();
+                let row: io::Result<Option<Row>> = group.iter_mut().map(ListReader::next).collect();
                 rows.extend(row?);
             }
             if *position + 1 < rows.len() {

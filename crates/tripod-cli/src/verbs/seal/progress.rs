@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const SHOW_AFTER: Duration = Duration::from_secs(1);
 
 pub(crate) struct ByteProgress {
     started: Instant,
@@ -29,7 +29,7 @@ impl ByteProgress {
 
     pub(crate) fn add(&mut self, bytes: usize) {
         self.bar.inc(bytes as u64);
-        if !self.is_shown && self.started.elapsed() > PATIENCE {
+        if !self.is_shown && self.started.elapsed() > SHOW_AFTER {
             self.is_shown = true;
             // Draws nothing if standard error is not a terminal.
             self.bar.set_draw_target(ProgressDrawTarget::stderr_with_hz(10));

@@ -10,7 +10,7 @@ use tripod::queue::headline;
 use tripod_api::{Incident, Queue, Task, TaskState, Time};
 use tripod_text::printable::one_line;
 
-use super::state::{List, Top};
+use super::state::{Pane, Top};
 use crate::verbs::remote::display::{between, command_line, progress_text, queue_note};
 
 /// The maximum height of the lists of queues and dead tasks; the rest is for running tasks.
@@ -82,7 +82,7 @@ fn draw_queues(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
     let widths = [Fill(2), Length(8), Length(8), Length(8), Length(8), Fill(3)];
     let head = ["QUEUE", "  QUEUED", " RUNNING", "    DEAD", " ENDED/S", ""];
     let rows = top.snapshot.queues.iter().map(row);
-    draw_list(frame, area, top, List::Queues, head, widths, rows.collect());
+    draw_list(frame, area, top, Pane::Queues, head, widths, rows.collect());
 }
 
 fn number(count: u32, style: Style) -> Span<'static> {
@@ -124,7 +124,7 @@ fn draw_running(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
     let widths = [Length(8), Fill(3), Fill(2), Length(8), Fill(2)];
     let head = ["RUNNING", "WHAT", "WORKER", "FOR", "PROGRESS"];
     let rows = top.snapshot.running.iter().map(row);
-    draw_list(frame, area, top, List::Running, head, widths, rows.collect());
+    draw_list(frame, area, top, Pane::Running, head, widths, rows.collect());
 }
 
 fn draw_dead(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
@@ -137,7 +137,7 @@ fn draw_dead(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
     };
     let widths = [Length(8), Fill(1), Length(8), Fill(2)];
     let rows = top.snapshot.dead.iter().map(row).collect();
-    draw_list(frame, area, top, List::Dead, ["DEAD", "WHAT", "SINCE", "ERROR"], widths, rows);
+    draw_list(frame, area, top, Pane::Dead, ["DEAD", "WHAT", "SINCE", "ERROR"], widths, rows);
 }
 
 /// A description of the task, on one line.
@@ -150,7 +150,7 @@ fn draw_list<const N: usize>(
     frame: &mut Frame<'_>,
     area: Rect,
     top: &Top,
-    list: List,
+    list: Pane,
     head: [&str; N],
     widths: [Constraint; N],
     rows: Vec<Row<'_>>,

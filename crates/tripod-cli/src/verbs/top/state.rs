@@ -23,7 +23,7 @@ pub(super) struct Snapshot {
 
 /// One of the lists on the screen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum List {
+pub(super) enum Pane {
     #[default]
     Queues,
     Running,
@@ -61,7 +61,7 @@ pub(super) struct Top {
     pub(super) snapshot: Snapshot,
     pub(super) incidents: Vec<Incident>,
     /// The list that reacts to keys.
-    pub(super) list: List,
+    pub(super) list: Pane,
     /// The selected line of each list.
     chosen: [usize; 3],
     /// The number of tasks that ended in each of the last seconds, the newest last.
@@ -103,8 +103,8 @@ impl Top {
             Key::BackTab | Key::Left => self.list = self.list.next().next(),
             Key::Down | Key::Char('j') => self.choose(self.chosen(self.list) + 1),
             Key::Up | Key::Char('k') => self.choose(self.chosen(self.list).saturating_sub(1)),
-            Key::Char('c') => self.to_cancel = self.chosen_task(List::Running, "running"),
-            Key::Char('r') => return self.chosen_task(List::Dead, "dead").map(UserAction::Retry),
+            Key::Char('c') => self.to_cancel = self.chosen_task(Pane::Running, "running"),
+            Key::Char('r') => return self.chosen_task(Pane::Dead, "dead").map(UserAction::Retry),
             Key::Char('p') => return self.pause(),
             _ => {}
         }
@@ -112,22 +112,22 @@ impl Top {
     }
 
     /// The index of the selected line.
-    pub(super) fn chosen(&self, list: List) -> usize {
+    pub(super) fn chosen(&self, list: Pane) -> usize {
         self.chosen[list as usize]
     }
 
     fn choose(&mut self, line: usize) {
         let len = match self.list {
-            List::Queues => self.snapshot.queues.len(),
-            List::Running => self.snapshot.running.len(),
-            List::Dead => self.snapshot.dead.len(),
+            Pane::Queues => self.snapshot.queues.len(),
+            Pane::Running => self.snapshot.running.len(),
+            Pane::Dead => self.snapshot.dead.len(),
         };
         self.chosen[self.list as usize] = line.min(len.saturating_sub(1));
     }
 
     /// The selected task, if `list` is active: keys must not change tasks in another list.
-    fn chosen_task(&mut self, list: List, name: &str) -> Option<u64> {
-        let tasks = if list == List::Dead { &self.snapshot.dead } else { &self.snapshot.running };
+    fn chosen_task(&mut self, list: Pane, name: &str) -> Option<u64> {
+        let tasks = if list == Pane::Dead { &self.snapshot.dead } else { &self.snapshot.running };
         let chosen = tasks.get(self.chosen(list)).filter(|_| self.list == list).map(|task| task.id);
         if chosen.is_none() {
             self.note = format!("select a {name} task first, with Tab and the arrows");
@@ -136,8 +136,8 @@ impl Top {
     }
 
     fn pause(&mut self) -> Option<UserAction> {
-        let queue = self.snapshot.queues.get(self.chosen(List::Queues));
-        let Some(queue) = queue.filter(|_| self.list == List::Queues) else {
+        let queue = self.snapshot.queues.get(self.chosen(Pane::Queues));
+        let Some(queue) = queue.filter(|_| self.list == Pane::Queues) else {
             "select a queue first, with Tab and the arrows".clone_into(&mut self.note);
             return None;
         };
@@ -162,7 +162,7 @@ impl Top {
     }
 }
 
-impl List {
+impl Pane {
     const fn next(self) -> Self {
         match self {
             Self::Queues => Self::Running,

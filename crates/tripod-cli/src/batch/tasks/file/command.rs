@@ -9,7 +9,7 @@ use tripod_runner::command::SLOT;
 use tripod_runner::monitor::MARKER;
 
 use super::error::FieldError;
-use super::reference::{self, ExpandError, Part, split_name};
+use super::reference::{self, ExpandError, ExpandedPart, split_name};
 use super::value::{self, Pairs, is_name};
 use super::vars::Scope;
 use crate::batch::template::{interpreter_of, quote};
@@ -89,7 +89,8 @@ pub(super) fn export(name: &str, value: &str) -> String {
 fn of_words(written: &[String], scope: Scope<'_>) -> Result<String, FieldError> {
     let find = &mut |name: &str, form| Ok(scope.find(name, form));
     let expanded: Vec<_> = written.iter().map(|word| reference::parts(word, find)).collect();
-    let value = |(word, parts): (&String, &Result<Vec<Part<'_>>, ExpandError>)| match parts {
+    let value = |(word, parts): (&String, &Result<Vec<ExpandedPart<'_>>, ExpandError>)| match parts
+    {
         Ok(parts) => parts.iter().map(|part| part.text.as_str()).collect(),
         Err(_) => word.clone(),
     };
@@ -121,7 +122,7 @@ fn program_text(
 }
 
 /// The shell inserts the variables of the environment: the script is logged, and they may be secret.
-fn shell_word(parts: &[Part<'_>], scope: Scope<'_>) -> String {
+fn shell_word(parts: &[ExpandedPart<'_>], scope: Scope<'_>) -> String {
     let is_in_environment = |name: &&str| scope.var(name).is_none() && !SET_ANEW.contains(name);
     let (mut word, mut text) = (String::new(), String::new());
     for part in parts {

@@ -33,7 +33,7 @@ pub(super) enum Form {
 
 /// A piece of an expanded text.
 #[derive(Debug)]
-pub(super) struct Part<'a> {
+pub(super) struct ExpandedPart<'a> {
     pub(super) text: String,
     /// The variable that the text comes from, if any.
     pub(super) name: Option<&'a str>,
@@ -48,9 +48,12 @@ pub(super) fn expand(text: &str, find: &mut Find<'_>) -> Result<String, ExpandEr
 }
 
 /// Like [`expand`], but keeps the values of variables apart from the text around them.
-pub(super) fn parts<'a>(text: &'a str, find: &mut Find<'_>) -> Result<Vec<Part<'a>>, ExpandError> {
+pub(super) fn parts<'a>(
+    text: &'a str,
+    find: &mut Find<'_>,
+) -> Result<Vec<ExpandedPart<'a>>, ExpandError> {
     let (mut parts, mut rest) = (Vec::new(), text);
-    let plain = |text: &str| Part { text: text.to_owned(), name: None };
+    let plain = |text: &str| ExpandedPart { text: text.to_owned(), name: None };
     while let Some((before, after)) = rest.split_once('$') {
         parts.push(plain(before));
         let (found, after) = match after.strip_prefix('$') {
@@ -69,9 +72,9 @@ pub(super) fn parts<'a>(text: &'a str, find: &mut Find<'_>) -> Result<Vec<Part<'
 fn reference<'a>(
     text: &'a str,
     find: &mut Find<'_>,
-) -> Result<Option<(Vec<Part<'a>>, &'a str)>, ExpandError> {
+) -> Result<Option<(Vec<ExpandedPart<'a>>, &'a str)>, ExpandError> {
     let (name, rest) = split_name(text.strip_prefix('{').unwrap_or(text));
-    let value = |text| vec![Part { text, name: Some(name) }];
+    let value = |text| vec![ExpandedPart { text, name: Some(name) }];
     if !is_name(name) {
         return Ok(None);
     }

@@ -19,7 +19,7 @@ use super::vars::Scope;
 use super::{hint, matrix};
 use crate::batch::tasks::freshness::{FileSet, Recipe, TaskFiles, Tracking};
 use crate::batch::tasks::readiness::Readiness;
-use crate::batch::tasks::work::{CommandOptions, NamedTask, Role, Service};
+use crate::batch::tasks::work::{CommandOptions, NamedTask, Service, TaskRole};
 use crate::batch::template::Shell;
 
 const FIELDS: &[&str] = &[
@@ -243,17 +243,17 @@ impl FileTask {
         Ok(())
     }
 
-    pub(super) fn role(&self) -> Role {
+    pub(super) fn role(&self) -> TaskRole {
         let readiness = match &self.ready {
-            _ if self.is_always => return Role::Always,
-            _ if !self.is_service => return Role::Ordinary,
+            _ if self.is_always => return TaskRole::Always,
+            _ if !self.is_service => return TaskRole::Ordinary,
             None => Readiness::Started,
             Some(Ready::Command(command)) => {
                 Readiness::Command(command.script(self.directory.as_deref(), "").into())
             }
             Some(Ready::Other(readiness)) => readiness.clone(),
         };
-        Role::Service(Service { readiness, is_asked_for: self.is_asked_for })
+        TaskRole::Service(Service { readiness, is_asked_for: self.is_asked_for })
     }
 
     fn has_files(&self) -> bool {

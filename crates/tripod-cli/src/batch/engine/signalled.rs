@@ -1,6 +1,6 @@
-//! Tells commands that have failed from those that a signal to the whole job has ended.
+//! Distinguishes real failures from commands that were ended by a signal to all processes of the run.
 //!
-//! Slurm and systemd signal every process of a job, in any order, so a command can end before the run hears of the
+//! Slurm and systemd signal all processes, in any order, so a command can end before the run hears of the
 //! signal. The result of a command that a signal has ended is held back for a moment. A command that catches the signal
 //! and exits with a code of its own looks like any failure, and holding back all of those would slow a run down; so
 //! the log takes such a result back afterwards.
@@ -14,16 +14,16 @@ use tripod_runner::command::Outcome;
 use super::attempts::EndedAttempt;
 
 #[derive(Default)]
-pub(super) struct Casualties {
+pub(super) struct SignalledResults {
     /// Attempts that a signal has ended, each with the time from which it counts as an ordinary failure.
     held: VecDeque<(Instant, EndedAttempt)>,
     /// The time and the log entry of each failure around the first signal. Before any signal, these are the latest
     /// failures.
     failures: VecDeque<(Instant, u64)>,
-    signalled: Option<Instant>,
+    first_signal: Option<Instant>,
 }
 
-impl Casualties {
+impl SignalledResults {
     pub(super) fn is_empty(&self) -> bool {
         self.held.is_empty()
     }
@@ -35,7 +35,7 @@ impl Casualties {
 
     /// Holds back a result if a signal has ended its command, and otherwise returns it. A command that `had_terminal`
     /// gets Ctrl-C alone, so the run has no signal to wait for.
-    pub(super) fn screen(
+    pub(super) fn hold_if_signalled(
         &mut self,
         ended: EndedAttempt,
         had_terminal: bool,
@@ -61,28 +61,28 @@ impl Casualties {
         Some(ended)
     }
 
-    /// The log entries that a resumed run should repeat: the failures around a signal that reached the whole job.
+    /// The log entries that a resumed run should repeat: the failures around a signal that reached all processes.
     pub(super) fn to_retract(&self, exit_signal: Option<i32>) -> impl Iterator<Item = u64> {
         let hit_all =
-            self.signalled.is_some() && exit_signal.is_some_and(supervisor::has_reached_both);
+            self.first_signal.is_some() && exit_signal.is_some_and(supervisor::has_reached_both);
         self.failures.iter().filter(move |_| hit_all).map(|(_, entry)| *entry)
     }
 
     pub(super) fn note_signal(&mut self, now: Instant) {
         self.forget_old_failures(now);
-        self.signalled.get_or_insert(now);
+        self.first_signal.get_or_insert(now);
     }
 
     /// Records that the log has a failure as the final result of `entry`.
     pub(super) fn note_failure(&mut self, now: Instant, entry: u64) {
         self.forget_old_failures(now);
-        if self.signalled.is_none_or(|signalled| now < signalled + SIGNAL_PATIENCE) {
+        if self.first_signal.is_none_or(|first| now < first + SIGNAL_PATIENCE) {
             self.failures.push_back((now, entry));
         }
     }
 
     fn forget_old_failures(&mut self, now: Instant) {
-        if self.signalled.is_none() {
+        if self.first_signal.is_none() {
             let old = self.failures.partition_point(|(ended, _)| *ended + SIGNAL_PATIENCE < now);
             self.failures.drain(..old);
         }
