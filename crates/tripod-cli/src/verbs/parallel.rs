@@ -23,7 +23,7 @@ use crate::verbs::front_end::getopt::{GivenOptions, OptionError};
 use crate::verbs::front_end::{self, answer};
 use composer::Composer;
 use follower::Follower;
-use setting::Printing;
+use run_setup::Printing;
 use tally::JobEnd;
 
 mod assembly;
@@ -44,12 +44,12 @@ mod profile;
 mod records;
 mod refusals;
 mod rows;
-mod setting;
+mod run_setup;
 mod shell;
 mod table;
 mod tally;
 mod template;
-mod texts;
+mod templates;
 
 pub(crate) const NAME: &str = "parallel";
 
@@ -108,11 +108,11 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
             _ => Err(Failure::new(error)),
         });
     }
-    let printing = composer.setting.printing;
+    let printing = composer.setup.printing;
     launch.args.output.line_buffer = printing == Printing::ByLine;
-    launch.args.output.keep_order = composer.setting.keeps_order && printing != Printing::ByLine;
+    launch.args.output.keep_order = composer.setup.keeps_order && printing != Printing::ByLine;
     let follower = (given.has("line-buffer") && printing == Printing::AtTheEnd).then(Follower::new);
-    let tally = Arc::clone(&composer.setting.tally);
+    let tally = Arc::clone(&composer.setup.tally);
     let jobs = std::iter::from_fn(move || composer.next().transpose()).map(move |job| {
         let job = Arc::new(job?);
         if let Some(follower) = &follower {
@@ -179,7 +179,7 @@ fn print_commands(mut composer: Composer) -> io::Result<ExitCode> {
     while let Some(job) = composer.next()? {
         job.write_line(&job.text, &mut out)?;
         let end = if job.is_skipped { JobEnd::SKIPPED } else { JobEnd::SUCCESS };
-        if job.setting.tally.count(end).is_some() {
+        if job.setup.tally.count(end).is_some() {
             break;
         }
         // Keep the latest jobs alive, so that the job slots rotate as in a real run.
@@ -189,5 +189,5 @@ fn print_commands(mut composer: Composer) -> io::Result<ExitCode> {
         }
     }
     out.flush()?;
-    Ok(ExitCode::from(composer.setting.tally.exit_code(None, false)))
+    Ok(ExitCode::from(composer.setup.tally.exit_code(None, false)))
 }

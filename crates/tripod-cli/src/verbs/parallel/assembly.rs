@@ -18,9 +18,9 @@ use super::perl::Perl;
 use super::placeholder::Vocabulary;
 use super::records::PastJoblog;
 use super::rows::{self, Names, Rows};
-use super::setting::{self, RunSetup};
+use super::run_setup::{self, RunSetup};
 use super::shell::CallerShell;
-use super::texts::Templates;
+use super::templates::Templates;
 use crate::verbs::front_end::getopt::GivenOptions;
 
 /// How many jobs to compose ahead of the running ones: of one row each, and of several rows.
@@ -75,28 +75,29 @@ pub(super) fn composer(
         return Err(ParallelError::Needs("--pipe", "a command to read the blocks, such as cat"));
     }
     let vocabulary = Vocabulary::of(given, input.names.clone())?;
-    let (texts, meter) =
+    let (templates, meter) =
         Templates::of(words, given, &vocabulary, shell.quoting, grouping.repeats_text, is_fed)?;
-    let editor = editor(given, &texts, jobs.get())?;
+    let editor = editor(given, &templates, jobs.get())?;
     let pacing = Pacing::of(given)?;
-    let setting = RunSetup::of(given, shell, input.names, &past, jobs.get())?;
-    let needs_total = setting.tally.needs_total()
-        || texts.placeholders().any(|placeholder| placeholder.edit.needs_total());
+    let setup = RunSetup::create(given, shell, input.names, &past, jobs.get())?;
+    let needs_total = setup.tally.needs_total()
+        || templates.placeholders().any(|placeholder| placeholder.edit.needs_total());
     if needs_total && input.rows.is_none() {
         return Err(ParallelError::UnknownTotal);
     }
-    let is_timely = pacing.is_some() || input.feeds.is_some() || is_timely(given, &texts);
+    let is_timely = pacing.is_some() || input.feeds.is_some() || is_timely(given, &templates);
     let ahead = if grouping.rows_max() == 1 { AHEAD_MAX } else { AHEAD_MAX_OF_BATCHES };
     let has_rows = input.rows.is_some();
-    let is_mute = if has_rows { grouping.is_mute() } else { is_fed && given.has("pipe-part") };
+    let withholds_values =
+        if has_rows { grouping.withholds_values() } else { is_fed && given.has("pipe-part") };
     let wants_total = needs_total || given.has("bar") || given.has("eta");
-    let options = job_options(given, wants_total && editor.total == 0, is_mute);
+    let options = job_options(given, wants_total && editor.total == 0, withholds_values);
     if editor.total > 0 {
-        setting.tally.total.get_or_init(|| editor.total);
+        setup.tally.total.get_or_init(|| editor.total);
     }
     Ok(Composer {
-        setting: Arc::new(setting),
-        texts,
+        setup: Arc::new(setup),
+        templates,
         editor,
         batches: input.rows.map(|rows| RowBatches::new(rows, grouping, meter)),
         feeds: input.feeds,
@@ -110,18 +111,18 @@ pub(super) fn composer(
 }
 
 /// Whether a command can be composed only when it is about to start.
-fn is_timely(given: &GivenOptions, texts: &Templates) -> bool {
-    texts.placeholders().any(|placeholder| placeholder.edit.is_timely())
+fn is_timely(given: &GivenOptions, templates: &Templates) -> bool {
+    templates.placeholders().any(|placeholder| placeholder.edit.is_timely())
         || ["process-slot-var", "interactive", "verbose", "filter"]
             .iter()
             .any(|name| given.has(name))
 }
 
-fn job_options(given: &GivenOptions, has_to_count: bool, is_mute: bool) -> JobOptions {
+fn job_options(given: &GivenOptions, has_to_count: bool, withholds_values: bool) -> JobOptions {
     JobOptions {
         reads_all: has_to_count || given.has("shuf"),
         shuffles: given.has("shuf"),
-        is_mute,
+        withholds_values,
         skips_saved: given.has("resume"),
         asks: given.has("interactive"),
         quotings: given.all("shell-quote").count(),
@@ -161,13 +162,17 @@ fn input(
         return Err(ParallelError::Refused { reason: "--pipe reads standard input", way });
     }
     let file = has_parts.then(|| list::open(&file_of(lists.remove(0))?)).transpose()?;
-    let feeds = has_tee.then(|| feed::whole(file, setting::temporary(given)));
+    let feeds = has_tee.then(|| feed::whole(file, run_setup::temporary(given)));
     let syntax = ListSyntax::of(given, grouping.lines.is_some_and(|lines| lines > 0))?;
     let (rows, names) = rows::open(lists, given, syntax)?;
     Ok(JobInput { rows: Some(rows), names, feeds, numbers: None })
 }
 
-fn editor(given: &GivenOptions, texts: &Templates, jobs: usize) -> Result<Editor, ParallelError> {
+fn editor(
+    given: &GivenOptions,
+    templates: &Templates,
+    jobs: usize,
+) -> Result<Editor, ParallelError> {
     let sides = |text: &str| {
         ["n", "l", "r", "lr", "rl"]
             .contains(&text)
@@ -175,7 +180,7 @@ fn editor(given: &GivenOptions, texts: &Templates, jobs: usize) -> Result<Editor
     };
     let has_columns = given.has("colsep");
     let has_perl = given.has("filter")
-        || texts.placeholders().any(|placeholder| matches!(placeholder.edit, Edit::Perl(_)));
+        || templates.placeholders().any(|placeholder| matches!(placeholder.edit, Edit::Perl(_)));
     Ok(Editor {
         trims: given.read("trim", "n, l, r or lr", sides)?.unwrap_or((has_columns, has_columns)),
         jobs,

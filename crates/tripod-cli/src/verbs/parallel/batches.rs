@@ -69,7 +69,7 @@ impl RowGrouping {
     }
 
     /// Whether rows only count commands, and are not passed to them, as with `-N0`.
-    pub(super) fn is_mute(&self) -> bool {
+    pub(super) fn withholds_values(&self) -> bool {
         self.count() == Some(0)
     }
 
@@ -101,46 +101,46 @@ impl RowBatches {
         Ok(!self.ahead.is_empty())
     }
 
-    /// Gives `call` its rows.
+    /// Gives `command` its rows.
     ///
     /// # Errors
     /// If a list cannot be read, or a single row is too long.
     pub(super) fn fill(
         &mut self,
         editor: &mut Editor,
-        call: &mut PartialCommand,
+        command: &mut PartialCommand,
     ) -> io::Result<()> {
         let mut values_bytes = 0;
-        while call.widths.len() < self.rows_max && self.has_more()? {
-            let start = call.values.len();
-            call.push(self.ahead.pop_front().unwrap_or_default());
-            values_bytes += self.meter.bytes_of(start..call.values.len(), editor, call)?;
+        while command.widths.len() < self.rows_max && self.has_more()? {
+            let start = command.values.len();
+            command.push(self.ahead.pop_front().unwrap_or_default());
+            values_bytes += self.meter.bytes_of(start..command.values.len(), editor, command)?;
             let (bytes, bytes_max) =
-                (self.meter.length(call, values_bytes), self.grouping.bytes_max);
-            if bytes >= bytes_max && call.widths.len() == 1 {
-                let number = call.number;
+                (self.meter.length(command, values_bytes), self.grouping.bytes_max);
+            if bytes >= bytes_max && command.widths.len() == 1 {
+                let number = command.number;
                 return Err(io::Error::other(format!(
                     "command {number} is too long: {bytes} bytes, where less than {bytes_max} are \
                      allowed; pass long data by file or --pipe"
                 )));
             }
             if bytes >= bytes_max {
-                self.keep(call.widths.len() - 1, call);
+                self.keep(command.widths.len() - 1, command);
                 break;
             }
         }
         if self.grouping.spreads && !self.has_more()? {
             self.grouping.spreads = false;
-            self.rows_max = call.widths.len().div_ceil(editor.jobs);
-            self.keep(self.rows_max, call);
+            self.rows_max = command.widths.len().div_ceil(editor.jobs);
+            self.keep(self.rows_max, command);
         }
         Ok(())
     }
 
-    /// Takes back all rows of `call` but the first `count`.
-    fn keep(&mut self, count: usize, call: &mut PartialCommand) {
-        for _ in count..call.widths.len() {
-            self.ahead.push_front(call.pop().unwrap_or_default());
+    /// Takes back all rows of `command` but the first `count`.
+    fn keep(&mut self, count: usize, command: &mut PartialCommand) {
+        for _ in count..command.widths.len() {
+            self.ahead.push_front(command.pop().unwrap_or_default());
         }
     }
 }

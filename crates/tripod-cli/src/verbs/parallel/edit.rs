@@ -71,7 +71,7 @@ pub(super) struct PartialCommand {
     /// The number of values in each row.
     pub(super) widths: Vec<usize>,
     /// Whether the values are withheld from the command, as with `-N0`.
-    pub(super) is_mute: bool,
+    pub(super) withholds_values: bool,
     pub(super) is_skipped: bool,
     /// For each value, the results of Perl expressions. These may have side effects, so each runs only once.
     evaluated: Vec<Vec<(Vec<u8>, Value)>>,
@@ -120,13 +120,13 @@ impl Edit {
 }
 
 impl PartialCommand {
-    pub(super) fn new(number: u64, slot: u32, is_mute: bool) -> Self {
-        Self { number, slot, is_mute, ..Self::default() }
+    pub(super) fn new(number: u64, slot: u32, withholds_values: bool) -> Self {
+        Self { number, slot, withholds_values, ..Self::default() }
     }
 
     pub(super) fn push(&mut self, row: Row) {
         self.widths.push(row.len());
-        let kept = |value| if self.is_mute { WITHHELD.to_vec() } else { value };
+        let kept = |value| if self.withholds_values { WITHHELD.to_vec() } else { value };
         self.values.extend(row.into_iter().map(kept));
     }
 
@@ -146,11 +146,11 @@ impl Editor {
     pub(super) fn apply(
         &mut self,
         edit: &Edit,
-        call: &mut PartialCommand,
+        command: &mut PartialCommand,
         index: usize,
     ) -> io::Result<Value> {
-        let text = call.values.get(index).map_or(&[][..], Vec::as_slice);
-        let text = if call.is_mute { WITHHELD } else { self.trimmed(text) };
+        let text = command.values.get(index).map_or(&[][..], Vec::as_slice);
+        let text = if command.withholds_values { WITHHELD } else { self.trimmed(text) };
         let padded = |number: u64, is_padded: bool, highest: u64| {
             let width = if is_padded { highest.to_string().len() } else { 0 };
             format!("{number:0width$}").into_bytes()
@@ -165,24 +165,24 @@ impl Editor {
             Edit::Slice(start, len) => text.iter().copied().skip(*start).take(*len).collect(),
             Edit::Substitute(substitution) => substitution.apply(text),
             Edit::Ascending | Edit::Distinct => {
-                let (values, text) = (&call.values, text.to_vec());
-                call.is_skipped |= match edit {
+                let (values, text) = (&command.values, text.to_vec());
+                command.is_skipped |= match edit {
                     Edit::Ascending => !values.is_sorted_by(|one, next| one < next),
                     _ => (1..values.len()).any(|at| values[..at].contains(&values[at])),
                 };
                 text
             }
-            Edit::Number { is_padded } => padded(call.number, *is_padded, self.total),
+            Edit::Number { is_padded } => padded(command.number, *is_padded, self.total),
             Edit::Slot { is_padded } => {
                 let jobs =
                     (self.jobs as u64).min(if self.total > 0 { self.total } else { u64::MAX });
-                padded(call.slot.into(), *is_padded, jobs)
+                padded(command.slot.into(), *is_padded, jobs)
             }
             Edit::Total => self.total.to_string().into_bytes(),
             Edit::Code(code) => return Ok(Value::Code(code.as_bytes().to_vec())),
             Edit::Perl(code) => {
                 let text = text.to_vec();
-                return self.evaluate(code, &text, call, index);
+                return self.evaluate(code, &text, command, index);
             }
         };
         Ok(if edited == WITHHELD { Value::Nothing } else { Value::Data(edited) })
@@ -195,30 +195,30 @@ impl Editor {
     pub(super) fn is_true(
         &mut self,
         condition: &[u8],
-        call: &mut PartialCommand,
+        command: &mut PartialCommand,
     ) -> io::Result<bool> {
         let code = b"$_ = eval($_) ? 1 : 0; die $@ if $@";
         let perl = self.perl.as_mut().expect("it is started for filters");
-        Ok(perl.evaluate(code, condition, call, self.total)? == Value::Data(b"1".to_vec()))
+        Ok(perl.evaluate(code, condition, command, self.total)? == Value::Data(b"1".to_vec()))
     }
 
     fn evaluate(
         &mut self,
         code: &[u8],
         text: &[u8],
-        call: &mut PartialCommand,
+        command: &mut PartialCommand,
         at: usize,
     ) -> io::Result<Value> {
-        call.evaluated.resize(call.evaluated.len().max(at + 1), Vec::new());
-        if let Some((_, value)) = call.evaluated[at].iter().find(|(known, _)| known == code) {
+        command.evaluated.resize(command.evaluated.len().max(at + 1), Vec::new());
+        if let Some((_, value)) = command.evaluated[at].iter().find(|(known, _)| known == code) {
             return Ok(value.clone());
         }
         let perl = self.perl.as_mut().expect("it is started for expressions");
-        let value = match perl.evaluate(code, text, call, self.total)? {
+        let value = match perl.evaluate(code, text, command, self.total)? {
             Value::Data(text) if text == WITHHELD => Value::Nothing,
             value => value,
         };
-        call.evaluated[at].push((code.to_vec(), value.clone()));
+        command.evaluated[at].push((code.to_vec(), value.clone()));
         Ok(value)
     }
 

@@ -71,7 +71,7 @@ impl Follower {
                 }
                 Err(_) => {
                     // The reader is gone, and the job may never end.
-                    job.setting.tally.lose_reader();
+                    job.setup.tally.lose_reader();
                     if let Ok(supervisor @ 1..) = i32::try_from(std::os::unix::process::parent_id())
                     {
                         signal::send(supervisor, SIGTERM);

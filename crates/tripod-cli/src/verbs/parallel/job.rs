@@ -23,7 +23,7 @@ use tripod_text::units::unix_ms;
 use super::feed::Feed;
 use super::follower::Followed;
 use super::records::JoblogRow;
-use super::setting::{Delivery, Printing, RunSetup};
+use super::run_setup::{Delivery, Printing, RunSetup};
 use super::tally::JobEnd;
 use crate::batch::output::report::reason_with_hint;
 use crate::batch::output::{Composed, ConsoleWriter, Finished, Halting, Tag};
@@ -31,7 +31,7 @@ use crate::verbs::front_end::open_terminal;
 
 #[derive(Debug)]
 pub(super) struct ParallelJob {
-    pub(super) setting: Arc<RunSetup>,
+    pub(super) setup: Arc<RunSetup>,
     pub(super) number: u64,
     pub(super) text: OsString,
     /// What the shell gets in place of the text, if that differs.
@@ -111,12 +111,12 @@ impl ParallelJob {
 
     fn prepare(&self, command: &mut Command) -> io::Result<()> {
         *self.followed() = [(); 2].map(|()| Followed::new(self.tag.clone()));
-        let (setting, held) = (&self.setting, &mut *self.held());
-        command.envs(setting.variables.iter().map(|(name, value)| (name, value)));
+        let (setup, held) = (&self.setup, &mut *self.held());
+        command.envs(setup.variables.iter().map(|(name, value)| (name, value)));
         command.env("PARALLEL_SEQ", self.number.to_string()).env_remove("PARALLEL_ENV");
         if let Some(slot) = self.slot {
             command.env("PARALLEL_JOBSLOT", slot.to_string());
-            command.envs(setting.slot_variable.iter().map(|name| (name, (slot - 1).to_string())));
+            command.envs(setup.slot_variable.iter().map(|name| (name, (slot - 1).to_string())));
         }
         if let Some(directory) = &self.directory {
             fs::create_dir_all(directory).map_err(|error| about(directory, error))?;
@@ -130,16 +130,16 @@ impl ParallelJob {
 
     fn connect_input(&self, command: &mut Command, held: &mut JobResources) -> io::Result<()> {
         let (reader, writer) = io::pipe()?;
-        let terminal = self.setting.has_terminal.then(open_terminal).and_then(Result::ok);
+        let terminal = self.setup.has_terminal.then(open_terminal).and_then(Result::ok);
         command.stdin(terminal.filter(|_| held.feed.is_none()).map_or(reader.into(), Stdio::from));
         let Some(feed) = held.feed.clone() else { return Ok(()) };
-        if self.setting.delivery == Delivery::Stdin {
+        if self.setup.delivery == Delivery::Stdin {
             return self.send(feed, move || Ok(writer));
         }
-        let folder = TempDir::with_prefix_in("par", &self.setting.temporary)?;
+        let folder = TempDir::with_prefix_in("par", &self.setup.temporary)?;
         let path = held.delivered.insert(Delivered(folder)).path();
         command.env("PARALLEL_TMP", &path);
-        if self.setting.delivery == Delivery::File {
+        if self.setup.delivery == Delivery::File {
             return feed.write_to(&mut File::create(&path)?);
         }
         fifo::create(&path)?;
@@ -165,10 +165,10 @@ impl ParallelJob {
     }
 
     fn connect_output(&self, command: &mut Command, held: &mut JobResources) -> io::Result<()> {
-        let setting = &self.setting;
+        let setup = &self.setup;
         let unnamed =
-            || tempfile::tempfile_in(&setting.temporary).map_err(|e| about(&setting.temporary, e));
-        let [mut out, err] = match (setting.printing, &self.results) {
+            || tempfile::tempfile_in(&setup.temporary).map_err(|e| about(&setup.temporary, e));
+        let [mut out, err] = match (setup.printing, &self.results) {
             (Printing::ByLine, _) => return Ok(()),
             (Printing::Direct, _) => {
                 command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
@@ -185,7 +185,7 @@ impl ParallelJob {
                     .prefix("par")
                     .suffix(".par")
                     .rand_bytes(5)
-                    .tempfile_in(&setting.temporary)?;
+                    .tempfile_in(&setup.temporary)?;
                 let (file, path) = named.into_parts();
                 held.saved = Some(path);
                 [file, unnamed()?]
@@ -226,13 +226,13 @@ impl ParallelJob {
         entry: &JoblogRow<'_>,
         console: &ConsoleWriter,
     ) -> io::Result<()> {
-        let setting = &self.setting;
-        if let Some(table) = &setting.table {
+        let setup = &self.setup;
+        if let Some(table) = &setup.table {
             let mut streams = [Vec::new(), Vec::new()];
             self.copy(finished, Stream::Out, &mut streams[0])?;
             self.copy(finished, Stream::Err, &mut streams[1])?;
             let name =
-                |at| setting.name_of(at).map_or_else(|| format!("V{at}").into(), <[u8]>::to_vec);
+                |at| setup.name_of(at).map_or_else(|| format!("V{at}").into(), <[u8]>::to_vec);
             let names = (1..=self.values.len()).map(name).collect();
             return table.lock().unwrap_or_else(PoisonError::into_inner).add(
                 entry,
@@ -241,7 +241,7 @@ impl ParallelJob {
                 streams,
             );
         }
-        match setting.printing {
+        match setup.printing {
             Printing::AtTheEnd => {
                 let [out, err] = &*self.followed();
                 console.write_output(|to| self.copy(finished, Stream::Out, &mut out.rest(to)))?;
@@ -270,21 +270,17 @@ impl ParallelJob {
     }
 
     fn first_line(&self) -> Vec<u8> {
-        if self.setting.prints_commands {
-            [self.text.as_bytes(), b"\n"].concat()
-        } else {
-            Vec::new()
-        }
+        if self.setup.prints_commands { [self.text.as_bytes(), b"\n"].concat() } else { Vec::new() }
     }
 }
 
 impl Starter for ParallelJob {
     fn shares_process_group(&self) -> bool {
-        self.setting.has_terminal
+        self.setup.has_terminal
     }
 
     fn stop_signals(&self) -> &[(Signal, Duration)] {
-        &self.setting.stop_signals
+        &self.setup.stop_signals
     }
 
     fn spawn(&self, mut command: Command) -> io::Result<Child> {
@@ -294,7 +290,7 @@ impl Starter for ParallelJob {
             }
             return Err(error);
         }
-        if self.setting.announces {
+        if self.setup.announces {
             // The command may run without a reader of its errors.
             let _ = io::stderr().write_all(&[self.text.as_bytes(), b"\n"].concat());
         }
@@ -308,7 +304,7 @@ impl Composed for ParallelJob {
     }
 
     fn program(&self) -> Program {
-        let RunSetup { shell, prelude, niceness, .. } = &*self.setting;
+        let RunSetup { shell, prelude, niceness, .. } = &*self.setup;
         let change = self.directory.iter().flat_map(|directory| {
             let name = shell.quoting.quote(Path::new(".").join(directory).as_os_str().as_bytes());
             [b"cd ", &name[..], b" || exit 255; "].concat()
@@ -334,7 +330,7 @@ impl Composed for ParallelJob {
         let Some([out, err]) = held.streams.take() else { return };
         // A command may not notice that its output was lost.
         if files::is_disk_full(&out)
-            && tempfile::tempfile_in(&self.setting.temporary)
+            && tempfile::tempfile_in(&self.setup.temporary)
                 .and_then(|mut probe| probe.write_all(&[0; 8192]))
                 .is_err()
         {
@@ -342,7 +338,7 @@ impl Composed for ParallelJob {
                 "its output may be incomplete: the disk is full; see --tmpdir".into()
             });
         }
-        if self.setting.printing != Printing::AtTheEnd {
+        if self.setup.printing != Printing::AtTheEnd {
             held.saved_bytes = out.metadata().map_or(0, |file| file.len());
         } else if let Err(error) = finished.output.adopt([&out, &err]) {
             self.problem.get_or_init(|| format!("its output cannot be read: {error}"));
@@ -352,17 +348,17 @@ impl Composed for ParallelJob {
     fn concluded(&self, outcome: &Outcome) -> Option<Halting> {
         let mut held = self.held();
         held.feed = None;
-        if self.setting.keeps_order {
-            // Otherwise the next command would wait for the turn of this output.
+        if self.setup.keeps_order {
+            // Free the permit now, so that the next command need not wait until this output is printed.
             held.permit = None;
         }
-        for (path, _) in self.copies.iter().filter(|_| self.setting.removes_copies) {
+        for (path, _) in self.copies.iter().filter(|_| self.setup.removes_copies) {
             // The command may have removed it.
             let _ = fs::remove_file(path);
         }
-        held.is_late = self.setting.tally.is_cut();
-        let halting = self.setting.tally.count(self.end(outcome).filter(|_| !held.is_late)?);
-        if self.problem.get().is_some() { Some(self.setting.tally.give_up()) } else { halting }
+        held.is_late = self.setup.tally.is_cut();
+        let halting = self.setup.tally.count(self.end(outcome).filter(|_| !held.is_late)?);
+        if self.problem.get().is_some() { Some(self.setup.tally.give_up()) } else { halting }
     }
 
     fn print(
@@ -371,7 +367,7 @@ impl Composed for ParallelJob {
         budget_bytes: u64,
         console: &ConsoleWriter,
     ) -> io::Result<()> {
-        let RunSetup { tally, keeps_order, joblog, received, .. } = &*self.setting;
+        let RunSetup { tally, keeps_order, joblog, received, .. } = &*self.setup;
         let end = self.end(&finished.outcome).filter(|_| !self.held().is_late);
         let is_behind_gap = *keeps_order && tally.has_gap(end.is_none());
         let Some(end) = end else { return Ok(()) };

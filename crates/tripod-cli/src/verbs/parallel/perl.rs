@@ -22,10 +22,10 @@ impl Perl {
     pub(super) fn start() -> Result<Self, ParallelError> {
         let start = || {
             let (ours, theirs) = UnixStream::pair()?;
-            let mut command = Command::new("perl");
+            let mut perl = Command::new("perl");
             // Ctrl-C must not end perl before the run. It exits when its channel closes.
-            command.args(["-e", include_str!("perl.pl")]).process_group(0);
-            command.stdin(OwnedFd::from(theirs)).spawn()?;
+            perl.args(["-e", include_str!("perl.pl")]).process_group(0);
+            perl.stdin(OwnedFd::from(theirs)).spawn()?;
             Ok(Self { channel: BufReader::new(ours) })
         };
         start().map_err(ParallelError::NoPerl)
@@ -39,16 +39,16 @@ impl Perl {
         &mut self,
         code: &[u8],
         text: &[u8],
-        call: &mut PartialCommand,
+        command: &mut PartialCommand,
         total: u64,
     ) -> io::Result<Value> {
-        let numbers = [call.number, call.slot.into(), total].map(|number| number.to_string());
+        let numbers = [command.number, command.slot.into(), total].map(|number| number.to_string());
         let mut request = vec![code, text];
         request.extend(numbers.iter().map(String::as_bytes));
         // Sending the whole row for each of its values is slow, so do it only for code that may read `@arg`.
         let is_curious =
             memchr::memmem::find(code, b"arg").is_some() || code.starts_with(b"$_ = eval");
-        request.extend(call.values.iter().map(Vec::as_slice).filter(|_| is_curious));
+        request.extend(command.values.iter().map(Vec::as_slice).filter(|_| is_curious));
         let failed = |reason: &str| {
             let code = String::from_utf8_lossy(code);
             io::Error::other(format!("the Perl code `{}` fails: {}", code.trim(), reason.trim()))
@@ -58,7 +58,7 @@ impl Perl {
         if !error.is_empty() {
             return Err(failed(&String::from_utf8_lossy(&error)));
         }
-        call.is_skipped |= !skipped.is_empty();
+        command.is_skipped |= !skipped.is_empty();
         Ok(if unquoted.is_empty() { Value::Data(value) } else { Value::Code(value) })
     }
 

@@ -58,11 +58,11 @@ impl TextTemplate {
     pub(super) fn fill(
         &self,
         editor: &mut Editor,
-        call: &mut PartialCommand,
+        command: &mut PartialCommand,
     ) -> io::Result<Vec<u8>> {
         // `None` for a word of which nothing is left, not even an empty text.
         let mut words: Vec<Option<Vec<u8>>> = Vec::new();
-        let count = call.values.len().max(1);
+        let count = command.values.len().max(1);
         for word in &self.words {
             words.push(None);
             for part in word {
@@ -70,7 +70,7 @@ impl TextTemplate {
                 for index in 0..if is_repeated { count } else { 1 } {
                     words.extend((index > 0).then_some(None));
                     for piece in part {
-                        let text = self.text_of(piece, editor, call, index)?;
+                        let text = self.text_of(piece, editor, command, index)?;
                         if let Some((text, word)) = text.zip(words.last_mut()) {
                             word.get_or_insert_default().extend(text);
                         }
@@ -91,14 +91,14 @@ impl TextTemplate {
         &self,
         piece: &Piece,
         editor: &mut Editor,
-        call: &mut PartialCommand,
+        command: &mut PartialCommand,
         index: usize,
     ) -> io::Result<Option<Vec<u8>>> {
         let placeholder = match piece {
             Piece::Text(text) => return Ok(Some(text.clone())),
             Piece::Placeholder(placeholder) => placeholder,
         };
-        let count = call.values.len().max(1);
+        let count = command.values.len().max(1);
         let index = match placeholder.position {
             0 => Some(index),
             // Positions before the first begin at the last again, once.
@@ -106,7 +106,9 @@ impl TextTemplate {
                 .or_else(|| place(position + count as i64, count).filter(|_| position < 0)),
         };
         match index {
-            Some(index) => Ok(self.quotes.apply(editor.apply(&placeholder.edit, call, index)?)),
+            Some(index) => {
+                Ok(self.quotes.apply(editor.apply(&placeholder.edit, command, index)?))
+            }
             None => Ok(Some(Vec::new())),
         }
     }
@@ -153,12 +155,12 @@ impl LengthMeter {
         Self { placeholders, quotes, first_bytes, further_bytes }
     }
 
-    /// The bytes that the values of `row`, the last one of `call`, add.
+    /// The bytes that the values of `row`, the last one of `command`, add.
     pub(super) fn bytes_of(
         &self,
         row: Range<usize>,
         editor: &mut Editor,
-        call: &mut PartialCommand,
+        command: &mut PartialCommand,
     ) -> io::Result<usize> {
         let mut bytes = 0;
         for Placeholder { position, edit } in &self.placeholders {
@@ -168,16 +170,16 @@ impl LengthMeter {
                 None => continue,
             };
             for index in indexes {
-                let text = self.quotes.apply(editor.apply(edit, call, index)?);
+                let text = self.quotes.apply(editor.apply(edit, command, index)?);
                 bytes += text.map_or(0, |text| text.len());
             }
         }
         Ok(bytes)
     }
 
-    /// The length of `call`, whose values have `values_bytes`.
-    pub(super) fn length(&self, call: &PartialCommand, values_bytes: usize) -> usize {
-        let count = call.widths.len() * call.widths.first().copied().unwrap_or(0);
+    /// The length of `command`, whose values have `values_bytes`.
+    pub(super) fn length(&self, command: &PartialCommand, values_bytes: usize) -> usize {
+        let count = command.widths.len() * command.widths.first().copied().unwrap_or(0);
         let bytes = self.first_bytes + count.saturating_sub(1) * self.further_bytes + values_bytes;
         // Room for the quotes.
         if matches!(self.quotes, Quotes::Words(_)) { 3 * bytes } else { bytes }

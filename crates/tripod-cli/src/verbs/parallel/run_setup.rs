@@ -4,7 +4,7 @@ use std::env;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -82,7 +82,7 @@ const SIGNALS: [(&str, Signal); 8] = [
 
 impl RunSetup {
     /// Reads the options. Also creates the job log and the table of results, except for `--dry-run`.
-    pub(super) fn of(
+    pub(super) fn create(
         given: &GivenOptions,
         shell: CallerShell,
         names: Names,
@@ -90,24 +90,19 @@ impl RunSetup {
         jobs: usize,
     ) -> Result<Self, ParallelError> {
         let temporary = temporary(given);
-        let process = std::process::id().to_string();
-        let variables =
-            [("PARALLEL_PID", &*process), ("PARALLEL_SSHLOGIN", ":"), ("PARALLEL_SSHHOST", ":")];
-        let mut variables = variables.map(|(name, value)| (name.into(), value.into())).to_vec();
-        variables.push(("TMPDIR".into(), temporary.clone().into()));
         let niceness = given.read("nice", "a number", |text| text.parse::<i32>().ok())?;
         let niceness = niceness.map_or(0, |wanted| wanted.min(19) - exec::niceness());
-        let order = given.has("keep-order") && !given.has("no-keep-order");
+        let keeps_order = given.has("keep-order") && !given.has("no-keep-order");
         let halt = |text: &str| text.parse().or_else(|_| format!("soon,fail={text}").parse()).ok();
         let halt = given.read("halt", "a rule such as soon,fail=3 or now,success=1", halt)?;
         let signals = given.read("term-seq", "a list such as TERM,200,KILL,25", stop_signals)?;
-        let printing = printing(given, order && jobs > 1)?;
+        let printing = printing(given, keeps_order && jobs > 1)?;
         let written = |name| given.value(name).filter(|_| !given.has("dry-run"));
         let table = written("results")
             .and_then(|name| Some(ResultsTable::create(name, ResultsTable::format_of(name)?)));
         Ok(Self {
             shell,
-            variables,
+            variables: variables(&temporary),
             slot_variable: given
                 .value("process-slot-var")
                 .map(|name| OsStr::from_bytes(name).into()),
@@ -124,7 +119,7 @@ impl RunSetup {
                 _ => Delivery::Stdin,
             },
             printing,
-            keeps_order: order,
+            keeps_order,
             received: if given.has("line-buffer") {
                 &[Stream::Out, Stream::Err]
             } else {
@@ -144,6 +139,15 @@ impl RunSetup {
     pub(super) fn name_of(&self, position: usize) -> Option<&[u8]> {
         self.names.iter().rfind(|(of, _)| *of == position).map(|(_, name)| &name[..])
     }
+}
+
+fn variables(temporary: &Path) -> Vec<(OsString, OsString)> {
+    vec![
+        ("PARALLEL_PID".into(), std::process::id().to_string().into()),
+        ("PARALLEL_SSHLOGIN".into(), ":".into()),
+        ("PARALLEL_SSHHOST".into(), ":".into()),
+        ("TMPDIR".into(), temporary.into()),
+    ]
 }
 
 pub(super) fn temporary(given: &GivenOptions) -> PathBuf {

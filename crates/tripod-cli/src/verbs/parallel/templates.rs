@@ -10,7 +10,7 @@ use super::error::ParallelError;
 use super::notation::unescape;
 use super::placeholder::{Piece, Placeholder, Vocabulary};
 use super::records::ResultsTable;
-use super::setting::RunSetup;
+use super::run_setup::RunSetup;
 use super::shell::Quoting;
 use super::template::{
     LengthMeter, Quotes, TextTemplate, WHOLE, begins_with_placeholder, placeholders,
@@ -69,7 +69,7 @@ impl Templates {
             let contents = std::fs::read(path).map_err(ParallelError::file("read", path))?;
             Ok([text(&definition[at + 1..])?, text(&contents)?])
         };
-        let texts = Self {
+        let templates = Self {
             command: TextTemplate::new(words.clone(), repeats_text, quotes),
             tag: tag
                 .transpose()?
@@ -84,8 +84,8 @@ impl Templates {
             filters: given.all("filter").map(text).collect::<Result<_, _>>()?,
             copies: given.all("template").map(copy).collect::<Result<_, ParallelError>>()?,
         };
-        let meter = LengthMeter::new(&words, repeats_text, quotes, texts.placeholders());
-        Ok((texts, meter))
+        let meter = LengthMeter::new(&words, repeats_text, quotes, templates.placeholders());
+        Ok((templates, meter))
     }
 
     pub(super) fn placeholders(&self) -> impl Iterator<Item = &Placeholder> {
@@ -98,15 +98,15 @@ impl Templates {
     /// The files of `--results` for the two streams and the number of a command.
     pub(super) fn results(
         &self,
-        setting: &RunSetup,
+        setup: &RunSetup,
         editor: &mut Editor,
-        call: &mut PartialCommand,
+        command: &mut PartialCommand,
     ) -> io::Result<Option<[PathBuf; 3]>> {
         let Some(results) = &self.results else { return Ok(None) };
-        let mut path = results.fill(editor, call)?;
+        let mut path = results.fill(editor, command)?;
         if results.placeholders().next().is_none() {
             path.push(b'/');
-            path.extend(call.rows().flat_map(|row| folders(row, setting)));
+            path.extend(command.rows().flat_map(|row| folders(row, setup)));
         }
         let ends =
             if path.ends_with(b"/") { ["stdout", "stderr", "seq"] } else { ["", ".err", ".seq"] };
@@ -115,9 +115,8 @@ impl Templates {
 }
 
 /// `NAME/VALUE/` for each value, sorted by the numbers in their names, then by the names.
-fn folders(row: &[Vec<u8>], setting: &RunSetup) -> Vec<u8> {
-    let name =
-        |at: usize| setting.name_of(at).map_or_else(|| at.to_string().into(), <[u8]>::to_vec);
+fn folders(row: &[Vec<u8>], setup: &RunSetup) -> Vec<u8> {
+    let name = |at: usize| setup.name_of(at).map_or_else(|| at.to_string().into(), <[u8]>::to_vec);
     let mut named: Vec<(Vec<u8>, &Vec<u8>)> = (1..).map(name).zip(row).collect();
     named.sort_by_cached_key(|(name, _)| {
         let digits = name.iter().take_while(|byte| byte.is_ascii_digit()).count();
