@@ -136,7 +136,7 @@ impl Caller {
     /// The owner of the leases that this caller takes; empty without a token, since such callers
     /// cannot be told apart.
     ///
-    /// It is derived from the name of the token, so that a new token of the same name can replace
+    /// The value is derived from the name of the token, so that a new token of the same name can replace
     /// it while a worker has tasks.
     pub(crate) fn lease_owner(&self) -> Option<u64> {
         match &self.credential {

@@ -104,18 +104,18 @@ pub struct CommandEnd {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
     Succeeded,
-    /// It exited with a code other than 0, or by a signal that the server did not send.
+    /// The command exited with a code other than 0, or by a signal that the server did not send.
     Failed,
     TimedOut,
     /// The whole budget was not enough.
     OutOfMemory,
     /// By [`CommandThread::cancel`].
     Cancelled,
-    /// It was running when the server stopped, and must run again.
+    /// The command was running when the server stopped, and must run again.
     Interrupted,
-    /// It had not started when the server stopped.
+    /// The command had not started when the server stopped.
     NotStarted,
-    /// It could not be started, or its result is unknown.
+    /// The command could not be started, or its result is unknown.
     Error,
 }
 

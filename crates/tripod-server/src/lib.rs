@@ -1,7 +1,7 @@
 //! The server of `tripod serve`: stores tasks in a directory, serves them to clients and workers over HTTP, and runs
 //! the tasks that are commands.
 //!
-//! Each module uses only those below it in this table.
+//! Each module of this table uses only the rows below it.
 //!
 //! | module | job |
 //! |---|---|
@@ -9,13 +9,16 @@
 //! | `routes` | one module for each group of routes, with their handlers |
 //! | `worker` | leases command tasks, and records their results |
 //! | `http` | what all routes share: limits, bodies, responses, the OpenAPI document |
+//! | `watchdog` | checks whether the queue can still write to its disk |
 //! | `server` | the state that requests and background tasks share |
 //! | [`members`] | keys, joining and the network of a cluster; Raft is in `tripod::queue::cluster` |
 //! | [`directory`] | the files of a server, and who may read them |
 //! | [`commands`] | runs commands within the memory budget |
 //! | [`access`] | tokens, and what the sender of a request may do |
 //!
-//! The crate writes a log, but prints nothing.
+//! Beside them, `options` configures a server and `error` says why it ended. [`backup`] reads and restores a directory,
+//! `demand` records which workers ask for tasks, `memory` limits large requests, and `wire` converts between the types
+//! of the API and of the queue. The crate writes a log, but prints nothing.
 #![allow(
     missing_docs,
     clippy::missing_errors_doc,
@@ -43,6 +46,7 @@ mod memory;
 mod options;
 mod routes;
 mod server;
+mod watchdog;
 mod wire;
 mod worker;
 

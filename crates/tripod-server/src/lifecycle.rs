@@ -32,8 +32,9 @@ use crate::http::openapi;
 use crate::http::route::Route;
 use crate::members::{self, MemberError, Membership, Secret};
 use crate::memory::BodyBudgets;
-use crate::routes::{self, RequestHandler, health, history};
+use crate::routes::{self, RequestHandler, history};
 use crate::server::Server;
+use crate::watchdog;
 use crate::{Options, ServeError, demand, worker};
 use listeners::{ConnectionContext, Listeners, listener_kind};
 
@@ -268,7 +269,7 @@ async fn failure(server: &Server) -> ServeError {
         Some(membership) => {
             membership.removal().await.map_or_else(ServeError::Failed, |()| ServeError::Removed)
         }
-        None => ServeError::Failed(health::until_broken(&server.queue).await),
+        None => ServeError::Failed(watchdog::until_broken(&server.queue).await),
     }
 }
 

@@ -1,5 +1,9 @@
 //! The routes of the HTTP API, each defined beside its handler. The router and the OpenAPI document are generated from
-//! [`all`], so a new route needs only its entry in the `routes` function of its module.
+//! [`all`].
+//!
+//! To add a route, list it in the `routes` function of its module, and a new module in [`all`]. Describe it in
+//! `docs/guide/serve.md`, which the test `guides::every_route_is_in_the_guide` checks, and add a request to the row
+//! of its role in `tests/it/serve_access/table.rs` of `tripod-cli`.
 
 use std::sync::Arc;
 
@@ -7,12 +11,13 @@ use crate::http::route::Route;
 pub(crate) use between_members::MemberRoutes;
 pub(crate) use dispatch::RequestHandler;
 
+mod access;
 mod backup;
 mod between_members;
 mod dashboard;
 mod dispatch;
 mod events;
-pub(crate) mod health;
+mod health;
 pub(crate) mod history;
 mod incidents;
 mod leases;
@@ -31,15 +36,16 @@ pub(crate) fn all() -> Vec<Arc<Route>> {
         queues::routes(),
         queues::schedule_routes(),
         health::routes(),
+        access::routes(),
         dashboard::routes(),
         why::routes(),
         members::routes(),
+        output::routes(),
+        workers::routes(),
+        backup::routes(),
+        events::routes(),
+        preview::routes(),
+        incidents::routes(),
     ];
-    all.into_iter()
-        .flatten()
-        .chain([output::route(), workers::route(), backup::route()])
-        .chain([events::route(), preview::route(), incidents::route()])
-        .map(Route::allowing_stale)
-        .map(Arc::new)
-        .collect()
+    all.into_iter().flatten().map(Route::allowing_stale).map(Arc::new).collect()
 }

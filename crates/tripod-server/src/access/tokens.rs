@@ -185,7 +185,7 @@ pub fn change_file<T>(
     let path = path(directory);
     let failed = |error| TokenError::File { path: path.clone(), error };
     let folder = File::open(directory).map_err(failed)?;
-    // Otherwise, one of two simultaneous changes could be lost. The lock ends with the file handle.
+    // Without the lock, one of two simultaneous changes could be lost. Closing the file unlocks it.
     folder.lock().map_err(failed)?;
     let mut stored = TokenSet::in_directory(directory)?;
     let changed = change(&mut stored)?;

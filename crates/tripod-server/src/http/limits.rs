@@ -4,7 +4,7 @@
 //! the values that the document excludes. Responses have no limits.
 //!
 //! A body is checked before it is parsed, because values can need much more memory than their text,
-//! such as a list of a million empty strings.
+//! such as a list of a million empty strings. A validator such as `jsonschema` needs the parsed value.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! A route: its path, the required role, and its request, response and errors.
 //!
-//! The router and the OpenAPI document are generated from the same routes, and the schemas from the
-//! types of the handlers, so the document always matches the server.
+//! The router and the OpenAPI document are generated from the same routes, and the schemas from the types of the
+//! handlers. Unlike annotations for `utoipa`, a route's role and limits are also what the server enforces.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,29 +32,28 @@ use crate::memory::{COPIES, SMALL_BYTES};
 use crate::server::Server;
 use crate::wire;
 
-type Answer = BoxFuture<'static, Result<Response, Problem>>;
+type ResponseFuture = BoxFuture<'static, Result<Response, Problem>>;
 pub(crate) type MakeSchema = fn(&mut SchemaGenerator) -> Schema;
 
-/// A request that has passed the access check.
+/// A call of a route that has passed the access check: the request without its body, and who sent it.
 #[derive(Debug)]
-pub(crate) struct AuthorizedRequest {
+pub(crate) struct AuthorizedCall {
     pub(crate) server: Arc<Server>,
     pub(crate) caller: Caller,
     pub(crate) head: request::Parts,
     /// The value of the path parameter in braces.
-    named: Option<String>,
+    path_parameter: Option<String>,
     /// The reservation for the body, until the request is answered.
     pub(crate) memory: Option<Reservation>,
 }
 
-impl AuthorizedRequest {
+impl AuthorizedCall {
     pub(crate) fn query(&self) -> &str {
         self.head.uri.query().unwrap_or_default()
     }
 
-    /// The value of the path parameter.
-    pub(crate) fn name(&self) -> &str {
-        self.named.as_deref().unwrap_or_default()
+    pub(crate) fn path_parameter(&self) -> &str {
+        self.path_parameter.as_deref().unwrap_or_default()
     }
 }
 
@@ -84,6 +83,7 @@ impl ResponseSpec {
     }
 }
 
+/// A method and a path of the API, with its handler and all that the OpenAPI document says about it.
 pub(crate) struct Route {
     pub(crate) method: Method,
     pub(crate) path: &'static str,
@@ -97,37 +97,36 @@ pub(crate) struct Route {
     pub(crate) response: ResponseSpec,
     /// The errors of this route, besides those that [`problems`](Self::problems) adds.
     errors: &'static [ProblemKind],
-    /// Whether the response can be dropped at any time, because the request changes nothing or is
-    /// undone.
+    /// Whether the handler's future may be dropped at any point: it changes nothing, or rolls back on drop.
     is_abortable: bool,
     /// Whether a member of a cluster answers without asking the others.
     is_local: bool,
     /// Whether the route reads nothing before it writes. Its entry in the log follows all acknowledged changes, so the
     /// member need not catch up first.
     only_writes: bool,
-    pub(crate) answer: Box<dyn Fn(AuthorizedRequest, Body) -> Answer + Send + Sync>,
+    pub(crate) handler: Box<dyn Fn(AuthorizedCall, Body) -> ResponseFuture + Send + Sync>,
 }
 
 /// How long the rest of a body may take once the server is stopping.
 const BODY_GRACE: Duration = Duration::from_secs(1);
 
 impl Route {
-    /// A route without a request body, with a JSON response.
+    /// A route without a request body, with a JSON response; without a role, no token is needed.
     pub(crate) fn json<R, F>(
         method: Method,
         path: &'static str,
-        role: Role,
-        answer: fn(AuthorizedRequest) -> F,
+        role: impl Into<Option<Role>>,
+        handler: fn(AuthorizedCall) -> F,
     ) -> Self
     where
         R: Serialize + JsonSchema,
         F: Future<Output = Result<R, Problem>> + Send + 'static,
     {
-        Self::new(method, path, Some(role), ResponseSpec::json::<R>(), move |call, _| {
+        Self::new(method, path, role.into(), ResponseSpec::json::<R>(), move |call, _| {
             let server = Arc::clone(&call.server);
             let has_changed = call.head.method != Method::GET;
-            let answer = answer(call);
-            Box::pin(async move { json(&answer.await?, &server.memory.answers, has_changed) })
+            let result = handler(call);
+            Box::pin(async move { json(&result.await?, &server.memory.answers, has_changed) })
         })
     }
 
@@ -136,7 +135,7 @@ impl Route {
         method: Method,
         path: &'static str,
         role: impl Into<Option<Role>>,
-        answer: fn(AuthorizedRequest, T) -> F,
+        handler: fn(AuthorizedCall, T) -> F,
     ) -> Self
     where
         T: DeserializeOwned + JsonSchema + Send + 'static,
@@ -149,7 +148,7 @@ impl Route {
         let known = Arc::clone(&limits);
         let route = Self::new(method, path, role, ResponseSpec::json::<R>(), move |call, body| {
             let limits = Arc::clone(&known);
-            Box::pin(async move { read_and_answer(call, body, &limits, role, answer).await })
+            Box::pin(async move { read_and_answer(call, body, &limits, role, handler).await })
         });
         Self { body: Some(schema), limits, ..route }
     }
@@ -159,13 +158,13 @@ impl Route {
         path: &'static str,
         role: Option<Role>,
         content_type: &'static str,
-        answer: fn(AuthorizedRequest) -> F,
+        handler: fn(AuthorizedCall) -> F,
     ) -> Self
     where
         F: Future<Output = Result<Response, Problem>> + Send + 'static,
     {
         let response = ResponseSpec { status: StatusCode::OK, content_type, schema: None };
-        Self::new(Method::GET, path, role, response, move |call, _| Box::pin(answer(call)))
+        Self::new(Method::GET, path, role, response, move |call, _| Box::pin(handler(call)))
     }
 
     fn new(
@@ -173,7 +172,7 @@ impl Route {
         path: &'static str,
         role: Option<Role>,
         response: ResponseSpec,
-        answer: impl Fn(AuthorizedRequest, Body) -> Answer + Send + Sync + 'static,
+        handler: impl Fn(AuthorizedCall, Body) -> ResponseFuture + Send + Sync + 'static,
     ) -> Self {
         Self {
             is_abortable: method == Method::GET,
@@ -188,7 +187,7 @@ impl Route {
             limits: Arc::default(),
             response,
             errors: &[],
-            answer: Box::new(answer),
+            handler: Box::new(handler),
         }
     }
 
@@ -202,12 +201,13 @@ impl Route {
         Self { errors, ..self }
     }
 
-    /// Declares that the change is undone if the response is dropped.
+    /// Declares that the handler's future may be dropped at any point.
     pub(crate) fn abortable(self) -> Self {
         Self { is_abortable: true, ..self }
     }
 
-    /// Declares that the route works without a majority.
+    /// Declares that the route reads no replicated state. By default, a route below `/v1/` that needs a token fails
+    /// when the cluster has no majority.
     pub(crate) fn local(self) -> Self {
         Self { is_local: true, ..self }
     }
@@ -287,13 +287,13 @@ impl Route {
         server: &Arc<Server>,
         listener_kind: ListenerKind,
         request: Request,
-        answer: impl FnOnce(AuthorizedRequest, Body) -> F,
+        handler: impl FnOnce(AuthorizedCall, Body) -> F,
     ) -> Response
     where
         F: Future<Output = Result<Response, Problem>>,
     {
         let begin = (self.method == Method::GET).then(Instant::now);
-        match self.try_serve(server, listener_kind, request, answer).await {
+        match self.try_serve(server, listener_kind, request, handler).await {
             Ok(mut response) => {
                 response.headers_mut().extend(begin.map(timing));
                 if self.response.status != StatusCode::OK {
@@ -333,7 +333,7 @@ impl Route {
         server: &Arc<Server>,
         listener_kind: ListenerKind,
         mut request: Request,
-        answer: impl FnOnce(AuthorizedRequest, Body) -> F,
+        handler: impl FnOnce(AuthorizedCall, Body) -> F,
     ) -> Result<Response, Problem>
     where
         F: Future<Output = Result<Response, Problem>>,
@@ -353,23 +353,24 @@ impl Route {
         };
         // Report an outage only after the access check, since the message names the members.
         let is_stale = caught_up.and(is_stale)?;
-        let mut named = if self.path.contains('{') { named(&mut request).await? } else { None };
+        let mut segment =
+            if self.path.contains('{') { path_parameter(&mut request).await? } else { None };
         let (head, body) = request.into_parts();
-        let checked = head::check(&self.parameters, &head, named.as_deref());
+        let checked = head::check(&self.parameters, &head, segment.as_deref());
         checked.map_err(|excess| body::too_long(&excess))?;
-        if let Some(queue) = named.as_mut().filter(|_| self.path.starts_with("/v1/queues/")) {
+        if let Some(queue) = segment.as_mut().filter(|_| self.path.starts_with("/v1/queues/")) {
             server.resolve(queue);
         }
-        let call = AuthorizedRequest {
+        let call = AuthorizedCall {
             server: Arc::clone(server),
             caller: caller.clone(),
             head,
-            named,
+            path_parameter: segment,
             memory: None,
         };
         let mut response = tokio::select! {
             biased;
-            response = answer(call, body) => response?,
+            response = handler(call, body) => response?,
             problem = caller.expired(), if self.is_abortable => return Err(problem),
         };
         if let Some(cluster) = server.cluster() {
@@ -380,11 +381,11 @@ impl Route {
 }
 
 pub(crate) async fn read_and_answer<T, R, F>(
-    mut call: AuthorizedRequest,
+    mut call: AuthorizedCall,
     body: Body,
     limits: &SchemaLimits,
     role: Option<Role>,
-    answer: impl FnOnce(AuthorizedRequest, T) -> F,
+    handler: impl FnOnce(AuthorizedCall, T) -> F,
 ) -> Result<Response, Problem>
 where
     T: DeserializeOwned,
@@ -402,7 +403,7 @@ where
         problem = interrupted(&call.server) => return Err(problem),
     };
     call.memory = memory;
-    json(&answer(call, body).await?, &server.memory.answers, true)
+    json(&handler(call, body).await?, &server.memory.answers, true)
 }
 
 /// The header that reports how long a response took, so that clients can poll expensive routes less often (W3C Server
@@ -419,7 +420,7 @@ pub(crate) async fn interrupted(server: &Server) -> Problem {
     Problem::new(ProblemKind::Unavailable, "the server is stopping, and the request is incomplete")
 }
 
-async fn named(request: &mut Request) -> Result<Option<String>, Problem> {
+async fn path_parameter(request: &mut Request) -> Result<Option<String>, Problem> {
     let parameters = request.extract_parts::<RawPathParams>().await;
     let parameters = parameters.map_err(|error| Problem::new(ProblemKind::Malformed, error))?;
     Ok(parameters.iter().next().map(|(_, value)| value.to_owned()))

@@ -151,8 +151,7 @@ impl ConnectionContext {
                 Ok((stream, _)) => {
                     // Responses are written at once, so Nagle's algorithm would only delay them.
                     let _ = stream.set_nodelay(true);
-                    // Otherwise a client that does not read, or has disappeared, would keep its
-                    // connection forever.
+                    // Close the connection of a client that does not read, or has disappeared.
                     network::limit_stall(&stream, UNREAD_TIMEOUT);
                     match self.tls.clone() {
                         Some(tls) => drop(tokio::spawn(self.clone().serve_tls(tls, stream))),

@@ -86,7 +86,7 @@ pub(super) fn enter(
 impl Invitation {
     pub fn parse(text: &str) -> Result<Self, SyntaxError> {
         let parse = || {
-            // It may come from a file, or from a terminal that has wrapped it.
+            // The invitation may come from a file, or from a terminal that has wrapped it.
             let text = text.replace(|c: char| c.is_whitespace() || c == '\u{feff}', "");
             let (bytes, address) = text.strip_prefix(PREFIX)?.split_once('@')?;
             let KeyBytes(bytes) = KeyBytes::try_from(bytes.to_owned())

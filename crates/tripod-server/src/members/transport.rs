@@ -207,7 +207,7 @@ impl Links {
     async fn shake_hands(&self, address: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        // Otherwise the kernel would buffer megabytes at once, and a finished write would not show any progress.
+        // Keep the kernel from buffering megabytes, so that a finished write shows progress.
         network::limit_unsent(&stream, 4 * PART_BYTES as u32);
         TlsConnector::from(Arc::clone(&self.client)).connect(address.ip().into(), stream).await
     }

@@ -7,15 +7,16 @@ use tripod_api::{Problem, ProblemKind};
 
 use crate::access::tokens::Role;
 use crate::http::answer::{BYTES, streamed};
-use crate::http::route::{AuthorizedRequest, Route};
+use crate::http::route::{AuthorizedCall, Route};
 
-pub(crate) fn route() -> Route {
-    Route::raw("/v1/backup", Some(Role::Admin), BYTES, backup).about(
+pub(crate) fn routes() -> Vec<Route> {
+    let route = Route::raw("/v1/backup", Some(Role::Admin), BYTES, backup).about(
         "Get a backup of all tasks, queues, schedules and tokens, for `tripod data restore`.",
-    )
+    );
+    vec![route]
 }
 
-async fn backup(call: AuthorizedRequest) -> Result<Response, Problem> {
+async fn backup(call: AuthorizedCall) -> Result<Response, Problem> {
     // A backup contains the environment variables of commands, so a local connection is not enough.
     if call.caller.sponsor().is_none() {
         let detail =

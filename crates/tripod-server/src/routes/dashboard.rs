@@ -1,4 +1,4 @@
-//! The routes for the dashboard: signing in, the rights of its user, counts of tasks, and live metrics.
+//! The routes for the dashboard: counts of tasks, running commands, and live metrics.
 //!
 //! The files of the dashboard need no token, so that the page can load and then ask for one.
 
@@ -12,19 +12,14 @@ use axum::response::Response;
 use futures_util::StreamExt;
 use tripod::metrics::http::{self, SUBSCRIBERS_MAX};
 use tripod::queue::{self, Summary as QueueSummary};
-use tripod_api::{
-    Access, ErrorCount, Problem, ProblemKind, ReasonCount, Session, SignIn, SignInCode,
-    StateCounts, Summary, Workload,
-};
+use tripod_api::{ErrorCount, Problem, ProblemKind, ReasonCount, StateCounts, Summary, Workload};
 use tripod_dashboard::Host;
-use tripod_text::units::whole_ms;
 
 use super::tasks::{self, search_off_thread};
 use super::why;
 use crate::access::tokens::Role;
-use crate::access::tokens::sessions::SESSION_AGE;
 use crate::http::answer::BYTES;
-use crate::http::route::{AuthorizedRequest, Route};
+use crate::http::route::{AuthorizedCall, Route};
 use crate::wire::{self, unavailable};
 
 /// How many errors to list.
@@ -42,15 +37,6 @@ pub(crate) fn routes() -> Vec<Route> {
         .about("Count the tasks that match, by state, by error and by what they wait for.")
         .errors(&[ProblemKind::UnknownQueue]);
     vec![
-        Route::json(Method::GET, "/v1/access", Role::Read, access)
-            .about("Get what the caller may do.")
-            .local(),
-        Route::json(Method::POST, "/v1/access/codes", Role::Admin, code)
-            .about("Create a code to sign in to the dashboard with, as the owner of the server.")
-            .local(),
-        Route::with_body(Method::POST, "/v1/access/tokens", None, sign_in)
-            .about("Exchange a code for a token.")
-            .errors(&[ProblemKind::Unauthorized]),
         tasks::matching(summary),
         Route::json(Method::GET, "/v1/commands", Role::Read, commands)
             .about("List the running commands, and estimate when all will be done."),
@@ -62,38 +48,7 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn access(call: AuthorizedRequest) -> Result<Access, Problem> {
-    Ok(Access {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        submits: call.caller.has(Role::Submit),
-        works: call.caller.has(Role::Work),
-        manages: call.caller.has(Role::Admin),
-        runs_commands: call.caller.may_run_commands(),
-        member: call.server.name().map(str::to_owned),
-    })
-}
-
-async fn code(call: AuthorizedRequest) -> Result<SignInCode, Problem> {
-    let sponsor = call.caller.sponsor().ok_or_else(|| {
-        let detail =
-            "codes are given through the socket of the server, or for a token with the role admin";
-        Problem::new(ProblemKind::Forbidden, detail)
-    })?;
-    let code = call.server.tokens.sessions.new_code(sponsor).map_err(unavailable)?;
-    Ok(SignInCode { code, url: call.server.url.get().cloned().unwrap_or_default() })
-}
-
-async fn sign_in(call: AuthorizedRequest, SignIn { code }: SignIn) -> Result<Session, Problem> {
-    let token = call.server.tokens.sessions.redeem(&code).map_err(unavailable)?;
-    let token = token.ok_or_else(|| {
-        let detail =
-            "the code was used before, or is older than 30 s; `tripod dashboard` creates a new one";
-        Problem::new(ProblemKind::Unauthorized, detail)
-    })?;
-    Ok(Session { token, age_max_ms: whole_ms(SESSION_AGE) })
-}
-
-async fn commands(call: AuthorizedRequest) -> Result<Workload, Problem> {
+async fn commands(call: AuthorizedCall) -> Result<Workload, Problem> {
     let own = call.server.command_queue();
     let states = vec![queue::TaskState::Queued, queue::TaskState::Blocked];
     let filter =
@@ -109,7 +64,7 @@ async fn commands(call: AuthorizedRequest) -> Result<Workload, Problem> {
     Ok(workload)
 }
 
-async fn summary(call: AuthorizedRequest) -> Result<Summary, Problem> {
+async fn summary(call: AuthorizedCall) -> Result<Summary, Problem> {
     let search = tasks::permitted(&call, &tasks::query(&call)?);
     Ok(to_api(&search_off_thread(&call, move |queue| queue.summary(&search, ERRORS_MAX)).await?))
 }
@@ -129,7 +84,7 @@ fn to_api(found: &QueueSummary) -> Summary {
     }
 }
 
-async fn live(call: AuthorizedRequest) -> Result<Response, Problem> {
+async fn live(call: AuthorizedCall) -> Result<Response, Problem> {
     let Some(sampler) = &call.server.sampler else {
         return Err(unavailable("the server cannot record its metrics"));
     };

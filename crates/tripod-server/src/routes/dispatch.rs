@@ -66,7 +66,7 @@ fn router(server: &Arc<Server>, routes: &[Arc<Route>], listener_kind: ListenerKi
         let path = route.path;
         let answer = move |request: Request| {
             let (server, route) = (Arc::clone(&server), Arc::clone(&route));
-            async move { route.serve(&server, listener_kind, request, &route.answer).await }
+            async move { route.serve(&server, listener_kind, request, &route.handler).await }
         };
         router.route(path, on(filter, answer))
     });

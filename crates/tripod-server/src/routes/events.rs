@@ -20,7 +20,7 @@ use tripod_api::{EventFilter, Missed, Problem, ProblemKind, TaskEvent};
 use crate::access::tokens::Role;
 use crate::http::answer::streamed;
 use crate::http::openapi::{text, whole_number};
-use crate::http::route::{AuthorizedRequest, Route};
+use crate::http::route::{AuthorizedCall, Route};
 use crate::server::Server;
 use crate::wire::{self, malformed};
 
@@ -29,15 +29,16 @@ const STREAM: &str = "text/event-stream";
 /// The longest silence on a stream, shorter than the timeouts of usual proxies.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
-pub(crate) fn route() -> Route {
-    Route::raw("/v1/events", Some(Role::Read), STREAM, events)
+pub(crate) fn routes() -> Vec<Route> {
+    let route = Route::raw("/v1/events", Some(Role::Read), STREAM, events)
         .about(
             "Stream an event `task` for each change of a task, and `missed` if events were \
              dropped.",
         )
         .query("queue", "Only events of tasks in this queue.", text(QUEUE_CHARS_MAX))
         .query("task", "Only events of this task.", whole_number())
-        .errors(&[ProblemKind::UnknownQueue])
+        .errors(&[ProblemKind::UnknownQueue]);
+    vec![route]
 }
 
 fn covers(filter: &EventFilter, change: &Change) -> bool {
@@ -45,7 +46,7 @@ fn covers(filter: &EventFilter, change: &Change) -> bool {
         && filter.task.is_none_or(|task| task == change.task.get())
 }
 
-async fn events(call: AuthorizedRequest) -> Result<Response, Problem> {
+async fn events(call: AuthorizedCall) -> Result<Response, Problem> {
     let mut filter = EventFilter::from_query(call.query()).map_err(malformed)?;
     if let Some(queue) = &mut filter.queue {
         call.server.resolve(queue);

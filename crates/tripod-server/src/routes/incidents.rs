@@ -7,20 +7,21 @@ use tripod::queue::{QueueInfo, TaskState, Timestamp, Trouble};
 use tripod_api::{Incident, IncidentKind, Incidents, Problem, Workers, is_command_queue};
 use tripod_text::units::{Elapsed, Size};
 
-use super::{health, tasks, workers};
+use super::{tasks, workers};
 use crate::access::tokens::Role;
-use crate::http::route::{AuthorizedRequest, Route};
-use crate::wire;
+use crate::http::route::{AuthorizedCall, Route};
+use crate::{watchdog, wire};
 
 /// How long tasks may wait while none is running before that counts as an incident.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
-pub(crate) fn route() -> Route {
-    Route::json(Method::GET, "/v1/incidents", Role::Read, list)
-        .about("List what needs attention: queues that fail, stall or fall behind, schedules, memory and disk.")
+pub(crate) fn routes() -> Vec<Route> {
+    let route = Route::json(Method::GET, "/v1/incidents", Role::Read, list)
+        .about("List what needs attention: queues that fail, stall or fall behind, schedules, memory and disk.");
+    vec![route]
 }
 
-async fn list(call: AuthorizedRequest) -> Result<Incidents, Problem> {
+async fn list(call: AuthorizedCall) -> Result<Incidents, Problem> {
     let server = &call.server;
     let troubles = tasks::search_off_thread(&call, |queue| Ok(queue.troubles())).await?;
     let workers = workers::all(server).await;
@@ -43,7 +44,7 @@ async fn list(call: AuthorizedRequest) -> Result<Incidents, Problem> {
     };
     incidents
         .extend(troubles.into_iter().filter_map(|trouble| describe(now, trouble)).filter(is_news));
-    if let Err(error) = health::check_disk(server).await {
+    if let Err(error) = watchdog::check_disk(server).await {
         incidents.push(new(
             IncidentKind::DiskFull,
             None,

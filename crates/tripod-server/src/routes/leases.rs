@@ -16,7 +16,7 @@ use tripod_api::{
 use super::tasks::{WAIT_LONGEST, WAIT_MAX, combine};
 use crate::access::tokens::Role;
 use crate::http::answer::split_off_rest;
-use crate::http::route::{AuthorizedRequest, Route};
+use crate::http::route::{AuthorizedCall, Route};
 use crate::memory::busy;
 use crate::server::Server;
 use crate::wire;
@@ -48,7 +48,7 @@ pub(crate) fn routes() -> Vec<Route> {
     all.map(Route::only_writing).into()
 }
 
-async fn lease(call: AuthorizedRequest, request: LeaseRequest) -> Result<Leases, Problem> {
+async fn lease(call: AuthorizedCall, request: LeaseRequest) -> Result<Leases, Problem> {
     let wait = Duration::from_millis(request.wait_ms);
     if request.queues.is_empty() || !(1..=TASKS_MAX).contains(&request.tasks_max) || wait > WAIT_MAX
     {
@@ -120,7 +120,7 @@ async fn release_excess(
     if is_busy { Err(busy()) } else { Ok(leases) }
 }
 
-async fn heartbeat(call: AuthorizedRequest, request: Heartbeats) -> Result<TaskAnswers, Problem> {
+async fn heartbeat(call: AuthorizedCall, request: Heartbeats) -> Result<TaskAnswers, Problem> {
     let duration = Duration::from_millis(request.duration_ms);
     let queue = &call.server.queue;
     let claims =
@@ -138,7 +138,7 @@ async fn heartbeat(call: AuthorizedRequest, request: Heartbeats) -> Result<TaskA
     claims.answered(answers.await)
 }
 
-async fn complete(call: AuthorizedRequest, request: Completions) -> Result<TaskAnswers, Problem> {
+async fn complete(call: AuthorizedCall, request: Completions) -> Result<TaskAnswers, Problem> {
     let claims =
         Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
     let results = claims.own.iter().zip(request.claims).map(|(claim, held)| {
@@ -148,7 +148,7 @@ async fn complete(call: AuthorizedRequest, request: Completions) -> Result<TaskA
     claims.answered(vec![call.server.queue.complete_all(results.collect()).await])
 }
 
-async fn fail(call: AuthorizedRequest, request: Failures) -> Result<TaskAnswers, Problem> {
+async fn fail(call: AuthorizedCall, request: Failures) -> Result<TaskAnswers, Problem> {
     let queue = &call.server.queue;
     let claims =
         Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
@@ -158,7 +158,7 @@ async fn fail(call: AuthorizedRequest, request: Failures) -> Result<TaskAnswers,
     claims.answered(answers.await)
 }
 
-async fn release(call: AuthorizedRequest, request: Releases) -> Result<TaskAnswers, Problem> {
+async fn release(call: AuthorizedCall, request: Releases) -> Result<TaskAnswers, Problem> {
     let claims =
         Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
     claims.answered(vec![call.server.queue.release(&claims.own).await])
@@ -175,7 +175,7 @@ struct Claims {
 
 impl Claims {
     async fn new(
-        call: &AuthorizedRequest,
+        call: &AuthorizedCall,
         sent: impl Iterator<Item = (u64, u64)>,
     ) -> Result<Self, Problem> {
         let sent: Vec<_> =

@@ -7,7 +7,7 @@ use tripod_api::{Invitation, Member, Problem, ProblemKind};
 use crate::access::tokens::sessions::Sponsor;
 use crate::access::tokens::{Replacement, Role};
 use crate::http::openapi::text;
-use crate::http::route::{AuthorizedRequest, Route};
+use crate::http::route::{AuthorizedCall, Route};
 use crate::members::invitation;
 use crate::wire;
 
@@ -37,14 +37,14 @@ pub(crate) fn routes() -> Vec<Route> {
     all.into_iter().map(|route| route.errors(&[ProblemKind::Membership])).collect()
 }
 
-fn cluster(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
+fn cluster(call: &AuthorizedCall) -> Result<&Cluster, Problem> {
     let detail = "this server is not a member of a cluster; stop it, and run `tripod cluster new`";
     call.server.cluster().ok_or_else(|| Problem::new(ProblemKind::Membership, detail))
 }
 
 /// The cluster, if the caller may change its members. A member can run commands on all others, so a local connection is
 /// not enough.
-fn for_admin(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
+fn for_admin(call: &AuthorizedCall) -> Result<&Cluster, Problem> {
     let detail =
         "members are changed through the socket of a server, or with a token for the role admin";
     call.caller
@@ -52,7 +52,7 @@ fn for_admin(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
         .map_or_else(|| Err(Problem::new(ProblemKind::Forbidden, detail)), |_| cluster(call))
 }
 
-fn for_owner(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
+fn for_owner(call: &AuthorizedCall) -> Result<&Cluster, Problem> {
     match call.caller.sponsor() {
         Some(Sponsor::Owner) => cluster(call),
         _ => Err(Problem::new(
@@ -62,7 +62,7 @@ fn for_owner(call: &AuthorizedRequest) -> Result<&Cluster, Problem> {
     }
 }
 
-async fn show(call: AuthorizedRequest) -> Result<tripod_api::Cluster, Problem> {
+async fn show(call: AuthorizedCall) -> Result<tripod_api::Cluster, Problem> {
     let cluster = cluster(&call)?;
     cluster.probe().await;
     let status = cluster.status();
@@ -91,24 +91,24 @@ fn member(status: MemberStatus) -> Member {
     }
 }
 
-async fn invite(call: AuthorizedRequest) -> Result<Invitation, Problem> {
+async fn invite(call: AuthorizedCall) -> Result<Invitation, Problem> {
     let invitation = invitation::invite(for_admin(&call)?).await.map_err(wire::problem)?;
     Ok(Invitation { invitation })
 }
 
-async fn remove(call: AuthorizedRequest) -> Result<(), Problem> {
-    for_admin(&call)?.remove(call.name()).await.map_err(wire::problem)
+async fn remove(call: AuthorizedCall) -> Result<(), Problem> {
+    for_admin(&call)?.remove(call.path_parameter()).await.map_err(wire::problem)
 }
 
-async fn lead(call: AuthorizedRequest) -> Result<(), Problem> {
-    for_admin(&call)?.lead(call.name()).await.map_err(wire::problem)
+async fn lead(call: AuthorizedCall) -> Result<(), Problem> {
+    for_admin(&call)?.lead(call.path_parameter()).await.map_err(wire::problem)
 }
 
-async fn show_tokens(call: AuthorizedRequest) -> Result<String, Problem> {
+async fn show_tokens(call: AuthorizedCall) -> Result<String, Problem> {
     Ok(String::from_utf8_lossy(&for_owner(&call)?.settings()).into_owned())
 }
 
-async fn replace_tokens(call: AuthorizedRequest, tokens: Replacement) -> Result<(), Problem> {
+async fn replace_tokens(call: AuthorizedCall, tokens: Replacement) -> Result<(), Problem> {
     let cluster = for_owner(&call)?;
     tokens.check().map_err(|error| Problem::new(ProblemKind::Invalid, error))?;
     cluster

@@ -21,7 +21,7 @@ use crate::commands::command_queue::stored_command;
 use crate::commands::{TaskAttempt, output_log};
 use crate::http::answer::{BYTES, streamed};
 use crate::http::openapi::whole_number;
-use crate::http::route::{AuthorizedRequest, Route};
+use crate::http::route::{AuthorizedCall, Route};
 use crate::members::transport::Topic;
 use crate::server::Server;
 use crate::wire::{malformed, unavailable};
@@ -33,9 +33,9 @@ const PART_BYTES: usize = 64 << 10;
 /// How often to check for new output.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-pub(crate) fn route() -> Route {
+pub(crate) fn routes() -> Vec<Route> {
     let route = Route::raw("/v1/tasks/{id}/output", Some(Role::Read), BYTES, output);
-    tasks::with_task_id(route)
+    let route = tasks::with_task_id(route)
         .about("Get the output of the last attempt of a command.")
         .query(
             "stream",
@@ -48,10 +48,11 @@ pub(crate) fn route() -> Route {
             "Continue with new output until the task has ended.",
             json!({ "type": "boolean" }),
         )
-        .errors(&[ProblemKind::UnknownTask, ProblemKind::WrongState])
+        .errors(&[ProblemKind::UnknownTask, ProblemKind::WrongState]);
+    vec![route]
 }
 
-async fn output(call: AuthorizedRequest) -> Result<Response, Problem> {
+async fn output(call: AuthorizedCall) -> Result<Response, Problem> {
     let id = tasks::task_id(&call)?;
     let range = OutputRange::from_query(call.query()).map_err(malformed)?;
     let task = call.server.queue.task(id).ok_or_else(|| tasks::unknown(id))?;

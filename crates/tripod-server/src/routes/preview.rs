@@ -6,7 +6,7 @@ use tripod_api::{Overflow, Preview, PreviewRequest, Problem, ProblemKind};
 
 use super::tasks;
 use crate::access::tokens::Role;
-use crate::http::route::{AuthorizedRequest, Route};
+use crate::http::route::{AuthorizedCall, Route};
 use crate::memory;
 
 /// How many tasks to list.
@@ -15,15 +15,15 @@ const TASKS_MAX: usize = 1_000_000;
 /// The approximate length of an ID in the response.
 const ID_BYTES: usize = 16;
 
-pub(crate) fn route() -> Route {
+pub(crate) fn routes() -> Vec<Route> {
     let route = Route::with_body(Method::POST, "/v1/tasks/preview", Role::Read, preview)
         .about("List the IDs of the tasks that match, and what else it would change to cancel them. Changes nothing.")
         .abortable()
         .errors(&[ProblemKind::UnknownQueue]);
-    tasks::matching(route)
+    vec![tasks::matching(route)]
 }
 
-async fn preview(call: AuthorizedRequest, request: PreviewRequest) -> Result<Preview, Problem> {
+async fn preview(call: AuthorizedCall, request: PreviewRequest) -> Result<Preview, Problem> {
     let search = tasks::permitted(&call, &tasks::query(&call)?);
     let preview =
         tasks::search_off_thread(&call, move |queue| find(queue, &search, request)).await?;

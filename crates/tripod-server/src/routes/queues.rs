@@ -14,12 +14,12 @@ use tripod_api::{
 use super::tasks;
 use crate::access::tokens::Role;
 use crate::commands::command_queue;
-use crate::http::route::{AuthorizedRequest, Route};
+use crate::http::route::{AuthorizedCall, Route};
 use crate::wire;
 
 pub(crate) fn routes() -> Vec<Route> {
     const UNKNOWN: &[ProblemKind] = &[ProblemKind::UnknownQueue];
-    let action = |path, answer: fn(AuthorizedRequest) -> _, about| {
+    let action = |path, answer: fn(AuthorizedCall) -> _, about| {
         named(Route::json(Method::POST, path, Role::Admin, answer)).about(about).errors(UNKNOWN)
     };
     vec![
@@ -57,7 +57,7 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 pub(crate) fn schedule_routes() -> Vec<Route> {
-    let action = |path, answer: fn(AuthorizedRequest) -> _, about| {
+    let action = |path, answer: fn(AuthorizedCall) -> _, about| {
         named(Route::json(Method::POST, path, Role::Admin, answer))
             .about(about)
             .status(StatusCode::NO_CONTENT)
@@ -106,12 +106,12 @@ fn named(route: Route) -> Route {
     route.parameter("path", "name", "The name of the queue or schedule.", schema)
 }
 
-async fn list(call: AuthorizedRequest) -> Result<Queues, Problem> {
+async fn list(call: AuthorizedCall) -> Result<Queues, Problem> {
     Ok(Queues { queues: call.server.queue.queues().iter().map(wire::queue).collect() })
 }
 
-async fn show(call: AuthorizedRequest) -> Result<Queue, Problem> {
-    find(&call.server.queue, call.name())
+async fn show(call: AuthorizedCall) -> Result<Queue, Problem> {
+    find(&call.server.queue, call.path_parameter())
 }
 
 pub(crate) fn find(queue: &DurableQueue, name: &str) -> Result<Queue, Problem> {
@@ -121,19 +121,19 @@ pub(crate) fn find(queue: &DurableQueue, name: &str) -> Result<Queue, Problem> {
     })
 }
 
-async fn configure(call: AuthorizedRequest, settings: QueueSettings) -> Result<Queue, Problem> {
-    command_queue::allow_change(&call.caller, call.name())?;
-    let name: Arc<str> = call.name().into();
+async fn configure(call: AuthorizedCall, settings: QueueSettings) -> Result<Queue, Problem> {
+    command_queue::allow_change(&call.caller, call.path_parameter())?;
+    let name: Arc<str> = call.path_parameter().into();
     let configured = call.server.queue.configure(Arc::clone(&name), wire::settings_in(&settings));
     configured.await.map_err(wire::problem)?;
     find(&call.server.queue, &name)
 }
 
-async fn remove(call: AuthorizedRequest) -> Result<(), Problem> {
-    command_queue::allow_change(&call.caller, call.name())?;
-    let removed = call.server.queue.remove_queue(call.name()).await;
+async fn remove(call: AuthorizedCall) -> Result<(), Problem> {
+    command_queue::allow_change(&call.caller, call.path_parameter())?;
+    let removed = call.server.queue.remove_queue(call.path_parameter()).await;
     removed.map_err(wire::problem)?;
-    call.server.demands.forget(call.name());
+    call.server.demands.forget(call.path_parameter());
     Ok(())
 }
 
@@ -144,24 +144,24 @@ enum Switch {
     Close(bool),
 }
 
-async fn switch(call: AuthorizedRequest, switch: Switch) -> Result<Queue, Problem> {
-    command_queue::allow_change(&call.caller, call.name())?;
+async fn switch(call: AuthorizedCall, switch: Switch) -> Result<Queue, Problem> {
+    command_queue::allow_change(&call.caller, call.path_parameter())?;
     let queue = &call.server.queue;
     let switched = match switch {
-        Switch::Pause(paused) => queue.pause(call.name(), paused).await,
-        Switch::Close(closed) => queue.close_queue(call.name(), closed).await,
+        Switch::Pause(paused) => queue.pause(call.path_parameter(), paused).await,
+        Switch::Close(closed) => queue.close_queue(call.path_parameter(), closed).await,
     };
     switched.map_err(wire::problem)?;
-    find(queue, call.name())
+    find(queue, call.path_parameter())
 }
 
-async fn schedules(call: AuthorizedRequest) -> Result<ScheduleStates, Problem> {
+async fn schedules(call: AuthorizedCall) -> Result<ScheduleStates, Problem> {
     let schedules = call.server.queue.schedules();
     Ok(ScheduleStates { schedules: schedules.iter().map(wire::schedule).collect() })
 }
 
-async fn schedule(call: AuthorizedRequest, new: NewSchedule) -> Result<ScheduleState, Problem> {
-    let name = call.name();
+async fn schedule(call: AuthorizedCall, new: NewSchedule) -> Result<ScheduleState, Problem> {
+    let name = call.path_parameter();
     allow_schedule_change(&call, name)?;
     let task = tasks::accept_at(&call, new.task)?;
     let task = wire::new_task(&task);
@@ -175,28 +175,28 @@ async fn schedule(call: AuthorizedRequest, new: NewSchedule) -> Result<ScheduleS
 }
 
 /// Refuses to remove or replace a schedule of commands, unless the caller may add commands.
-fn allow_schedule_change(call: &AuthorizedRequest, schedule: &str) -> Result<(), Problem> {
+fn allow_schedule_change(call: &AuthorizedCall, schedule: &str) -> Result<(), Problem> {
     let queue = call.server.queue.look(|table| {
         table.schedules().find(|known| *known.name == *schedule).map(|known| known.queue)
     });
     queue.map_or(Ok(()), |queue| command_queue::allow_change(&call.caller, &queue))
 }
 
-async fn run_schedule(call: AuthorizedRequest) -> Result<Added, Problem> {
-    allow_schedule_change(&call, call.name())?;
-    let added = call.server.queue.run_schedule(call.name()).await;
+async fn run_schedule(call: AuthorizedCall) -> Result<Added, Problem> {
+    allow_schedule_change(&call, call.path_parameter())?;
+    let added = call.server.queue.run_schedule(call.path_parameter()).await;
     let added = added.map_err(wire::problem)?;
     Ok(Added { id: added.id.get(), is_new: added.is_new })
 }
 
-async fn pause_schedule(call: AuthorizedRequest, paused: bool) -> Result<(), Problem> {
-    allow_schedule_change(&call, call.name())?;
-    let changed = call.server.queue.pause_schedule(call.name(), paused).await;
+async fn pause_schedule(call: AuthorizedCall, paused: bool) -> Result<(), Problem> {
+    allow_schedule_change(&call, call.path_parameter())?;
+    let changed = call.server.queue.pause_schedule(call.path_parameter(), paused).await;
     changed.map_err(wire::problem)
 }
 
-async fn unschedule(call: AuthorizedRequest) -> Result<(), Problem> {
-    allow_schedule_change(&call, call.name())?;
-    let ended = call.server.queue.unschedule(call.name()).await;
+async fn unschedule(call: AuthorizedCall) -> Result<(), Problem> {
+    allow_schedule_change(&call, call.path_parameter())?;
+    let ended = call.server.queue.unschedule(call.path_parameter()).await;
     ended.map_err(wire::problem)
 }

@@ -15,7 +15,7 @@ use crate::access::tokens::Role;
 use crate::commands::command_queue;
 use crate::http::answer::split_off_rest;
 use crate::http::openapi::{text, whole_number};
-use crate::http::route::{AuthorizedRequest, Route};
+use crate::http::route::{AuthorizedCall, Route};
 use crate::wire::{self, malformed};
 use crate::worker;
 
@@ -79,7 +79,7 @@ pub(crate) fn routes() -> Vec<Route> {
             json!({ "type": "integer", "minimum": 0, "maximum": WAIT_MAX.as_millis() as u64 }),
         )
         .errors(&[ProblemKind::UnknownTask]);
-    let batch = |path, answer: fn(AuthorizedRequest, Selection) -> _, about| {
+    let batch = |path, answer: fn(AuthorizedCall, Selection) -> _, about| {
         matching(Route::with_body(Method::POST, path, Role::Submit, answer))
             .about(about)
             .errors(SELECTED)
@@ -163,7 +163,7 @@ pub(crate) fn matching(route: Route) -> Route {
 }
 
 pub(crate) async fn add(
-    call: AuthorizedRequest,
+    call: AuthorizedCall,
     submission: Submission,
 ) -> Result<AddedTasks, Problem> {
     let key = idempotency_key(&call.head.headers)?;
@@ -186,7 +186,7 @@ pub(crate) async fn add(
 }
 
 /// Checks a new task. A command that names no member is for this one.
-pub(crate) fn accept_at(call: &AuthorizedRequest, task: NewTask) -> Result<NewTask, Problem> {
+pub(crate) fn accept_at(call: &AuthorizedCall, task: NewTask) -> Result<NewTask, Problem> {
     let mut task = command_queue::accept(&call.caller, task)?;
     call.server.resolve(&mut task.queue);
     Ok(task)
@@ -244,7 +244,7 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     }
 }
 
-async fn list(call: AuthorizedRequest) -> Result<TaskPage, Problem> {
+async fn list(call: AuthorizedCall) -> Result<TaskPage, Problem> {
     let (mut tasks, mut next) = find(&call, &query(&call)?).await?;
     if !split_off_rest(&mut tasks, wire::outline_bytes).is_empty() {
         next = tasks.last().map(|task| task.id.get());
@@ -256,7 +256,7 @@ async fn list(call: AuthorizedRequest) -> Result<TaskPage, Problem> {
 
 /// A page of the tasks that match a filter, and the cursor of the next page.
 async fn find(
-    call: &AuthorizedRequest,
+    call: &AuthorizedCall,
     search: &TaskQuery,
 ) -> Result<(Vec<TaskInfo>, Option<u64>), Problem> {
     let limit = search.filter.limit.unwrap_or(LIMIT);
@@ -273,7 +273,7 @@ async fn find(
 
 /// Runs a search, which takes about 30 ms for a million tasks and would block the other requests of this thread.
 pub(crate) async fn search_off_thread<T: Send + 'static>(
-    call: &AuthorizedRequest,
+    call: &AuthorizedCall,
     search: impl FnOnce(&DurableQueue) -> Result<T, QueueError> + Send + 'static,
 ) -> Result<T, Problem> {
     let queue = call.server.queue.clone();
@@ -281,13 +281,13 @@ pub(crate) async fn search_off_thread<T: Send + 'static>(
     found.map_err(wire::unavailable)?.map_err(wire::problem)
 }
 
-pub(crate) fn query(call: &AuthorizedRequest) -> Result<TaskQuery, Problem> {
+pub(crate) fn query(call: &AuthorizedCall) -> Result<TaskQuery, Problem> {
     TaskQuery::from_query(call.query()).map_err(malformed)
 }
 
 /// Converts a query to a search. The payload of a command contains the values of its variables, so it is searched only
 /// for callers who may see them.
-pub(crate) fn permitted(call: &AuthorizedRequest, search: &TaskQuery) -> queue::Search {
+pub(crate) fn permitted(call: &AuthorizedCall, search: &TaskQuery) -> queue::Search {
     let mut filter = search.filter.clone();
     if let Some(queue) = &mut filter.queue {
         call.server.resolve(queue);
@@ -304,17 +304,17 @@ pub(crate) fn permitted(call: &AuthorizedRequest, search: &TaskQuery) -> queue::
     }
 }
 
-pub(crate) fn task_id(call: &AuthorizedRequest) -> Result<TaskId, Problem> {
-    let number = call.name().parse().map_err(|_| {
+pub(crate) fn task_id(call: &AuthorizedCall) -> Result<TaskId, Problem> {
+    let number = call.path_parameter().parse().map_err(|_| {
         Problem::new(
             ProblemKind::Malformed,
-            format!("invalid task ID {:?}; write a whole number", call.name()),
+            format!("invalid task ID {:?}; write a whole number", call.path_parameter()),
         )
     })?;
     Ok(TaskId::new(number))
 }
 
-fn look_up(call: &AuthorizedRequest, id: TaskId) -> Result<Task, Problem> {
+fn look_up(call: &AuthorizedCall, id: TaskId) -> Result<Task, Problem> {
     let now = Timestamp::from(SystemTime::now());
     let seen = call.server.queue.look(|table| Some((table.task(id)?, table.why(id, now)?)));
     let (info, why) = seen.ok_or_else(|| unknown(id))?;
@@ -331,7 +331,7 @@ pub(crate) fn unknown(id: TaskId) -> Problem {
     Problem::new(ProblemKind::UnknownTask, detail)
 }
 
-async fn show(call: AuthorizedRequest) -> Result<Task, Problem> {
+async fn show(call: AuthorizedCall) -> Result<Task, Problem> {
     let id = task_id(&call)?;
     let mut task = look_up(&call, id)?;
     if let Some(holder) = task
@@ -344,7 +344,7 @@ async fn show(call: AuthorizedRequest) -> Result<Task, Problem> {
     Ok(task)
 }
 
-async fn wait(call: AuthorizedRequest) -> Result<Task, Problem> {
+async fn wait(call: AuthorizedCall) -> Result<Task, Problem> {
     let id = task_id(&call)?;
     let timeout = timeout(call.query()).map_err(malformed)?;
     let ended = call.server.queue.wait(id);
@@ -371,10 +371,7 @@ fn timeout(query: &str) -> Result<Duration, QueryError> {
     })
 }
 
-async fn reschedule(
-    call: AuthorizedRequest,
-    request: Rescheduling,
-) -> Result<TaskAnswers, Problem> {
+async fn reschedule(call: AuthorizedCall, request: Rescheduling) -> Result<TaskAnswers, Problem> {
     let Rescheduling { tasks, filter, run_at } = request;
     change(call, Selection { tasks, filter }, BulkAction::Reschedule(run_at)).await
 }
@@ -395,7 +392,7 @@ async fn apply(
 }
 
 async fn change(
-    call: AuthorizedRequest,
+    call: AuthorizedCall,
     all: Selection,
     action: BulkAction,
 ) -> Result<TaskAnswers, Problem> {
@@ -433,10 +430,7 @@ async fn change(
 
 /// Drops the tasks that no longer match the query of the request, because they have changed since the client selected
 /// them.
-async fn still_matching(
-    call: &AuthorizedRequest,
-    ids: Vec<TaskId>,
-) -> Result<Vec<TaskId>, Problem> {
+async fn still_matching(call: &AuthorizedCall, ids: Vec<TaskId>) -> Result<Vec<TaskId>, Problem> {
     // Unknown parameters are ignored, since earlier releases accepted them here.
     let is_known =
         |pair: &&str| !matches!(TaskQuery::from_query(pair), Err(QueryError::Unknown { .. }));
@@ -449,7 +443,7 @@ async fn still_matching(
 }
 
 /// For each task, the reason why the caller may not change it.
-fn refused(call: &AuthorizedRequest, ids: &[TaskId]) -> Vec<Option<Problem>> {
+fn refused(call: &AuthorizedCall, ids: &[TaskId]) -> Vec<Option<Problem>> {
     let Err(problem) = command_queue::allow_change(&call.caller, COMMAND_QUEUE) else {
         return vec![None; ids.len()];
     };

@@ -11,7 +11,7 @@ use tripod_api::{
 
 use super::tasks;
 use crate::access::tokens::Role;
-use crate::http::route::{AuthorizedRequest, Route};
+use crate::http::route::{AuthorizedCall, Route};
 use crate::wire;
 
 /// How many tasks to list that wait for another.
@@ -28,7 +28,7 @@ pub(crate) fn routes() -> Vec<Route> {
     all.map(|route| tasks::with_task_id(route).errors(&[ProblemKind::UnknownTask])).collect()
 }
 
-async fn dependents(call: AuthorizedRequest) -> Result<Dependents, Problem> {
+async fn dependents(call: AuthorizedCall) -> Result<Dependents, Problem> {
     let id = tasks::task_id(&call)?;
     let found = call
         .server
@@ -38,7 +38,7 @@ async fn dependents(call: AuthorizedRequest) -> Result<Dependents, Problem> {
     Ok(Dependents { tasks: tasks.into_iter().map(TaskId::get).collect() })
 }
 
-async fn failures(call: AuthorizedRequest) -> Result<FailedAttempts, Problem> {
+async fn failures(call: AuthorizedCall) -> Result<FailedAttempts, Problem> {
     let id = tasks::task_id(&call)?;
     let found = call.server.queue.look(|table| table.failures(id).map(<[_]>::to_vec));
     let failures =
@@ -52,7 +52,7 @@ async fn failures(call: AuthorizedRequest) -> Result<FailedAttempts, Problem> {
     Ok(FailedAttempts { failures: failures.collect() })
 }
 
-async fn why(call: AuthorizedRequest) -> Result<Why, Problem> {
+async fn why(call: AuthorizedCall) -> Result<Why, Problem> {
     let id = tasks::task_id(&call)?;
     let now = Timestamp::from(SystemTime::now());
     let found = call.server.queue.look(|table| Some((table.task(id)?, table.why(id, now)?)));

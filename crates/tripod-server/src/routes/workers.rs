@@ -6,16 +6,17 @@ use tripod_api::{Problem, Workers};
 
 use crate::access::tokens::Role;
 use crate::demand::WORKERS_MAX;
-use crate::http::route::{AuthorizedRequest, Route};
+use crate::http::route::{AuthorizedCall, Route};
 use crate::members::transport::Topic;
 use crate::server::Server;
 
-pub(crate) fn route() -> Route {
-    Route::json(Method::GET, "/v1/workers", Role::Read, list)
-        .about("List the queues that workers have asked for tasks.")
+pub(crate) fn routes() -> Vec<Route> {
+    let route = Route::json(Method::GET, "/v1/workers", Role::Read, list)
+        .about("List the queues that workers have asked for tasks.");
+    vec![route]
 }
 
-async fn list(call: AuthorizedRequest) -> Result<Workers, Problem> {
+async fn list(call: AuthorizedCall) -> Result<Workers, Problem> {
     Ok(all(&call.server).await)
 }
 
