@@ -1,7 +1,9 @@
 //! The verbs of the program, each in a module with its options and what it prints.
 //!
-//! To add a verb, write a module with a type that derives [`clap::Args`] and a function `main`. Then name both in
-//! [`Verb`], and the verb in its group in [`crate::help`].
+//! To add a verb, write a module with a type that derives [`clap::Args`] and a function `main` that returns the exit
+//! code, and name both in [`Verb`]. A verb for the tasks of a server has an `async fn run` instead, and goes in
+//! `TaskVerb`. Then add the verb to its group in [`crate::help`]. The snapshot `it__usage__help.snap` changes: run the
+//! tests of `usage` with `INSTA_UPDATE=always`, and read the difference.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -199,7 +201,7 @@ pub(crate) fn run_front_end() -> Option<ExitCode> {
         _ => None,
     };
     let of_link = Path::new(&words.next()?).file_name().and_then(of_name);
-    // `share` stands before other commands, so it spares them the time to define all verbs.
+    // `share` wraps other commands, so it must start fast: skip building clap's definition of all verbs.
     let share = |words| tripod_share::main(Command::new("tripod share"), words);
     let main = of_link.or_else(|| {
         words

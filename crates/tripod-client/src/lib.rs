@@ -2,6 +2,9 @@
 //!
 //! A [`Client`] sends each request to one of its [`Address`]es, and tries the next when a member fails. The crate prints
 //! nothing, and knows neither options nor exit codes.
+//!
+//! `client` chooses among the `address`es, and `endpoint` sends a request to one. On top of them, `tasks` has the common
+//! requests, `events` decodes the stream of events, and `download` reads a long response. All fail with an `error`.
 #![allow(
     missing_docs,
     clippy::missing_errors_doc,

@@ -1,7 +1,7 @@
 //! Standard error and exit codes: messages to the user, and the log.
 
 use std::fmt::{self, Debug, Display};
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write};
 
 use clap::ValueEnum;
 use tracing::field::Field;
@@ -29,14 +29,14 @@ pub enum LogFormat {
 pub fn start_log(format: LogFormat, level: LevelFilter) {
     let filter = EnvFilter::builder().with_default_directive(level.into());
     let mut filter = filter.with_env_var("TRIPOD_LOG").from_env_lossy();
-    // It calls each lost message an error.
+    // openraft logs each lost message as an error, so silence it by default.
     if !filter.to_string().contains("openraft") {
         filter = filter.add_directive("openraft=off".parse().expect("it is a directive"));
     }
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(io::stderr)
-        // Reporting them would panic when standard error is closed.
+        // Reporting errors of the logger would panic when standard error is closed.
         .log_internal_errors(false)
         .with_ansi(io::stderr().is_terminal());
     match format {
@@ -53,6 +53,11 @@ fn write_field(out: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::R
     }
     let name = ::console::style(field.name()).italic().force_styling(out.has_ansi_escapes());
     write!(out, "{name}={value}")
+}
+
+/// Counts printing as done if the reader, such as `head`, has closed its end.
+pub fn ignore_broken_pipe(printed: io::Result<()>) -> io::Result<()> {
+    printed.or_else(|error| if error.kind() == ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
 }
 
 /// Prints `text` on standard error, on one line. May block; errors are ignored.

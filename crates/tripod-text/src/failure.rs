@@ -1,7 +1,7 @@
 //! How a verb fails: with an error, a hint and an exit code.
 //!
-//! The layers below the verbs return typed errors that say what has happened, and name no option. The verb knows what
-//! its user can do about it, and adds that as a hint.
+//! The layers below the verbs return typed errors that say what has happened. The verb adds what its user can do about
+//! it as a hint. Some errors, such as those of the server's start, name an option themselves.
 
 use std::error::Error;
 use std::fmt;

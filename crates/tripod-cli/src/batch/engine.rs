@@ -21,6 +21,7 @@ use tripod_runner::CommandError;
 use tripod_runner::command::Outcome;
 use tripod_runner::signals::Signals;
 use tripod_runner::{Limits, NoResult, RetryReason, Runner, Setup};
+use tripod_text::console::ignore_broken_pipe;
 use tripod_text::printable;
 
 use crate::batch::EXIT_FAILED;
@@ -654,9 +655,7 @@ impl Engine<'_> {
         let mut exit_code = self.stopping.exit_code(&self.statistics.counts);
         let summary =
             self.statistics.summary(&self.runner, self.stopping.is_interrupted, exit_code);
-        if let Err(error) = self.reporter.finish(&summary)
-            && error.kind() != io::ErrorKind::BrokenPipe
-        {
+        if let Err(error) = ignore_broken_pipe(self.reporter.finish(&summary)) {
             self.stderr.line(format!("tripod: cannot write results: {error}"));
             exit_code = exit_code.max(EXIT_FAILED);
         }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Command};
 use clap_complete::Shell;
-use tripod_text::console::say;
+use tripod_text::console::{ignore_broken_pipe, say};
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -20,16 +20,13 @@ pub(crate) struct CompletionsArgs {
     shell: Shell,
 }
 
-/// Runs the verb and returns its exit code.
 pub(crate) fn main(args: &CompletionsArgs, mut definition: Command) -> ExitCode {
     // The generator panics if it cannot write, so do not pass it standard output.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut definition, "tripod", &mut script);
-    match io::stdout().write_all(&script) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            say(format_args!("cannot write the script: {error}"));
-            ExitCode::FAILURE
-        }
-        _ => ExitCode::SUCCESS,
+    if let Err(error) = ignore_broken_pipe(io::stdout().write_all(&script)) {
+        say(format_args!("cannot write the script: {error}"));
+        return ExitCode::FAILURE;
     }
+    ExitCode::SUCCESS
 }

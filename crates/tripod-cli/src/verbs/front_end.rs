@@ -14,6 +14,7 @@ use std::sync::Arc;
 use clap::{Args, Command, FromArgMatches};
 use tripod_machine::estimates::Kind;
 use tripod_os::process;
+use tripod_text::console::ignore_broken_pipe;
 use tripod_text::failure::Failure;
 
 use crate::batch::engine::FrontEnd;
@@ -117,8 +118,6 @@ pub(crate) fn open_terminal() -> io::Result<File> {
 
 /// Prints the answer to an option such as `--version`.
 pub(crate) fn answer(text: impl std::fmt::Display) -> ExitCode {
-    match writeln!(io::stdout(), "{text}") {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => ExitCode::FAILURE,
-        _ => ExitCode::SUCCESS,
-    }
+    let printed = ignore_broken_pipe(writeln!(io::stdout(), "{text}"));
+    if printed.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

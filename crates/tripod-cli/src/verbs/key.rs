@@ -123,7 +123,6 @@ impl KeyError {
     }
 }
 
-/// Runs `tripod key` and returns its exit code.
 pub(crate) fn main(args: &KeyArgs) -> ExitCode {
     match run(&args.verb, &args.own) {
         Err(KeyError::Output(error)) if error.kind() == ErrorKind::BrokenPipe => ExitCode::SUCCESS,

@@ -14,7 +14,6 @@ pub(crate) struct ManArgs {
     directory: PathBuf,
 }
 
-/// Runs the verb and returns its exit code.
 pub(crate) fn main(args: &ManArgs, definition: Command) -> ExitCode {
     let directory = &args.directory;
     match fs::create_dir_all(directory)

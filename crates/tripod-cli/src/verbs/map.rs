@@ -33,7 +33,6 @@ enum MapError {
     StdinTwice { count: usize },
 }
 
-/// Runs the verb and returns its exit code.
 pub(crate) fn main(args: MapArgs) -> ExitCode {
     map(args).unwrap_or_else(Failure::report_lines)
 }

@@ -44,7 +44,6 @@ pub(crate) struct OpenArgs {
     own: OwnKeys,
 }
 
-/// Runs `tripod open` and returns its exit code.
 pub(crate) fn main(args: &OpenArgs) -> ExitCode {
     let Err(refusal) = open(args) else { return ExitCode::SUCCESS };
     match refusal {

@@ -94,7 +94,6 @@ const WRONG: [(&str, Discipline, Forecasts); 3] = [
     ("all the same", Discipline::Adaptive, Forecasts::Constant),
 ];
 
-/// Runs the verb and returns its exit code.
 pub(crate) fn main(args: &ReplayArgs) -> ExitCode {
     match replay(args) {
         Ok(()) => ExitCode::SUCCESS,

@@ -10,7 +10,7 @@ use std::{env, io};
 
 use clap::Args;
 use tripod_runner::Limits;
-use tripod_text::console::say;
+use tripod_text::console::{ignore_broken_pipe, say};
 use tripod_text::failure::Failure;
 use tripod_text::printable::one_line;
 
@@ -74,7 +74,6 @@ enum RunError {
     List(io::Error),
 }
 
-/// Runs the verb and returns its exit code.
 pub(crate) fn main(args: RunArgs) -> ExitCode {
     run(args).unwrap_or_else(Failure::report_lines)
 }
@@ -94,12 +93,9 @@ fn run(args: RunArgs) -> Result<ExitCode, Failure> {
     let tasks = TaskList::parse(&file, &args.vars, defaults, launch.limits, &launch.ledger)
         .map_err(Failure::usage)?;
     if args.words.is_empty() && names.is_empty() {
-        return match list(&tasks.descriptions()) {
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-                Err(Failure::usage(RunError::List(error)))
-            }
-            _ => Ok(ExitCode::SUCCESS),
-        };
+        let listed = ignore_broken_pipe(list(&tasks.descriptions()));
+        listed.map_err(|error| Failure::usage(RunError::List(error)))?;
+        return Ok(ExitCode::SUCCESS);
     }
     let shell = launch.args.shell.clone().unwrap_or_default();
     let records = RecordStore::of(&file.path, launch.args.logs);

@@ -75,7 +75,6 @@ pub(super) enum FileError {
     Terminal,
 }
 
-/// Runs `tripod seal` and returns its exit code.
 pub(crate) fn main(args: &SealArgs) -> ExitCode {
     match seal(args) {
         Ok(()) => ExitCode::SUCCESS,

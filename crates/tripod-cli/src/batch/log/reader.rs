@@ -119,11 +119,11 @@ pub(crate) struct LoggedAttempt {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AttemptEnd {
     Succeeded,
-    /// It has failed, and was not run again.
+    /// The command has failed, and was not run again.
     Failed,
-    /// It has failed, and was run again.
+    /// The command has failed, and was run again.
     Retried,
-    /// It was killed for memory, and rerun with more.
+    /// The command was killed for memory, and rerun with more.
     StoppedForMemory,
     /// The run ended or was killed before the command did, or is still running.
     Unfinished,

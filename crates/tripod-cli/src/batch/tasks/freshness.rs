@@ -54,11 +54,11 @@ pub(crate) struct Recipe {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tracking {
-    /// It has a record, and is skipped when it is up to date.
+    /// The task has a record, and is skipped when it is up to date.
     Recorded,
-    /// It is never up to date, but has a fingerprint for the tasks that depend on it.
+    /// The task is never up to date, but has a fingerprint for the tasks that depend on it.
     Transparent,
-    /// It may read any file, so it has no fingerprint.
+    /// The task may read any file, so it has no fingerprint.
     Opaque,
 }
 

@@ -26,13 +26,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
 /// What shows that a service is ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Readiness {
-    /// It has started.
+    /// The service has started.
     Started,
     /// This script succeeds.
     Command(OsString),
     /// This port of the local machine accepts connections.
     Port(u16),
-    /// It has printed this text, which is not empty.
+    /// The service has printed this text, which is not empty.
     Output(String),
 }
 

@@ -52,9 +52,9 @@ pub(crate) enum ServicePhase {
     Idle,
     Starting,
     Ready,
-    /// It is being stopped because it did not get ready, with the reason.
+    /// The service is being stopped because it did not get ready, with the reason.
     Unready(String),
-    /// It is being stopped because nothing needs it any more.
+    /// The service is being stopped because nothing needs it any more.
     Retiring,
 }
 

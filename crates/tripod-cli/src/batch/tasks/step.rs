@@ -15,7 +15,7 @@ pub(crate) type Steps = VecDeque<Step>;
 pub(crate) enum Step {
     /// Its dependencies are done: find out whether it has to run.
     Release(Job),
-    /// It has to run: start its services.
+    /// The task has to run: start its services.
     Admit(Job),
     /// Its services are ready: let it start.
     Queue(Job),

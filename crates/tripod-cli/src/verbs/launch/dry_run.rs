@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
-use tripod_text::console::say;
+use tripod_text::console::{ignore_broken_pipe, say};
 use tripod_text::printable::{self, one_line};
 
 use crate::batch::EXIT_FAILED;
@@ -14,10 +14,8 @@ use crate::batch::tasks::{NamedTask, Work, index_of};
 
 /// Prints each command as a person would type it. On a terminal, hidden characters are escaped.
 pub(super) fn main(work: &Work, source: Source) -> ExitCode {
-    match print_commands(work, source) {
+    match ignore_broken_pipe(print_commands(work, source)) {
         Ok(()) => ExitCode::SUCCESS,
-        // The reader has closed its end, such as `head`.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => {
             say(error);
             ExitCode::from(EXIT_FAILED)

@@ -19,7 +19,7 @@ pub(crate) fn advice(command: &[OsString]) -> Advice {
 
 /// A warning about a word that GNU parallel would give to a shell as an operator.
 pub(crate) fn operator_as_word(command: &[OsString]) -> Option<String> {
-    // It ends the command that `find` runs.
+    // A `;` is no operator if it ends the command that `find` runs.
     let is_for_find = |word: &OsString| {
         word == ";"
             && command.iter().any(|word| {
