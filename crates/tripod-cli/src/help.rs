@@ -35,7 +35,6 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Set up", &["config", "completions"]),
 ];
 
-/// Lists the verbs of `definition` in groups.
 pub(crate) fn with_groups(definition: Command) -> Command {
     let template = template(&definition);
     definition.help_template(StyledStr::from(template))

@@ -67,8 +67,7 @@ impl Cli {
             for warning in settings::misspelt(&options) {
                 say(warning);
             }
-            // After the names of the program and the verb, so that the options of the user override
-            // them.
+            // After the names of the program and the verb, so that the options of the user override them.
             words.splice(2..2, flags);
             matches = Self::definition().get_matches_from(words);
         }

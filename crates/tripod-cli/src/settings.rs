@@ -2,8 +2,7 @@
 //! file.
 //!
 //! Each setting is converted to its flag and inserted before those of the command line, where the
-//! last one counts. So names, values and defaults are defined once, in `map`. Options under
-//! [`HEADING`] can be set.
+//! last one counts. So names, values and defaults are defined once, in `map`. Options under [`HEADING`] can be set.
 
 use std::env;
 use std::ffi::OsString;

@@ -104,7 +104,6 @@ impl Client {
         self.exchange(Method::GET, path, Bytes::new()).await
     }
 
-    /// Sends a POST request, and returns the response.
     pub async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -124,7 +123,6 @@ impl Client {
         }
     }
 
-    /// Sends a PUT request, and returns the response.
     pub async fn put<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -138,7 +136,6 @@ impl Client {
         self.begin(Method::POST, path).await.map(drop)
     }
 
-    /// Sends a DELETE request.
     pub async fn delete(&self, path: &str) -> Result<(), ClientError> {
         self.begin(Method::DELETE, path).await.map(drop)
     }

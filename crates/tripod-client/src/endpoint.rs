@@ -27,7 +27,6 @@ use crate::address::Address;
 /// The time limit of a probe, including the time to connect.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The certificates that the system trusts: Debian and Alpine, Fedora, SUSE.

@@ -133,8 +133,7 @@ impl Caller {
         }
     }
 
-    /// The owner of the leases that this caller takes; empty without a token, since such callers
-    /// cannot be told apart.
+    /// The owner of the leases that this caller takes; empty without a token, since such callers cannot be told apart.
     ///
     /// The value is derived from the name of the token, so that a new token of the same name can replace
     /// it while a worker has tasks.

@@ -2,8 +2,7 @@
 //!
 //! [`CommandThread`] lives as long as the server and accepts commands at any time. A command starts when
 //! the budget and the system have room for it. If it exceeds its memory, it is killed and rerun
-//! with more, without using up an attempt. Its output goes to files that can be read while it runs
-//! ([`output_log`]).
+//! with more, without using up an attempt. Its output goes to files that can be read while it runs ([`output_log`]).
 //!
 //! The work is done by a separate thread ([`driver`]), so neither requests nor a slow disk delay
 //! memory monitoring. It owns all child processes: it must be in the runner process of
@@ -171,8 +170,7 @@ struct Load {
 impl CommandThread {
     /// Starts the thread that runs commands.
     ///
-    /// The thread keeps a copy of each file descriptor that is open now, so call this before there
-    /// are connections.
+    /// The thread keeps a copy of each file descriptor that is open now, so call this before there are connections.
     pub fn start(settings: CommandSettings) -> io::Result<Self> {
         private::create_folders(&settings.folder)?;
         let (requests, receiver) = mpsc::unbounded_channel();
@@ -231,8 +229,7 @@ impl CommandThread {
     /// Starts no more commands, waits up to `patience` for the running ones, and then stops the
     /// rest. Returns the stopped ones once no process is left.
     ///
-    /// The future of each command completes as well. A second call can shorten the patience of the
-    /// first.
+    /// The future of each command completes as well. A second call can shorten the patience of the first.
     pub async fn stop(&self, patience: Duration) -> Vec<TaskAttempt> {
         let (reply, stopped) = oneshot::channel();
         let _ = self.requests.send(DriverRequest::Stop(patience, reply));

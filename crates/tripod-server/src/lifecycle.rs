@@ -50,7 +50,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long running commands may take when the server stops, and the time between SIGTERM and
 /// SIGKILL. Stopped commands run again after the next start.
-const COMMAND_PATIENCE: Duration = Duration::from_secs(3);
+const COMMAND_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const COMMAND_GRACE: Duration = Duration::from_secs(5);
 
 /// How long a member waits for its queues of commands before it serves clients anyway.
@@ -72,8 +72,7 @@ pub fn run(
     let closed = directory::close(&options.directory);
     let note = DirectoryNote { directory: &options.directory, closed };
     let last = directory::last_server(&options.directory);
-    // Before the address is bound, so that a second server on the same directory reports that
-    // conflict first.
+    // Before the address is bound, so that a second server on the same directory reports that conflict first.
     joining::join(options)?;
     let secret = options.member.secret_file.as_deref().map(Secret::read).transpose()?;
     if !joining::form(options, secret.as_ref(), &signals)? {
@@ -112,8 +111,7 @@ struct Opened {
     metrics: MetricsCollector,
 }
 
-/// Opens the queue in a directory. A server that was just killed may still hold the lock for a
-/// moment.
+/// Opens the queue in a directory. A server that was just killed may still hold the lock for a moment.
 fn open_queue(options: &Options) -> Result<Opened, ServeError> {
     let directory = &options.directory;
     let start = Instant::now();
@@ -186,8 +184,7 @@ async fn serve(
     tokio::select! {
         () = stop(&server, all_closed) => {}
         // Acknowledged changes are already on disk, and the supervisor kills the running commands,
-        // so only the next start takes longer. If the supervisor is dead, nothing else ends this
-        // process.
+        // so only the next start takes longer. If the supervisor is dead, nothing else ends this process.
         Some(signal) = wait_for_end(&mut signals) => std::process::exit(128 + signal),
     }
     socket.remove();
@@ -234,8 +231,7 @@ fn create_server(
     })
 }
 
-/// Starts the listeners and the worker. The returned receiver closes when all connections and
-/// commands have ended.
+/// Starts the listeners and the worker. The returned receiver closes when all connections and commands have ended.
 async fn start(
     server: &Arc<Server>,
     routes: &[Arc<Route>],
@@ -282,7 +278,7 @@ async fn follow_tokens(server: Arc<Server>) {
 async fn stop(server: &Server, mut all_closed: mpsc::Receiver<Infallible>) {
     server.is_stopping.send_replace(true);
     let closed = tokio::time::timeout(DRAIN_TIMEOUT, all_closed.recv());
-    if tokio::join!(closed, server.commands.stop(COMMAND_PATIENCE)).0.is_err() {
+    if tokio::join!(closed, server.commands.stop(COMMAND_DRAIN_TIMEOUT)).0.is_err() {
         tracing::warn!("some requests were not answered in time");
     }
     server.queue.close().await;

@@ -16,8 +16,7 @@ use crate::access::tokens::Role;
 /// The maximum size of requests and responses that are not counted.
 pub(crate) const SMALL_BYTES: usize = 64 << 10;
 
-/// How many copies of a body are in memory until the response: the text, the parsed values, and the
-/// log entry.
+/// How many copies of a body are in memory until the response: the text, the parsed values, and the log entry.
 pub(crate) const COPIES: usize = 3;
 
 /// How long a request waits for memory.

@@ -30,10 +30,8 @@ async fn test_write(queue: &DurableQueue) -> Result<(), QueueError> {
     unless_refused(queue.progress(nothing, [0; SMALL_TASK_BYTES], Duration::ZERO).await)
 }
 
-/// Checks whether the writer of the queue is running.
 pub(crate) async fn check_writer(queue: &DurableQueue) -> Result<(), QueueError> {
-    // No queue has this name. The refusal shows that the writer is running, and adds no entry to
-    // the log.
+    // No queue has this name. The refusal shows that the writer is running, and adds no entry to the log.
     let nothing = LeaseRequest::new([""], "", Duration::ZERO);
     unless_refused(queue.try_lease(&nothing).await)
 }

@@ -166,8 +166,7 @@ pub(crate) fn lease(lease: &queue::Lease) -> Lease {
     }
 }
 
-/// Payloads that were sent through this API are JSON, but another program may have written others
-/// to the directory.
+/// Payloads that were sent through this API are JSON, but another program may have written others to the directory.
 fn json(bytes: &[u8]) -> Option<Box<RawValue>> {
     let Ok(text) = std::str::from_utf8(bytes) else {
         let bytes = serde_json::json!({ "base64": STANDARD.encode(bytes) });

@@ -363,8 +363,7 @@ async fn record_end(server: &Server, claim: Claim, end: &CommandEnd) -> Result<(
     }
 }
 
-/// Stops commands as soon as their tasks are cancelled. Commands that it misses are stopped at the
-/// next heartbeat.
+/// Stops commands as soon as their tasks are cancelled. Commands that it misses are stopped at the next heartbeat.
 async fn stop_cancelled(server: Arc<Server>) {
     let mut changes = server.queue.changes();
     loop {

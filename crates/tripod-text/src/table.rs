@@ -67,7 +67,6 @@ impl<const N: usize> Table<N> {
         Self { widths, width_max }
     }
 
-    /// Writes a line.
     pub fn write_row(&self, out: &mut dyn Write, row: &[Cell; N]) -> io::Result<()> {
         let mut left = self.width_max;
         for (index, (cell, width)) in row.iter().zip(self.widths).enumerate() {

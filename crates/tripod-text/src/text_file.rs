@@ -60,8 +60,7 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, TextFileError> {
     if text.trim_start().starts_with("```") { Err(TextFileError::Fenced) } else { Ok(text) }
 }
 
-/// Like [`decode`], for files whose comments may have any encoding: bytes that are not UTF-8 become
-/// U+FFFD.
+/// Like [`decode`], for files whose comments may have any encoding: bytes that are not UTF-8 become U+FFFD.
 pub fn decode_lossy(bytes: &[u8]) -> String {
     let text = match bytes {
         [0xff, 0xfe, text @ ..] => String::from_utf16_lossy(&units(text, u16::from_le_bytes)),

@@ -359,8 +359,7 @@ impl ArgumentReader {
                 }
                 Err(error) => return (batch, Err(error)),
             }
-            // The buffer may end within an argument, and reading that would wait; send the complete
-            // ones first.
+            // The buffer may end within an argument, and reading that would wait; send the complete ones first.
             if batch.len() == BATCH_LEN_MAX
                 || batch_bytes >= batch_bytes_enough
                 || (self.source.rows.may_wait() && !self.groups.is_ready())

@@ -14,8 +14,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// `of_user` may have.
 ///
 /// # Errors
-/// [`SettingsError`] if the file cannot be read, is not valid TOML, or has a list or table as a
-/// value.
+/// [`SettingsError`] if the file cannot be read, is not valid TOML, or has a list or table as a value.
 pub(super) fn read(path: &Path, of_user: bool) -> Result<Vec<Setting>, SettingsError> {
     let text = text_file::read(path, FILE_BYTES_MAX)
         .map_err(|error| SettingsError::Read { path: path.to_owned(), error })?;

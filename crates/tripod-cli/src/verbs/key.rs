@@ -241,8 +241,7 @@ impl OwnKeys {
                 KeyError::Write { path, error }
             })?;
         }
-        // With `--keys /dev/stdout > FILE`, the shell has created the file, and other users may be
-        // able to read it.
+        // With `--keys /dev/stdout > FILE`, the shell has created the file, and other users may be able to read it.
         match path.metadata() {
             Ok(existing) if existing.is_file() => Err(KeyError::Taken { path }),
             _ => NewKeyFile::create(&path),

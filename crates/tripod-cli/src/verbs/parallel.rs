@@ -172,7 +172,6 @@ fn jobs(given: &GivenOptions) -> Result<NonZeroUsize, OptionError> {
     Ok(NonZeroUsize::new(jobs.unwrap_or(usual)).unwrap_or(JOBS_MAX))
 }
 
-/// Prints the commands for `--dry-run`.
 fn print_commands(mut composer: Composer) -> io::Result<ExitCode> {
     let mut out = BufWriter::new(io::stdout().lock());
     let mut running = VecDeque::new();

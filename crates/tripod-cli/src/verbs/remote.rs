@@ -119,7 +119,6 @@ pub(super) fn print(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io:
     out.flush()
 }
 
-/// Prints a value as JSON, on one line.
 pub(super) fn print_json(value: &impl Serialize) -> io::Result<()> {
     print(|out| write_json(out, value))
 }

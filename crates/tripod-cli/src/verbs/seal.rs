@@ -1,7 +1,6 @@
 //! `tripod seal`: encrypts a file for its recipients. [`tripod open`](super::open) shares its way to open files.
 //!
-//! Files are processed in chunks of 64 KiB, within a memory budget of 1 MiB, so they can have any
-//! length.
+//! Files are processed in chunks of 64 KiB, within a memory budget of 1 MiB, so they can have any length.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};

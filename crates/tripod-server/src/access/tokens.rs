@@ -1,6 +1,5 @@
 //! The access tokens of a server and their roles, in `tokens.json` in its directory. Only hashes
-//! are stored. A token is `tripod_` and 32 random bytes; they and the hash are written in base64url
-//! without padding.
+//! are stored. A token is `tripod_` and 32 random bytes; they and the hash are written in base64url without padding.
 //!
 //! `tripod token` writes the file, and a running server reads it again when it has changed
 //! ([`current`]). A cluster keeps the same text in its log ([`cluster`]).
@@ -205,8 +204,7 @@ fn read(path: &Path) -> Result<Option<TokenSet>, TokenError> {
         file => file.map_err(failed)?,
     };
     let metadata = file.metadata().map_err(failed)?;
-    // A user who can write this file can run commands as the server. The owner of the directory can
-    // do so anyway.
+    // A user who can write this file can run commands as the server. The owner of the directory can do so anyway.
     let directory = path.parent().unwrap_or(path).metadata().map_err(failed)?;
     if !private::is_own(&metadata) && ![0, directory.uid()].contains(&metadata.uid()) {
         return Err(TokenError::Foreign { path: path.to_owned() });

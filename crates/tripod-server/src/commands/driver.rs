@@ -307,8 +307,7 @@ impl Driver {
         for number in std::mem::take(&mut self.waiting) {
             self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted));
         }
-        // The scheduler would return the commands that have not started only after all running ones
-        // have ended.
+        // The scheduler would return the commands that have not started only after all running ones have ended.
         let running = self.runner.monitor().running();
         let has_started = |number| running.iter().any(|command| command.number == number);
         for number in self.pending.keys().copied().filter(|number| !has_started(*number)) {
@@ -316,7 +315,6 @@ impl Driver {
         }
     }
 
-    /// Stops the running commands.
     fn stop_running(&mut self) {
         if let Some(stopping) = &mut self.stopping {
             stopping.due = None;

@@ -55,8 +55,7 @@ impl OutputLog {
     /// Discards the output of an earlier run of the attempt.
     pub(super) fn begin(paths: Vec<PathBuf>, bytes_max: u64) -> Self {
         for path in &paths {
-            // Truncate the file instead of removing it, so that its readers notice. It seldom
-            // exists.
+            // Truncate the file instead of removing it, so that its readers notice. It seldom exists.
             let _ = File::options().write(true).truncate(true).open(path);
         }
         let outputs =

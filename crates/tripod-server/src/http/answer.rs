@@ -10,8 +10,7 @@ use tripod_api::Problem;
 use crate::memory::{SMALL_BYTES, busy};
 use crate::wire::unavailable;
 
-/// The approximate maximum length of a list in a response. Clients get the rest with further
-/// requests.
+/// The approximate maximum length of a list in a response. Clients get the rest with further requests.
 const LIST_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) const JSON: &str = "application/json";
@@ -41,8 +40,7 @@ pub(crate) fn json(
     let bytes = serde_json::to_vec(value)
         .map_err(|error| unavailable(format_args!("cannot serialize the response: {error}")))?;
     let body = if bytes.len() > SMALL_BYTES {
-        // There is no await since the text was created, so each thread has at most one that is
-        // not counted.
+        // There is no await since the text was created, so each thread has at most one that is not counted.
         let memory = match budget.try_reserve(bytes.capacity() as u64) {
             Err(_) if !has_changed => return Err(busy()),
             memory => memory.ok(),

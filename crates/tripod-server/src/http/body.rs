@@ -1,7 +1,6 @@
 //! Reads and parses the JSON body of a request.
 //!
-//! The server reads the beginning of a large body, then reserves [memory](crate::memory) before it
-//! reads the rest.
+//! The server reads the beginning of a large body, then reserves [memory](crate::memory) before it reads the rest.
 
 use std::time::Duration;
 
@@ -24,12 +23,10 @@ const GRACE: Duration = Duration::from_secs(30);
 /// The minimum speed of a body: 32 kbit/s.
 const BYTES_PER_S_MIN: u32 = 4 << 10;
 
-/// The maximum time for a whole body, since a large one occupies memory. The largest body needs 256
-/// kbit/s.
+/// The maximum time for a whole body, since a large one occupies memory. The largest body needs 256 kbit/s.
 const BODY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Parses a body as a `T`. Also returns the reservation of its memory, which a small body does not
-/// need.
+/// Parses a body as a `T`. Also returns the reservation of its memory, which a small body does not need.
 pub(crate) async fn read<T: DeserializeOwned>(
     headers: &HeaderMap,
     body: Body,
@@ -89,8 +86,7 @@ impl Deadline {
         Self { grace, next_part: now + grace, whole_body: now + BODY_TIMEOUT }
     }
 
-    /// Extends the deadline after `bytes` have arrived, but at most to the end of the grace period
-    /// from now.
+    /// Extends the deadline after `bytes` have arrived, but at most to the end of the grace period from now.
     fn extend(&mut self, now: Instant, bytes: usize) {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let earned = Duration::from_secs(1) * bytes / BYTES_PER_S_MIN;
@@ -124,8 +120,7 @@ async fn collect(
             return Err(too_large(bytes_max));
         }
         deadline.extend(Instant::now(), part.len());
-        // Reserve only after a part has arrived, so that a client cannot occupy memory by
-        // announcing a length.
+        // Reserve only after a part has arrived, so that a client cannot occupy memory by announcing a length.
         if COPIES * len > SMALL_BYTES && memory.is_none() {
             memory = Some(reserve(COPIES * length, budget).await?);
             bytes.reserve_exact(length.saturating_sub(bytes.len()));
@@ -171,8 +166,7 @@ mod tests {
     use crate::access::tokens::Role;
     use crate::memory::BodyBudgets;
 
-    /// How many seconds, of at most `seconds`, a client can send `bytes` per second before it times
-    /// out.
+    /// How many seconds, of at most `seconds`, a client can send `bytes` per second before it times out.
     fn seconds_until_timeout(bytes: usize, seconds: u64) -> u64 {
         let start = Instant::now();
         let mut deadline = Deadline::new(start, GRACE);

@@ -125,7 +125,6 @@ impl SchemaLimits {
             })
     }
 
-    /// Whether there is any limit.
     pub(crate) fn is_any(&self) -> bool {
         self.least_len.min(self.least_text) < usize::MAX
     }

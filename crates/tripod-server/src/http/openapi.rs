@@ -40,8 +40,7 @@ pub(crate) fn document<'a>(routes: impl Iterator<Item = &'a Route>) -> Value {
 }
 
 /// Replaces `maxItems` by an extension. Version 0.1.0 does not state these limits, and clients that
-/// are generated from this document must not refuse lists that the server accepted from them
-/// before.
+/// are generated from this document must not refuse lists that the server accepted from them before.
 fn extend_lists(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -55,7 +54,6 @@ fn extend_lists(value: &mut Value) {
     }
 }
 
-/// Reads the limits of a body from its schema.
 pub(crate) fn limits(schema: MakeSchema) -> SchemaLimits {
     let mut generator = generator();
     let schema = schema(&mut generator).to_value();
@@ -81,8 +79,7 @@ fn generator() -> SchemaGenerator {
 }
 
 /// States the names in a `oneOf` as `enum`, since clients of `openapi-python-client` accept only the
-/// first of several `const`. If there are only names, they become one list, and their descriptions
-/// part of its own.
+/// first of several `const`. If there are only names, they become one list, and their descriptions part of its own.
 fn enumerate(schema: &mut Schema) {
     let Some(Value::Array(forms)) = schema.get_mut("oneOf") else { return };
     let names: Option<Vec<_>> = forms.iter().map(|form| form.get("const").cloned()).collect();
@@ -170,7 +167,6 @@ pub(crate) fn whole_number() -> Value {
     json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX })
 }
 
-/// The schema of a parameter that is a text.
 pub(crate) fn text(chars_max: usize) -> Value {
     json!({ "type": "string", "maxLength": chars_max })
 }

@@ -8,7 +8,6 @@ use tripod_api::{Problem, ProblemKind, RawValue};
 /// How much text to quote before an error, and of a value in place of a name.
 const CONTEXT_BYTES: usize = 40;
 
-/// Parses `text` as a `T`.
 pub(crate) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, Problem> {
     serde_json::from_slice(text).map_err(|error| {
         let (line, end) = position(&error, text);

@@ -206,8 +206,8 @@ impl Route {
         Self { is_abortable: true, ..self }
     }
 
-    /// Declares that the route reads no replicated state. By default, a route below `/v1/` that needs a token fails
-    /// when the cluster has no majority.
+    /// Declares that the route works without a majority, as every route should that reads no replicated state. By
+    /// default, a route below `/v1/` that needs a token asks the majority first.
     pub(crate) fn local(self) -> Self {
         Self { is_local: true, ..self }
     }

@@ -134,7 +134,6 @@ pub(super) struct ConnectionContext {
 }
 
 impl ConnectionContext {
-    /// Accepts connections from the socket until the server stops.
     pub(super) async fn accept_at_socket(self, listener: UnixListener) {
         while let Some(accepted) = self.server.unless_stopping(listener.accept()).await {
             match accepted {
@@ -171,8 +170,7 @@ impl ConnectionContext {
         }
     }
 
-    /// Answers the requests of a connection. When the server stops, the current request is still
-    /// answered.
+    /// Answers the requests of a connection. When the server stops, the current request is still answered.
     async fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin) {
         let handler = self.handler;
         let service = service_fn(move |request| {

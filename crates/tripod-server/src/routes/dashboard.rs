@@ -22,7 +22,6 @@ use crate::http::answer::BYTES;
 use crate::http::route::{AuthorizedCall, Route};
 use crate::wire::{self, unavailable};
 
-/// How many errors to list.
 const ERRORS_MAX: usize = 20;
 
 /// The most waiting commands for which the time of completion is estimated.

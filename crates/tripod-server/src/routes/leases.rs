@@ -245,8 +245,7 @@ mod tests {
             [Some(7), Some(8), None].map(|caller| counts(claim, caller)),
             [true, false, false]
         );
-        // A guess of the next lease is refused, even if that lease begins before the queue gets the
-        // claim.
+        // A guess of the next lease is refused, even if that lease begins before the queue gets the claim.
         for guess in [
             Claim { token: claim.token + 1, ..claim },
             Claim { task: TaskId::new(id.get() + 1), ..claim },

@@ -246,8 +246,7 @@ pub(crate) async fn answer(server: &Server, question: &[u8]) -> io::Result<Vec<u
     Ok([&from.to_le_bytes()[..], &part].concat())
 }
 
-/// Reads the next part of the first of `files` that exists, and advances `from`; empty at the end
-/// of the file.
+/// Reads the next part of the first of `files` that exists, and advances `from`; empty at the end of the file.
 fn read(files: &[PathBuf], from: &mut u64) -> io::Result<Vec<u8>> {
     let file = files.iter().map(File::open).find(|opened| !is_missing(opened));
     let Some(file) = file.transpose()? else { return Ok(Vec::new()) };

@@ -9,7 +9,6 @@ use crate::access::tokens::Role;
 use crate::http::route::{AuthorizedCall, Route};
 use crate::memory;
 
-/// How many tasks to list.
 const TASKS_MAX: usize = 1_000_000;
 
 /// The approximate length of an ID in the response.

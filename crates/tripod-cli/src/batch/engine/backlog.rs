@@ -65,7 +65,6 @@ impl Backlog {
         self.len() == 0
     }
 
-    /// Adds a new command.
     pub(crate) fn add(&mut self, job: Job) {
         let urgency = match &job.need.expected {
             _ if self.order == Order::OneByOne => job.options.priority as u64,

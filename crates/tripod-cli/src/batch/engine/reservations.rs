@@ -44,7 +44,6 @@ impl Reservations {
         self.services.remove(&number);
     }
 
-    /// The numbers of the submitted commands.
     pub(super) fn numbers(&self) -> impl Iterator<Item = u64> {
         self.submitted.keys().copied()
     }

@@ -4,8 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 
 /// Shuffles `items`, differently each time.
 ///
-/// Fisher and Yates, with a small generator (Marsaglia's xorshift) that the hash keys of the
-/// standard library seed.
+/// Fisher and Yates, with a small generator (Marsaglia's xorshift) that the hash keys of the standard library seed.
 pub(crate) fn shuffle<T>(items: &mut [T]) {
     let mut state = RandomState::new().hash_one(items.len()) | 1;
     for last in (1..items.len()).rev() {

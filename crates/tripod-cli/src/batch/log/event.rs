@@ -16,7 +16,6 @@ use super::change::Change;
 use super::output::KeptOutput;
 use crate::batch::output::{Skip, Summary};
 
-/// The version of the run log.
 pub(crate) const VERSION: u32 = 2;
 
 /// A line of the log: an event and its time.
@@ -205,7 +204,6 @@ impl RunBegan {
         }
     }
 
-    /// The words of the template.
     pub(crate) fn words(&self) -> Option<Vec<OsString>> {
         match (&self.command, &self.command_base64) {
             (Some(words), _) => Some(words.iter().map(OsString::from).collect()),

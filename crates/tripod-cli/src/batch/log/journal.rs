@@ -230,8 +230,7 @@ impl Journal {
         kept.await.expect("writing does not panic, and the runtime ends after it")
     }
 
-    /// Records the end of an attempt of a command that will run again, in this run or after a
-    /// resume.
+    /// Records the end of an attempt of a command that will run again, in this run or after a resume.
     pub(crate) fn ended(&self, attempt: AttemptId, finished: &Finished) {
         let Some(log) = &self.log else { return };
         log.writer.add(Event::Ended(log.ended(attempt, finished, false)));

@@ -115,7 +115,6 @@ pub(crate) fn latest_begun() -> Option<u64> {
     numbers().into_iter().rev().find(has_begun)
 }
 
-/// The numbers of the runs in `runs`.
 pub(crate) fn numbers_in(runs: &Path) -> impl Iterator<Item = u64> + use<> {
     let entries = fs::read_dir(runs).into_iter().flatten().flatten();
     entries.filter_map(|entry| number_of(&entry.file_name()))
@@ -155,7 +154,6 @@ pub(crate) fn is_output(name: &str) -> bool {
     number.bytes().all(|byte| byte.is_ascii_digit()) && STREAMS.contains(&stream)
 }
 
-/// The name of the directory for output.
 pub(crate) const OUTPUT: &str = "output";
 /// The page of `tripod report`.
 pub(crate) const REPORT: &str = "report.html";

@@ -55,8 +55,7 @@ impl ConsoleWriter {
         self.printable(one_line(text.as_ref()));
     }
 
-    /// Queues text that may have several lines or colours; untrusted parts must be escaped already.
-    /// Never blocks.
+    /// Queues text that may have several lines or colours; untrusted parts must be escaped already. Never blocks.
     pub(crate) fn printable(&self, text: String) {
         // The thread ends when all senders are dropped.
         let _ = self.queue.send(QueuedLine::Line(text));

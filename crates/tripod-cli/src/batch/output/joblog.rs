@@ -120,7 +120,6 @@ impl JoblogWriter {
     }
 }
 
-/// Adds the line for a command.
 pub(crate) fn write_line(out: &mut Vec<u8>, number: u64, report: &CommandReport) {
     let finished = &report.finished;
     let started = unix_ms(finished.started) as f64 / 1000.0;

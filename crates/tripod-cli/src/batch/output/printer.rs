@@ -53,7 +53,6 @@ struct Written {
 }
 
 impl Printer {
-    /// Starts the thread.
     pub(crate) fn start(style: PrintStyle) -> io::Result<Self> {
         let (messages, receiver) = thread_mpsc::channel::<PrinterMessage>();
         let (sender, written) = mpsc::unbounded_channel();

@@ -21,7 +21,6 @@ mod bar_screen;
 /// How often the bar is redrawn, and a line written.
 const BAR_EVERY: Duration = Duration::from_millis(100);
 const LINE_EVERY: Duration = Duration::from_secs(10);
-/// The maximum number of running commands to show.
 const RUNNING_LINES_MAX: usize = 8;
 const BAR_WIDTH: usize = 20;
 const DRAWS_PER_SECOND: u8 = 20;

@@ -1,7 +1,6 @@
 //! The result of a command, as a failure message or as a JSON record.
 //!
-//! The JSON is described in `docs/formats/runs.md`; a change that breaks a reader raises
-//! [`VERSION`].
+//! The JSON is described in `docs/formats/runs.md`; a change that breaks a reader raises [`VERSION`].
 
 use std::ffi::OsString;
 use std::fmt;
@@ -23,7 +22,6 @@ use super::live::Tag;
 use super::omission::Omission;
 use crate::batch::template::Values;
 
-/// The version of the JSON records.
 pub(super) const VERSION: u32 = 1;
 
 /// The maximum length of a failed command in messages.
@@ -90,7 +88,6 @@ impl CommandReport {
         format!("{name} failed ({reason}{attempts}{allowed}): {command}")
     }
 
-    /// Writes the record as one line of JSON.
     pub(crate) fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
         serde_json::to_writer(&mut *out, self)?;
         out.write_all(b"\n")
@@ -134,8 +131,7 @@ impl Serialize for CommandReport {
     }
 }
 
-/// Adds text under the first name; bytes that are not valid UTF-8 are added as base64 under the
-/// second.
+/// Adds text under the first name; bytes that are not valid UTF-8 are added as base64 under the second.
 fn serialize_bytes<M: SerializeMap>(
     map: &mut M,
     [text_name, base64_name]: [&'static str; 2],
@@ -165,8 +161,7 @@ fn serialize_stored<M: SerializeMap>(
     }
 }
 
-/// Passes the text of `stored` to `take`, split only between characters. Returns false if it is not
-/// valid UTF-8.
+/// Passes the text of `stored` to `take`, split only between characters. Returns false if it is not valid UTF-8.
 fn for_each_text(
     stored: &CapturedStream,
     mut take: impl FnMut(&str) -> io::Result<()>,

@@ -1,8 +1,7 @@
 //! Decides when services start and stop, and holds back their users until they are ready.
 //!
 //! The users of a service are the tasks that name it in `after`. It starts when the first of them
-//! has to run, and is stopped when the last one has ended. This is a plain state machine: its
-//! decisions are [`Step`]s.
+//! has to run, and is stopped when the last one has ended. This is a plain state machine: its decisions are [`Step`]s.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -102,7 +102,6 @@ impl Work {
         self.tasks().get(index_of(number))
     }
 
-    /// The numbers of the services.
     pub(crate) fn services(&self) -> impl Iterator<Item = u64> {
         let numbered = self.tasks().iter().zip(1..);
         numbered.filter_map(|(task, number)| task.service().map(|_| number))
@@ -120,7 +119,6 @@ impl Work {
         matches!(self, Self::Tasks { .. })
     }
 
-    /// The names of a command's dependencies.
     pub(crate) fn dependency_names(&self, number: u64) -> Vec<String> {
         let numbers = self.task(number).into_iter().flat_map(|task| &task.after);
         numbers.map(|number| task(self.tasks(), *number).name.clone()).collect()
@@ -155,7 +153,6 @@ impl Work {
         self.task(number).map_or(&[], |task| &task.variables)
     }
 
-    /// The program of command `number`.
     pub(crate) fn program(&self, values: &Values, number: u64) -> Program {
         match self {
             Self::Map { template, .. } => template.program(values, number),

@@ -16,8 +16,7 @@ pub(crate) enum Bundling {
 }
 
 impl Bundling {
-    /// The segments for `word`, which stands at `place`. A segment that is not repeated gets all arguments as one
-    /// text.
+    /// The segments for `word`, which stands at `place`. A segment that is not repeated gets all arguments as one text.
     ///
     /// # Errors
     /// If the word cannot be repeated, and would have to be.

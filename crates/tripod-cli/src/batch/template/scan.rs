@@ -10,8 +10,7 @@ use super::program_text::{CommandWords, Target, Word, WordPosition};
 use super::segment::{QuoteContext, Segment};
 use super::syntax::{self, Syntax};
 
-/// Scans a shell program. Without a placeholder the argument is appended, unless `syntax` says
-/// otherwise.
+/// Scans a shell program. Without a placeholder the argument is appended, unless `syntax` says otherwise.
 pub(super) fn program(source: &[u8], syntax: &Syntax) -> Result<Vec<Segment>, TemplateError> {
     if source.contains(&0) {
         return Err(TemplateError::NulByte);
@@ -443,7 +442,6 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// Ends the simple command.
     fn end_command(&mut self) -> Result<(), TemplateError> {
         self.end_word()?;
         let command = std::mem::take(&mut self.command);

@@ -46,8 +46,7 @@ impl Syntax {
     /// The placeholder at `position` in `text`, and its length in bytes.
     ///
     /// # Errors
-    /// [`TemplateError::Unsupported`] if GNU parallel would replace the text there, and Tripod does
-    /// not.
+    /// [`TemplateError::Unsupported`] if GNU parallel would replace the text there, and Tripod does not.
     pub(super) fn at(
         &self,
         text: &[u8],
@@ -147,8 +146,7 @@ impl Syntax {
         if is_meant { Err(error) } else { Ok(Some(error)) }
     }
 
-    /// Whether the text at `position` may be a placeholder: all of them begin with one of two
-    /// characters.
+    /// Whether the text at `position` may be a placeholder: all of them begin with one of two characters.
     pub(super) fn may_begin_with(&self, byte: u8) -> bool {
         byte == b'{' || self.mark.first() == Some(&byte)
     }

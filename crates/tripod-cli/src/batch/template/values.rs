@@ -56,7 +56,6 @@ impl Values {
         self.iter().map(|value| value.as_bytes().len() + size_of::<OsString>()).sum()
     }
 
-    /// Appends the values of `other`.
     pub(crate) fn append(&mut self, other: Self) {
         self.others.push(other.first);
         self.others.extend(other.others);

@@ -28,8 +28,7 @@ impl KeyFile {
         Self::of(path, File::open(path), given)
     }
 
-    /// Like [`read`](Self::read), but locks the file until [`replace`](Self::replace) has written
-    /// the new keys.
+    /// Like [`read`](Self::read), but locks the file until [`replace`](Self::replace) has written the new keys.
     pub(super) fn lock(path: &Path, given: Option<&Password>) -> Result<Self, KeyError> {
         Self::of(path, open_locked(path), given)
     }
@@ -74,8 +73,7 @@ impl KeyFile {
     }
 }
 
-/// Whether a file begins like the output of `tripod key show`, with or without `--json`. A pipe
-/// cannot be read twice.
+/// Whether a file begins like the output of `tripod key show`, with or without `--json`. A pipe cannot be read twice.
 fn has_public_keys(file: &File) -> bool {
     let mut start = [0; 1024];
     let len = file.read_at(&mut start, 0).unwrap_or_default();

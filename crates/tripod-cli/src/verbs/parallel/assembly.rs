@@ -53,8 +53,7 @@ pub(super) fn reads_blocks(given: &GivenOptions) -> bool {
         && !given.has("tee")
 }
 
-/// Builds the composer from the options. Removes the lists of arguments from `words`, so that only the command is
-/// left.
+/// Builds the composer from the options. Removes the lists of arguments from `words`, so that only the command is left.
 pub(super) fn composer(
     given: &GivenOptions,
     words: &mut Vec<OsString>,

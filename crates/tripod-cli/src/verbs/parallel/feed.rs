@@ -127,7 +127,6 @@ impl Feed {
         }
     }
 
-    /// Writes all the data to `out`.
     pub(super) fn write_to(&self, out: &mut impl Write) -> io::Result<()> {
         match self {
             Self::Block(block) => out.write_all(block),

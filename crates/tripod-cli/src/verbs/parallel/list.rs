@@ -130,7 +130,6 @@ impl ListReader {
         Ok(Self { reader, syntax, is_over: false, is_first: true, has_had_nul: false })
     }
 
-    /// The next argument.
     pub(super) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut begun: Option<Vec<u8>> = None;
         while let Some(line) = self.line()? {

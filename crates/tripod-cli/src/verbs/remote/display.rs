@@ -12,7 +12,6 @@ use tripod_text::printable::one_line;
 use tripod_text::table::Cell;
 use tripod_text::units::{Elapsed, Size};
 
-/// A state in its colour.
 pub(crate) fn state(state: TaskState) -> Cell {
     let style = match state {
         TaskState::Running => Style::new().cyan(),
@@ -81,8 +80,7 @@ pub(crate) fn describe_end(task: &Task) -> String {
     format!("task {} {verb} {}{tries}{error}", task.id, task.state.as_str())
 }
 
-/// Formats a share as a percentage, the memory of a command as a size, and everything else as the
-/// worker has sent it.
+/// Formats a share as a percentage, the memory of a command as a size, and everything else as the worker has sent it.
 pub(crate) fn progress_text(progress: &RawValue) -> String {
     let value = serde_json::from_str::<Value>(progress.get()).unwrap_or_default();
     match (value.as_f64(), value["memory_bytes"].as_u64(), value.as_str()) {

@@ -13,7 +13,6 @@ use tripod_text::text_file::{self, TextFileError};
 
 use super::client_failure;
 
-/// An upper limit for the length of a token.
 const TOKEN_FILE_BYTES_MAX: u64 = 1 << 20;
 
 const HEADING: &str = "Server";
@@ -46,7 +45,6 @@ enum TokenFileError {
 }
 
 impl ServerArgs {
-    /// A client for the selected server.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let addresses = match self.server.clone().or_else(|| variable("TRIPOD_URL")) {
             Some(text) => Address::parse_list(&text).map_err(Failure::usage)?,

@@ -140,7 +140,6 @@ fn draw_dead(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
     draw_list(frame, area, top, Pane::Dead, ["DEAD", "WHAT", "SINCE", "ERROR"], widths, rows);
 }
 
-/// A description of the task, on one line.
 fn description(task: &Task) -> String {
     task.command.as_ref().map_or_else(|| one_line(&task.kind), command_line)
 }
@@ -150,15 +149,15 @@ fn draw_list<const N: usize>(
     frame: &mut Frame<'_>,
     area: Rect,
     top: &Top,
-    list: Pane,
+    pane: Pane,
     head: [&str; N],
     widths: [Constraint; N],
     rows: Vec<Row<'_>>,
 ) {
-    let is_active = top.list == list;
+    let is_active = top.pane == pane;
     let head = Row::new(head).bold();
     let head = if is_active { head.underlined() } else { head };
-    let mut state = TableState::new().with_selected(is_active.then(|| top.chosen(list)));
+    let mut state = TableState::new().with_selected(is_active.then(|| top.chosen(pane)));
     let table = Table::new(rows, widths).header(head).row_highlight_style(Style::new().reversed());
     frame.render_stateful_widget(table, area, &mut state);
 }

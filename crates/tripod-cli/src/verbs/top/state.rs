@@ -61,7 +61,7 @@ pub(super) struct Top {
     pub(super) snapshot: Snapshot,
     pub(super) incidents: Vec<Incident>,
     /// The list that reacts to keys.
-    pub(super) list: Pane,
+    pub(super) pane: Pane,
     /// The selected line of each list.
     chosen: [usize; 3],
     /// The number of tasks that ended in each of the last seconds, the newest last.
@@ -77,8 +77,7 @@ impl Top {
         Self { address, snapshot, ..Self::default() }
     }
 
-    /// Updates the data. The selected tasks and queue stay selected, even if their lines have
-    /// moved.
+    /// Updates the data. The selected tasks and queue stay selected, even if their lines have moved.
     pub(super) fn update(&mut self, mut snapshot: Snapshot) {
         self.past.push_back(std::mem::take(&mut snapshot.ended));
         if self.past.len() > HISTORY {
@@ -99,10 +98,10 @@ impl Top {
         }
         match key {
             Key::Char('q') | Key::Esc | Key::Ctrl('c') => return Some(UserAction::Quit),
-            Key::Char('\t') | Key::Right => self.list = self.list.next(),
-            Key::BackTab | Key::Left => self.list = self.list.next().next(),
-            Key::Down | Key::Char('j') => self.choose(self.chosen(self.list) + 1),
-            Key::Up | Key::Char('k') => self.choose(self.chosen(self.list).saturating_sub(1)),
+            Key::Char('\t') | Key::Right => self.pane = self.pane.next(),
+            Key::BackTab | Key::Left => self.pane = self.pane.next().next(),
+            Key::Down | Key::Char('j') => self.choose(self.chosen(self.pane) + 1),
+            Key::Up | Key::Char('k') => self.choose(self.chosen(self.pane).saturating_sub(1)),
             Key::Char('c') => self.to_cancel = self.chosen_task(Pane::Running, "running"),
             Key::Char('r') => return self.chosen_task(Pane::Dead, "dead").map(UserAction::Retry),
             Key::Char('p') => return self.pause(),
@@ -112,23 +111,23 @@ impl Top {
     }
 
     /// The index of the selected line.
-    pub(super) fn chosen(&self, list: Pane) -> usize {
-        self.chosen[list as usize]
+    pub(super) fn chosen(&self, pane: Pane) -> usize {
+        self.chosen[pane as usize]
     }
 
     fn choose(&mut self, line: usize) {
-        let len = match self.list {
+        let len = match self.pane {
             Pane::Queues => self.snapshot.queues.len(),
             Pane::Running => self.snapshot.running.len(),
             Pane::Dead => self.snapshot.dead.len(),
         };
-        self.chosen[self.list as usize] = line.min(len.saturating_sub(1));
+        self.chosen[self.pane as usize] = line.min(len.saturating_sub(1));
     }
 
     /// The selected task, if `list` is active: keys must not change tasks in another list.
-    fn chosen_task(&mut self, list: Pane, name: &str) -> Option<u64> {
-        let tasks = if list == Pane::Dead { &self.snapshot.dead } else { &self.snapshot.running };
-        let chosen = tasks.get(self.chosen(list)).filter(|_| self.list == list).map(|task| task.id);
+    fn chosen_task(&mut self, pane: Pane, name: &str) -> Option<u64> {
+        let tasks = if pane == Pane::Dead { &self.snapshot.dead } else { &self.snapshot.running };
+        let chosen = tasks.get(self.chosen(pane)).filter(|_| self.pane == pane).map(|task| task.id);
         if chosen.is_none() {
             self.note = format!("select a {name} task first, with Tab and the arrows");
         }
@@ -137,7 +136,7 @@ impl Top {
 
     fn pause(&mut self) -> Option<UserAction> {
         let queue = self.snapshot.queues.get(self.chosen(Pane::Queues));
-        let Some(queue) = queue.filter(|_| self.list == Pane::Queues) else {
+        let Some(queue) = queue.filter(|_| self.pane == Pane::Queues) else {
             "select a queue first, with Tab and the arrows".clone_into(&mut self.note);
             return None;
         };

@@ -9,7 +9,6 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 
 use super::{TokenError, hash, new_text};
 
-/// How long a code is valid.
 const CODE_AGE: Duration = Duration::from_secs(30);
 
 /// How long a browser stays signed in.

@@ -117,7 +117,6 @@ impl LogWriter {
         Self { lines, woken, clock: Instant::now(), began_ms, stderr, written: Notify::new() }
     }
 
-    /// Starts the thread.
     pub(super) fn start(
         self: &Arc<Self>,
         mut files: LogFiles,
@@ -137,8 +136,7 @@ impl LogWriter {
         self.add_with(|_| event);
     }
 
-    /// Adds the event that `make` returns. `make` runs under the lock, and may add output and a line of the job
-    /// log.
+    /// Adds the event that `make` returns. `make` runs under the lock, and may add output and a line of the job log.
     pub(super) fn add_with<'a>(&self, make: impl FnOnce(&mut PendingLines) -> Event<'a>) {
         let mut lines = self.lock();
         if lines.is_closed {

@@ -13,7 +13,6 @@ use super::matrix::COMBINATIONS_MAX;
 use super::reference::ExpandError;
 use crate::batch::tasks::freshness::PatternError;
 
-/// The maximum number of problems to print.
 pub(super) const PROBLEMS_MAX: usize = 50;
 
 /// Why no task can run.

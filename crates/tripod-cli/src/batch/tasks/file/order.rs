@@ -11,8 +11,7 @@ use super::task::FileTask;
 /// Tasks with the positions of their dependencies, which come first.
 pub(super) type Ordered = Vec<(FileTask, Vec<usize>)>;
 
-/// Sorts `tasks` by their dependencies; otherwise they keep their order, except that those
-/// that always run come last.
+/// Sorts `tasks` by their dependencies; otherwise they keep their order, except that those that always run come last.
 ///
 /// # Errors
 /// All duplicate and unknown names, or else a cycle.
@@ -108,8 +107,7 @@ fn needs(tasks: &[FileTask]) -> Result<Vec<HashSet<usize>>, Vec<Problem>> {
                 }
                 Some(positions) => found.extend(positions),
                 None => {
-                    // Each suggestion compares all names, so only the errors that are shown get
-                    // one.
+                    // Each suggestion compares all names, so only the errors that are shown get one.
                     let remedy = if problems.len() < PROBLEMS_MAX {
                         suggest(need, positions.keys().copied())
                     } else {

@@ -71,8 +71,7 @@ fn check_given(given: &[(String, String)], vars: &Table) -> Result<(), FieldErro
     Err(FieldError::UnknownVariable { name: name.clone(), remedy })
 }
 
-/// A missing file is no error: secrets are in a file on one machine, and in the environment on
-/// another.
+/// A missing file is no error: secrets are in a file on one machine, and in the environment on another.
 fn add_dotenv(path: &str, variables: &mut Table) -> Result<(), FieldError> {
     match text_file::read(Path::new(path), DOTENV_BYTES_MAX) {
         Ok(text) => dotenv::read(&text, variables, inherited)

@@ -302,8 +302,7 @@ impl FileTask {
         self.script_with(|name, _| format!("export {name}; "))
     }
 
-    /// The script with the values of the variables, as the run logs of version 0.1.0 have it; `None` without
-    /// variables.
+    /// The script with the values of the variables, as the run logs of version 0.1.0 have it; `None` without variables.
     pub(super) fn script_with_values(&self) -> Option<OsString> {
         (!self.env.is_empty()).then(|| self.script_with(export))
     }

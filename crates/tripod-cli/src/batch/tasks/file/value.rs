@@ -27,7 +27,6 @@ pub(super) fn switch(value: &Value) -> Result<bool, FieldError> {
     value.as_bool().ok_or(FieldError::NotSwitch)
 }
 
-/// A table of variables.
 pub(super) fn variables(value: &Value) -> Result<Pairs, FieldError> {
     let Value::Object(variables) = value else {
         return Err(FieldError::NotVariables);

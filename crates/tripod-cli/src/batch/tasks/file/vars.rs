@@ -1,7 +1,6 @@
 //! What a name means where it is referred to: in `vars`, in an `env`, and in the fields of a task.
 //!
-//! Nothing is replaced in a script: the shell gets the variables and expands them, so that a value
-//! never becomes code.
+//! Nothing is replaced in a script: the shell gets the variables and expands them, so that a value never becomes code.
 
 use std::collections::BTreeMap;
 use std::env;

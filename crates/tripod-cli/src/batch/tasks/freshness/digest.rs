@@ -12,8 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::file_set::Unreadable;
 
-/// The coarsest clock of a file system. A file that has changed within this time can change again
-/// and keep its times.
+/// The coarsest clock of a file system. A file that has changed within this time can change again and keep its times.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 const READ_BYTES: usize = 64 << 10;
 
