@@ -120,7 +120,7 @@ impl Learning {
     }
 
     /// Takes the results that other runs should learn from.
-    pub fn take_lessons(&mut self) -> UnsavedEstimates {
+    pub fn take_unsaved(&mut self) -> UnsavedEstimates {
         UnsavedEstimates {
             file: self.file.clone(),
             measurements: std::mem::take(&mut self.measurements),

@@ -51,7 +51,7 @@ const KILL_AGAIN_AFTER: Duration = Duration::from_millis(20);
 
 /// The parts of the runner that all commands share.
 #[derive(Debug)]
-pub struct Environment {
+pub struct RunnerContext {
     pub memory: MemoryManager,
     pub reaper: Reaper,
     pub monitor: Arc<MemoryMonitor>,
@@ -120,7 +120,7 @@ impl Spec {
 
 /// Runs `spec` until it ends, or until the task that it belongs to ends.
 pub(crate) async fn run<O: Output>(
-    environment: &Environment,
+    environment: &RunnerContext,
     spec: Spec,
     entry: Entry,
     output: O,
@@ -151,7 +151,7 @@ struct RunningProcess {
 }
 
 async fn start(
-    environment: &Environment,
+    environment: &RunnerContext,
     spec: &Spec,
     entry: Entry,
     context: &TaskContext,

@@ -41,7 +41,7 @@ use tripod_os::capacity;
 use tripod_os::process::cgroup::CgroupRoot;
 use tripod_os::process::reaper::Reaper;
 
-use command::{Environment, Finished, Outcome, Output, Spec};
+use command::{Finished, Outcome, Output, RunnerContext, Spec};
 pub use error::CommandError;
 use gate::Gate;
 use monitor::MemoryMonitor;
@@ -120,7 +120,7 @@ pub enum NoResult {
 #[derive(Debug)]
 pub struct RetryDecision {
     /// Whether forecasts for other commands may have changed much.
-    pub is_news: bool,
+    pub forecasts_changed: bool,
     /// Why to rerun the command, if it failed through no fault of its own.
     pub again: Option<RetryReason>,
 }
@@ -166,7 +166,7 @@ pub struct Runner {
     name: &'static str,
     limits: Limits,
     tripod: Tripod,
-    environment: Arc<Environment>,
+    environment: Arc<RunnerContext>,
     telemetry: Telemetry,
     learning: Learning,
     /// Whether estimates determine reservations.
@@ -221,7 +221,7 @@ impl Runner {
         let memory = tripod.memory().clone();
         let (slots, gate) = (Slots::default(), Arc::new(Gate::new(delay, starts_in_order)));
         let reaper = Reaper::start()?;
-        let environment = Environment {
+        let environment = RunnerContext {
             memory,
             reaper,
             monitor,
@@ -269,14 +269,13 @@ impl Runner {
         self.has_room() && self.submitted.jobs() < self.limits.jobs.get().saturating_add(ahead_max)
     }
 
-    /// Updates the forecast for a command.
-    pub fn expect(&self, need: &mut Need) {
+    pub fn update_forecast(&self, need: &mut Need) {
         need.expected = self.learning.forecast(&need.kind, need.size_bytes);
     }
 
     /// Sets the reservation of a command that is about to be submitted.
     pub fn reserve(&self, need: &mut Need) {
-        self.expect(need);
+        self.update_forecast(need);
         if self.reserves_learned {
             need.reserve_learned(self.limits);
         }
@@ -338,7 +337,7 @@ impl Runner {
         self.submitted.remove(number);
         self.telemetry.record(finished, need.expected.as_ref());
         let evicted_at_bytes = self.environment.sharing.take_evicted(number);
-        let is_news = matches!(finished.outcome, Outcome::Exited(_))
+        let forecasts_changed = matches!(finished.outcome, Outcome::Exited(_))
             && self.learning.add(Measurement {
                 kind: Arc::clone(&need.kind),
                 size_bytes: need.size_bytes,
@@ -350,10 +349,10 @@ impl Runner {
             // The command has made way for the rest of the machine, and may well fit this run's cap.
             if evicted_at_bytes.is_some() {
                 need.memory_stops += 1;
-                return RetryDecision { is_news, again: Some(RetryReason::OutOfMemory) };
+                return RetryDecision { forecasts_changed, again: Some(RetryReason::OutOfMemory) };
             }
         }
-        RetryDecision { is_news, again: self.prepare_rerun(need, finished) }
+        RetryDecision { forecasts_changed, again: self.prepare_rerun(need, finished) }
     }
 
     fn prepare_rerun<O>(&mut self, need: &mut Need, finished: &Finished<O>) -> Option<RetryReason> {
@@ -374,7 +373,7 @@ impl Runner {
 
     /// Allows one more submitted command after a shortage of something other than memory, which may
     /// be over.
-    pub fn try_more(&mut self) {
+    pub fn allow_one_more(&mut self) {
         self.submitted_max_now = self.submitted_max_now.saturating_add(1).min(self.submitted_max);
     }
 
@@ -429,7 +428,7 @@ impl Runner {
 
     /// Waits until the next [sample](Self::sample_machine) is due; forever while there is nothing
     /// to run. Cancel-safe.
-    pub fn sample_is_due(&self) -> impl Future<Output = ()> + use<> {
+    pub fn until_sample_due(&self) -> impl Future<Output = ()> + use<> {
         let due = (!self.submitted.is_empty()).then_some(self.sample_due);
         async move {
             match due {
@@ -464,10 +463,10 @@ impl Runner {
 
     /// What the user should know of other members of the ledger, and of processes that commands have left behind,
     /// since the last call.
-    pub fn take_news(&self) -> Vec<String> {
-        let Environment { sharing, leftovers, monitor, .. } = &*self.environment;
+    pub fn take_messages(&self) -> Vec<String> {
+        let RunnerContext { sharing, leftovers, monitor, .. } = &*self.environment;
         monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped(name));
-        [sharing.take_news(), leftovers.take()].concat()
+        [sharing.take_messages(), leftovers.take()].concat()
     }
 
     /// Starts no more commands, and ends the existing ones according to `drain`.
@@ -484,7 +483,7 @@ impl Runner {
         &self.tripod
     }
 
-    pub fn environment(&self) -> &Arc<Environment> {
+    pub fn environment(&self) -> &Arc<RunnerContext> {
         &self.environment
     }
 
@@ -520,7 +519,7 @@ fn limit_commands(tripod: &Tripod, kind: &'static str, places: usize) {
 
 /// Runs a command that the scheduler has started, once the ledger and the gate let it; `None` if they never do.
 async fn run_in_turn<O: Output>(
-    environment: &Environment,
+    environment: &RunnerContext,
     mut spec: Spec,
     entry: Entry,
     output: O,

@@ -118,7 +118,7 @@ impl Sharing {
     }
 
     /// Messages for the user: the first of each kind.
-    pub fn take_news(&self) -> Vec<String> {
+    pub fn take_messages(&self) -> Vec<String> {
         std::mem::take(&mut self.lock().news)
     }
 

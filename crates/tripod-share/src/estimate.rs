@@ -59,7 +59,7 @@ impl Estimate {
             ran,
             peak_bytes: Some(peak_bytes),
         });
-        if let Err(error) = self.learning.take_lessons().save() {
+        if let Err(error) = self.learning.take_unsaved().save() {
             tracing::warn!(%error, "cannot save the estimates");
         }
     }

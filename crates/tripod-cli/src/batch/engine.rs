@@ -207,7 +207,7 @@ impl<'a> Engine<'a> {
         tokio::select! {
             biased;
             signal = next_signal(&mut self.signals) => self.on_signal(signal),
-            () = self.runner.sample_is_due() => {}
+            () = self.runner.until_sample_due() => {}
             Some(ended) = self.attempts.next() => {
                 // The run may be over before the loop looks for news again.
                 self.print_news();
@@ -234,7 +234,7 @@ impl<'a> Engine<'a> {
     }
 
     fn print_news(&self) {
-        for news in self.runner.take_news() {
+        for news in self.runner.take_messages() {
             self.stderr.line(format!("tripod: {news}"));
         }
     }
@@ -294,7 +294,7 @@ impl Engine<'_> {
             self.statistics.counts.memory_stops += u64::from(history.memory_stops);
             self.statistics.counts.retries += u64::from(history.retries());
             let mut job = Job::new(self.intake.count(), argument, history, self.work, self.limits);
-            self.runner.expect(&mut job.need);
+            self.runner.update_forecast(&mut job.need);
             self.graph.add(job);
         }
     }
@@ -421,10 +421,10 @@ impl Engine<'_> {
         let is_aborted = self.stopping.level() == Some(Stop::Everything);
         finished.outcome = self.graph.judge(job.number, finished.outcome, is_aborted);
         let decision = self.runner.ended(job.number, &mut job.need, &finished);
-        if decision.is_news {
-            self.runner.expect(&mut job.need);
+        if decision.forecasts_changed {
+            self.runner.update_forecast(&mut job.need);
             self.statistics.typical = job.need.expected.or(self.statistics.typical);
-            self.backlog.reorder(|job| self.runner.expect(&mut job.need));
+            self.backlog.reorder(|job| self.runner.update_forecast(&mut job.need));
         }
         self.statistics.add_attempt(&finished);
         let attempt = job.attempt();
@@ -679,7 +679,7 @@ impl Engine<'_> {
         }
         let (summary, exit_code) = self.print_summary();
         let last_state = tripod_api::Run { exit_code: Some(exit_code), ..self.dashboard_state() };
-        if let Err(error) = self.runner.learning().take_lessons().save() {
+        if let Err(error) = self.runner.learning().take_unsaved().save() {
             tracing::warn!(%error, "cannot save the learned estimates");
         }
         // After a signal, the user waits for the prompt.

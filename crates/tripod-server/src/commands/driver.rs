@@ -156,7 +156,7 @@ impl Driver {
             if let Some(shortage) = self.runner.sample_machine() {
                 tracing::warn!("system memory is low; no new commands start {shortage}");
             }
-            for news in self.runner.take_news() {
+            for news in self.runner.take_messages() {
                 tracing::info!("{news}");
             }
             self.report_load();
@@ -168,11 +168,11 @@ impl Driver {
                 biased;
                 Some(ended) = self.in_flight.next() => self.on_ended(ended),
                 request = self.requests.recv(), if self.is_connected => self.on_request(request),
-                () = self.runner.sample_is_due() => {}
+                () = self.runner.until_sample_due() => {}
                 () = until(stop_due) => self.stop_running(),
                 () = until(Some(self.save_due)) => {
                     self.save_due = Instant::now() + SAVE_EVERY;
-                    let estimates = self.runner.learning().take_lessons();
+                    let estimates = self.runner.learning().take_unsaved();
                     drop(tokio::task::spawn_blocking(|| save(estimates)));
                 }
             }
@@ -280,7 +280,7 @@ impl Driver {
         for (kind, elapsed) in taken.chain(queued.into_iter().map(|kind| (kind, Duration::ZERO))) {
             let forecast = forecasts.entry(kind).or_insert_with_key(|kind| {
                 let mut need = Need::new(Arc::clone(kind), None, None, 0, self.settings.limits);
-                self.runner.expect(&mut need);
+                self.runner.update_forecast(&mut need);
                 need.expected
             });
             rest.add(forecast.as_ref(), elapsed);
@@ -337,7 +337,7 @@ impl Driver {
         };
         let decision = self.runner.ended(number, &mut pending.need, &finished);
         if matches!(finished.outcome, Outcome::Exited(_)) {
-            self.runner.try_more();
+            self.runner.allow_one_more();
         }
         let is_stopping = self.stopping.is_some();
         let is_starved = matches!(finished.outcome, Outcome::Starved(_));
@@ -365,7 +365,7 @@ impl Driver {
     fn finish(mut self) {
         // This includes processes that no longer belong to a command's process tree.
         procfs::kill_all_descendants();
-        save(self.runner.learning().take_lessons());
+        save(self.runner.learning().take_unsaved());
         let Some(Stopping { replies, stopped, .. }) = self.stopping else { return };
         for reply in replies {
             let _ = reply.send(stopped.clone());

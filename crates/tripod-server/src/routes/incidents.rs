@@ -39,11 +39,12 @@ async fn list(call: AuthorizedCall) -> Result<Incidents, Problem> {
     let mut incidents: Vec<_> = stalled.collect();
     let stalled: Vec<_> = incidents.iter().map(|incident| incident.name.clone()).collect();
     // A stalled queue also has a growing backlog; report only the stall.
-    let is_news = |incident: &Incident| {
+    let forecasts_changed = |incident: &Incident| {
         incident.kind != IncidentKind::Growing || !stalled.contains(&incident.name)
     };
-    incidents
-        .extend(troubles.into_iter().filter_map(|trouble| describe(now, trouble)).filter(is_news));
+    incidents.extend(
+        troubles.into_iter().filter_map(|trouble| describe(now, trouble)).filter(forecasts_changed),
+    );
     if let Err(error) = watchdog::check_disk(server).await {
         incidents.push(new(
             IncidentKind::DiskFull,

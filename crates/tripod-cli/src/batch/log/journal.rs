@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use tripod::scheduler::adaptive::Forecast;
 use tripod_os::private::PrivateFolder;
 use tripod_runner::Limits;
-use tripod_runner::command::{Environment, Stream};
+use tripod_runner::command::{RunnerContext, Stream};
 use tripod_text::units::{Elapsed, unix_ms, whole_ms};
 
 use super::change::Change;
@@ -104,7 +104,7 @@ impl Journal {
         log_dir: Option<RunLogDir>,
         naming: Naming,
         limits: Limits,
-        environment: &Arc<Environment>,
+        environment: &Arc<RunnerContext>,
         stderr: &ConsoleWriter,
     ) -> Result<(Self, PreviousRun), JournalError> {
         let memory = environment.memory.clone();
@@ -275,7 +275,7 @@ impl OpenLog {
         earlier: &PastEvents,
         has_names: bool,
         limits: Limits,
-        environment: &Arc<Environment>,
+        environment: &Arc<RunnerContext>,
         stderr: &ConsoleWriter,
     ) -> io::Result<Self> {
         log_dir.sign()?;

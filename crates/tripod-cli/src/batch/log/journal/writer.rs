@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 use tripod_os::private;
-use tripod_runner::command::Environment;
+use tripod_runner::command::RunnerContext;
 use tripod_text::units::whole_ms;
 
 use super::output::{SharedFiles, ShortOutputs};
@@ -120,7 +120,7 @@ impl LogWriter {
     pub(super) fn start(
         self: &Arc<Self>,
         mut files: LogFiles,
-        environment: Arc<Environment>,
+        environment: Arc<RunnerContext>,
     ) -> io::Result<()> {
         let writer = Arc::clone(self);
         std::thread::Builder::new().name("journal".to_owned()).spawn(move || {
@@ -190,7 +190,7 @@ impl LogWriter {
     fn write_until_closed(
         &self,
         files: &mut LogFiles,
-        environment: &Environment,
+        environment: &RunnerContext,
     ) -> io::Result<()> {
         let mut last_sample = None;
         let mut sample_due = Instant::now() + SAMPLE_EVERY;
@@ -238,7 +238,7 @@ fn add_line(events: &mut Vec<u8>, event: Event<'_>, at_ms: u64) {
     events.push(b'\n');
 }
 
-fn sample(environment: &Environment, unfinished: usize) -> Sample {
+fn sample(environment: &RunnerContext, unfinished: usize) -> Sample {
     let running = environment.monitor.running().len();
     let budget = environment.memory.root();
     Sample {
