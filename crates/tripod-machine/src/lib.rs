@@ -1,6 +1,7 @@
 //! One budget for all commands of a machine.
 //!
-//! - [`rules`] decides which command starts, is paused or is killed. It is pure, and the only place that decides.
+//! - [`rules`] decides which command starts, is paused or is killed. It is pure. Only starts within a run's `--mem` are
+//!   decided elsewhere, by its scheduler.
 //! - [`ledger`] is the file through which the processes of a machine show each other their commands.
 //! - [`estimates`] learns what commands need, and [`resources`] names things such as GPUs.
 //!

@@ -89,7 +89,8 @@ impl Ledger {
         next
     }
 
-    /// Keeps what `entry` claims if it fits beside all other claims, and takes it back otherwise.
+    /// Confirms the claim of `entry` if it fits beside all others; otherwise returns it to
+    /// Waiting.
     fn conclude_claim(&self, entry: &Entry) -> Option<Entry> {
         match entry.state {
             State::Claiming if self.fits(entry) => Some(Entry { state: State::Running, ..*entry }),

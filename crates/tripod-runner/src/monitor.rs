@@ -114,7 +114,7 @@ impl MemoryMonitor {
         let now = Instant::now();
         let mut watched = self.lock();
         let id = watched.commands.add(command, now);
-        // Also for the others, which have less room now.
+        // The new reservation leaves the other commands less room, so sample them sooner too.
         if let Some(wait) = watched.commands.next_sample() {
             self.hasten(&mut watched, now + wait);
         }

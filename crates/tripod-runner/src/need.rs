@@ -105,7 +105,8 @@ impl Need {
             is_guess: known_bytes.is_none(),
             expected: self.expected.map(|expected| expected.duration),
             priority: spec.priority,
-            // A pause would use up its time, take the terminal from the user, or hold up the commands that it serves.
+            // Never pause a command with a timeout (its clock runs on), with the terminal, or a service (others depend
+            // on it).
             may_pause: spec.timeout.is_none() && spec.terminal.is_none() && !self.is_service,
             may_rerun: !self.is_service,
             uses: spec.uses,

@@ -141,7 +141,8 @@ impl Membership {
         Some(admitted)
     }
 
-    /// The most that a command can get while the run's services last, which may be until it has ended.
+    /// The largest share that fits beside the run's services. They may wait for this command, so asking for more could
+    /// deadlock.
     fn beside_services_bytes(&self) -> u64 {
         let services =
             || self.member.entries().filter(|entry| entry.is_service() && entry.is_holder());
@@ -164,7 +165,7 @@ impl Membership {
         }
     }
 
-    /// Applies the rules to the `running` commands alone. Returns what they have seen, and the entries that change.
+    /// Applies the rules to this run's commands only. Returns the ledger that was used, and the changed entries.
     fn decide_alone(&self, running: &[(Entry, Option<Duration>)]) -> (Ledger, Vec<Entry>) {
         let (member, readings) = (self.member.id(), self.member.viewer().readings());
         let (group, active, budget_bytes) = (readings.group, readings.now, self.budget_bytes);

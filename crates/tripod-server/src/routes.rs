@@ -2,7 +2,8 @@
 //! [`all`].
 //!
 //! To add a route, list it in the `routes` function of its module, and a new module in [`all`]. Describe it in
-//! `docs/guide/serve.md`, which the test `guides::every_route_is_in_the_guide` checks, and add a request to the row
+//! `docs/guide/serve.md`, where the test `guides::every_route_is_in_the_guide` looks for each word of its path, and add
+//! a request to the row
 //! of its role in `tests/it/serve_access/table.rs` of `tripod-cli`.
 
 use std::sync::Arc;

@@ -194,7 +194,7 @@ impl Watcher {
 
     /// Stops the stand-in while the command is stopped, so that the shell takes over, and continues it otherwise.
     ///
-    /// The stand-in gets one order at a time. A second one would stop it again after `fg`.
+    /// Send only one `Stopped` until the stand-in answers: a queued second one would stop it again after `fg`.
     fn mirror_command(&mut self) {
         let is_suspended = self.started.as_ref().is_some_and(|started| started.suspended.is_some());
         if is_suspended && !self.is_stand_in_stopped {

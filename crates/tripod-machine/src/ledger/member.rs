@@ -219,7 +219,7 @@ impl Member {
         Ok(())
     }
 
-    /// Blocks until another turn may be of use to a member that only waits, for `timeout` at most.
+    /// Sleeps until this member is woken, the member ahead leaves, or its next poll is due; at most for `timeout`.
     pub fn wait(&self, ledger: Ledger, timeout: Duration) {
         let Some(doorbell) = &self.doorbell else { return };
         let ahead: Vec<&Entry> =

@@ -135,7 +135,8 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Checks requests against the resources that there are. A part of a command gets its units from those of the command.
+    /// Checks requests against the resources that there are. A nested command chooses among the units that its parent
+    /// holds.
     pub fn uses(&self, requests: &[Request]) -> Result<Uses, ResourceError> {
         self.resources.uses(requests, self.is_nested)
     }

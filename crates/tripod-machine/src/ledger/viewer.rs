@@ -39,7 +39,8 @@ impl Viewer {
         &self.settings
     }
 
-    /// Calls `show` with the ledger, and with the waiting entries of members that are stopped.
+    /// Removes the entries of dead members, then calls `show` with the ledger and, separately, the waiting entries of
+    /// members that do not answer.
     ///
     /// # Errors
     /// If the ledger cannot be read.

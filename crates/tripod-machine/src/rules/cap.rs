@@ -73,7 +73,7 @@ fn victim(commands: &[Reserved], refused: &[&Entry]) -> Option<EntryId> {
 }
 
 impl Reserved {
-    /// How much a paused command takes from the reservation of one that has ended.
+    /// How much more reservation a paused command needs to continue, with headroom.
     pub fn wanted_bytes(&self) -> u64 {
         self.missing_bytes() + self.headroom_bytes()
     }

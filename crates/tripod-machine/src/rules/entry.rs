@@ -64,14 +64,14 @@ pub struct Entry {
     pub is_nested: bool,
     /// Whether the command belongs to a run, which has a [cap](super::cap) on the memory of its own commands.
     pub has_cap: bool,
-    /// Whether its jobserver has handed out all its tokens.
+    /// Whether the command could use more job tokens: its jobserver has none left.
     pub wants_tokens: bool,
     /// How many jobs the command may run besides the first.
     pub tokens: u16,
     /// How many more tokens the command claims.
     pub tokens_claimed: u16,
     pub tokens_max: u16,
-    /// How many of its tokens lie in the pipe.
+    /// How many of its tokens are unused, in the jobserver's pipe.
     pub tokens_unused: u16,
     pub uses: Uses,
 }

@@ -5,8 +5,8 @@
 //! command is paused only while a senior one is active**: the most senior always runs, and one that waits for a paused
 //! command, such as for its lock, becomes idle and lets that command go on.
 //!
-//! A run that has the machine to itself is not paused here. Its commands may poll for each other, which looks like
-//! work, and it can free memory for real, by killing one.
+//! A run that has the machine to itself is not paused here. A command that polls for a paused one looks active, so the
+//! pause would never end. The run kills a command instead, which frees memory.
 
 use super::{Entry, Ledger, State, victim};
 
@@ -30,7 +30,7 @@ impl Ledger {
         let mut holders: Vec<&Entry> = self.holders_in(own.group).collect();
         let evicted = self.victim(own, &holders).map(Entry::id);
         holders.sort_by_key(|entry| (entry.may_pause, entry.seniority()));
-        // Begins as what all commands use. Each step adds what that command has yet to allocate, for its juniors.
+        // The memory in use, plus what the commands visited so far have reserved but not yet allocated.
         let mut taken_bytes = self.used_bytes(own.group);
         let mut most_senior_active = None;
         // Whether an active command that cannot be paused has outgrown its share. All others then make way.

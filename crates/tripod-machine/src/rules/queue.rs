@@ -1,8 +1,9 @@
 //! Who starts next: by priority, then by arrival.
 //!
 //! A command may overtake the first one that waits for memory, but only with memory that the first can do without. So
-//! the first starts at the latest when all commands that were ahead of it have ended. If it needs the memory of idle
-//! commands, which may never end, it holds up nobody. No command overtakes with a resource that an earlier one waits
+//! the first starts at the latest when all commands that were ahead of it have ended. If the first could start only
+//! after idle commands end, which may never happen, others overtake it freely. No command overtakes with a resource
+//! that an earlier one waits
 //! for.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +36,7 @@ struct GroupMemory {
     held_bytes: u64,
     /// How much the holders are still expected to allocate.
     unallocated_bytes: u64,
-    /// Whether a holder can be expected to end.
+    /// Whether some holder is not idle, and so can be expected to end and free memory.
     is_active: bool,
     /// The memory of the idle holders.
     idle_bytes: u64,
@@ -141,10 +142,11 @@ impl Pass<'_> {
 }
 
 impl GroupMemory {
-    /// Why `entry` cannot start now. A new rule for starts belongs here.
+    /// Why `entry` cannot start now. A run that is alone, and the small commands of any run, never get here: a rule for
+    /// them belongs in `throttle` too.
     ///
-    /// Idle holders may be waiting for this very command, as in a pipeline. So a rule that waits for something other
-    /// than the budget applies only while the group `is_active`.
+    /// Idle holders may be waiting for this very command, as in a pipeline. So a rule that holds back a command which
+    /// fits must apply only while the group `is_active`.
     fn obstacle(&self, entry: &Entry, supply: Supply) -> Option<Obstacle> {
         let share_bytes = entry.share_bytes();
         let free_bytes = self.free_bytes(entry);

@@ -49,8 +49,8 @@ impl Throttle {
         }
     }
 
-    /// Updates the limit for a run with so many `running` commands. The next one needs `next_bytes`: 0 if that is
-    /// unknown, and `None` if no command could start anyway.
+    /// Updates the limit for a run with so many `running` commands. `next_bytes` is the need of the next command:
+    /// `Some(0)` if the need is unknown, `None` if no command is ready.
     pub fn update(&mut self, ledger: &Ledger, running: usize, next_bytes: Option<u64>) {
         let readings = ledger.readings;
         if self.shortage.is_some() {

@@ -200,8 +200,8 @@ impl Tree {
     /// Stops all processes.
     pub fn pause(&mut self, now: Instant) {
         if !self.run_state.is_paused() {
-            // Sharing changes only while the processes run. So the counts of paused commands stay valid, however many
-            // commands there are, and in the end all are counted.
+            // Sharing changes only while the processes run. So a count expires only when a running tree is paused;
+            // otherwise, with many trees, the first counts would expire before the last is made.
             let is_old = |at: &mut Instant| now.saturating_duration_since(*at) >= SHARED_VALID_FOR;
             self.shared.counted.take_if(is_old);
         }
