@@ -1,4 +1,4 @@
-//! The runner as a member of the machine's [ledger](tripod_machine::ledger).
+//! The runner as a member of the machine's [ledger].
 //!
 //! A command that the run's cap lets start asks the ledger for what it is expected to need. One that is known to be
 //! small does not ask, which would cost as much as its start; it gets an entry if it is still there at the next turn.

@@ -1,4 +1,4 @@
-//! `tripod share`: runs one command in the foreground, as a member of the machine's [ledger](tripod_machine::ledger).
+//! `tripod share`: runs one command in the foreground, as a member of the machine's [ledger].
 //!
 //! The process that the user has started [waits](wait) for room, and then forks. It stays as the [stand-in](stand_in)
 //! for the command: it passes signals on, and stops and ends as the command does. The other process, the

@@ -81,7 +81,7 @@ impl Entry {
         record
     }
 
-    /// Reads a [whole](Record::Whole) record. Another user may have written it, so no number can make a sum overflow.
+    /// Reads a [whole](RecordState::Whole) record. Another user may have written it, so no number can make a sum overflow.
     pub(super) fn decode(record: &[u8; RECORD_BYTES]) -> Option<Self> {
         const STATES: [State; 5] =
             [State::Waiting, State::Claiming, State::Running, State::Paused, State::Evicted];

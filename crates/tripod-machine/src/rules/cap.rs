@@ -1,7 +1,7 @@
 //! The `--mem` of a run: a cap on the reservations of its own commands.
 //!
 //! A command that outgrows its reservation gets more while the cap has room, the most senior first. Otherwise it is
-//! paused, and a command is killed to run again with more: a [victim](super::victim) behind it, or else the least
+//! paused, and a command is killed to run again with more: a [victim](mod@victim) behind it, or else the least
 //! senior of those that got no room. Unlike the machine's budget, the cap binds the most senior command too. So **no
 //! command stays paused for ever**: while one gets no room, one is being killed.
 
