@@ -28,7 +28,8 @@ pub enum LogFormat {
 /// Starts the log on standard error, at the level in `TRIPOD_LOG` or else at `level`.
 pub fn start_log(format: LogFormat, level: LevelFilter) {
     let filter = EnvFilter::builder().with_default_directive(level.into());
-    let mut filter = filter.with_env_var("TRIPOD_LOG").from_env_lossy();
+    let directives = std::env::var("TRIPOD_LOG").unwrap_or_default();
+    let mut filter = filter.parse_lossy(with_current_targets(&directives));
     // openraft logs each lost message as an error, so silence it by default.
     if !filter.to_string().contains("openraft") {
         filter = filter.add_directive("openraft=off".parse().expect("it is a directive"));
@@ -43,6 +44,22 @@ pub fn start_log(format: LogFormat, level: LevelFilter) {
         LogFormat::Text => log.fmt_fields(debug_fn(write_field).delimited(" ")).init(),
         LogFormat::Json => log.json().init(),
     }
+}
+
+/// The deprecated names of modules in the log, and their current ones.
+const MOVED_TARGETS: [(&str, &str); 7] = [
+    ("tripod::cluster", "tripod_server::members"),
+    ("tripod::map", "tripod::batch"),
+    ("tripod::process", "tripod_os::process"),
+    ("tripod::runner", "tripod_runner"),
+    ("tripod::serve", "tripod_server"),
+    ("tripod::share", "tripod_share"),
+    ("tripod::why", "tripod::verbs::why"),
+];
+
+fn with_current_targets(directives: &str) -> String {
+    let rename = |directives: String, (old, new): &(&str, &str)| directives.replace(old, new);
+    MOVED_TARGETS.iter().fold(directives.to_owned(), rename)
 }
 
 /// Writes `name=value`, or the message alone.

@@ -216,3 +216,17 @@ fn the_directory_of_a_member_opens() {
     );
     assert_eq!(server.post_at_socket("/v1/tasks", &json!({})).body["tasks"][0]["id"], 5);
 }
+
+#[test]
+fn a_log_filter_with_the_old_name_of_a_module_selects_its_lines() {
+    for (filter, has_lines) in [
+        ("tripod::runner=debug", true),
+        ("warn,tripod::runner::monitor=debug", true),
+        ("tripod=debug,tripod::runner=off", false),
+    ] {
+        let bench = Bench::new();
+        let output = bench.map(&["true", ":::", "1"]).env("TRIPOD_LOG", filter).output().unwrap();
+        let log = stderr(&output);
+        assert_eq!(log.contains("watching memory"), has_lines, "{filter}: {log}");
+    }
+}
