@@ -124,8 +124,9 @@ fn shell(machine: &Machine, terminal: &Terminal) -> std::process::Child {
 fn ctrl_z_fg_and_ctrl_c_work_as_without_it() {
     let (machine, terminal) = (Machine::new(), Terminal::new());
     let mut bash = shell(&machine, &terminal);
+    // The small program is fast enough to meet the races of `bg`.
     terminal
-        .type_in("$TRIPOD share -- sh -c 'test -t 0 -a -t 1 && echo A$((1+1)); exec tr a-z A-Z'\n");
+        .type_in("$TRIPOD-share -- sh -c 'test -t 0 -a -t 1 && echo A$((1+1)); exec tr a-z A-Z'\n");
     terminal.read_until("A2");
     terminal.type_in("\x1a");
     terminal.read_until("Stopped");
