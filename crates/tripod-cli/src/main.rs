@@ -1,6 +1,6 @@
 //! The binary `tripod`: runs commands in parallel within a memory budget, and serves durable tasks.
 //!
-//! This file only parses the command line and calls the verb. Each verb has a module in [`verbs`].
+//! This file parses the command line, calls the verb and reports its failure. Each verb has a module in [`verbs`].
 
 #![cfg_attr(
     not(all(feature = "seal", feature = "serve")),
@@ -14,6 +14,7 @@ use std::process::ExitCode;
 
 use clap::{Command, CommandFactory, FromArgMatches, Parser};
 use tripod_text::console::{EXIT_USAGE, say};
+use tripod_text::failure::Failure;
 
 use crate::settings::SettingsError;
 use crate::verbs::{Verb, map, parallel, xargs};
@@ -91,15 +92,6 @@ const MAP: &str = "map";
 const RUN: &str = "run";
 
 fn main() -> ExitCode {
-    if let Some(code) = verbs::run_front_end() {
-        return code;
-    }
-    let cli = match Cli::read() {
-        Ok(cli) => cli,
-        Err(error) => {
-            say(error);
-            return ExitCode::from(EXIT_USAGE);
-        }
-    };
-    cli.command.run(Cli::definition)
+    let run = || Cli::read().map_err(Failure::usage)?.command.run(Cli::definition);
+    verbs::run_with_own_parser().unwrap_or_else(run).unwrap_or_else(Failure::report)
 }

@@ -1,18 +1,18 @@
 //! The verbs of the program, each in a module with its options and what it prints.
 //!
-//! To add a verb, write a module with a type that derives [`clap::Args`] and a function `main` that returns the exit
-//! code, and name both in [`Verb`]. A verb for the tasks of a server has an `async fn run` instead, and goes in
-//! `TaskVerb`. Then add the verb to its group in [`crate::help`]. The snapshot `it__usage__help.snap` changes: run the
-//! tests of `usage` with `INSTA_UPDATE=always`, and read the difference.
+//! To add a verb, copy a small module such as `man.rs`: a type that derives [`clap::Args`], and a function `run` that
+//! returns a [`VerbResult`] and prints with [`output`]. Name both in [`Verb`], and the verb in its group in
+//! [`crate::help`]. A verb for the tasks of a server, such as `wait.rs`, is `async` and goes in `TaskVerb` instead.
+//!
+//! The snapshot `it__usage__help.snap` then changes: run the tests of `usage` with `INSTA_UPDATE=always`.
 
 use std::env;
-use std::ffi::{OsStr, OsString};
 use std::path::Path;
-use std::process::ExitCode;
 
 use clap::{Args, Command, Subcommand};
 use tracing::level_filters::LevelFilter;
 use tripod_text::console::{LogFormat, start_log};
+use tripod_text::failure::{Failure, VerbResult};
 
 #[cfg(feature = "serve")]
 mod add;
@@ -38,6 +38,7 @@ mod man;
 pub(crate) mod map;
 #[cfg(feature = "seal")]
 mod open;
+mod output;
 pub(crate) mod parallel;
 #[cfg(feature = "serve")]
 mod pause;
@@ -105,39 +106,39 @@ pub(crate) enum Verb {
 }
 
 impl Verb {
-    /// Runs the verb and returns its exit code. `definition` returns the definition of the whole command line.
-    pub(crate) fn run(self, definition: fn() -> Command) -> ExitCode {
+    /// Runs the verb. `definition` returns the definition of the whole command line.
+    pub(crate) fn run(self, definition: fn() -> Command) -> VerbResult {
         match &self {
             #[cfg(feature = "serve")]
             Self::Serve(args) => start_log(args.log_format, LevelFilter::INFO),
             _ => start_log(LogFormat::Text, LevelFilter::ERROR),
         }
         match self {
-            Self::Map(args) => map::main(*args),
-            Self::Run(args) => run::main(*args),
-            Self::Share(args) => tripod_share::run(args),
-            Self::Report(args) => report::main(&args),
-            Self::Replay(args) => replay::main(&args),
-            Self::Why(args) => why::main(&args),
+            Self::Map(args) => map::run(*args).map_err(Failure::multiline),
+            Self::Run(args) => run::run(*args).map_err(Failure::multiline),
+            Self::Share(args) => Ok(tripod_share::run(args)),
+            Self::Report(args) => report::run(&args),
+            Self::Replay(args) => replay::run(&args),
+            Self::Why(args) => why::run(&args),
             #[cfg(feature = "serve")]
-            Self::Serve(args) => serve::main(args),
+            Self::Serve(args) => serve::run(args),
             #[cfg(feature = "serve")]
-            Self::Token(args) => remote::run(token::run(&args)),
+            Self::Token(args) => remote::block_on(token::run(&args)),
             #[cfg(feature = "serve")]
-            Self::Cluster(args) => remote::run(cluster::run(&args)),
+            Self::Cluster(args) => remote::block_on(cluster::run(&args)),
             #[cfg(feature = "serve")]
-            Self::Data(args) => data::main(&args),
+            Self::Data(args) => data::run(&args),
             #[cfg(feature = "seal")]
-            Self::Seal(args) => seal::main(&args),
+            Self::Seal(args) => seal::run(&args),
             #[cfg(feature = "seal")]
-            Self::Open(args) => open::main(&args),
+            Self::Open(args) => open::run(&args),
             #[cfg(feature = "seal")]
-            Self::Key(args) => key::main(&args),
+            Self::Key(args) => key::run(&args),
             #[cfg(feature = "serve")]
-            Self::Tasks(verb) => remote::run(verb.run()),
-            Self::Config(args) => config::main(&args, settable_options()),
-            Self::Completions(args) => completions::main(&args, definition()),
-            Self::Man(args) => man::main(&args, definition()),
+            Self::Tasks(verb) => remote::block_on(verb.run()),
+            Self::Config(args) => config::run(&args, settable_options()),
+            Self::Completions(args) => completions::run(&args, definition()),
+            Self::Man(args) => man::run(&args, definition()),
         }
     }
 }
@@ -165,7 +166,7 @@ pub(crate) enum TaskVerb {
 
 #[cfg(feature = "serve")]
 impl TaskVerb {
-    async fn run(&self) -> remote::Done {
+    async fn run(&self) -> VerbResult {
         match self {
             Self::Add(args) => add::run(args).await,
             Self::Ls(args) => ls::run(args).await,
@@ -191,23 +192,22 @@ pub(crate) fn settable_options() -> Command {
     launch::BatchArgs::augment_args(Command::new("map"))
 }
 
-/// Runs a verb that reads its options itself: `share`, `parallel` or `xargs`. The program can also be called by the
-/// names of the last two.
-pub(crate) fn run_front_end() -> Option<ExitCode> {
+/// Runs the verb if it parses its options itself: `share`, `parallel` or `xargs`. A link to the program with one of the
+/// last two names also selects that verb.
+pub(crate) fn run_with_own_parser() -> Option<VerbResult> {
     let mut words = env::args_os();
-    let of_name = |name: &OsStr| match name.to_str()? {
-        parallel::NAME => Some(parallel::main as fn(Vec<OsString>) -> ExitCode),
-        xargs::NAME => Some(xargs::main as _),
-        _ => None,
+    let program = words.next()?;
+    let verb = match Path::new(&program).file_name() {
+        Some(link) if link == parallel::NAME || link == xargs::NAME => link.to_owned(),
+        _ => words.next()?,
     };
-    let of_link = Path::new(&words.next()?).file_name().and_then(of_name);
-    // `share` wraps other commands, so it must start fast: skip building clap's definition of all verbs.
-    let share = |words| tripod_share::main(Command::new("tripod share"), words);
-    let main = of_link.or_else(|| {
-        words
-            .next()
-            .and_then(|verb| if verb == "share" { Some(share as _) } else { of_name(&verb) })
-    })?;
+    let run: fn(_) -> VerbResult = match verb.to_str()? {
+        // `share` wraps other commands, so it must start fast: skip building clap's definition of all verbs.
+        "share" => |words| Ok(tripod_share::main(Command::new("tripod share"), words)),
+        parallel::NAME => parallel::main,
+        xargs::NAME => xargs::main,
+        _ => return None,
+    };
     start_log(LogFormat::Text, LevelFilter::ERROR);
-    Some(main(words.collect()))
+    Some(run(words.collect()))
 }

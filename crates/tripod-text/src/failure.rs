@@ -1,13 +1,16 @@
 //! How a verb fails: with an error, a hint and an exit code.
 //!
-//! The layers below the verbs return typed errors that say what has happened. The verb adds what its user can do about
-//! it as a hint. Some errors, such as those of the server's start, name an option themselves.
+//! The layers below the verbs return typed errors that say what has happened. In a verb, `?` turns any of them into a
+//! [`Failure`] with exit code 1; the verb can add a hint and choose another code. [`Failure::report`] prints it.
 
 use std::error::Error;
-use std::fmt;
 use std::process::ExitCode;
+use std::{fmt, io};
 
 use crate::console::{EXIT_USAGE, say, say_lines};
+
+/// What every verb returns. `Ok` with a code other than 0 means that the verb has already said what went wrong.
+pub type VerbResult = Result<ExitCode, Failure>;
 
 /// Why a verb has ended without doing its work.
 #[derive(Debug)]
@@ -15,12 +18,33 @@ pub struct Failure {
     error: Box<dyn Error + Send + Sync>,
     hint: Option<String>,
     exit_code: u8,
+    is_multiline: bool,
+}
+
+/// A verb cannot write its output. If the reader has closed the pipe, as `head` does, the verb succeeds silently.
+#[derive(Debug, thiserror::Error)]
+#[error("{context}: {error}")]
+pub struct OutputError {
+    pub context: &'static str,
+    pub error: io::Error,
+}
+
+impl From<io::Error> for OutputError {
+    fn from(error: io::Error) -> Self {
+        Self { context: "cannot write to standard output", error }
+    }
+}
+
+impl<E: Error + Send + Sync + 'static> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self::new(error)
+    }
 }
 
 impl Failure {
     /// A failure with exit code 1.
     pub fn new(error: impl Error + Send + Sync + 'static) -> Self {
-        Self { error: Box::new(error), hint: None, exit_code: 1 }
+        Self { error: Box::new(error), hint: None, exit_code: 1, is_multiline: false }
     }
 
     /// A mistake in the command line or the settings, found before anything was started.
@@ -28,7 +52,7 @@ impl Failure {
         Self::new(error).exit_code(EXIT_USAGE)
     }
 
-    /// Adds what the user can do. It follows the error on the same line, after a semicolon.
+    /// Adds what the user can do. The hint follows the error on the same line, after a semicolon.
     #[must_use]
     pub fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
@@ -39,15 +63,30 @@ impl Failure {
         Self { exit_code, ..self }
     }
 
-    /// Prints the failure on standard error, and returns its exit code.
-    pub fn report(self) -> ExitCode {
-        say(&self);
-        ExitCode::from(self.exit_code)
+    /// Keeps the line breaks of the message; see [`printable::lines`](crate::printable::lines).
+    #[must_use]
+    pub fn multiline(self) -> Self {
+        Self { is_multiline: true, ..self }
     }
 
-    /// Like [`report`](Self::report), for an error that may have [several lines](crate::printable::lines).
-    pub fn report_lines(self) -> ExitCode {
-        say_lines(&self);
+    /// If the error is an `E`, replaces this failure with the one that `convert` makes of it.
+    #[must_use]
+    pub fn map_error<E: Error + 'static>(self, convert: impl FnOnce(E) -> Self) -> Self {
+        match self.error.downcast() {
+            Ok(error) => convert(*error),
+            Err(error) => Self { error, ..self },
+        }
+    }
+
+    /// Prints the failure on standard error, and returns its exit code.
+    pub fn report(self) -> ExitCode {
+        match self.error.downcast_ref() {
+            Some(OutputError { error, .. }) if error.kind() == io::ErrorKind::BrokenPipe => {
+                return ExitCode::SUCCESS;
+            }
+            _ if self.is_multiline => say_lines(&self),
+            _ => say(&self),
+        }
         ExitCode::from(self.exit_code)
     }
 }

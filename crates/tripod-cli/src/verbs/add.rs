@@ -5,6 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::hash::{BuildHasher, RandomState};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{self, Path, PathBuf};
+use std::process::ExitCode;
 use std::time::Duration;
 use std::{env, io};
 
@@ -19,13 +20,13 @@ use tripod_api::{
 };
 use tripod_client::{Address, Client, ClientError, segment};
 use tripod_text::console::say;
-use tripod_text::failure::Failure;
+use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::text_file::{self, TextFileError};
 use tripod_text::units::{parse_duration, parse_size, whole_ms};
 
 use super::remote::filter::pair;
 use super::remote::time::parse_time;
-use super::remote::{Done, ServerArgs, print_as};
+use super::remote::{ServerArgs, print_as};
 use super::wait;
 
 const AFTER_HELP: &str = "\
@@ -194,7 +195,7 @@ fn priorities() -> impl TypedValueParser<Value = Priority> {
     parser.map(|name| Priority::from_name(&name).expect("clap accepts only these names"))
 }
 
-pub(super) async fn run(args: &AddArgs) -> Done {
+pub(super) async fn run(args: &AddArgs) -> VerbResult {
     let client = args.server.client()?;
     // The task depends on which member receives it, so first find a member that has a majority.
     if client.has_several() {
@@ -204,7 +205,7 @@ pub(super) async fn run(args: &AddArgs) -> Done {
     if let Some(name) = &args.on {
         let Cluster { members, .. } = client.get("/v1/cluster").await?;
         if name != ANY_MEMBER && members.iter().all(|member| member.name != *name) {
-            return Err(Failure::usage(AddError::UnknownMember(name.clone())).into());
+            return Err(Failure::usage(AddError::UnknownMember(name.clone())));
         }
     }
     if let (Some(name), Some(cron)) = (&args.schedule, &args.cron) {
@@ -214,14 +215,14 @@ pub(super) async fn run(args: &AddArgs) -> Done {
         print_as(args.json, &schedule, |out| {
             writeln!(out, "the first task is added at {}", schedule.next)
         })?;
-        return Ok(true);
+        return Ok(ExitCode::SUCCESS);
     }
     let AddedTasks { tasks } = submit(&client, task).await?;
     for added in &tasks {
         print_as(args.json, added, |out| writeln!(out, "{}", added.id))?;
     }
     let ids: Vec<_> = tasks.iter().map(|Added { id, .. }| *id).collect();
-    if args.wait { wait::wait(&client, &ids, args.json).await } else { Ok(true) }
+    if args.wait { wait::wait(&client, &ids, args.json).await } else { Ok(ExitCode::SUCCESS) }
 }
 
 /// Adds a task. A cluster may fail to confirm a change that it has made, so there the task gets a unique name, which

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use tripod_api::BulkAction;
+use tripod_text::failure::VerbResult;
 
-use super::remote::Done;
 use super::remote::bulk::{AFTER_HELP, TaskArgs};
 
 /// Cancel tasks, and stop those that are running.
@@ -14,6 +14,6 @@ pub(crate) struct CancelArgs {
     tasks: TaskArgs,
 }
 
-pub(super) async fn run(args: &CancelArgs) -> Done {
+pub(super) async fn run(args: &CancelArgs) -> VerbResult {
     args.tasks.change(BulkAction::Cancel).await
 }

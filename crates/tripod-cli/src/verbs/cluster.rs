@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use tripod::queue::cluster::Seed;
@@ -11,12 +12,13 @@ use tripod_server::members::{
     Founder, MemberError, Recovery, new_cluster, parse_address, parse_name,
 };
 use tripod_text::console::say;
-use tripod_text::failure::Failure;
+use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 use tripod_text::table::Cell;
 
+use super::output::print;
 use super::remote::display::Tasks;
-use super::remote::{Done, ServerArgs, print, print_as, write_table};
+use super::remote::{ServerArgs, print_as, write_table};
 
 const AFTER_HELP: &str = "\
 Three members go on when one fails, five when two do. Without a command, this lists the members.
@@ -97,7 +99,7 @@ struct Named {
 #[error("{0} is unchanged")]
 struct Declined(PathBuf);
 
-pub(crate) async fn run(args: &ClusterArgs) -> Done {
+pub(super) async fn run(args: &ClusterArgs) -> VerbResult {
     let member_path = |name| format!("/v1/cluster/members/{}", segment(name));
     match &args.verb {
         None => return list(&args.server, args.json).await,
@@ -126,7 +128,7 @@ pub(crate) async fn run(args: &ClusterArgs) -> Done {
             recover(directory, recovery.map_err(member_failure)?, *yes)?;
         }
     }
-    Ok(true)
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Adds to an error what the user can do about it.
@@ -145,7 +147,7 @@ pub(super) fn member_failure(error: MemberError) -> Failure {
     Failure::usage(error).hint(hint)
 }
 
-async fn list(server: &ServerArgs, is_json: bool) -> Done {
+async fn list(server: &ServerArgs, is_json: bool) -> VerbResult {
     let client = server.client()?;
     let cluster: Cluster = client.get("/v1/cluster").await?;
     print_as(is_json, &cluster, |out| write_members(out, &cluster))?;
@@ -153,7 +155,7 @@ async fn list(server: &ServerArgs, is_json: bool) -> Done {
         // Without a majority this request is refused, and the refusal says what is safe and what to do.
         client.get::<Queues>("/v1/queues").await?;
     }
-    Ok(true)
+    Ok(ExitCode::SUCCESS)
 }
 
 fn write_members(out: &mut dyn Write, cluster: &Cluster) -> io::Result<()> {

@@ -1,11 +1,12 @@
 //! `tripod completions`: generates a script for a shell from the definition of the command line.
 
-use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::{Args, Command};
 use clap_complete::Shell;
-use tripod_text::console::{ignore_broken_pipe, say};
+use tripod_text::failure::VerbResult;
+
+use super::output::print_or;
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -20,13 +21,10 @@ pub(crate) struct CompletionsArgs {
     shell: Shell,
 }
 
-pub(crate) fn main(args: &CompletionsArgs, mut definition: Command) -> ExitCode {
+pub(super) fn run(args: &CompletionsArgs, mut definition: Command) -> VerbResult {
     // The generator panics if it cannot write, so do not pass it standard output.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut definition, "tripod", &mut script);
-    if let Err(error) = ignore_broken_pipe(io::stdout().write_all(&script)) {
-        say(format_args!("cannot write the script: {error}"));
-        return ExitCode::FAILURE;
-    }
-    ExitCode::SUCCESS
+    print_or("cannot write the script", |out| out.write_all(&script))?;
+    Ok(ExitCode::SUCCESS)
 }

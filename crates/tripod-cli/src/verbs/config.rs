@@ -6,13 +6,13 @@ use std::process::ExitCode;
 
 use clap::{Arg, Args, Command};
 use serde::Serialize;
-use tripod_text::console::{EXIT_USAGE, say};
+use serde_json::{Value, json};
+use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
-use crate::settings::{self, Origin, Setting, SettingsError};
+use super::output::{RECORD_VERSION, print_or, write_json};
+use crate::settings::{self, Origin, Setting};
 
-/// The version of the JSON record.
-const VERSION: u32 = 1;
 /// The column in which the origins begin.
 const WIDTH: usize = 46;
 
@@ -40,47 +40,34 @@ pub(crate) struct ConfigArgs {
     json: bool,
 }
 
-/// Runs the verb and returns its exit code; `options` are those of `tripod map`.
-pub(crate) fn main(args: &ConfigArgs, mut options: Command) -> ExitCode {
+/// `options` are those that `tripod map` and `tripod run` share.
+pub(super) fn run(args: &ConfigArgs, mut options: Command) -> VerbResult {
     // clap sets the default values of switches only here.
     options.build();
-    let settings = match checked_settings(&options) {
-        Ok(settings) => settings,
-        Err(error) => {
-            say(error);
-            return ExitCode::from(EXIT_USAGE);
-        }
-    };
+    let settings = settings::load(&options).map_err(Failure::usage)?;
+    settings::flags(&options, &settings).map_err(Failure::usage)?;
     let options: Vec<_> =
         settings::settable(&options).map(|arg| Effective::of(arg, &settings)).collect();
-    let mut out = io::stdout().lock();
-    let printed = if args.json {
-        print_json(&options, &mut out)
-    } else {
-        options.iter().try_for_each(|option| option.print(args.show_origin, &mut out))
-    };
-    match printed {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            say(format_args!("cannot write the settings: {error}"));
-            ExitCode::FAILURE
+    print_or("cannot write the settings", |out| {
+        if args.json {
+            return write_json(out, &record(&options));
         }
-        _ => ExitCode::SUCCESS,
-    }
-}
-
-fn checked_settings(options: &Command) -> Result<Vec<Setting>, SettingsError> {
-    let settings = settings::load(options)?;
-    settings::flags(options, &settings)?;
-    Ok(settings)
+        options.iter().try_for_each(|option| option.write(args.show_origin, out))
+    })?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// An option that can be set, and its effective value.
+#[derive(Serialize)]
 struct Effective<'a> {
+    #[serde(skip)]
     name: &'a str,
     /// `None` if the option has no value by default.
     value: Option<Cow<'a, str>>,
     /// `None` for the default value.
+    #[serde(flatten)]
     origin: Option<&'a Origin>,
+    #[serde(skip)]
     help: String,
 }
 
@@ -97,8 +84,8 @@ impl<'a> Effective<'a> {
         }
     }
 
-    /// Prints a line of a settings file, so that the output can be used as one.
-    fn print(&self, show_origin: bool, out: &mut impl Write) -> io::Result<()> {
+    /// Writes a line of a settings file, so that the output can be used as one.
+    fn write(&self, show_origin: bool, out: &mut dyn Write) -> io::Result<()> {
         let line = match &self.value {
             Some(value) => format!("{} = {}", self.name, toml_value(value)),
             None => format!("# {}: {}", self.name, self.default_in_words()),
@@ -120,20 +107,10 @@ impl<'a> Effective<'a> {
 /// Quoted if necessary; TOML has the same escapes as JSON.
 fn toml_value(value: &str) -> String {
     let is_bare = value.parse::<i64>().is_ok() || value.parse::<bool>().is_ok();
-    if is_bare { value.to_owned() } else { serde_json::Value::from(value).to_string() }
+    if is_bare { value.to_owned() } else { Value::from(value).to_string() }
 }
 
-fn print_json(options: &[Effective<'_>], out: &mut impl Write) -> io::Result<()> {
-    #[derive(Serialize)]
-    struct SettingRecord<'a> {
-        value: Option<&'a str>,
-        #[serde(flatten)]
-        origin: Option<&'a Origin>,
-    }
-    let entry = |option: &'_ Effective<'_>| {
-        let entry = SettingRecord { value: option.value.as_deref(), origin: option.origin };
-        (option.name.to_owned(), serde_json::json!(entry))
-    };
-    let settings: serde_json::Map<_, _> = options.iter().map(entry).collect();
-    writeln!(out, "{}", serde_json::json!({ "v": VERSION, "type": "config", "settings": settings }))
+fn record(options: &[Effective<'_>]) -> Value {
+    let settings = Value::from_iter(options.iter().map(|option| (option.name, json!(option))));
+    json!({ "v": RECORD_VERSION, "type": "config", "settings": settings })
 }

@@ -4,15 +4,17 @@ use std::env;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitCode, Stdio};
 
 use clap::Args;
 use tripod_api::SignInCode;
 use tripod_client::Address;
 use tripod_os::private::{PrivateFolder, open_own};
 use tripod_os::socket;
+use tripod_text::failure::VerbResult;
 
-use super::remote::{Done, ServerArgs, print};
+use super::output::print;
+use super::remote::ServerArgs;
 
 const AFTER_HELP: &str = "\
 The address contains a code that is good once, for 30 seconds. The browser then stays signed in for 12 hours, and may \
@@ -32,7 +34,7 @@ pub(crate) struct DashboardArgs {
     server: ServerArgs,
 }
 
-pub(super) async fn run(args: &DashboardArgs) -> Done {
+pub(super) async fn run(args: &DashboardArgs) -> VerbResult {
     let client = args.server.client()?;
     let SignInCode { code, url } = client.post("/v1/access/codes", &()).await?;
     // A server behind a proxy does not know its public address, so use the one that the client has connected to.
@@ -44,7 +46,7 @@ pub(super) async fn run(args: &DashboardArgs) -> Done {
     if args.print || !open(&address) {
         print(|out| writeln!(out, "{address}"))?;
     }
-    Ok(true)
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Opens an address in the browser of the user; returns false if there is no screen, or no browser.

@@ -9,10 +9,10 @@ use serde::Serialize;
 use tripod::queue::log::{self, Damage, LogError, Report};
 use tripod_server::directory::is_in_use;
 use tripod_text::console::{EXIT_USAGE, say};
-use tripod_text::failure::Failure;
+use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
-use super::remote::exit_code;
+use super::output::write_record;
 
 mod backup;
 mod member;
@@ -57,14 +57,13 @@ enum DataVerb {
     },
 }
 
-pub(crate) fn main(args: &DataArgs) -> ExitCode {
-    let done = match &args.verb {
-        DataVerb::Backup(args) => return exit_code(backup::backup(args)),
-        DataVerb::Restore(args) => return exit_code(backup::restore(args)),
-        DataVerb::Check { directory, json } => check(directory, *json),
-        DataVerb::Repair { directory, .. } => repair(directory),
-    };
-    done.unwrap_or_else(|error| Failure::usage(error).report())
+pub(super) fn run(args: &DataArgs) -> VerbResult {
+    match &args.verb {
+        DataVerb::Backup(args) => backup::backup(args),
+        DataVerb::Restore(args) => backup::restore(args),
+        DataVerb::Check { directory, json } => check(directory, *json).map_err(Failure::usage),
+        DataVerb::Repair { directory, .. } => repair(directory).map_err(Failure::usage),
+    }
 }
 
 fn check(directory: &Path, json: bool) -> Result<ExitCode, LogError> {
@@ -77,9 +76,7 @@ fn check(directory: &Path, json: bool) -> Result<ExitCode, LogError> {
     let is_used = is_in_use(directory);
     let mut out = io::stdout().lock();
     if json {
-        let record = CheckRecord { problems, ..CheckRecord::from(&report) };
-        serde_json::to_writer(&mut out, &record).map_err(io::Error::from)?;
-        writeln!(out)?;
+        write_record(&mut out, "log", CheckRecord::new(&report, problems))?;
     } else {
         print(&report, member.as_ref(), &mut out)?;
     }
@@ -157,8 +154,6 @@ fn print(
 /// The output of `tripod data check --json`.
 #[derive(Serialize)]
 struct CheckRecord<'a> {
-    v: u32,
-    r#type: &'static str,
     segments: usize,
     bytes: u64,
     first: u64,
@@ -177,8 +172,8 @@ struct DamageRecord {
     intact_after: u64,
 }
 
-impl From<&Report> for CheckRecord<'_> {
-    fn from(report: &Report) -> Self {
+impl<'a> CheckRecord<'a> {
+    fn new(report: &Report, problems: &'a [String]) -> Self {
         let damage = report.damage.as_ref().map(|damage| DamageRecord {
             file: damage.file.display().to_string(),
             offset: damage.offset,
@@ -186,15 +181,13 @@ impl From<&Report> for CheckRecord<'_> {
             intact_after: damage.intact_after,
         });
         Self {
-            v: 1,
-            r#type: "log",
             segments: report.segments,
             bytes: report.bytes,
             first: report.first,
             entries: report.entries(),
             is_torn: report.torn.is_some(),
             damage,
-            problems: &[],
+            problems,
         }
     }
 }

@@ -2,18 +2,20 @@
 
 use std::env;
 use std::fs;
-use std::io::{self, ErrorKind, Write};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
-use serde::Serialize;
+use serde_json::{Value, json};
 use tripod::memory::sealed::{Key, KeyFileError, Keyring, Password, PasswordError};
 use tripod_os::secret;
-use tripod_text::console::{EXIT_USAGE, say};
+use tripod_text::console::say;
+use tripod_text::failure::{Failure, VerbResult};
 
 use self::file::{KeyFile, NewKeyFile};
+use super::output::{print, write_record};
 
 mod file;
 mod prompt;
@@ -107,8 +109,6 @@ pub(crate) enum KeyError {
     Differ,
     #[error(transparent)]
     Keys(#[from] KeyFileError),
-    #[error("cannot write to standard output: {0}")]
-    Output(io::Error),
 }
 
 impl KeyError {
@@ -123,29 +123,21 @@ impl KeyError {
     }
 }
 
-pub(crate) fn main(args: &KeyArgs) -> ExitCode {
-    match run(&args.verb, &args.own) {
-        Err(KeyError::Output(error)) if error.kind() == ErrorKind::BrokenPipe => ExitCode::SUCCESS,
-        Err(error) => {
-            say(error);
-            ExitCode::from(EXIT_USAGE)
-        }
-        Ok(()) => ExitCode::SUCCESS,
-    }
-}
-
-fn run(verb: &KeyVerb, own: &OwnKeys) -> Result<(), KeyError> {
-    match verb {
+pub(super) fn run(KeyArgs { verb, own }: &KeyArgs) -> VerbResult {
+    let changed = match verb {
+        KeyVerb::Show { json } => return show(&own.keyring().map_err(Failure::usage)?, *json),
         KeyVerb::Generate { password } => generate(own, *password),
-        KeyVerb::Show { json } => show(&own.keyring()?, *json),
-        KeyVerb::Rotate => {
-            let mut kept = own.lock(own.password()?.as_ref())?;
-            kept.keyring.rotate(now_s())?;
-            kept.replace()
-        }
+        KeyVerb::Rotate => rotate(own),
         KeyVerb::Export(to) => export(own, to),
         KeyVerb::Import(from) => import(own, from),
-    }
+    };
+    changed.map(|()| ExitCode::SUCCESS).map_err(Failure::usage)
+}
+
+fn rotate(own: &OwnKeys) -> Result<(), KeyError> {
+    let mut file = own.lock(own.password()?.as_ref())?;
+    file.keyring.rotate(now_s())?;
+    file.replace()
 }
 
 fn generate(own: &OwnKeys, has_password: bool) -> Result<(), KeyError> {
@@ -190,16 +182,26 @@ fn import(own: &OwnKeys, from: &Exported) -> Result<(), KeyError> {
     }
 }
 
-fn show(keyring: &Keyring, json: bool) -> Result<(), KeyError> {
-    let text = if json {
-        let keys = keyring.keys().iter().map(KeyRecord::from).collect();
-        let record = KeyRecords { v: 1, r#type: "keys", keys };
-        serde_json::to_string(&record).expect("text and numbers are JSON") + "\n"
-    } else {
+fn show(keyring: &Keyring, is_json: bool) -> VerbResult {
+    let printed = print(|out| {
+        if is_json {
+            let keys: Vec<_> = keyring.keys().iter().map(key_record).collect();
+            return write_record(out, "keys", json!({ "keys": keys }));
+        }
         let Key { identity, signer, .. } = keyring.newest();
-        format!("{}\n{}\n", identity.recipient(), signer.verifier())
-    };
-    io::stdout().write_all(text.as_bytes()).map_err(KeyError::Output)
+        writeln!(out, "{}\n{}", identity.recipient(), signer.verifier())
+    });
+    printed.map(|()| ExitCode::SUCCESS).map_err(Failure::usage)
+}
+
+fn key_record(key: &Key) -> Value {
+    let created = SystemTime::UNIX_EPOCH + Duration::from_secs(key.created_s.min(1 << 37));
+    json!({
+        "created": humantime::format_rfc3339_seconds(created).to_string(),
+        "id": key.identity.recipient().id().to_string(),
+        "recipient": key.identity.recipient().to_string(),
+        "verifier": key.signer.verifier().to_string(),
+    })
 }
 
 fn now_s() -> u64 {
@@ -269,34 +271,5 @@ fn or_missing(error: KeyError) -> KeyError {
             KeyError::Missing { path }
         }
         error => error,
-    }
-}
-
-/// What `--json` prints.
-#[derive(Serialize)]
-struct KeyRecords {
-    v: u32,
-    r#type: &'static str,
-    /// The newest last.
-    keys: Vec<KeyRecord>,
-}
-
-#[derive(Serialize)]
-struct KeyRecord {
-    created: String,
-    id: String,
-    recipient: String,
-    verifier: String,
-}
-
-impl From<&Key> for KeyRecord {
-    fn from(key: &Key) -> Self {
-        let created = SystemTime::UNIX_EPOCH + Duration::from_secs(key.created_s.min(1 << 37));
-        Self {
-            created: humantime::format_rfc3339_seconds(created).to_string(),
-            id: key.identity.recipient().id().to_string(),
-            recipient: key.identity.recipient().to_string(),
-            verifier: key.signer.verifier().to_string(),
-        }
     }
 }

@@ -143,7 +143,7 @@ impl Launch {
             }
         }
         if args.dry_run {
-            return Ok(dry_run::main(work, source));
+            return Ok(dry_run::run(work, source));
         }
         // A progress display would disturb commands that use the terminal, or the user who types arguments.
         let is_terminal_taken = args.tty || source.is_terminal();

@@ -1,12 +1,14 @@
 //! `tripod log`: prints the output of a command, even while it runs.
 
 use std::io::{self, Write};
+use std::process::ExitCode;
 
 use clap::Args;
 use futures_util::StreamExt;
 use tripod_api::{OutputRange, Stream};
+use tripod_text::failure::{Failure, OutputError, VerbResult};
 
-use super::remote::{Done, EXIT_CODES, RemoteError, ServerArgs};
+use super::remote::{EXIT_CODES, ServerArgs};
 
 /// Print the output of a task's command.
 #[derive(Debug, Args)]
@@ -23,20 +25,19 @@ pub(crate) struct LogArgs {
     server: ServerArgs,
 }
 
-pub(super) async fn run(args: &LogArgs) -> Done {
+pub(super) async fn run(args: &LogArgs) -> VerbResult {
     let client = args.server.client()?;
     let copy = async |stream, out: &mut dyn Write| {
         let range = OutputRange { stream, from: 0, follow: args.follow };
         let path = format!("/v1/tasks/{}/output?{}", args.id, range.to_query());
         let mut parts = client.stream(&path).await?;
         while let Some(part) = parts.next().await {
-            out.write_all(&part?)?;
-            out.flush()?;
+            out.write_all(&part?).and_then(|()| out.flush()).map_err(OutputError::from)?;
         }
-        Ok::<_, RemoteError>(())
+        Ok::<_, Failure>(())
     };
     // The second stream is empty unless the command uses --split-output.
     let (mut out, mut err) = (io::stdout(), io::stderr());
     tokio::try_join!(copy(Stream::Out, &mut out), copy(Stream::Err, &mut err))?;
-    Ok(true)
+    Ok(ExitCode::SUCCESS)
 }

@@ -1,16 +1,19 @@
 //! `tripod ls`: lists or counts tasks.
 
 use std::io::{self, Write};
+use std::process::ExitCode;
 
 use clap::Args;
 use tripod_api::{Summary, Task, TaskState, Time};
 use tripod_client::Pages;
+use tripod_text::failure::VerbResult;
 use tripod_text::printable::one_line;
 use tripod_text::table::{Cell, Table};
 
+use super::output::{print, write_json};
 use super::remote::display::{self, between, is_waiting, task_note};
 use super::remote::filter::TaskFilterArgs;
-use super::remote::{Done, EXIT_CODES, ServerArgs, print, print_as, write_json};
+use super::remote::{EXIT_CODES, ServerArgs, print_as};
 
 /// List tasks, newest first.
 #[derive(Debug, Args)]
@@ -35,13 +38,13 @@ pub(crate) struct LsArgs {
     server: ServerArgs,
 }
 
-pub(super) async fn run(args: &LsArgs) -> Done {
+pub(super) async fn run(args: &LsArgs) -> VerbResult {
     let client = args.server.client()?;
     let search = args.filter.to_search();
     if args.count {
         let summary = client.get(&format!("/v1/tasks/summary?{}", search.to_query())).await?;
         print_as(args.json, &summary, |out| write_summary(out, &summary))?;
-        return Ok(true);
+        return Ok(ExitCode::SUCCESS);
     }
     let mut pages = Pages::new(&client, search, args.limit);
     let mut table = None;
@@ -63,7 +66,7 @@ pub(super) async fn run(args: &LsArgs) -> Done {
             rows.iter().try_for_each(|row| table.write_row(out, row))
         })?;
     }
-    Ok(true)
+    Ok(ExitCode::SUCCESS)
 }
 
 fn row(now: Time, task: &Task) -> [Cell; 6] {

@@ -5,11 +5,10 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
-use std::process::ExitCode;
 
 use tripod_machine::estimates::Kind;
 use tripod_os::files;
-use tripod_text::failure::Failure;
+use tripod_text::failure::{Failure, VerbResult};
 
 use super::launch::Launch;
 use crate::batch::input::{BlockInput, Input, ListOrigin, Source};
@@ -33,11 +32,7 @@ enum MapError {
     StdinTwice { count: usize },
 }
 
-pub(crate) fn main(args: MapArgs) -> ExitCode {
-    map(args).unwrap_or_else(Failure::report_lines)
-}
-
-fn map(args: MapArgs) -> Result<ExitCode, Failure> {
+pub(super) fn run(args: MapArgs) -> VerbResult {
     let MapArgs { words: mut command, lists, pipe, ignored: _, wd, batch } = args;
     let mut launch = Launch::new(batch)?;
     let given = split_lists(&mut command);

@@ -7,13 +7,10 @@ use std::process::ExitCode;
 use clap::Args;
 use tripod::memory::sealed::{OpenError, Opener};
 use tripod_os::output_file::Output;
-use tripod_text::console::{EXIT_USAGE, say};
+use tripod_text::failure::{Failure, VerbResult};
 
 use crate::verbs::key::OwnKeys;
-use crate::verbs::seal::{FileError, NamedInput, memory, open_output, public_keys};
-
-/// The exit code if the file is damaged, or lacks the required signature.
-const EXIT_REFUSED: u8 = 1;
+use crate::verbs::seal::{FileError, NamedInput, fail, memory, open_output, public_keys};
 
 const AFTER_HELP: &str = "\
 With -o, OUT is created only after all data is verified, and only you can read a new file. Without -o, data is \
@@ -44,46 +41,26 @@ pub(crate) struct OpenArgs {
     own: OwnKeys,
 }
 
-pub(crate) fn main(args: &OpenArgs) -> ExitCode {
-    let Err(refusal) = open(args) else { return ExitCode::SUCCESS };
-    match refusal {
-        Refusal::Envelope { name, error } => {
-            let hint = match error {
-                OpenError::NoKey { .. } => "; `tripod key show --json` prints the IDs of yours",
-                _ => "",
-            };
-            say(format_args!("{name}: {error}{hint}"));
-            ExitCode::from(exit_code(&error))
-        }
-        Refusal::Other(failure) => failure.exit(),
-    }
-}
-
-fn exit_code(error: &OpenError) -> u8 {
-    match error {
+pub(super) fn run(args: &OpenArgs) -> VerbResult {
+    let Err(error) = open(args) else { return Ok(ExitCode::SUCCESS) };
+    let FileError::Open { error: cause, .. } = &error else { return fail(error) };
+    Err(match cause {
+        // The file is damaged, or lacks the required signature.
         OpenError::Signer { .. }
         | OpenError::Header
         | OpenError::Damaged { .. }
         | OpenError::Truncated
         | OpenError::Trailing
-        | OpenError::Signature => EXIT_REFUSED,
-        _ => EXIT_USAGE,
-    }
+        | OpenError::Signature => Failure::new(error),
+        OpenError::NoKey { .. } => {
+            Failure::usage(error).hint("`tripod key show --json` prints the IDs of yours")
+        }
+        _ => Failure::usage(error),
+    })
 }
 
-enum Refusal {
-    Envelope { name: String, error: OpenError },
-    Other(FileError),
-}
-
-impl<F: Into<FileError>> From<F> for Refusal {
-    fn from(failure: F) -> Self {
-        Self::Other(failure.into())
-    }
-}
-
-fn open(args: &OpenArgs) -> Result<(), Refusal> {
-    let mut opener = Opener::new(&args.own.keyring().map_err(FileError::from)?);
+fn open(args: &OpenArgs) -> Result<(), FileError> {
+    let mut opener = Opener::new(&args.own.keyring()?);
     for text in &args.from {
         for verifier in public_keys::verifiers(text)? {
             opener = opener.expecting(verifier);
@@ -92,7 +69,7 @@ fn open(args: &OpenArgs) -> Result<(), Refusal> {
     let memory = memory()?;
     let (input, mut progress) = NamedInput::open(args.file.as_deref())?;
     let name = input.name.clone();
-    let refused = |error| Refusal::Envelope { name: name.clone(), error };
+    let refused = |error| FileError::Open { name: name.clone(), error };
     let mut reader = opener.reader(input.reader, memory.root()).map_err(refused)?;
     let (output_name, mut output) = open_output(args.output.as_deref(), Output::create_private)?;
     let cannot_write = |error| FileError::Write { name: output_name.clone(), error };
@@ -104,5 +81,5 @@ fn open(args: &OpenArgs) -> Result<(), Refusal> {
     if reader.into_inner().read(&mut more).map_err(|error| refused(error.into()))? > 0 {
         return Err(refused(OpenError::Trailing));
     }
-    Ok(output.keep().map_err(cannot_write)?)
+    output.keep().map_err(cannot_write)
 }

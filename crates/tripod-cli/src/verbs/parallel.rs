@@ -75,8 +75,8 @@ pub(crate) fn definition() -> clap::Command {
 }
 
 /// Runs the verb with the `words` after its name, and returns its exit code.
-pub(crate) fn main(words: Vec<OsString>) -> ExitCode {
-    run(words).unwrap_or_else(|failure| failure.exit_code(EXIT_ERROR).report())
+pub(crate) fn main(words: Vec<OsString>) -> Result<ExitCode, Failure> {
+    run(words).map_err(|failure| failure.exit_code(EXIT_ERROR))
 }
 
 fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {

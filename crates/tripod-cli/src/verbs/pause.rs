@@ -1,8 +1,12 @@
 //! `tripod pause`: stops a queue from starting tasks.
 
-use clap::Args;
+use std::process::ExitCode;
 
-use super::remote::{Done, EXIT_CODES, ServerArgs, print_json};
+use clap::Args;
+use tripod_text::failure::VerbResult;
+
+use super::output::print_json;
+use super::remote::{EXIT_CODES, ServerArgs};
 
 /// Pause a queue: it still accepts tasks, but starts none.
 #[derive(Debug, Args)]
@@ -12,7 +16,7 @@ pub(crate) struct PauseArgs {
     queue: QueueArgs,
 }
 
-pub(super) async fn run(args: &PauseArgs) -> Done {
+pub(super) async fn run(args: &PauseArgs) -> VerbResult {
     args.queue.switch("pause").await
 }
 
@@ -30,11 +34,11 @@ pub(super) struct QueueArgs {
 }
 
 impl QueueArgs {
-    pub(super) async fn switch(&self, action: &str) -> Done {
+    pub(super) async fn switch(&self, action: &str) -> VerbResult {
         let queue = self.server.client()?.switch_queue(&self.queue, action).await?;
         if self.json {
             print_json(&queue)?;
         }
-        Ok(true)
+        Ok(ExitCode::SUCCESS)
     }
 }

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use tripod_api::BulkAction;
+use tripod_text::failure::VerbResult;
 
-use super::remote::Done;
 use super::remote::bulk::{AFTER_HELP, TaskArgs};
 
 /// Delete ended tasks; tasks that wait for them are cancelled.
@@ -16,6 +16,6 @@ pub(crate) struct PruneArgs {
     tasks: TaskArgs,
 }
 
-pub(super) async fn run(args: &PruneArgs) -> Done {
+pub(super) async fn run(args: &PruneArgs) -> VerbResult {
     args.tasks.change(BulkAction::Prune).await
 }

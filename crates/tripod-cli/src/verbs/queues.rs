@@ -1,16 +1,17 @@
 //! `tripod queues`: lists queues, and adds, changes or removes one.
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use tripod_api::{Queue, QueueSettings, Queues, Rate, StateCounts, Time, Workers};
+use tripod_api::{Queue, QueueSettings, Queues, Rate, Time, Workers};
 use tripod_client::{Client, segment};
-use tripod_text::failure::Failure;
+use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::table::Cell;
 use tripod_text::units::{parse_duration, whole_ms};
 
 use super::remote::display::{self, queue_note};
-use super::remote::{Done, EXIT_CODES, RemoteError, ServerArgs, print, write_json, write_table};
+use super::remote::{EXIT_CODES, ServerArgs, print_list};
 
 /// List queues with the number of tasks in each state.
 #[derive(Debug, Args)]
@@ -109,24 +110,18 @@ fn parse_rate(text: &str) -> Result<OptionalLimit<Rate>, tripod_api::ParseRateEr
 #[error("there is no queue {0:?}")]
 struct UnknownQueue(String);
 
-pub(super) async fn run(args: &QueuesArgs) -> Done {
+pub(super) async fn run(args: &QueuesArgs) -> VerbResult {
     let client = args.server.client()?;
     change(&client, args).await?;
     let Queues { queues } = client.get("/v1/queues").await?;
     let workers = client.get_if_known("/v1/workers").await?;
-    print(|out| {
-        if args.json {
-            return queues.iter().try_for_each(|queue| write_json(out, queue));
-        }
-        let head =
-            ["QUEUE", "BLOCKED", "QUEUED", "RUNNING", "SUCCEEDED", "DEAD", "CANCELLED", "NOTE"];
-        let now = display::now();
-        write_table(out, head, queues.iter().map(|queue| queue_row(now, queue, workers.as_ref())))
-    })?;
-    Ok(true)
+    let head = ["QUEUE", "BLOCKED", "QUEUED", "RUNNING", "SUCCEEDED", "DEAD", "CANCELLED", "NOTE"];
+    let now = display::now();
+    print_list(args.json, &queues, head, |queue| row(now, queue, workers.as_ref()))?;
+    Ok(ExitCode::SUCCESS)
 }
 
-async fn change(client: &Client, args: &QueuesArgs) -> Result<(), RemoteError> {
+async fn change(client: &Client, args: &QueuesArgs) -> Result<(), Failure> {
     let path = |name: &str| format!("/v1/queues/{}", segment(name));
     if let Some(name) = &args.remove {
         client.delete(&path(name)).await?;
@@ -135,7 +130,7 @@ async fn change(client: &Client, args: &QueuesArgs) -> Result<(), RemoteError> {
         let Queues { queues } = client.get("/v1/queues").await?;
         let old = queues.iter().find(|queue| queue.name == *name).map(|queue| queue.settings);
         if old.is_none() && args.set.is_some() {
-            return Err(Failure::new(UnknownQueue(name.clone())).hint("--add creates it").into());
+            return Err(Failure::new(UnknownQueue(name.clone())).hint("--add creates it"));
         }
         let new = args.rules.applied_to(old.unwrap_or_default());
         if old != Some(new) {
@@ -150,20 +145,17 @@ async fn change(client: &Client, args: &QueuesArgs) -> Result<(), RemoteError> {
     Ok(())
 }
 
-fn queue_row(now: Time, queue: &Queue, workers: Option<&Workers>) -> [Cell; 8] {
-    let StateCounts { blocked, queued, running, stopping, succeeded, dead, cancelled } =
-        queue.counts;
-    let counts = [blocked, queued, running + stopping, succeeded, dead, cancelled];
-    let [blocked, queued, running, succeeded, dead, cancelled] =
-        counts.map(|count| Cell::from(count.to_string()));
+fn row(now: Time, queue: &Queue, workers: Option<&Workers>) -> [Cell; 8] {
+    let counts = &queue.counts;
     [
-        (&queue.name).into(),
-        blocked,
-        queued,
-        running,
-        succeeded,
-        dead,
-        cancelled,
-        queue_note(now, queue, workers).into(),
+        queue.name.clone(),
+        counts.blocked.to_string(),
+        counts.queued.to_string(),
+        (counts.running + counts.stopping).to_string(),
+        counts.succeeded.to_string(),
+        counts.dead.to_string(),
+        counts.cancelled.to_string(),
+        queue_note(now, queue, workers),
     ]
+    .map(Cell::from)
 }

@@ -4,7 +4,7 @@
 //! exact and take only seconds; see [`tripod::scheduler::adaptive::replay`].
 
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -17,10 +17,11 @@ use serde_json::{Value, json};
 use tripod::scheduler::adaptive::TaskProfile;
 use tripod::scheduler::adaptive::replay::{Comparison, Forecasts, Log, LoggedTask, Row, SwfError};
 use tripod::scheduler::{Discipline, Priority};
-use tripod_text::console::say;
+use tripod_text::failure::VerbResult;
 use tripod_text::text_file;
 use tripod_text::units::Elapsed;
 
+use super::output::{RECORD_VERSION, print_or};
 use crate::batch::log::{self, LogError};
 
 const AFTER_HELP: &str = "\
@@ -65,7 +66,6 @@ fn parse_load(text: &str) -> Result<f64, &'static str> {
 
 /// Why the simulation failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 enum ReplayError {
     #[error("cannot read {}: {error}", path.display())]
     Read { path: PathBuf, error: io::Error },
@@ -75,8 +75,6 @@ enum ReplayError {
     Run(#[from] LogError),
     #[error("no command has ended in {}", path.display())]
     Empty { path: PathBuf },
-    #[error("cannot write the result: {0}")]
-    Write(io::Error),
 }
 
 /// With a lower gain, forecasts are reported as useless.
@@ -94,21 +92,7 @@ const WRONG: [(&str, Discipline, Forecasts); 3] = [
     ("all the same", Discipline::Adaptive, Forecasts::Constant),
 ];
 
-pub(crate) fn main(args: &ReplayArgs) -> ExitCode {
-    match replay(args) {
-        Ok(()) => ExitCode::SUCCESS,
-        // The reader has closed its end, such as `head`.
-        Err(ReplayError::Write(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            say(error);
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn replay(args: &ReplayArgs) -> Result<(), ReplayError> {
+pub(super) fn run(args: &ReplayArgs) -> VerbResult {
     let log = read(&args.log)?;
     let names: Vec<_> = ORDERS.iter().chain(WRONG.iter().filter(|_| args.stress)).collect();
     let orders: Vec<_> = names.iter().map(|order| (order.1, order.2)).collect();
@@ -124,9 +108,9 @@ fn replay(args: &ReplayArgs) -> Result<(), ReplayError> {
         } else {
             table(&log, load, workers, &comparison, rows)
         };
-        io::stdout().write_all(text.as_bytes()).map_err(ReplayError::Write)?;
+        print_or("cannot write the result", |out| out.write_all(text.as_bytes()))?;
     }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
 fn read(path: &Path) -> Result<Log, ReplayError> {
@@ -231,7 +215,7 @@ fn record<'a>(
         })
     });
     json!({
-        "v": 1,
+        "v": RECORD_VERSION,
         "type": "replay",
         "tasks": log.tasks().len(),
         "workers": workers,

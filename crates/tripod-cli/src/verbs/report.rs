@@ -11,11 +11,12 @@ use std::process::ExitCode;
 use clap::Args;
 use tripod_os::output_file::{self, Output};
 use tripod_os::private;
-use tripod_text::console::say;
+use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
-use crate::batch::log::location::{self, FindRunError, REPORT};
-use crate::batch::log::{LogError, RunLog};
+use super::output::{print_or, write_record};
+use crate::batch::log::RunLog;
+use crate::batch::log::location::{self, REPORT};
 use totals::Totals;
 
 mod outputs;
@@ -38,39 +39,18 @@ pub(crate) struct ReportArgs {
     json: bool,
 }
 
-/// Why no report was created.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-enum ReportError {
-    #[error(transparent)]
-    Run(#[from] FindRunError),
-    #[error(transparent)]
-    Log(#[from] LogError),
-    #[error("cannot write {}: {error}; choose another file with --output", path.display())]
-    Write { path: PathBuf, error: io::Error },
-}
+#[error("cannot write {0}: {1}")]
+struct WriteError(PathBuf, io::Error);
 
-/// Runs the verb and returns its exit code.
-pub(crate) fn main(args: &ReportArgs) -> ExitCode {
-    match report(args) {
-        Ok(()) => ExitCode::SUCCESS,
-        // The reader has closed its end, such as `head`.
-        Err(ReportError::Write { error, .. }) if error.kind() == io::ErrorKind::BrokenPipe => {
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            say(error);
-            ExitCode::FAILURE
-        }
-    }
-}
+const WRITE_HINT: &str = "choose another file with --output";
 
-fn report(args: &ReportArgs) -> Result<(), ReportError> {
+pub(super) fn run(args: &ReportArgs) -> VerbResult {
     let directory = location::find(args.run.as_deref())?;
     let log = RunLog::read(&directory)?;
     let totals = Totals::of(&log);
     if args.json {
-        return to_stdout(|out| totals.write_json(out));
+        return to_stdout(|out| write_record(out, "totals", &totals));
     }
     if args.output.as_deref().is_some_and(output_file::is_stdout) {
         return to_stdout(|out| page::write(&log, &totals, out));
@@ -89,15 +69,20 @@ fn report(args: &ReportArgs) -> Result<(), ReportError> {
         page::write(&log, &totals, &mut out)?;
         out.into_inner().map_err(io::IntoInnerError::into_error)?.keep()
     });
-    written.map_err(|error| ReportError::Write { path: path.clone(), error })?;
+    match written {
+        // FILE can be a pipe, such as /dev/stdout.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(ExitCode::SUCCESS),
+        Err(error) => return Err(Failure::new(WriteError(path, error)).hint(WRITE_HINT)),
+        Ok(()) => {}
+    }
     // Alone on its line and to the byte, so that `xdg-open "$(tripod report)"` works.
     let name =
         if io::stdout().is_terminal() { one_line(&path).into() } else { path.into_os_string() };
     to_stdout(|out| out.write_all(&[name.as_bytes(), b"\n"].concat()))
 }
 
-fn to_stdout(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<(), ReportError> {
-    let mut out = BufWriter::new(io::stdout().lock());
-    let written = write(&mut out).and_then(|()| out.flush());
-    written.map_err(|error| ReportError::Write { path: "standard output".into(), error })
+fn to_stdout(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> VerbResult {
+    let printed = print_or("cannot write standard output", write);
+    printed.map_err(|error| Failure::new(error).hint(WRITE_HINT))?;
+    Ok(ExitCode::SUCCESS)
 }

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use tripod_api::{BulkAction, Time};
+use tripod_text::failure::VerbResult;
 
-use super::remote::Done;
 use super::remote::bulk::{AFTER_HELP, TaskArgs};
 use super::remote::time::parse_time;
 
@@ -19,6 +19,6 @@ pub(crate) struct RescheduleArgs {
     tasks: TaskArgs,
 }
 
-pub(super) async fn run(args: &RescheduleArgs) -> Done {
+pub(super) async fn run(args: &RescheduleArgs) -> VerbResult {
     args.tasks.change(BulkAction::Reschedule(args.at)).await
 }

@@ -1,9 +1,10 @@
 //! `tripod resume`: lets a paused queue start tasks again.
 
 use clap::Args;
+use tripod_text::failure::VerbResult;
 
 use super::pause::QueueArgs;
-use super::remote::{Done, EXIT_CODES};
+use super::remote::EXIT_CODES;
 
 /// Resume a paused queue.
 #[derive(Debug, Args)]
@@ -13,6 +14,6 @@ pub(crate) struct ResumeArgs {
     queue: QueueArgs,
 }
 
-pub(super) async fn run(args: &ResumeArgs) -> Done {
+pub(super) async fn run(args: &ResumeArgs) -> VerbResult {
     args.queue.switch("resume").await
 }

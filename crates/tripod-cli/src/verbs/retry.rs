@@ -2,8 +2,8 @@
 
 use clap::Args;
 use tripod_api::BulkAction;
+use tripod_text::failure::VerbResult;
 
-use super::remote::Done;
 use super::remote::bulk::{AFTER_HELP, TaskArgs};
 
 /// Retry dead or cancelled tasks with a fresh set of attempts.
@@ -14,6 +14,6 @@ pub(crate) struct RetryArgs {
     tasks: TaskArgs,
 }
 
-pub(super) async fn run(args: &RetryArgs) -> Done {
+pub(super) async fn run(args: &RetryArgs) -> VerbResult {
     args.tasks.change(BulkAction::Retry).await
 }

@@ -10,11 +10,12 @@ use std::{env, io};
 
 use clap::Args;
 use tripod_runner::Limits;
-use tripod_text::console::{ignore_broken_pipe, say};
-use tripod_text::failure::Failure;
+use tripod_text::console::say;
+use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
 use super::launch::{BatchArgs, Launch};
+use super::output::print_or;
 use crate::batch::input::Source;
 use crate::batch::tasks::file::{TaskFile, TaskList};
 use crate::batch::tasks::{RecordStore, Work};
@@ -67,34 +68,24 @@ fn parse_var(text: &str) -> Result<(String, String), &'static str> {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum RunError {
-    #[error("cannot change to {}: {error}", one_line(directory))]
-    Directory { directory: PathBuf, error: io::Error },
-    #[error("cannot list the tasks: {0}")]
-    List(io::Error),
-}
+#[error("cannot change to {}: {}", one_line(.0), .1)]
+struct DirectoryError(PathBuf, io::Error);
 
-pub(crate) fn main(args: RunArgs) -> ExitCode {
-    run(args).unwrap_or_else(Failure::report_lines)
-}
-
-fn run(args: RunArgs) -> Result<ExitCode, Failure> {
+pub(super) fn run(args: RunArgs) -> VerbResult {
     let mut launch = Launch::new(args.batch)?;
     let (file, names) = TaskFile::find(&args.words).map_err(Failure::usage)?;
     let names: Vec<String> =
         names.iter().map(|name| name.to_string_lossy().into_owned()).chain(args.only).collect();
     if let Some(directory) = &file.directory {
-        let entered = enter(directory, &mut launch.args);
-        entered.map_err(|error| {
-            Failure::usage(RunError::Directory { directory: directory.clone(), error })
-        })?;
+        enter(directory, &mut launch.args)
+            .map_err(|error| Failure::usage(DirectoryError(directory.clone(), error)))?;
     }
     let defaults = launch.command_options()?;
     let tasks = TaskList::parse(&file, &args.vars, defaults, launch.limits, &launch.ledger)
         .map_err(Failure::usage)?;
     if args.words.is_empty() && names.is_empty() {
-        let listed = ignore_broken_pipe(list(&tasks.descriptions()));
-        listed.map_err(|error| Failure::usage(RunError::List(error)))?;
+        print_or("cannot list the tasks", |out| write_list(out, &tasks.descriptions()))
+            .map_err(Failure::usage)?;
         return Ok(ExitCode::SUCCESS);
     }
     let shell = launch.args.shell.clone().unwrap_or_default();
@@ -127,19 +118,15 @@ fn enter(directory: &Path, args: &mut BatchArgs) -> io::Result<()> {
     env::set_current_dir(directory)
 }
 
-/// Prints the names and descriptions of tasks in two columns.
-fn list(tasks: &[(&str, &str)]) -> io::Result<()> {
-    let width = tasks
-        .iter()
-        .map(|(name, _)| console::measure_text_width(&one_line(name)))
-        .max()
-        .unwrap_or(0);
-    let mut out = io::stdout().lock();
+/// Writes the names and descriptions of tasks in two columns.
+fn write_list(out: &mut dyn Write, tasks: &[(&str, &str)]) -> io::Result<()> {
+    let widths = tasks.iter().map(|(name, _)| console::measure_text_width(&one_line(name)));
+    let width = widths.max().unwrap_or(0);
     for (name, description) in tasks {
         let name = one_line(name);
         let name = console::pad_str(&name, width, console::Alignment::Left, None);
         let description = one_line(description.split_whitespace().collect::<Vec<_>>().join(" "));
         writeln!(out, "{}", format!("{name}  {description}").trim_end())?;
     }
-    out.flush()
+    Ok(())
 }

@@ -1,13 +1,16 @@
 //! `tripod schedules`: lists schedules, and runs, pauses or removes one. `tripod add --cron` creates them.
 
+use std::process::ExitCode;
+
 use clap::Args;
 use tripod_api::{Added, ScheduleState, ScheduleStates, Time};
 use tripod_client::segment;
 use tripod_text::console::say;
+use tripod_text::failure::VerbResult;
 use tripod_text::table::Cell;
 
 use super::remote::display::{self, between};
-use super::remote::{Done, EXIT_CODES, ServerArgs, print, write_json, write_table};
+use super::remote::{EXIT_CODES, ServerArgs, print_list};
 
 /// List the schedules that `tripod add --cron` has created.
 #[derive(Debug, Args)]
@@ -37,7 +40,7 @@ pub(crate) struct SchedulesArgs {
     server: ServerArgs,
 }
 
-pub(super) async fn run(args: &SchedulesArgs) -> Done {
+pub(super) async fn run(args: &SchedulesArgs) -> VerbResult {
     let client = args.server.client()?;
     if let Some(name) = &args.run {
         let path = format!("/v1/schedules/{}/run", segment(name));
@@ -53,27 +56,13 @@ pub(super) async fn run(args: &SchedulesArgs) -> Done {
         client.delete(&format!("/v1/schedules/{}", segment(name))).await?;
     }
     let ScheduleStates { schedules } = client.get("/v1/schedules").await?;
-    print(|out| {
-        if args.json {
-            return schedules.iter().try_for_each(|schedule| write_json(out, schedule));
-        }
-        let head = ["SCHEDULE", "CRON", "ZONE", "QUEUE", "NEXT"];
-        let now = display::now();
-        write_table(out, head, schedules.iter().map(|schedule| row(now, schedule)))
-    })?;
-    Ok(true)
+    let (head, now) = (["SCHEDULE", "CRON", "ZONE", "QUEUE", "NEXT"], display::now());
+    print_list(args.json, &schedules, head, |schedule| row(now, schedule))?;
+    Ok(ExitCode::SUCCESS)
 }
 
 fn row(now: Time, schedule: &ScheduleState) -> [Cell; 5] {
-    [
-        (&schedule.name).into(),
-        (&schedule.cron).into(),
-        (&schedule.zone).into(),
-        (&schedule.queue).into(),
-        if schedule.is_paused {
-            "paused".to_owned().into()
-        } else {
-            format!("in {}", between(now, schedule.next)).into()
-        },
-    ]
+    let ScheduleState { name, cron, zone, queue, next, is_paused, .. } = schedule;
+    let next = if *is_paused { "paused".to_owned() } else { format!("in {}", between(now, *next)) };
+    [name, cron, zone, queue, &next].map(Cell::from)
 }

@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use tripod::memory::sealed::{SealError, Sealer};
+use tripod::memory::sealed::{OpenError, SealError, Sealer};
 use tripod::memory::{AcquireError, BuildError, MemoryManager};
 use tripod_os::output_file::Output;
-use tripod_text::console::{EXIT_USAGE, say};
+use tripod_text::console::EXIT_USAGE;
+use tripod_text::failure::{Failure, VerbResult};
 
 use self::progress::ByteProgress;
 use self::public_keys::PublicKeyError;
@@ -64,6 +65,8 @@ pub(super) enum FileError {
     Memory(#[from] BuildError),
     #[error(transparent)]
     Buffer(#[from] AcquireError),
+    #[error("{name}: {error}")]
+    Open { name: String, error: OpenError },
     #[error("cannot read {name}: {error}")]
     Read { name: String, error: io::Error },
     #[error("{name} is a directory; encrypt it with `tar c {name} | tripod seal`")]
@@ -74,21 +77,17 @@ pub(super) enum FileError {
     Terminal,
 }
 
-pub(crate) fn main(args: &SealArgs) -> ExitCode {
-    match seal(args) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.exit(),
-    }
+pub(super) fn run(args: &SealArgs) -> VerbResult {
+    seal(args).map_or_else(fail, |()| Ok(ExitCode::SUCCESS))
 }
 
-impl FileError {
-    /// Reports the error, unless the reader of the output is gone, and returns the exit code.
-    pub(super) fn exit(self) -> ExitCode {
-        match self {
-            Self::Write { error, .. } if error.kind() == io::ErrorKind::BrokenPipe => {}
-            failure => say(failure),
+/// Ends `seal` or `open` with exit code 2. A closed pipe needs no message, but is no success: the data is incomplete.
+pub(super) fn fail(error: FileError) -> VerbResult {
+    match error {
+        FileError::Write { error, .. } if error.kind() == io::ErrorKind::BrokenPipe => {
+            Ok(ExitCode::from(EXIT_USAGE))
         }
-        ExitCode::from(EXIT_USAGE)
+        error => Err(Failure::usage(error)),
     }
 }
 

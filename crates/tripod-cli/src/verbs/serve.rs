@@ -16,7 +16,7 @@ use tripod_os::socket::{self, SocketError};
 use tripod_server::members::{FirstToken, Invitation, JoinError, Peers, parse_address, parse_name};
 use tripod_server::{MemberOptions, Options, Requirement, ServeError};
 use tripod_text::console::{LogFormat, say};
-use tripod_text::failure::Failure;
+use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::{parse_duration, parse_memory};
 
 use super::cluster::member_failure;
@@ -167,16 +167,16 @@ impl From<ServeArgs> for Options {
     }
 }
 
-pub(crate) fn main(args: ServeArgs) -> ExitCode {
+pub(super) fn run(args: ServeArgs) -> VerbResult {
     let (log_format, options) = (args.log_format, Options::from(args));
     let served = match supervisor::split() {
-        Ok(Role::Supervisor(code)) => return code,
+        Ok(Role::Supervisor(code)) => return Ok(code),
         Ok(Role::Runner(signals)) => tripod_server::run(&options, signals, |url| {
             announce(&options.directory, url, &options.socket, log_format)
         }),
         Err(error) => Err(error.into()),
     };
-    served.map_or_else(|error| failure(error).report(), |()| ExitCode::SUCCESS)
+    served.map(|()| ExitCode::SUCCESS).map_err(failure)
 }
 
 /// Prints the address of the server, and a command to try.

@@ -1,14 +1,16 @@
 //! `tripod show`: prints all details of a task.
 
 use std::io::{self, Write};
+use std::process::ExitCode;
 
 use clap::Args;
 use serde::Serialize;
 use tripod_api::{Dependents, FailedAttempt, FailedAttempts, RawValue, Task, Time};
+use tripod_text::failure::VerbResult;
 use tripod_text::printable::one_line;
 
 use super::remote::display::{between, command_line, now, progress_text, state};
-use super::remote::{Done, EXIT_CODES, ServerArgs, print_as};
+use super::remote::{EXIT_CODES, ServerArgs, print_as};
 
 /// Show a task in detail.
 #[derive(Debug, Args)]
@@ -25,7 +27,7 @@ pub(crate) struct ShowArgs {
     server: ServerArgs,
 }
 
-pub(super) async fn run(args: &ShowArgs) -> Done {
+pub(super) async fn run(args: &ShowArgs) -> VerbResult {
     let client = args.server.client()?;
     let task = client.task(args.id).await?;
     let path = |part| format!("/v1/tasks/{}/{part}", args.id);
@@ -34,7 +36,7 @@ pub(super) async fn run(args: &ShowArgs) -> Done {
     let Dependents { tasks } = client.get_if_known(&path("dependents")).await?.unwrap_or_default();
     let details = Details { task, failures, needed_by: tasks };
     print_as(args.json, &details, |out| details.write(out, now()))?;
-    Ok(true)
+    Ok(ExitCode::SUCCESS)
 }
 
 /// A task, with its failed attempts and the tasks that wait for it.

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
@@ -12,10 +13,10 @@ use tripod_os::private;
 use tripod_server::access::tokens::{self, Replacement, Role, Token, TokenError, TokenSet};
 use tripod_server::directory::member_socket;
 use tripod_text::console::say;
-use tripod_text::failure::Failure;
+use tripod_text::failure::{Failure, OutputError, VerbResult};
 use tripod_text::printable::one_line;
 
-use super::remote::{Done, RemoteError, print};
+use super::output::print;
 
 const CLUSTER_TOKENS: &str = "/v1/cluster/tokens";
 
@@ -97,28 +98,26 @@ fn roles() -> impl TypedValueParser<Value = Role> {
 #[error("the tokens of a cluster are managed through a running member")]
 struct MemberStopped;
 
-impl From<TokenError> for RemoteError {
-    fn from(error: TokenError) -> Self {
-        Self::Verb(match error {
-            TokenError::Unknown { .. } => {
-                Failure::new(error).hint("`tripod token ls` lists all tokens")
-            }
-            TokenError::InUse => {
-                Failure::new(error).hint("remove all first, with `tripod token rm`")
-            }
-            _ => Failure::new(error),
-        })
+fn token_failure(error: TokenError) -> Failure {
+    match error {
+        TokenError::Unknown { .. } => {
+            Failure::new(error).hint("`tripod token ls` lists all tokens")
+        }
+        TokenError::InUse => Failure::new(error).hint("remove all first, with `tripod token rm`"),
+        _ => Failure::new(error),
     }
 }
 
-pub(crate) async fn run(args: &TokenArgs) -> Done {
+pub(super) async fn run(args: &TokenArgs) -> VerbResult {
     match &args.verb {
         TokenVerb::Add { directory, name, roles } => {
             let failed = |error| TokenError::File { path: directory.join(tokens::FILE), error };
             private::create_folders(directory).map_err(failed)?;
             let token = change(directory, |tokens| tokens.add(name, roles)).await?;
             // Even a closed pipe is an error here, since the token cannot be shown again.
-            print(|out| writeln!(out, "{token}")).map_err(io::Error::other)?;
+            writeln!(io::stdout(), "{token}")
+                .map_err(io::Error::other)
+                .map_err(OutputError::from)?;
         }
         TokenVerb::Ls { directory } => {
             let TokenSet { tokens, .. } = read(directory).await?;
@@ -135,7 +134,7 @@ pub(crate) async fn run(args: &TokenArgs) -> Done {
         }
         TokenVerb::Open { directory } => change(directory, TokenSet::allow_without_token).await?,
     }
-    Ok(true)
+    Ok(ExitCode::SUCCESS)
 }
 
 fn write_token(out: &mut dyn Write, token: &Token) -> io::Result<()> {
@@ -144,7 +143,7 @@ fn write_token(out: &mut dyn Write, token: &Token) -> io::Result<()> {
 }
 
 /// Reads the tokens of a single server from their file, and those of a cluster through the member's socket.
-async fn read(directory: &Path) -> Result<TokenSet, RemoteError> {
+async fn read(directory: &Path) -> Result<TokenSet, Failure> {
     if !is_member(directory) {
         return Ok(TokenSet::read(directory)?);
     }
@@ -155,13 +154,13 @@ async fn read(directory: &Path) -> Result<TokenSet, RemoteError> {
 async fn change<T>(
     directory: &Path,
     change: impl Fn(&mut TokenSet) -> Result<T, TokenError>,
-) -> Result<T, RemoteError> {
+) -> Result<T, Failure> {
     if !is_member(directory) {
-        return Ok(tokens::change_file(directory, change)?);
+        return tokens::change_file(directory, change).map_err(token_failure);
     }
     loop {
         let old = member(directory)?.get(CLUSTER_TOKENS).await?;
-        let (replacement, changed) = Replacement::of(old, &change)?;
+        let (replacement, changed) = Replacement::of(old, &change).map_err(token_failure)?;
         match member(directory)?.put(CLUSTER_TOKENS, &replacement).await {
             // Another change came first.
             Err(ClientError::Refused(problem)) if problem.kind == ProblemKind::Membership => {}

@@ -6,6 +6,7 @@
 
 use std::io::{self, IsTerminal};
 use std::pin::pin;
+use std::process::ExitCode;
 
 use clap::Args;
 use futures_util::StreamExt;
@@ -17,10 +18,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tripod_api::{BulkAction, Filter, Incident, Missed, TaskState};
 use tripod_client::{Client, Event, retry_during_outage};
-use tripod_text::failure::Failure;
+use tripod_text::failure::{Failure, OutputError, VerbResult};
 
+use super::output::print_json;
 use super::remote::display::now;
-use super::remote::{Done, ServerArgs, client_failure, print_json};
+use super::remote::{ServerArgs, client_failure};
 use screen::RawScreen;
 use state::{Snapshot, Top, UserAction};
 
@@ -65,23 +67,22 @@ enum UiEvent {
 #[error("`tripod top` needs a terminal")]
 struct NoTerminal;
 
-pub(super) async fn run(args: &TopArgs) -> Done {
+pub(super) async fn run(args: &TopArgs) -> VerbResult {
     let client = args.server.client()?;
     if args.json {
         return print_events(&client).await;
     }
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
-        return Err(Failure::usage(NoTerminal)
-            .hint("`tripod queues` and `tripod ls` do not")
-            .into());
+        return Err(Failure::usage(NoTerminal).hint("`tripod queues` and `tripod ls` do not"));
     }
     // If there is no server, report that before the screen changes.
     let first = watch::snapshot(&client).await?;
-    show(client, first).await
+    show(client, first).await.map_err(OutputError::from)?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Prints events as JSON. With several members, it continues with the next member when a stream ends.
-async fn print_events(client: &Client) -> Done {
+async fn print_events(client: &Client) -> VerbResult {
     let mut events = client.events().await?;
     loop {
         match events.next().await {
@@ -90,7 +91,7 @@ async fn print_events(client: &Client) -> Done {
             Some(Err(error)) if !error.is_outage() || !client.has_several() => {
                 return Err(error.into());
             }
-            None if !client.has_several() => return Ok(true),
+            None if !client.has_several() => return Ok(ExitCode::SUCCESS),
             Some(Err(_)) | None => {
                 events = retry_during_outage(|| client.events()).await?;
                 // The number of missed events is unknown.
@@ -101,7 +102,7 @@ async fn print_events(client: &Client) -> Done {
 }
 
 /// Shows the server until the user quits.
-async fn show(client: Client, first: Snapshot) -> Done {
+async fn show(client: Client, first: Snapshot) -> io::Result<()> {
     let mut end = pin!(end_signal()?);
     let mut resized = signal(SignalKind::window_change())?;
     let (sender, mut events) = unbounded_channel();
@@ -118,11 +119,11 @@ async fn show(client: Client, first: Snapshot) -> Done {
         let event = tokio::select! {
             event = events.recv() => event,
             _ = resized.recv() => continue,
-            () = &mut end => return Ok(true),
+            () = &mut end => return Ok(()),
         };
         match event {
             Some(UiEvent::Key(key)) => match top.press(key) {
-                Some(UserAction::Quit) => return Ok(true),
+                Some(UserAction::Quit) => return Ok(()),
                 Some(action) => {
                     drop(tokio::spawn(carry_out(client.clone(), action, sender.clone())))
                 }
@@ -131,7 +132,7 @@ async fn show(client: Client, first: Snapshot) -> Done {
             Some(UiEvent::Snapshot(snapshot)) => top.update(*snapshot),
             Some(UiEvent::Incidents(incidents)) => top.incidents = incidents,
             Some(UiEvent::Note(note)) => top.note = note,
-            Some(UiEvent::Hangup) | None => return Ok(true),
+            Some(UiEvent::Hangup) | None => return Ok(()),
         }
     }
 }

@@ -1,12 +1,16 @@
 //! `tripod wait`: waits until tasks have ended.
 
+use std::process::ExitCode;
+
 use clap::Args;
 use tripod_api::TaskState;
 use tripod_client::Client;
 use tripod_text::console::say;
+use tripod_text::failure::VerbResult;
 
+use super::output::print_json;
 use super::remote::display::describe_end;
-use super::remote::{Done, EXIT_CODES, ServerArgs, print_json};
+use super::remote::{EXIT_CODES, ServerArgs};
 
 /// Wait until tasks have ended, and report those that failed.
 #[derive(Debug, Args)]
@@ -24,26 +28,26 @@ pub(crate) struct WaitArgs {
     server: ServerArgs,
 }
 
-pub(super) async fn run(args: &WaitArgs) -> Done {
+pub(super) async fn run(args: &WaitArgs) -> VerbResult {
     wait(&args.server.client()?, &args.ids, args.json).await
 }
 
-/// Waits for all tasks, and returns whether they have succeeded.
-pub(super) async fn wait(client: &Client, ids: &[u64], is_json: bool) -> Done {
+/// Waits for all tasks, and fails unless all have succeeded.
+pub(super) async fn wait(client: &Client, ids: &[u64], is_json: bool) -> VerbResult {
     // Report unknown tasks before a long wait.
     for id in ids {
         client.task(*id).await?;
     }
-    let mut have_succeeded = true;
+    let mut exit_code = ExitCode::SUCCESS;
     for id in ids {
         let task = client.wait(*id).await?;
         if is_json {
             print_json(&task)?;
         }
         if task.state != TaskState::Succeeded {
-            have_succeeded = false;
+            exit_code = ExitCode::FAILURE;
             say(describe_end(&task));
         }
     }
-    Ok(have_succeeded)
+    Ok(exit_code)
 }

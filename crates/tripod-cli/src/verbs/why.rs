@@ -4,7 +4,6 @@
 
 use std::ffi::OsString;
 use std::fmt::Display;
-use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,13 +11,13 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use tripod_machine::estimates::{Kind, Learning};
-use tripod_text::console::say;
+use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::Elapsed;
 
+use super::output::{print_or, write_record};
 #[cfg(feature = "serve")]
 use super::remote::{self, ServerArgs};
-use crate::batch::log::location::{self, FindRunError};
-use crate::batch::log::{LogError, RunLog};
+use crate::batch::log::{RunLog, location};
 use command::CommandExplanation;
 use run::RunExplanation;
 
@@ -27,9 +26,6 @@ mod limits;
 mod run;
 #[cfg(feature = "serve")]
 mod task;
-
-/// The version of the JSON records.
-const VERSION: u32 = 1;
 
 /// Explain why a command, or the whole run, took as long as it did.
 #[derive(Debug, Args)]
@@ -67,54 +63,30 @@ impl WhyArgs {
     }
 }
 
-/// Why there is no explanation.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-enum WhyError {
-    #[error(transparent)]
-    Run(#[from] FindRunError),
-    #[error(transparent)]
-    Log(#[from] LogError),
-    #[error(
-        "the run in {} has no command {command}; give a number from 1 to {last}, or an argument", directory.display()
-    )]
-    NoSuchCommand { command: String, last: u64, directory: PathBuf },
-    #[error("cannot write the explanation: {0}")]
-    Write(#[from] io::Error),
+#[error("the run in {directory} has no command {command}")]
+struct NoSuchCommand {
+    command: String,
+    directory: PathBuf,
 }
 
-/// Runs the verb and returns its exit code.
-pub(crate) fn main(args: &WhyArgs) -> ExitCode {
+pub(super) fn run(args: &WhyArgs) -> VerbResult {
     #[cfg(feature = "serve")]
     if let Some(id) = args.task() {
-        return remote::run(task::explain(&args.server, id, args.json));
+        return remote::block_on(task::explain(&args.server, id, args.json));
     }
-    match explain(args) {
-        Ok(()) => ExitCode::SUCCESS,
-        // The reader has closed its end, such as `head`.
-        Err(WhyError::Write(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            say(error);
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn explain(args: &WhyArgs) -> Result<(), WhyError> {
     let log = RunLog::read(&location::find(args.run.as_deref())?)?;
-    let Some(command) = &args.command else {
-        return Ok(print("run", &RunExplanation::of(&log, learned(&log)), args.json)?);
+    let Some(command) = args.command.clone() else {
+        return print("run", &RunExplanation::of(&log, learned(&log)), args.json);
     };
-    let explanation =
-        number_of(&log, command).and_then(|number| CommandExplanation::of(&log, number));
-    let explanation = explanation.ok_or_else(|| WhyError::NoSuchCommand {
-        command: command.clone(),
-        last: log.commands.last_key_value().map_or(0, |(number, _)| *number),
-        directory: log.directory.clone(),
-    })?;
-    Ok(print("command", &explanation, args.json)?)
+    let Some(explanation) =
+        number_of(&log, &command).and_then(|number| CommandExplanation::of(&log, number))
+    else {
+        let last = log.commands.last_key_value().map_or(0, |(number, _)| *number);
+        let failure = Failure::new(NoSuchCommand { command, directory: log.directory.clone() });
+        return Err(failure.hint(format!("give a number from 1 to {last}, or an argument")));
+    };
+    print("command", &explanation, args.json)
 }
 
 /// What is known of the commands of a run, if they have a template.
@@ -131,20 +103,11 @@ fn number_of(log: &RunLog, asked: &str) -> Option<u64> {
     number.filter(|number| log.commands.contains_key(number)).or_else(|| Some(*named()?.0))
 }
 
-fn print(r#type: &str, explanation: &(impl Display + Serialize), is_json: bool) -> io::Result<()> {
-    #[derive(Serialize)]
-    struct AnswerRecord<'a, T> {
-        v: u32,
-        r#type: &'a str,
-        #[serde(flatten)]
-        explanation: &'a T,
-    }
-    let mut out = io::stdout().lock();
-    if !is_json {
-        return write!(out, "{explanation}");
-    }
-    serde_json::to_writer(&mut out, &AnswerRecord { v: VERSION, r#type, explanation })?;
-    writeln!(out)
+fn print(r#type: &str, explanation: &(impl Display + Serialize), is_json: bool) -> VerbResult {
+    print_or("cannot write the explanation", |out| {
+        if is_json { write_record(out, r#type, explanation) } else { write!(out, "{explanation}") }
+    })?;
+    Ok(ExitCode::SUCCESS)
 }
 
 fn time(ms: u64) -> Elapsed {

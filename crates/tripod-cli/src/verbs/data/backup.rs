@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, BufReader, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use clap::Args;
 use tripod::queue::backup::{BackupError, Contents, verify};
@@ -13,11 +14,11 @@ use tripod_os::output_file::{Output, is_stdout};
 use tripod_os::private;
 use tripod_server::backup::{self, BackupDirectoryError};
 use tripod_text::console::say;
-use tripod_text::failure::Failure;
+use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
 use crate::verbs::remote::display::Tasks;
-use crate::verbs::remote::{Done, RemoteError, ServerArgs, runtime};
+use crate::verbs::remote::{ServerArgs, client_failure, runtime};
 
 #[derive(Debug, Args)]
 pub(super) struct BackupArgs {
@@ -54,42 +55,32 @@ enum FileError {
     Contents(PathBuf, BackupError),
 }
 
-impl From<FileError> for RemoteError {
-    fn from(error: FileError) -> Self {
-        Self::Verb(match error {
-            FileError::Contents(_, BackupError::Damaged { .. }) => Failure::new(error),
-            _ => Failure::usage(error),
-        })
-    }
-}
-
-impl From<BackupDirectoryError> for RemoteError {
-    fn from(error: BackupDirectoryError) -> Self {
-        Self::Verb(match error {
-            BackupDirectoryError::InUse(_) => Failure::usage(error)
-                .hint("leave out --directory to ask its server, which --server can name"),
-            _ => Failure::usage(error),
-        })
+fn directory_failure(error: BackupDirectoryError) -> Failure {
+    match error {
+        BackupDirectoryError::InUse(_) => Failure::usage(error)
+            .hint("leave out --directory to ask its server, which --server can name"),
+        _ => Failure::usage(error),
     }
 }
 
 /// Separates errors of the download from errors of the file.
-fn failure(file: &Path, error: BackupError) -> RemoteError {
-    let of_file = |error| FileError::Contents(file.into(), error).into();
+fn failure(file: &Path, error: BackupError) -> Failure {
+    let in_file = |error| FileError::Contents(file.into(), error);
     match error {
-        BackupError::Io(error) => {
-            error.downcast().map_or_else(|error| of_file(error.into()), RemoteError::Client)
-        }
-        error => of_file(error),
+        BackupError::Io(error) => error
+            .downcast()
+            .map_or_else(|error| Failure::usage(in_file(error.into())), client_failure),
+        BackupError::Damaged { .. } => Failure::new(in_file(error)),
+        _ => Failure::usage(in_file(error)),
     }
 }
 
-pub(super) fn backup(args: &BackupArgs) -> Done {
+pub(super) fn backup(args: &BackupArgs) -> VerbResult {
     let failed = |error| failure(&args.file, error);
-    let mut output = create(&args.file)?;
+    let mut output = create(&args.file).map_err(Failure::usage)?;
     let tasks = match &args.directory {
         Some(directory) => {
-            let (seed, tokens) = backup::read(directory)?;
+            let (seed, tokens) = backup::read(directory).map_err(directory_failure)?;
             if is_member(directory) {
                 say(
                     "this is the copy of one member; it lacks what the others have done without it",
@@ -101,8 +92,8 @@ pub(super) fn backup(args: &BackupArgs) -> Done {
             tasks
         }
         None => {
-            let download = Download::begin(&args.server.client()?, "/v1/backup", runtime()?)?;
-            let copying = Copying { from: download, to: &mut output };
+            let download = Download::begin(&args.server.client()?, "/v1/backup", runtime()?);
+            let copying = Copying { from: download.map_err(client_failure)?, to: &mut output };
             usize::try_from(verify(copying).map_err(failed)?).unwrap_or(usize::MAX)
         }
     };
@@ -111,7 +102,7 @@ pub(super) fn backup(args: &BackupArgs) -> Done {
         "saved {}, with queues, schedules and tokens; the output of commands is left out",
         Tasks(tasks)
     ));
-    Ok(true)
+    Ok(ExitCode::SUCCESS)
 }
 
 fn create(file: &Path) -> Result<Output, FileError> {
@@ -139,13 +130,13 @@ impl<R: Read, W: Write> Read for Copying<R, W> {
     }
 }
 
-pub(super) fn restore(RestoreArgs { file, directory }: &RestoreArgs) -> Done {
-    backup::check_empty(directory)?;
+pub(super) fn restore(RestoreArgs { file, directory }: &RestoreArgs) -> VerbResult {
+    backup::check_empty(directory).map_err(directory_failure)?;
     let contents = if file.as_os_str() == "-" {
         Contents::read(io::stdin().lock())
     } else {
-        let opened = File::open(file).map_err(|error| FileError::Open(file.clone(), error))?;
-        Contents::read(BufReader::new(opened))
+        let opened = File::open(file).map_err(|error| FileError::Open(file.clone(), error));
+        Contents::read(BufReader::new(opened.map_err(Failure::usage)?))
     };
     let contents = contents.map_err(|error| failure(file, error))?;
     let (table, shown) = (contents.table(), one_line(directory));
@@ -154,7 +145,7 @@ pub(super) fn restore(RestoreArgs { file, directory }: &RestoreArgs) -> Done {
     let of_members =
         Vec::from_iter(names.filter(|name| is_command_queue(name) && **name != *COMMAND_QUEUE));
 
-    backup::restore(contents, directory)?;
+    backup::restore(contents, directory).map_err(directory_failure)?;
     say(format_args!(
         "restored {tasks} as of {time}; start a single server with `tripod serve {shown}`, or a new cluster with \
          `tripod cluster new {shown}`"
@@ -166,5 +157,5 @@ pub(super) fn restore(RestoreArgs { file, directory }: &RestoreArgs) -> Done {
             one_line(&queues)
         ));
     }
-    Ok(true)
+    Ok(ExitCode::SUCCESS)
 }

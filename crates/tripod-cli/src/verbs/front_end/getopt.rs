@@ -8,7 +8,6 @@ use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use clap::{Arg, ArgAction, Command};
-use tripod_text::failure::Failure;
 
 use super::OWN;
 
@@ -70,12 +69,6 @@ pub(crate) enum OptionError {
     /// clap has refused one of Tripod's own options. Its first line says why.
     #[error("{}", .0.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))]
     Own(clap::Error),
-}
-
-impl From<OptionError> for Failure {
-    fn from(error: OptionError) -> Self {
-        Self::usage(error)
-    }
 }
 
 impl OptionSpec {

@@ -13,7 +13,7 @@ use crate::batch::output::Skip;
 use crate::batch::tasks::{NamedTask, Work, index_of};
 
 /// Prints each command as a person would type it. On a terminal, hidden characters are escaped.
-pub(super) fn main(work: &Work, source: Source) -> ExitCode {
+pub(super) fn run(work: &Work, source: Source) -> ExitCode {
     match ignore_broken_pipe(print_commands(work, source)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

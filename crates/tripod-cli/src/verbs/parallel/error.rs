@@ -3,8 +3,6 @@
 use std::io;
 use std::path::PathBuf;
 
-use tripod_text::failure::Failure;
-
 use crate::verbs::front_end::getopt::{OptionError, flag};
 
 #[derive(Debug, thiserror::Error)]
@@ -55,11 +53,5 @@ impl ParallelError {
         path: impl Into<PathBuf>,
     ) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::File { action, path: path.into(), error }
-    }
-}
-
-impl From<ParallelError> for Failure {
-    fn from(error: ParallelError) -> Self {
-        Self::usage(error)
     }
 }

@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
+use std::process::ExitCode;
 
 use clap::Args;
 use tripod_api::limits::TASKS_MAX;
 use tripod_api::{BulkAction, Preview, PreviewRequest, TaskQuery, TaskState};
 use tripod_client::{Client, ClientError, Pages};
 use tripod_text::console::say;
-use tripod_text::failure::Failure;
+use tripod_text::failure::{Failure, OutputError, VerbResult};
 
+use super::ServerArgs;
 use super::display::Tasks;
 use super::filter::TaskFilterArgs;
-use super::{Done, RemoteError, ServerArgs, print, print_json};
+use crate::verbs::output::{print, print_json};
 
 pub(crate) const AFTER_HELP: &str = "\
 Filter options instead of IDs select all tasks that match every filter. You are asked to confirm their number, \
@@ -52,21 +54,21 @@ enum SelectionError {
 
 impl TaskArgs {
     /// Applies an action to the selected tasks, and prints the results.
-    pub(crate) async fn change(&self, action: BulkAction) -> Done {
+    pub(crate) async fn change(&self, action: BulkAction) -> VerbResult {
         let client = self.server.client()?;
         let mut search = self.filter.to_search();
         if !self.ids.is_empty() {
             return apply(&client, action, &self.ids, &search, self.json).await;
         }
         if search == TaskQuery::default() {
-            return Err(Failure::usage(SelectionError::Missing).into());
+            return Err(Failure::usage(SelectionError::Missing));
         }
         if search.filter.states.is_empty() {
             search.filter.states = action.states();
         }
         let ids = find(&client, &search).await?;
         if !self.yes && !ids.is_empty() && !confirm(&client, action, &search, ids.len()).await? {
-            return Ok(false);
+            return Ok(ExitCode::FAILURE);
         }
         apply(&client, action, &ids, &search, self.json).await
     }
@@ -78,7 +80,7 @@ async fn apply(
     ids: &[u64],
     search: &TaskQuery,
     is_json: bool,
-) -> Done {
+) -> VerbResult {
     let (mut states, mut failures, mut left) = (BTreeMap::new(), 0, ids.len());
     for ids in ids.chunks(TASKS_MAX) {
         for answer in client.apply(action, ids, search).await?.answers {
@@ -104,7 +106,7 @@ async fn apply(
     } else if is_summary {
         print(|out| summarize(out, &states))?;
     }
-    Ok(failures == 0)
+    Ok(if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Finds the tasks that match. They are then changed by ID, so that only counted tasks are affected.
@@ -121,20 +123,22 @@ async fn confirm(
     action: BulkAction,
     search: &TaskQuery,
     count: usize,
-) -> Result<bool, RemoteError> {
+) -> Result<bool, Failure> {
     let (name, tasks) = (action.name(), Tasks(count));
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return Err(Failure::usage(SelectionError::Unconfirmed { action: name, tasks }).into());
+        return Err(Failure::usage(SelectionError::Unconfirmed { action: name, tasks }));
     }
     // An older server has no preview, so only the general warning is given.
     let path = format!("/v1/tasks/preview?{}", search.to_query());
     let preview: Preview = client.post(&path, &PreviewRequest::default()).await.unwrap_or_default();
-    for warning in preview.warnings(action, |count| Tasks(count as usize).to_string()) {
-        writeln!(io::stderr(), "{warning}")?;
-    }
-    write!(io::stderr(), "{name} {tasks}? [y/N] ")?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
+    let ask = || {
+        for warning in preview.warnings(action, |count| Tasks(count as usize).to_string()) {
+            writeln!(io::stderr(), "{warning}")?;
+        }
+        write!(io::stderr(), "{name} {tasks}? [y/N] ")?;
+        io::stdin().lines().next().transpose()
+    };
+    let answer = ask().map_err(OutputError::from)?.unwrap_or_default();
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 

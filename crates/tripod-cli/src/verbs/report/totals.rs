@@ -1,13 +1,8 @@
 //! The totals of a run, as described in `docs/formats/runs.md`.
 
-use std::io::{self, Write};
-
 use serde::Serialize;
 
 use crate::batch::log::{AttemptEnd, RunLog, RunStatus};
-
-/// The version of the JSON record.
-const VERSION: u32 = 1;
 
 /// The totals of the run, counted from its log so that they also exist for a killed run.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -63,21 +58,5 @@ impl Totals {
             memory_peak_bytes: memory_sampled.max(memory_summed_up).unwrap_or(0),
             exit_code: log.summary.as_ref().map(|summary| summary.exit_code),
         }
-    }
-
-    /// Writes the totals as one line of JSON.
-    pub(super) fn write_json(&self, mut out: impl Write) -> io::Result<()> {
-        #[derive(Serialize)]
-        struct TotalsRecord<'a> {
-            v: u32,
-            r#type: &'static str,
-            #[serde(flatten)]
-            totals: &'a Totals,
-        }
-        serde_json::to_writer(
-            &mut out,
-            &TotalsRecord { v: VERSION, r#type: "totals", totals: self },
-        )?;
-        out.write_all(b"\n")
     }
 }

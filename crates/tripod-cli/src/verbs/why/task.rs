@@ -1,17 +1,21 @@
 //! `tripod why` for a task of a server: explains why it is not running.
 
+use std::process::ExitCode;
+
 use tripod_api::{TaskState, WAITS_IN_LINE, Why};
+use tripod_text::failure::VerbResult;
 use tripod_text::printable::one_line;
 
+use crate::verbs::output::{print, print_json};
+use crate::verbs::remote::ServerArgs;
 use crate::verbs::remote::display::{describe_end, is_waiting, now, progress_text, task_note};
-use crate::verbs::remote::{Done, ServerArgs, print, print_json};
 
-pub(super) async fn explain(server: &ServerArgs, id: u64, is_json: bool) -> Done {
+pub(super) async fn explain(server: &ServerArgs, id: u64, is_json: bool) -> VerbResult {
     let client = server.client()?;
     let why: Why = client.get(&format!("/v1/tasks/{id}/why")).await?;
     if is_json {
         print_json(&why)?;
-        return Ok(true);
+        return Ok(ExitCode::SUCCESS);
     }
     let text = match (why.state, &why.reasons[..]) {
         (state, []) => {
@@ -35,5 +39,5 @@ pub(super) async fn explain(server: &ServerArgs, id: u64, is_json: bool) -> Done
         }
     };
     print(|out| writeln!(out, "{}", one_line(&text)))?;
-    Ok(true)
+    Ok(ExitCode::SUCCESS)
 }
