@@ -1,72 +1,47 @@
-//! What clap's help cannot do: verbs in groups, where clap has one heading for all of them, and a short help that fits
-//! a screen.
-
-use std::fmt::Write;
+//! Two templates for clap's help: one lists the verbs in groups, the other makes `-h` fit a screen.
 
 use clap::Command;
-use clap::builder::StyledStr;
 
-/// Every verb that is not hidden, by purpose.
-const GROUPS: [(&str, &[&str]); 6] = [
-    ("Run commands", &["map", "run", "share", "parallel", "xargs"]),
-    ("Look at runs", &["why", "report", "replay"]),
-    ("Run a task server", &["serve", "token", "cluster", "data"]),
-    (
-        "Use a task server",
-        &[
-            "add",
-            "ls",
-            "show",
-            "log",
-            "wait",
-            "cancel",
-            "retry",
-            "reschedule",
-            "prune",
-            "queues",
-            "pause",
-            "resume",
-            "schedules",
-            "top",
-            "dashboard",
-        ],
-    ),
-    ("Encrypt files", &["seal", "open", "key"]),
-    ("Set up", &["config", "completions"]),
+/// The first verb of each group, and its heading. The verbs that follow it in [`Verb`](crate::verbs::Verb) belong to
+/// the same group.
+const GROUPS: [(&str, &str); 6] = [
+    ("map", "Run commands"),
+    ("why", "Look at runs"),
+    ("serve", "Run a task server"),
+    ("add", "Use a task server"),
+    ("seal", "Encrypt files"),
+    ("config", "Set up"),
 ];
 
+/// Lists the verbs in groups; clap itself has one heading for all of them.
 pub(crate) fn with_groups(definition: Command) -> Command {
-    let template = template(&definition);
-    definition.help_template(StyledStr::from(template))
+    let styles = definition.get_styles();
+    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let mut verbs: Vec<_> =
+        definition.get_subcommands().filter(|verb| !verb.is_hide_set()).collect();
+    verbs.sort_by_key(|verb| verb.get_display_order());
+    let mut list = String::new();
+    for verb in verbs {
+        let (name, about) = (verb.get_name(), verb.get_about().unwrap_or_default());
+        if let Some((_, heading)) = GROUPS.iter().find(|(first, _)| *first == name) {
+            list += &format!("\n{header}{heading}:{header:#}\n");
+        }
+        list += &format!("  {literal}{name:<11}{literal:#}  {about}\n");
+    }
+    with_template(definition, &list)
 }
 
 /// Lists the options of `verb` without headings, for `-h`.
-pub(crate) fn on_a_screen(verb: Command) -> Command {
-    let header = *verb.get_styles().get_header();
-    let template = format!(
-        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{header}Options:{header:#}\n{{options}}{{after-help}}"
-    );
-    verb.help_template(StyledStr::from(template))
+pub(crate) fn compact(verb: Command) -> Command {
+    with_template(verb, "")
 }
 
-fn template(definition: &Command) -> String {
-    let styles = definition.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
-    let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (group, names) in GROUPS {
-        let verbs = names.iter().filter_map(|name| definition.find_subcommand(name));
-        let lines: String = verbs
-            .map(|verb| {
-                let about = verb.get_about().map(ToString::to_string).unwrap_or_default();
-                format!("  {literal}{:<11}{literal:#}  {about}\n", verb.get_name())
-            })
-            .collect();
-        // Without some features, a group has no verbs.
-        if !lines.is_empty() {
-            let _ = write!(text, "\n{header}{group}:{header:#}\n{lines}");
-        }
-    }
-    text + &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}")
+fn with_template(command: Command, verbs: &str) -> Command {
+    let header = *command.get_styles().get_header();
+    command.help_template(format!(
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n{verbs}\n\
+         {header}Options:{header:#}\n{{options}}{{after-help}}"
+    ))
 }
 
 #[cfg(test)]
@@ -92,7 +67,7 @@ mod tests {
         let mut definition = Cli::definition().term_width(80);
         definition.build();
         let map = definition.find_subcommand("map").unwrap().clone();
-        let help = super::on_a_screen(map).render_help().to_string();
+        let help = super::compact(map).render_help().to_string();
         assert!(help.contains("--jobs") && help.contains("--mem"), "{help}");
         // The last line is for the prompt.
         assert!(help.trim_end().lines().count() <= 23, "{help}");

@@ -4,7 +4,7 @@
 
 #![cfg_attr(
     not(all(feature = "seal", feature = "serve")),
-    allow(dead_code, reason = "some of what runs commands is there for the server")
+    allow(dead_code, reason = "some helpers are used only by optional verbs")
 )]
 #![warn(clippy::print_stderr, reason = "it panics when standard error cannot be written")]
 
@@ -44,11 +44,13 @@ struct Cli {
 impl Cli {
     /// The definition of the command line, in which options can override settings.
     fn definition() -> Command {
-        let all = Self::command().subcommands([parallel::definition(), xargs::definition()]);
-        let verbs = [MAP, RUN].into_iter();
-        verbs.fold(help::with_groups(all), |all, verb| {
-            all.mut_subcommand(verb, settings::can_be_overridden)
-        })
+        let all = Self::command();
+        // These two are not in `Verb`, because they parse their own options. The help lists them after `share`.
+        let position = all.find_subcommand("share").map_or(0, Command::get_display_order);
+        let front_ends = [parallel::definition(), xargs::definition()];
+        help::with_groups(all.subcommands(front_ends.map(|verb| verb.display_order(position))))
+            .mut_subcommand(MAP, settings::can_be_overridden)
+            .mut_subcommand(RUN, settings::can_be_overridden)
     }
 
     /// Reads the command line, preceded by the settings for verbs that run commands.
@@ -58,10 +60,11 @@ impl Cli {
         let mut words: Vec<OsString> = env::args_os().collect();
         let mut definition = Self::definition();
         if words.iter().any(|word| word == "-h") {
-            definition = definition.mut_subcommand(MAP, help::on_a_screen);
+            definition = definition.mut_subcommand(MAP, help::compact);
         }
-        let mut matches =
-            definition.try_get_matches_from(&words).unwrap_or_else(|error| refuse(error, &words));
+        let mut matches = definition
+            .try_get_matches_from(&words)
+            .unwrap_or_else(|error| exit_with_usage_error(error, &words));
         if matches.subcommand_name().is_some_and(|verb| [MAP, RUN].contains(&verb)) {
             let options = verbs::settable_options();
             let flags = settings::flags(&options, &settings::load(&options)?)?;
@@ -77,7 +80,7 @@ impl Cli {
 }
 
 /// Says what is wrong with the command line, and ends the process.
-fn refuse(error: clap::Error, words: &[OsString]) -> ! {
+fn exit_with_usage_error(error: clap::Error, words: &[OsString]) -> ! {
     if words.get(1).is_some_and(|verb| verb == MAP)
         && let Some(advice) = map::args::foreign::advice(&error)
     {
@@ -87,7 +90,7 @@ fn refuse(error: clap::Error, words: &[OsString]) -> ! {
     tripod_text::printable::usage_error(error).exit()
 }
 
-/// The verbs whose options can be set.
+/// The verbs that take defaults from the [`settings`].
 const MAP: &str = "map";
 const RUN: &str = "run";
 

@@ -1,8 +1,8 @@
 //! The verbs of the program, each in a module with its options and what it prints.
 //!
 //! To add a verb, copy a small module such as `man.rs`: a type that derives [`clap::Args`], and a function `run` that
-//! returns a [`VerbResult`] and prints with [`output`]. Name both in [`Verb`], and the verb in its group in
-//! [`crate::help`]. A verb for the tasks of a server, such as `wait.rs`, is `async` and goes in `TaskVerb` instead.
+//! returns a [`VerbResult`] and prints with [`output`]. Name both in [`Verb`], at the place where the help should list
+//! the verb. A verb for the tasks of a server, such as `wait.rs`, is `async` and goes in `TaskVerb` instead.
 //!
 //! The snapshot `it__usage__help.snap` then changes: run the tests of `usage` with `INSTA_UPDATE=always`.
 
@@ -79,9 +79,9 @@ pub(crate) enum Verb {
     Map(Box<map::args::MapArgs>),
     Run(Box<run::RunArgs>),
     Share(tripod_share::ShareArgs),
+    Why(why::WhyArgs),
     Report(report::ReportArgs),
     Replay(replay::ReplayArgs),
-    Why(why::WhyArgs),
     #[cfg(feature = "serve")]
     Serve(serve::ServeArgs),
     #[cfg(feature = "serve")]
@@ -91,15 +91,15 @@ pub(crate) enum Verb {
     #[cfg(feature = "serve")]
     #[command(alias = "queue")]
     Data(data::DataArgs),
+    #[cfg(feature = "serve")]
+    #[command(flatten)]
+    Tasks(TaskVerb),
     #[cfg(feature = "seal")]
     Seal(seal::SealArgs),
     #[cfg(feature = "seal")]
     Open(open::OpenArgs),
     #[cfg(feature = "seal")]
     Key(key::KeyArgs),
-    #[cfg(feature = "serve")]
-    #[command(flatten)]
-    Tasks(TaskVerb),
     Config(config::ConfigArgs),
     Completions(completions::CompletionsArgs),
     Man(man::ManArgs),
@@ -154,11 +154,11 @@ pub(crate) enum TaskVerb {
     Wait(wait::WaitArgs),
     Cancel(cancel::CancelArgs),
     Retry(retry::RetryArgs),
-    Prune(prune::PruneArgs),
     Reschedule(reschedule::RescheduleArgs),
+    Prune(prune::PruneArgs),
+    Queues(queues::QueuesArgs),
     Pause(pause::PauseArgs),
     Resume(resume::ResumeArgs),
-    Queues(queues::QueuesArgs),
     Schedules(schedules::SchedulesArgs),
     Top(top::TopArgs),
     Dashboard(dashboard::DashboardArgs),
