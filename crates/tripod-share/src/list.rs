@@ -101,15 +101,8 @@ fn rows(viewer: &Viewer, ledger: &Ledger, absent: &[Entry]) -> Vec<Row> {
 }
 
 fn print_table(out: &mut dyn Write, totals: &BudgetTotals, rows: &[Row]) -> io::Result<()> {
-    if !rows.is_empty() {
-        let cells: Vec<_> = rows.iter().map(Row::cells).collect();
-        let table = Table::begin(
-            out,
-            ["PID", "STATE", "TIME", "MEMORY", "HAS OR NEEDS", "UNTIL", "COMMAND"],
-            &cells,
-        )?;
-        cells.iter().try_for_each(|row| table.write_row(out, row))?;
-    }
+    Table::new(["PID", "STATE", "TIME", "MEMORY", "HAS OR NEEDS", "UNTIL", "COMMAND"])
+        .write(out, rows.iter().map(Row::cells))?;
     let BudgetTotals { budget_bytes, reserved_bytes, used_bytes, jobs, resources } = totals;
     let [budget, reserved, used] =
         [budget_bytes, reserved_bytes, used_bytes].map(|bytes| Size(*bytes));

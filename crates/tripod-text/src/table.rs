@@ -1,7 +1,7 @@
 //! Tables that fit the terminal.
 
-use std::fmt;
 use std::io::{self, IsTerminal, Write};
+use std::{array, fmt};
 
 use console::{Alignment, Style, Term};
 
@@ -27,7 +27,7 @@ impl Cell {
 }
 
 impl<T: AsRef<str>> From<T> for Cell {
-    /// The text may come from another user.
+    /// Escapes the text, which may come from another user.
     fn from(text: T) -> Self {
         Self { text: one_line(text.as_ref()), style: Style::new() }
     }
@@ -39,45 +39,48 @@ impl fmt::Display for Cell {
     }
 }
 
-/// A table whose columns are as wide as its first rows need.
+/// A table that can be written in parts. Its columns are as wide as the first part needs.
 #[derive(Debug)]
 pub struct Table<const N: usize> {
-    widths: [usize; N],
+    head: [&'static str; N],
+    /// `None` until the header has been written.
+    widths: Option<[usize; N]>,
     /// The maximum width of a line; unlimited if the output is not a terminal.
     width_max: usize,
 }
 
 impl<const N: usize> Table<N> {
-    /// Writes the header of a table; `rows` determine the widths.
-    pub fn begin(out: &mut dyn Write, head: [&str; N], rows: &[[Cell; N]]) -> io::Result<Self> {
+    pub fn new(head: [&'static str; N]) -> Self {
         let width_max =
             if io::stdout().is_terminal() { Term::stdout().size().1.into() } else { usize::MAX };
-        let table = Self::new(width_max, head, rows);
-        table.write_row(out, &head.map(|name| Cell::styled(name, Style::new().dim())))?;
-        Ok(table)
+        Self { head, widths: None, width_max }
     }
 
-    fn new(width_max: usize, head: [&str; N], rows: &[[Cell; N]]) -> Self {
-        let mut widths = head.map(str::len);
-        for row in rows {
-            for (width, cell) in widths.iter_mut().zip(row) {
-                *width = (*width).max(console::measure_text_width(&cell.text).min(CELL_WIDTH_MAX));
-            }
+    /// Writes `rows`, and the header before the first row. A table without rows has no header.
+    pub fn write(
+        &mut self,
+        out: &mut dyn Write,
+        rows: impl IntoIterator<Item = [Cell; N]>,
+    ) -> io::Result<()> {
+        let rows = Vec::from_iter(rows);
+        if self.widths.is_none() && !rows.is_empty() {
+            self.widths = Some(array::from_fn(|column| {
+                let widths = rows.iter().map(|row| console::measure_text_width(&row[column].text));
+                widths.max().unwrap_or(0).min(CELL_WIDTH_MAX).max(self.head[column].len())
+            }));
+            self.write_row(out, &self.head.map(|name| Cell::styled(name, Style::new().dim())))?;
         }
-        Self { widths, width_max }
+        rows.iter().try_for_each(|row| self.write_row(out, row))
     }
 
-    pub fn write_row(&self, out: &mut dyn Write, row: &[Cell; N]) -> io::Result<()> {
+    fn write_row(&self, out: &mut dyn Write, row: &[Cell; N]) -> io::Result<()> {
         let mut left = self.width_max;
-        for (index, (cell, width)) in row.iter().zip(self.widths).enumerate() {
+        for (index, (cell, width)) in row.iter().zip(self.widths.iter().flatten()).enumerate() {
             let is_last = index + 1 == N;
-            let room = if is_last { left } else { width.min(left) };
+            let room = if is_last { left } else { left.min(*width) };
             let text = console::truncate_str(&cell.text, room, "\u{2026}");
-            let text = if is_last {
-                text
-            } else {
-                console::pad_str(&text, room, Alignment::Left, None).into_owned().into()
-            };
+            let text =
+                console::pad_str(&text, if is_last { 0 } else { room }, Alignment::Left, None);
             write!(out, "{}", cell.style.apply_to(text))?;
             left = left.saturating_sub(room + GAP.len());
             if is_last || left == 0 {
@@ -97,10 +100,10 @@ mod tests {
     fn lines_are_truncated_to_the_terminal() {
         let rows = [["1", "convert", "a long story\nof \u{1b}[31mfailure"].map(Cell::from)];
         let check = |width_max, expected: &str| {
-            let table = Table::new(width_max, ["TASK", "KIND", "NOTE"], &rows);
-            let mut line = Vec::new();
-            table.write_row(&mut line, &rows[0]).unwrap();
-            assert_eq!(String::from_utf8(line).unwrap(), expected);
+            let mut table = Table { width_max, ..Table::new(["TASK", "KIND", "NOTE"]) };
+            let mut text = Vec::new();
+            table.write(&mut text, rows.clone()).unwrap();
+            assert_eq!(str::from_utf8(&text).unwrap().split_once('\n').unwrap().1, expected);
         };
         check(usize::MAX, "1     convert  a long story of \\u{1b}[31mfailure\n");
         check(25, "1     convert  a long st\u{2026}\n");

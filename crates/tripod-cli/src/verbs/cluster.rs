@@ -14,11 +14,11 @@ use tripod_server::members::{
 use tripod_text::console::say;
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
-use tripod_text::table::Cell;
+use tripod_text::table::{Cell, Table};
 
 use super::output::print;
 use super::remote::display::Tasks;
-use super::remote::{ServerArgs, print_as, write_table};
+use super::remote::{ServerArgs, print_as};
 
 const AFTER_HELP: &str = "\
 Three members go on when one fails, five when two do. Without a command, this lists the members.
@@ -160,18 +160,11 @@ async fn list(server: &ServerArgs, is_json: bool) -> VerbResult {
 
 fn write_members(out: &mut dyn Write, cluster: &Cluster) -> io::Result<()> {
     let row = |member: &Member| {
-        [
-            &member.name,
-            &member.role,
-            &member.address,
-            &member.version,
-            &member.behind.to_string(),
-            &member.health(),
-        ]
-        .map(Cell::from)
+        let Member { name, role, address, version, behind, .. } = member;
+        [name, role, address, version, &behind.to_string(), &member.health()].map(Cell::from)
     };
     let head = ["MEMBER", "ROLE", "ADDRESS", "VERSION", "BEHIND", "HEALTH"];
-    write_table(out, head, cluster.members.iter().map(row))?;
+    Table::new(head).write(out, cluster.members.iter().map(row))?;
     writeln!(out, "{}", one_line(cluster.verdict()))?;
     if cluster.members.iter().any(|member| member.role == "learner") {
         writeln!(

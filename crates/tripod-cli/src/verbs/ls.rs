@@ -47,23 +47,14 @@ pub(super) async fn run(args: &LsArgs) -> VerbResult {
         return Ok(ExitCode::SUCCESS);
     }
     let mut pages = Pages::new(&client, search, args.limit);
-    let mut table = None;
+    let mut table = Table::new(["TASK", "STATE", "QUEUE", "KIND", "AGE", "NOTE"]);
     while let Some(tasks) = pages.next().await? {
         print(|out| {
             if args.json {
                 return tasks.iter().try_for_each(|task| write_json(out, task));
             }
             let now = display::now();
-            let rows: Vec<_> = tasks.iter().map(|task| row(now, task)).collect();
-            if table.is_none() && !rows.is_empty() {
-                table = Some(Table::begin(
-                    out,
-                    ["TASK", "STATE", "QUEUE", "KIND", "AGE", "NOTE"],
-                    &rows,
-                )?);
-            }
-            let Some(table) = &table else { return Ok(()) };
-            rows.iter().try_for_each(|row| table.write_row(out, row))
+            table.write(out, tasks.iter().map(|task| row(now, task)))
         })?;
     }
     Ok(ExitCode::SUCCESS)

@@ -88,25 +88,11 @@ pub(super) fn print_as(
 pub(super) fn print_list<T: Serialize, const N: usize>(
     is_json: bool,
     items: &[T],
-    head: [&str; N],
+    head: [&'static str; N],
     row: impl Fn(&T) -> [Cell; N],
 ) -> Result<(), OutputError> {
     if is_json {
         return print(|out| items.iter().try_for_each(|item| write_json(out, item)));
     }
-    print(|out| write_table(out, head, items.iter().map(row)))
-}
-
-/// Writes a table; nothing if it has no rows.
-pub(super) fn write_table<const N: usize>(
-    out: &mut dyn Write,
-    head: [&str; N],
-    rows: impl Iterator<Item = [Cell; N]>,
-) -> io::Result<()> {
-    let rows: Vec<_> = rows.collect();
-    if rows.is_empty() {
-        return Ok(());
-    }
-    let table = Table::begin(out, head, &rows)?;
-    rows.iter().try_for_each(|row| table.write_row(out, row))
+    print(|out| Table::new(head).write(out, items.iter().map(row)))
 }
