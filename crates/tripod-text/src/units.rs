@@ -20,7 +20,7 @@ pub fn whole_ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Why a text is no size.
+/// Why a text is not a valid size.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SizeError {
     #[error("{0:?} does not start with a number; write for example 512M or 2G")]
@@ -37,7 +37,7 @@ pub enum SizeError {
     AvailableUnknown,
 }
 
-/// A text that is no number of jobs.
+/// A text that is not a valid number of jobs.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("cannot run {0:?} commands at once; write for example 4, 50% or +2")]
 pub struct JobsError(String);
@@ -98,16 +98,17 @@ pub fn parse_memory(text: &str) -> Result<u64, SizeError> {
     Ok((available as f64 * part / 100.0) as u64)
 }
 
-/// The number of commands that `0` stands for: more would only wait for each other.
+/// The number of jobs for `--jobs 0`. More commands at once would only wait for each other.
 pub const JOBS_MAX: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
 
-/// Parses how many commands run at once: a number, a share of the processors such as `50%`, so many
-/// more or less than there are processors, such as `+2` or `-1`, or `0` for as many as fit.
+/// Parses how many commands run at once: a number, a share of the processors such as `50%`, an offset from the
+/// number of processors such as `+2` or `-1`, or `0` for as many as fit.
 pub fn parse_jobs(text: &str) -> Result<NonZeroUsize, JobsError> {
-    jobs_on(text.trim(), capacity::processors().get()).ok_or_else(|| JobsError(text.to_owned()))
+    jobs_for_processors(text.trim(), capacity::processors().get())
+        .ok_or_else(|| JobsError(text.to_owned()))
 }
 
-fn jobs_on(text: &str, processors: usize) -> Option<NonZeroUsize> {
+fn jobs_for_processors(text: &str, processors: usize) -> Option<NonZeroUsize> {
     let at_least_one = |jobs: usize| NonZeroUsize::new(jobs.max(1));
     if let Some(percent) = text.strip_suffix('%') {
         let part = percent.parse::<f64>().ok().filter(|part| (0.0..=1e5).contains(part))?;
@@ -121,6 +122,11 @@ fn jobs_on(text: &str, processors: usize) -> Option<NonZeroUsize> {
         _ if number == 0 => Some(JOBS_MAX),
         _ => NonZeroUsize::new(number),
     }
+}
+
+/// A count with its noun: `1 task`, `2 tasks`.
+pub fn plural(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// A number of bytes, shown as `512 MiB`, `1.5 GiB` or `17 B`.
@@ -229,10 +235,10 @@ mod tests {
             ("-1", 7),
             ("-20", 1),
         ] {
-            assert_eq!(jobs_on(text, 8).map(NonZeroUsize::get), Some(jobs), "{text}");
+            assert_eq!(jobs_for_processors(text, 8).map(NonZeroUsize::get), Some(jobs), "{text}");
         }
         for text in ["", "x", "1.5", "%", "-5%", "+", "++1"] {
-            assert_eq!(jobs_on(text, 8), None, "{text}");
+            assert_eq!(jobs_for_processors(text, 8), None, "{text}");
         }
     }
 

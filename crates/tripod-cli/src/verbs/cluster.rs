@@ -15,9 +15,9 @@ use tripod_text::console::say;
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 use tripod_text::table::{Cell, Table};
+use tripod_text::units::plural;
 
 use super::output::print;
-use super::remote::display::Tasks;
 use super::remote::{ServerArgs, print_as};
 
 const AFTER_HELP: &str = "\
@@ -178,7 +178,7 @@ fn write_members(out: &mut dyn Write, cluster: &Cluster) -> io::Result<()> {
 fn announce(directory: &Path, Founder { name, tasks }: &Founder) {
     say(format_args!(
         "{name} is the first member, with {}; start it with `tripod serve {}`, then add others with `tripod cluster invite`",
-        Tasks(*tasks),
+        plural(*tasks, "task"),
         directory.display()
     ));
 }

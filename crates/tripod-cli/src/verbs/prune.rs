@@ -4,7 +4,7 @@ use clap::Args;
 use tripod_api::BulkAction;
 use tripod_text::failure::VerbResult;
 
-use super::remote::bulk::{AFTER_HELP, TaskArgs};
+use super::remote::bulk::{AFTER_HELP, SelectionArgs};
 
 /// Delete ended tasks; tasks that wait for them are cancelled.
 ///
@@ -13,7 +13,7 @@ use super::remote::bulk::{AFTER_HELP, TaskArgs};
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct PruneArgs {
     #[command(flatten)]
-    tasks: TaskArgs,
+    tasks: SelectionArgs,
 }
 
 pub(super) async fn run(args: &PruneArgs) -> VerbResult {

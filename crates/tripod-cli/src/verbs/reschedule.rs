@@ -4,7 +4,7 @@ use clap::Args;
 use tripod_api::{BulkAction, Time};
 use tripod_text::failure::VerbResult;
 
-use super::remote::bulk::{AFTER_HELP, TaskArgs};
+use super::remote::bulk::{AFTER_HELP, SelectionArgs};
 use super::remote::time::parse_time;
 
 /// Change when waiting tasks start.
@@ -16,7 +16,7 @@ pub(crate) struct RescheduleArgs {
     at: Option<Time>,
 
     #[command(flatten)]
-    tasks: TaskArgs,
+    tasks: SelectionArgs,
 }
 
 pub(super) async fn run(args: &RescheduleArgs) -> VerbResult {

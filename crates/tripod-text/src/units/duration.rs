@@ -6,7 +6,7 @@ use std::time::Duration;
 
 const EXAMPLES: &str = "write for example 90s, 2m30s or 1h";
 
-/// Why a text is no duration.
+/// Why a text is not a valid duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     #[error("must be longer than zero")]
@@ -45,13 +45,13 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
 fn sum_of_parts(text: &str) -> Result<f64, DurationError> {
     let (mut rest, mut seconds, mut last) = (text, 0.0, None);
     while !rest.is_empty() {
-        let (number, unit, behind) =
+        let (number, unit, after) =
             split_part(rest).ok_or_else(|| DurationError::NoNumber(text.to_owned()))?;
         let scale = match (unit, last) {
             // In `1h30`, the last number has the next smaller unit.
-            ("", Some(larger)) if behind.is_empty() => smaller(larger),
+            ("", Some(larger)) if after.is_empty() => next_smaller_unit(larger),
             ("", _) => None,
-            (unit, _) => Some(scale_of(unit)?),
+            (unit, _) => Some(unit_seconds(unit)?),
         };
         let scale = scale.ok_or_else(|| DurationError::NoUnit {
             number: number.to_owned(),
@@ -60,7 +60,7 @@ fn sum_of_parts(text: &str) -> Result<f64, DurationError> {
         let value: f64 =
             number.parse().map_err(|_| DurationError::InvalidNumber(number.to_owned()))?;
         seconds += value * scale;
-        (rest, last) = (behind, Some(scale));
+        (rest, last) = (after, Some(scale));
     }
     last.map(|_| seconds).ok_or(DurationError::Empty)
 }
@@ -80,7 +80,7 @@ const HOUR: f64 = 60.0 * MINUTE;
 const DAY: f64 = 24.0 * HOUR;
 
 /// The length of a unit in seconds.
-fn scale_of(unit: &str) -> Result<f64, DurationError> {
+fn unit_seconds(unit: &str) -> Result<f64, DurationError> {
     if unit == "M" {
         return Err(DurationError::MinutesOrMonths);
     }
@@ -101,18 +101,13 @@ fn scale_of(unit: &str) -> Result<f64, DurationError> {
 }
 
 /// The unit of a number that follows a part with the unit `scale`.
-fn smaller(scale: f64) -> Option<f64> {
+fn next_smaller_unit(scale: f64) -> Option<f64> {
     [(HOUR, MINUTE), (MINUTE, 1.0)].into_iter().find(|pair| pair.0 == scale).map(|pair| pair.1)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[track_caller]
-    fn check(text: &str, expected_ms: u64) {
-        assert_eq!(parse_duration(text), Ok(Duration::from_millis(expected_ms)), "{text}");
-    }
 
     #[test]
     fn durations_are_parsed() {
@@ -132,7 +127,7 @@ mod tests {
             (" 2d ", 172_800_000),
             ("1month", 2_630_016_000),
         ] {
-            check(text, ms);
+            assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }
     }
 

@@ -16,8 +16,8 @@ use tripod_server::backup::{self, BackupDirectoryError};
 use tripod_text::console::say;
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
+use tripod_text::units::plural;
 
-use crate::verbs::remote::display::Tasks;
 use crate::verbs::remote::{ServerArgs, client_failure, runtime};
 
 #[derive(Debug, Args)]
@@ -100,7 +100,7 @@ pub(super) fn backup(args: &BackupArgs) -> VerbResult {
     output.keep().map_err(|error| failed(error.into()))?;
     say(format_args!(
         "saved {}, with queues, schedules and tokens; the output of commands is left out",
-        Tasks(tasks)
+        plural(tasks, "task")
     ));
     Ok(ExitCode::SUCCESS)
 }
@@ -140,7 +140,8 @@ pub(super) fn restore(RestoreArgs { file, directory }: &RestoreArgs) -> VerbResu
     };
     let contents = contents.map_err(|error| failure(file, error))?;
     let (table, shown) = (contents.table(), one_line(directory));
-    let (tasks, time) = (Tasks(table.len()), tripod_api::Time::from_ms(table.now().as_ms()));
+    let (tasks, time) =
+        (plural(table.len(), "task"), tripod_api::Time::from_ms(table.now().as_ms()));
     let names = table.queues().map(|queue| queue.name);
     let of_members =
         Vec::from_iter(names.filter(|name| is_command_queue(name) && **name != *COMMAND_QUEUE));

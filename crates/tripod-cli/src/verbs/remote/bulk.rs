@@ -10,9 +10,9 @@ use tripod_api::{BulkAction, Preview, PreviewRequest, TaskQuery, TaskState};
 use tripod_client::{Client, ClientError, Pages};
 use tripod_text::console::say;
 use tripod_text::failure::{Failure, OutputError, VerbResult};
+use tripod_text::units::plural;
 
 use super::ServerArgs;
-use super::display::Tasks;
 use super::filter::TaskFilterArgs;
 use crate::verbs::output::{print, print_json};
 
@@ -24,7 +24,7 @@ Exit codes: 0 done, 1 a task failed or was not found, 2 bad usage, 3 server unre
 
 /// The tasks to change.
 #[derive(Debug, Args)]
-pub(crate) struct TaskArgs {
+pub(crate) struct SelectionArgs {
     /// IDs of the tasks
     #[arg(value_name = "ID", conflicts_with_all = ["queue", "states", "kind", "labels", "since", "search", "error"])]
     ids: Vec<u64>,
@@ -49,10 +49,10 @@ enum SelectionError {
     #[error("no tasks selected; give their IDs, or filter options such as --queue")]
     Missing,
     #[error("this would {action} {tasks}; confirm with --yes")]
-    Unconfirmed { action: &'static str, tasks: Tasks },
+    Unconfirmed { action: &'static str, tasks: String },
 }
 
-impl TaskArgs {
+impl SelectionArgs {
     /// Applies an action to the selected tasks, and prints the results.
     pub(crate) async fn change(&self, action: BulkAction) -> VerbResult {
         let client = self.server.client()?;
@@ -81,10 +81,10 @@ async fn apply(
     search: &TaskQuery,
     is_json: bool,
 ) -> VerbResult {
-    let (mut states, mut failures, mut left) = (BTreeMap::new(), 0, ids.len());
+    let (mut states, mut failures, mut unanswered) = (BTreeMap::new(), 0, ids.len());
     for ids in ids.chunks(TASKS_MAX) {
         for answer in client.apply(action, ids, search).await?.answers {
-            left = left.saturating_sub(1);
+            unanswered = unanswered.saturating_sub(1);
             if is_json {
                 print_json(&answer)?;
             }
@@ -97,14 +97,11 @@ async fn apply(
             }
         }
     }
-    if left > 0 {
-        say(format_args!("{} changed meanwhile, and left alone", Tasks(left)));
+    if unanswered > 0 {
+        say(format_args!("{} changed meanwhile, and left alone", plural(unanswered, "task")));
     }
-    let is_summary = !is_json && (!states.is_empty() || failures == 0);
-    if is_summary && action == BulkAction::Prune {
-        print(|out| writeln!(out, "{} deleted", Tasks(states.values().sum())))?;
-    } else if is_summary {
-        print(|out| summarize(out, &states))?;
+    if !is_json && (!states.is_empty() || failures == 0) {
+        print(|out| writeln!(out, "{}", summary(action, &states)))?;
     }
     Ok(if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -124,7 +121,7 @@ async fn confirm(
     search: &TaskQuery,
     count: usize,
 ) -> Result<bool, Failure> {
-    let (name, tasks) = (action.name(), Tasks(count));
+    let (name, tasks) = (action.name(), plural(count, "task"));
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Err(Failure::usage(SelectionError::Unconfirmed { action: name, tasks }));
     }
@@ -132,7 +129,7 @@ async fn confirm(
     let path = format!("/v1/tasks/preview?{}", search.to_query());
     let preview: Preview = client.post(&path, &PreviewRequest::default()).await.unwrap_or_default();
     let ask = || {
-        for warning in preview.warnings(action, |count| Tasks(count as usize).to_string()) {
+        for warning in preview.warnings(action, |count| plural(count as usize, "task")) {
             writeln!(io::stderr(), "{warning}")?;
         }
         write!(io::stderr(), "{name} {tasks}? [y/N] ")?;
@@ -142,11 +139,13 @@ async fn confirm(
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
-/// Writes a line such as `2 tasks: 1 cancelled, 1 stopping`.
-fn summarize(out: &mut dyn Write, states: &BTreeMap<TaskState, usize>) -> io::Result<()> {
-    let count = states.values().sum();
-    let parts = states.iter().map(|(state, count)| format!("{count} {}", state.as_str()));
-    let parts = parts.collect::<Vec<_>>().join(", ");
-    let colon = if parts.is_empty() { "" } else { ": " };
-    writeln!(out, "{}{colon}{parts}", Tasks(count))
+/// A line such as `2 tasks: 1 cancelled, 1 stopping`.
+fn summary(action: BulkAction, states: &BTreeMap<TaskState, usize>) -> String {
+    let tasks = plural(states.values().sum(), "task");
+    let counts = states.iter().map(|(state, count)| format!("{count} {}", state.as_str()));
+    match action {
+        BulkAction::Prune => format!("{tasks} deleted"),
+        _ if states.is_empty() => tasks,
+        _ => format!("{tasks}: {}", Vec::from_iter(counts).join(", ")),
+    }
 }

@@ -1,6 +1,5 @@
-//! The texts for tasks, queues and times that several verbs show.
+//! Formats tasks, queues and times for the verbs that show them.
 
-use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use console::Style;
@@ -10,7 +9,7 @@ use tripod_api::{
 };
 use tripod_text::printable::one_line;
 use tripod_text::table::Cell;
-use tripod_text::units::{Elapsed, Size};
+use tripod_text::units::{Elapsed, Size, plural};
 
 pub(crate) fn state(state: TaskState) -> Cell {
     let style = match state {
@@ -29,19 +28,6 @@ pub(crate) fn between(earlier: Time, later: Time) -> Elapsed {
 
 pub(crate) fn now() -> Time {
     SystemTime::now().into()
-}
-
-/// Displays a count as `1 task` or `2 tasks`.
-#[derive(Debug)]
-pub(crate) struct Tasks(pub(crate) usize);
-
-impl fmt::Display for Tasks {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            1 => f.write_str("1 task"),
-            many => write!(f, "{many} tasks"),
-        }
-    }
 }
 
 /// Whether a task is a command that the server has leased in advance, but not yet started.
@@ -69,15 +55,14 @@ pub(crate) fn task_note(now: Time, task: &Task) -> String {
 
 /// Says how a task has ended, such as `task 7 is dead after 3 attempts: out of ink`.
 pub(crate) fn describe_end(task: &Task) -> String {
-    let tries = match task.attempts {
+    let attempts = match task.attempts {
         0 => String::new(),
-        1 => " after 1 attempt".to_owned(),
-        many => format!(" after {many} attempts"),
+        count => format!(" after {}", plural(count as usize, "attempt")),
     };
     let error = task.end.as_ref().and_then(|end| end.error.as_deref());
     let error = error.map(|error| format!(": {}", one_line(error))).unwrap_or_default();
     let verb = if task.state == TaskState::Succeeded { "has" } else { "is" };
-    format!("task {} {verb} {}{tries}{error}", task.id, task.state.as_str())
+    format!("task {} {verb} {}{attempts}{error}", task.id, task.state.as_str())
 }
 
 /// Formats a share as a percentage, the memory of a command as a size, and everything else as the worker has sent it.

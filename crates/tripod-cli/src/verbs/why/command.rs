@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::Serialize;
 use tripod_text::printable::one_line;
-use tripod_text::units::Size;
+use tripod_text::units::{Size, plural};
 
 use super::limits::LimitTimes;
 use super::time;
@@ -207,16 +207,13 @@ impl CommandExplanation<'_> {
     }
 
     fn write_order(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let earlier = plural(self.passed_older as usize, "earlier command");
+        let later = plural(self.passed_by_younger as usize, "later command");
         match (self.passed_older, self.passed_by_younger) {
             (0, 0) => Ok(()),
-            (older, 0) => writeln!(f, "It overtook {}.", commands(older, "earlier")),
-            (0, younger) => writeln!(f, "It was overtaken by {}.", commands(younger, "later")),
-            (older, younger) => writeln!(
-                f,
-                "It overtook {}, and was overtaken by {}.",
-                commands(older, "earlier"),
-                commands(younger, "later")
-            ),
+            (_, 0) => writeln!(f, "It overtook {earlier}."),
+            (0, _) => writeln!(f, "It was overtaken by {later}."),
+            _ => writeln!(f, "It overtook {earlier}, and was overtaken by {later}."),
         }
     }
 
@@ -252,12 +249,6 @@ impl CommandExplanation<'_> {
         writeln!(f, ".")?;
         write_prediction(f, attempt)
     }
-}
-
-/// `1 earlier command`, `2 earlier commands`.
-fn commands(count: u64, which: &str) -> String {
-    let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {which} command{plural}")
 }
 
 fn write_prediction(f: &mut fmt::Formatter<'_>, attempt: &LoggedAttempt) -> fmt::Result {
