@@ -12,4 +12,4 @@ pub(crate) mod output;
 pub(crate) mod queue;
 mod reader;
 
-pub(crate) use reader::{AttemptEnd, LogError, LoggedAttempt, LoggedCommand, RunLog, RunStatus};
+pub(crate) use reader::{AttemptEnd, LoggedAttempt, LoggedCommand, RunLog, RunStatus};

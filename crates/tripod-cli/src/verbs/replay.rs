@@ -4,7 +4,7 @@
 //! exact and take only seconds; see [`tripod::scheduler::adaptive::replay`].
 
 use std::fs;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,14 +15,14 @@ use clap::Args;
 use flate2::read::MultiGzDecoder;
 use serde_json::{Value, json};
 use tripod::scheduler::adaptive::TaskProfile;
-use tripod::scheduler::adaptive::replay::{Comparison, Forecasts, Log, LoggedTask, Row, SwfError};
+use tripod::scheduler::adaptive::replay::{Comparison, Forecasts, Log, LoggedTask, SwfError};
 use tripod::scheduler::{Discipline, Priority};
-use tripod_text::failure::VerbResult;
+use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::text_file;
 use tripod_text::units::Elapsed;
 
-use super::output::{RECORD_VERSION, print_or};
-use crate::batch::log::{self, LogError};
+use super::output::{RECORD_VERSION, print_or, write_json};
+use crate::batch::log::RunLog;
 
 const AFTER_HELP: &str = "\
 LOG is a file in the Standard Workload Format, plain or compressed with gzip, such as those of the \
@@ -67,56 +67,51 @@ fn parse_load(text: &str) -> Result<f64, &'static str> {
 /// Why the simulation failed.
 #[derive(Debug, thiserror::Error)]
 enum ReplayError {
-    #[error("cannot read {}: {error}", path.display())]
+    #[error("cannot read {path}: {error}")]
     Read { path: PathBuf, error: io::Error },
-    #[error("cannot replay {}: {error}", path.display())]
+    #[error("cannot replay {path}: {error}")]
     Format { path: PathBuf, error: SwfError },
-    #[error(transparent)]
-    Run(#[from] LogError),
-    #[error("no command has ended in {}", path.display())]
+    #[error("no command has ended in {path}")]
     Empty { path: PathBuf },
 }
 
 /// With a lower gain, forecasts are reported as useless.
 const GAIN_MIN: f64 = 0.05;
 
-const ORDERS: [(&str, Discipline, Forecasts); 4] = [
+const POLICIES: [(&str, Discipline, Forecasts); 4] = [
     ("arrival", Discipline::Fifo, Forecasts::Constant),
     ("adaptive", Discipline::Adaptive, Forecasts::Learned),
     ("shadow", Discipline::Shadow, Forecasts::Learned),
     ("kind mean", Discipline::Shortest, Forecasts::Mean),
 ];
-const WRONG: [(&str, Discipline, Forecasts); 3] = [
+/// The adaptive policy with wrong forecasts, for `--stress`.
+const STRESS_POLICIES: [(&str, Discipline, Forecasts); 3] = [
     ("upside down", Discipline::Adaptive, Forecasts::Adversarial),
     ("by chance", Discipline::Adaptive, Forecasts::Random),
     ("all the same", Discipline::Adaptive, Forecasts::Constant),
 ];
 
 pub(super) fn run(args: &ReplayArgs) -> VerbResult {
-    let log = read(&args.log)?;
-    let names: Vec<_> = ORDERS.iter().chain(WRONG.iter().filter(|_| args.stress)).collect();
-    let orders: Vec<_> = names.iter().map(|order| (order.1, order.2)).collect();
     let is_run = args.log.is_dir();
+    let log = if is_run { read_run(&args.log)? } else { read_workload(&args.log)? };
+    let policies = POLICIES.iter().chain(STRESS_POLICIES.iter().filter(|_| args.stress));
+    let (names, orders): (Vec<_>, Vec<_>) =
+        policies.map(|&(name, discipline, forecasts)| (name, (discipline, forecasts))).unzip();
     let loads = if is_run { vec![None] } else { args.load.iter().copied().map(Some).collect() };
     for load in loads {
         let workers = args.workers.get();
         let scaled = load.map(|load| log.scaled(workers, load));
         let comparison = scaled.as_ref().unwrap_or(&log).compare(workers, &orders);
-        let rows = names.iter().map(|order| order.0).zip(&comparison.rows);
-        let text = if args.json {
-            record(&log, load, workers, &comparison, rows).to_string() + "\n"
-        } else {
-            table(&log, load, workers, &comparison, rows)
-        };
-        print_or("cannot write the result", |out| out.write_all(text.as_bytes()))?;
+        let simulation =
+            Simulation { tasks: log.tasks().len(), workers, load, names: &names, comparison };
+        print_or("cannot write the result", |out| {
+            if args.json { write_json(out, &simulation.record()) } else { simulation.write(out) }
+        })?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn read(path: &Path) -> Result<Log, ReplayError> {
-    if path.is_dir() {
-        return read_run(path);
-    }
+fn read_workload(path: &Path) -> Result<Log, ReplayError> {
     let failed = |error| ReplayError::Read { path: path.to_owned(), error };
     let mut bytes = fs::read(path).map_err(failed)?;
     if bytes.starts_with(&[0x1f, 0x8b]) {
@@ -130,8 +125,8 @@ fn read(path: &Path) -> Result<Log, ReplayError> {
 }
 
 /// Converts the ended commands of a run to tasks of one kind, with their input sizes.
-fn read_run(path: &Path) -> Result<Log, ReplayError> {
-    let run = log::RunLog::read(path)?;
+fn read_run(path: &Path) -> Result<Log, Failure> {
+    let run = RunLog::read(path)?;
     let kind: Arc<str> = run.template.join(" ").into();
     let tasks = run.commands.iter().filter_map(|(number, command)| {
         let last = run.attempts_of(*number).last().filter(|_| command.end.is_some())?;
@@ -148,80 +143,74 @@ fn read_run(path: &Path) -> Result<Log, ReplayError> {
     });
     let tasks: Vec<_> = tasks.collect();
     if tasks.is_empty() {
-        Err(ReplayError::Empty { path: path.to_owned() })
-    } else {
-        Ok(Log::new(tasks))
+        return Err(ReplayError::Empty { path: path.to_owned() }.into());
     }
+    Ok(Log::new(tasks))
 }
 
-fn table<'a>(
-    log: &Log,
-    load: Option<f64>,
+/// The results of all policies at one load.
+struct Simulation<'a> {
+    tasks: usize,
     workers: u32,
-    comparison: &Comparison,
-    rows: impl Iterator<Item = (&'a str, &'a Row)>,
-) -> String {
-    let load = load.map_or(String::new(), |load| format!(", load {load}"));
-    let mut text = format!(
-        "{} tasks on {workers} workers{load}\n  {:12}  {:>13}  {:>5}  {:>6}  {:>12}  {:>9}\n",
-        log.tasks().len(),
-        "order",
-        "mean response",
-        "gain",
-        "p99",
-        "longest wait",
-        "whole log"
-    );
-    // The recommended policy shows how much can be gained without knowing the future.
-    let mut learned = None;
-    for (name, row) in rows {
-        learned = learned.or(row.gain.filter(|_| row.forecasts == Forecasts::Learned));
-        let gain = row.gain.map_or("-".to_owned(), |gain| format!("{:.0} %", gain * 100.0));
-        text += &format!(
-            "  {name:12}  {:>13}  {gain:>5}  {:>5.2}x  {:>11.2}x  {:>8.3}x\n",
-            Elapsed(row.mean_response).to_string(),
-            row.p99_ratio,
-            row.longest_wait_ratio,
-            row.whole_ratio
-        );
-    }
-    let best = Elapsed(comparison.oracle_response);
-    if !comparison.has_something_to_gain() {
-        return text + "  nothing to gain: tasks hardly wait, or have similar durations\n\n";
-    }
-    text += &format!("  {:12}  {:>13}  100 %\n", "exact", best.to_string());
-    if learned.is_some_and(|gain| gain < GAIN_MIN) {
-        text +=
-            "nothing to gain: the recorded properties of tasks do not predict their durations\n";
-    }
-    text + "\n"
+    load: Option<f64>,
+    /// The name of the policy for each row of the comparison.
+    names: &'a [&'a str],
+    comparison: Comparison,
 }
 
-fn record<'a>(
-    log: &Log,
-    load: Option<f64>,
-    workers: u32,
-    comparison: &Comparison,
-    rows: impl Iterator<Item = (&'a str, &'a Row)>,
-) -> Value {
-    let orders = rows.map(|(name, row)| {
+impl Simulation<'_> {
+    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        let Self { tasks, workers, load, names, comparison } = self;
+        let load = load.map_or(String::new(), |load| format!(", load {load}"));
+        writeln!(out, "{tasks} tasks on {workers} workers{load}")?;
+        writeln!(out, "  order         mean response   gain     p99  longest wait  whole log")?;
+        // The recommended policy shows how much can be gained without knowing the future.
+        let mut learned = None;
+        for (name, row) in names.iter().zip(&comparison.rows) {
+            learned = learned.or(row.gain.filter(|_| row.forecasts == Forecasts::Learned));
+            let gain = row.gain.map_or("-".to_owned(), |gain| format!("{:.0} %", gain * 100.0));
+            let mean = Elapsed(row.mean_response).to_string();
+            writeln!(
+                out,
+                "  {name:12}  {mean:>13}  {gain:>5}  {:>5.2}x  {:>11.2}x  {:>8.3}x",
+                row.p99_ratio, row.longest_wait_ratio, row.whole_ratio
+            )?;
+        }
+        if !comparison.has_something_to_gain() {
+            return writeln!(
+                out,
+                "  nothing to gain: tasks hardly wait, or have similar durations\n"
+            );
+        }
+        let best = Elapsed(comparison.oracle_response).to_string();
+        writeln!(out, "  {:12}  {best:>13}  100 %", "exact")?;
+        if learned.is_some_and(|gain| gain < GAIN_MIN) {
+            let reason = "the recorded properties of tasks do not predict their durations";
+            writeln!(out, "nothing to gain: {reason}")?;
+        }
+        writeln!(out)
+    }
+
+    fn record(&self) -> Value {
+        let orders = self.names.iter().zip(&self.comparison.rows).map(|(name, row)| {
+            json!({
+                "order": name,
+                "mean_response_s": row.mean_response.as_secs_f64(),
+                "gain": row.gain,
+                "p99_ratio": row.p99_ratio,
+                "longest_wait_ratio": row.longest_wait_ratio,
+                "whole_ratio": row.whole_ratio,
+            })
+        });
         json!({
-            "order": name,
-            "mean_response_s": row.mean_response.as_secs_f64(),
-            "gain": row.gain,
-            "p99_ratio": row.p99_ratio,
-            "longest_wait_ratio": row.longest_wait_ratio,
-            "whole_ratio": row.whole_ratio,
+            "v": RECORD_VERSION,
+            "type": "replay",
+            "tasks": self.tasks,
+            "workers": self.workers,
+            "load": self.load,
+            "exact_response_s": self.comparison.oracle_response.as_secs_f64(),
+            "has_something_to_gain": self.comparison.has_something_to_gain(),
+            "orders": Value::from_iter(orders),
         })
-    });
-    json!({
-        "v": RECORD_VERSION,
-        "type": "replay",
-        "tasks": log.tasks().len(),
-        "workers": workers,
-        "load": load,
-        "exact_response_s": comparison.oracle_response.as_secs_f64(),
-        "has_something_to_gain": comparison.has_something_to_gain(),
-        "orders": orders.collect::<Vec<_>>(),
-    })
+    }
 }

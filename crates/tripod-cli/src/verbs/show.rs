@@ -35,7 +35,7 @@ pub(super) async fn run(args: &ShowArgs) -> VerbResult {
         client.get_if_known(&path("failures")).await?.unwrap_or_default();
     let Dependents { tasks } = client.get_if_known(&path("dependents")).await?.unwrap_or_default();
     let details = Details { task, failures, needed_by: tasks };
-    print_as(args.json, &details, |out| details.write(out, now()))?;
+    print_as(args.json, &details, |out| write(out, now(), &details))?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -50,25 +50,8 @@ struct Details {
     needed_by: Vec<u64>,
 }
 
-impl Details {
-    fn write(&self, out: &mut dyn Write, now: Time) -> io::Result<()> {
-        write(out, now, &self.task)?;
-        if !self.needed_by.is_empty() {
-            let ids: Vec<_> = self.needed_by.iter().map(u64::to_string).collect();
-            writeln!(out, "needed by {}", ids.join(", "))?;
-        }
-        self.failures.iter().try_for_each(|FailedAttempt { attempt, at, error, .. }| {
-            writeln!(
-                out,
-                "failed    attempt {attempt}, {} ago: {}",
-                between(*at, now),
-                one_line(error)
-            )
-        })
-    }
-}
-
-fn write(out: &mut dyn Write, now: Time, task: &Task) -> io::Result<()> {
+fn write(out: &mut dyn Write, now: Time, details: &Details) -> io::Result<()> {
+    let Details { task, failures, needed_by } = details;
     let mut line = |name: &str, value: String| {
         if value.is_empty() { Ok(()) } else { writeln!(out, "{name:<9} {value}") }
     };
@@ -80,6 +63,7 @@ fn write(out: &mut dyn Write, now: Time, task: &Task) -> io::Result<()> {
         }
     };
     let when = |time: Option<Time>| time.map(at).unwrap_or_default();
+    let ids = |ids: &[u64]| ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
     let (lease, end) = (task.lease.as_ref(), task.end.as_ref());
     let progress = lease.and_then(|lease| lease.progress.as_deref());
     line("task", task.id.to_string())?;
@@ -100,9 +84,15 @@ fn write(out: &mut dyn Write, now: Time, task: &Task) -> io::Result<()> {
     line("result", json(end.and_then(|end| end.result.as_deref())))?;
     line("key", task.key.as_deref().map(one_line).unwrap_or_default())?;
     line("unique", task.unique_key.as_deref().map(one_line).unwrap_or_default())?;
-    line("after", task.after.iter().map(u64::to_string).collect::<Vec<_>>().join(", "))?;
+    line("after", ids(&task.after))?;
     let labels = task.labels.iter().map(|(name, value)| format!("{name}={value}"));
-    line("labels", one_line(labels.collect::<Vec<_>>().join(" ")))
+    line("labels", one_line(labels.collect::<Vec<_>>().join(" ")))?;
+    line("needed by", ids(needed_by))?;
+    for FailedAttempt { attempt, at, error, .. } in failures {
+        let age = between(*at, now);
+        line("failed", format!("attempt {attempt}, {age} ago: {}", one_line(error)))?;
+    }
+    Ok(())
 }
 
 fn json(value: Option<&RawValue>) -> String {
@@ -111,35 +101,20 @@ fn json(value: Option<&RawValue>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tripod_api::{Command, Priority, TaskState};
-
     use super::*;
 
     #[test]
     fn missing_details_are_omitted() {
-        let task = Task {
-            why: Vec::new(),
-            id: 7,
-            queue: "commands".into(),
-            kind: "ls".into(),
-            state: TaskState::Queued,
-            priority: Priority::High,
-            payload: None,
-            command: Some(Command { argv: vec!["ls".into(), "a b".into()], ..Command::default() }),
-            added_at: Time::from_ms(1_000),
-            run_at: Time::from_ms(1_000),
-            attempts: 0,
-            attempts_max: 1,
-            timeout_ms: None,
-            lease: None,
-            end: None,
-            key: None,
-            unique_key: None,
-            after: vec![5, 6],
-            labels: [("team".into(), "a".into())].into(),
-        };
+        let task = serde_json::json!({
+            "id": 7, "queue": "commands", "kind": "ls", "state": "queued", "priority": "high",
+            "command": { "argv": ["ls", "a b"] }, "attempts": 0, "attempts_max": 1,
+            "added_at": Time::from_ms(1_000), "run_at": Time::from_ms(1_000),
+            "after": [5, 6], "labels": { "team": "a" },
+        });
+        let task = serde_json::from_value(task).unwrap();
+        let details = Details { task, failures: Vec::new(), needed_by: Vec::new() };
         let mut text = Vec::new();
-        write(&mut text, Time::from_ms(3_000), &task).unwrap();
+        write(&mut text, Time::from_ms(3_000), &details).unwrap();
         let expected = "\
 task      7
 state     queued

@@ -2,10 +2,9 @@
 //! them.
 //!
 //! [`state`] holds the displayed data and handles keys, and [`draw`] renders it; both are pure.
-//! [`watch`] polls the server, and [`screen`] controls the terminal. This file connects them.
+//! [`poll`] polls the server, and [`screen`] controls the terminal. This file connects them.
 
 use std::io::{self, IsTerminal};
-use std::pin::pin;
 use std::process::ExitCode;
 
 use clap::Args;
@@ -24,14 +23,14 @@ use super::output::print_json;
 use super::remote::display::now;
 use super::remote::{ServerArgs, client_failure};
 use screen::RawScreen;
-use state::{Snapshot, Top, UserAction};
+use state::{Snapshot, TopState, UserAction};
 
 mod draw;
+mod poll;
 mod screen;
 mod state;
 #[cfg(test)]
 mod tests;
-mod watch;
 
 const AFTER_HELP: &str = "\
 Keys: Tab selects the next list, the arrows or j and k a line in it. c cancels a running task, r retries a dead one, \
@@ -76,12 +75,12 @@ pub(super) async fn run(args: &TopArgs) -> VerbResult {
         return Err(Failure::usage(NoTerminal).hint("`tripod queues` and `tripod ls` do not"));
     }
     // If there is no server, report that before the screen changes.
-    let first = watch::snapshot(&client).await?;
+    let first = poll::snapshot(&client).await?;
     show(client, first).await.map_err(OutputError::from)?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints events as JSON. With several members, it continues with the next member when a stream ends.
+/// Prints events as JSON. With several members, continues with the next member when a stream ends.
 async fn print_events(client: &Client) -> VerbResult {
     let mut events = client.events().await?;
     loop {
@@ -103,30 +102,33 @@ async fn print_events(client: &Client) -> VerbResult {
 
 /// Shows the server until the user quits.
 async fn show(client: Client, first: Snapshot) -> io::Result<()> {
-    let mut end = pin!(end_signal()?);
+    // Catch the signals that end the process, so that the terminal is restored first.
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
     let mut resized = signal(SignalKind::window_change())?;
     let (sender, mut events) = unbounded_channel();
-    tokio::spawn(watch::watch(client.clone(), sender.clone()));
-    tokio::spawn(watch::watch_incidents(client.clone(), sender.clone()));
+    tokio::spawn(poll::snapshots(client.clone(), sender.clone()));
+    tokio::spawn(poll::incidents(client.clone(), sender.clone()));
     let keys = sender.clone();
     std::thread::spawn(move || read_keys(&keys));
 
-    let mut top = Top::new(client.address().to_string(), first);
-    let _screen = RawScreen::take()?;
+    let mut top = TopState::new(client.address().to_string(), first);
+    let _screen = RawScreen::enter()?;
     let mut terminal = Terminal::new(TermionBackend::new(io::stdout()))?;
     loop {
         terminal.draw(|frame| draw::draw(frame, &top, now()))?;
         let event = tokio::select! {
             event = events.recv() => event,
             _ = resized.recv() => continue,
-            () = &mut end => return Ok(()),
+            _ = interrupt.recv() => return Ok(()),
+            _ = terminate.recv() => return Ok(()),
+            _ = hangup.recv() => return Ok(()),
         };
         match event {
             Some(UiEvent::Key(key)) => match top.press(key) {
                 Some(UserAction::Quit) => return Ok(()),
-                Some(action) => {
-                    drop(tokio::spawn(carry_out(client.clone(), action, sender.clone())))
-                }
+                Some(action) => drop(tokio::spawn(perform(client.clone(), action, sender.clone()))),
                 None => {}
             },
             Some(UiEvent::Snapshot(snapshot)) => top.update(*snapshot),
@@ -135,20 +137,6 @@ async fn show(client: Client, first: Snapshot) -> io::Result<()> {
             Some(UiEvent::Hangup) | None => return Ok(()),
         }
     }
-}
-
-/// Completes after a signal to end the process, so that the terminal can be restored first.
-fn end_signal() -> io::Result<impl Future<Output = ()>> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut hangup = signal(SignalKind::hangup())?;
-    Ok(async move {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
-        }
-    })
 }
 
 fn read_keys(events: &UnboundedSender<UiEvent>) {
@@ -160,15 +148,17 @@ fn read_keys(events: &UnboundedSender<UiEvent>) {
     let _ = events.send(UiEvent::Hangup);
 }
 
-async fn carry_out(client: Client, action: UserAction, events: UnboundedSender<UiEvent>) {
+async fn perform(client: Client, action: UserAction, events: UnboundedSender<UiEvent>) {
     let change = async |change, id: u64, states: Vec<TaskState>| {
         let search = Filter { states, ..Filter::default() }.into();
         let answers = client.apply(change, &[id], &search).await?.answers;
         let left = || format!("task {id} has changed meanwhile, and is left alone");
-        Ok(if answers.is_empty() { left() } else { action.done() })
+        Ok(if answers.is_empty() { left() } else { action.success_message() })
     };
-    let switch = async |queue, verb| client.switch_queue(queue, verb).await.map(|_| action.done());
-    let done = match &action {
+    let switch = async |queue, verb| {
+        client.switch_queue(queue, verb).await.map(|_| action.success_message())
+    };
+    let result = match &action {
         UserAction::Cancel(id) => {
             change(BulkAction::Cancel, *id, BulkAction::Cancel.states()).await
         }
@@ -177,6 +167,6 @@ async fn carry_out(client: Client, action: UserAction, events: UnboundedSender<U
         UserAction::Resume(queue) => switch(queue, "resume").await,
         UserAction::Quit => return,
     };
-    let note = done.unwrap_or_else(|error| client_failure(error).to_string());
+    let note = result.unwrap_or_else(|error| client_failure(error).to_string());
     let _ = events.send(UiEvent::Note(note));
 }

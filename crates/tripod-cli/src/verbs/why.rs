@@ -89,7 +89,7 @@ pub(super) fn run(args: &WhyArgs) -> VerbResult {
     print("command", &explanation, args.json)
 }
 
-/// What is known of the commands of a run, if they have a template.
+/// Describes the learned estimates for the commands of a run, if they come from a template.
 fn learned(log: &RunLog) -> Option<String> {
     let words: Vec<OsString> = log.template.iter().map(OsString::from).collect();
     let learning = Learning::start(true, |problem| tracing::warn!(problem));

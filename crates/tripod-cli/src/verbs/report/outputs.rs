@@ -27,10 +27,10 @@ pub(super) struct FailedOutput {
 pub(super) struct OutputTail {
     name: &'static str,
     text: String,
-    /// How many bytes of it come before `text`.
+    /// How many bytes of the output are left out before `text`.
     cut_bytes: u64,
     path: PathBuf,
-    /// Where it begins in that file.
+    /// The offset of the whole output in the file at `path`.
     start: u64,
 }
 

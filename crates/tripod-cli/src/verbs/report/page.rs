@@ -10,12 +10,11 @@ use std::io::{self, Write};
 use std::slice::Chunks;
 
 use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
 
 use super::outputs::{self, FailedOutput};
 use super::totals::Totals;
-use crate::batch::log::event::Sample;
-use crate::batch::log::queue::{self, QueueLength};
-use crate::batch::log::{AttemptEnd, LoggedAttempt, RunLog};
+use crate::batch::log::{AttemptEnd, LoggedAttempt, RunLog, queue};
 
 /// The maximum number of attempts on the page: about 15 MB, which a browser opens in seconds.
 const ATTEMPTS_MAX: usize = 200_000;
@@ -50,16 +49,16 @@ pub(super) fn write(log: &RunLog, totals: &Totals, out: &mut dyn Write) -> io::R
     write_until(out, "{{style}}")?;
     out.write_all(STYLE.as_bytes())?;
     write_until(out, "{{data}}")?;
-    serde_json::to_writer(WithoutTags(out), &PageData::of(log, totals))?;
+    serde_json::to_writer(HtmlSafeJson(out), &PageData::of(log, totals))?;
     write_until(out, "{{script}}")?;
     out.write_all(SCRIPT.as_bytes())?;
     out.write_all(rest.as_bytes())
 }
 
 /// Writes JSON without any `<`, so that it can be embedded in an HTML element.
-struct WithoutTags<'a>(&'a mut dyn Write);
+struct HtmlSafeJson<'a>(&'a mut dyn Write);
 
-impl Write for WithoutTags<'_> {
+impl Write for HtmlSafeJson<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         for (index, part) in bytes.split(|byte| *byte == b'<').enumerate() {
             if index > 0 {
@@ -86,9 +85,9 @@ struct PageData<'a> {
     end_ms: u64,
     lanes: u32,
     commands: CommandColumns<'a>,
-    attempts: Attempts<'a>,
-    queue: QueueColumns,
-    memory: MemoryColumns,
+    attempts: AttemptColumns<'a>,
+    queue: Value,
+    memory: Value,
     failures: Vec<FailedOutput>,
 }
 
@@ -104,9 +103,9 @@ impl<'a> PageData<'a> {
             end_ms: log.end_ms,
             lanes,
             commands: CommandColumns::of(log, &attempts),
-            attempts: Attempts::of(&attempts),
-            queue: QueueColumns::of(&queue::over_time(&log.commands, &log.attempts)),
-            memory: MemoryColumns::of(&log.memory),
+            attempts: AttemptColumns::of(&attempts),
+            queue: queue_series(log),
+            memory: memory_series(log),
             failures: outputs::failures(log),
         }
     }
@@ -114,20 +113,20 @@ impl<'a> PageData<'a> {
 
 /// Selects at most `count_max` attempts, in their order: the failed ones and the longest.
 fn select_attempts(attempts: &[LoggedAttempt], count_max: usize) -> Vec<&LoggedAttempt> {
-    let mut chosen: Vec<&LoggedAttempt> = attempts.iter().collect();
-    if chosen.len() > count_max {
-        chosen.sort_by_key(|a| (a.end == AttemptEnd::Succeeded, Reverse(a.wall_ms)));
-        chosen.truncate(count_max);
-        chosen.sort_by_key(|attempt| attempt.start_ms);
+    let mut selected: Vec<&LoggedAttempt> = attempts.iter().collect();
+    if selected.len() > count_max {
+        selected.sort_by_key(|a| (a.end == AttemptEnd::Succeeded, Reverse(a.wall_ms)));
+        selected.truncate(count_max);
+        selected.sort_by_key(|attempt| attempt.start_ms);
     }
-    chosen
+    selected
 }
 
-/// Numbers, serialized as differences to the previous one: most of these are short, which makes the
+/// A column of numbers, serialized as differences to the previous one: most of these are short, which makes the
 /// page smaller.
-struct Column(Vec<u64>);
+struct Deltas(Vec<u64>);
 
-impl Serialize for Column {
+impl Serialize for Deltas {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut last = 0;
         serializer.collect_seq(self.0.iter().map(|value| {
@@ -141,7 +140,7 @@ impl Serialize for Column {
 /// The texts of the commands, without their common parts.
 #[derive(Serialize)]
 struct CommandColumns<'a> {
-    number: Column,
+    number: Deltas,
     prefix: &'a str,
     suffix: &'a str,
     text: Vec<Cow<'a, str>>,
@@ -156,8 +155,9 @@ impl<'a> CommandColumns<'a> {
         let (prefix, suffix) = common_ends(&texts);
         let chars_max = TEXTS_CHARS_MAX / texts.len().max(1);
         let chars_max = chars_max.clamp(TEXT_CHARS_MIN, TEXT_CHARS_MAX);
-        let own = |text: &&'a str| cut(&text[prefix.len()..text.len() - suffix.len()], chars_max);
-        Self { prefix, suffix, text: texts.iter().map(own).collect(), number: Column(numbers) }
+        let middle =
+            |text: &&'a str| truncate(&text[prefix.len()..text.len() - suffix.len()], chars_max);
+        Self { prefix, suffix, text: texts.iter().map(middle).collect(), number: Deltas(numbers) }
     }
 }
 
@@ -183,7 +183,7 @@ fn shared_len(a: impl Iterator<Item = char>, b: impl Iterator<Item = char>) -> u
     a.zip(b).take_while(|(a, b)| a == b).map(|(a, _)| a.len_utf8()).sum()
 }
 
-fn cut(text: &str, chars_max: usize) -> Cow<'_, str> {
+fn truncate(text: &str, chars_max: usize) -> Cow<'_, str> {
     match text.char_indices().nth(chars_max) {
         Some((end, _)) => format!("{}\u{2026}", &text[..end]).into(),
         None => text.into(),
@@ -192,26 +192,26 @@ fn cut(text: &str, chars_max: usize) -> Cow<'_, str> {
 
 /// The attempts by column; unknown values are 0.
 #[derive(Serialize)]
-struct Attempts<'a> {
-    number: Column,
-    start_ms: Column,
-    wall_ms: Column,
-    processor_ms: Column,
-    lane: Column,
+struct AttemptColumns<'a> {
+    number: Deltas,
+    start_ms: Deltas,
+    wall_ms: Deltas,
+    processor_ms: Deltas,
+    lane: Deltas,
     /// An index into `ENDS` of the script.
-    end: Column,
+    end: Deltas,
     /// An index into `reasons`.
-    reason: Column,
+    reason: Deltas,
     reasons: Vec<Cow<'a, str>>,
-    memory_peak_bytes: Column,
-    memory_reserved_bytes: Column,
-    predicted_ms: Column,
+    memory_peak_bytes: Deltas,
+    memory_reserved_bytes: Deltas,
+    predicted_ms: Deltas,
 }
 
-impl<'a> Attempts<'a> {
+impl<'a> AttemptColumns<'a> {
     fn of(attempts: &[&'a LoggedAttempt]) -> Self {
         let column =
-            |value: fn(&LoggedAttempt) -> u64| Column(attempts.iter().map(|a| value(a)).collect());
+            |value: fn(&LoggedAttempt) -> u64| Deltas(attempts.iter().map(|a| value(a)).collect());
         let (reason, reasons) = deduplicate(attempts.iter().map(|attempt| attempt.reason.as_str()));
         Self {
             number: column(|a| a.number),
@@ -230,73 +230,55 @@ impl<'a> Attempts<'a> {
 }
 
 /// Removes duplicates; returns the index of each given phrase, and the phrases.
-fn deduplicate<'a>(given: impl Iterator<Item = &'a str>) -> (Column, Vec<Cow<'a, str>>) {
-    let mut places = HashMap::new();
+fn deduplicate<'a>(given: impl Iterator<Item = &'a str>) -> (Deltas, Vec<Cow<'a, str>>) {
+    let mut indices = HashMap::new();
     let mut phrases = Vec::new();
-    let place_of = |phrase| {
-        *places.entry(phrase).or_insert_with(|| {
-            phrases.push(cut(phrase, TEXT_CHARS_MAX));
+    let index_of = |phrase| {
+        *indices.entry(phrase).or_insert_with(|| {
+            phrases.push(truncate(phrase, TEXT_CHARS_MAX));
             phrases.len() as u64 - 1
         })
     };
-    (Column(given.map(place_of).collect()), phrases)
+    (Deltas(given.map(index_of).collect()), phrases)
 }
 
-/// A series, split into at most [`POINTS_MAX`] pieces.
-struct Pieces<'a, T>(Chunks<'a, (u64, T)>);
+/// A series, split into at most [`POINTS_MAX`] buckets.
+struct Buckets<'a, T>(Chunks<'a, (u64, T)>);
 
-impl<'a, T> Pieces<'a, T> {
+impl<'a, T> Buckets<'a, T> {
     fn of(series: &'a [(u64, T)]) -> Self {
         Self(series.chunks(series.len().div_ceil(POINTS_MAX).max(1)))
     }
 
-    fn at_ms(&self) -> Column {
-        Column(self.0.clone().map(|piece| piece[0].0).collect())
+    fn at_ms(&self) -> Deltas {
+        Deltas(self.0.clone().map(|bucket| bucket[0].0).collect())
     }
 
-    /// The maximum of each piece, so that peaks stay visible.
-    fn highest(&self, value: fn(&T) -> u64) -> Column {
-        let of_piece = |piece: &[(u64, T)]| piece.iter().map(|(_, moment)| value(moment)).max();
-        Column(self.0.clone().filter_map(of_piece).collect())
-    }
-}
-
-#[derive(Serialize)]
-struct QueueColumns {
-    at_ms: Column,
-    running: Column,
-    waiting: Column,
-}
-
-impl QueueColumns {
-    fn of(queue: &[(u64, QueueLength)]) -> Self {
-        let queue = Pieces::of(queue);
-        Self {
-            at_ms: queue.at_ms(),
-            running: queue.highest(|queue| queue.running.cast_unsigned()),
-            waiting: queue.highest(|queue| queue.waiting.cast_unsigned()),
-        }
+    /// The maximum of each bucket, so that peaks stay visible.
+    fn maxima(&self, value: fn(&T) -> u64) -> Deltas {
+        let of_bucket = |bucket: &[(u64, T)]| bucket.iter().map(|(_, moment)| value(moment)).max();
+        Deltas(self.0.clone().filter_map(of_bucket).collect())
     }
 }
 
-#[derive(Serialize)]
-struct MemoryColumns {
-    at_ms: Column,
-    used_bytes: Column,
-    reserved_bytes: Column,
-    budget_bytes: Column,
+fn queue_series(log: &RunLog) -> Value {
+    let lengths = queue::over_time(&log.commands, &log.attempts);
+    let queue = Buckets::of(&lengths);
+    json!({
+        "at_ms": queue.at_ms(),
+        "running": queue.maxima(|queue| queue.running.cast_unsigned()),
+        "waiting": queue.maxima(|queue| queue.waiting.cast_unsigned()),
+    })
 }
 
-impl MemoryColumns {
-    fn of(memory: &[(u64, Sample)]) -> Self {
-        let memory = Pieces::of(memory);
-        Self {
-            at_ms: memory.at_ms(),
-            used_bytes: memory.highest(|sample| sample.memory_used_bytes),
-            reserved_bytes: memory.highest(|sample| sample.memory_reserved_bytes),
-            budget_bytes: memory.highest(|sample| sample.memory_budget_bytes),
-        }
-    }
+fn memory_series(log: &RunLog) -> Value {
+    let memory = Buckets::of(&log.memory);
+    json!({
+        "at_ms": memory.at_ms(),
+        "used_bytes": memory.maxima(|sample| sample.memory_used_bytes),
+        "reserved_bytes": memory.maxima(|sample| sample.memory_reserved_bytes),
+        "budget_bytes": memory.maxima(|sample| sample.memory_budget_bytes),
+    })
 }
 
 #[cfg(test)]
@@ -305,32 +287,31 @@ mod tests {
 
     #[test]
     fn common_ends_consist_of_whole_words() {
-        let of = |texts: &[&str]| {
-            let (prefix, suffix) = common_ends(texts);
-            (prefix.to_owned(), suffix.to_owned())
-        };
-        let own = |prefix: &str, suffix: &str| (prefix.to_owned(), suffix.to_owned());
-        assert_eq!(
-            of(&["xz -9 logs/a1.log | wc -c", "xz -9 logs/a2.log | wc -c"]),
-            own("xz -9 logs/", " | wc -c")
-        );
-        assert_eq!(of(&["sleep 1", "sleep 1"]), own("sleep ", ""));
-        assert_eq!(of(&["wc \u{e9}", "wc \u{e8}"]), own("wc ", ""));
-        assert_eq!(of(&["a b c"]), own("a b ", ""));
-        assert_eq!(of(&["", "x"]), own("", ""));
-        assert_eq!(of(&[]), own("", ""));
+        for (texts, ends) in [
+            (
+                &["xz -9 logs/a1.log | wc -c", "xz -9 logs/a2.log | wc -c"][..],
+                ("xz -9 logs/", " | wc -c"),
+            ),
+            (&["sleep 1", "sleep 1"], ("sleep ", "")),
+            (&["wc \u{e9}", "wc \u{e8}"], ("wc ", "")),
+            (&["a b c"], ("a b ", "")),
+            (&["", "x"], ("", "")),
+            (&[], ("", "")),
+        ] {
+            assert_eq!(common_ends(texts), ends);
+        }
     }
 
     #[test]
     fn a_column_holds_differences() {
-        let json = serde_json::to_string(&Column(vec![5, 7, 7, 0, 1 << 40])).unwrap();
+        let json = serde_json::to_string(&Deltas(vec![5, 7, 7, 0, 1 << 40])).unwrap();
         assert_eq!(json, "[5,2,0,-7,1099511627776]");
     }
 
     #[test]
     fn data_cannot_close_its_element() {
         let mut out = Vec::new();
-        serde_json::to_writer(WithoutTags(&mut out), &["</script><script>", "<!--"]).unwrap();
+        serde_json::to_writer(HtmlSafeJson(&mut out), &["</script><script>", "<!--"]).unwrap();
         assert!(!out.contains(&b'<'));
         let read: [String; 2] = serde_json::from_slice(&out).unwrap();
         assert_eq!(read, ["</script><script>", "<!--"]);

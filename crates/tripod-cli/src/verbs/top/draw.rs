@@ -10,7 +10,7 @@ use tripod::queue::headline;
 use tripod_api::{Incident, Queue, Task, TaskState, Time};
 use tripod_text::printable::one_line;
 
-use super::state::{Pane, Top};
+use super::state::{Pane, TopState};
 use crate::verbs::remote::display::{between, command_line, progress_text, queue_note};
 
 /// The maximum height of the lists of queues and dead tasks; the rest is for running tasks.
@@ -22,9 +22,9 @@ const PLOT_LINES: u16 = 4;
 const KEYS: &str = "Tab list  \u{2191}\u{2193} line  c cancel  r retry  p pause  q quit";
 
 /// Draws everything; `now` is the estimated time of the server.
-pub(super) fn draw(frame: &mut Frame<'_>, top: &Top, now: Time) {
+pub(super) fn draw(frame: &mut Frame<'_>, top: &TopState, now: Time) {
     let lines = |len: usize| Length(len.clamp(1, LINES_MAX) as u16 + 1);
-    let [title, incidents, queues, plot, running, dead, foot] = Layout::vertical([
+    let [title, incidents, queues, plot, running, dead, status] = Layout::vertical([
         Length(1),
         Length(top.incidents.len().min(LINES_MAX) as u16),
         lines(top.snapshot.queues.len()),
@@ -43,10 +43,10 @@ pub(super) fn draw(frame: &mut Frame<'_>, top: &Top, now: Time) {
     draw_plot(frame, plot, top);
     draw_running(frame, running, top, now);
     draw_dead(frame, dead, top, now);
-    frame.render_widget(foot_line(top), foot);
+    frame.render_widget(status_line(top), status);
 }
 
-fn foot_line(top: &Top) -> Line<'_> {
+fn status_line(top: &TopState) -> Line<'_> {
     match top.to_cancel {
         Some(id) => {
             Line::from(format!("cancel task {id}? Press y to confirm, any other key to keep it"))
@@ -66,7 +66,7 @@ fn draw_incidents(frame: &mut Frame<'_>, area: Rect, incidents: &[Incident]) {
     frame.render_widget(Text::from_iter(lines).red(), area);
 }
 
-fn draw_queues(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
+fn draw_queues(frame: &mut Frame<'_>, area: Rect, top: &TopState, now: Time) {
     let row = |queue: &Queue| {
         let counts = &queue.counts;
         let speed = top.per_second(Some(&queue.name));
@@ -90,7 +90,7 @@ fn number(count: u32, style: Style) -> Span<'static> {
     Span::styled(format!("{count:>8}"), style)
 }
 
-fn draw_plot(frame: &mut Frame<'_>, area: Rect, top: &Top) {
+fn draw_plot(frame: &mut Frame<'_>, area: Rect, top: &TopState) {
     let [title, plot] = Layout::vertical([Length(1), Fill(1)]).areas(area);
     let width = usize::from(plot.width);
     let mut ended: Vec<u64> = top.ended().rev().take(width).collect();
@@ -104,7 +104,7 @@ fn draw_plot(frame: &mut Frame<'_>, area: Rect, top: &Top) {
     frame.render_widget(Sparkline::default().data(ended).fg(Color::Green), plot);
 }
 
-fn draw_running(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
+fn draw_running(frame: &mut Frame<'_>, area: Rect, top: &TopState, now: Time) {
     let row = |task: &Task| {
         let lease = task.lease.as_ref();
         let elapsed = lease.map(|lease| between(lease.started_at, now).to_string());
@@ -127,7 +127,7 @@ fn draw_running(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
     draw_list(frame, area, top, Pane::Running, head, widths, rows.collect());
 }
 
-fn draw_dead(frame: &mut Frame<'_>, area: Rect, top: &Top, now: Time) {
+fn draw_dead(frame: &mut Frame<'_>, area: Rect, top: &TopState, now: Time) {
     let row = |task: &Task| {
         let end = task.end.as_ref();
         let ago = end.map(|end| between(end.at, now).to_string()).unwrap_or_default();
@@ -148,7 +148,7 @@ fn description(task: &Task) -> String {
 fn draw_list<const N: usize>(
     frame: &mut Frame<'_>,
     area: Rect,
-    top: &Top,
+    top: &TopState,
     pane: Pane,
     head: [&str; N],
     widths: [Constraint; N],
@@ -157,7 +157,7 @@ fn draw_list<const N: usize>(
     let is_active = top.pane == pane;
     let head = Row::new(head).bold();
     let head = if is_active { head.underlined() } else { head };
-    let mut state = TableState::new().with_selected(is_active.then(|| top.chosen(pane)));
+    let mut state = TableState::new().with_selected(is_active.then(|| top.selected(pane)));
     let table = Table::new(rows, widths).header(head).row_highlight_style(Style::new().reversed());
     frame.render_stateful_widget(table, area, &mut state);
 }

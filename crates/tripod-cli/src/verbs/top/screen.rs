@@ -14,15 +14,15 @@ pub(super) struct RawScreen {
 }
 
 impl RawScreen {
-    pub(super) fn take() -> io::Result<Self> {
+    pub(super) fn enter() -> io::Result<Self> {
         let screen = Self { terminal: Arc::new(io::stdout().into_raw_mode()?) };
         write!(io::stdout(), "{ToAlternateScreen}")?;
         // The message of a panic would be lost on the alternate screen.
         let terminal = Arc::clone(&screen.terminal);
-        let say = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            release(&terminal);
-            say(info);
+            restore(&terminal);
+            previous_hook(info);
         }));
         Ok(screen)
     }
@@ -32,13 +32,13 @@ impl Drop for RawScreen {
     fn drop(&mut self) {
         // After a panic, the terminal is already restored. Doing it twice would overwrite the message.
         if !std::thread::panicking() {
-            release(&self.terminal);
+            restore(&self.terminal);
         }
     }
 }
 
 /// Restores the terminal. There is no way to report an error.
-fn release(terminal: &RawTerminal<Stdout>) {
+fn restore(terminal: &RawTerminal<Stdout>) {
     let mut out = io::stdout();
     let _ = write!(out, "{ToMainScreen}{Show}").and_then(|()| out.flush());
     let _ = terminal.suspend_raw_mode();

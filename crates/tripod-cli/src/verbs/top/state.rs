@@ -6,7 +6,7 @@ use ratatui::termion::event::Key;
 use tripod_api::{Incident, Queue, Task};
 
 /// The maximum length of the plot, in seconds.
-const HISTORY: usize = 600;
+const HISTORY_SECONDS: usize = 600;
 
 /// The time over which to average the speed of a queue.
 const SPEED_SECONDS: usize = 10;
@@ -42,7 +42,7 @@ pub(super) enum UserAction {
 
 impl UserAction {
     /// The message after the action has succeeded.
-    pub(super) fn done(&self) -> String {
+    pub(super) fn success_message(&self) -> String {
         match self {
             Self::Cancel(id) => format!("cancelling task {id}"),
             Self::Retry(id) => format!("retrying task {id}"),
@@ -55,7 +55,7 @@ impl UserAction {
 
 /// The data on the screen, and the user's selection.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Top {
+pub(super) struct TopState {
     /// The address of the server.
     pub(super) address: String,
     pub(super) snapshot: Snapshot,
@@ -63,30 +63,30 @@ pub(super) struct Top {
     /// The list that reacts to keys.
     pub(super) pane: Pane,
     /// The selected line of each list.
-    chosen: [usize; 3],
+    selected: [usize; 3],
     /// The number of tasks that ended in each of the last seconds, the newest last.
-    past: VecDeque<BTreeMap<String, u32>>,
+    history: VecDeque<BTreeMap<String, u32>>,
     /// The task to cancel if the next key confirms it.
     pub(super) to_cancel: Option<u64>,
     /// The result of the latest action or an error, until the next key.
     pub(super) note: String,
 }
 
-impl Top {
+impl TopState {
     pub(super) fn new(address: String, snapshot: Snapshot) -> Self {
         Self { address, snapshot, ..Self::default() }
     }
 
     /// Updates the data. The selected tasks and queue stay selected, even if their lines have moved.
     pub(super) fn update(&mut self, mut snapshot: Snapshot) {
-        self.past.push_back(std::mem::take(&mut snapshot.ended));
-        if self.past.len() > HISTORY {
-            self.past.pop_front();
+        self.history.push_back(std::mem::take(&mut snapshot.ended));
+        if self.history.len() > HISTORY_SECONDS {
+            self.history.pop_front();
         }
-        let [queue, running, dead] = &mut self.chosen;
-        follow(queue, &self.snapshot.queues, &snapshot.queues, |queue| queue.name.clone());
-        follow(running, &self.snapshot.running, &snapshot.running, |task| task.id);
-        follow(dead, &self.snapshot.dead, &snapshot.dead, |task| task.id);
+        let [queue, running, dead] = &mut self.selected;
+        keep_selection(queue, &self.snapshot.queues, &snapshot.queues, |queue| queue.name.clone());
+        keep_selection(running, &self.snapshot.running, &snapshot.running, |task| task.id);
+        keep_selection(dead, &self.snapshot.dead, &snapshot.dead, |task| task.id);
         self.snapshot = snapshot;
     }
 
@@ -100,10 +100,10 @@ impl Top {
             Key::Char('q') | Key::Esc | Key::Ctrl('c') => return Some(UserAction::Quit),
             Key::Char('\t') | Key::Right => self.pane = self.pane.next(),
             Key::BackTab | Key::Left => self.pane = self.pane.next().next(),
-            Key::Down | Key::Char('j') => self.choose(self.chosen(self.pane) + 1),
-            Key::Up | Key::Char('k') => self.choose(self.chosen(self.pane).saturating_sub(1)),
-            Key::Char('c') => self.to_cancel = self.chosen_task(Pane::Running, "running"),
-            Key::Char('r') => return self.chosen_task(Pane::Dead, "dead").map(UserAction::Retry),
+            Key::Down | Key::Char('j') => self.select(self.selected(self.pane) + 1),
+            Key::Up | Key::Char('k') => self.select(self.selected(self.pane).saturating_sub(1)),
+            Key::Char('c') => self.to_cancel = self.selected_task(Pane::Running, "running"),
+            Key::Char('r') => return self.selected_task(Pane::Dead, "dead").map(UserAction::Retry),
             Key::Char('p') => return self.pause(),
             _ => {}
         }
@@ -111,31 +111,32 @@ impl Top {
     }
 
     /// The index of the selected line.
-    pub(super) fn chosen(&self, pane: Pane) -> usize {
-        self.chosen[pane as usize]
+    pub(super) fn selected(&self, pane: Pane) -> usize {
+        self.selected[pane as usize]
     }
 
-    fn choose(&mut self, line: usize) {
+    fn select(&mut self, line: usize) {
         let len = match self.pane {
             Pane::Queues => self.snapshot.queues.len(),
             Pane::Running => self.snapshot.running.len(),
             Pane::Dead => self.snapshot.dead.len(),
         };
-        self.chosen[self.pane as usize] = line.min(len.saturating_sub(1));
+        self.selected[self.pane as usize] = line.min(len.saturating_sub(1));
     }
 
-    /// The selected task, if `list` is active: keys must not change tasks in another list.
-    fn chosen_task(&mut self, pane: Pane, name: &str) -> Option<u64> {
+    /// The selected task, if `pane` is active: keys must not change tasks in another list.
+    fn selected_task(&mut self, pane: Pane, name: &str) -> Option<u64> {
         let tasks = if pane == Pane::Dead { &self.snapshot.dead } else { &self.snapshot.running };
-        let chosen = tasks.get(self.chosen(pane)).filter(|_| self.pane == pane).map(|task| task.id);
-        if chosen.is_none() {
+        let selected =
+            tasks.get(self.selected(pane)).filter(|_| self.pane == pane).map(|task| task.id);
+        if selected.is_none() {
             self.note = format!("select a {name} task first, with Tab and the arrows");
         }
-        chosen
+        selected
     }
 
     fn pause(&mut self) -> Option<UserAction> {
-        let queue = self.snapshot.queues.get(self.chosen(Pane::Queues));
+        let queue = self.snapshot.queues.get(self.selected(Pane::Queues));
         let Some(queue) = queue.filter(|_| self.pane == Pane::Queues) else {
             "select a queue first, with Tab and the arrows".clone_into(&mut self.note);
             return None;
@@ -146,12 +147,12 @@ impl Top {
 
     /// How many tasks have ended in each of the last seconds, the newest last.
     pub(super) fn ended(&self) -> impl DoubleEndedIterator<Item = u64> {
-        self.past.iter().map(|second| second.values().map(|count| u64::from(*count)).sum())
+        self.history.iter().map(|second| second.values().map(|count| u64::from(*count)).sum())
     }
 
     /// The tasks per second that end in a queue, or in all queues.
     pub(super) fn per_second(&self, queue: Option<&str>) -> f64 {
-        let recent = self.past.iter().rev().take(SPEED_SECONDS);
+        let recent = self.history.iter().rev().take(SPEED_SECONDS);
         let seconds = recent.len().max(1);
         let of = |second: &BTreeMap<String, u32>| match queue {
             Some(queue) => second.get(queue).copied().unwrap_or(0),
@@ -172,8 +173,8 @@ impl Pane {
 }
 
 /// Keeps the selection on the same item, or on the same line if the item is gone.
-fn follow<T, K: PartialEq>(line: &mut usize, old: &[T], new: &[T], key: impl Fn(&T) -> K) {
-    let chosen = old.get(*line).map(&key);
-    let place = new.iter().position(|item| Some(key(item)) == chosen);
-    *line = place.unwrap_or(*line).min(new.len().saturating_sub(1));
+fn keep_selection<T, K: PartialEq>(line: &mut usize, old: &[T], new: &[T], key: impl Fn(&T) -> K) {
+    let selected = old.get(*line).map(&key);
+    let index = new.iter().position(|item| Some(key(item)) == selected);
+    *line = index.unwrap_or(*line).min(new.len().saturating_sub(1));
 }

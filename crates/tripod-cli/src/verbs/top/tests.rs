@@ -7,7 +7,7 @@ use serde_json::json;
 use tripod_api::{Queue, Task, Time};
 
 use super::draw::draw;
-use super::state::{Snapshot, Top, UserAction};
+use super::state::{Snapshot, TopState, UserAction};
 
 fn queue(name: &str, queued: u32, is_paused: bool) -> Queue {
     let counts = json!({
@@ -47,14 +47,14 @@ fn snapshot(running: &[u64]) -> Snapshot {
     }
 }
 
-fn top() -> Top {
-    let mut top = Top::new("/run/tripod.sock".to_owned(), Snapshot::default());
+fn top() -> TopState {
+    let mut top = TopState::new("/run/tripod.sock".to_owned(), Snapshot::default());
     top.update(snapshot(&[8, 7]));
     top
 }
 
 /// The lines of the screen, without trailing blanks.
-fn screen(top: &Top, width: u16, height: u16) -> Vec<String> {
+fn screen(top: &TopState, width: u16, height: u16) -> Vec<String> {
     let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
     terminal.draw(|frame| draw(frame, top, Time::from_ms(4_200))).unwrap();
     let buffer = terminal.backend().buffer();
@@ -64,7 +64,7 @@ fn screen(top: &Top, width: u16, height: u16) -> Vec<String> {
     lines.map(|line| text(line).trim_end().to_owned()).collect()
 }
 
-fn press(top: &mut Top, keys: &[Key]) -> Option<UserAction> {
+fn press(top: &mut TopState, keys: &[Key]) -> Option<UserAction> {
     keys.iter().filter_map(|key| top.press(*key)).last()
 }
 
@@ -114,7 +114,7 @@ fn any_terminal_size_is_supported() {
     for (width, height) in [(1, 1), (10, 3), (300, 2), (2, 100)] {
         screen(&top(), width, height);
     }
-    screen(&Top::default(), 80, 24);
+    screen(&TopState::default(), 80, 24);
 }
 
 #[test]

@@ -22,27 +22,27 @@ pub(super) struct CommandExplanation<'a> {
     title: String,
     command: &'a str,
     state: CommandState,
-    /// The dependency whose failure has kept it from running.
+    /// The dependency whose failure has kept the command from running.
     failed_dependency: Option<&'a str>,
-    /// Why it did not have to run.
+    /// Why the command did not have to run.
     skipped: Option<Skip>,
-    /// The first reasons why it was not up to date, and how many there are.
+    /// The first reasons why the task was not up to date; `change_count` counts all of them.
     changes: &'a [Change],
     change_count: usize,
     queued_ms: u64,
-    /// The names of its dependencies.
+    /// The names of the dependencies.
     after: &'a [String],
     /// When the command was ready to run.
     ready_ms: Option<u64>,
     started_ms: Option<u64>,
     ended_ms: Option<u64>,
-    /// Its position in the order of first starts, from 1.
+    /// The position in the order of first starts, from 1.
     start_rank: Option<u64>,
     /// Commands that were read earlier and started later.
     passed_older: u64,
     /// Commands that were read later and started earlier.
     passed_by_younger: u64,
-    /// The reasons why its first start was delayed.
+    /// The reasons why the first start was delayed.
     waited: LimitTimes,
     attempts: Vec<&'a LoggedAttempt>,
     /// The maximum number of commands that run at once.
@@ -132,16 +132,16 @@ fn first_starts(log: &RunLog) -> Vec<u64> {
 impl fmt::Display for CommandExplanation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [title, command] = [&self.title, self.command].map(one_line);
-        match self.failed_dependency.filter(|_| self.state == CommandState::NotRun) {
-            Some(name) => {
-                let name = one_line(name);
-                let state = "`--resume-failed` runs both";
-                writeln!(f, "{title} was not run, because {name} failed; {state}: {command}")
-            }
-            None => writeln!(f, "{title} {}: {command}", self.state.in_words()),
-        }?;
+        let state = match self.failed_dependency.filter(|_| self.state == CommandState::NotRun) {
+            Some(name) => &format!(
+                "was not run, because {} failed; `--resume-failed` runs both",
+                one_line(name)
+            ),
+            None => self.state.in_words(),
+        };
+        writeln!(f, "{title} {state}: {command}")?;
         if let Some(skip) = self.skipped {
-            return writeln!(f, "{}", explain(skip));
+            return writeln!(f, "{}", explain_skip(skip));
         }
         self.write_changes(f)?;
         self.write_times(f)?;
@@ -151,7 +151,7 @@ impl fmt::Display for CommandExplanation<'_> {
     }
 }
 
-fn explain(skip: Skip) -> &'static str {
+fn explain_skip(skip: Skip) -> &'static str {
     match skip {
         Skip::UpToDate => {
             "It is up to date: nothing has changed since it succeeded. `--force` runs it."
@@ -236,12 +236,10 @@ impl CommandExplanation<'_> {
             (AttemptEnd::Failed | AttemptEnd::Retried, _) => {
                 write!(f, "failed after {wall}: {}", one_line(&attempt.reason))
             }
-            (AttemptEnd::StoppedForMemory, _) => {
-                write!(
-                    f,
-                    "was killed after {wall}: it exceeded its reservation of {reserved}, and the budget had no room"
-                )
-            }
+            (AttemptEnd::StoppedForMemory, _) => write!(
+                f,
+                "was killed after {wall}: it exceeded its reservation of {reserved}, and the budget had no room"
+            ),
             (AttemptEnd::Unfinished, _) => {
                 write!(f, "has run for {wall}, with {reserved} reserved")
             }

@@ -48,21 +48,22 @@ impl LimitTimes {
             let held_ms = until_ms.min(end_ms).saturating_sub(from_ms.max(start_ms));
             if held_ms > 0 {
                 let span = Span { queue, from_ms, until_ms };
-                *limits.of(span.limit(log, read_ms)) += held_ms;
+                *limits.ms_mut(span.limit(log, read_ms)) += held_ms;
             }
         }
         limits
     }
 
-    /// The limit that applied longest.
-    pub(super) fn longest(mut self) -> Limit {
+    /// The limit that applied longest, and for how many milliseconds.
+    pub(super) fn longest(mut self) -> (Limit, u64) {
         let all =
             [Limit::Jobs, Limit::Memory, Limit::Others, Limit::Output, Limit::Input, Limit::End];
+        let times = all.map(|limit| (limit, *self.ms_mut(limit)));
         // Of equal limits, the first is more specific.
-        all.into_iter().rev().max_by_key(|limit| *self.of(*limit)).unwrap_or(Limit::Jobs)
+        times.into_iter().rev().max_by_key(|(_, ms)| *ms).unwrap_or(times[0])
     }
 
-    pub(super) fn of(&mut self, limit: Limit) -> &mut u64 {
+    fn ms_mut(&mut self, limit: Limit) -> &mut u64 {
         match limit {
             Limit::Jobs => &mut self.jobs_ms,
             Limit::Memory => &mut self.memory_ms,

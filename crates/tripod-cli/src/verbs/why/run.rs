@@ -21,7 +21,7 @@ pub(super) struct RunExplanation<'a> {
     processor_percent: u64,
     /// The command that ended last.
     last: Option<LastCommand<'a>>,
-    /// What such commands need, as `xz: 1.23 s/MiB`.
+    /// The learned estimate for commands of this kind, such as `xz: 1.23 s/MiB`.
     learned: Option<String>,
 }
 
@@ -31,7 +31,7 @@ struct LastCommand<'a> {
     #[serde(skip)]
     title: String,
     command: &'a str,
-    /// How long it ran after all others had ended.
+    /// How long the command ran after all others had ended.
     alone_ms: u64,
 }
 
@@ -43,17 +43,17 @@ impl<'a> RunExplanation<'a> {
         Self {
             state: log.state(),
             wall_ms: log.end_ms,
-            limited_by: limits.longest(),
+            limited_by: limits.longest().0,
             limits,
             jobs: log.jobs,
             processor_percent: processor_ms * 100 / busy_ms.max(1),
-            last: last(log),
+            last: last_command(log),
             learned,
         }
     }
 }
 
-fn last(log: &RunLog) -> Option<LastCommand<'_>> {
+fn last_command(log: &RunLog) -> Option<LastCommand<'_>> {
     let mut ended: Vec<_> = log.commands.iter().filter(|(_, c)| c.end.is_some()).collect();
     ended.sort_by_key(|(_, command)| command.end_ms);
     let (number, command) = ended.pop()?;
@@ -70,74 +70,66 @@ fn last(log: &RunLog) -> Option<LastCommand<'_>> {
 
 impl fmt::Display for RunExplanation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let limited_ms = *{ self.limits }.of(self.limited_by);
+        let (_, limited_ms) = self.limits.longest();
         let percent = limited_ms * 100 / self.wall_ms.max(1);
         let state = match self.state {
             RunStatus::Ended => "The run took",
             RunStatus::Running => "The run is still active after",
             RunStatus::Killed => "The run was killed after",
         };
-        write!(f, "{state} {}. For {percent} % of that time, ", time(self.wall_ms))?;
-        self.write_limit(f)?;
-        match &self.last {
-            Some(LastCommand { title, command, alone_ms, .. }) if *alone_ms * 10 > self.wall_ms => {
-                let [title, command] = [title, *command].map(one_line);
-                writeln!(f, "The last command ran alone for {}: {title} {command}", time(*alone_ms))
-            }
-            _ => Ok(()),
-        }?;
-        match &self.learned {
-            Some(learned) => writeln!(f, "Learned: {}", one_line(learned)),
-            None => Ok(()),
+        let (wall, limit) = (time(self.wall_ms), self.describe_limit());
+        writeln!(f, "{state} {wall}. For {percent} % of that time, {limit}.")?;
+        if let Some(last) = self.last.as_ref().filter(|last| last.alone_ms * 10 > self.wall_ms) {
+            let [title, command] = [&last.title, last.command].map(one_line);
+            writeln!(
+                f,
+                "The last command ran alone for {}: {title} {command}",
+                time(last.alone_ms)
+            )?;
         }
+        if let Some(learned) = &self.learned {
+            writeln!(f, "Learned: {}", one_line(learned))?;
+        }
+        Ok(())
     }
 }
 
 impl RunExplanation<'_> {
-    /// Completes the sentence with the limit, and suggests a remedy.
-    fn write_limit(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Says what the limit was, and suggests a remedy.
+    fn describe_limit(&self) -> String {
         let Self { jobs, processor_percent, .. } = self;
         match self.limited_by {
             Limit::Jobs if *jobs > 1 && (90..=110).contains(&(processor_percent * jobs)) => {
-                writeln!(
-                    f,
+                format!(
                     "all {jobs} jobs were taken, by commands that together used one processor: if they \
                  may not use others (taskset, a container), only more processors would make it \
-                 faster; otherwise a higher --jobs."
+                 faster; otherwise a higher --jobs"
                 )
             }
-            Limit::Jobs if *processor_percent < 50 => writeln!(
-                f,
+            Limit::Jobs if *processor_percent < 50 => format!(
                 "all {jobs} jobs were running, and each used only {processor_percent} % of a \
-                 processor; a higher --jobs would make the run faster."
+                 processor; a higher --jobs would make the run faster"
             ),
-            Limit::Jobs => writeln!(
-                f,
+            Limit::Jobs => format!(
                 "all {jobs} jobs were running and computing; only more processors would make the \
-                 run faster."
+                 run faster"
             ),
-            Limit::Memory => writeln!(
-                f,
+            Limit::Memory => String::from(
                 "commands waited for memory while jobs were free; a higher --mem or a lower \
-                 --task-mem lets more of them run at once."
+                 --task-mem lets more of them run at once",
             ),
-            Limit::Others => writeln!(
-                f,
+            Limit::Others => String::from(
                 "commands waited for a resource, or for memory that other commands of the machine \
-                 held; `tripod share ls` shows those while they run."
+                 held; `tripod share ls` shows those while they run",
             ),
-            Limit::Output => writeln!(
-                f,
+            Limit::Output => String::from(
                 "commands waited although jobs and memory were free: for a slow reader of the output, \
                  for the output of an earlier command (--keep-order), or because the system was low on \
-                 memory or file descriptors."
+                 memory or file descriptors",
             ),
-            Limit::Input => writeln!(f, "no command was ready, because the input arrived slowly."),
+            Limit::Input => "no command was ready, because the input arrived slowly".into(),
             Limit::End => {
-                writeln!(
-                    f,
-                    "there was nothing left to start, or the rest depended on running commands."
-                )
+                "there was nothing left to start, or the rest depended on running commands".into()
             }
         }
     }

@@ -22,11 +22,11 @@ const RUNNING_MAX: u32 = 30;
 const DEAD_MAX: u32 = 100;
 
 /// Polls the server until the receiver is gone.
-pub(super) async fn watch(client: Client, events: UnboundedSender<UiEvent>) {
+pub(super) async fn snapshots(client: Client, events: UnboundedSender<UiEvent>) {
     let mut stream = None;
     loop {
         let mut ended = BTreeMap::new();
-        // If the timeout interrupts an event, the next turn continues it.
+        // If the timeout interrupts an event, the next iteration reads the rest.
         let _ = timeout(POLL_INTERVAL, count_ended(&client, &mut stream, &mut ended)).await;
         let event = match snapshot(&client).await {
             Ok(snapshot) => UiEvent::Snapshot(Box::new(Snapshot { ended, ..snapshot })),
@@ -39,21 +39,21 @@ pub(super) async fn watch(client: Client, events: UnboundedSender<UiEvent>) {
 }
 
 /// Polls for incidents until the receiver is gone. The longer the server takes to answer, the longer the pause.
-pub(super) async fn watch_incidents(client: Client, events: UnboundedSender<UiEvent>) {
+pub(super) async fn incidents(client: Client, events: UnboundedSender<UiEvent>) {
     loop {
-        let begin = Instant::now();
-        // Errors are ignored, since `watch` reports them.
+        let started = Instant::now();
+        // Errors are ignored, since `snapshots` reports them.
         if let Ok(Incidents { incidents }) = client.get("/v1/incidents").await
             && events.send(UiEvent::Incidents(incidents)).is_err()
         {
             return;
         }
-        tokio::time::sleep((100 * begin.elapsed()).clamp(2 * POLL_INTERVAL, 30 * POLL_INTERVAL))
+        tokio::time::sleep((100 * started.elapsed()).clamp(2 * POLL_INTERVAL, 30 * POLL_INTERVAL))
             .await;
     }
 }
 
-/// Reads the state of the server, except the speed.
+/// Reads the state of the server, without the counts of ended tasks.
 pub(super) async fn snapshot(client: &Client) -> Result<Snapshot, ClientError> {
     let of = |states: &[TaskState], limit| Filter {
         states: states.to_vec(),
