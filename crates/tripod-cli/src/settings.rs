@@ -19,14 +19,15 @@ use tripod_text::text_file::TextFileError;
 
 mod file;
 
-/// Where the help shows the options that can be set.
+/// The heading in the help for the options that can be settings.
 pub(crate) const HEADING: &str = "Configurable options (see `tripod config --help`)";
 
 const PROJECT_FILE: &str = "tripod.toml";
 
-/// The prefix of variables for settings, and other variables that have it.
+/// The prefix of the environment variables for settings.
 const PREFIX: &str = "TRIPOD_";
-const VARIABLES: [&str; 6] =
+/// Variables with the same prefix that are not settings.
+const OTHER_VARIABLES: [&str; 6] =
     ["TRIPOD_BROWSER", "TRIPOD_KEYS", "TRIPOD_LOG", "TRIPOD_TASK", "TRIPOD_TOKEN", "TRIPOD_URL"];
 const LEDGER_PREFIXES: [&str; 2] = ["TRIPOD_SHARE", "TRIPOD_USING_"];
 
@@ -58,9 +59,8 @@ impl fmt::Display for Origin {
 
 /// Why the settings cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub(crate) enum SettingsError {
-    #[error("cannot read {}: {}", path.display(), error.or("make the file readable, or remove it"))]
+    #[error("cannot read {path}: {}", error.or("make the file readable, or remove it"))]
     Read { path: PathBuf, error: TextFileError },
     #[error("{origin}: {problem}")]
     Bad { origin: Origin, problem: SettingProblem },
@@ -106,7 +106,7 @@ pub(crate) fn settable(options: &Command) -> impl Iterator<Item = &Arg> {
 }
 
 pub(crate) fn name_of(arg: &Arg) -> &str {
-    arg.get_long().expect("what can be set has a long name")
+    arg.get_long().expect("each settable option has a long name")
 }
 
 fn is_switch(arg: &Arg) -> bool {
@@ -116,9 +116,10 @@ fn is_switch(arg: &Arg) -> bool {
 /// Reads all settings, in ascending precedence. [`flags`] checks them.
 pub(crate) fn load(options: &Command) -> Result<Vec<Setting>, SettingsError> {
     let mut settings = Vec::new();
-    for (path, of_user) in [(user_file(), true), (project_file(), false)] {
-        settings
-            .extend(path.map(|path| file::read(&path, of_user)).transpose()?.unwrap_or_default());
+    for (path, is_user_file) in [(user_file(), true), (project_file(), false)] {
+        if let Some(path) = path {
+            settings.extend(file::read(&path, is_user_file)?);
+        }
     }
     settings.extend(settable(options).filter_map(from_environment));
     Ok(settings)
@@ -138,7 +139,7 @@ fn from_environment(arg: &Arg) -> Option<Setting> {
 /// Warnings about variables that look like misspelt settings, such as `TRIPOD_MEMORY`. Other
 /// variables may belong to other programs.
 pub(crate) fn misspelt(options: &Command) -> Vec<String> {
-    const ALIKE: f64 = 0.8;
+    const SIMILARITY_MIN: f64 = 0.8;
     let known: Vec<String> = settable(options).map(|arg| variable(name_of(arg))).collect();
     let given = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let unknown = given.filter(|name| {
@@ -146,17 +147,18 @@ pub(crate) fn misspelt(options: &Command) -> Vec<String> {
         name.starts_with(PREFIX)
             && !is_of_ledger
             && !known.contains(name)
-            && !VARIABLES.contains(&name.as_str())
+            && !OTHER_VARIABLES.contains(&name.as_str())
     });
-    let likeness = |name: &str, known: &str| {
+    let similarity = |name: &str, known: &str| {
         strsim::jaro_winkler(&name[PREFIX.len()..], &known[PREFIX.len()..])
     };
-    let notes = unknown.filter_map(|name| {
-        let nearest = known.iter().map(|known| (likeness(&name, known), known));
-        let (likeness, nearest) = nearest.max_by(|one, other| one.0.total_cmp(&other.0))?;
-        (likeness >= ALIKE).then(|| format!("unknown setting {name}; did you mean {nearest}?"))
+    let warnings = unknown.filter_map(|name| {
+        let nearest = known.iter().map(|known| (similarity(&name, known), known));
+        let (similarity, nearest) = nearest.max_by(|one, other| one.0.total_cmp(&other.0))?;
+        (similarity >= SIMILARITY_MIN)
+            .then(|| format!("unknown setting {name}; did you mean {nearest}?"))
     });
-    notes.collect()
+    warnings.collect()
 }
 
 /// The settings file in the working directory or its nearest ancestor.
@@ -201,8 +203,8 @@ fn flag(
     let mut flag = OsString::from(format!("--{name}="));
     flag.push(value);
     // clap checks the name and the value.
-    let alone = Command::new("").no_binary_name(true).disable_help_flag(true);
-    let parsed = alone.args(settable(options).cloned()).try_get_matches_from([&flag]);
+    let parser = Command::new("").no_binary_name(true).disable_help_flag(true);
+    let parsed = parser.args(settable(options).cloned()).try_get_matches_from([&flag]);
     parsed.map(|_| flag).map_err(|error| problem(options, name, &printable::usage_error(error)))
 }
 

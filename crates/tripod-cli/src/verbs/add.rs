@@ -24,7 +24,7 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::text_file::{self, TextFileError};
 use tripod_text::units::{parse_duration, parse_size, whole_ms};
 
-use super::remote::filter::pair;
+use super::remote::filter::parse_label;
 use super::remote::time::parse_time;
 use super::remote::{ServerArgs, print_as};
 use super::wait;
@@ -62,38 +62,28 @@ pub(crate) struct AddArgs {
     command: Vec<OsString>,
 
     /// Working directory [default: the current one, if the server is reached by its socket]
-    #[arg(long, value_name = "DIR", conflicts_with = "json_payload", help_heading = COMMANDS)]
+    #[arg(long, value_name = "DIR", help_heading = COMMANDS)]
     directory: Option<PathBuf>,
 
     /// Set an environment variable, or pass on your own; repeatable. The others are those of the server
-    #[arg(
-        long = "env",
-        value_name = "NAME[=VALUE]",
-        conflicts_with = "json_payload",
-        help_heading = COMMANDS
-    )]
+    #[arg(long = "env", value_name = "NAME[=VALUE]", help_heading = COMMANDS)]
     environment: Vec<OsString>,
 
     /// Memory to reserve, such as 2G [default: estimated from earlier commands]
-    #[arg(
-        long,
-        value_name = "SIZE",
-        value_parser = parse_size,
-        conflicts_with = "json_payload",
-        help_heading = COMMANDS
-    )]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = COMMANDS)]
     memory: Option<u64>,
 
     /// Store standard error separately from standard output
-    #[arg(long, conflicts_with = "json_payload", help_heading = COMMANDS)]
+    #[arg(long, help_heading = COMMANDS)]
     split_output: bool,
 
     /// In a cluster: the member to run it on, or `any` [default: the one that is asked]
-    #[arg(long, value_name = "MEMBER", conflicts_with = "json_payload", help_heading = COMMANDS)]
+    #[arg(long, value_name = "MEMBER", help_heading = COMMANDS)]
     on: Option<String>,
 
     /// Add a task for a worker, with this JSON payload; @FILE reads a file, - standard input
-    #[arg(long, value_name = "JSON", conflicts_with = "command", help_heading = WORKERS)]
+    #[arg(long, value_name = "JSON", help_heading = WORKERS)]
+    #[arg(conflicts_with_all = ["command", "directory", "environment", "memory", "split_output", "on"])]
     json_payload: Option<String>,
 
     /// Queue to add the task to
@@ -143,7 +133,7 @@ pub(crate) struct AddArgs {
     unique: Option<String>,
 
     /// Label to filter tasks by; repeatable
-    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = parse_label)]
     labels: Vec<(String, String)>,
 
     /// Add the task at each time of this cron expression instead, such as '30 2 * * *'
@@ -225,8 +215,8 @@ pub(super) async fn run(args: &AddArgs) -> VerbResult {
     if args.wait { wait::wait(&client, &ids, args.json).await } else { Ok(ExitCode::SUCCESS) }
 }
 
-/// Adds a task. A cluster may fail to confirm a change that it has made, so there the task gets a unique name, which
-/// makes it safe to send again.
+/// Adds a task. A cluster may fail to confirm a change that it has made. So in a cluster the task gets a unique
+/// name, which makes the request safe to repeat.
 async fn submit(client: &Client, mut task: NewTask) -> Result<AddedTasks, ClientError> {
     let access = async || client.get::<Access>("/v1/access").await.ok()?.member;
     let Some(member) = (if task.unique.is_some() { None } else { access().await }) else {
@@ -234,9 +224,9 @@ async fn submit(client: &Client, mut task: NewTask) -> Result<AddedTasks, Client
     };
     // Names are unique within a queue, and `commands` means a different queue on each member. So name the queue of this
     // member in full.
-    let mut place = String::new();
+    let mut on_member = String::new();
     if task.queue == COMMAND_QUEUE {
-        (task.queue, place) = (command_queue_of(&member), format!("--on {member} "));
+        (task.queue, on_member) = (command_queue_of(&member), format!("--on {member} "));
     }
     let key = format!("add-{:016x}", RandomState::new().hash_one(()));
     task.unique = Some(Unique { key: key.clone(), window_ms: RESEND_WINDOW_MS });
@@ -245,12 +235,12 @@ async fn submit(client: &Client, mut task: NewTask) -> Result<AddedTasks, Client
         Err(ClientError::Refused(problem)) if problem.kind == ProblemKind::Unconfirmed => {}
         answer => return answer,
     }
-    let doubt = |_: &_| {
+    let warn = |_: &_| {
         say(format_args!(
-            "the task may have been added; within an hour, `{place}--unique {key}` adds it only if not"
+            "the task may have been added; within an hour, `{on_member}--unique {key}` adds it only if not"
         ))
     };
-    client.post("/v1/tasks", &task).await.inspect_err(doubt)
+    client.post("/v1/tasks", &task).await.inspect_err(warn)
 }
 
 /// Builds the request from the options.
@@ -302,7 +292,7 @@ fn command(args: &AddArgs, address: &Address) -> Result<Command, AddError> {
 
 /// Parses `NAME=VALUE`; a `NAME` without a value is looked up in the environment.
 fn environment(variables: &[OsString]) -> Result<BTreeMap<String, Word>, AddError> {
-    let one = |variable: &OsString| {
+    let parse = |variable: &OsString| {
         let mut parts = variable.as_bytes().splitn(2, |byte| *byte == b'=');
         let name = parts.next().and_then(|name| std::str::from_utf8(name).ok());
         let name = name.filter(|name| !name.is_empty());
@@ -315,7 +305,7 @@ fn environment(variables: &[OsString]) -> Result<BTreeMap<String, Word>, AddErro
         };
         Ok((name.to_owned(), value))
     };
-    variables.iter().map(one).collect()
+    variables.iter().map(parse).collect()
 }
 
 fn encode(text: &OsStr) -> Word {
@@ -352,7 +342,7 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Parser)]
-    struct Line {
+    struct CommandLine {
         #[command(flatten)]
         add: AddArgs,
     }
@@ -360,7 +350,7 @@ mod tests {
     fn parse(words: &[&[u8]]) -> Result<NewTask, String> {
         let words = std::iter::once(&b"add"[..]).chain(words.iter().copied());
         let words = words.map(|word| OsString::from_vec(word.to_vec()));
-        let line = Line::try_parse_from(words).map_err(|error| error.to_string())?;
+        let line = CommandLine::try_parse_from(words).map_err(|error| error.to_string())?;
         new_task(&line.add, &Address::Socket("/x".into())).map_err(|error| error.to_string())
     }
 

@@ -14,7 +14,7 @@ use super::output::{RECORD_VERSION, print_or, write_json};
 use crate::settings::{self, Origin, Setting};
 
 /// The column in which the origins begin.
-const WIDTH: usize = 46;
+const ORIGIN_COLUMN: usize = 46;
 
 const AFTER_HELP: &str = "\
 You can set your own defaults for options of `tripod map` and `tripod run`. The first of these that has one counts:
@@ -47,7 +47,7 @@ pub(super) fn run(args: &ConfigArgs, mut options: Command) -> VerbResult {
     let settings = settings::load(&options).map_err(Failure::usage)?;
     settings::flags(&options, &settings).map_err(Failure::usage)?;
     let options: Vec<_> =
-        settings::settable(&options).map(|arg| Effective::of(arg, &settings)).collect();
+        settings::settable(&options).map(|arg| EffectiveSetting::of(arg, &settings)).collect();
     print_or("cannot write the settings", |out| {
         if args.json {
             return write_json(out, &record(&options));
@@ -59,7 +59,7 @@ pub(super) fn run(args: &ConfigArgs, mut options: Command) -> VerbResult {
 
 /// An option that can be set, and its effective value.
 #[derive(Serialize)]
-struct Effective<'a> {
+struct EffectiveSetting<'a> {
     #[serde(skip)]
     name: &'a str,
     /// `None` if the option has no value by default.
@@ -71,7 +71,7 @@ struct Effective<'a> {
     help: String,
 }
 
-impl<'a> Effective<'a> {
+impl<'a> EffectiveSetting<'a> {
     fn of(arg: &'a Arg, settings: &'a [Setting]) -> Self {
         let name = settings::name_of(arg);
         let set = settings.iter().rfind(|setting| setting.name == name);
@@ -92,8 +92,10 @@ impl<'a> Effective<'a> {
         };
         match self.origin {
             _ if !show_origin => writeln!(out, "{line}"),
-            Some(origin) => writeln!(out, "{line:<WIDTH$}  # {}", one_line(origin.to_string())),
-            None => writeln!(out, "{line:<WIDTH$}  # default"),
+            Some(origin) => {
+                writeln!(out, "{line:<ORIGIN_COLUMN$}  # {}", one_line(origin.to_string()))
+            }
+            None => writeln!(out, "{line:<ORIGIN_COLUMN$}  # default"),
         }
     }
 
@@ -110,7 +112,7 @@ fn toml_value(value: &str) -> String {
     if is_bare { value.to_owned() } else { Value::from(value).to_string() }
 }
 
-fn record(options: &[Effective<'_>]) -> Value {
+fn record(options: &[EffectiveSetting<'_>]) -> Value {
     let settings = Value::from_iter(options.iter().map(|option| (option.name, json!(option))));
     json!({ "v": RECORD_VERSION, "type": "config", "settings": settings })
 }

@@ -52,7 +52,7 @@ pub(super) async fn run(args: &DashboardArgs) -> VerbResult {
 /// Opens an address in the browser of the user; returns false if there is no screen, or no browser.
 fn open(address: &str) -> bool {
     let has_screen = ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| env::var_os(name).is_some());
-    let Some(file) = has_screen.then(|| write_redirection(address).ok()).flatten() else {
+    let Some(file) = has_screen.then(|| write_redirect_page(address).ok()).flatten() else {
         return false;
     };
     let mut command = Command::new("xdg-open");
@@ -62,7 +62,7 @@ fn open(address: &str) -> bool {
 
 /// Writes a private page that redirects to the address. The code must not be an argument of the browser, since all
 /// users can read arguments.
-fn write_redirection(address: &str) -> io::Result<PathBuf> {
+fn write_redirect_page(address: &str) -> io::Result<PathBuf> {
     let path = socket::default_path().with_file_name("dashboard.html");
     PrivateFolder::open(path.parent().unwrap_or(&path)).map_err(io::Error::other)?;
     let mut options = OpenOptions::new();

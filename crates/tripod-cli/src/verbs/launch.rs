@@ -1,5 +1,4 @@
-//! What `map`, `run`, `parallel` and `xargs` share: the options of a batch, and the way from them to the
-//! [engine](crate::batch::engine).
+//! Checks the options that `map`, `run`, `parallel` and `xargs` share, and starts the [engine](crate::batch::engine).
 //!
 //! Mistakes are refused here with exit code 2, before anything starts.
 
@@ -49,7 +48,7 @@ enum LaunchError {
     MetricsAddress { address: SocketAddr, error: io::Error },
     #[error("other machines can reach {address}, and the metrics page has neither TLS nor tokens")]
     MetricsInsecure { address: SocketAddr },
-    #[error("cannot write the job log {}: {error}", path.display())]
+    #[error("cannot write the job log {path}: {error}")]
     Joblog { path: PathBuf, error: io::Error },
 }
 
@@ -59,7 +58,7 @@ impl LaunchError {
     }
 }
 
-/// A batch whose options are known, but not yet its commands.
+/// The checked options of a batch. A verb adjusts them, and then passes its commands to [`Launch::run`].
 #[derive(Debug)]
 pub(super) struct Launch {
     pub(super) args: BatchArgs,
@@ -81,7 +80,7 @@ impl Launch {
         Ok(Self { args, limits, ledger, templates, warning: None, advice, front_end: None })
     }
 
-    /// The options of a command that has none of its own.
+    /// The default options for each command.
     pub(super) fn command_options(&self) -> Result<CommandOptions, Failure> {
         let BatchArgs { priority, timeout, retries, task_mem, .. } = self.args;
         let uses = self.ledger.uses(&self.args.uses).map_err(Failure::usage)?;
@@ -256,7 +255,7 @@ fn open_run_log(args: &BatchArgs, command: &[OsString]) -> Result<Option<RunLogD
             Some(_) => ResumeTarget::Nothing,
         },
     };
-    match RunLogDir::open(choice, args.resume(), command).map_err(with_hint) {
+    match RunLogDir::open(choice, args.resume(), command).map_err(log_failure) {
         Err(failure) if args.log.is_none() && args.resume() == Resume::No => {
             say(failure);
             Ok(None)
@@ -265,7 +264,7 @@ fn open_run_log(args: &BatchArgs, command: &[OsString]) -> Result<Option<RunLogD
     }
 }
 
-fn with_hint(error: RunLogDirError) -> Failure {
+fn log_failure(error: RunLogDirError) -> Failure {
     let hint = match &error {
         RunLogDirError::Unusable { .. } => {
             "choose another directory with --log, or none with --no-log"

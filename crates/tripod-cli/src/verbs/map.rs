@@ -14,7 +14,7 @@ use super::launch::Launch;
 use crate::batch::input::{BlockInput, Input, ListOrigin, Source};
 use crate::batch::tasks::Work;
 use crate::batch::template::{Template, TemplateError};
-use args::misplaced::{self, typed};
+use args::misplaced::{self, quoted};
 use args::{MapArgs, split_lists};
 
 pub(crate) mod args;
@@ -70,7 +70,7 @@ pub(super) fn run(args: MapArgs) -> VerbResult {
     launch.run(&work, source, &command)
 }
 
-/// Refuses what is surely a mistake: standard input as two lists, nothing to run, or arguments without `:::`.
+/// Refuses obvious mistakes: standard input as two lists, nothing to run, or arguments without `:::`.
 fn check_input(command: &[OsString], input: &Input) -> Result<(), Failure> {
     let count = input.lists.iter().filter(|list| list.origin == ListOrigin::Stdin).count();
     if count > 1 {
@@ -85,7 +85,7 @@ fn check_input(command: &[OsString], input: &Input) -> Result<(), Failure> {
         [script, first, ..]
             if reads_nothing && script.as_bytes().contains(&b' ') && are_files(&command[1..]) =>
         {
-            let (script, first) = (typed(script), typed(first));
+            let (script, first) = (quoted(script), quoted(first));
             let hint = format!("write ::: before them: tripod map {script} ::: {first} ...");
             Err(Failure::usage(MapError::ForgottenSeparator { first }).hint(hint))
         }

@@ -85,7 +85,7 @@ struct RuleArgs {
 }
 
 impl RuleArgs {
-    fn applied_to(&self, mut rules: QueueSettings) -> QueueSettings {
+    fn apply_to(&self, mut rules: QueueSettings) -> QueueSettings {
         rules.concurrency = self.concurrency.unwrap_or(rules.concurrency);
         rules.rate = self.rate.unwrap_or(rules.rate);
         rules.key_concurrency = self.key_concurrency.unwrap_or(rules.key_concurrency);
@@ -132,7 +132,7 @@ async fn change(client: &Client, args: &QueuesArgs) -> Result<(), Failure> {
         if old.is_none() && args.set.is_some() {
             return Err(Failure::new(UnknownQueue(name.clone())).hint("--add creates it"));
         }
-        let new = args.rules.applied_to(old.unwrap_or_default());
+        let new = args.rules.apply_to(old.unwrap_or_default());
         if old != Some(new) {
             client.put::<Queue>(&path(name), &new).await?;
         }

@@ -14,11 +14,11 @@ pub(crate) const PROJECT_DIR: &str = ".tripod";
 pub(crate) const RUNS: &str = ".tripod/runs";
 
 /// Where new run logs go.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum LogLocation {
-    /// Below the working directory, in `.tripod/runs`.
+    /// Below the working directory, in .tripod/runs
     Here,
-    /// Below the home directory, in `.local/state/tripod/runs`.
+    /// Below your home directory, in .local/state/tripod/runs
     Home,
 }
 

@@ -26,7 +26,7 @@ const BAR_WIDTH: usize = 20;
 const DRAWS_PER_SECOND: u8 = 20;
 
 /// How progress is shown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum ProgressMode {
     /// A bar on a terminal, otherwise lines.
     Auto,
@@ -34,6 +34,7 @@ pub(crate) enum ProgressMode {
     Bar,
     /// A line every 10 seconds.
     Lines,
+    /// Nothing.
     None,
 }
 

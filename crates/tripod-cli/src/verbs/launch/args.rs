@@ -5,8 +5,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::PossibleValue;
-use clap::{Args, ValueEnum};
+use clap::Args;
 use tripod_machine::ledger::settings::priority_parser;
 use tripod_machine::resources::Request;
 use tripod_text::units::{DurationError, parse_duration, parse_jobs, parse_memory, parse_size};
@@ -111,11 +110,11 @@ pub(crate) struct BatchArgs {
     halt: Option<Halt>,
 
     /// Time between the starts of two commands, such as 0.5s
-    #[arg(long, value_name = "TIME", value_parser = parse_pause, help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "TIME", value_parser = parse_delay, help_heading = HEADING, hide_short_help = true)]
     pub(crate) delay: Option<Duration>,
 
     /// Time before the first retry of a command; it doubles with each further one
-    #[arg(long, value_name = "TIME", value_parser = parse_pause, help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "TIME", value_parser = parse_delay, help_heading = HEADING, hide_short_help = true)]
     pub(crate) retry_delay: Option<Duration>,
 
     /// Run the commands with this niceness, from 0 to 19
@@ -194,7 +193,7 @@ impl BatchArgs {
 
     pub(super) fn output_timing(&self) -> OutputTiming {
         let output = &self.output;
-        // With --tty, a question has to be seen before it is answered. One command runs at a time, so the order holds.
+        // With --tty, a question has to be seen before it is answered. One command runs at a time, so the output stays in order.
         if output.keep_order && !self.tty {
             OutputTiming::InOrder
         } else if output.json || output.results.is_some() {
@@ -209,38 +208,8 @@ impl BatchArgs {
     }
 }
 
-impl ValueEnum for ProgressMode {
-    fn value_variants<'a>() -> &'a [Self] {
-        &[Self::Auto, Self::Bar, Self::Lines, Self::None]
-    }
-
-    fn to_possible_value(&self) -> Option<PossibleValue> {
-        let (name, help) = match self {
-            Self::Auto => ("auto", "A bar on a terminal, otherwise lines"),
-            Self::Bar => ("bar", "A bar with the running commands below it"),
-            Self::Lines => ("lines", "A line every 10 seconds"),
-            Self::None => ("none", "Nothing"),
-        };
-        Some(PossibleValue::new(name).help(help))
-    }
-}
-
-impl ValueEnum for LogLocation {
-    fn value_variants<'a>() -> &'a [Self] {
-        &[Self::Here, Self::Home]
-    }
-
-    fn to_possible_value(&self) -> Option<PossibleValue> {
-        let (name, help) = match self {
-            Self::Here => ("here", "Below the working directory, in .tripod/runs"),
-            Self::Home => ("home", "Below your home directory, in .local/state/tripod/runs"),
-        };
-        Some(PossibleValue::new(name).help(help))
-    }
-}
-
 /// Like [`parse_duration`], but also accepts zero, and a number of seconds without a unit, as GNU parallel does.
-fn parse_pause(text: &str) -> Result<Duration, DurationError> {
+fn parse_delay(text: &str) -> Result<Duration, DurationError> {
     match text.parse::<f64>().map(Duration::try_from_secs_f64) {
         Ok(Ok(seconds)) => Ok(seconds),
         _ => parse_duration(text),

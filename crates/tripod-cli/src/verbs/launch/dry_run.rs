@@ -55,8 +55,8 @@ fn print_commands(work: &Work, source: Source) -> io::Result<()> {
     out.flush()
 }
 
-/// The tasks that would surely be skipped. One that comes after a task that runs is not among them:
-/// that task may change its inputs.
+/// For each task, why it would certainly be skipped. A task is never certain to be skipped if one of its
+/// dependencies runs, because that may change its inputs.
 fn skips(tasks: &[NamedTask]) -> Vec<Option<Skip>> {
     let mut is_settled = Vec::<bool>::new();
     for task in tasks {

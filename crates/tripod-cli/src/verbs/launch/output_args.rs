@@ -37,7 +37,7 @@ pub(crate) struct OutputArgs {
     #[arg(
         long,
         value_name = "DIR",
-        value_parser = PathBufValueParser::new().try_map(no_table),
+        value_parser = PathBufValueParser::new().try_map(refuse_table_file),
         hide_short_help = true
     )]
     pub(crate) results: Option<PathBuf>,
@@ -55,8 +55,8 @@ pub(crate) struct OutputArgs {
     pub(crate) verbose: bool,
 }
 
-/// Refuses the name of a table, which GNU parallel would write.
-fn no_table(path: PathBuf) -> Result<PathBuf, &'static str> {
+/// Refuses a name such as `out.csv`, for which GNU parallel would write one table instead of a directory.
+fn refuse_table_file(path: PathBuf) -> Result<PathBuf, &'static str> {
     let is_table =
         path.extension().is_some_and(|end| end == "csv" || end == "tsv" || end == "json");
     if is_table && !path.to_string_lossy().contains('{') {

@@ -22,7 +22,7 @@ pub(crate) struct TaskFilterArgs {
     kind: Option<String>,
 
     /// Only tasks with this label; repeatable
-    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = parse_label)]
     labels: Vec<(String, String)>,
 
     /// Only tasks added since this time, such as 2026-12-17T09:30:00Z, or 2h for two hours ago
@@ -60,7 +60,7 @@ fn states() -> impl TypedValueParser<Value = TaskState> {
 }
 
 /// Parses `NAME=VALUE`.
-pub(crate) fn pair(text: &str) -> Result<(String, String), &'static str> {
+pub(crate) fn parse_label(text: &str) -> Result<(String, String), &'static str> {
     let pair = text.split_once('=').filter(|(name, _)| !name.is_empty());
     pair.map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("write NAME=VALUE")
 }

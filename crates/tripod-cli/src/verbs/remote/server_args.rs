@@ -64,7 +64,7 @@ impl ServerArgs {
                     .map_err(|error| TokenFileError::Read { path: path.clone(), error })?,
             ),
         };
-        // If a shell has read the variable from a file, it can contain a byte-order mark.
+        // If a shell has read the variable from a file, the value can contain a byte-order mark.
         let text = text.map(|text| text.trim_start_matches('\u{feff}').trim().to_owned());
         match text.filter(|text| !text.is_empty()) {
             Some(text) if text.contains(char::is_control) => Err(TokenFileError::SeveralLines),

@@ -31,14 +31,14 @@ fn parse_time_in(text: &str, zone: TimeZone) -> Result<Time, TimeError> {
     if let Ok(time) = text.parse() {
         return Ok(time);
     }
-    let no_time = || TimeError::Invalid(text.to_owned());
+    let invalid = || TimeError::Invalid(text.to_owned());
     // Jiff ignores offsets and time zones here, so refuse them.
-    let has_offset = text.get(DATE_LEN..).is_some_and(|behind| behind.contains('-'));
+    let has_offset = text.get(DATE_LEN..).is_some_and(|time| time.contains('-'));
     let is_local =
         !has_offset && text.bytes().all(|byte| byte.is_ascii_digit() || b"-:.Tt ".contains(&byte));
-    let date = text.parse::<DateTime>().ok().filter(|_| is_local).ok_or_else(no_time)?;
+    let date = text.parse::<DateTime>().ok().filter(|_| is_local).ok_or_else(invalid)?;
     // Times that the clocks skip or repeat are resolved as in RFC 5545.
-    let moment = date.to_zoned_datetime(zone).map_err(|_| no_time())?.timestamp();
+    let moment = date.to_zoned_datetime(zone).map_err(|_| invalid())?.timestamp();
     Ok(Time::from_ms(u64::try_from(moment.as_millisecond()).unwrap_or(0)))
 }
 

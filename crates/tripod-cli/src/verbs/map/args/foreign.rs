@@ -1,12 +1,11 @@
-//! What people type for GNU parallel and xargs: names that need nothing here, and what to type
-//! instead of others.
+//! Options of GNU parallel and xargs that `tripod map` lacks. Some are ignored; the others are refused with advice.
 
 use std::ffi::OsString;
 
 use clap::Args;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-/// Options that change nothing, because Tripod does so anyway.
+/// Options that change nothing, because they ask for the default behaviour.
 #[derive(Debug, Args)]
 pub(crate) struct IgnoredArgs {
     #[arg(long, aliases = ["bibtex", "no-notice", "gnu", "plain", "quote", "compress"], hide = true)]
@@ -24,7 +23,7 @@ pub(crate) struct IgnoredArgs {
     env: Vec<OsString>,
 }
 
-/// Options of others, and what does the same here.
+/// Unsupported options, and what to use instead.
 const ADVICE: [(&[&str], &str); 19] = [
     (
         &[

@@ -1,4 +1,4 @@
-//! The options that say where the arguments are, and which of them each command gets.
+//! The options for the sources of the arguments, and for how many of them each command gets.
 
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
@@ -87,15 +87,11 @@ pub(crate) struct ListArgs {
     mark: Option<String>,
 }
 
-/// The words that begin a list after COMMAND. Each comes with whether files follow, and whether the list is linked
-/// to the one before.
-const SEPARATORS: [(&str, bool, bool); 4] =
-    [(":::", false, false), (":::+", false, true), ("::::", true, false), ("::::+", true, true)];
-
-/// If `word` is a separator: whether files follow, and whether they are linked.
+/// If `word` begins a list after COMMAND: whether files follow, and whether the list is linked to the one before.
 fn separator(word: &OsString) -> Option<(bool, bool)> {
-    let found = SEPARATORS.iter().find(|(text, ..)| word == text);
-    found.map(|(_, has_files, is_linked)| (*has_files, *is_linked))
+    let word = word.to_str()?;
+    matches!(word, ":::" | ":::+" | "::::" | "::::+")
+        .then(|| (word.starts_with("::::"), word.ends_with('+')))
 }
 
 /// Splits the lists off the words of COMMAND.
@@ -126,8 +122,8 @@ fn file(path: &Path) -> ListOrigin {
 }
 
 impl ListArgs {
-    /// The lists in the order of the command line, and what becomes of their arguments. `jobs`
-    /// commands share the last arguments, if each gets as many as fit.
+    /// Describes the input: the lists in the order of the command line, and how their arguments are split and
+    /// grouped. With `-X`, the last arguments are spread evenly over `jobs` commands.
     pub(crate) fn input(
         &self,
         given: Vec<ListSpec>,
@@ -193,12 +189,12 @@ impl ListArgs {
         self.max_args.or(self.max_lines).and_then(NonZeroUsize::new)
     }
 
-    /// Whether the arguments only say how many commands there are.
+    /// Whether `-n 0` is given: one command runs for each argument, but does not receive it.
     pub(crate) fn withholds_arguments(&self) -> bool {
         self.max_args.or(self.max_lines) == Some(0)
     }
 
-    /// The placeholders for arguments of `input`, whose columns have these names.
+    /// The placeholders that a command can use for the arguments of `input`.
     pub(crate) fn syntax(&self, input: &Input) -> Syntax {
         let count = input.grouping.count().filter(|_| input.columns.is_none());
         if input.blocks.is_some() {
@@ -223,7 +219,7 @@ impl ListArgs {
     }
 }
 
-/// A single character is meant as it is, even where it has a meaning in regular expressions.
+/// Parses a regular expression. A single character is taken literally, even `|` or `(`.
 fn parse_separator(text: &str) -> Result<Regex, InvalidSeparator> {
     let pattern = if text.chars().count() == 1 { regex::escape(text) } else { text.to_owned() };
     RegexBuilder::new(&pattern).unicode(false).build().map_err(InvalidSeparator)

@@ -1,5 +1,5 @@
-//! What was typed after the command, and so became a part of it: options of `tripod map`, arguments without `:::`, and
-//! operators of the shell.
+//! Detects words that became part of COMMAND by mistake: options of `tripod map`, arguments without `:::`, and shell
+//! operators.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -12,14 +12,14 @@ use super::MapArgs;
 use crate::batch::engine::Advice;
 use crate::batch::template::quote;
 
-/// What may help someone whose run has not done what was meant.
+/// The hints to print if commands fail, or if there are no arguments.
 pub(crate) fn advice(command: &[OsString]) -> Advice {
     Advice { if_failed: misplaced_option(command), if_empty: missing_separator(command) }
 }
 
 /// A warning about a word that GNU parallel would give to a shell as an operator.
 pub(crate) fn operator_as_word(command: &[OsString]) -> Option<String> {
-    // A `;` is no operator if it ends the command that `find` runs.
+    // A `;` is not an operator if it ends the command that `find` runs.
     let is_for_find = |word: &OsString| {
         word == ";"
             && command.iter().any(|word| {
@@ -31,7 +31,7 @@ pub(crate) fn operator_as_word(command: &[OsString]) -> Option<String> {
     Some(format!(
         "{} goes to the command as a word; for a shell to read it, quote the whole command as one \
          word, or use `tripod parallel`",
-        typed(operator)
+        quoted(operator)
     ))
 }
 
@@ -50,27 +50,27 @@ fn is_operator(word: &[u8]) -> bool {
     }
 }
 
-/// Arguments without `:::` before them, as files are.
+/// A hint if the last word is an existing file, and so probably an argument that lacks `:::`.
 fn missing_separator(command: &[OsString]) -> Option<String> {
     let last = command.get(1..)?.last().filter(|word| Path::new(word).exists())?;
-    Some(format!("if {} is an argument, write ::: before the first one", typed(last)))
+    Some(format!("if {} is an argument, write ::: before the first one", quoted(last)))
 }
 
-/// A word as a person would type it.
-pub(crate) fn typed(word: &OsStr) -> String {
+/// Quotes a word for the shell, to show it in a message.
+pub(crate) fn quoted(word: &OsStr) -> String {
     one_line(OsStr::from_bytes(&quote(word.as_bytes())))
 }
 
-/// What to tell someone whose commands fail, if a word behind the command looks like an option of ours.
+/// A hint if a word of the command looks like an option of `tripod map`.
 ///
-/// Such a word may also be meant for the program. So it counts only behind the last placeholder, where people put what
-/// they have forgotten, and a short one only behind a script, which has its own options inside.
+/// Such a word may also be meant for the program. So only words after the last placeholder count, because people append
+/// the options that they have forgotten. A short option counts only after a shell script, which contains its own.
 fn misplaced_option(command: &[OsString]) -> Option<String> {
     let has_placeholder = |word: &OsString| word.to_string_lossy().contains('{');
     let first = command.iter().rposition(has_placeholder).unwrap_or(0) + 1;
     let is_script = command.first()?.as_bytes().contains(&b' ');
     let prefix = if is_script { "-" } else { "--" };
-    // Most commands have none, and need not wait for the list of options.
+    // Most commands have no candidate; skip building the list of options for them.
     let mut candidates = command.iter().skip(first).filter_map(|word| word.to_str());
     candidates.clone().find(|word| word.starts_with(prefix))?;
     let options = MapArgs::augment_args(Command::new(""));

@@ -74,7 +74,7 @@ fn parse_block(text: &str) -> Result<usize, BlockError> {
     usize::try_from(parse_size(text)?).ok().filter(|bytes| *bytes > 0).ok_or(BlockError::Empty)
 }
 
-/// Text in which `\n`, `\t`, `\0` and `\\` have their meaning.
+/// Text whose escapes `\n`, `\t`, `\r`, `\0` and `\\` have been replaced.
 #[derive(Debug, Clone, Default)]
 struct Unescaped(Vec<u8>);
 
