@@ -62,9 +62,9 @@ enum ClusterVerb {
     /// Print an invitation, with which one server can join within an hour
     Invite(ServerArgs),
     /// Remove a member for good
-    Remove(Named),
+    Remove(MemberArgs),
     /// Make a member the leader
-    Lead(Named),
+    Lead(MemberArgs),
     /// Begin a new cluster from a stopped member, after a majority is lost for good
     ///
     /// Changes that only the lost members had are gone, so tasks may be missing or run again. If several members are
@@ -88,7 +88,7 @@ enum ClusterVerb {
 }
 
 #[derive(Debug, Args)]
-struct Named {
+struct MemberArgs {
     /// Name of the member
     name: String,
     #[command(flatten)]
@@ -111,11 +111,11 @@ pub(super) async fn run(args: &ClusterArgs) -> VerbResult {
                 "within an hour, run on the new machine: tripod serve DIR --address HOST --join INVITATION",
             );
         }
-        Some(ClusterVerb::Remove(Named { name, server })) => {
+        Some(ClusterVerb::Remove(MemberArgs { name, server })) => {
             server.client()?.delete(&member_path(name)).await?;
             say(format_args!("{name} is removed; its directory can be deleted"));
         }
-        Some(ClusterVerb::Lead(Named { name, server })) => {
+        Some(ClusterVerb::Lead(MemberArgs { name, server })) => {
             server.client()?.trigger(&format!("{}/lead", member_path(name))).await?;
             say(format_args!("{name} leads the cluster"));
         }
@@ -131,7 +131,7 @@ pub(super) async fn run(args: &ClusterArgs) -> VerbResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Adds to an error what the user can do about it.
+/// Adds a hint to the errors that the user can remedy.
 pub(super) fn member_failure(error: MemberError) -> Failure {
     let hint = match error {
         MemberError::LostKey { .. } => {
@@ -183,14 +183,14 @@ fn announce(directory: &Path, Founder { name, tasks }: &Founder) {
     ));
 }
 
-fn recover(directory: &Path, recovery: Recovery, is_sure: bool) -> Result<(), Failure> {
+fn recover(directory: &Path, recovery: Recovery, skips_question: bool) -> Result<(), Failure> {
     describe(&recovery.seed, recovery.name());
     if recovery.is_locked {
         say(
             "no token is left; only the socket accepts requests until `tripod token add` or `tripod token open`",
         );
     }
-    if !is_sure && !agrees() {
+    if !skips_question && !is_confirmed() {
         return Err(
             Failure::usage(Declined(directory.into())).hint("--yes recovers it without asking")
         );
@@ -219,7 +219,7 @@ fn describe(seed: &Seed, name: &str) {
     ));
 }
 
-fn agrees() -> bool {
+fn is_confirmed() -> bool {
     if !io::stdin().is_terminal() {
         return false;
     }

@@ -78,7 +78,7 @@ fn check(directory: &Path, json: bool) -> Result<ExitCode, LogError> {
     if json {
         write_record(&mut out, "log", CheckRecord::new(&report, problems))?;
     } else {
-        print(&report, member.as_ref(), &mut out)?;
+        write_report(&report, member.as_ref(), &mut out)?;
     }
     if is_used {
         say("a server is using the log, so this report may be incomplete; stop the server and \
@@ -121,24 +121,19 @@ fn existing(directory: &Path) -> io::Result<&Path> {
     Err(io::Error::new(io::ErrorKind::NotFound, text))
 }
 
-fn print(
+fn write_report(
     report: &Report,
-    member: Option<&member::Examined>,
+    member: Option<&member::MemberReport>,
     out: &mut impl Write,
 ) -> io::Result<()> {
     let Report { segments, bytes, first, next, .. } = report;
-    writeln!(
-        out,
-        "{} entries from {first} to {} in {segments} files of {bytes} bytes",
-        next - first,
-        next - 1
-    )?;
+    let (entries, last) = (next - first, next - 1);
+    writeln!(out, "{entries} entries from {first} to {last} in {segments} files of {bytes} bytes")?;
     if let Some(torn) = &report.torn {
+        let (offset, file) = (torn.offset, one_line(&torn.file));
         writeln!(
             out,
-            "incomplete last write at byte {} of {}; the next start discards it",
-            torn.offset,
-            one_line(&torn.file)
+            "incomplete last write at byte {offset} of {file}; the next start discards it"
         )?;
     }
     if let Some(member) = member.filter(|member| !member.problems.is_empty()) {

@@ -37,12 +37,12 @@ pub(crate) struct KeyArgs {
     #[command(subcommand)]
     verb: KeyVerb,
     #[command(flatten)]
-    own: OwnKeys,
+    own: KeyFileArgs,
 }
 
 /// The user's own keys, and their password.
 #[derive(Debug, Args)]
-pub(crate) struct OwnKeys {
+pub(crate) struct KeyFileArgs {
     /// File with your secret keys [default: $TRIPOD_KEYS, or ~/.config/tripod/keys]
     #[arg(long, value_name = "FILE", global = true)]
     keys: Option<PathBuf>,
@@ -68,14 +68,14 @@ enum KeyVerb {
     /// Add a new default key; old keys still decrypt existing files
     Rotate,
     /// Write all your keys to a new file, encrypted with a password
-    Export(Exported),
+    Export(ExportArgs),
     /// Add the keys from an exported file to yours
-    Import(Exported),
+    Import(ExportArgs),
 }
 
 /// The options for a file with exported keys.
 #[derive(Debug, Args)]
-struct Exported {
+struct ExportArgs {
     /// File with the exported keys
     file: PathBuf,
     /// Read the password of the exported file from the first line of FILE [default: the password of your keys]
@@ -86,27 +86,29 @@ struct Exported {
 /// Why the keys cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeyError {
-    #[error("cannot read {}: {error}", path.display())]
+    #[error("cannot read {path}: {error}")]
     Read { path: PathBuf, error: KeyFileError },
     #[error(
-        "{} contains public keys; use a file with secret keys, such as `tripod key export` writes", path.display())]
-    Public { path: PathBuf },
-    #[error("cannot write {}: {error}", path.display())]
+        "{path} contains public keys; use a file with secret keys, such as `tripod key export` writes"
+    )]
+    PublicKeys { path: PathBuf },
+    #[error("cannot write {path}: {error}")]
     Write { path: PathBuf, error: KeyFileError },
-    #[error("{}: {error}", path.display())]
+    #[error("{path}: {error}")]
     PasswordFile { path: PathBuf, error: PasswordError },
-    #[error("no keys in {}; create one with `tripod key generate`", path.display())]
+    #[error("no keys in {path}; create one with `tripod key generate`")]
     Missing { path: PathBuf },
-    #[error("{} already contains keys; `tripod key rotate` adds a new one", path.display())]
-    Exists { path: PathBuf },
+    #[error("{path} already contains keys; `tripod key rotate` adds a new one")]
+    KeysExist { path: PathBuf },
     #[error(
-        "{} already exists; choose a new file for `tripod key export`, or add its keys to yours \
-         with `tripod key import`", path.display())]
-    Taken { path: PathBuf },
+        "{path} already exists; choose a new file for `tripod key export`, or add its keys to yours \
+         with `tripod key import`"
+    )]
+    FileExists { path: PathBuf },
     #[error("no home directory to store keys in; choose a file with --keys")]
     NoHome,
     #[error("the passwords do not match; nothing was written")]
-    Differ,
+    PasswordMismatch,
     #[error(transparent)]
     Keys(#[from] KeyFileError),
 }
@@ -116,7 +118,7 @@ impl KeyError {
         let path = path.to_owned();
         match error.into() {
             KeyFileError::Io(error) if error.kind() == ErrorKind::AlreadyExists => {
-                Self::Taken { path }
+                Self::FileExists { path }
             }
             error => Self::Write { path, error },
         }
@@ -134,13 +136,13 @@ pub(super) fn run(KeyArgs { verb, own }: &KeyArgs) -> VerbResult {
     changed.map(|()| ExitCode::SUCCESS).map_err(Failure::usage)
 }
 
-fn rotate(own: &OwnKeys) -> Result<(), KeyError> {
+fn rotate(own: &KeyFileArgs) -> Result<(), KeyError> {
     let mut file = own.lock(own.password()?.as_ref())?;
     file.keyring.rotate(now_s())?;
     file.replace()
 }
 
-fn generate(own: &OwnKeys, has_password: bool) -> Result<(), KeyError> {
+fn generate(own: &KeyFileArgs, has_password: bool) -> Result<(), KeyError> {
     let make = || {
         let file = own.create()?;
         let password = match own.password()? {
@@ -150,12 +152,12 @@ fn generate(own: &OwnKeys, has_password: bool) -> Result<(), KeyError> {
         file.write(&Keyring::generate(now_s()).map_err(KeyFileError::from)?, password.as_ref())
     };
     make().map_err(|error| match error {
-        KeyError::Taken { path } => KeyError::Exists { path },
+        KeyError::FileExists { path } => KeyError::KeysExist { path },
         error => error,
     })
 }
 
-fn export(own: &OwnKeys, to: &Exported) -> Result<(), KeyError> {
+fn export(own: &KeyFileArgs, to: &ExportArgs) -> Result<(), KeyError> {
     let file = NewKeyFile::create(&to.file)?;
     let given = own.password()?;
     let keyring = own.read(given.as_ref())?.keyring;
@@ -166,7 +168,7 @@ fn export(own: &OwnKeys, to: &Exported) -> Result<(), KeyError> {
     file.write(&keyring, Some(&password))
 }
 
-fn import(own: &OwnKeys, from: &Exported) -> Result<(), KeyError> {
+fn import(own: &KeyFileArgs, from: &ExportArgs) -> Result<(), KeyError> {
     let given = own.password()?;
     let new = KeyFile::read(&from.file, from.password()?.or_else(|| given.clone()).as_ref())?;
     match own.lock(given.as_ref()) {
@@ -174,10 +176,10 @@ fn import(own: &OwnKeys, from: &Exported) -> Result<(), KeyError> {
         Err(KeyError::Missing { .. }) => {
             own.create()?.write(&new.keyring, given.or(new.password).as_ref())
         }
-        kept => {
-            let mut kept = kept?;
-            kept.keyring.merge(&new.keyring)?;
-            kept.replace()
+        file => {
+            let mut file = file?;
+            file.keyring.merge(&new.keyring)?;
+            file.replace()
         }
     }
 }
@@ -208,7 +210,7 @@ fn now_s() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().as_ref().map_or(0, Duration::as_secs)
 }
 
-impl OwnKeys {
+impl KeyFileArgs {
     fn path(&self) -> Result<PathBuf, KeyError> {
         let set = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
         let named = self.keys.clone().or_else(|| set("TRIPOD_KEYS"));
@@ -238,20 +240,20 @@ impl OwnKeys {
     fn create(&self) -> Result<NewKeyFile, KeyError> {
         let path = self.path()?;
         if let Some(folder) = path.parent() {
-            fs::create_dir_all(folder).map_err(|error| {
-                let (path, error) = (folder.to_owned(), error.into());
-                KeyError::Write { path, error }
+            fs::create_dir_all(folder).map_err(|error| KeyError::Write {
+                path: folder.to_owned(),
+                error: error.into(),
             })?;
         }
         // With `--keys /dev/stdout > FILE`, the shell has created the file, and other users may be able to read it.
         match path.metadata() {
-            Ok(existing) if existing.is_file() => Err(KeyError::Taken { path }),
+            Ok(existing) if existing.is_file() => Err(KeyError::FileExists { path }),
             _ => NewKeyFile::create(&path),
         }
     }
 }
 
-impl Exported {
+impl ExportArgs {
     fn password(&self) -> Result<Option<Password>, KeyError> {
         self.export_password_file.as_deref().map(read_password).transpose()
     }
@@ -262,7 +264,7 @@ fn read_password(path: &Path) -> Result<Password, KeyError> {
     read.map_err(|error| KeyError::PasswordFile { path: path.to_owned(), error })
 }
 
-/// The default file may not exist yet; a file that the user names must.
+/// If the user's key file does not exist, suggests `tripod key generate`.
 fn or_missing(error: KeyError) -> KeyError {
     match error {
         KeyError::Read { path, error: KeyFileError::Io(error) }

@@ -9,7 +9,7 @@ use tripod::memory::sealed::{OpenError, Opener};
 use tripod_os::output_file::Output;
 use tripod_text::failure::{Failure, VerbResult};
 
-use crate::verbs::key::OwnKeys;
+use crate::verbs::key::KeyFileArgs;
 use crate::verbs::seal::{FileError, NamedInput, fail, memory, open_output, public_keys};
 
 const AFTER_HELP: &str = "\
@@ -38,7 +38,7 @@ pub(crate) struct OpenArgs {
     #[arg(short, long, value_name = "OUT")]
     output: Option<PathBuf>,
     #[command(flatten)]
-    own: OwnKeys,
+    own: KeyFileArgs,
 }
 
 pub(super) fn run(args: &OpenArgs) -> VerbResult {

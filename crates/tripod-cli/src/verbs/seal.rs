@@ -1,4 +1,4 @@
-//! `tripod seal`: encrypts a file for its recipients. [`tripod open`](super::open) shares its way to open files.
+//! `tripod seal`: encrypts a file for its recipients. [`tripod open`](super::open) uses the same input and output.
 //!
 //! Files are processed in chunks of 64 KiB, within a memory budget of 1 MiB, so they can have any length.
 
@@ -16,7 +16,7 @@ use tripod_text::failure::{Failure, VerbResult};
 
 use self::progress::ByteProgress;
 use self::public_keys::PublicKeyError;
-use crate::verbs::key::{KeyError, OwnKeys};
+use crate::verbs::key::{KeyError, KeyFileArgs};
 
 pub(super) mod progress;
 pub(super) mod public_keys;
@@ -49,7 +49,7 @@ pub(crate) struct SealArgs {
     #[arg(short, long, value_name = "OUT")]
     output: Option<PathBuf>,
     #[command(flatten)]
-    own: OwnKeys,
+    own: KeyFileArgs,
 }
 
 /// Why a file was not encrypted or decrypted.
@@ -70,7 +70,7 @@ pub(super) enum FileError {
     #[error("cannot read {name}: {error}")]
     Read { name: String, error: io::Error },
     #[error("{name} is a directory; encrypt it with `tar c {name} | tripod seal`")]
-    Folder { name: String },
+    Directory { name: String },
     #[error("cannot write {name}: {error}")]
     Write { name: String, error: io::Error },
     #[error("encrypted data is not written to a terminal; choose a file with -o OUT")]
@@ -148,17 +148,15 @@ impl NamedInput {
     pub(super) fn open(path: Option<&Path>) -> Result<(Self, ByteProgress), FileError> {
         let Some(path) = path.filter(|path| *path != Path::new("-")) else {
             let reader = Box::new(io::stdin().lock());
-            return Ok((
-                Self { name: "standard input".to_owned(), reader },
-                ByteProgress::new(None),
-            ));
+            let input = Self { name: "standard input".to_owned(), reader };
+            return Ok((input, ByteProgress::new(None)));
         };
         let name = path.display().to_string();
         let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
         let (metadata, file) =
             opened.map_err(|error| FileError::Read { name: name.clone(), error })?;
         if metadata.is_dir() {
-            return Err(FileError::Folder { name });
+            return Err(FileError::Directory { name });
         }
         let progress = ByteProgress::new(metadata.is_file().then_some(metadata.len()));
         Ok((Self { name, reader: Box::new(file) }, progress))
@@ -168,10 +166,8 @@ impl NamedInput {
         loop {
             match self.reader.read(chunk) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                read => {
-                    let name = || self.name.clone();
-                    return read.map_err(|error| FileError::Read { name: name(), error });
-                }
+                Err(error) => return Err(FileError::Read { name: self.name.clone(), error }),
+                Ok(len) => return Ok(len),
             }
         }
     }
@@ -187,8 +183,6 @@ pub(super) fn open_output(
         Some(path) => (path.display().to_string(), create(path)),
         None => ("standard output".to_owned(), Output::stdout()),
     };
-    match output {
-        Ok(output) => Ok((name, output)),
-        Err(error) => Err(FileError::Write { name, error }),
-    }
+    let output = output.map_err(|error| FileError::Write { name: name.clone(), error })?;
+    Ok((name, output))
 }

@@ -93,8 +93,8 @@ pub(super) fn backup(args: &BackupArgs) -> VerbResult {
         }
         None => {
             let download = Download::begin(&args.server.client()?, "/v1/backup", runtime()?);
-            let copying = Copying { from: download.map_err(client_failure)?, to: &mut output };
-            usize::try_from(verify(copying).map_err(failed)?).unwrap_or(usize::MAX)
+            let tee = TeeReader { from: download.map_err(client_failure)?, to: &mut output };
+            usize::try_from(verify(tee).map_err(failed)?).unwrap_or(usize::MAX)
         }
     };
     output.keep().map_err(|error| failed(error.into()))?;
@@ -118,12 +118,12 @@ fn create(file: &Path) -> Result<Output, FileError> {
 }
 
 /// A reader that copies all bytes to a writer.
-struct Copying<R, W> {
+struct TeeReader<R, W> {
     from: R,
     to: W,
 }
 
-impl<R: Read, W: Write> Read for Copying<R, W> {
+impl<R: Read, W: Write> Read for TeeReader<R, W> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let len = self.from.read(buffer)?;
         self.to.write_all(&buffer[..len]).map(|()| len)
@@ -143,7 +143,7 @@ pub(super) fn restore(RestoreArgs { file, directory }: &RestoreArgs) -> VerbResu
     let (tasks, time) =
         (plural(table.len(), "task"), tripod_api::Time::from_ms(table.now().as_ms()));
     let names = table.queues().map(|queue| queue.name);
-    let of_members =
+    let member_queues =
         Vec::from_iter(names.filter(|name| is_command_queue(name) && **name != *COMMAND_QUEUE));
 
     backup::restore(contents, directory).map_err(directory_failure)?;
@@ -151,12 +151,9 @@ pub(super) fn restore(RestoreArgs { file, directory }: &RestoreArgs) -> VerbResu
         "restored {tasks} as of {time}; start a single server with `tripod serve {shown}`, or a new cluster with \
          `tripod cluster new {shown}`"
     ));
-    if !of_members.is_empty() {
-        let queues = of_members.join(", ");
-        say(format_args!(
-            "the commands in {} run only in a cluster with such members",
-            one_line(&queues)
-        ));
+    if !member_queues.is_empty() {
+        let queues = one_line(member_queues.join(", "));
+        say(format_args!("the commands in {queues} run only in a cluster with such members"));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -14,7 +14,7 @@ pub(super) const ADVICE: &str = "start it while the others have a majority, and 
     cluster remove`, and add a new one. If no majority is left, use `tripod cluster recover`";
 
 /// The state of a member's files.
-pub(super) struct Examined {
+pub(super) struct MemberReport {
     /// The folder with the member's log.
     pub(super) log: PathBuf,
     pub(super) problems: Vec<String>,
@@ -35,7 +35,7 @@ pub(super) fn directory_of(path: &Path) -> Option<PathBuf> {
 }
 
 /// Reads all files of a member; returns `None` if `path` does not belong to one.
-pub(super) fn examine(path: &Path) -> io::Result<Option<Examined>> {
+pub(super) fn examine(path: &Path) -> io::Result<Option<MemberReport>> {
     let Some(directory) = directory_of(path) else { return Ok(None) };
     let (log, shown) = (directory.join(FOLDER), directory.display());
     if !log.is_dir() {
@@ -62,5 +62,5 @@ pub(super) fn examine(path: &Path) -> io::Result<Option<Examined>> {
         problems.push("this member cannot start without its key".to_owned());
         advice = member_failure(error).to_string();
     }
-    Ok(Some(Examined { log, problems, advice }))
+    Ok(Some(MemberReport { log, problems, advice }))
 }

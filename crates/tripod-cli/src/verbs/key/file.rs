@@ -25,24 +25,23 @@ pub(super) struct KeyFile {
 impl KeyFile {
     /// Reads the keys. If they are encrypted and no password is `given`, asks for it.
     pub(super) fn read(path: &Path, given: Option<&Password>) -> Result<Self, KeyError> {
-        Self::of(path, File::open(path), given)
+        Self::parse(path, File::open(path), given)
     }
 
     /// Like [`read`](Self::read), but locks the file until [`replace`](Self::replace) has written the new keys.
     pub(super) fn lock(path: &Path, given: Option<&Password>) -> Result<Self, KeyError> {
-        Self::of(path, open_locked(path), given)
+        Self::parse(path, open_locked(path), given)
     }
 
-    fn of(path: &Path, file: io::Result<File>, given: Option<&Password>) -> Result<Self, KeyError> {
+    fn parse(
+        path: &Path,
+        file: io::Result<File>,
+        given: Option<&Password>,
+    ) -> Result<Self, KeyError> {
         let path = path.to_owned();
-        let checked = file.and_then(|file| {
-            secret::check(&file, &path, say)?;
-            Ok(file)
-        });
-        let file = match checked {
-            Ok(file) => file,
-            Err(error) => return Err(KeyError::Read { path, error: error.into() }),
-        };
+        let file = file
+            .and_then(|file| secret::check(&file, &path, say).map(|()| file))
+            .map_err(|error| KeyError::Read { path: path.clone(), error: error.into() })?;
         let mut password = None;
         let keyring = Keyring::read_from(&file, || {
             let known = match given {
@@ -54,7 +53,9 @@ impl KeyFile {
         });
         match keyring {
             Ok(keyring) => Ok(Self { path, _file: file, password, keyring }),
-            Err(KeyFileError::NoKeys) if has_public_keys(&file) => Err(KeyError::Public { path }),
+            Err(KeyFileError::NoKeys) if has_public_keys(&file) => {
+                Err(KeyError::PublicKeys { path })
+            }
             Err(error) => Err(KeyError::Read { path, error }),
         }
     }
@@ -62,18 +63,14 @@ impl KeyFile {
     /// Replaces the keys in the file with the current ones.
     pub(super) fn replace(self) -> Result<(), KeyError> {
         // Resolve paths such as `/dev/fd/3`, because keys are never overwritten in place.
-        let file = self.path.canonicalize();
-        match file.and_then(|file| Output::create(&file, FILE_MODE)) {
-            Ok(output) => {
-                let file = NewKeyFile { path: self.path, output };
-                file.write(&self.keyring, self.password.as_ref())
-            }
-            Err(error) => Err(KeyError::write(&self.path, error)),
-        }
+        let output = self.path.canonicalize().and_then(|path| Output::create(&path, FILE_MODE));
+        let output = output.map_err(|error| KeyError::write(&self.path, error))?;
+        NewKeyFile { path: self.path, output }.write(&self.keyring, self.password.as_ref())
     }
 }
 
-/// Whether a file begins like the output of `tripod key show`, with or without `--json`. A pipe cannot be read twice.
+/// Whether a file begins like the output of `tripod key show`, with or without `--json`. False for a pipe,
+/// which cannot be read twice.
 fn has_public_keys(file: &File) -> bool {
     let mut start = [0; 1024];
     let len = file.read_at(&mut start, 0).unwrap_or_default();
@@ -81,7 +78,7 @@ fn has_public_keys(file: &File) -> bool {
     start.contains("tripod_recipient") || start.contains("tripod_verifier")
 }
 
-/// Opens a file, and waits until it can lock it.
+/// Opens a file, and waits for its lock.
 fn open_locked(path: &Path) -> io::Result<File> {
     loop {
         let file = File::options().read(true).write(true).open(path)?;
@@ -94,8 +91,8 @@ fn open_locked(path: &Path) -> io::Result<File> {
             }
         }
         // The process that had the lock may have replaced the file.
-        let (locked, there) = (file.metadata()?, fs::metadata(path)?);
-        if (locked.dev(), locked.ino()) == (there.dev(), there.ino()) {
+        let (locked, current) = (file.metadata()?, fs::metadata(path)?);
+        if (locked.dev(), locked.ino()) == (current.dev(), current.ino()) {
             return Ok(file);
         }
     }
@@ -110,10 +107,9 @@ pub(super) struct NewKeyFile {
 impl NewKeyFile {
     /// Fails if the file already exists, before the user has to choose a password.
     pub(super) fn create(path: &Path) -> Result<Self, KeyError> {
-        match Output::create_new(path, FILE_MODE) {
-            Ok(output) => Ok(Self { path: path.to_owned(), output }),
-            Err(error) => Err(KeyError::write(path, error)),
-        }
+        let output =
+            Output::create_new(path, FILE_MODE).map_err(|error| KeyError::write(path, error))?;
+        Ok(Self { path: path.to_owned(), output })
     }
 
     /// Asks for a password twice, so that a typo does not make the keys unusable.
@@ -121,7 +117,11 @@ impl NewKeyFile {
         let ask =
             |what: &str| prompt::ask(what).map_err(|error| KeyError::write(&self.path, error));
         let first = ask(&format!("New password for {}", self.path.display()))?;
-        if first == ask("Repeat the password")? { Ok(first) } else { Err(KeyError::Differ) }
+        if first == ask("Repeat the password")? {
+            Ok(first)
+        } else {
+            Err(KeyError::PasswordMismatch)
+        }
     }
 
     /// Gives the file its name after the keys are written; fails if the name is in use by then.

@@ -16,31 +16,29 @@ use tripod_text::text_file;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// An upper limit for the length of a key.
-const KEY_LETTERS_MAX: usize = 4096;
+const KEY_CHARS_MAX: usize = 4096;
 /// The minimum length of another program's keys.
-const OTHER_KEY_LETTERS_MIN: usize = 32;
+const FOREIGN_KEY_CHARS_MIN: usize = 32;
 
 const RECIPIENT: &str = "tripod_recipient";
 const VERIFIER: &str = "tripod_verifier";
 
 /// Why public keys cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub(crate) enum PublicKeyError {
     #[error("cannot read {name}: {error}")]
     Read { name: String, error: io::Error },
     #[error("{name} is larger than {FILE_BYTES_MAX} bytes, the limit for a file with public keys")]
     TooLong { name: String },
     #[error("{name}, line {line}: {problem}")]
-    Line { name: String, line: usize, problem: Problem },
+    Line { name: String, line: usize, problem: LineProblem },
     #[error("there is no key in {name} that begins with {start}; `tripod key show` prints one")]
     Missing { name: String, start: &'static str },
 }
 
 /// The problem with a line. The line itself is not shown, since it may be a secret key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub(crate) enum Problem {
+pub(crate) enum LineProblem {
     #[error(transparent)]
     Key(#[from] TextError),
     #[error(
@@ -51,43 +49,35 @@ pub(crate) enum Problem {
     #[error("this is JSON; use the output of `tripod key show` without --json")]
     Json,
     #[error("there is text before the key; remove it, or begin the line with # to ignore the key")]
-    TextInFront,
+    TextBeforeKey,
 }
 
 /// Returns the recipients in an argument: a key, or a file with keys.
 pub(crate) fn recipients(argument: &str) -> Result<Vec<Recipient>, PublicKeyError> {
     let keys = PublicKeys::of(argument)?.recipients;
-    not_empty(keys, argument, RECIPIENT)
+    if keys.is_empty() { Err(missing(argument, RECIPIENT)) } else { Ok(keys) }
 }
 
 /// Returns the signers in an argument: a key, or a file with keys.
 pub(crate) fn verifiers(argument: &str) -> Result<Vec<Verifier>, PublicKeyError> {
     let keys = PublicKeys::of(argument)?.verifiers;
-    not_empty(keys, argument, VERIFIER)
+    if keys.is_empty() { Err(missing(argument, VERIFIER)) } else { Ok(keys) }
 }
 
-fn not_empty<K>(
-    keys: Vec<K>,
-    argument: &str,
-    start: &'static str,
-) -> Result<Vec<K>, PublicKeyError> {
-    if keys.is_empty() {
-        Err(PublicKeyError::Missing { name: name(argument), start })
-    } else {
-        Ok(keys)
-    }
+fn missing(argument: &str, start: &'static str) -> PublicKeyError {
+    PublicKeyError::Missing { name: name(argument), start }
 }
 
 /// Shortens the argument for messages, since keys are long.
 fn name(argument: &str) -> String {
-    if is_text(argument) {
+    if is_literal_key(argument) {
         argument.chars().take(40).chain("...".chars()).collect()
     } else {
         argument.to_owned()
     }
 }
 
-fn is_text(argument: &str) -> bool {
+fn is_literal_key(argument: &str) -> bool {
     argument.starts_with("tripod_") && !Path::new(argument).exists()
 }
 
@@ -115,8 +105,11 @@ struct PublicKeys {
 
 impl PublicKeys {
     fn of(argument: &str) -> Result<Self, PublicKeyError> {
-        let keys =
-            if is_text(argument) { Self::parse(argument) } else { Self::parse(&read(argument)?) };
+        let keys = if is_literal_key(argument) {
+            Self::parse(argument)
+        } else {
+            Self::parse(&read(argument)?)
+        };
         keys.map_err(|(line, problem)| PublicKeyError::Line { name: name(argument), line, problem })
     }
 
@@ -124,19 +117,22 @@ impl PublicKeys {
     ///
     /// Other lines are refused, since they may be damaged keys, whose owners could not open the
     /// file. Only a text with a wrapped key counts as a mail, where other lines are normal.
-    fn parse(text: &str) -> Result<Self, (usize, Problem)> {
+    fn parse(text: &str) -> Result<Self, (usize, LineProblem)> {
         // Otherwise, each of these line ends would count as two.
         let text = text.replace("\r\n", "\n");
         let mut words = words(&text).peekable();
         let mut keys = Self::default();
         let (mut key_line, mut text_line, mut unknown_line) = (0, 0, None);
         let mut is_mail = false;
-        let unknown =
-            if text.trim_start().starts_with('{') { Problem::Json } else { Problem::Unknown };
+        let unknown = if text.trim_start().starts_with('{') {
+            LineProblem::Json
+        } else {
+            LineProblem::Unknown
+        };
         while let Some(word) = words.next() {
             if let Some(last_line) = keys.take(&word, &mut words)? {
                 if text_line == word.line {
-                    return Err((word.line, Problem::TextInFront));
+                    return Err((word.line, LineProblem::TextBeforeKey));
                 }
                 is_mail |= last_line != word.line;
                 key_line = last_line;
@@ -151,7 +147,7 @@ impl PublicKeys {
         }
         let is_empty = keys.recipients.is_empty() && keys.verifiers.is_empty();
         match unknown_line {
-            Some(line) if !is_mail && !is_empty => Err((line, Problem::Unknown)),
+            Some(line) if !is_mail && !is_empty => Err((line, LineProblem::Unknown)),
             _ => Ok(keys),
         }
     }
@@ -159,9 +155,9 @@ impl PublicKeys {
     /// Adds the key that begins with `word`, if one does, and returns the line where it ends.
     fn take<'a>(
         &mut self,
-        word: &KeyWord<'a>,
-        rest: &mut Peekable<impl Iterator<Item = KeyWord<'a>>>,
-    ) -> Result<Option<usize>, (usize, Problem)> {
+        word: &Word<'a>,
+        rest: &mut Peekable<impl Iterator<Item = Word<'a>>>,
+    ) -> Result<Option<usize>, (usize, LineProblem)> {
         if word.text.starts_with(RECIPIENT) {
             let (key, last_line) = parse_key(word, rest)?;
             self.recipients.push(key);
@@ -176,34 +172,34 @@ impl PublicKeys {
     }
 }
 
-struct KeyWord<'a> {
+struct Word<'a> {
     /// Counted from 1.
     line: usize,
     text: &'a str,
 }
 
 /// Returns the words of `text`, without comments and the `>` of quoted lines in mails.
-fn words(text: &str) -> impl Iterator<Item = KeyWord<'_>> {
+fn words(text: &str) -> impl Iterator<Item = Word<'_>> {
     text.split(['\n', '\r']).zip(1..).flat_map(|(line, number)| {
-        let line = line.trim_start_matches(|letter| letter == '>' || is_blank(letter));
+        let line = line.trim_start_matches(|c| c == '>' || is_blank(c));
         let line = line.split('#').next().unwrap_or_default();
         let words = line.split(is_blank).filter(|word| !word.is_empty());
-        words.map(move |text| KeyWord { line: number, text })
+        words.map(move |text| Word { line: number, text })
     })
 }
 
-/// Whether `letter` separates words: white space, and invisible characters from copied text or, as
+/// Whether `c` separates words: white space, and invisible characters from copied text or, as
 /// byte-order marks, from joined files.
-fn is_blank(letter: char) -> bool {
-    letter.is_whitespace() || matches!(letter, '\u{feff}' | '\u{200b}' | '\u{2060}' | '\u{ad}')
+fn is_blank(c: char) -> bool {
+    c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}' | '\u{2060}' | '\u{ad}')
 }
 
 /// Parses the key that begins with `first`; if a mail program has wrapped it, it continues in the
 /// next words. Also returns its last line.
 fn parse_key<'a, K: FromStr<Err = TextError>>(
-    first: &KeyWord<'a>,
-    rest: &mut Peekable<impl Iterator<Item = KeyWord<'a>>>,
-) -> Result<(K, usize), (usize, Problem)> {
+    first: &Word<'a>,
+    rest: &mut Peekable<impl Iterator<Item = Word<'a>>>,
+) -> Result<(K, usize), (usize, LineProblem)> {
     let (mut key, mut line) = (first.text.to_owned(), first.line);
     loop {
         match key.parse() {
@@ -221,19 +217,17 @@ fn parse_key<'a, K: FromStr<Err = TextError>>(
 
 /// Whether `word` can continue an incomplete key.
 fn continues(key: &str, word: &str) -> bool {
-    let is_of_keys = |letter: u8| letter.is_ascii_lowercase() || letter.is_ascii_digit();
-    key.len() + word.len() <= KEY_LETTERS_MAX && word.bytes().all(is_of_keys)
+    let is_key_char = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit();
+    key.len() + word.len() <= KEY_CHARS_MAX && word.bytes().all(is_key_char)
 }
 
 /// Whether `word` may be a key of another program, or a damaged or incomplete one. URLs are not.
 fn may_be_key(word: &str) -> bool {
-    let is_of_keys = |letter: char| {
-        letter.is_ascii_alphanumeric() || matches!(letter, '+' | '/' | '=' | '-' | '_')
-    };
-    let mut parts = word.split(|letter| !is_of_keys(letter));
+    let is_key_char =
+        |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=' | '-' | '_');
+    let mut parts = word.split(|c| !is_key_char(c));
     let is_long = |part: &str| {
-        part.len() >= OTHER_KEY_LETTERS_MIN
-            && part.contains(|letter: char| letter.is_alphanumeric())
+        part.len() >= FOREIGN_KEY_CHARS_MIN && part.contains(|c: char| c.is_alphanumeric())
     };
     word.contains("tripod_") || (!word.contains("://") && parts.any(is_long))
 }
@@ -253,11 +247,11 @@ mod tests {
     }
 
     /// The number of recipients and signers in a text, or the refused line and the reason.
-    fn count(text: &str) -> Result<(usize, usize), (usize, Problem)> {
+    fn count(text: &str) -> Result<(usize, usize), (usize, LineProblem)> {
         PublicKeys::parse(text).map(|keys| (keys.recipients.len(), keys.verifiers.len()))
     }
 
-    fn in_front(mark: &str, text: &str) -> String {
+    fn prefixed(mark: &str, text: &str) -> String {
         text.lines().map(|line| format!("{mark}{line}\n")).collect()
     }
 
@@ -279,8 +273,8 @@ mod tests {
             format!("{labelled}{bob}"),
             format!("{ann}{bob}").replace('\n', "\r\n"),
             format!("# Ann\n{ann}{bob}").replace('\n', "\r"),
-            in_front("> ", &wrapped(&format!("{ann}{bob}"))),
-            in_front(">> ", &format!("{ann}{bob}")),
+            prefixed("> ", &wrapped(&format!("{ann}{bob}"))),
+            prefixed(">> ", &format!("{ann}{bob}")),
             format!("Hi,\n\nour keys:\n\n{}{}\nregards\n", wrapped(&ann), wrapped(&bob)),
         ] {
             assert_eq!(count(&text), Ok((2, 2)), "{text}");
@@ -291,14 +285,14 @@ mod tests {
     fn a_commented_out_key_is_ignored() {
         let [ann, bob] = two_people();
         for mark in ["# ", "#", "  # ", "> # ", "\u{feff}# "] {
-            let text = format!("{ann}{}", in_front(mark, &bob));
+            let text = format!("{ann}{}", prefixed(mark, &bob));
             assert_eq!(count(&text), Ok((1, 1)), "{text}");
         }
         assert_eq!(count(&format!("{} # {}", ann.trim_end(), bob.replace('\n', " "))), Ok((1, 1)));
         // Only `#` clearly marks a comment.
         for mark in ["// ", "; ", "-- ", "revoked: "] {
-            let text = format!("{ann}{}", in_front(mark, &bob));
-            assert_eq!(count(&text), Err((3, Problem::TextInFront)), "{text}");
+            let text = format!("{ann}{}", prefixed(mark, &bob));
+            assert_eq!(count(&text), Err((3, LineProblem::TextBeforeKey)), "{text}");
         }
     }
 
@@ -319,7 +313,7 @@ mod tests {
         assert_eq!(count(&format!("{mail}regards, Ann https://example.org/{age}")), Ok((1, 1)));
         for line in [&bare, ssh, age, &format!("\"{bob}\"")] {
             let refused = count(&format!("{mail}{line}"));
-            assert_eq!(refused, Err((next_line, Problem::Unknown)), "{line}");
+            assert_eq!(refused, Err((next_line, LineProblem::Unknown)), "{line}");
         }
     }
 
