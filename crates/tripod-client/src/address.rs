@@ -61,16 +61,19 @@ impl Address {
             let rest = rest.trim_start().to_ascii_lowercase();
             ["http://", "https://", "unix:"].iter().any(|scheme| rest.starts_with(scheme))
         };
-        let commas = text.match_indices(',').map(|(at, _)| at);
-        let mut starts = vec![0];
-        starts.extend(commas.filter(|at| begins_address(&text[at + 1..])));
-        let parts = starts.iter().enumerate().map(|(index, start)| {
-            let part = &text[*start..starts.get(index + 1).copied().unwrap_or(text.len())];
-            let is_padding = |c: char| c == ',' || c == '\u{feff}' || c.is_whitespace();
-            if starts.len() > 1 { part.trim_matches(is_padding) } else { part }
-        });
-        let unreadable = |part: &str| InvalidAddress(part.to_owned());
-        parts.map(|part| parse(part).ok_or_else(|| unreadable(part))).collect()
+        let mut parts: Vec<String> = Vec::new();
+        for piece in text.split(',') {
+            match parts.last_mut() {
+                Some(part) if !begins_address(piece) => part.extend([",", piece]),
+                _ => parts.push(piece.to_owned()),
+            }
+        }
+        let is_padding = |c: char| c == ',' || c == '\u{feff}' || c.is_whitespace();
+        let parse_part = |part: &String| {
+            let part = if parts.len() > 1 { part.trim_matches(is_padding) } else { part };
+            parse(part).ok_or_else(|| InvalidAddress(part.to_owned()))
+        };
+        parts.iter().map(parse_part).collect()
     }
 
     /// The value of the header `Host`.
@@ -90,7 +93,7 @@ impl Address {
         }
     }
 
-    /// Whether the server runs on this machine, so that it can use our working directory.
+    /// Whether the server runs on this machine, so that commands can use the client's working directory.
     pub const fn is_local(&self) -> bool {
         matches!(self, Self::Socket(_))
     }

@@ -3,7 +3,6 @@
 //! The client tries the next member if one refuses the connection, reaches no majority, or stops answering. It resends
 //! a change only if the first request certainly had no effect, so no change is made twice.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -11,6 +10,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::http::{Method, Response};
 use futures_util::{Stream, StreamExt, stream};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tripod_api::ProblemKind;
@@ -20,7 +20,7 @@ use crate::address::Address;
 use crate::endpoint::{Endpoint, tls_config};
 
 /// How often to check that a member is alive while a request waits for its response.
-const PROBE_EVERY: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A server to send requests to, or the members of a cluster.
 #[derive(Clone, Debug)]
@@ -36,21 +36,21 @@ enum MemberFailure {
     /// The request has had no effect.
     NoEffect(ClientError),
     /// The request may have had an effect.
-    Doubtful(ClientError),
+    OutcomeUnknown(ClientError),
     /// Every member would give the same answer.
     Final(ClientError),
 }
 
 impl MemberFailure {
-    fn of(error: ClientError) -> Self {
+    fn classify(error: ClientError) -> Self {
         match &error {
             ClientError::NoServer(_) | ClientError::ForeignSocket(_) => Self::NoEffect(error),
             ClientError::Unreachable { .. } | ClientError::Unexpected { .. } => {
-                Self::Doubtful(error)
+                Self::OutcomeUnknown(error)
             }
             ClientError::Refused(problem) => match problem.kind {
                 ProblemKind::NoMajority | ProblemKind::DiskFull => Self::NoEffect(error),
-                ProblemKind::Unconfirmed | ProblemKind::Unavailable => Self::Doubtful(error),
+                ProblemKind::Unconfirmed | ProblemKind::Unavailable => Self::OutcomeUnknown(error),
                 _ => Self::Final(error),
             },
             _ => Self::Final(error),
@@ -83,25 +83,19 @@ impl Client {
         Ok(Self { endpoints: endpoints.collect(), current: Arc::default() })
     }
 
-    pub fn at_socket(socket: PathBuf) -> Self {
-        let address = Address::Socket(socket);
-        let endpoint = Endpoint { address, token: None, tls: None, reads_stale: false };
-        Self { endpoints: Arc::new([endpoint]), current: Arc::default() }
-    }
-
     /// The address of the member that answered last, or that will be tried next.
     pub fn address(&self) -> &Address {
         &self.endpoints[self.current.load(Ordering::Relaxed)].address
     }
 
     /// Whether the client knows more than one member.
-    pub fn has_several(&self) -> bool {
+    pub fn has_failover(&self) -> bool {
         self.endpoints.len() > 1
     }
 
     /// Sends a GET request; `path` includes the query.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        self.exchange(Method::GET, path, Bytes::new()).await
+        self.request_json(Method::GET, path, Bytes::new()).await
     }
 
     pub async fn post<T: DeserializeOwned>(
@@ -109,7 +103,7 @@ impl Client {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
-        self.exchange(Method::POST, path, serde_json::to_vec(body)?.into()).await
+        self.request_json(Method::POST, path, serde_json::to_vec(body)?.into()).await
     }
 
     /// Sends a GET request; returns `None` if the server is too old to have the route.
@@ -128,16 +122,16 @@ impl Client {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
-        self.exchange(Method::PUT, path, serde_json::to_vec(body)?.into()).await
+        self.request_json(Method::PUT, path, serde_json::to_vec(body)?.into()).await
     }
 
     /// Sends a POST request that has no body, and whose response has none.
-    pub async fn trigger(&self, path: &str) -> Result<(), ClientError> {
-        self.begin(Method::POST, path).await.map(drop)
+    pub async fn post_empty(&self, path: &str) -> Result<(), ClientError> {
+        self.request_unread(Method::POST, path).await.map(drop)
     }
 
     pub async fn delete(&self, path: &str) -> Result<(), ClientError> {
-        self.begin(Method::DELETE, path).await.map(drop)
+        self.request_unread(Method::DELETE, path).await.map(drop)
     }
 
     /// Sends a GET request, and returns the response as a stream.
@@ -146,7 +140,7 @@ impl Client {
         path: &str,
     ) -> Result<impl Stream<Item = Result<Bytes, ClientError>> + Unpin + Send + use<>, ClientError>
     {
-        let (index, answer) = self.begin(Method::GET, path).await?;
+        let (index, answer) = self.request_unread(Method::GET, path).await?;
         let open = Some((self.clone(), answer.into_body().into_data_stream()));
         Ok(Box::pin(stream::unfold(open, move |open| async move {
             let (client, mut parts) = open?;
@@ -154,62 +148,62 @@ impl Client {
             let part = tokio::select! {
                 biased;
                 part = parts.next() => part?.map_err(|error| endpoint.connection_lost(&error)),
-                error = client.silence(endpoint) => Err(error),
+                error = client.until_unresponsive(endpoint) => Err(error),
             };
             if part.is_err() {
-                client.give_up(index);
+                client.skip_member(index);
                 return Some((part, None));
             }
             Some((part, Some((client, parts))))
         })))
     }
 
-    async fn exchange<T: DeserializeOwned>(
+    async fn request_json<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
         body: Bytes,
     ) -> Result<T, ClientError> {
-        let ask = |index: usize| {
+        let send = |index: usize| {
             let (endpoint, method, body) = (&self.endpoints[index], method.clone(), body.clone());
-            async move { endpoint.read(endpoint.ask(method, path, body).await?).await }
+            async move { endpoint.read(endpoint.request(method, path, body).await?).await }
         };
-        self.in_turn(method != Method::GET, ask).await
+        self.with_failover(method != Method::GET, send).await
     }
 
     /// Sends a request without a body. Returns the index of the endpoint that answered, and its unread response.
-    async fn begin(
+    async fn request_unread(
         &self,
         method: Method,
         path: &str,
     ) -> Result<(usize, Response<Body>), ClientError> {
-        let ask = |index: usize| {
-            let answer = self.endpoints[index].ask(method.clone(), path, Bytes::new());
+        let send = |index: usize| {
+            let answer = self.endpoints[index].request(method.clone(), path, Bytes::new());
             async move { Ok((index, answer.await?)) }
         };
-        self.in_turn(method != Method::GET, ask).await
+        self.with_failover(method != Method::GET, send).await
     }
 
     /// Asks one member after the other, each at most once.
-    async fn in_turn<T, F: Future<Output = Result<T, ClientError>>>(
+    async fn with_failover<T, F: Future<Output = Result<T, ClientError>>>(
         &self,
         is_change: bool,
-        ask: impl Fn(usize) -> F,
+        send: impl Fn(usize) -> F,
     ) -> Result<T, ClientError> {
-        if !self.has_several() {
-            return ask(0).await;
+        if !self.has_failover() {
+            return send(0).await;
         }
         let (first, mut errors) = (self.current.load(Ordering::Relaxed), Vec::new());
         for index in (first..self.endpoints.len()).chain(0..first) {
             self.current.store(index, Ordering::Relaxed);
-            match self.attempt(&self.endpoints[index], is_change, ask(index)).await {
+            match self.attempt(&self.endpoints[index], is_change, send(index)).await {
                 Ok(answer) => return Ok(answer),
                 Err(MemberFailure::Final(error)) => return Err(error),
-                Err(MemberFailure::Doubtful(error)) if is_change => {
-                    self.give_up(index);
-                    return Err(ClientError::Doubtful(Box::new(error)));
+                Err(MemberFailure::OutcomeUnknown(error)) if is_change => {
+                    self.skip_member(index);
+                    return Err(ClientError::OutcomeUnknown(Box::new(error)));
                 }
-                Err(MemberFailure::NoEffect(error) | MemberFailure::Doubtful(error)) => {
+                Err(MemberFailure::NoEffect(error) | MemberFailure::OutcomeUnknown(error)) => {
                     errors.push(error)
                 }
             }
@@ -233,15 +227,15 @@ impl Client {
         }
         tokio::select! {
             biased;
-            answer = answer => answer.map_err(MemberFailure::of),
-            error = self.silence(endpoint) => Err(MemberFailure::Doubtful(error)),
+            answer = answer => answer.map_err(MemberFailure::classify),
+            error = self.until_unresponsive(endpoint) => Err(MemberFailure::OutcomeUnknown(error)),
         }
     }
 
     /// Completes when a member no longer answers probes. Never completes if there is no other member to try.
-    async fn silence(&self, endpoint: &Endpoint) -> ClientError {
-        while self.has_several() {
-            tokio::time::sleep(PROBE_EVERY).await;
+    async fn until_unresponsive(&self, endpoint: &Endpoint) -> ClientError {
+        while self.has_failover() {
+            tokio::time::sleep(PROBE_INTERVAL).await;
             if let Err(error) = endpoint.probe().await {
                 return error;
             }
@@ -249,22 +243,17 @@ impl Client {
         std::future::pending().await
     }
 
-    fn give_up(&self, index: usize) {
+    /// Makes the next request begin with the member after `index`.
+    fn skip_member(&self, index: usize) {
         self.current.store((index + 1) % self.endpoints.len(), Ordering::Relaxed);
     }
 }
 
 /// Escapes a name as a path segment (RFC 3986, 2.1).
-pub fn segment(name: &str) -> String {
-    let mut segment = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        match byte {
-            b'-' | b'.' | b'_' | b'~' => segment.push(char::from(byte)),
-            _ if byte.is_ascii_alphanumeric() => segment.push(char::from(byte)),
-            _ => segment.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    segment
+pub fn path_segment(name: &str) -> String {
+    const RESERVED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(name, RESERVED).to_string()
 }
 
 #[cfg(test)]
@@ -273,6 +262,6 @@ mod tests {
 
     #[test]
     fn names_are_escaped_as_one_path_segment() {
-        assert_eq!(segment("a b/\u{fc}?"), "a%20b%2F%C3%BC%3F");
+        assert_eq!(path_segment("a b/\u{fc}?"), "a%20b%2F%C3%BC%3F");
     }
 }

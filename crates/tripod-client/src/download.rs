@@ -19,7 +19,7 @@ pub struct Download {
 
 impl Download {
     /// Sends a GET request; `runtime` drives the connection during each read.
-    pub fn begin(client: &Client, path: &str, runtime: Runtime) -> Result<Self, ClientError> {
+    pub fn start(client: &Client, path: &str, runtime: Runtime) -> Result<Self, ClientError> {
         let parts = runtime.block_on(client.stream(path))?.fuse().boxed();
         Ok(Self { parts, part: Bytes::new(), runtime })
     }

@@ -47,8 +47,8 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Sends a request; a problem in the response is an error.
-    pub(crate) async fn ask(
+    /// Sends a request. A response with an error status becomes an error.
+    pub(crate) async fn request(
         &self,
         method: Method,
         path: &str,
@@ -93,7 +93,7 @@ impl Endpoint {
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, ClientError> {
         let connect = tokio::time::timeout(CONNECT_TIMEOUT, self.connect());
         let connected = connect.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        let stream = connected.map_err(|error| self.unreachable_server(&error))?;
+        let stream = connected.map_err(|error| self.connect_failed(&error))?;
         let (mut requests, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| self.connection_lost(&error))?;
@@ -104,7 +104,7 @@ impl Endpoint {
         Ok(answer.map(Body::new))
     }
 
-    async fn connect(&self) -> io::Result<Box<dyn Duplex>> {
+    async fn connect(&self) -> io::Result<Box<dyn Connection>> {
         let (host, port) = match &self.address {
             Address::Socket(path) => return Ok(Box::new(connect_socket(path).await?)),
             Address::Network { host, port, .. } => (host, *port),
@@ -137,7 +137,7 @@ impl Endpoint {
         }
     }
 
-    fn unreachable_server(&self, error: &io::Error) -> ClientError {
+    fn connect_failed(&self, error: &io::Error) -> ClientError {
         let address = self.address.clone();
         match error.kind() {
             _ if error.get_ref().is_some_and(|inner| inner.is::<ForeignSocket>()) => {
@@ -173,7 +173,7 @@ impl Endpoint {
 #[error("the socket may belong to another user")]
 struct ForeignSocket;
 
-/// Connects to a socket. The user has not chosen the default path, so there the server must belong to a trusted user.
+/// Connects to a socket. At the default path, which the user has not chosen, the server must belong to a trusted user.
 async fn connect_socket(path: &Path) -> io::Result<UnixStream> {
     if path != socket::default_path() {
         return UnixStream::connect(path).await;
@@ -188,9 +188,9 @@ async fn connect_socket(path: &Path) -> io::Result<UnixStream> {
     }
 }
 
-trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 /// Trusts the certificates of the system, or those in `SSL_CERT_FILE`.
 pub(crate) fn tls_config(address: &Address) -> Result<ClientConfig, ClientError> {

@@ -20,7 +20,7 @@ pub enum ClientError {
     #[error("no member answers: {}", Vec::from_iter(.0.iter().map(Self::cause)).join("; "))]
     NoMember(Vec<Self>),
     #[error("{0}; the change may have been made, so it was not sent to another member")]
-    Doubtful(Box<Self>),
+    OutcomeUnknown(Box<Self>),
     #[error("unexpected response from the server at {address}: {problem}")]
     Unexpected { address: Address, problem: String },
     #[error("the server requires a token")]
@@ -48,7 +48,7 @@ impl ClientError {
                 | Self::ForeignSocket(_)
                 | Self::Unreachable { .. }
                 | Self::NoMember(_)
-                | Self::Doubtful(_)
+                | Self::OutcomeUnknown(_)
                 | Self::Refused(Problem {
                     kind: ProblemKind::NoMajority | ProblemKind::Unconfirmed,
                     ..

@@ -3,8 +3,8 @@
 //! A [`Client`] sends each request to one of its [`Address`]es, and tries the next when a member fails. The crate prints
 //! nothing, and knows neither options nor exit codes.
 //!
-//! `client` chooses among the `address`es, and `endpoint` sends a request to one. On top of them, `tasks` has the common
-//! requests, `events` decodes the stream of events, and `download` reads a long response. All fail with an `error`.
+//! The module `client` does the fail-over, and `endpoint` sends a request to one address. On top of them, `tasks` has
+//! the common requests, `events` decodes the stream of events, and `download` reads a long response.
 #![allow(
     missing_docs,
     clippy::missing_errors_doc,
@@ -13,11 +13,11 @@
 )]
 
 pub use address::{Address, InvalidAddress};
-pub use client::{Client, segment};
+pub use client::{Client, path_segment};
 pub use download::Download;
 pub use error::ClientError;
 pub use events::Event;
-pub use tasks::{Pages, retry_during_outage};
+pub use tasks::{TaskPages, retry_during_outage};
 
 mod address;
 mod client;

@@ -6,10 +6,10 @@ use tripod_api::{
     BulkAction, Queue, Rescheduling, Selection, Task, TaskAnswers, TaskPage, TaskQuery,
 };
 
-use crate::{Client, ClientError, segment};
+use crate::{Client, ClientError, path_segment};
 
 /// The maximum number of tasks in a response.
-const PAGE: u32 = 1_000;
+const PAGE_TASKS_MAX: usize = 1_000;
 
 /// How long the server may be unreachable, for example during a restart.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ impl Client {
     /// Waits until a task has ended, even across a server restart.
     pub async fn wait(&self, id: u64) -> Result<Task, ClientError> {
         // A member that is cut off from the others reports that only to a new request.
-        let timeout_ms = if self.has_several() { 5_000 } else { 60_000 };
+        let timeout_ms = if self.has_failover() { 5_000 } else { 60_000 };
         let path = format!("/v1/tasks/{id}/wait?timeout_ms={timeout_ms}");
         loop {
             let task = retry_during_outage(|| self.get::<Task>(&path)).await?;
@@ -60,19 +60,19 @@ impl Client {
 
     /// Changes the state of a queue; `action` is `pause`, `resume`, `close` or `open`.
     pub async fn switch_queue(&self, queue: &str, action: &str) -> Result<Queue, ClientError> {
-        self.post(&format!("/v1/queues/{}/{action}", segment(queue)), &()).await
+        self.post(&format!("/v1/queues/{}/{action}", path_segment(queue)), &()).await
     }
 }
 
 /// Repeats a request for up to a minute while the server is unreachable.
 pub async fn retry_during_outage<T, F: Future<Output = Result<T, ClientError>>>(
-    ask: impl Fn() -> F,
+    send: impl Fn() -> F,
 ) -> Result<T, ClientError> {
-    let mut away_since = None;
+    let mut outage_start = None;
     loop {
-        match ask().await {
+        match send().await {
             Err(error) if error.is_outage() => {
-                if away_since.get_or_insert_with(Instant::now).elapsed() > OUTAGE_MAX {
+                if outage_start.get_or_insert_with(Instant::now).elapsed() > OUTAGE_MAX {
                     return Err(error);
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -84,28 +84,27 @@ pub async fn retry_during_outage<T, F: Future<Output = Result<T, ClientError>>>(
 
 /// Reads all tasks that match a filter, page by page.
 #[derive(Debug)]
-pub struct Pages<'a> {
+pub struct TaskPages<'a> {
     client: &'a Client,
     search: TaskQuery,
     /// How many more tasks to return.
-    left: usize,
-    is_over: bool,
+    remaining: usize,
+    is_exhausted: bool,
 }
 
-impl<'a> Pages<'a> {
+impl<'a> TaskPages<'a> {
     pub fn new(client: &'a Client, search: TaskQuery, limit: Option<usize>) -> Self {
-        Self { client, search, left: limit.unwrap_or(usize::MAX), is_over: false }
+        Self { client, search, remaining: limit.unwrap_or(usize::MAX), is_exhausted: false }
     }
 
     pub async fn next(&mut self) -> Result<Option<Vec<Task>>, ClientError> {
-        if self.is_over || self.left == 0 {
+        if self.is_exhausted || self.remaining == 0 {
             return Ok(None);
         }
-        self.search.filter.limit =
-            Some(u32::try_from(self.left).map_or(PAGE, |left| left.min(PAGE)));
+        self.search.filter.limit = Some(self.remaining.min(PAGE_TASKS_MAX) as u32);
         let page = self.client.tasks(&self.search).await?;
-        self.left = self.left.saturating_sub(page.tasks.len());
-        self.is_over = page.next.is_none();
+        self.remaining = self.remaining.saturating_sub(page.tasks.len());
+        self.is_exhausted = page.next.is_none();
         self.search.filter.cursor = page.next;
         Ok(Some(page.tasks))
     }

@@ -72,7 +72,7 @@ fn write_field(out: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::R
     write!(out, "{name}={value}")
 }
 
-/// Counts printing as done if the reader, such as `head`, has closed its end.
+/// Treats a write as successful if the reader, such as `head`, has closed the pipe.
 pub fn ignore_broken_pipe(printed: io::Result<()>) -> io::Result<()> {
     printed.or_else(|error| if error.kind() == ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
 }

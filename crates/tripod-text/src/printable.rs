@@ -33,8 +33,8 @@ pub fn label(text: impl AsRef<OsStr>, width_max: usize) -> String {
     label
 }
 
-/// An argument on one line of at most `width_max` characters. A path keeps its end, because long ones
-/// begin alike; what has no blanks may also be one if there is no such file yet.
+/// An argument on one line of at most `width_max` characters. A path keeps its end, because long paths
+/// often begin alike. Text with a slash and no blanks counts as a path even if the file does not exist yet.
 pub fn argument_label(text: impl AsRef<OsStr>, is_file: bool, width_max: usize) -> String {
     let label = one_line(text);
     let surplus = label.chars().count().saturating_sub(width_max);
@@ -50,8 +50,8 @@ pub fn argument_label(text: impl AsRef<OsStr>, is_file: bool, width_max: usize) 
 /// Most commands stay unchanged. The others become `eval $'...'`, which bash, zsh and ksh support.
 pub fn command<'a>(command: &'a OsStr, kept: &[char]) -> Cow<'a, [u8]> {
     let bytes = command.as_bytes();
-    let has_to_go = |character: char| is_hidden(character) && !kept.contains(&character);
-    let is_plain = std::str::from_utf8(bytes).is_ok_and(|text| !text.contains(has_to_go));
+    let needs_escape = |character: char| is_hidden(character) && !kept.contains(&character);
+    let is_plain = std::str::from_utf8(bytes).is_ok_and(|text| !text.contains(needs_escape));
     if is_plain {
         return bytes.into();
     }
@@ -61,8 +61,8 @@ pub fn command<'a>(command: &'a OsStr, kept: &[char]) -> Cow<'a, [u8]> {
         for character in chunk.valid().chars() {
             match character {
                 '\'' | '\\' => text.extend(['\\', character]),
-                '\t' if has_to_go('\t') => text.push_str("\\t"),
-                _ if has_to_go(character) => {
+                '\t' if needs_escape('\t') => text.push_str("\\t"),
+                _ if needs_escape(character) => {
                     text.push_str(&octal(character.encode_utf8(&mut [0; 4]).as_bytes()));
                 }
                 _ => text.push(character),

@@ -22,7 +22,7 @@ pub enum TextFileError {
 }
 
 impl TextFileError {
-    /// The message; adds `remedy` to errors of the system, since the others contain one.
+    /// The message, with `remedy` appended to an I/O error. The other messages already contain a remedy.
     pub fn or(&self, remedy: &str) -> String {
         match self {
             Self::Read(error) => format!("{error}; {remedy}"),

@@ -18,7 +18,7 @@ use tripod_api::{
     ANY_MEMBER, Access, Added, AddedTasks, COMMAND_QUEUE, Cluster, Command, NewSchedule, NewTask,
     Priority, ProblemKind, Queues, RawValue, ScheduleState, Time, Unique, Word, command_queue_of,
 };
-use tripod_client::{Address, Client, ClientError, segment};
+use tripod_client::{Address, Client, ClientError, path_segment};
 use tripod_text::console::say;
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::text_file::{self, TextFileError};
@@ -188,7 +188,7 @@ fn priorities() -> impl TypedValueParser<Value = Priority> {
 pub(super) async fn run(args: &AddArgs) -> VerbResult {
     let client = args.server.client()?;
     // The task depends on which member receives it, so first find a member that has a majority.
-    if client.has_several() {
+    if client.has_failover() {
         client.get::<Queues>("/v1/queues").await?;
     }
     let task = new_task(args, client.address()).map_err(Failure::usage)?;
@@ -201,7 +201,7 @@ pub(super) async fn run(args: &AddArgs) -> VerbResult {
     if let (Some(name), Some(cron)) = (&args.schedule, &args.cron) {
         let new = NewSchedule { cron: cron.clone(), zone: args.zone.clone(), task };
         let schedule: ScheduleState =
-            client.put(&format!("/v1/schedules/{}", segment(name)), &new).await?;
+            client.put(&format!("/v1/schedules/{}", path_segment(name)), &new).await?;
         print_as(args.json, &schedule, |out| {
             writeln!(out, "the first task is added at {}", schedule.next)
         })?;
@@ -231,7 +231,7 @@ async fn submit(client: &Client, mut task: NewTask) -> Result<AddedTasks, Client
     let key = format!("add-{:016x}", RandomState::new().hash_one(()));
     task.unique = Some(Unique { key: key.clone(), window_ms: RESEND_WINDOW_MS });
     match client.post("/v1/tasks", &task).await {
-        Err(ClientError::Unreachable { .. } | ClientError::Doubtful(_)) => {}
+        Err(ClientError::Unreachable { .. } | ClientError::OutcomeUnknown(_)) => {}
         Err(ClientError::Refused(problem)) if problem.kind == ProblemKind::Unconfirmed => {}
         answer => return answer,
     }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use tripod::queue::cluster::Seed;
 use tripod_api::{Cluster, Invitation, Member, Queues};
-use tripod_client::segment;
+use tripod_client::path_segment;
 use tripod_server::members::{
     Founder, MemberError, Recovery, new_cluster, parse_address, parse_name,
 };
@@ -100,7 +100,7 @@ struct MemberArgs {
 struct Declined(PathBuf);
 
 pub(super) async fn run(args: &ClusterArgs) -> VerbResult {
-    let member_path = |name| format!("/v1/cluster/members/{}", segment(name));
+    let member_path = |name| format!("/v1/cluster/members/{}", path_segment(name));
     match &args.verb {
         None => return list(&args.server, args.json).await,
         Some(ClusterVerb::Invite(server)) => {
@@ -116,7 +116,7 @@ pub(super) async fn run(args: &ClusterArgs) -> VerbResult {
             say(format_args!("{name} is removed; its directory can be deleted"));
         }
         Some(ClusterVerb::Lead(MemberArgs { name, server })) => {
-            server.client()?.trigger(&format!("{}/lead", member_path(name))).await?;
+            server.client()?.post_empty(&format!("{}/lead", member_path(name))).await?;
             say(format_args!("{name} leads the cluster"));
         }
         Some(ClusterVerb::New { directory, address, name }) => {

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use tripod_api::{Summary, Task, TaskState, Time};
-use tripod_client::Pages;
+use tripod_client::TaskPages;
 use tripod_text::failure::VerbResult;
 use tripod_text::printable::one_line;
 use tripod_text::table::{Cell, Table};
@@ -46,7 +46,7 @@ pub(super) async fn run(args: &LsArgs) -> VerbResult {
         print_as(args.json, &summary, |out| write_summary(out, &summary))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let mut pages = Pages::new(&client, search, args.limit);
+    let mut pages = TaskPages::new(&client, search, args.limit);
     let mut table = Table::new(["TASK", "STATE", "QUEUE", "KIND", "AGE", "NOTE"]);
     while let Some(tasks) = pages.next().await? {
         print(|out| {

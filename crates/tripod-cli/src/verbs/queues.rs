@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use tripod_api::{Queue, QueueSettings, Queues, Rate, Time, Workers};
-use tripod_client::{Client, segment};
+use tripod_client::{Client, path_segment};
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::table::Cell;
 use tripod_text::units::{parse_duration, whole_ms};
@@ -122,7 +122,7 @@ pub(super) async fn run(args: &QueuesArgs) -> VerbResult {
 }
 
 async fn change(client: &Client, args: &QueuesArgs) -> Result<(), Failure> {
-    let path = |name: &str| format!("/v1/queues/{}", segment(name));
+    let path = |name: &str| format!("/v1/queues/{}", path_segment(name));
     if let Some(name) = &args.remove {
         client.delete(&path(name)).await?;
     }

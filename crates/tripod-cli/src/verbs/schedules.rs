@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use tripod_api::{Added, ScheduleState, ScheduleStates, Time};
-use tripod_client::segment;
+use tripod_client::path_segment;
 use tripod_text::console::say;
 use tripod_text::failure::VerbResult;
 use tripod_text::table::Cell;
@@ -43,17 +43,17 @@ pub(crate) struct SchedulesArgs {
 pub(super) async fn run(args: &SchedulesArgs) -> VerbResult {
     let client = args.server.client()?;
     if let Some(name) = &args.run {
-        let path = format!("/v1/schedules/{}/run", segment(name));
+        let path = format!("/v1/schedules/{}/run", path_segment(name));
         let Added { id, .. } = client.post(&path, &()).await?;
         say(format_args!("{name} has added task {id}"));
     }
     for (name, verb) in [(&args.pause, "pause"), (&args.resume, "resume")] {
         if let Some(name) = name {
-            client.trigger(&format!("/v1/schedules/{}/{verb}", segment(name))).await?;
+            client.post_empty(&format!("/v1/schedules/{}/{verb}", path_segment(name))).await?;
         }
     }
     if let Some(name) = &args.remove {
-        client.delete(&format!("/v1/schedules/{}", segment(name))).await?;
+        client.delete(&format!("/v1/schedules/{}", path_segment(name))).await?;
     }
     let ScheduleStates { schedules } = client.get("/v1/schedules").await?;
     let (head, now) = (["SCHEDULE", "CRON", "ZONE", "QUEUE", "NEXT"], display::now());

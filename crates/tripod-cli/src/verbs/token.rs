@@ -8,7 +8,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use tripod::queue::cluster::is_member;
 use tripod_api::ProblemKind;
-use tripod_client::{Client, ClientError};
+use tripod_client::{Address, Client, ClientError};
 use tripod_os::private;
 use tripod_server::access::tokens::{self, Replacement, Role, Token, TokenError, TokenSet};
 use tripod_server::directory::member_socket;
@@ -172,5 +172,5 @@ async fn change<T>(
 fn member(directory: &Path) -> Result<Client, Failure> {
     let socket = member_socket(directory)
         .ok_or_else(|| Failure::new(MemberStopped).hint("start this one first"))?;
-    Ok(Client::at_socket(socket))
+    Ok(Client::new(vec![Address::Socket(socket)], None, false)?)
 }

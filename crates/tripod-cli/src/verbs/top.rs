@@ -87,10 +87,10 @@ async fn print_events(client: &Client) -> VerbResult {
         match events.next().await {
             Some(Ok(Event::Task(task))) => print_json(&task)?,
             Some(Ok(Event::Missed(missed))) => print_json(&missed)?,
-            Some(Err(error)) if !error.is_outage() || !client.has_several() => {
+            Some(Err(error)) if !error.is_outage() || !client.has_failover() => {
                 return Err(error.into());
             }
-            None if !client.has_several() => return Ok(ExitCode::SUCCESS),
+            None if !client.has_failover() => return Ok(ExitCode::SUCCESS),
             Some(Err(_)) | None => {
                 events = retry_during_outage(|| client.events()).await?;
                 // The number of missed events is unknown.

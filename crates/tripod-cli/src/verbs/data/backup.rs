@@ -92,7 +92,7 @@ pub(super) fn backup(args: &BackupArgs) -> VerbResult {
             tasks
         }
         None => {
-            let download = Download::begin(&args.server.client()?, "/v1/backup", runtime()?);
+            let download = Download::start(&args.server.client()?, "/v1/backup", runtime()?);
             let tee = TeeReader { from: download.map_err(client_failure)?, to: &mut output };
             usize::try_from(verify(tee).map_err(failed)?).unwrap_or(usize::MAX)
         }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Args;
 use tripod_api::limits::TASKS_MAX;
 use tripod_api::{BulkAction, Preview, PreviewRequest, TaskQuery, TaskState};
-use tripod_client::{Client, ClientError, Pages};
+use tripod_client::{Client, ClientError, TaskPages};
 use tripod_text::console::say;
 use tripod_text::failure::{Failure, OutputError, VerbResult};
 use tripod_text::units::plural;
@@ -108,7 +108,7 @@ async fn apply(
 
 /// Finds the tasks that match. They are then changed by ID, so that only counted tasks are affected.
 async fn find(client: &Client, search: &TaskQuery) -> Result<Vec<u64>, ClientError> {
-    let (mut pages, mut ids) = (Pages::new(client, search.clone(), None), Vec::new());
+    let (mut pages, mut ids) = (TaskPages::new(client, search.clone(), None), Vec::new());
     while let Some(tasks) = pages.next().await? {
         ids.extend(tasks.iter().map(|task| task.id));
     }
