@@ -5,7 +5,9 @@ use std::process::{Output, Stdio};
 
 use crate::dice::Dice;
 use crate::guides::is_installed;
-use crate::harness::{Bench, Ears, hog, run_on, send, stderr, stdout, wait, within_deadline};
+use crate::harness::{
+    Bench, Ears, assert_session, hog, run_on, send, stderr, stdout, wait, within_deadline,
+};
 use oracle::{Case, Oracle, Verdict, hold};
 
 mod examples;
@@ -83,14 +85,28 @@ fn run(bench: &Bench, line: &[&str], input: &'static [u8]) -> Output {
 #[test]
 fn a_missing_option_is_refused_by_name_with_the_way_to_do_it() {
     let bench = Bench::new();
-    let lines = [
-        "parallel -Shost touch ::: ran",
-        "parallel --semaphore touch ::: ran",
-        "parallel --timeout=200% touch ::: ran",
-        "parallel --group -u touch ::: ran",
-        "xargs --max touch ran",
-    ];
-    insta::assert_snapshot!(bench.session(&lines, ""));
+    assert_session!(bench.terminal(""), @r"
+    $ tripod parallel -Shost touch ::: ran
+    exit code: 255
+    --- stderr
+    tripod: parallel has no -S here: commands run on this machine; for another one, write ssh into the command
+    $ tripod parallel --semaphore touch ::: ran
+    exit code: 255
+    --- stderr
+    tripod: parallel has no --semaphore here: put `tripod share --` or `flock FILE` before each command to make it wait for its turn
+    $ tripod parallel --timeout=200% touch ::: ran
+    exit code: 255
+    --- stderr
+    tripod: --timeout needs a time here, such as 90 or 5m
+    $ tripod parallel --group -u touch ::: ran
+    exit code: 255
+    --- stderr
+    tripod: --group cannot be combined with --ungroup; choose one
+    $ tripod xargs --max touch ran
+    exit code: 1
+    --- stderr
+    tripod: --max can mean --max-lines or --max-args; write more of the name
+    ");
     assert!(!bench.path().join("ran").exists());
 }
 

@@ -100,17 +100,14 @@ impl Bench {
         within_deadline(move || run_on(command, &input))
     }
 
-    /// Runs each of `lines` after the word `tripod`, with `input`, and returns all of them with their
-    /// [transcripts](transcript).
-    pub(crate) fn session(&self, lines: &[&str], input: &str) -> String {
-        let run = |line: &&str| {
+    /// A terminal for [`assert_session!`]: runs a line that begins with `tripod`, without a shell, and with `input`.
+    pub(crate) fn terminal(&self, input: &'static str) -> impl Fn(&str) -> String {
+        move |line| {
             let words = shlex::split(line).unwrap();
-            let (mut command, input) = (self.tripod(&words[0]), input.to_owned());
-            command.args(&words[1..]).env_remove("COLUMNS").env_remove("TRIPOD_KEYS");
-            let output = within_deadline(move || run_on(command, input.as_bytes()));
-            format!("$ tripod {line}\n{}", transcript(&output))
-        };
-        lines.iter().map(run).collect::<Vec<_>>().join("\n")
+            let mut command = self.tripod(&words[1]);
+            command.args(&words[2..]).env_remove("COLUMNS").env_remove("TRIPOD_KEYS");
+            transcript(&within_deadline(move || run_on(command, input.as_bytes())))
+        }
     }
 
     /// Lets other users read the directory, like a home directory created with a umask of 022.

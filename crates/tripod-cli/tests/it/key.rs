@@ -7,7 +7,8 @@ use std::os::unix::process::ExitStatusExt;
 use serde_json::Value;
 
 use crate::harness::{
-    Bench, as_other_user, can_be_another_user, run_on, send, stderr, stdout, wait, within_deadline,
+    Bench, as_other_user, assert_session, can_be_another_user, run_on, send, stderr, stdout, wait,
+    within_deadline,
 };
 use crate::seal::{command, done, shell, tripod, two_people};
 use crate::terminal::Terminal;
@@ -51,7 +52,16 @@ fn an_old_key_opens_old_files_after_a_rotation() {
 
     let file = bench.home().join("tripod/keys");
     assert_eq!(fs::metadata(file).unwrap().permissions().mode() & 0o777, 0o600);
-    insta::assert_snapshot!(bench.session(&["key generate", "key show --keys missing"], ""));
+    assert_session!(bench.terminal(""), @r"
+    $ tripod key generate
+    exit code: 2
+    --- stderr
+    tripod: [TMP]/tripod/keys already contains keys; `tripod key rotate` adds a new one
+    $ tripod key show --keys missing
+    exit code: 2
+    --- stderr
+    tripod: no keys in missing; create one with `tripod key generate`
+    ");
 }
 
 #[test]
@@ -75,7 +85,12 @@ fn an_export_replaces_no_file() {
     let bench = two_people();
     let theirs = fs::read(bench.path().join("theirs")).unwrap();
     // The user confuses `export` with `import`.
-    insta::assert_snapshot!(bench.session(&["key export --keys ours theirs"], ""));
+    assert_session!(bench.terminal(""), @r"
+    $ tripod key export --keys ours theirs
+    exit code: 2
+    --- stderr
+    tripod: theirs already exists; choose a new file for `tripod key export`, or add its keys to yours with `tripod key import`
+    ");
     assert_eq!(fs::read(bench.path().join("theirs")).unwrap(), theirs);
 }
 

@@ -7,7 +7,8 @@ use std::process::{Child, Command, Output, Stdio};
 use insta::assert_snapshot;
 
 use crate::harness::{
-    Bench, Ears, records, run_on, send, stderr, stdout, transcript, wait, within_deadline,
+    Bench, Ears, assert_session, records, run_on, send, stderr, stdout, transcript, wait,
+    within_deadline,
 };
 
 mod by_name;
@@ -112,8 +113,30 @@ command = ["sh", "-c", "echo 'a  b' > top"]
 fn a_diamond_runs_from_top_to_bottom() {
     let bench = Bench::new();
     write(&bench, "tasks.toml", DIAMOND);
-    let lines = ["run", "run --dry-run join", "run -k --progress none join", "run --only rigth"];
-    assert_snapshot!(bench.session(&lines, ""));
+    assert_session!(bench.terminal(""), @r#"
+    $ tripod run
+    join
+    left
+    right
+    top
+    $ tripod run --dry-run join
+    top: sh -c 'echo '\''a  b'\'' > top'
+    left: sed 's/$/ left/' top | tee left
+    right: export SIDE; [ ! -e broken ] && sed "s/$/ $SIDE/" top > right
+    join: cat left right
+    $ tripod run -k --progress none join
+    a  b left
+    a  b left
+    a  b right 'side'
+    --- stderr
+    ==> left <==
+    ==> join <==
+    tripod: 4 commands: 4 succeeded; [TIME AND MEMORY]
+    $ tripod run --only rigth
+    exit code: 2
+    --- stderr
+    tripod: there is no task `rigth`; did you mean `right`?
+    "#);
 }
 
 #[test]

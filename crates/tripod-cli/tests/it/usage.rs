@@ -4,18 +4,17 @@ use std::fs;
 
 use insta::assert_snapshot;
 
-use crate::harness::{Bench, stderr, stdout, transcript, wait};
+use crate::harness::{Bench, assert_session, stderr, stdout, transcript, wait};
 use crate::terminal::Terminal;
 
 #[test]
 fn the_help_lists_verbs_and_options() {
     let bench = Bench::new();
-    assert_snapshot!("help", bench.session(&["--help", "map -h"], ""));
+    let run = bench.terminal("");
+    assert_snapshot!("help", run("tripod --help"));
+    assert_snapshot!("short_help_of_map", run("tripod map -h"));
     for verb in ["map", "run", "why", "report", "config", "xargs"] {
-        assert_snapshot!(
-            format!("help_of_{verb}"),
-            bench.session(&[&format!("{verb} --help")], "")
-        );
+        assert_snapshot!(format!("help_of_{verb}"), run(&format!("tripod {verb} --help")));
     }
 }
 
@@ -23,30 +22,115 @@ fn the_help_lists_verbs_and_options() {
 fn a_mistake_is_refused_with_its_remedy() {
     let bench = Bench::new();
     fs::create_dir(bench.path().join("folder")).unwrap();
-    let lines = [
-        "map '' ::: a",
-        "map -a missing echo",
-        "map -a folder echo",
-        "map echo :::: missing",
-        "map echo :::: - -",
-        "map --joblog missing/log echo",
-        "map --mem 10 echo",
-        "map --task-mem 10 echo",
-        "map --mem 2G --task-mem 3G echo",
-        "map --mem 2M --pipe --block 2M cat",
-        "map --pipe cat ::: a",
-        "map --mem lots echo",
-        "map --jobs none echo",
-        "map --halt soon echo",
-        "map --timeout 0 echo",
-        "map --timeout soon echo",
-        "map --retries many echo",
-        "map --priority urgent echo",
-        "map --no-such-option echo",
-        "map --results out.csv echo ::: a",
-        r#"map "bash -c 'rm {}'" ::: a"#,
-    ];
-    assert_snapshot!(bench.session(&lines, "input\n"));
+    assert_session!(bench.terminal("input\n"), @r#"
+    $ tripod map '' ::: a
+    exit code: 2
+    --- stderr
+    tripod: no COMMAND given; for example: tripod map 'gzip -9 {}'
+    $ tripod map -a missing echo
+    exit code: 2
+    --- stderr
+    tripod: cannot read arguments from missing: No such file or directory (os error 2); give a readable file
+    $ tripod map -a folder echo
+    exit code: 2
+    --- stderr
+    tripod: cannot read arguments from folder: is a directory; give a readable file
+    $ tripod map echo :::: missing
+    exit code: 2
+    --- stderr
+    tripod: cannot read arguments from missing: No such file or directory (os error 2); give a readable file
+    $ tripod map echo :::: - -
+    exit code: 2
+    --- stderr
+    tripod: standard input is named as 2 lists, and can be read only once; save it to a file
+    $ tripod map --joblog missing/log echo
+    exit code: 2
+    --- stderr
+    tripod: cannot write the job log missing/log: No such file or directory (os error 2); choose another FILE
+    $ tripod map --mem 10 echo
+    exit code: 2
+    --- stderr
+    tripod: --mem 10 B is less than the smallest reservation of 1 MiB; a bare number counts bytes, write for example --mem 512M or --mem 2G
+    $ tripod map --task-mem 10 echo
+    exit code: 2
+    --- stderr
+    tripod: --task-mem 10 B is less than the smallest reservation of 1 MiB; a bare number counts bytes, write for example --task-mem 512M
+    $ tripod map --mem 2G --task-mem 3G echo
+    exit code: 2
+    --- stderr
+    tripod: each command needs 3 GiB, but the budget is 2 GiB; lower --task-mem or raise --mem
+    $ tripod map --mem 2M --pipe --block 2M cat
+    exit code: 2
+    --- stderr
+    tripod: a block of 2 MiB does not fit in the budget of 2 MiB with a command; lower --block or raise --mem
+    $ tripod map --pipe cat ::: a
+    exit code: 2
+    --- stderr
+    tripod: --pipe takes its data from standard input or -a FILE; leave out `:::`
+    $ tripod map --mem lots echo
+    exit code: 2
+    --- stderr
+    error: invalid value 'lots' for '--mem <SIZE>': "lots" does not start with a number; write for example 512M or 2G
+
+    For more information, try '--help'.
+    $ tripod map --jobs none echo
+    exit code: 2
+    --- stderr
+    error: invalid value 'none' for '--jobs <N>': cannot run "none" commands at once; write for example 4, 50% or +2
+
+    For more information, try '--help'.
+    $ tripod map --halt soon echo
+    exit code: 2
+    --- stderr
+    error: invalid value 'soon' for '--halt <WHEN>': write `soon` (running commands finish) or `now` (they are killed), then `fail`, `success` or `done` with a number or share, such as soon,fail=3 or now,success=1
+
+    For more information, try '--help'.
+    $ tripod map --timeout 0 echo
+    exit code: 2
+    --- stderr
+    error: invalid value '0' for '--timeout <TIME>': must be longer than zero
+
+    For more information, try '--help'.
+    $ tripod map --timeout soon echo
+    exit code: 2
+    --- stderr
+    error: invalid value 'soon' for '--timeout <TIME>': "soon" does not start with a number; write for example 90s, 2m30s or 1h
+
+    For more information, try '--help'.
+    $ tripod map --retries many echo
+    exit code: 2
+    --- stderr
+    error: invalid value 'many' for '--retries <N>': invalid digit found in string
+
+    For more information, try '--help'.
+    $ tripod map --priority urgent echo
+    exit code: 2
+    --- stderr
+    error: invalid value 'urgent' for '--priority <LEVEL>'
+      [possible values: low, normal, high, critical, emergency]
+
+    For more information, try '--help'.
+    $ tripod map --no-such-option echo
+    exit code: 2
+    --- stderr
+    error: unexpected argument '--no-such-option' found
+
+      tip: to pass '--no-such-option' as a value, use '-- --no-such-option'
+
+    Usage: tripod map [OPTIONS] [COMMAND [::: ARG]]...
+
+    For more information, try '--help'.
+    $ tripod map --results out.csv echo ::: a
+    exit code: 2
+    --- stderr
+    error: invalid value 'out.csv' for '--results <DIR>': DIR gets files for each command; --json prints all results for programs
+
+    For more information, try '--help'.
+    $ tripod map "bash -c 'rm {}'" ::: a
+    exit code: 2
+    --- stderr
+    tripod: {} is inside the program text of `bash`, which would run the argument as code; pass it as a parameter instead, for example: sh -c 'gzip "$1"' sh {}
+    "#);
 }
 
 #[test]
@@ -54,17 +138,50 @@ fn a_run_ends_with_a_summary_its_failures_and_advice() {
     let bench = Bench::new();
     fs::write(bench.path().join("tripod.toml"), "progress = 'none'\njobs = 1").unwrap();
     fs::write(bench.path().join("a b.txt"), "").unwrap();
-    let lines = [
-        "map --dry-run 'gzip < {} > {.}.gz' ::: a.txt 'b c.txt'",
-        "map echo ::: a b",
-        "map --retries 1 'exit {}' ::: 0 3",
-        "map --fail-fast 'exit {}' ::: 1 0",
-        "map test {} = --keep-order ::: a",
-        "map 'test {} =' -k ::: a",
-        "map echo {} --keep-order ::: a",
-        "map gzip 'a b.txt'",
-    ];
-    assert_snapshot!(bench.session(&lines, ""));
+    assert_session!(bench.terminal(""), @r"
+    $ tripod map --dry-run 'gzip < {} > {.}.gz' ::: a.txt 'b c.txt'
+    gzip < a.txt > a.gz
+    gzip < 'b c.txt' > 'b c'.gz
+    $ tripod map echo ::: a b
+    a
+    b
+    --- stderr
+    tripod: 2 commands: 2 succeeded; [TIME AND MEMORY]
+    $ tripod map --retries 1 'exit {}' ::: 0 3
+    exit code: 1
+    --- stderr
+    tripod: #2 failed (exit code 3, 2 attempts): exit 3
+    tripod: 2 commands: 1 succeeded, 1 failed; [TIME AND MEMORY]
+      #2 failed (exit code 3, 2 attempts): exit 3
+    $ tripod map --fail-fast 'exit {}' ::: 1 0
+    exit code: 1
+    --- stderr
+    tripod: #1 failed (exit code 1): exit 1
+    tripod: 1 command: 0 succeeded, 1 failed, 1 not run; [TIME AND MEMORY]
+      #1 failed (exit code 1): exit 1
+    $ tripod map test {} = --keep-order ::: a
+    exit code: 1
+    --- stderr
+    tripod: #1 failed (exit code 1): test a = --keep-order
+    tripod: 1 command: 0 succeeded, 1 failed; [TIME AND MEMORY]
+      #1 failed (exit code 1): test a = --keep-order
+    tripod: --keep-order went to the command; options of tripod map come before it: tripod map --keep-order ... COMMAND
+    $ tripod map 'test {} =' -k ::: a
+    exit code: 1
+    --- stderr
+    tripod: #1 failed (exit code 1): test a = -k
+    tripod: 1 command: 0 succeeded, 1 failed; [TIME AND MEMORY]
+      #1 failed (exit code 1): test a = -k
+    tripod: -k went to the command; options of tripod map come before it: tripod map -k ... COMMAND
+    $ tripod map echo {} --keep-order ::: a
+    a --keep-order
+    --- stderr
+    tripod: 1 command: 1 succeeded; [TIME AND MEMORY]
+    $ tripod map gzip 'a b.txt'
+    --- stderr
+    tripod: 0 commands: 0 succeeded; [TIME AND MEMORY]
+    tripod: there were no arguments; if 'a b.txt' is an argument, write ::: before the first one
+    ");
 }
 
 #[test]
