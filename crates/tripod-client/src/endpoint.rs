@@ -29,13 +29,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The certificates that the system trusts: Debian and Alpine, Fedora, SUSE.
-const TRUSTED: [&str; 3] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-];
-
 /// A single server, or one member of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
@@ -193,10 +186,12 @@ trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 /// Trusts the certificates of the system, or those in `SSL_CERT_FILE`.
+///
+/// `rustls-native-certs` would find none in a file with a byte-order mark or indented lines, which [`pem`] accepts.
 pub(crate) fn tls_config(address: &Address) -> Result<ClientConfig, ClientError> {
-    let asked = env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()).map(PathBuf::from);
-    let usual = || TRUSTED.map(PathBuf::from).into_iter().find(|path| path.exists());
-    let path = asked.or_else(usual).ok_or(ClientError::NoCertificates)?;
+    let chosen = env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()).map(PathBuf::from);
+    let path =
+        chosen.or_else(|| openssl_probe::probe().cert_file).ok_or(ClientError::NoCertificates)?;
     let trusted = File::open(&path).map_err(PemError::from).and_then(pem::certificates);
     let trusted = trusted.map_err(|error| match error {
         // Without certificates, no server can be trusted.
