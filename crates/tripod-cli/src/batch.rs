@@ -21,3 +21,14 @@ pub(crate) mod template;
 
 /// The exit code of a run in which a command has failed, or was not run.
 pub(crate) const EXIT_FAILED: u8 = 1;
+
+/// How much of a run is stopped when it ends early. A stop can only become stronger.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stop {
+    /// Running commands finish. Nothing new is started, except for the tasks that always run.
+    Starts,
+    /// Running commands are killed as well.
+    Running,
+    /// All commands are killed, and the tasks that always run do not start.
+    Everything,
+}

@@ -12,26 +12,25 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tripod::{Drain, MetricsCollector};
-use tripod_machine::ledger;
 use tripod_os::process;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::terminal::Terminal;
 use tripod_os::signal::{self, SIGINT, SIGSTOP, SIGTSTP};
-use tripod_runner::CommandError;
 use tripod_runner::command::Outcome;
 use tripod_runner::signals::Signals;
-use tripod_runner::{Limits, NoResult, RetryReason, Runner, Setup};
+use tripod_runner::{CommandError, Limits, NoResult, RetryReason, Runner, Setup};
 use tripod_text::console::ignore_broken_pipe;
 use tripod_text::printable;
+use tripod_text::units::whole_ms;
 
-use crate::batch::EXIT_FAILED;
 use crate::batch::input::Argument;
 use crate::batch::log::journal::{Journal, JournalError};
 use crate::batch::output::{
     CommandReport, ConsoleWriter, Displays, Finished, GateCloser, JobResult, OmissionCause,
-    Progress, Refresh, Summary,
+    Progress, ProgressSnapshot, Refresh, Summary,
 };
 use crate::batch::tasks::{Decision, Effect, Job, PortConflict, TaskGraph, Work};
+use crate::batch::{EXIT_FAILED, Stop};
 use attempts::{AttemptInputs, Attempts, EndedAttempt};
 use backlog::{Backlog, Order};
 use intake::Intake;
@@ -39,8 +38,8 @@ pub(crate) use plan::{Advice, BatchOptions, BatchPlan, FrontEnd, OutputTiming, R
 use reporter::Reporter;
 use reservations::{NO_ROOM, Reservations};
 use signalled::SignalledResults;
-use statistics::{RunExtent, Statistics};
-use stopping::{Stop, Stopping};
+use statistics::Statistics;
+use stopping::Stopping;
 
 mod attempts;
 mod backlog;
@@ -134,7 +133,22 @@ impl<'a> Engine<'a> {
         let terminal = terminal.map_err(StartError::NoTerminal)?.map(Arc::new);
         let mut displays = Displays::new(Progress::new(reporting.progress));
         let stderr = ConsoleWriter::start(displays.progress.bar())?;
-        let runner = start_runner(work, limits, ledger, options, timing, is_composed, &stderr)?;
+        let setup = Setup {
+            name: "map",
+            limits,
+            ledger,
+            // The end of each command of a front end may forbid the next start.
+            queued_max: if is_composed { 0 } else { QUEUED_MAX },
+            remembers: options.learns,
+            metrics: MetricsCollector::new(),
+            delay: options.delay,
+            starts_in_order: timing.is_live() || is_composed,
+            services: work.services().count(),
+        };
+        let runner = Runner::start(setup, |text| stderr.line(format!("tripod: {text}")))?;
+        if options.lends_terminal {
+            runner.environment().reaper.stop_with_children();
+        }
         if let Some((listener, hosts)) = metrics {
             displays.serve(listener, hosts, runner.tripod().metrics(), &stderr)?;
         }
@@ -183,7 +197,7 @@ impl<'a> Engine<'a> {
             self.feed();
             self.reservations.withdraw_unfit(&self.runner);
             if self.is_over() {
-                return self.reporter.results.show_rest();
+                return self.reporter.show_rest();
             }
             // The submitted commands have not started yet: the scheduler runs when this loop waits.
             if let Some(shortage) = self.runner.sample_machine() {
@@ -199,7 +213,7 @@ impl<'a> Engine<'a> {
 
     async fn handle_event(&mut self) {
         let wants_input = self.intake.is_open()
-            && self.stopping.level().is_none()
+            && self.stopping.level.is_none()
             && self.backlog.len() < BACKLOG_MIN;
         let next_due = self.backlog.next_due().into_iter().chain(self.signalled.next_due()).min();
         let is_graph_waiting = self.graph.is_waiting();
@@ -217,7 +231,7 @@ impl<'a> Engine<'a> {
                 }
             }
             () = self.graph.wait(), if is_graph_waiting => {}
-            written = self.reporter.written(), if is_printing => self.on_written(written),
+            written = self.reporter.printer.written(), if is_printing => self.on_written(written),
             arguments = self.intake.read(), if wants_input => self.on_input(arguments),
             () = sleep_until(next_due) => {}
             refresh = self.displays.next() => self.on_refresh(refresh),
@@ -225,10 +239,10 @@ impl<'a> Engine<'a> {
     }
 
     fn is_over(&self) -> bool {
-        let has_read_all = self.stopping.level().is_some() || !self.intake.is_open();
+        let has_read_all = self.stopping.level.is_some() || !self.intake.is_open();
         has_read_all
             && self.backlog.is_empty()
-            && self.graph.checks().is_empty()
+            && self.graph.checks.is_empty()
             && self.attempts.is_empty()
             && self.signalled.is_empty()
     }
@@ -245,29 +259,38 @@ impl<'a> Engine<'a> {
                 dashboard.answer(request, self.dashboard_state())
             }
             _ => {
-                let snapshot =
-                    self.statistics.progress(&self.runner, self.extent(), self.work.has_names());
+                let snapshot = self.snapshot();
                 self.displays.progress.update(&snapshot, &self.stderr);
             }
         }
     }
 
-    fn dashboard_state(&self) -> tripod_api::Run {
-        self.statistics.dashboard(&self.runner, self.extent(), !self.backlog.is_empty())
+    fn snapshot(&self) -> ProgressSnapshot {
+        let (total, eta) = if self.intake.is_open() {
+            (self.front_end.as_ref().and_then(|front_end| front_end.total()), None)
+        } else {
+            let waiting = self.backlog.iter().chain(self.graph.held());
+            (Some(self.intake.count), self.statistics.eta(&self.runner, waiting))
+        };
+        let (total, is_total_final) = (total.unwrap_or(self.intake.count), total.is_some());
+        let snapshot = self.statistics.progress(&self.runner, self.work.has_names());
+        ProgressSnapshot { total, is_total_final, eta, ..snapshot }
     }
 
-    fn extent(&self) -> RunExtent {
-        let count = self.intake.count();
-        if self.intake.is_open() {
-            let total = self.front_end.as_ref().and_then(|front_end| front_end.total());
-            return RunExtent {
-                total: total.unwrap_or(count),
-                is_total_final: total.is_some(),
-                eta: None,
-            };
+    /// What the dashboard shows, except for the failures, which it keeps itself.
+    fn dashboard_state(&self) -> tripod_api::Run {
+        let ProgressSnapshot { total, is_total_final, done, failed, elapsed, eta, .. } =
+            self.snapshot();
+        tripod_api::Run {
+            total,
+            is_total_final,
+            done,
+            failed,
+            elapsed_ms: whole_ms(elapsed),
+            workload: self.runner.workload(eta, !self.backlog.is_empty()),
+            has_texts: true,
+            ..Default::default()
         }
-        let eta = self.statistics.eta(&self.runner, self.backlog.iter().chain(self.graph.held()));
-        RunExtent { total: count, is_total_final: true, eta }
     }
 }
 
@@ -293,7 +316,7 @@ impl Engine<'_> {
             let history = self.intake.register(&argument);
             self.statistics.counts.memory_stops += u64::from(history.memory_stops);
             self.statistics.counts.retries += u64::from(history.retries());
-            let mut job = Job::new(self.intake.count(), argument, history, self.work, self.limits);
+            let mut job = Job::new(self.intake.count, argument, history, self.work, self.limits);
             self.runner.update_forecast(&mut job.need);
             self.graph.add(job);
         }
@@ -326,7 +349,7 @@ impl Engine<'_> {
                 }
             }
             if !self.may_start() {
-                let spares_finale = self.stopping.level() != Some(Stop::Everything);
+                let spares_finale = self.stopping.level != Some(Stop::Everything);
                 self.graph.give_up(self.backlog.drain(), spares_finale);
             }
             if self.graph.begin_finale_if_due() {
@@ -344,10 +367,10 @@ impl Engine<'_> {
 
     fn has_room_for(&self, job: &Job) -> bool {
         // A command that is rerun may be the one that all buffered results wait for.
-        let has_turn = job.attempts > 0 || self.reporter.results.has_room_for(job.number);
+        let has_turn = job.attempts > 0 || self.reporter.pending.has_room_for(job.number);
         // With one job, a task that is about to be queued may be earlier in the order.
         let is_overtaking = self.limits.is_one_by_one() && self.graph.expects_job();
-        self.reporter.unwritten() < UNWRITTEN_MAX
+        self.reporter.printer.backlog() < UNWRITTEN_MAX
             && has_turn
             && (job.need.is_service || (self.runner.has_room_for(&job.need) && !is_overtaking))
     }
@@ -374,13 +397,14 @@ impl Engine<'_> {
         let Some(reservation_bytes) = self.reservations.bytes_for(&job, &self.runner) else {
             return self.fail(job, NO_ROOM.to_owned());
         };
-        if let Err(error) = self.reporter.results.make_room(&job.need) {
+        if let Err(error) = self.reporter.pending.make_room(&job.need) {
             // The command would wait for ever for the memory that buffered output holds.
-            self.reporter.results.ended(&job.need);
+            self.reporter.pending.ended(&job.need);
             self.abort(error, Stop::Starts);
             return self.omit(job, OmissionCause::Stopped);
         }
-        let output = self.reporter.capture(&job).with_gate_closer(self.gate_closer(&job));
+        let mut output = self.reporter.capture(&job);
+        output.gate_closer = self.gate_closer(&job);
         let label_width_max = self.displays.progress.label_width_max();
         let inputs = AttemptInputs { stdin, output, reservation_bytes, label_width_max };
         self.reservations.add(&job, reservation_bytes);
@@ -412,13 +436,13 @@ impl Engine<'_> {
 impl Engine<'_> {
     fn on_ended(&mut self, ended: EndedAttempt) {
         let EndedAttempt { mut job, result } = ended;
-        self.reporter.results.ended(&job.need);
+        self.reporter.pending.ended(&job.need);
         self.reservations.remove(job.number);
         let mut finished = match result {
             Ok(finished) => finished,
             Err(no_result) => return self.on_no_result(job, no_result),
         };
-        let is_aborted = self.stopping.level() == Some(Stop::Everything);
+        let is_aborted = self.stopping.level == Some(Stop::Everything);
         finished.outcome = self.graph.judge(job.number, finished.outcome, is_aborted);
         let decision = self.runner.ended(job.number, &mut job.need, &finished);
         if decision.forecasts_changed {
@@ -511,7 +535,7 @@ impl Engine<'_> {
             return self.omit(job, OmissionCause::Stopped);
         }
         let is_cut_short = !self.may_start() && (is_ctrl_c || would_go_on(&job, &finished.outcome));
-        let halting =
+        let front_end_stop =
             job.composed.as_ref().and_then(|composed| composed.concluded(&finished.outcome));
         let report = self.reporter.report(job, finished);
         if is_cut_short {
@@ -527,16 +551,16 @@ impl Engine<'_> {
         }
         // `--halt` counts neither an allowed failure nor the planned end of a service.
         if !(report.is_failure_allowed || (is_service && report.is_success())) {
-            self.stopping.count(report.is_success());
+            self.stopping.counted.count(report.is_success());
         }
         self.show(report, true);
         if !self.graph.is_in_finale()
-            && let Some(stop) = self.stopping.check_halt(self.intake.count())
+            && let Some(stop) = self.stopping.check_halt(self.intake.count)
         {
             self.stop(stop);
         }
-        if let Some(halting) = halting {
-            self.stop(halting.into());
+        if let Some(stop) = front_end_stop {
+            self.stop(stop);
         }
     }
 
@@ -554,7 +578,7 @@ impl Engine<'_> {
             Effect::Blocks(OmissionCause::Failed(report.number))
         };
         self.graph.ended(report.number, effect);
-        if let Err(error) = self.reporter.results.show(JobResult::Command(Box::new(report))) {
+        if let Err(error) = self.reporter.show(JobResult::Command(Box::new(report))) {
             // Output could not be moved to a file, and a command may be waiting for its memory.
             self.abort(error, Stop::Starts);
         }
@@ -620,11 +644,12 @@ impl Engine<'_> {
     }
 
     fn stop(&mut self, stop: Stop) {
-        if !self.stopping.raise(stop) {
+        if self.stopping.level >= Some(stop) {
             return;
         }
+        self.stopping.level = Some(stop);
         if stop == Stop::Everything {
-            self.graph.checks().abandon();
+            self.graph.checks.abandon();
             self.runner.stop(Drain::Now);
         } else if !self.graph.is_in_finale() {
             self.runner.close();
@@ -640,9 +665,9 @@ impl Engine<'_> {
 
     /// Waits until all results are written, but not for long after a forced stop.
     async fn write_results(&mut self) {
-        while self.reporter.unwritten() > 0 && !self.stopping.is_output_closed {
+        while self.reporter.printer.backlog() > 0 && !self.stopping.is_output_closed {
             tokio::select! {
-                written = self.reporter.written() => self.on_written(written),
+                written = self.reporter.printer.written() => self.on_written(written),
                 signal = next_signal(&mut self.signals) => self.on_signal(signal),
                 () = tokio::time::sleep(WRITE_GRACE), if self.stopping.is_forced() => return,
             }
@@ -655,12 +680,12 @@ impl Engine<'_> {
         let mut exit_code = self.stopping.exit_code(&self.statistics.counts);
         let summary =
             self.statistics.summary(&self.runner, self.stopping.is_interrupted, exit_code);
-        if let Err(error) = ignore_broken_pipe(self.reporter.finish(&summary)) {
+        if let Err(error) = ignore_broken_pipe(self.reporter.printer.finish(&summary)) {
             self.stderr.line(format!("tripod: cannot write results: {error}"));
             exit_code = exit_code.max(EXIT_FAILED);
         }
         if !self.stopping.is_output_closed
-            && let Some(text) = self.reporter.conclusion(&summary, self.intake.count())
+            && let Some(text) = self.reporter.conclusion(&summary, self.intake.count)
         {
             self.stderr.printable(text);
         }
@@ -698,38 +723,10 @@ impl Engine<'_> {
             () = written => {}
             // The reader does not read, and the user has interrupted again.
             _ = next_signal(&mut self.signals) => {}
-            () = tokio::time::sleep(WRITE_GRACE), if self.stopping.level() >= Some(Stop::Running) => {}
+            () = tokio::time::sleep(WRITE_GRACE), if self.stopping.level >= Some(Stop::Running) => {}
         }
         self.stopping.exit_status(exit_code)
     }
-}
-
-fn start_runner(
-    work: &Work,
-    limits: Limits,
-    ledger: ledger::Settings,
-    options: BatchOptions,
-    timing: OutputTiming,
-    is_composed: bool,
-    stderr: &ConsoleWriter,
-) -> io::Result<Runner> {
-    let setup = Setup {
-        name: "map",
-        limits,
-        ledger,
-        // The end of each command of a front end may forbid the next start.
-        queued_max: if is_composed { 0 } else { QUEUED_MAX },
-        remembers: options.learns,
-        metrics: MetricsCollector::new(),
-        delay: options.delay,
-        starts_in_order: timing.is_live() || is_composed,
-        services: work.services().count(),
-    };
-    let runner = Runner::start(setup, |text| stderr.line(format!("tripod: {text}")))?;
-    if options.lends_terminal {
-        runner.environment().reaper.stop_with_children();
-    }
-    Ok(runner)
 }
 
 /// Whether a command with this `outcome` would have been rerun or completed if the run had not been stopped.

@@ -22,7 +22,6 @@ use crate::batch::output::ProgressMode;
 use crate::verbs::front_end::getopt::{GivenOptions, OptionError};
 use crate::verbs::front_end::{self, answer};
 use composer::Composer;
-use follower::Follower;
 use run_setup::Printing;
 use tally::JobEnd;
 
@@ -111,12 +110,13 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
     let printing = composer.setup.printing;
     launch.args.output.line_buffer = printing == Printing::ByLine;
     launch.args.output.keep_order = composer.setup.keeps_order && printing != Printing::ByLine;
-    let follower = (given.has("line-buffer") && printing == Printing::AtTheEnd).then(Follower::new);
+    let (is_tailed, mut tail) = (given.has("line-buffer") && printing == Printing::AtTheEnd, None);
     let tally = Arc::clone(&composer.setup.tally);
     let jobs = std::iter::from_fn(move || composer.next().transpose()).map(move |job| {
         let job = Arc::new(job?);
-        if let Some(follower) = &follower {
-            follower.add(&job);
+        if is_tailed {
+            // The thread ends early if standard output is closed.
+            let _ = tail.get_or_insert_with(follower::start).send(Arc::downgrade(&job));
         }
         let argument = front_end::argument(job.clone(), &job.values);
         let size_bytes = Some(job.fed_bytes).filter(|bytes| *bytes > 0).or(argument.size_bytes);

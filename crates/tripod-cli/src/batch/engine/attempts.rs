@@ -4,9 +4,9 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use tripod::SubmitError;
 use tripod_os::process::terminal::Terminal;
 use tripod_runner::command::Spec;
@@ -14,7 +14,7 @@ use tripod_runner::{NoResult, Runner};
 use tripod_text::printable::argument_label;
 
 use crate::batch::log::journal::Journal;
-use crate::batch::output::{Capture, Finished, OptionTemplates};
+use crate::batch::output::{Capture, Finished, OptionTemplates, results_dir};
 use crate::batch::tasks::{Job, TaskGraph, Work};
 
 /// The time between SIGTERM and SIGKILL for a service.
@@ -97,11 +97,7 @@ impl<'a> Attempts<'a> {
             Ok(end) => end,
             Err(error) => return Err(Box::new((job, error))),
         };
-        let end = async move {
-            let _alive = alive;
-            end.await
-        };
-        self.ends.push(self.follow(job, end, graph));
+        self.ends.push(self.follow(job, end.inspect(|_| drop(alive)), graph));
         Ok(())
     }
 
@@ -159,7 +155,8 @@ impl<'a> Attempts<'a> {
             }
             finished = journal.keep_output(job.attempt(), finished).await;
             if let Some(files) = files {
-                let written = tokio::task::spawn_blocking(move || files.write(finished)).await;
+                let write = move || results_dir::write(&files, job.number, finished);
+                let written = tokio::task::spawn_blocking(write).await;
                 finished = written.expect("writing does not panic, and the runtime ends after it");
             }
             let claim =

@@ -156,31 +156,19 @@ mod tests {
     use std::ffi::OsString;
     use std::num::NonZeroUsize;
 
-    use tripod::Priority;
     use tripod::scheduler::adaptive::{Learner, TaskProfile};
 
     use super::*;
     use crate::batch::input::Argument;
     use crate::batch::log::journal::JobHistory;
-    use crate::batch::tasks::{CommandOptions, Work};
-    use crate::batch::template::Values;
-    use crate::batch::template::{Shell, Syntax, Template};
-    use tripod_machine::estimates::Kind;
+    use crate::batch::tasks::Work;
+    use crate::batch::template::{Shell, Template, Values};
+
     fn backlog(order: Order, seconds: &[u64]) -> Backlog {
         let limits =
             Limits { jobs: NonZeroUsize::MIN, budget_bytes: 1 << 30, reservation_bytes: 1 << 20 };
-        let words = ["x".into()];
-        let (template, kind) =
-            (Template::parse(&words, &Syntax::default(), Shell::default()), Kind::of(&words));
-        let options = CommandOptions {
-            uses: tripod_machine::resources::Uses::default(),
-            priority: Priority::Normal,
-            timeout: None,
-            retries: 0,
-            memory_bytes: None,
-        };
-        let work =
-            Work::Map { template: template.unwrap(), kind: Some(kind), options: Box::new(options) };
+        let template = Template::of_lines(Shell::default());
+        let work = Work::Map { template, kind: None, options: Box::default() };
         let mut backlog = Backlog::new(order);
         for (number, seconds) in (1..).zip(seconds) {
             let argument = Argument::from(Values::from(OsString::from("x")));
@@ -229,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_run_again_goes_before_all_and_a_new_forecast_counts() {
+    fn a_rerun_goes_first_and_a_new_forecast_counts() {
         let mut backlog = backlog(Order::LongestFirst, &[1, 5, 3]);
         let again = backlog.take().unwrap();
         assert_eq!(again.number, 2);

@@ -2,17 +2,18 @@
 
 use std::str::FromStr;
 
+use crate::batch::Stop;
 use crate::batch::output::Summary;
 
 /// When to end a run, and how.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Halt {
-    /// Whether running commands are killed. Otherwise they finish.
-    pub(crate) kills: bool,
+    pub(crate) stop: Stop,
     pub(crate) what: What,
     pub(crate) limit: Limit,
 }
 
+/// The results that count towards the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum What {
     Failures,
@@ -33,7 +34,7 @@ const SHARE_FROM: u64 = 3;
 impl Halt {
     /// After the first failure, while running commands finish.
     pub(crate) const FIRST_FAILURE: Self =
-        Self { kills: false, what: What::Failures, limit: Limit::Commands(1) };
+        Self { stop: Stop::Starts, what: What::Failures, limit: Limit::Commands(1) };
 
     /// Whether the run ends now. `total` is the number of commands, as far as they are known.
     pub(crate) fn is_reached(&self, summary: &Summary, total: u64) -> bool {
@@ -54,11 +55,6 @@ impl Halt {
     /// Whether the next failure ends the run.
     pub(crate) fn is_one_failure_away(&self, summary: &Summary) -> bool {
         self.what == What::Failures && self.limit == Limit::Commands(summary.failed + 1)
-    }
-
-    /// Whether a run that this rule has ended counts as a success.
-    pub(crate) fn is_success(&self) -> bool {
-        self.what != What::Failures
     }
 }
 
@@ -84,9 +80,9 @@ impl FromStr for Halt {
         };
         let (when, why) = text.split_once(',').ok_or(InvalidHalt)?;
         let (what, limit) = why.split_once('=').ok_or(InvalidHalt)?;
-        let kills = match when {
-            "now" => true,
-            "soon" => false,
+        let stop = match when {
+            "now" => Stop::Running,
+            "soon" => Stop::Starts,
             _ => return Err(InvalidHalt),
         };
         let what = match what {
@@ -103,7 +99,7 @@ impl FromStr for Halt {
                 .map(Limit::Percent),
             None => limit.parse().ok().filter(|count| *count > 0).map(Limit::Commands),
         };
-        Ok(Self { kills, what, limit: limit.ok_or(InvalidHalt)? })
+        Ok(Self { stop, what, limit: limit.ok_or(InvalidHalt)? })
     }
 }
 
@@ -129,10 +125,8 @@ mod tests {
     #[test]
     fn anything_else_is_refused_with_examples() {
         for text in ["", "fail", "soon", "soon,fail", "soon,fail=0", "late,fail=1", "now,fail=x%"] {
-            assert!(
-                text.parse::<Halt>().unwrap_err().to_string().contains("soon,fail=3"),
-                "{text}"
-            );
+            let error = text.parse::<Halt>().unwrap_err();
+            assert!(error.to_string().contains("soon,fail=3"), "{text}");
         }
         assert_eq!("1".parse(), Ok(Halt::FIRST_FAILURE));
     }

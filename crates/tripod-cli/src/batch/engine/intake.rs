@@ -14,7 +14,7 @@ pub(super) struct Intake<'a> {
     /// `None` after the end of the input.
     batches: Option<ArgumentChannel>,
     /// The number of jobs so far.
-    count: u64,
+    pub(super) count: u64,
     journal: Journal,
     previous_run: PreviousRun,
     stderr: ConsoleWriter,
@@ -44,11 +44,6 @@ impl<'a> Intake<'a> {
             has_noted_blank_line: false,
             has_noted_words: is_quiet,
         }
-    }
-
-    /// The number of jobs so far.
-    pub(super) fn count(&self) -> u64 {
-        self.count
     }
 
     /// Whether more arguments may come.
@@ -81,8 +76,8 @@ impl<'a> Intake<'a> {
         self.count += 1;
         self.remark_on(argument);
         let (number, text, work) = (self.count, &argument.values.text(), self.work);
-        let composed = argument.composed.as_ref().map(|composed| composed.text().to_owned());
-        let command = composed.unwrap_or_else(|| work.display(&argument.values, number));
+        let command = work.command_text(argument.composed.as_deref(), &argument.values, number);
+        let old_command = work.task(number).and_then(|task| task.script_with_values.as_deref());
         let variables = work.variables(number);
         let describe = |entry| {
             let mut queued = Queued::new(entry, text, &command);
@@ -95,7 +90,7 @@ impl<'a> Intake<'a> {
         self.previous_run
             .take(text, &command, variables)
             // Logs of version 0.1.0 contain the values of variables in the command.
-            .or_else(|| self.previous_run.take(text, work.display_with_values(number)?, &[]))
+            .or_else(|| self.previous_run.take(text, old_command?, &[]))
             .unwrap_or_else(|| self.journal.queue(describe))
     }
 

@@ -9,13 +9,13 @@ use tripod_machine::ledger;
 use tripod_runner::Limits;
 
 use super::halt::Halt;
+use crate::batch::Stop;
 use crate::batch::input::Source;
 use crate::batch::log::journal::RunLogDir;
 use crate::batch::output::joblog::Joblog;
-use crate::batch::output::{Halting, Hosts, OptionTemplates, ProgressMode};
+use crate::batch::output::{Hosts, OptionTemplates, ProgressMode};
 
 /// How to run a batch.
-#[derive(Debug)]
 pub(crate) struct BatchPlan {
     pub(crate) source: Source,
     pub(crate) limits: Limits,
@@ -92,7 +92,7 @@ pub(crate) struct Advice {
 /// The rules of a front end for a whole run.
 pub(crate) trait FrontEnd: Debug + Send + Sync {
     /// What the first `signal` does to the run. A second signal always stops the commands.
-    fn halting_for(&self, signal: i32) -> Halting;
+    fn stop_for(&self, signal: i32) -> Stop;
 
     /// The number of all commands, if it is known before they are read.
     fn total(&self) -> Option<u64> {

@@ -12,18 +12,22 @@ use super::StartError;
 use super::plan::{OutputTiming, Reporting};
 use crate::batch::output::joblog::JoblogWriter;
 use crate::batch::output::{
-    Capture, CommandReport, ConsoleWriter, Finished, JobResult, LiveOutput, LiveWriter, Omission,
-    OmissionCause, PrintStyle, Printer, ResultQueue, Summary,
+    Capture, CommandReport, ConsoleWriter, Finished, JobResult, LiveOutput, Omission,
+    OmissionCause, PrintStyle, Printer, ReorderBuffer, Summary,
 };
 use crate::batch::tasks::{Job, Work};
+
+/// The maximum number of failures that the summary repeats.
+const FAILURES_LISTED_MAX: usize = 20;
 
 pub(super) struct Reporter<'a> {
     work: &'a Work,
     options: &'a Reporting,
-    pub(super) results: ResultQueue,
-    /// Prints output while its command runs, if that is wanted.
-    live: Option<LiveWriter>,
+    pub(super) pending: ReorderBuffer,
+    pub(super) printer: Printer,
     pub(super) joblog: Option<JoblogWriter>,
+    /// A line for each of the first failures.
+    failures: Vec<String>,
     memory: MemoryManager,
     budget_bytes: u64,
 }
@@ -42,63 +46,55 @@ impl<'a> Reporter<'a> {
             verbose: options.is_verbose,
             quiet: options.is_quiet,
             hides_output: options.templates.results.is_some(),
-            stderr: stderr.clone(),
+            console: stderr.clone(),
         })?;
-        let timing = options.timing;
-        let live = timing.is_live().then(|| printer.live(timing == OutputTiming::ByLine));
         let joblog = options.joblog.as_ref().map(|joblog| {
             let started = JoblogWriter::start(joblog, options.is_resumed, stderr.clone());
             started.map_err(|error| StartError::Joblog { name: joblog.name(), error })
         });
-        let is_in_order = timing == OutputTiming::InOrder;
+        let keeps_order = options.timing == OutputTiming::InOrder;
         Ok(Self {
             work,
             options,
-            results: ResultQueue::new(printer, is_in_order, work.services().collect(), limits),
-            live,
+            pending: ReorderBuffer::new(
+                keeps_order,
+                work.services().collect(),
+                limits.budget_bytes,
+            ),
+            printer,
+            failures: Vec::new(),
             joblog: joblog.transpose()?,
             memory,
             budget_bytes: limits.budget_bytes,
         })
     }
 
-    /// The number of results that are not yet written.
-    pub(super) fn unwritten(&self) -> usize {
-        self.results.printer.backlog()
-    }
-
-    /// Waits until another result is written, or until live output could not be written. Cancel-safe.
-    pub(super) async fn written(&mut self) -> io::Result<()> {
-        self.results.printer.written().await
-    }
-
-    pub(super) fn finish(&self, summary: &Summary) -> io::Result<()> {
-        self.results.printer.finish(summary)
-    }
-
-    /// Whether [`written`](Self::written) may complete.
+    /// Whether [`Printer::written`] may complete.
     pub(super) fn is_printing(&self) -> bool {
-        self.unwritten() > 0 || self.live.is_some()
+        self.printer.backlog() > 0 || self.options.timing.is_live()
     }
 
     /// Whether the output of `job` is printed live, by the rules of its front end.
     pub(super) fn is_passed_through(&self, job: &Job) -> bool {
-        job.composed.is_some() && self.live.is_some()
+        job.composed.is_some() && self.options.timing.is_live()
     }
 
     /// An empty capture for the next attempt of `job`.
     pub(super) fn capture(&self, job: &Job) -> Capture {
-        let capture = Capture::new(self.memory.clone());
-        let Some(writer) = self.live.clone() else { return capture };
-        let Some(composed) = &job.composed else {
-            let tag = self.options.templates.tag(&job.values, job.number);
-            return capture
-                .printed_by(LiveOutput::new(writer.under(self.heading(job.number)), tag));
+        let mut capture = Capture::new(self.memory.clone());
+        if !self.options.timing.is_live() {
+            return capture;
+        }
+        let (tag, first_line) = match &job.composed {
+            Some(composed) => composed.live_texts(),
+            None => (self.options.templates.tag(&job.values, job.number), Vec::new()),
         };
-        let (tag, first_line) = composed.live_texts();
-        let capture = capture.printed_by(LiveOutput::new(writer, tag));
-        let mut capture =
-            if self.options.keeps_live_output { capture } else { capture.passed_on() };
+        let by_line = self.options.timing == OutputTiming::ByLine;
+        let heading = self.heading(job.number);
+        capture.live = Some(LiveOutput::new(self.printer.queue(), by_line, heading, tag));
+        if job.composed.is_some() && !self.options.keeps_live_output {
+            capture.discarded_bytes = Some([0; 2]);
+        }
         // The line is printed even if it cannot be kept.
         let _ = capture.append(Stream::Out, &first_line);
         capture
@@ -106,10 +102,8 @@ impl<'a> Reporter<'a> {
 
     /// The result of a job that has failed before its command could start.
     pub(super) fn failure(&self, reason: String) -> Finished {
-        Finished::without_a_run(
-            Capture::new(self.memory.clone()),
-            Outcome::Error(CommandError::Given(reason)),
-        )
+        let outcome = Outcome::Error(CommandError::Given(reason));
+        Finished::without_a_run(Capture::new(self.memory.clone()), outcome)
     }
 
     /// The name above the output of a task, unless each line has a tag.
@@ -125,10 +119,7 @@ impl<'a> Reporter<'a> {
             heading: self.heading(job.number),
             is_failure_allowed: has_failed && self.work.traits(job.number).may_fail,
             number: job.number,
-            command: match &job.composed {
-                Some(composed) => composed.text().to_owned(),
-                None => self.work.display(&job.values, job.number),
-            },
+            command: self.work.command_text(job.composed.as_deref(), &job.values, job.number),
             composed: job.composed,
             is_named: self.work.has_names(),
             values: job.values,
@@ -139,13 +130,40 @@ impl<'a> Reporter<'a> {
         }
     }
 
+    /// Prints a result when it is its turn, and buffers it until then.
+    ///
+    /// # Errors
+    /// If its output needs a file that cannot be created. The result is still buffered.
+    pub(super) fn show(&mut self, result: JobResult) -> io::Result<()> {
+        if let JobResult::Command(report) = &result
+            && !report.is_success()
+            && self.failures.len() < FAILURES_LISTED_MAX
+        {
+            self.failures.push(report.failure_line());
+        }
+        if !self.pending.orders(result.number()) {
+            self.printer.print(result);
+            return Ok(());
+        }
+        let buffered = self.pending.add(result);
+        while let Some(result) = self.pending.take_next() {
+            self.printer.print(result);
+        }
+        buffered
+    }
+
+    /// Prints the buffered results, although earlier ones are missing.
+    pub(super) fn show_rest(&mut self) {
+        self.pending.take_rest().for_each(|result| self.printer.print(result));
+    }
+
     /// Reports a task that has no result. Commands without a name are only counted.
     pub(super) fn show_omission(&mut self, number: u64, cause: OmissionCause) -> io::Result<()> {
         let name_of = |number| self.work.task(number).map(|task| task.name.clone());
         let Some(name) = name_of(number) else { return Ok(()) };
         let failed_dependency =
             if let OmissionCause::Failed(number) = cause { name_of(number) } else { None };
-        self.results.show(JobResult::Omitted(Omission { number, name, cause, failed_dependency }))
+        self.show(JobResult::Omitted(Omission { number, name, cause, failed_dependency }))
     }
 
     /// The summary for people, with the failures and any advice; `None` if it is not wanted. The run had `count`
@@ -154,13 +172,18 @@ impl<'a> Reporter<'a> {
         if self.options.is_json || self.options.is_quiet {
             return None;
         }
-        let (text, advice) = (self.results.conclusion(summary), &self.options.advice);
-        Some(match (&advice.if_failed, &advice.if_empty) {
-            (Some(advice), _) if summary.failed > 0 => format!("{text}\ntripod: {advice}"),
+        let mut lines = vec![format!("tripod: {summary}")];
+        lines.extend(self.failures.iter().map(|failure| format!("  {failure}")));
+        if let more @ 1.. = summary.failed - self.failures.len() as u64 {
+            lines.push(format!("  and {more} more"));
+        }
+        lines.extend(match (&self.options.advice.if_failed, &self.options.advice.if_empty) {
+            (Some(advice), _) if summary.failed > 0 => Some(format!("tripod: {advice}")),
             (_, Some(advice)) if count == 0 => {
-                format!("{text}\ntripod: there were no arguments; {advice}")
+                Some(format!("tripod: there were no arguments; {advice}"))
             }
-            _ => text,
-        })
+            _ => None,
+        });
+        Some(lines.join("\n"))
     }
 }

@@ -23,15 +23,6 @@ pub(super) struct Statistics {
     largest_peak_bytes: u64,
 }
 
-/// How much work a run has.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct RunExtent {
-    /// The number of commands, as far as they are known.
-    pub(super) total: u64,
-    pub(super) is_total_final: bool,
-    pub(super) eta: Option<Eta>,
-}
-
 impl Statistics {
     pub(super) fn new(limits: Limits) -> Self {
         Self {
@@ -67,13 +58,8 @@ impl Statistics {
         rest.eta(busy.as_secs_f64() / self.started.elapsed().as_secs_f64())
     }
 
-    /// What the progress display shows. Commands that have names are shown without their numbers.
-    pub(super) fn progress(
-        &self,
-        runner: &Runner,
-        extent: RunExtent,
-        has_names: bool,
-    ) -> ProgressSnapshot {
+    /// The state of the run, except for its total and its ETA. Commands that have names are shown without their numbers.
+    pub(super) fn progress(&self, runner: &Runner, has_names: bool) -> ProgressSnapshot {
         let now = Instant::now();
         let running = runner.monitor().running().into_iter().map(|command| RunningLine {
             number: (!has_names).then_some(command.number),
@@ -82,36 +68,14 @@ impl Statistics {
             used_bytes: command.used_bytes,
         });
         ProgressSnapshot {
-            total: extent.total,
-            is_total_final: extent.is_total_final,
             done: self.counts.commands + self.counts.skipped,
             failed: self.counts.failed,
             elapsed: self.started.elapsed(),
-            eta: extent.eta,
             memory_used_bytes: runner.monitor().totals().used_bytes,
             memory_budget_bytes: self.limits.budget_bytes,
             shortage: runner.throttle().shortage(),
             running: running.collect(),
-        }
-    }
-
-    /// What the dashboard shows, except for the failures, which it keeps itself.
-    pub(super) fn dashboard(
-        &self,
-        runner: &Runner,
-        extent: RunExtent,
-        has_backlog: bool,
-    ) -> tripod_api::Run {
-        tripod_api::Run {
-            total: extent.total,
-            is_total_final: extent.is_total_final,
-            done: self.counts.commands + self.counts.skipped,
-            failed: self.counts.failed,
-            elapsed_ms: whole_ms(self.started.elapsed()),
-            workload: runner.workload(extent.eta, has_backlog),
-            failures: Vec::new(),
-            has_texts: true,
-            exit_code: None,
+            ..ProgressSnapshot::default()
         }
     }
 

@@ -8,38 +8,19 @@ use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::supervisor;
 use tripod_os::signal::{self, SIGHUP, SIGINT, SIGKILL, SIGPIPE};
 
-use super::halt::Halt;
+use super::halt::{Halt, What};
 use super::plan::FrontEnd;
-use crate::batch::EXIT_FAILED;
-use crate::batch::output::{ConsoleWriter, Halting, Summary};
-
-/// How much of a run is stopped. A stop can only become stronger.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stop {
-    /// Nothing new is started, except for the tasks that always run.
-    Starts,
-    /// Running commands are killed as well.
-    Running,
-    /// All commands are killed, and the tasks that always run do not start.
-    Everything,
-}
-
-impl From<Halting> for Stop {
-    fn from(halting: Halting) -> Self {
-        match halting {
-            Halting::Soon => Self::Starts,
-            Halting::Now => Self::Running,
-        }
-    }
-}
+use crate::batch::output::{ConsoleWriter, Summary};
+use crate::batch::{EXIT_FAILED, Stop};
 
 #[derive(Debug, Default)]
 pub(super) struct Stopping {
     front_end: Option<Arc<dyn FrontEnd>>,
     halt: Option<Halt>,
     /// The results that count for `--halt`. Those of a resumed run do not.
-    counted: Summary,
-    level: Option<Stop>,
+    pub(super) counted: Summary,
+    /// `None` while the run goes on as planned.
+    pub(super) level: Option<Stop>,
     /// Whether `--halt` has ended the run because enough commands succeeded.
     pub(super) has_enough_successes: bool,
     /// Whether a signal has asked the run to end.
@@ -59,18 +40,6 @@ impl Stopping {
         Self { front_end, halt, ..Self::default() }
     }
 
-    /// `None` while the run goes on as planned.
-    pub(super) fn level(&self) -> Option<Stop> {
-        self.level
-    }
-
-    /// Raises the level to `stop`. Returns false if it was that high already.
-    pub(super) fn raise(&mut self, stop: Stop) -> bool {
-        let is_higher = self.level < Some(stop);
-        self.level = self.level.max(Some(stop));
-        is_higher
-    }
-
     /// Whether commands may start. Those of the finale do so even after most stops.
     pub(super) fn may_start(&self, is_in_finale: bool) -> bool {
         match self.level {
@@ -78,11 +47,6 @@ impl Stopping {
             Some(Stop::Starts | Stop::Running) => is_in_finale,
             Some(Stop::Everything) => false,
         }
-    }
-
-    /// Counts a final result for `--halt`.
-    pub(super) fn count(&mut self, is_success: bool) {
-        self.counted.count(is_success);
     }
 
     /// Whether the next failure will end the run.
@@ -95,8 +59,8 @@ impl Stopping {
         let halt = self
             .halt
             .filter(|halt| self.level.is_none() && halt.is_reached(&self.counted, total))?;
-        self.has_enough_successes = halt.is_success();
-        Some(if halt.kills { Stop::Running } else { Stop::Starts })
+        self.has_enough_successes = halt.what != What::Failures;
+        Some(halt.stop)
     }
 
     /// The stop that `signal` asks for; `None` stands for the death of the supervisor. `running` counts the commands
@@ -113,13 +77,13 @@ impl Stopping {
         }
         match (signal, &self.front_end) {
             (Some(signal), Some(front_end)) if is_first => {
-                let halting = front_end.halting_for(signal);
-                if signal == SIGHUP && halting == Halting::Soon {
+                let stop = front_end.stop_for(signal);
+                if signal == SIGHUP && stop == Stop::Starts {
                     stderr.line(
                         "tripod: SIGHUP: no more commands start; SIGTERM stops the running ones",
                     );
                 }
-                halting.into()
+                stop
             }
             (Some(SIGINT), None) if is_first => {
                 stderr.line(match running() {

@@ -29,16 +29,16 @@ pub(crate) type Finished = command::Finished<Capture>;
 #[derive(Debug)]
 pub(crate) struct Capture {
     memory: MemoryManager,
-    out: CapturedStream,
-    err: CapturedStream,
+    /// Standard output and standard error.
+    streams: [CapturedStream; 2],
     /// Whether the run log already has this output.
     pub(crate) is_logged: bool,
     /// Prints the output while the command runs.
-    live: Option<LiveOutput>,
+    pub(crate) live: Option<LiveOutput>,
     /// The length of each stream so far, if the output is only printed and not kept.
-    passed_bytes: Option<[u64; 2]>,
+    pub(crate) discarded_bytes: Option<[u64; 2]>,
     /// Keeps further commands from starting if this one ends badly.
-    gate_closer: Option<GateCloser>,
+    pub(crate) gate_closer: Option<GateCloser>,
     /// Waits for the text that says that a service is ready.
     pub(crate) text_watch: Option<Box<TextWatch>>,
 }
@@ -53,14 +53,12 @@ pub(crate) struct GateCloser {
 
 impl Capture {
     pub(crate) fn new(memory: MemoryManager) -> Self {
-        let (out, err) = (CapturedStream::default(), CapturedStream::default());
         Self {
             memory,
-            out,
-            err,
+            streams: Default::default(),
             is_logged: false,
             live: None,
-            passed_bytes: None,
+            discarded_bytes: None,
             gate_closer: None,
             text_watch: None,
         }
@@ -68,23 +66,13 @@ impl Capture {
 
     /// Output of an earlier run, in its log.
     pub(crate) fn of_log(memory: MemoryManager, sections: [Option<Section>; 2]) -> Self {
-        let [out, err] = sections.map(|past| CapturedStream { past, ..CapturedStream::default() });
-        Self { is_logged: true, out, err, ..Self::new(memory) }
-    }
-
-    /// Also prints the output while the command runs.
-    pub(crate) fn printed_by(self, live: LiveOutput) -> Self {
-        Self { live: Some(live), ..self }
-    }
-
-    /// Keeps none of the output. Use this only together with [`printed_by`](Self::printed_by).
-    pub(crate) fn passed_on(self) -> Self {
-        Self { passed_bytes: Some([0; 2]), ..self }
+        let streams = sections.map(|past| CapturedStream { past, ..CapturedStream::default() });
+        Self { is_logged: true, streams, ..Self::new(memory) }
     }
 
     /// Takes the `files` to which the command has written its two streams.
     pub(crate) fn adopt(&mut self, files: [&File; 2]) -> io::Result<()> {
-        for (stored, file) in [&mut self.out, &mut self.err].into_iter().zip(files) {
+        for (stored, file) in self.streams.iter_mut().zip(files) {
             // Only a limited number of results may wait in files, so short output moves to memory.
             match usize::try_from(file.metadata()?.len()) {
                 Ok(len @ ..=BUFFER_BYTES) => {
@@ -100,44 +88,33 @@ impl Capture {
 
     /// The length of a stream, even if its bytes were not kept.
     pub(crate) fn written_bytes(&self, stream: Stream) -> u64 {
-        self.passed_bytes.map_or_else(|| self.stream(stream).len(), |bytes| bytes[stream as usize])
-    }
-
-    pub(crate) fn with_gate_closer(self, gate_closer: Option<GateCloser>) -> Self {
-        Self { gate_closer, ..self }
-    }
-
-    /// Whether the output was printed while the command ran.
-    pub(crate) fn is_printed(&self) -> bool {
-        self.live.is_some()
+        self.discarded_bytes
+            .map_or_else(|| self.stream(stream).len(), |bytes| bytes[stream as usize])
     }
 
     /// Whether nothing was written.
     pub(crate) fn is_empty(&self) -> bool {
-        self.out.is_empty() && self.err.is_empty()
+        self.streams.iter().all(CapturedStream::is_empty)
     }
 
     /// Moves the output from memory to temporary files.
     pub(crate) fn spill(&mut self) -> io::Result<()> {
-        self.out.spill()?;
-        self.err.spill()
+        let mut in_memory = self.streams.iter_mut().filter(|stream| !stream.buffers.is_empty());
+        in_memory.try_for_each(CapturedStream::move_to_file)
     }
 
     /// Whether some of the output is in a temporary file.
     pub(crate) fn is_in_files(&self) -> bool {
-        self.out.file.is_some() || self.err.file.is_some()
+        self.streams.iter().any(|stream| stream.file.is_some())
     }
 
     /// The bytes of pooled buffers in use.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.out.memory_bytes() + self.err.memory_bytes()
+        self.streams.iter().flat_map(|stream| &stream.buffers).map(Buffer::capacity).sum()
     }
 
     pub(crate) fn stream(&self, stream: Stream) -> &CapturedStream {
-        match stream {
-            Stream::Out => &self.out,
-            Stream::Err => &self.err,
-        }
+        &self.streams[stream as usize]
     }
 }
 
@@ -148,21 +125,17 @@ impl Output for Capture {
         if self.memory_bytes() + bytes.len() > MEMORY_BYTES_MAX {
             self.spill()?;
         }
-        let stored = match stream {
-            Stream::Out => &mut self.out,
-            Stream::Err => &mut self.err,
-        };
         if let Some(live) = &mut self.live {
             live.write(stream, bytes);
         }
         if let Some(text_watch) = &mut self.text_watch {
             text_watch.read(stream, bytes);
         }
-        if let Some(passed_bytes) = &mut self.passed_bytes {
-            passed_bytes[stream as usize] += bytes.len() as u64;
+        if let Some(discarded_bytes) = &mut self.discarded_bytes {
+            discarded_bytes[stream as usize] += bytes.len() as u64;
             return Ok(());
         }
-        stored.append(&self.memory, bytes)
+        self.streams[stream as usize].append(&self.memory, bytes)
     }
 
     async fn ready(&mut self) {
@@ -220,28 +193,16 @@ impl CapturedStream {
         self.chunks().try_for_each(|chunk| copy.write_all(chunk))
     }
 
-    fn memory_bytes(&self) -> usize {
-        self.buffers.iter().map(Buffer::capacity).sum()
-    }
-
     fn append(&mut self, memory: &MemoryManager, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             if let Some(file) = &mut self.file {
                 return file.write_all(bytes);
             }
-            let room = self.buffers.last().map_or(0, |buffer| buffer.len() - self.last_len);
-            if room == 0 && !self.add_buffer(memory) {
-                self.spill()?;
-                if self.file.is_none() {
-                    self.file = Some(tempfile::tempfile()?);
-                }
-                continue;
+            if let Some(buffer) = self.buffers.last_mut().filter(|it| self.last_len < it.len()) {
+                self.last_len += bytes.read(&mut buffer[self.last_len..])?;
+            } else if !self.add_buffer(memory) {
+                self.move_to_file()?;
             }
-            let buffer = self.buffers.last_mut().expect("there is room in it");
-            let len = bytes.len().min(buffer.len() - self.last_len);
-            buffer[self.last_len..self.last_len + len].copy_from_slice(&bytes[..len]);
-            self.last_len += len;
-            bytes = &bytes[len..];
         }
         Ok(())
     }
@@ -255,16 +216,11 @@ impl CapturedStream {
         true
     }
 
-    /// Moves the output to a file, unless there is none.
-    fn spill(&mut self) -> io::Result<()> {
-        if !self.buffers.is_empty() {
-            let mut file = tempfile::tempfile()?;
-            for chunk in self.chunks() {
-                file.write_all(chunk)?;
-            }
-            self.file = Some(file);
-            self.buffers.clear();
-        }
+    fn move_to_file(&mut self) -> io::Result<()> {
+        let mut file = tempfile::tempfile()?;
+        self.chunks().try_for_each(|chunk| file.write_all(chunk))?;
+        self.file = Some(file);
+        self.buffers.clear();
         Ok(())
     }
 
@@ -340,8 +296,7 @@ mod tests {
 
     fn contents(capture: &Capture, stream: Stream) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let mut take = |chunk: &[u8]| bytes.write_all(chunk);
-        capture.stream(stream).for_each_chunk(&mut take).unwrap();
+        capture.stream(stream).write_to(None, &mut bytes).unwrap();
         bytes
     }
 

@@ -11,15 +11,7 @@ use tripod_runner::command::{Outcome, Program, Starter};
 use super::capture::Finished;
 use super::console_writer::ConsoleWriter;
 use super::live::Tag;
-
-/// How a run ends early.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Halting {
-    /// Running commands finish.
-    Soon,
-    /// Running commands are stopped.
-    Now,
-}
+use crate::batch::Stop;
 
 /// A command of a front end. The engine calls the methods in the order in which they stand here.
 pub(crate) trait Composed: Starter {
@@ -28,7 +20,7 @@ pub(crate) trait Composed: Starter {
 
     fn program(&self) -> Program;
 
-    /// How often to run it again after a failure.
+    /// How often to retry the command after a failure.
     fn retries(&self) -> u32 {
         0
     }
@@ -42,7 +34,7 @@ pub(crate) trait Composed: Starter {
     fn collect(&self, _finished: &mut Finished) {}
 
     /// Counts the final result, and returns whether it ends the run.
-    fn concluded(&self, outcome: &Outcome) -> Option<Halting>;
+    fn concluded(&self, outcome: &Outcome) -> Option<Stop>;
 
     /// Prints the final result, on a thread that may block. `budget_bytes` is needed to explain a kill for memory.
     ///

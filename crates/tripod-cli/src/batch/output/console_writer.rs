@@ -9,17 +9,18 @@ use std::sync::mpsc;
 
 use indicatif::MultiProgress;
 use tokio::sync::oneshot;
+use tripod_runner::command::Stream;
 use tripod_text::printable::one_line;
 
 /// A handle to both streams. Clones share the thread.
 #[derive(Debug, Clone)]
 pub(crate) struct ConsoleWriter {
-    queue: mpsc::Sender<QueuedLine>,
+    queue: mpsc::Sender<Request>,
     screen: Screen,
 }
 
 #[derive(Debug)]
-enum QueuedLine {
+enum Request {
     Line(String),
     /// Dropped when all earlier lines are written.
     Flush(oneshot::Sender<()>),
@@ -42,8 +43,8 @@ impl ConsoleWriter {
         std::thread::Builder::new().name("notes".to_owned()).spawn(move || {
             for note in notes {
                 match note {
-                    QueuedLine::Line(text) => writer.write_line(&text),
-                    QueuedLine::Flush(done) => drop(done),
+                    Request::Line(text) => writer.write_line(&text),
+                    Request::Flush(done) => drop(done),
                 }
             }
         })?;
@@ -58,13 +59,13 @@ impl ConsoleWriter {
     /// Queues text that may have several lines or colours; untrusted parts must be escaped already. Never blocks.
     pub(crate) fn printable(&self, text: String) {
         // The thread ends when all senders are dropped.
-        let _ = self.queue.send(QueuedLine::Line(text));
+        let _ = self.queue.send(Request::Line(text));
     }
 
     /// Waits until all earlier lines are written.
     pub(crate) async fn flush(&self) {
         let (done, flushed) = oneshot::channel();
-        let _ = self.queue.send(QueuedLine::Flush(done));
+        let _ = self.queue.send(Request::Flush(done));
         let _ = flushed.await;
     }
 
@@ -73,22 +74,20 @@ impl ConsoleWriter {
         self.screen.write_line(text);
     }
 
-    /// Writes to standard error; may block.
-    pub(crate) fn write(&self, write: impl FnOnce(&mut LineTracker<'_>) -> io::Result<()>) {
-        let write =
-            || LineTracker::new(&mut io::stderr().lock()).finish(self.screen.has_bar(), write);
-        // There is no way to report the error.
-        let _ = self.screen.with_bar_hidden(true, write);
-    }
-
-    /// Writes to standard output; may block.
-    pub(crate) fn write_output(
+    /// Writes the output of a command; may block.
+    ///
+    /// # Errors
+    /// Only for standard output. There is no way to report an error of standard error.
+    pub(crate) fn write(
         &self,
+        stream: Stream,
         write: impl FnOnce(&mut LineTracker<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let ends_line = self.screen.has_bar() && self.screen.shows_output;
-        let write = || LineTracker::new(&mut io::stdout().lock()).finish(ends_line, write);
-        self.screen.with_bar_hidden(false, write)
+        let ends_line = self.screen.bar_on(stream).is_some();
+        self.screen.with_bar_hidden(stream, || match stream {
+            Stream::Out => LineTracker::run(&mut io::stdout().lock(), ends_line, write),
+            Stream::Err => LineTracker::run(&mut io::stderr().lock(), ends_line, write).or(Ok(())),
+        })
     }
 }
 
@@ -99,22 +98,19 @@ pub(crate) struct LineTracker<'a> {
 }
 
 impl<'a> LineTracker<'a> {
-    fn new(stream: &'a mut dyn Write) -> Self {
-        Self { stream, is_in_line: false }
-    }
-
-    /// Runs `write` and flushes. With `ends_line`, an unfinished last line gets a line feed, because the bar would
-    /// overwrite it.
-    fn finish(
-        mut self,
+    /// Runs `write` on `stream`, and flushes. With `ends_line`, an unfinished last line gets a line feed, because the
+    /// bar would overwrite it.
+    fn run(
+        stream: &'a mut dyn Write,
         ends_line: bool,
         write: impl FnOnce(&mut Self) -> io::Result<()>,
     ) -> io::Result<()> {
-        write(&mut self)?;
-        if ends_line && self.is_in_line {
-            self.stream.write_all(b"\n")?;
+        let mut tracker = Self { stream, is_in_line: false };
+        write(&mut tracker)?;
+        if ends_line && tracker.is_in_line {
+            tracker.write_all(b"\n")?;
         }
-        self.stream.flush()
+        tracker.flush()
     }
 }
 
@@ -133,21 +129,19 @@ impl Write for LineTracker<'_> {
 }
 
 impl Screen {
-    fn has_bar(&self) -> bool {
-        self.bar.is_some()
+    /// The bar, if `stream` goes to its terminal. A pipe can block for long, and must not delay the bar.
+    fn bar_on(&self, stream: Stream) -> Option<&MultiProgress> {
+        self.bar.as_ref().filter(|_| stream == Stream::Err || self.shows_output)
     }
 
     fn write_line(&self, text: &str) {
-        let _ = self.with_bar_hidden(true, || writeln!(io::stderr().lock(), "{text}"));
+        let _ = self.with_bar_hidden(Stream::Err, || writeln!(io::stderr().lock(), "{text}"));
     }
 
-    /// Runs `write`, and hides the bar if `write` uses the same terminal.
-    ///
-    /// If standard output is a pipe, it can block for long, and must not delay the bar.
-    fn with_bar_hidden<T>(&self, to_stderr: bool, write: impl FnOnce() -> T) -> T {
-        match &self.bar {
-            Some(bar) if to_stderr || self.shows_output => bar.suspend(write),
-            _ => write(),
+    fn with_bar_hidden<T>(&self, stream: Stream, write: impl FnOnce() -> T) -> T {
+        match self.bar_on(stream) {
+            Some(bar) => bar.suspend(write),
+            None => write(),
         }
     }
 }
@@ -162,8 +156,7 @@ mod tests {
             [("a", true, "a\n"), ("a\n", true, "a\n"), ("", true, ""), ("a", false, "a")]
         {
             let mut written = Vec::new();
-            let output = LineTracker::new(&mut written);
-            output.finish(ends_line, |to| to.write_all(text.as_bytes())).unwrap();
+            LineTracker::run(&mut written, ends_line, |to| to.write_all(text.as_bytes())).unwrap();
             assert_eq!(written, expected.as_bytes());
         }
     }

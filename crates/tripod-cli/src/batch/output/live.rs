@@ -47,98 +47,86 @@ impl Tag {
     }
 }
 
-/// Sends live output to the printer's thread.
+/// The way to the printer's thread.
 #[derive(Debug, Clone)]
-pub(crate) struct LiveWriter {
-    messages: mpsc::Sender<PrinterMessage>,
-    unwritten: Arc<Unwritten>,
-    /// Whether only complete lines are printed.
-    by_line: bool,
-    /// The name above the output.
-    heading: Option<Arc<str>>,
+pub(crate) struct PrintQueue {
+    pub(super) messages: mpsc::Sender<PrinterMessage>,
+    pub(super) unwritten: Arc<Unwritten>,
 }
 
-/// Text that was handed to the thread and not yet written.
+/// Counts the live output that the printer's thread has not yet written, for backpressure.
 #[derive(Debug, Default)]
-pub(crate) struct Unwritten {
+pub(super) struct Unwritten {
     bytes: AtomicUsize,
     less: Notify,
 }
 
 impl Unwritten {
-    pub(crate) fn wrote(&self, bytes: usize) {
+    pub(super) fn wrote(&self, bytes: usize) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.less.notify_waiters();
     }
 }
 
-impl LiveWriter {
-    pub(crate) fn new(
-        messages: mpsc::Sender<PrinterMessage>,
-        unwritten: Arc<Unwritten>,
-        by_line: bool,
-    ) -> Self {
-        Self { messages, unwritten, by_line, heading: None }
-    }
-
-    pub(crate) fn under(self, heading: Option<Arc<str>>) -> Self {
-        Self { heading, ..self }
-    }
-
-    fn print(&self, stream: Stream, text: Vec<u8>) {
-        if !text.is_empty() {
-            self.unwritten.bytes.fetch_add(text.len(), Ordering::Relaxed);
-            // The thread ends only after the run.
-            let _ = self.messages.send(PrinterMessage::Text(stream, text, self.heading.clone()));
-        }
-    }
-}
-
-/// The live output of one command, with its unfinished lines.
+/// The live output of one command.
 #[derive(Debug)]
 pub(crate) struct LiveOutput {
-    writer: LiveWriter,
-    /// For standard output, then for standard error.
-    streams: [PendingLine; 2],
-}
-
-#[derive(Debug, Default)]
-struct PendingLine {
-    tag: Option<Tag>,
-    /// The beginning of a line that has not ended.
-    unfinished: Vec<u8>,
+    queue: PrintQueue,
+    /// Whether only complete lines are printed.
+    by_line: bool,
+    /// The name above the output.
+    heading: Option<Arc<str>>,
+    /// For each stream, its tag and the beginning of a line that has not ended.
+    tags: [Option<Tag>; 2],
+    unfinished: [Vec<u8>; 2],
 }
 
 impl LiveOutput {
-    pub(crate) fn new(writer: LiveWriter, tag: Option<Tag>) -> Self {
-        let lines = || PendingLine { tag: tag.clone(), unfinished: Vec::new() };
-        Self { writer, streams: [lines(), lines()] }
+    pub(crate) fn new(
+        queue: PrintQueue,
+        by_line: bool,
+        heading: Option<Arc<str>>,
+        tag: Option<Tag>,
+    ) -> Self {
+        Self { queue, by_line, heading, tags: [tag.clone(), tag], unfinished: Default::default() }
     }
 
     pub(crate) fn write(&mut self, stream: Stream, bytes: &[u8]) {
-        let lines = &mut self.streams[stream as usize];
+        let unfinished = &mut self.unfinished[stream as usize];
         let end = match bytes.iter().rposition(|byte| *byte == b'\n') {
-            _ if !self.writer.by_line => bytes.len(),
-            _ if lines.unfinished.len() > LINE_BYTES_MAX => bytes.len(),
+            _ if !self.by_line || unfinished.len() > LINE_BYTES_MAX => bytes.len(),
             newline => newline.map_or(0, |newline| newline + 1),
         };
-        lines.unfinished.extend_from_slice(&bytes[..end]);
+        unfinished.extend_from_slice(&bytes[..end]);
         if end > 0 {
-            self.writer.print(stream, lines.take());
+            self.flush(stream);
         }
-        self.streams[stream as usize].unfinished.extend_from_slice(&bytes[end..]);
+        self.unfinished[stream as usize].extend_from_slice(&bytes[end..]);
     }
 
     /// Prints what is left when the command has ended.
     pub(crate) fn finish(&mut self) {
-        for (lines, stream) in self.streams.iter_mut().zip([Stream::Out, Stream::Err]) {
-            self.writer.print(stream, lines.take());
+        self.flush(Stream::Out);
+        self.flush(Stream::Err);
+    }
+
+    fn flush(&mut self, stream: Stream) {
+        let mut text = std::mem::take(&mut self.unfinished[stream as usize]);
+        if let Some(tag) = &mut self.tags[stream as usize] {
+            // Writing to memory cannot fail.
+            let _ = tag.write(&std::mem::take(&mut text), &mut text);
+        }
+        if !text.is_empty() {
+            self.queue.unwritten.bytes.fetch_add(text.len(), Ordering::Relaxed);
+            // The thread ends only after the run.
+            let _ =
+                self.queue.messages.send(PrinterMessage::Text(stream, text, self.heading.clone()));
         }
     }
 
     /// Waits while the reader of the output is far behind.
     pub(crate) async fn ready(&self) {
-        let unwritten = &self.writer.unwritten;
+        let unwritten = &self.queue.unwritten;
         loop {
             let less = unwritten.less.notified();
             if unwritten.bytes.load(Ordering::Relaxed) < UNWRITTEN_BYTES_MAX {
@@ -149,25 +137,14 @@ impl LiveOutput {
     }
 }
 
-impl PendingLine {
-    fn take(&mut self) -> Vec<u8> {
-        let text = std::mem::take(&mut self.unfinished);
-        let Some(tag) = &mut self.tag else { return text };
-        let mut tagged = Vec::with_capacity(text.len());
-        // Writing to memory cannot fail.
-        let _ = tag.write(&text, &mut tagged);
-        tagged
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn printed(by_line: bool, tag: Option<Tag>, parts: &[&str]) -> Vec<String> {
         let (messages, receiver) = mpsc::channel();
-        let writer = LiveWriter::new(messages, Arc::default(), by_line);
-        let mut live = LiveOutput::new(writer, tag);
+        let queue = PrintQueue { messages, unwritten: Arc::default() };
+        let mut live = LiveOutput::new(queue, by_line, None, tag);
         for part in parts {
             live.write(Stream::Out, part.as_bytes());
         }

@@ -1,11 +1,7 @@
 //! A task without a result: it was skipped, or could not be run.
 
-use std::io::{self, Write};
-
 use serde::{Deserialize, Serialize};
 use tripod_text::printable::one_line;
-
-use super::report::VERSION;
 
 /// Why a task does not have to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +22,8 @@ impl Skip {
 }
 
 /// Why a job has no result.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(into = "&str")]
 pub(crate) enum OmissionCause {
     /// The task does not have to run. This is not a failure.
     Skipped(Skip),
@@ -36,9 +33,21 @@ pub(crate) enum OmissionCause {
     Stopped,
 }
 
-#[derive(Debug)]
+impl From<OmissionCause> for &str {
+    fn from(cause: OmissionCause) -> Self {
+        match cause {
+            OmissionCause::Skipped(Skip::UpToDate) => "up_to_date",
+            OmissionCause::Skipped(Skip::NotNeeded) => "not_needed",
+            OmissionCause::Failed(_) => "dependency_failed",
+            OmissionCause::Stopped => "stopped",
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
 pub(crate) struct Omission {
     pub(crate) number: u64,
+    #[serde(rename = "argument")]
     pub(crate) name: String,
     pub(crate) cause: OmissionCause,
     /// The name of the task in [`OmissionCause::Failed`].
@@ -50,29 +59,5 @@ impl Omission {
     pub(crate) fn note(&self) -> Option<String> {
         let OmissionCause::Skipped(skip) = self.cause else { return None };
         Some(format!("tripod: {} is {}", one_line(&self.name), skip.in_words()))
-    }
-
-    /// Writes the record as one line of JSON.
-    pub(crate) fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
-        #[derive(Serialize)]
-        struct OmissionRecord<'a> {
-            v: u32,
-            r#type: &'static str,
-            number: u64,
-            argument: &'a str,
-            cause: serde_json::Value,
-            failed_dependency: Option<&'a str>,
-        }
-        let (r#type, cause) = match self.cause {
-            OmissionCause::Skipped(skip) => ("skipped", serde_json::to_value(skip)?),
-            OmissionCause::Failed(_) => ("not_run", "dependency_failed".into()),
-            OmissionCause::Stopped => ("not_run", "stopped".into()),
-        };
-        let (number, argument) = (self.number, self.name.as_str());
-        let failed_dependency = self.failed_dependency.as_deref();
-        let record =
-            OmissionRecord { v: VERSION, r#type, number, argument, cause, failed_dependency };
-        serde_json::to_writer(&mut *out, &record)?;
-        out.write_all(b"\n")
     }
 }

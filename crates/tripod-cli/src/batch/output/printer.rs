@@ -9,9 +9,8 @@ use tripod_runner::command::Stream;
 use tripod_text::printable::one_line;
 
 use super::console_writer::ConsoleWriter;
-use super::headings::Headings;
-use super::live::{LiveWriter, Unwritten};
-use super::report::{CommandReport, JobResult};
+use super::live::{PrintQueue, Unwritten};
+use super::report::{CommandReport, JobResult, write_json_record};
 use super::summary::Summary;
 
 /// The format and the destination of results.
@@ -24,10 +23,10 @@ pub(crate) struct PrintStyle {
     pub(crate) quiet: bool,
     /// Whether output goes to files of its own.
     pub(crate) hides_output: bool,
-    pub(crate) stderr: ConsoleWriter,
+    pub(crate) console: ConsoleWriter,
 }
 
-/// What the thread writes.
+/// A request to the printer's thread.
 #[derive(Debug)]
 pub(crate) enum PrinterMessage {
     Report(JobResult),
@@ -35,17 +34,16 @@ pub(crate) enum PrinterMessage {
     Text(Stream, Vec<u8>, Option<Arc<str>>),
 }
 
-/// The thread that writes.
+/// A handle to the thread that writes.
 #[derive(Debug)]
 pub(crate) struct Printer {
-    messages: thread_mpsc::Sender<PrinterMessage>,
+    queue: PrintQueue,
     written: mpsc::UnboundedReceiver<Written>,
-    unwritten: Arc<Unwritten>,
     backlog: usize,
     style: PrintStyle,
 }
 
-/// The printer's answer to a message. Live text gets one only if it could not be written.
+/// The thread's answer to a message. Live text gets one only if it could not be written.
 #[derive(Debug)]
 struct Written {
     is_report: bool,
@@ -57,26 +55,17 @@ impl Printer {
         let (messages, receiver) = thread_mpsc::channel::<PrinterMessage>();
         let (sender, written) = mpsc::unbounded_channel();
         let unwritten = Arc::new(Unwritten::default());
-        let (thread_style, thread_unwritten) = (style.clone(), Arc::clone(&unwritten));
+        let queue = PrintQueue { messages, unwritten: Arc::clone(&unwritten) };
+        let mut thread =
+            PrinterThread { style: style.clone(), last_heading: None, is_in_line: false };
         std::thread::Builder::new().name("printer".to_owned()).spawn(move || {
-            let (mut is_open, mut headings) = (true, Headings::default());
+            let mut is_open = true;
             for message in receiver {
                 // If the reader of standard output is gone, print nothing more, not even failures.
-                let result = match &message {
-                    _ if !is_open => Ok(()),
-                    PrinterMessage::Report(record) => {
-                        thread_style.write_record(record, &mut headings)
-                    }
-                    PrinterMessage::Text(stream, text, heading) => {
-                        if let Some(heading) = heading {
-                            headings.announce(heading, text, &thread_style.stderr);
-                        }
-                        thread_style.write_text(*stream, text)
-                    }
-                };
+                let result = if is_open { thread.write(&message) } else { Ok(()) };
                 is_open &= !matches!(&result, Err(e) if e.kind() == io::ErrorKind::BrokenPipe);
                 if let PrinterMessage::Text(_, text, _) = &message {
-                    thread_unwritten.wrote(text.len());
+                    unwritten.wrote(text.len());
                 }
                 let is_report = matches!(message, PrinterMessage::Report(_));
                 // Release the memory of the output before the run is notified.
@@ -86,22 +75,27 @@ impl Printer {
                 }
             }
         })?;
-        Ok(Self { messages, written, unwritten, backlog: 0, style })
+        Ok(Self { queue, written, backlog: 0, style })
     }
 
-    /// Prints output while its command runs; if `by_line`, only complete lines.
-    pub(crate) fn live(&self, by_line: bool) -> LiveWriter {
-        LiveWriter::new(self.messages.clone(), Arc::clone(&self.unwritten), by_line)
+    /// The queue for output that is printed while its command runs.
+    pub(crate) fn queue(&self) -> PrintQueue {
+        self.queue.clone()
     }
 
     /// Queues a result; results are written in the order of the calls.
     pub(crate) fn print(&mut self, record: JobResult) {
-        if !self.style.has_to_write(&record) {
+        // Most commands print nothing, and waking the thread for them would cost more than the rest of their handling.
+        if let JobResult::Command(report) = &record
+            && !(self.style.json || self.style.verbose || report.composed.is_some())
+            && report.finished.output.is_empty()
+            && report.is_success()
+        {
             return;
         }
         self.backlog += 1;
         // The thread ends only after this sender is dropped.
-        let _ = self.messages.send(PrinterMessage::Report(record));
+        let _ = self.queue.messages.send(PrinterMessage::Report(record));
     }
 
     /// The number of results that are not yet written.
@@ -128,85 +122,80 @@ impl Printer {
     /// Results that are still unwritten are dropped: their reader has stopped reading.
     pub(crate) fn finish(&self, summary: &Summary) -> io::Result<()> {
         if self.style.json && self.backlog == 0 {
-            let mut out = io::stdout().lock();
-            summary.write_json(&mut out)?;
-            out.flush()?;
+            write_json_record(&mut io::stdout().lock(), "summary", summary)?;
         }
         Ok(())
     }
 }
 
-impl PrintStyle {
-    /// Whether the report has anything to print. Most commands print nothing, and waking the thread
-    /// for them would cost more than the rest of their handling.
-    fn has_to_write(&self, record: &JobResult) -> bool {
-        let JobResult::Command(report) = record else { return true };
-        let is_composed = report.composed.is_some();
-        self.json
-            || self.verbose
-            || is_composed
-            || !report.finished.output.is_empty()
-            || !report.is_success()
-    }
+struct PrinterThread {
+    style: PrintStyle,
+    /// The task that has printed last, and whether its last line is unfinished.
+    last_heading: Option<Arc<str>>,
+    is_in_line: bool,
+}
 
-    fn write_text(&self, stream: Stream, text: &[u8]) -> io::Result<()> {
-        match stream {
-            Stream::Out => self.stderr.write_output(|to| to.write_all(text)),
-            Stream::Err => {
-                self.stderr.write(|to| to.write_all(text));
-                Ok(())
-            }
-        }
-    }
-
-    fn write_record(&self, record: &JobResult, headings: &mut Headings) -> io::Result<()> {
-        match record {
-            _ if self.json => self.stderr.write_output(|stdout| {
-                let mut out = BufWriter::new(stdout);
-                match record {
-                    JobResult::Command(report) => report.write_json(&mut out)?,
-                    JobResult::Omitted(omission) => omission.write_json(&mut out)?,
+impl PrinterThread {
+    fn write(&mut self, message: &PrinterMessage) -> io::Result<()> {
+        match message {
+            PrinterMessage::Text(stream, text, heading) => {
+                if let Some(heading) = heading {
+                    self.announce(heading, text);
                 }
-                out.flush()
-            }),
-            JobResult::Command(report) => self.write_report(report, headings),
-            JobResult::Omitted(omission) => {
-                if let Some(note) = omission.note().filter(|_| !self.quiet) {
-                    self.stderr.write_printable(&note);
+                self.style.console.write(*stream, |to| to.write_all(text))
+            }
+            PrinterMessage::Report(result) if self.style.json => self
+                .style
+                .console
+                .write(Stream::Out, |to| result.write_json(&mut BufWriter::new(to))),
+            PrinterMessage::Report(JobResult::Command(report)) => self.write_report(report),
+            PrinterMessage::Report(JobResult::Omitted(omission)) => {
+                if let Some(note) = omission.note().filter(|_| !self.style.quiet) {
+                    self.style.console.write_printable(&note);
                 }
                 Ok(())
             }
         }
     }
 
-    fn write_report(&self, report: &CommandReport, headings: &mut Headings) -> io::Result<()> {
+    fn write_report(&mut self, report: &CommandReport) -> io::Result<()> {
         if let Some(composed) = &report.composed {
-            return composed.print(&report.finished, report.budget_bytes, &self.stderr);
+            return composed.print(&report.finished, report.budget_bytes, &self.style.console);
         }
-        if self.verbose {
-            self.stderr.write_printable(&one_line(&report.command));
+        if self.style.verbose {
+            self.style.console.write_printable(&one_line(&report.command));
         }
         let output = &report.finished.output;
-        if !output.is_printed() && !self.hides_output {
-            let [out, err] = [Stream::Out, Stream::Err].map(|stream| output.stream(stream));
-            if let Some(heading) = report.heading.as_ref().filter(|_| !output.is_empty()) {
-                let last = if err.is_empty() { out } else { err };
-                headings.announce(heading, &last.tail(1)?, &self.stderr);
+        if output.live.is_none() && !self.style.hides_output {
+            let written = [Stream::Out, Stream::Err].into_iter();
+            let written = written.filter(|stream| !output.stream(*stream).is_empty());
+            if let Some((heading, last)) = report.heading.as_ref().zip(written.clone().next_back())
+            {
+                self.announce(heading, &output.stream(last).tail(1)?);
             }
-            if !out.is_empty() {
-                self.stderr.write_output(|to| out.write_to(report.tag.clone(), to))?;
-            }
-            if !err.is_empty() {
-                self.stderr.write(|to| err.write_to(report.tag.clone(), to));
+            for stream in written {
+                let captured = output.stream(stream);
+                self.style.console.write(stream, |to| captured.write_to(report.tag.clone(), to))?;
             }
         }
         if !report.is_success() {
-            self.stderr.write_printable(&failure_note(report));
+            let prefix = console::style("tripod:").red().for_stderr();
+            self.style.console.write_printable(&format!("{prefix} {}", report.failure_line()));
         }
         Ok(())
     }
-}
 
-fn failure_note(report: &CommandReport) -> String {
-    format!("{} {}", console::style("tripod:").red().for_stderr(), report.failure_line())
+    /// Prints the name of `task` above its output, which ends with `end`, unless the same task has printed last. The
+    /// name goes to standard error, so that standard output has only what commands write.
+    fn announce(&mut self, task: &Arc<str>, end: &[u8]) {
+        if self.last_heading.as_ref() != Some(task) {
+            let line_end = if self.is_in_line { "\n" } else { "" };
+            let heading = console::style(format!("==> {} <==", one_line(&**task)));
+            self.style
+                .console
+                .write_printable(&format!("{line_end}{}", heading.bold().for_stderr()));
+            self.last_heading = Some(Arc::clone(task));
+        }
+        self.is_in_line = !end.ends_with(b"\n");
+    }
 }

@@ -39,7 +39,7 @@ pub(crate) enum ProgressMode {
 }
 
 /// A snapshot of a run.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct ProgressSnapshot {
     /// The number of arguments read so far, and whether there are more.
     pub(crate) total: u64,
@@ -67,19 +67,14 @@ pub(crate) struct RunningLine {
 
 /// Shows the progress of a run.
 #[derive(Debug)]
-pub(crate) struct Progress {
-    kind: Presentation,
-}
-
-#[derive(Debug)]
-enum Presentation {
+pub(crate) enum Progress {
     None,
     Lines,
     Bar(Bar),
 }
 
 #[derive(Debug)]
-struct Bar {
+pub(crate) struct Bar {
     multi: MultiProgress,
     main: ProgressBar,
     running: Vec<ProgressBar>,
@@ -87,22 +82,20 @@ struct Bar {
 
 impl Progress {
     pub(crate) fn new(mode: ProgressMode) -> Self {
-        let kind = match mode {
-            ProgressMode::None => Presentation::None,
-            ProgressMode::Lines => Presentation::Lines,
-            ProgressMode::Bar => Presentation::Bar(Bar::new()),
-            ProgressMode::Auto if has_terminal_for_itself() => Presentation::Bar(Bar::new()),
-            ProgressMode::Auto => Presentation::Lines,
-        };
-        Self { kind }
+        match mode {
+            ProgressMode::None => Self::None,
+            ProgressMode::Bar => Self::Bar(Bar::new()),
+            ProgressMode::Auto if has_terminal_for_itself() => Self::Bar(Bar::new()),
+            ProgressMode::Auto | ProgressMode::Lines => Self::Lines,
+        }
     }
 
     /// The time between two updates; `None` if nothing is shown.
     pub(crate) fn interval(&self) -> Option<Duration> {
-        match self.kind {
-            Presentation::None => None,
-            Presentation::Lines => Some(LINE_EVERY),
-            Presentation::Bar(_) => Some(BAR_EVERY),
+        match self {
+            Self::None => None,
+            Self::Lines => Some(LINE_EVERY),
+            Self::Bar(_) => Some(BAR_EVERY),
         }
     }
 
@@ -111,37 +104,28 @@ impl Progress {
         const BEFORE: usize = 30;
         const LEAST: usize = 20;
         const MOST: usize = 100;
-        match self.kind {
-            Presentation::Bar(_) => {
-                let (_, columns) = console::Term::stderr().size();
-                usize::from(columns).saturating_sub(BEFORE).clamp(LEAST, MOST)
-            }
-            Presentation::None | Presentation::Lines => MOST,
-        }
+        let Self::Bar(_) = self else { return MOST };
+        let (_, columns) = console::Term::stderr().size();
+        usize::from(columns).saturating_sub(BEFORE).clamp(LEAST, MOST)
     }
 
     /// The bar, for the writer of other messages.
     pub(crate) fn bar(&self) -> Option<MultiProgress> {
-        match &self.kind {
-            Presentation::Bar(bar) => Some(bar.multi.clone()),
-            Presentation::None | Presentation::Lines => None,
-        }
+        if let Self::Bar(bar) = self { Some(bar.multi.clone()) } else { None }
     }
 
-    /// Shows `view`.
     pub(crate) fn update(&mut self, view: &ProgressSnapshot, stderr: &ConsoleWriter) {
-        match &mut self.kind {
-            Presentation::None => {}
-            Presentation::Lines => stderr.printable(format!("tripod: {view}")),
+        match self {
+            Self::Lines => stderr.printable(format!("tripod: {view}")),
             // A process in the background must not draw on the terminal.
-            Presentation::Bar(bar) if is_in_foreground() => bar.draw(view),
-            Presentation::Bar(_) => {}
+            Self::Bar(bar) if is_in_foreground() => bar.draw(view),
+            Self::Bar(_) | Self::None => {}
         }
     }
 
     /// Takes the bar away until the next update, so that others can write in its place.
     pub(crate) fn suspend(&self) {
-        if let Presentation::Bar(bar) = &self.kind {
+        if let Self::Bar(bar) = self {
             // A terminal that is gone needs no clearing.
             let _ = bar.multi.clear();
         }
@@ -149,7 +133,7 @@ impl Progress {
 
     /// Takes the bar away.
     pub(crate) fn finish(&mut self) {
-        if let Presentation::Bar(bar) = &mut self.kind {
+        if let Self::Bar(bar) = self {
             for line in bar.running.drain(..) {
                 line.finish_and_clear();
             }
@@ -195,11 +179,9 @@ impl Bar {
         let width = usize::from(columns).saturating_sub(MARGIN);
         self.main.set_message(view.fitting(width.saturating_sub(BAR_WIDTH + 1)));
         let shown = view.running.len().min(RUNNING_LINES_MAX);
-        while self.running.len() > shown {
-            if let Some(line) = self.running.pop() {
-                line.finish_and_clear();
-                self.multi.remove(&line);
-            }
+        for line in self.running.drain(shown.min(self.running.len())..).rev() {
+            line.finish_and_clear();
+            self.multi.remove(&line);
         }
         while self.running.len() < shown {
             let line = self.multi.add(ProgressBar::new_spinner());
@@ -292,13 +274,10 @@ mod tests {
             total: 200,
             is_total_final: true,
             done: 50,
-            failed: 0,
             elapsed: Duration::from_secs(20),
-            eta: None,
             memory_used_bytes: 300 << 20,
             memory_budget_bytes: 1 << 30,
-            shortage: None,
-            running: Vec::new(),
+            ..ProgressSnapshot::default()
         }
     }
 

@@ -4,51 +4,58 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use tripod_machine::rules::cap;
+use tripod_runner::Need;
+
 use super::report::JobResult;
 
 /// How many results may be in files before no more commands start.
 const FILES_MAX: usize = 128;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ReorderBuffer {
     records: BTreeMap<u64, JobResult>,
-    /// The memory that their output uses.
+    /// The memory that the output in `records` uses.
     bytes: u64,
     /// The number of results in files, which have a limit.
     files: usize,
     /// The number of the next result to print.
     next: u64,
-    /// The numbers of results that are printed whenever they arrive.
-    unordered: BTreeSet<u64>,
+    keeps_order: bool,
+    /// The results of services have no place in the order: a service ends after its users, whose results must not
+    /// wait for it.
+    services: BTreeSet<u64>,
+    budget_bytes: u64,
+    /// The number of submitted commands that need so much of the budget that buffered output has to be in files.
+    large_commands: usize,
 }
 
 impl ReorderBuffer {
-    pub(crate) fn new(unordered: BTreeSet<u64>) -> Self {
-        let mut buffer = Self { records: BTreeMap::new(), bytes: 0, files: 0, next: 0, unordered };
+    pub(crate) fn new(keeps_order: bool, services: BTreeSet<u64>, budget_bytes: u64) -> Self {
+        let mut buffer = Self { keeps_order, services, budget_bytes, ..Self::default() };
         buffer.advance();
         buffer
     }
 
-    /// Whether the result with this number has a place in the order.
+    /// Whether the result with this number has to wait for the earlier ones.
     pub(crate) fn orders(&self, number: u64) -> bool {
-        !self.unordered.contains(&number)
+        self.keeps_order && !self.services.contains(&number)
     }
 
-    /// Whether another command, with this number, can start.
+    /// Whether the command with this number may start, or too many results are waiting.
     pub(crate) fn has_room_for(&self, number: u64) -> bool {
         self.files < FILES_MAX || number == self.next || !self.orders(number)
     }
 
-    /// Adds a result. If more than `bytes_max` would be in memory, its output goes to a file.
+    /// Adds a result. Its output goes to a file if the budget cannot spare the memory.
     ///
     /// # Errors
     /// If the file cannot be created. The result is still added.
-    pub(crate) fn add(&mut self, mut record: JobResult, bytes_max: u64) -> io::Result<()> {
-        let spilled = if self.bytes + memory_bytes(&record) > bytes_max {
-            spill(&mut record)
-        } else {
-            Ok(())
-        };
+    pub(crate) fn add(&mut self, mut record: JobResult) -> io::Result<()> {
+        let bytes_max =
+            if self.large_commands == 0 { cap::spare_bytes(self.budget_bytes) } else { 0 };
+        let fits = self.bytes + memory_bytes(&record) <= bytes_max;
+        let spilled = if fits { Ok(()) } else { spill(&mut record) };
         self.bytes += memory_bytes(&record);
         self.files += usize::from(is_in_files(&record));
         self.records.insert(record.number(), record);
@@ -66,7 +73,7 @@ impl ReorderBuffer {
 
     fn advance(&mut self) {
         self.next += 1;
-        while self.unordered.contains(&self.next) {
+        while self.services.contains(&self.next) {
             self.next += 1;
         }
     }
@@ -77,8 +84,21 @@ impl ReorderBuffer {
         std::mem::take(&mut self.records).into_values()
     }
 
-    /// Moves all output to files, to free memory for a large command.
-    pub(crate) fn spill(&mut self) -> io::Result<()> {
+    /// Records that a command has ended, before its need changes.
+    pub(crate) fn ended(&mut self, need: &Need) {
+        self.large_commands -= usize::from(self.is_large(need));
+    }
+
+    fn is_large(&self, need: &Need) -> bool {
+        need.reservation_bytes > self.budget_bytes - cap::spare_bytes(self.budget_bytes)
+    }
+
+    /// Moves all output to files if a command that is about to be submitted needs the memory.
+    pub(crate) fn make_room(&mut self, need: &Need) -> io::Result<()> {
+        if !self.is_large(need) {
+            return Ok(());
+        }
+        self.large_commands += 1;
         let in_memory = self.records.values_mut().filter(|record| memory_bytes(record) > 0);
         let spilled = in_memory.map(spill).fold(Ok(()), Result::and);
         self.bytes = self.records.values().map(memory_bytes).sum();

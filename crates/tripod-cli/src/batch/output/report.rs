@@ -8,21 +8,22 @@ use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
 use tripod_runner::CommandError;
-use tripod_runner::command::Outcome;
-use tripod_runner::command::Stream;
+use tripod_runner::command::{Outcome, Stream};
 use tripod_text::printable::{label, one_line};
 use tripod_text::units::{unix_ms, whole_ms};
 
 use super::capture::{CapturedStream, Finished};
 use super::composed::Composed;
 use super::live::Tag;
-use super::omission::Omission;
+use super::omission::{Omission, OmissionCause};
 use crate::batch::template::Values;
 
-pub(super) const VERSION: u32 = 1;
+const VERSION: u32 = 1;
 
 /// The maximum length of a failed command in messages.
 const COMMAND_WIDTH_MAX: usize = 400;
@@ -64,6 +65,34 @@ impl JobResult {
             Self::Omitted(omission) => omission.number,
         }
     }
+
+    pub(super) fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
+        match self {
+            Self::Command(report) => write_json_record(out, "command", report),
+            Self::Omitted(omission) => match omission.cause {
+                OmissionCause::Skipped(_) => write_json_record(out, "skipped", omission),
+                _ => write_json_record(out, "not_run", omission),
+            },
+        }
+    }
+}
+
+/// Writes one line of JSON with the version, the type and the `fields`, and flushes.
+pub(super) fn write_json_record(
+    out: &mut impl Write,
+    r#type: &str,
+    fields: impl Serialize,
+) -> io::Result<()> {
+    #[derive(Serialize)]
+    struct Record<'a, T> {
+        v: u32,
+        r#type: &'a str,
+        #[serde(flatten)]
+        fields: T,
+    }
+    serde_json::to_writer(&mut *out, &Record { v: VERSION, r#type, fields })?;
+    out.write_all(b"\n")?;
+    out.flush()
 }
 
 impl CommandReport {
@@ -87,22 +116,18 @@ impl CommandReport {
         let allowed = if self.is_failure_allowed { ", allowed" } else { "" };
         format!("{name} failed ({reason}{attempts}{allowed}): {command}")
     }
-
-    pub(crate) fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
-        serde_json::to_writer(&mut *out, self)?;
-        out.write_all(b"\n")
-    }
 }
 
 impl Serialize for CommandReport {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let finished = &self.finished;
         let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("v", &VERSION)?;
-        map.serialize_entry("type", "command")?;
         map.serialize_entry("number", &self.number)?;
         let text = self.values.text();
-        serialize_bytes(&mut map, ["argument", "argument_base64"], text.as_bytes())?;
+        match text.to_str() {
+            Some(text) => map.serialize_entry("argument", text)?,
+            None => map.serialize_entry("argument_base64", &STANDARD.encode(text.as_bytes()))?,
+        }
         if self.values.len() > 1 {
             let values = self.values.iter().map(|value| value.to_string_lossy());
             map.serialize_entry("arguments", &values.collect::<Vec<_>>())?;
@@ -131,34 +156,24 @@ impl Serialize for CommandReport {
     }
 }
 
-/// Adds text under the first name; bytes that are not valid UTF-8 are added as base64 under the second.
-fn serialize_bytes<M: SerializeMap>(
-    map: &mut M,
-    [text_name, base64_name]: [&'static str; 2],
-    bytes: &[u8],
-) -> Result<(), M::Error> {
-    use base64::display::Base64Display;
-    use base64::engine::general_purpose::STANDARD;
-    match std::str::from_utf8(bytes) {
-        Ok(text) => map.serialize_entry(text_name, text),
-        Err(_) => {
-            let encoded = Base64Display::new(bytes, &STANDARD);
-            map.serialize_entry(base64_name, &format_args!("{encoded}"))
-        }
-    }
-}
-
-/// Like [`serialize_bytes`], for output that may be too large for memory and is read in pieces.
+/// Adds output as text under the first name, or as base64 under the second if it is not valid UTF-8. The output may be
+/// too large for memory, so it goes through a formatter, which JSON escapes piece by piece.
 fn serialize_stored<M: SerializeMap>(
     map: &mut M,
     [text_name, base64_name]: [&'static str; 2],
     stored: &CapturedStream,
 ) -> Result<(), M::Error> {
-    if is_utf8(stored).map_err(M::Error::custom)? {
-        map.serialize_entry(text_name, &StoredText(stored))
-    } else {
-        map.serialize_entry(base64_name, &StoredBase64(stored))
-    }
+    let is_text = for_each_text(stored, |_| Ok(())).map_err(M::Error::custom)?;
+    let value = fmt::from_fn(|f| {
+        let write = |text: &str| f.write_str(text).map_err(io::Error::other);
+        let written = if is_text {
+            for_each_text(stored, write).map(drop)
+        } else {
+            for_each_base64(stored, write)
+        };
+        written.map_err(|_| fmt::Error)
+    });
+    map.serialize_entry(if is_text { text_name } else { base64_name }, &format_args!("{value}"))
 }
 
 /// Passes the text of `stored` to `take`, split only between characters. Returns false if it is not valid UTF-8.
@@ -166,80 +181,32 @@ fn for_each_text(
     stored: &CapturedStream,
     mut take: impl FnMut(&str) -> io::Result<()>,
 ) -> io::Result<bool> {
-    let mut pending = Vec::new();
-    let mut is_text = true;
+    let (mut pending, mut is_text) = (Vec::new(), true);
     stored.for_each_chunk(|chunk| {
         if !is_text {
             return Ok(());
         }
         pending.extend_from_slice(chunk);
-        let valid_len = match std::str::from_utf8(&pending) {
-            Ok(text) => text.len(),
-            Err(error) => {
-                is_text = error.error_len().is_none();
-                error.valid_up_to()
-            }
-        };
+        let error = str::from_utf8(&pending).err();
+        is_text = error.is_none_or(|error| error.error_len().is_none());
         // The rest is the beginning of a character that the next chunk completes.
-        let rest = pending.split_off(valid_len);
-        let text = std::str::from_utf8(&pending).map_err(io::Error::other)?;
-        let taken = take(text);
-        pending = rest;
-        taken
+        let valid = pending.drain(..error.map_or(pending.len(), |error| error.valid_up_to()));
+        take(str::from_utf8(valid.as_slice()).map_err(io::Error::other)?)
     })?;
     Ok(is_text && pending.is_empty())
 }
 
-fn is_utf8(stored: &CapturedStream) -> io::Result<bool> {
-    for_each_text(stored, |_| Ok(()))
-}
-
-/// Serialized through `Display`, because JSON then escapes the text while writing, without a copy.
-struct StoredText<'a>(&'a CapturedStream);
-
-impl Serialize for StoredText<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl fmt::Display for StoredText<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let written = for_each_text(self.0, |text| f.write_str(text).map_err(io::Error::other));
-        written.map(drop).map_err(|_| fmt::Error)
-    }
-}
-
-struct StoredBase64<'a>(&'a CapturedStream);
-
-impl Serialize for StoredBase64<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl fmt::Display for StoredBase64<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        use base64::engine::general_purpose::STANDARD;
-        let mut encoder = base64::write::EncoderWriter::new(IntoFmt(f), &STANDARD);
-        let written = self.0.for_each_chunk(|chunk| encoder.write_all(chunk));
-        written.and_then(|()| encoder.finish().map(drop)).map_err(|_| fmt::Error)
-    }
-}
-
-/// Lets an encoder that writes ASCII bytes write to a formatter.
-struct IntoFmt<'a, 'b>(&'a mut fmt::Formatter<'b>);
-
-impl Write for IntoFmt<'_, '_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let text = std::str::from_utf8(bytes).map_err(io::Error::other)?;
-        self.0.write_str(text).map_err(io::Error::other)?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+/// Passes `stored` to `take` as base64. Only the last piece can have padding: the others encode whole triples of bytes.
+fn for_each_base64(
+    stored: &CapturedStream,
+    mut take: impl FnMut(&str) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut pending = Vec::new();
+    stored.for_each_chunk(|chunk| {
+        pending.extend_from_slice(chunk);
+        take(&STANDARD.encode(pending.drain(..pending.len() / 3 * 3)))
+    })?;
+    take(&STANDARD.encode(pending))
 }
 
 /// Why a command has not succeeded, with the option of a run that helps.
@@ -257,16 +224,14 @@ pub(crate) fn reason_with_hint(finished: &Finished, budget_bytes: u64) -> String
 
 #[cfg(test)]
 mod tests {
-    use super::super::summary::Summary;
-    use std::time::Duration;
-    use std::time::UNIX_EPOCH;
+    use std::time::{Duration, UNIX_EPOCH};
 
     use tripod::MemoryManager;
-
-    use super::super::capture::Capture;
-    use super::*;
     use tripod_os::process::reaper::ExitStatus;
-    use tripod_runner::command::{Outcome, Output};
+    use tripod_runner::command::Output;
+
+    use super::super::{Capture, Summary};
+    use super::*;
 
     fn report(out: &[u8], outcome: Outcome) -> CommandReport {
         let memory = MemoryManager::builder().build().unwrap();
@@ -303,7 +268,7 @@ mod tests {
 
     fn json(report: &CommandReport) -> serde_json::Value {
         let mut line = Vec::new();
-        report.write_json(&mut line).unwrap();
+        write_json_record(&mut line, "command", report).unwrap();
         assert_eq!(line.iter().filter(|b| **b == b'\n').count(), 1, "one line");
         serde_json::from_slice(&line).unwrap()
     }
@@ -330,12 +295,10 @@ mod tests {
 
     #[test]
     fn output_that_is_no_text_is_base64() {
-        use base64::Engine;
         for bytes in [&b"\xff\xfe\x00\x01"[..], b"cut character \xe2\x82", &[0x80; 10_000]] {
             let record = json(&report(bytes, Outcome::Exited(ExitStatus::Signal(9))));
             let encoded = record["stdout_base64"].as_str().unwrap();
-            let decoded = base64::engine::general_purpose::STANDARD.decode(encoded).unwrap();
-            assert_eq!(decoded, bytes);
+            assert_eq!(STANDARD.decode(encoded).unwrap(), bytes);
             assert!(record.get("stdout").is_none());
             assert_eq!(record["signal"], 9);
             assert_eq!(record["reason"], "killed by signal 9");

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use tripod_runner::CommandError;
 use tripod_runner::command::{Outcome, Stream};
 
-use super::capture::{Capture, Finished};
+use super::capture::Finished;
 use crate::batch::template::{Text, Values};
 
 /// The directory, or the pattern for file names, that `--results` has given.
@@ -20,13 +20,21 @@ pub(crate) struct ResultsDir {
     names: Vec<Vec<u8>>,
 }
 
-/// The files of one command.
-#[derive(Debug)]
-pub(crate) struct ResultFiles {
-    out: PathBuf,
-    err: PathBuf,
-    seq: PathBuf,
-    number: u64,
+/// The files for the standard output, the standard error and the number of a command.
+pub(crate) type ResultFiles = [PathBuf; 3];
+
+/// The files `stdout`, `stderr` and `seq` in `path` if it `is_directory`; otherwise `PATH`, `PATH.err` and `PATH.seq`.
+pub(crate) fn files_at(path: &Path, is_directory: bool) -> ResultFiles {
+    if is_directory {
+        return ["stdout", "stderr", "seq"].map(|name| path.join(name));
+    }
+    ["", ".err", ".seq"].map(|end| [path.as_os_str(), end.as_ref()].join(OsStr::new("")).into())
+}
+
+/// Creates a file, and the directories above it.
+pub(crate) fn create_file(path: &Path) -> io::Result<File> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    File::create(path)
 }
 
 impl ResultsDir {
@@ -34,50 +42,34 @@ impl ResultsDir {
         Self { path, names }
     }
 
-    /// `DIR/1/ARGUMENT/stdout`, or `DIR`, `DIR.err` and `DIR.seq` if it has placeholders.
+    /// The files are in `DIR/1/ARGUMENT`, unless the path has placeholders.
     pub(crate) fn files(&self, values: &Values, number: u64) -> ResultFiles {
-        let path = PathBuf::from(self.path.fill(values, number));
-        if self.path.has_placeholder() {
-            let with = |extension: &str| {
-                let mut path = path.clone().into_os_string();
-                path.push(extension);
-                path.into()
-            };
-            return ResultFiles { err: with(".err"), seq: with(".seq"), out: path, number };
+        let mut path = PathBuf::from(self.path.fill(values, number));
+        let is_directory = !self.path.has_placeholder();
+        for (index, value) in values.iter().enumerate().filter(|_| is_directory) {
+            let position = || (index + 1).to_string().into_bytes();
+            path.push(escaped(&self.names.get(index).cloned().unwrap_or_else(position)));
+            path.push(escaped(value.as_bytes()));
         }
-        let mut folder = path;
-        for (index, value) in values.iter().enumerate() {
-            let number = || (index + 1).to_string().into_bytes();
-            let name = self.names.get(index).cloned().unwrap_or_else(number);
-            folder.push(escaped(&name));
-            folder.push(escaped(value.as_bytes()));
-        }
-        let [out, err, seq] = ["stdout", "stderr", "seq"].map(|name| folder.join(name));
-        ResultFiles { out, err, seq, number }
+        files_at(&path, is_directory)
     }
 }
 
-impl ResultFiles {
-    /// Writes the output of a command that has ended. If that is impossible, the command counts as failed.
-    pub(crate) fn write(&self, mut finished: Finished) -> Finished {
-        if let Err((path, error)) = self.copy(&finished.output) {
-            let text = format!("its output could not be written to {}: {error}", path.display());
-            finished.outcome = Outcome::Error(CommandError::Given(text));
-        }
-        finished
+/// Writes the output of command `number`, which has ended. If that is impossible, the command counts as failed.
+pub(crate) fn write(files: &ResultFiles, number: u64, mut finished: Finished) -> Finished {
+    let [out, err, seq] = files;
+    let copy = |path, stream| {
+        let copied =
+            create_file(path).and_then(|file| finished.output.stream(stream).copy_to(file));
+        copied.map_err(|error| (path, error))
+    };
+    let write_number = |()| fs::write(seq, format!("{number}\n")).map_err(|error| (&**seq, error));
+    let copied = copy(out, Stream::Out).and_then(|()| copy(err, Stream::Err));
+    if let Err((path, error)) = copied.and_then(write_number) {
+        let text = format!("its output could not be written to {}: {error}", path.display());
+        finished.outcome = Outcome::Error(CommandError::Given(text));
     }
-
-    fn copy(&self, output: &Capture) -> Result<(), (&Path, io::Error)> {
-        let create = |path: &Path| {
-            path.parent().map_or(Ok(()), fs::create_dir_all)?;
-            File::create(path)
-        };
-        for (path, stream) in [(&self.out, Stream::Out), (&self.err, Stream::Err)] {
-            let copied = create(path).and_then(|file| output.stream(stream).copy_to(file));
-            copied.map_err(|error| (&**path, error))?;
-        }
-        fs::write(&self.seq, format!("{}\n", self.number)).map_err(|error| (&*self.seq, error))
-    }
+    finished
 }
 
 /// A value as the name of a directory.
@@ -108,7 +100,7 @@ mod tests {
             Text::parse(path.as_ref(), &Syntax { count: None, ..Syntax::default() }).unwrap();
         let names = names.iter().map(|name| name.as_bytes().to_vec()).collect();
         let values = Values::new(values.iter().map(OsString::from)).unwrap();
-        ResultsDir::new(path, names).files(&values, 7).out
+        ResultsDir::new(path, names).files(&values, 7)[0].clone()
     }
 
     #[test]

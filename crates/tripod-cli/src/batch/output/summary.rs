@@ -1,13 +1,10 @@
 //! The summary of a run, as a line of text or a JSON record. The run log stores it as well.
 
 use std::fmt;
-use std::io::{self, Write};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tripod_text::units::{Elapsed, Size};
-
-use super::report::VERSION;
 
 /// The run as a whole.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,20 +41,6 @@ impl Summary {
         self.commands += 1;
         self.succeeded += u64::from(is_success);
         self.failed += u64::from(!is_success);
-    }
-
-    /// Writes the summary as one line of JSON.
-    pub(crate) fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
-        #[derive(Serialize)]
-        struct SummaryRecord<'a> {
-            v: u32,
-            r#type: &'static str,
-            #[serde(flatten)]
-            summary: &'a Summary,
-        }
-        let record = SummaryRecord { v: VERSION, r#type: "summary", summary: self };
-        serde_json::to_writer(&mut *out, &record)?;
-        out.write_all(b"\n")
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Checks {
     /// Limits how many checks run at once. Permits are granted in the order in which jobs were added.
     permits: Arc<Semaphore>,
     results: FuturesUnordered<BoxFuture<'static, (u64, Freshness)>>,
-    recorder: Recorder,
+    pub(super) recorder: Recorder,
     abandon: watch::Sender<bool>,
 }
 
@@ -62,25 +62,20 @@ impl Checks {
         self.jobs.len() > self.locked.len()
     }
 
-    pub(crate) fn add(&mut self, job: Job, task: TrackedTask) {
+    /// Starts the check of a job. If the task `was_locked` by another run, it is checked until the lock is free.
+    pub(crate) fn add(&mut self, job: Job, task: TrackedTask, was_locked: bool) {
         let (number, has_succeeded) = (job.number, job.finished.is_some());
         let permits = Arc::clone(&self.permits);
         self.jobs.insert(number, job);
-        self.results
-            .push(Box::pin(async move { (number, check(task, has_succeeded, &permits).await) }));
-    }
-
-    /// Checks a job that was [locked](Verdict::Locked) again and again, until it is not.
-    pub(crate) fn add_locked(&mut self, job: Job, task: TrackedTask) {
-        let (number, has_succeeded) = (job.number, job.finished.is_some());
-        let permits = Arc::clone(&self.permits);
-        self.jobs.insert(number, job);
-        self.locked.insert(number);
+        self.locked.extend(was_locked.then_some(number));
         self.results.push(Box::pin(async move {
             loop {
-                tokio::time::sleep(LOCK_PAUSE).await;
-                match check(task.clone(), has_succeeded, &permits).await {
-                    Freshness::Locked => {}
+                if was_locked {
+                    tokio::time::sleep(LOCK_PAUSE).await;
+                }
+                let (_permit, task) = (permits.acquire().await, task.clone());
+                match spawn_blocking(move || task.check(has_succeeded)).await.expect(NO_PANIC) {
+                    Freshness::Locked if was_locked => {}
                     freshness => return (number, freshness),
                 }
             }
@@ -101,19 +96,10 @@ impl Checks {
         std::mem::take(&mut self.jobs).into_values()
     }
 
-    pub(crate) fn recorder(&self) -> Recorder {
-        self.recorder.clone()
-    }
-
     /// Stops waiting for records to be written, since hashing large outputs can take minutes.
     pub(crate) fn abandon(&self) {
         self.abandon.send_replace(true);
     }
-}
-
-async fn check(task: TrackedTask, has_succeeded: bool, permits: &Semaphore) -> Freshness {
-    let _permit = permits.acquire().await;
-    spawn_blocking(move || task.check(has_succeeded)).await.expect(NO_PANIC)
 }
 
 impl Recorder {

@@ -21,7 +21,7 @@ pub(crate) struct Dependencies {
     is_in_finale: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct DependencyNode {
     is_service: bool,
     is_always: bool,
@@ -46,11 +46,13 @@ impl Dependencies {
                     missing += 1;
                 }
             }
+            let dependents = Vec::new();
             nodes.push(DependencyNode {
                 is_service,
                 is_always,
+                dependents,
                 missing,
-                ..DependencyNode::default()
+                is_stale: false,
             });
         }
         let open = tasks.iter().filter(|task| task.role == TaskRole::Ordinary).count();

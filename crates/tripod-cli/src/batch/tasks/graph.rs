@@ -10,9 +10,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::oneshot;
 use tripod_os::process::reaper::{ExitStatus, Reaper};
-use tripod_runner::CommandError;
-use tripod_runner::Limits;
 use tripod_runner::command::Outcome;
+use tripod_runner::{CommandError, Limits};
 use tripod_text::printable::one_line;
 
 use super::checks::{Checks, Recorder};
@@ -32,7 +31,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct TaskGraph<'a> {
     work: &'a Work,
     dependencies: Dependencies,
-    checks: Checks,
+    pub(crate) checks: Checks,
     services: Services,
     steps: Steps,
     /// One for each service that is starting. It yields `None` if the attempt ends before its probe does.
@@ -129,7 +128,7 @@ impl<'a> TaskGraph<'a> {
     fn release(&mut self, job: Job) {
         let has_failed = job.finished.as_ref().is_some_and(|past| !past.outcome.is_success());
         match self.tracked(job.number).filter(|_| !has_failed) {
-            Some(task) => self.checks.add(job, task.clone()),
+            Some(task) => self.checks.add(job, task.clone(), false),
             None => self.proceed(job),
         }
     }
@@ -173,12 +172,11 @@ impl<'a> TaskGraph<'a> {
         match freshness {
             Freshness::Locked => {
                 self.stderr.line(format!("tripod: {name} waits for another run in this directory"));
-                return self.checks.add_locked(job, task.clone());
+                return self.checks.add(job, task.clone(), true);
             }
             Freshness::UpToDate if job.finished.is_none() => {
-                return self
-                    .steps
-                    .push_back(Step::Omit(job, OmissionCause::Skipped(Skip::UpToDate)));
+                let cause = OmissionCause::Skipped(Skip::UpToDate);
+                return self.steps.push_back(Step::Omit(job, cause));
             }
             // A resumed run prints the result that it has.
             Freshness::UpToDate | Freshness::Passed => {}
@@ -350,14 +348,9 @@ impl<'a> TaskGraph<'a> {
         self.checks.is_comparing() || !self.probes.is_empty()
     }
 
-    /// The up-to-date checks that are under way.
-    pub(crate) fn checks(&self) -> &Checks {
-        &self.checks
-    }
-
-    /// What records the files of `job` after its success, if it has a claim.
+    /// The writer of the record of `job`, if the job needs one after its success.
     pub(crate) fn recorder(&self, job: &Job) -> Option<Recorder> {
-        job.claim.is_some().then(|| self.checks.recorder())
+        job.claim.is_some().then(|| self.checks.recorder.clone())
     }
 
     /// The jobs that wait for dependencies.

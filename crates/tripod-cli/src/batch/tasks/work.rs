@@ -15,14 +15,15 @@ use super::freshness::TrackedTask;
 use super::readiness::Readiness;
 use crate::batch::log::event::Traits;
 use crate::batch::log::journal::Naming;
+use crate::batch::output::Composed;
 use crate::batch::template::{Shell, Template, Values};
 
 /// The options of a single command.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CommandOptions {
     pub(crate) priority: Priority,
     pub(crate) timeout: Option<Duration>,
-    /// How often to retry it after a failure.
+    /// How often to retry after a failure.
     pub(crate) retries: u32,
     /// The initial reservation, if the user has specified it.
     pub(crate) memory_bytes: Option<u64>,
@@ -33,7 +34,7 @@ pub(crate) struct CommandOptions {
 pub(crate) enum Work {
     Map {
         template: Template,
-        /// What the commands learn their estimates under; `None` if each argument is a command line of its own.
+        /// The key of the learned estimates; `None` if each argument is a command line of its own.
         kind: Option<Kind>,
         options: Box<CommandOptions>,
     },
@@ -75,7 +76,7 @@ pub(crate) enum TaskRole {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Service {
     pub(crate) readiness: Readiness,
-    /// Whether `--only` names it.
+    /// Whether the command line names the service.
     pub(crate) is_asked_for: bool,
 }
 
@@ -156,7 +157,9 @@ impl Work {
     pub(crate) fn program(&self, values: &Values, number: u64) -> Program {
         match self {
             Self::Map { template, .. } => template.program(values, number),
-            Self::Tasks { tasks, shell } => program(shell, &task(tasks, number).script),
+            Self::Tasks { tasks, shell } => {
+                shell.program(task(tasks, number).script.clone(), Vec::new())
+            }
         }
     }
 
@@ -164,7 +167,7 @@ impl Work {
     pub(crate) fn shell_program(&self, script: &OsStr) -> Option<Program> {
         match self {
             Self::Map { .. } => None,
-            Self::Tasks { shell, .. } => Some(program(shell, script)),
+            Self::Tasks { shell, .. } => Some(shell.program(script.to_owned(), Vec::new())),
         }
     }
 
@@ -176,15 +179,15 @@ impl Work {
         }
     }
 
-    /// The command as in the run logs of version 0.1.0, if that differs from
-    /// [`display`](Self::display).
-    pub(crate) fn display_with_values(&self, number: u64) -> Option<&OsStr> {
-        self.task(number)?.script_with_values.as_deref()
+    /// Like [`display`](Self::display), unless a front end has `composed` the command.
+    pub(crate) fn command_text(
+        &self,
+        composed: Option<&dyn Composed>,
+        values: &Values,
+        number: u64,
+    ) -> OsString {
+        composed.map_or_else(|| self.display(values, number), |command| command.text().to_owned())
     }
-}
-
-fn program(shell: &Shell, script: &OsStr) -> Program {
-    shell.program(script.to_owned(), Vec::new())
 }
 
 fn task(tasks: &[NamedTask], number: u64) -> &NamedTask {

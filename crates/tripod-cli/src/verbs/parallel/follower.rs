@@ -3,11 +3,10 @@
 //! All jobs write to files, so none has to wait for its turn. When a job's result is printed, the lines that were
 //! printed while it ran are left out.
 
-use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
+use std::sync::{Weak, mpsc};
 use std::time::Duration;
 
 use tripod_os::signal::{self, SIGTERM};
@@ -18,13 +17,6 @@ use crate::batch::output::Tag;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How much is read at a time. A longer line is printed in parts.
 const CHUNK_BYTES: usize = 1 << 20;
-
-#[derive(Debug)]
-pub(super) struct Follower {
-    /// The jobs in their order. A job is dropped after it is printed.
-    jobs: Mutex<VecDeque<Weak<ParallelJob>>>,
-    started: Once,
-}
 
 /// How far one stream of a job was followed.
 #[derive(Debug, Default)]
@@ -41,56 +33,32 @@ pub(super) struct Rest<W> {
     out: W,
 }
 
-impl Follower {
-    pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self { jobs: Mutex::default(), started: Once::new() })
-    }
+/// Starts the thread, and returns its queue for the jobs in their order. Call this in the runner process, since a fork
+/// does not keep threads.
+pub(super) fn start() -> mpsc::Sender<Weak<ParallelJob>> {
+    let (queue, jobs) = mpsc::channel();
+    let run = move || jobs.iter().try_for_each(|job| follow(&job));
+    // Without the thread, each job is printed at its end.
+    let _ = std::thread::Builder::new().name("follower".into()).spawn(run);
+    queue
+}
 
-    /// Adds the next job. Call it in the runner process, where the thread has to be.
-    pub(super) fn add(self: &Arc<Self>, job: &Arc<ParallelJob>) {
-        self.jobs().push_back(Arc::downgrade(job));
-        self.started.call_once(|| {
-            let follower = Arc::clone(self);
-            // Without the thread, each job is printed at its end.
-            let _ =
-                std::thread::Builder::new().name("follower".into()).spawn(move || follower.run());
-        });
-    }
-
-    fn run(&self) {
-        loop {
-            let Some(job) = self.first() else {
-                std::thread::sleep(LOOK_EVERY);
-                continue;
-            };
-            match job.follow() {
-                Ok(true) => {}
-                Ok(false) => {
-                    drop(job);
-                    std::thread::sleep(LOOK_EVERY);
-                }
-                Err(_) => {
-                    // The reader is gone, and the job may never end.
-                    job.setup.tally.lose_reader();
-                    if let Ok(supervisor @ 1..) = i32::try_from(std::os::unix::process::parent_id())
-                    {
-                        signal::send(supervisor, SIGTERM);
-                    }
-                    return;
-                }
+/// Prints the lines of `job` until it is dropped, which happens after its result is printed.
+fn follow(job: &Weak<ParallelJob>) -> io::Result<()> {
+    while let Some(job) = job.upgrade() {
+        let has_printed = job.follow().inspect_err(|_| {
+            // The reader is gone, and the job may never end.
+            job.setup.tally.lose_reader();
+            if let Ok(supervisor @ 1..) = i32::try_from(std::os::unix::process::parent_id()) {
+                signal::send(supervisor, SIGTERM);
             }
+        })?;
+        drop(job);
+        if !has_printed {
+            std::thread::sleep(LOOK_EVERY);
         }
     }
-
-    fn first(&self) -> Option<Arc<ParallelJob>> {
-        let mut jobs = self.jobs();
-        while jobs.pop_front_if(|job| job.strong_count() == 0).is_some() {}
-        jobs.front()?.upgrade()
-    }
-
-    fn jobs(&self) -> MutexGuard<'_, VecDeque<Weak<ParallelJob>>> {
-        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+    Ok(())
 }
 
 impl Followed {

@@ -25,8 +25,10 @@ use super::follower::Followed;
 use super::records::JoblogRow;
 use super::run_setup::{Delivery, Printing, RunSetup};
 use super::tally::JobEnd;
+use crate::batch::Stop;
 use crate::batch::output::report::reason_with_hint;
-use crate::batch::output::{Composed, ConsoleWriter, Finished, Halting, Tag};
+use crate::batch::output::results_dir::{self, ResultFiles};
+use crate::batch::output::{Composed, ConsoleWriter, Finished, Tag};
 use crate::verbs::front_end::open_terminal;
 
 #[derive(Debug)]
@@ -43,8 +45,7 @@ pub(super) struct ParallelJob {
     pub(super) retries: u32,
     pub(super) tag: Option<Tag>,
     pub(super) directory: Option<PathBuf>,
-    /// The files of `--results`: for standard output, standard error and the number of the job.
-    pub(super) results: Option<[PathBuf; 3]>,
+    pub(super) results: Option<ResultFiles>,
     /// Files of `--template`, and their contents.
     pub(super) copies: Vec<(PathBuf, Vec<u8>)>,
     /// The length of the job's data. The job log counts only `sent_bytes`, which leaves out parts of a file.
@@ -176,6 +177,8 @@ impl ParallelJob {
                 return stdout.write_all(&self.first_line()).and_then(|()| stdout.flush());
             }
             (_, Some([out, err, number])) => {
+                let create =
+                    |path| results_dir::create_file(path).map_err(|error| about(path, error));
                 create(number)?.write_all(self.number.to_string().as_bytes())?;
                 [create(out)?, create(err)?]
             }
@@ -244,9 +247,9 @@ impl ParallelJob {
         match setup.printing {
             Printing::AtTheEnd => {
                 let [out, err] = &*self.followed();
-                console.write_output(|to| self.copy(finished, Stream::Out, &mut out.rest(to)))?;
-                console.write(|to| self.copy(finished, Stream::Err, &mut err.rest(to)));
-                Ok(())
+                console
+                    .write(Stream::Out, |to| self.copy(finished, Stream::Out, &mut out.rest(to)))?;
+                console.write(Stream::Err, |to| self.copy(finished, Stream::Err, &mut err.rest(to)))
             }
             Printing::Saved { names_files: true } => {
                 let saved = self.held().saved.take().map(TempPath::keep).transpose()?;
@@ -254,7 +257,7 @@ impl ParallelJob {
                 else {
                     return Ok(());
                 };
-                console.write_output(|to| self.write_line(path.as_os_str(), to))
+                console.write(Stream::Out, |to| self.write_line(path.as_os_str(), to))
             }
             _ => Ok(()),
         }
@@ -345,7 +348,7 @@ impl Composed for ParallelJob {
         }
     }
 
-    fn concluded(&self, outcome: &Outcome) -> Option<Halting> {
+    fn concluded(&self, outcome: &Outcome) -> Option<Stop> {
         let mut held = self.held();
         held.feed = None;
         if self.setup.keeps_order {
@@ -357,8 +360,8 @@ impl Composed for ParallelJob {
             let _ = fs::remove_file(path);
         }
         held.is_late = self.setup.tally.is_cut();
-        let halting = self.setup.tally.count(self.end(outcome).filter(|_| !held.is_late)?);
-        if self.problem.get().is_some() { Some(self.setup.tally.give_up()) } else { halting }
+        let stop = self.setup.tally.count(self.end(outcome).filter(|_| !held.is_late)?);
+        if self.problem.get().is_some() { Some(self.setup.tally.give_up()) } else { stop }
     }
 
     fn print(
@@ -400,12 +403,6 @@ impl Composed for ParallelJob {
         }
         Ok(())
     }
-}
-
-fn create(path: &Path) -> io::Result<File> {
-    let created =
-        path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::create(path));
-    created.map_err(|error| about(path, error))
 }
 
 /// Adds the name of a file to an error. A shortage stays as it is, so that the runner recognises it and waits.

@@ -5,9 +5,9 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use tripod_os::signal::{SIGHUP, SIGINT, SIGPIPE, SIGTERM};
 
 use super::EXIT_ERROR;
+use crate::batch::Stop;
 use crate::batch::engine::FrontEnd;
 use crate::batch::engine::halt::{Halt, Limit, What};
-use crate::batch::output::Halting;
 
 /// The exit code for more than 100 failures.
 const FAILURES_MAX: u64 = 101;
@@ -74,7 +74,7 @@ impl Tally {
     }
 
     /// Counts a final result, and says whether it ends the run.
-    pub(super) fn count(&self, end: JobEnd) -> Option<Halting> {
+    pub(super) fn count(&self, end: JobEnd) -> Option<Stop> {
         let mut counts = self.counts();
         let has_failed = end != JobEnd::SUCCESS;
         counts.ended += 1;
@@ -105,8 +105,8 @@ impl Tally {
             _ => self.code_for(counts.failed, total),
         };
         counts.halted.get_or_insert(code);
-        counts.is_cut |= halt.kills;
-        Some(if halt.kills { Halting::Now } else { Halting::Soon })
+        counts.is_cut |= halt.stop == Stop::Running;
+        Some(halt.stop)
     }
 
     /// Whether `end` is a failure that counts towards an early end, which the user then wants to see.
@@ -115,9 +115,9 @@ impl Tally {
     }
 
     /// Ends the run after an error of `tripod parallel` itself.
-    pub(super) fn give_up(&self) -> Halting {
+    pub(super) fn give_up(&self) -> Stop {
         self.counts().halted = Some(EXIT_ERROR);
-        Halting::Soon
+        Stop::Starts
     }
 
     /// Notes that nobody reads the output any more.
@@ -140,8 +140,8 @@ impl Tally {
 }
 
 impl FrontEnd for Tally {
-    fn halting_for(&self, signal: i32) -> Halting {
-        if signal == SIGHUP { Halting::Soon } else { Halting::Now }
+    fn stop_for(&self, signal: i32) -> Stop {
+        if signal == SIGHUP { Stop::Starts } else { Stop::Running }
     }
 
     fn total(&self) -> Option<u64> {

@@ -2,8 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::path::PathBuf;
+use std::os::unix::ffi::OsStrExt;
 
 use super::edit::{Editor, PartialCommand};
 use super::error::ParallelError;
@@ -15,6 +14,7 @@ use super::shell::Quoting;
 use super::template::{
     LengthMeter, Quotes, TextTemplate, WHOLE, begins_with_placeholder, placeholders,
 };
+use crate::batch::output::results_dir::{self, ResultFiles};
 use crate::verbs::front_end::getopt::GivenOptions;
 
 /// The longest name of a file that most systems allow.
@@ -101,16 +101,14 @@ impl Templates {
         setup: &RunSetup,
         editor: &mut Editor,
         command: &mut PartialCommand,
-    ) -> io::Result<Option<[PathBuf; 3]>> {
+    ) -> io::Result<Option<ResultFiles>> {
         let Some(results) = &self.results else { return Ok(None) };
         let mut path = results.fill(editor, command)?;
         if results.placeholders().next().is_none() {
             path.push(b'/');
             path.extend(command.rows().flat_map(|row| folders(row, setup)));
         }
-        let ends =
-            if path.ends_with(b"/") { ["stdout", "stderr", "seq"] } else { ["", ".err", ".seq"] };
-        Ok(Some(ends.map(|end| OsString::from_vec([&path, end.as_bytes()].concat()).into())))
+        Ok(Some(results_dir::files_at(OsStr::from_bytes(&path).as_ref(), path.ends_with(b"/"))))
     }
 }
 

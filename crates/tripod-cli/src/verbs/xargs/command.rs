@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::FileTypeExt;
 use std::process::{self, Child, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tripod_os::process::reaper::ExitStatus;
@@ -18,9 +19,10 @@ use tripod_text::printable::one_line;
 
 use super::EXIT_ERROR;
 use super::options::XargsOptions;
+use crate::batch::Stop;
 use crate::batch::engine::FrontEnd;
 use crate::batch::output::report::reason_with_hint;
-use crate::batch::output::{Composed, ConsoleWriter, Finished, Halting};
+use crate::batch::output::{Composed, ConsoleWriter, Finished};
 use crate::verbs::front_end::open_terminal;
 
 const EXIT_FAILED: u8 = 123;
@@ -33,7 +35,7 @@ const EXIT_NOT_FOUND: u8 = 127;
 #[derive(Debug)]
 pub(super) struct XargsRun {
     pub(super) options: XargsOptions,
-    failed: OnceLock<()>,
+    has_failure: AtomicBool,
     /// The exit code for the command that has ended the run.
     halted: OnceLock<u8>,
 }
@@ -43,28 +45,28 @@ pub(super) struct XargsCommand {
     words: Vec<OsString>,
     text: OsString,
     slot: Slot,
-    not_found: OnceLock<()>,
-    has_started: OnceLock<()>,
+    is_missing: AtomicBool,
+    has_started: AtomicBool,
     shared: Arc<XargsRun>,
 }
 
 impl XargsRun {
     pub(super) fn new(options: XargsOptions) -> Self {
-        Self { options, failed: OnceLock::new(), halted: OnceLock::new() }
+        Self { options, has_failure: AtomicBool::new(false), halted: OnceLock::new() }
     }
 }
 
 impl FrontEnd for XargsRun {
-    fn halting_for(&self, signal: i32) -> Halting {
+    fn stop_for(&self, signal: i32) -> Stop {
         // A terminal sends these to the commands too, which may want to clean up.
-        if matches!(signal, SIGINT | SIGHUP) { Halting::Soon } else { Halting::Now }
+        if matches!(signal, SIGINT | SIGHUP) { Stop::Starts } else { Stop::Running }
     }
 
     fn exit_code(&self, signal: Option<i32>, has_error: bool) -> u8 {
         match (signal, self.halted.get()) {
             (Some(signal), _) => 128 + u8::try_from(signal).unwrap_or(0),
             (None, Some(code)) => *code,
-            _ if self.failed.get().is_some() => EXIT_FAILED,
+            _ if self.has_failure.load(Ordering::SeqCst) => EXIT_FAILED,
             _ if has_error => EXIT_ERROR,
             _ => 0,
         }
@@ -76,14 +78,8 @@ impl XargsCommand {
     pub(super) fn new(words: Vec<Vec<u8>>, slot: Slot, shared: Arc<XargsRun>) -> Self {
         let text = words.iter().map(|word| shown(word)).collect::<Vec<_>>().join(&b' ');
         let words = words.into_iter().map(OsString::from_vec).collect();
-        Self {
-            words,
-            text: OsString::from_vec(text),
-            slot,
-            not_found: OnceLock::new(),
-            has_started: OnceLock::new(),
-            shared,
-        }
+        let (is_missing, has_started) = Default::default();
+        Self { words, text: OsString::from_vec(text), slot, is_missing, has_started, shared }
     }
 
     /// The question that `-p` asks about this command.
@@ -96,7 +92,7 @@ impl XargsCommand {
         command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
         command.stdin(match (options.opens_terminal, &options.file) {
             (true, _) => open_terminal()?.into(),
-            (false, Some(_)) if self.has_started.get().is_some() && has_data_on_stdin() => {
+            (false, Some(_)) if self.has_started.load(Ordering::SeqCst) && has_data_on_stdin() => {
                 return Err(io::Error::other(
                     "it may have used up its standard input; raise --mem, or add </dev/null",
                 ));
@@ -112,7 +108,7 @@ impl XargsCommand {
         if let Some(name) = &options.slot_variable {
             command.env(OsStr::from_bytes(name), (self.slot.number() - 1).to_string());
         }
-        command.spawn().inspect(|_| *self.has_started.get_or_init(|| ()))
+        command.spawn().inspect(|_| self.has_started.store(true, Ordering::SeqCst))
     }
 
     /// The exit code of `xargs`, if this outcome stops the run.
@@ -121,7 +117,7 @@ impl XargsCommand {
             Outcome::Exited(ExitStatus::Code(255)) => Some(EXIT_GAVE_UP),
             Outcome::Exited(ExitStatus::Code(_)) | Outcome::Killed => None,
             Outcome::Exited(_) | Outcome::TimedOut | Outcome::OutOfMemory => Some(EXIT_KILLED),
-            Outcome::Error(_) if self.not_found.get().is_some() => Some(EXIT_NOT_FOUND),
+            Outcome::Error(_) if self.is_missing.load(Ordering::SeqCst) => Some(EXIT_NOT_FOUND),
             Outcome::Error(_) | Outcome::Starved(_) => Some(EXIT_CANNOT_RUN),
         }
     }
@@ -146,7 +142,7 @@ impl Starter for XargsCommand {
                 self.start(&mut shell)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.not_found.get_or_init(|| ());
+                self.is_missing.store(true, Ordering::SeqCst);
                 Err(error)
             }
             started => started,
@@ -164,13 +160,11 @@ impl Composed for XargsCommand {
         Program::Words { name, found: None, arguments }
     }
 
-    fn concluded(&self, outcome: &Outcome) -> Option<Halting> {
-        if !outcome.is_success() {
-            self.shared.failed.get_or_init(|| ());
-        }
+    fn concluded(&self, outcome: &Outcome) -> Option<Stop> {
+        self.shared.has_failure.fetch_or(!outcome.is_success(), Ordering::SeqCst);
         let code = self.fatal_code(outcome)?;
         self.shared.halted.get_or_init(|| code);
-        Some(Halting::Soon)
+        Some(Stop::Starts)
     }
 
     fn print(
