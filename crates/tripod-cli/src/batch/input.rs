@@ -2,27 +2,24 @@
 //! several.
 
 use std::ffi::OsString;
-use std::fmt;
-use std::fs;
-use std::io;
+use std::num::NonZeroUsize;
 use std::os::unix::ffi::OsStringExt;
 use std::sync::Arc;
+use std::{fs, io, iter};
 
 use tokio::sync::mpsc;
 use tripod_os::exec::argument_bytes_max;
-use tripod_text::printable::one_line;
 
 use crate::batch::output::Composed;
 use crate::batch::template::Values;
 use blocks::BlockReader;
 pub(crate) use blocks::{Block, RecordFormat};
 pub(crate) use columns::Columns;
-use combine::{Combinations, Linked};
+pub(crate) use combine::{ArgumentList, Combinations};
 pub(crate) use group::Grouping;
 use group::Groups;
 use list::List;
-pub(crate) use list::{Items, ListOrigin};
-pub(crate) use shuffle::shuffle;
+pub(crate) use list::{InputError, Items, ListOrigin};
 
 mod blocks;
 mod columns;
@@ -30,7 +27,6 @@ mod combine;
 mod group;
 mod lines;
 mod list;
-mod shuffle;
 mod words;
 
 /// How far to read ahead of the commands, by number and by memory: the limits of a batch, times the
@@ -45,7 +41,7 @@ fn batch_bytes_max() -> usize {
 }
 
 /// Where the arguments come from, and how they are divided among the commands.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Input {
     pub(crate) lists: Vec<ListSpec>,
     pub(crate) items: Items,
@@ -68,13 +64,20 @@ pub(crate) struct Input {
 pub(crate) struct BlockInput {
     pub(crate) records: RecordFormat,
     /// The maximum number of blocks in memory.
-    pub(crate) count_max: usize,
+    pub(crate) count_max: NonZeroUsize,
 }
 
 impl Input {
     /// Whether standard input has all arguments.
     pub(crate) fn reads_only_stdin(&self) -> bool {
         self.lists.iter().all(|list| list.origin == ListOrigin::Stdin)
+    }
+
+    fn split_columns(&self, row: Vec<OsString>) -> Vec<OsString> {
+        match &self.columns {
+            Some(columns) => row.iter().flat_map(|value| columns.split(value)).collect(),
+            None => row,
+        }
     }
 }
 
@@ -86,43 +89,19 @@ pub(crate) struct ListSpec {
     pub(crate) is_linked: bool,
 }
 
-/// Why the arguments cannot be read.
-#[derive(Debug, thiserror::Error)]
-#[error("cannot read arguments from {name}: {error}")]
-pub(crate) struct InputError {
-    name: String,
-    error: io::Error,
-}
-
 /// Arguments that were opened and not yet read, except for a header.
-#[derive(Debug)]
-pub(crate) struct Source {
-    composer: Option<ArgumentStream>,
-    blocks: Option<BlockReader<list::InputFile>>,
-    rows: Combinations,
-    is_terminal: bool,
-    skips_empty: bool,
-    shuffles: bool,
-    grouping: Grouping,
-    /// Whether any list is read from a file or a pipe, where an empty argument may be a mistake.
-    is_read: bool,
-    suggests_words: bool,
-}
-
-/// Makes the commands of a front end.
-struct ArgumentStream(Box<dyn Iterator<Item = io::Result<Argument>> + Send>);
-
-impl fmt::Debug for ArgumentStream {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Composer")
-    }
+pub(crate) enum Source {
+    /// Small arguments, which are read far ahead and sent in batches.
+    Lists(Box<ArgumentReader>),
+    /// Blocks of data or the commands of a front end, which are sent one at a time.
+    Stream(Box<dyn Iterator<Item = io::Result<Argument>> + Send>),
 }
 
 /// The channel for batches of arguments.
 pub(crate) type ArgumentChannel = mpsc::Receiver<io::Result<Vec<Argument>>>;
 
 /// The values for one command, and the size of the files that they name, if any.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Argument {
     pub(crate) values: Values,
     pub(crate) size_bytes: Option<u64>,
@@ -132,21 +111,8 @@ pub(crate) struct Argument {
     pub(crate) has_words: bool,
     /// The standard input of the command, if it has one.
     pub(crate) stdin: Option<Arc<Block>>,
-    /// The command, if a front end has made it.
+    /// The command, if a front end has composed it.
     pub(crate) composed: Option<Arc<dyn Composed>>,
-}
-
-impl Argument {
-    pub(crate) fn without_size(values: Values) -> Self {
-        Self {
-            values,
-            size_bytes: None,
-            is_blank_line: false,
-            has_words: false,
-            stdin: None,
-            composed: None,
-        }
-    }
 }
 
 impl From<Values> for Argument {
@@ -154,219 +120,146 @@ impl From<Values> for Argument {
     fn from(values: Values) -> Self {
         let metadata = values.iter().filter_map(|value| fs::metadata(value).ok());
         let sizes = metadata.filter(fs::Metadata::is_file).map(|file| file.len());
-        let size_bytes = sizes.reduce(u64::saturating_add);
-        Self { size_bytes, ..Self::without_size(values) }
+        Self { size_bytes: sizes.reduce(u64::saturating_add), values, ..Self::default() }
     }
 }
 
 impl Source {
     /// One argument for each command, as given.
     pub(crate) fn given(arguments: Vec<OsString>) -> Self {
-        let list = Linked::new(vec![List::Given(arguments.into_iter())], false);
-        Self {
-            composer: None,
-            blocks: None,
-            rows: Combinations::new(list, Vec::new(), None),
-            is_terminal: false,
-            skips_empty: false,
-            shuffles: false,
-            grouping: Grouping::SINGLE,
-            is_read: false,
-            suggests_words: false,
-        }
-    }
-
-    /// The commands of a front end.
-    pub(crate) fn composed(
-        commands: impl Iterator<Item = io::Result<Argument>> + Send + 'static,
-    ) -> Self {
-        Self { composer: Some(ArgumentStream(Box::new(commands))), ..Self::given(Vec::new()) }
+        let list = List::Given(arguments.into_iter());
+        Self::Lists(Box::new(ArgumentReader::new(vec![(list, false)], Input::default())))
     }
 
     /// Opens all lists, and reads the names of the columns if there is a header.
     pub(crate) fn open(mut input: Input) -> Result<(Self, Vec<Vec<u8>>), InputError> {
         if let Some(BlockInput { records, count_max }) = input.blocks.take() {
             let origin = input.lists.pop().map_or(ListOrigin::Stdin, |list| list.origin);
-            let name = name_of(&origin);
-            let reader =
-                list::InputFile::open(origin).map_err(|error| InputError { name, error })?;
-            let blocks = Some(BlockReader::new(reader, records, count_max));
-            return Ok((Self { blocks, ..Self::given(Vec::new()) }, Vec::new()));
+            let mut blocks = BlockReader::new(origin.open()?, records, count_max);
+            let blocks = iter::from_fn(move || blocks.next().transpose());
+            return Ok((Self::Stream(Box::new(blocks)), Vec::new()));
         }
-        let is_read = input.lists.iter().any(|list| !matches!(list.origin, ListOrigin::Given(_)));
-        let mut groups: Vec<Vec<List>> = Vec::new();
-        let mut is_terminal = false;
-        for ListSpec { origin, is_linked } in input.lists {
-            let name = name_of(&origin);
-            let list =
-                List::open(origin, input.items).map_err(|error| InputError { name, error })?;
-            is_terminal |= list.is_terminal();
-            match groups.last_mut().filter(|_| is_linked || input.links_all) {
-                Some(group) => group.push(list),
-                None => groups.push(vec![list]),
-            }
+        let (mut lists, mut names) = (Vec::new(), Vec::new());
+        for ListSpec { origin, is_linked } in input.lists.drain(..) {
+            lists.push((List::open(origin, input.items)?, is_linked));
         }
-        let mut groups = groups.into_iter().map(|lists| Linked::new(lists, input.links_all));
-        let first = groups.next().unwrap_or_else(|| Linked::new(Vec::new(), false));
-        let mut rows = Combinations::new(first, groups.collect(), input.columns);
-        let names = if input.has_header {
-            rows.take_header()
-                .map_err(|error| InputError { name: "the header".to_owned(), error })?
-        } else {
-            Vec::new()
-        };
-        let Input { skips_empty, shuffles, grouping, suggests_words, .. } = input;
-        let source = Self {
-            composer: None,
-            blocks: None,
-            rows,
-            is_terminal,
-            skips_empty,
-            shuffles,
-            grouping,
-            is_read,
-            suggests_words,
-        };
-        Ok((source, names.into_iter().map(OsString::into_vec).collect()))
+        for (list, _) in lists.iter_mut().filter(|_| input.has_header) {
+            names.extend(list.next().map_err(InputError::Header)?);
+        }
+        let names = input.split_columns(names).into_iter().map(OsString::into_vec).collect();
+        Ok((Self::Lists(Box::new(ArgumentReader::new(lists, input))), names))
     }
 
     /// Whether the user types the arguments.
     pub(crate) fn is_terminal(&self) -> bool {
-        self.is_terminal
+        matches!(self, Self::Lists(reader) if reader.is_terminal)
     }
 
-    /// Starts to read on a separate thread. The channel closes after the last argument.
-    pub(crate) fn start(mut self) -> io::Result<ArgumentChannel> {
-        let input = std::thread::Builder::new().name("input".to_owned());
-        let blocks = self.blocks.take().map(|blocks| ArgumentStream(Box::new(of_blocks(blocks))));
-        if let Some(ArgumentStream(arguments)) = self.composer.take().or(blocks) {
-            let (sender, batches) = mpsc::channel(1);
-            input.spawn(move || send_each(arguments, &sender))?;
-            return Ok(batches);
-        }
-        let batches_ahead = BATCHES_AHEAD_MAX.min(READ_AHEAD_BYTES_MAX / batch_bytes_max());
-        let (sender, batches) = mpsc::channel(batches_ahead.max(1));
-        let read =
-            move || ArgumentReader { source: self, groups: Groups::default() }.send_all(&sender);
-        input.spawn(read)?;
-        Ok(batches)
-    }
-
-    fn next_row(&mut self) -> io::Result<Option<Vec<OsString>>> {
-        loop {
-            match self.rows.next()? {
-                Some(row) if self.skips_empty && row.iter().all(|value| value.is_empty()) => {}
-                row => return Ok(row),
+    /// Starts to read on a separate thread. The channel closes after the last argument, or after an error.
+    pub(crate) fn start(self) -> io::Result<ArgumentChannel> {
+        let (batches, ahead): (Box<dyn Iterator<Item = io::Result<_>> + Send>, _) = match self {
+            Self::Lists(reader) => {
+                (reader, (READ_AHEAD_BYTES_MAX / batch_bytes_max()).clamp(1, BATCHES_AHEAD_MAX))
             }
-        }
-    }
-}
-
-fn of_blocks(
-    mut blocks: BlockReader<list::InputFile>,
-) -> impl Iterator<Item = io::Result<Argument>> {
-    std::iter::from_fn(move || blocks.next().transpose()).map(|block| {
-        let (values, block) = block?;
-        let (size_bytes, stdin) = (Some(block.len), Some(Arc::new(block)));
-        Ok(Argument { size_bytes, stdin, ..Argument::without_size(values) })
-    })
-}
-
-fn send_each(
-    arguments: impl Iterator<Item = io::Result<Argument>>,
-    sender: &mpsc::Sender<io::Result<Vec<Argument>>>,
-) {
-    for argument in arguments {
-        let is_over = argument.is_err();
-        // The receiver is gone after an interrupt.
-        if sender.blocking_send(argument.map(|argument| vec![argument])).is_err() || is_over {
-            return;
-        }
-    }
-}
-
-fn name_of(origin: &ListOrigin) -> String {
-    match origin {
-        ListOrigin::Given(_) => "the command line".to_owned(),
-        ListOrigin::Stdin => "standard input".to_owned(),
-        ListOrigin::File(path) => one_line(path),
-    }
-}
-
-/// A source while it is read.
-#[derive(Debug)]
-struct ArgumentReader {
-    source: Source,
-    groups: Groups,
-}
-
-impl ArgumentReader {
-    fn send_all(mut self, sender: &mpsc::Sender<io::Result<Vec<Argument>>>) {
-        if self.source.shuffles {
-            // The receiver is gone after an interrupt.
-            let all: io::Result<Vec<_>> = std::iter::from_fn(|| self.next().transpose()).collect();
-            let _ = match all {
-                Ok(mut all) => {
-                    shuffle(&mut all);
-                    sender.blocking_send(Ok(self.arguments(all)))
-                }
-                Err(error) => sender.blocking_send(Err(error)),
-            };
-            return;
-        }
-        loop {
-            let (batch, end) = self.next_batch();
-            if !batch.is_empty() && sender.blocking_send(Ok(self.arguments(batch))).is_err() {
-                return;
-            }
-            match end {
-                Ok(true) => return,
-                Ok(false) => {}
-                Err(error) => {
-                    let _ = sender.blocking_send(Err(error));
+            Self::Stream(arguments) => (Box::new(arguments.map(|one| Ok(vec![one?]))), 1),
+        };
+        let (sender, receiver) = mpsc::channel(ahead);
+        std::thread::Builder::new().name("input".to_owned()).spawn(move || {
+            for batch in batches {
+                let has_failed = batch.is_err();
+                // The receiver is gone after an interrupt.
+                if sender.blocking_send(batch).is_err() || has_failed {
                     return;
                 }
             }
+        })?;
+        Ok(receiver)
+    }
+}
+
+/// Turns lists into batches of arguments.
+pub(crate) struct ArgumentReader {
+    rows: Combinations<List>,
+    groups: Groups,
+    input: Input,
+    is_terminal: bool,
+    /// Whether any list comes from a file or a pipe, where an empty argument may be a mistake.
+    is_streamed: bool,
+    /// How the input has ended. An error waits here until the arguments before it are sent.
+    end: Option<io::Result<()>>,
+}
+
+impl ArgumentReader {
+    /// Each list comes with whether it is linked to the one before it.
+    fn new(lists: Vec<(List, bool)>, input: Input) -> Self {
+        Self {
+            is_terminal: lists.iter().any(|(list, _)| list.is_terminal()),
+            is_streamed: lists.iter().any(|(list, _)| matches!(list, List::Streamed(_))),
+            rows: Combinations::new(lists, input.links_all),
+            groups: Groups::default(),
+            input,
+            end: None,
         }
     }
 
-    fn arguments(&self, batch: Vec<Values>) -> Vec<Argument> {
-        let argument = |values: Values| {
-            let is_blank_line = self.source.is_read && values.is_empty_text();
-            let has_words = self.source.suggests_words && values.iter().any(words::are_in);
-            Argument { is_blank_line, has_words, ..Argument::from(values) }
+    /// The values of the next command.
+    fn next_values(&mut self) -> io::Result<Option<Values>> {
+        let Self { rows, groups, input, .. } = self;
+        rows.read_inner_lists()?;
+        let next_row = || loop {
+            match rows.next()?.map(|row| input.split_columns(row)) {
+                Some(row) if input.skips_empty && row.iter().all(|value| value.is_empty()) => {}
+                row => return Ok(row.and_then(Values::new)),
+            }
         };
-        batch.into_iter().map(argument).collect()
-    }
-
-    fn next(&mut self) -> io::Result<Option<Values>> {
-        let Self { source, groups } = self;
         // A group may be as long as a single argument, which is far below the limit for all arguments.
-        groups.next(source.grouping, argument_bytes_max(), || source.next_row())
+        groups.next(input.grouping, argument_bytes_max(), next_row)
     }
 
-    /// Reads the arguments that are available without waiting. Also returns whether the input has ended.
-    fn next_batch(&mut self) -> (Vec<Values>, io::Result<bool>) {
+    /// Reads the arguments that are available without waiting; for shuffling, all of them.
+    fn next_batch(&mut self) -> Vec<Values> {
         let (mut batch, mut batch_bytes) = (Vec::new(), 0);
         // The size of the next argument is unknown, so leave room for the largest one.
         let batch_bytes_enough = batch_bytes_max() - (argument_bytes_max() + 1);
-        loop {
-            match self.next() {
-                Ok(None) => return (batch, Ok(true)),
+        while self.end.is_none() {
+            match self.next_values() {
                 Ok(Some(values)) => {
                     batch_bytes += values.bytes();
                     batch.push(values);
                 }
-                Err(error) => return (batch, Err(error)),
+                Err(error) if self.input.shuffles => {
+                    (batch, self.end) = (Vec::new(), Some(Err(error)));
+                }
+                end => self.end = Some(end.map(drop)),
             }
+            let is_full = batch.len() == BATCH_LEN_MAX || batch_bytes >= batch_bytes_enough;
             // The buffer may end within an argument, and reading that would wait; send the complete ones first.
-            if batch.len() == BATCH_LEN_MAX
-                || batch_bytes >= batch_bytes_enough
-                || (self.source.rows.may_wait() && !self.groups.is_ready())
-            {
-                return (batch, Ok(false));
+            let may_wait = self.rows.may_wait(List::may_wait) && !self.groups.is_ready();
+            if (is_full || may_wait) && !self.input.shuffles {
+                break;
             }
         }
+        if self.input.shuffles {
+            fastrand::shuffle(&mut batch);
+        }
+        batch
+    }
+}
+
+impl Iterator for ArgumentReader {
+    type Item = io::Result<Vec<Argument>>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let batch = self.next_batch();
+        if batch.is_empty() {
+            return self.end.replace(Ok(()))?.err().map(Err);
+        }
+        let argument = |values: Values| Argument {
+            is_blank_line: self.is_streamed && values.is_empty_text(),
+            has_words: self.input.suggests_words && values.iter().any(words::has_several),
+            ..Argument::from(values)
+        };
+        Some(Ok(batch.into_iter().map(argument).collect()))
     }
 }
 
@@ -374,51 +267,41 @@ impl ArgumentReader {
 mod tests {
     use super::*;
 
-    fn reader(list: List) -> ArgumentReader {
-        let mut source = Source::given(Vec::new());
-        source.rows = Combinations::new(Linked::new(vec![list], false), Vec::new(), None);
-        ArgumentReader { source, groups: Groups::default() }
+    fn reader(from: impl io::Read + Send + 'static, capacity: usize) -> ArgumentReader {
+        let list = List::streamed(Box::new(from), capacity, Items::Lines, false);
+        ArgumentReader::new(vec![(list, false)], Input::default())
     }
 
     #[test]
     fn a_batch_is_bounded_by_bytes() {
         let line = [&vec![b'x'; 100 << 10][..], b"\n"].concat();
-        let list = list::tests::list(&line.repeat(20), 4 << 20, Items::Lines);
-        let mut reader = reader(list);
-        let (mut lines, mut batches) = (0, 0);
-        loop {
-            let (batch, end) = reader.next_batch();
-            assert!(batch.iter().map(Values::bytes).sum::<usize>() <= batch_bytes_max());
-            lines += batch.len();
-            batches += 1;
-            if end.unwrap() {
-                break;
-            }
+        let batches: Vec<_> = reader(io::Cursor::new(line.repeat(20)), 4 << 20).flatten().collect();
+        for batch in &batches {
+            assert!(batch.iter().map(|it| it.values.bytes()).sum::<usize>() <= batch_bytes_max());
         }
-        assert_eq!(lines, 20);
-        assert!(batches <= 11, "{batches} batches for 20 lines");
+        assert_eq!(batches.iter().flatten().count(), 20);
+        assert!(batches.len() <= 10, "{} batches for 20 lines", batches.len());
     }
 
     #[test]
     fn a_batch_is_sent_before_the_reader_would_wait() {
         let (pipe, mut writer) = io::pipe().unwrap();
         io::Write::write_all(&mut writer, b"one\ntwo\n\n\nthr").unwrap();
-        let mut reader = reader(list::tests::piped(pipe));
-        let (batch, end) = reader.next_batch();
+        let mut reader = reader(pipe, 1 << 16);
         let text = |batch: Vec<Values>| -> Vec<_> {
             batch.iter().map(|values| values.text().into_owned()).collect()
         };
-        assert_eq!((text(batch), end.unwrap()), (vec!["one".into(), "two".into()], false));
+        assert_eq!(text(reader.next_batch()), ["one", "two"]);
+        assert!(reader.end.is_none());
         io::Write::write_all(&mut writer, b"ee\n\n").unwrap();
         drop(writer);
-        assert_eq!(text(reader.next_batch().0), ["", "", "three"]);
+        assert_eq!(text(reader.next_batch()), ["", "", "three"]);
     }
 
     #[test]
     fn empty_rows_are_left_out_if_asked() {
-        let mut source = Source::given(["a", "", "b"].map(OsString::from).to_vec());
-        source.skips_empty = true;
-        let mut reader = ArgumentReader { source, groups: Groups::default() };
-        assert_eq!(reader.next_batch().0.len(), 2);
+        let mut reader = reader(&b"a\n\nb\n"[..], 16);
+        reader.input.skips_empty = true;
+        assert_eq!(reader.next_batch().len(), 2);
     }
 }

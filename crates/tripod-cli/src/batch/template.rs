@@ -20,13 +20,13 @@ use tripod_runner::command::Program;
 use tripod_text::console::say;
 
 pub(crate) use batch::Bundling;
-pub(crate) use placeholder::{PLACEHOLDERS, Placeholder};
+pub(crate) use placeholder::{PLACEHOLDERS, Placeholder, dirname};
 pub(crate) use program_text::interpreter_of;
 pub(crate) use segment::quote;
 use segment::{QuoteContext, Segment};
 pub(crate) use shell::{Shell, find_executable};
 pub(crate) use syntax::Syntax;
-pub(crate) use values::Values;
+pub(crate) use values::{Values, index_of_position};
 
 mod batch;
 mod dialect;
@@ -224,7 +224,7 @@ impl Template {
                     Some(fixed) if values.len() == 1 => fixed.clone(),
                     _ => script.text(values.len(), number),
                 };
-                let texts = script.parameters.iter().flat_map(|slot| slot.texts(values));
+                let texts = script.parameters.iter().flat_map(|slot| slot.texts(values, None));
                 let mut program = self.shell.program(text, texts.collect());
                 if values.len() > 1 {
                     divide_long_script(&mut program);
@@ -246,7 +246,7 @@ impl Template {
             Body::Script(script) => {
                 let write =
                     |placeholder: Placeholder, index, context: QuoteContext, out: &mut _| {
-                        context.write_values(&placeholder.texts_at(values, index), out);
+                        context.write_values(&placeholder.texts(values, index), out);
                     };
                 Rendering { count: values.len(), number, write }.text(&script.segments)
             }
@@ -339,7 +339,7 @@ impl Script {
     /// The program for a command with `count` values.
     fn text(&self, count: usize, number: u64) -> OsString {
         let text = self.text_with("", count, number);
-        let total: usize = self.parameters.iter().map(|slot| slot.texts_count(count)).sum();
+        let total: usize = self.parameters.iter().map(|slot| slot.indexes(count, None).len()).sum();
         if total == 0 || !dialect::may_change_parameters(text.as_bytes()) {
             return text;
         }
@@ -353,12 +353,18 @@ impl Script {
     }
 
     fn text_with(&self, prefix: &str, count: usize, number: u64) -> OsString {
-        let write = |placeholder: Placeholder, index, context: QuoteContext, out: &mut _| {
-            let earlier = self.parameters.iter().take_while(|other| **other != placeholder);
-            let first = 1 + earlier.map(|other| other.texts_count(count)).sum::<usize>();
-            let range = placeholder.range(count, index);
-            context.write_references(prefix, first + range.start..first + range.end, out);
-        };
+        let write =
+            |placeholder: Placeholder, index: Option<usize>, context: QuoteContext, out: &mut _| {
+                let earlier = self.parameters.iter().take_while(|other| **other != placeholder);
+                let first =
+                    1 + earlier.map(|other| other.indexes(count, None).len()).sum::<usize>();
+                let first = first + index.filter(|_| placeholder.is_of_all()).unwrap_or(0);
+                context.write_references(
+                    prefix,
+                    first..first + placeholder.indexes(count, index).len(),
+                    out,
+                );
+            };
         Rendering { count, number, write }.text(&self.segments)
     }
 }
@@ -455,10 +461,10 @@ fn expand(word: &[Segment], values: &Values, number: u64, index: Option<usize>) 
                 vec![number.to_string().into()]
             }
             Segment::Slot { placeholder, context: QuoteContext::Bare } => {
-                placeholder.texts_at(values, index)
+                placeholder.texts(values, index)
             }
             Segment::Slot { placeholder, .. } => {
-                vec![placeholder.texts(values).join(OsStr::new(" "))]
+                vec![placeholder.texts(values, None).join(OsStr::new(" "))]
             }
             Segment::Each(word) => (0..values.len())
                 .flat_map(|index| expand(word, values, number, Some(index)))

@@ -63,7 +63,7 @@ pub(super) fn run(
     let work = Work::Map { template: Template::of_lines(Shell::default()), kind, options };
     launch.front_end = Some(front_end);
     process::spare_leftovers();
-    launch.run(&work, Source::composed(commands), template)
+    launch.run(&work, Source::Stream(Box::new(commands)), template)
 }
 
 /// Prepares a run from the settings, and from Tripod's own options among `given`.
@@ -97,9 +97,20 @@ pub(crate) fn argument(command: Arc<dyn Composed>, values: &[Vec<u8>]) -> Argume
     let argument = match values.len() {
         ..=VALUES_MAX => Argument::from(first),
         // The size of the first files says nothing about the rest.
-        _ => Argument::without_size(first),
+        _ => Argument { values: first, ..Argument::default() },
     };
     Argument { composed: Some(command), ..argument }
+}
+
+/// Replaces each occurrence of `old` in `text`.
+pub(crate) fn replace_all(text: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
+    let (mut out, mut copied) = (Vec::new(), 0);
+    for start in memchr::memmem::find_iter(text, old) {
+        out.extend([&text[copied..start], new].concat());
+        copied = start + old.len();
+    }
+    out.extend(&text[copied..]);
+    out
 }
 
 /// Shows `question` and reads the answer from the terminal.

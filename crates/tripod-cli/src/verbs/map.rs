@@ -44,10 +44,9 @@ pub(super) fn run(args: MapArgs) -> VerbResult {
         Some(_) if lists.withholds_arguments() => {
             return Err(Failure::usage(MapError::PipeWithoutRecords).hint("give at least 1"));
         }
-        Some(records) => Some(BlockInput {
-            count_max: launch.reserve_blocks(records.block_bytes)?.get(),
-            records,
-        }),
+        Some(records) => {
+            Some(BlockInput { count_max: launch.reserve_blocks(records.block_bytes)?, records })
+        }
     };
     let input = lists.input(given, blocks, launch.limits.jobs);
     check_input(&command, &input)?;

@@ -6,12 +6,14 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::num::NonZeroUsize;
+use std::sync::Arc;
 
 use flate2::Crc;
 use tripod_os::{files, private};
+use tripod_runner::slots::{Slot, Slots};
 
-use crate::batch::template::Values;
+use super::Argument;
 
 /// How the input is divided.
 #[derive(Debug, Clone)]
@@ -33,30 +35,8 @@ pub(crate) struct RecordFormat {
 pub(crate) struct Block {
     /// A file in memory, which does not count towards the memory of this process.
     file: File,
-    pub(super) len: u64,
-    permits: Arc<BlockPermits>,
-}
-
-/// Limits the number of blocks in memory.
-#[derive(Debug)]
-pub(super) struct BlockPermits {
-    free: Mutex<usize>,
-    freed: Condvar,
-}
-
-impl BlockPermits {
-    fn take(&self) {
-        let free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
-        let free = self.freed.wait_while(free, |free| *free == 0);
-        *free.unwrap_or_else(PoisonError::into_inner) -= 1;
-    }
-}
-
-impl Drop for Block {
-    fn drop(&mut self) {
-        *self.permits.free.lock().unwrap_or_else(PoisonError::into_inner) += 1;
-        self.permits.freed.notify_one();
-    }
+    /// Lets the reader go on when the block is dropped.
+    _permit: Slot,
 }
 
 impl Block {
@@ -71,39 +51,32 @@ impl Block {
 pub(super) struct BlockReader<R> {
     input: R,
     records: RecordFormat,
-    /// What was read after the last block.
+    /// The bytes that were read after the last block.
     rest: Vec<u8>,
-    /// What each block begins with.
+    /// The record that each block begins with.
     header: Vec<u8>,
     is_over: bool,
     /// Where the next block begins.
     position: u64,
-    permits: Arc<BlockPermits>,
+    permits: Slots,
+    blocks_max: NonZeroUsize,
 }
 
 impl<R: Read> BlockReader<R> {
     /// `blocks_max` limits the blocks that wait for commands or are read by them.
-    pub(super) fn new(input: R, records: RecordFormat, blocks_max: usize) -> Self {
-        let permits = BlockPermits { free: Mutex::new(blocks_max.max(1)), freed: Condvar::new() };
-        let permits = Arc::new(permits);
-        let (rest, header) = (Vec::new(), Vec::new());
-        Self { input, records, rest, header, is_over: false, position: 0, permits }
+    pub(super) fn new(input: R, records: RecordFormat, blocks_max: NonZeroUsize) -> Self {
+        let (rest, header, permits) = Default::default();
+        Self { input, records, rest, header, is_over: false, position: 0, permits, blocks_max }
     }
 
-    /// The next block and its name. The name has the position and a checksum, by which a resumed run recognises the
-    /// block.
-    pub(super) fn next(&mut self) -> io::Result<Option<(Values, Block)>> {
-        self.permits.take();
-        // If there is no block after all, dropping this one returns the permit.
-        let mut block = Block {
-            file: files::in_memory("tripod-block")?,
-            len: 0,
-            permits: Arc::clone(&self.permits),
-        };
+    /// The next block. Its name has its position and a checksum, by which a resumed run recognises it.
+    pub(super) fn next(&mut self) -> io::Result<Option<Argument>> {
+        let permit = self.permits.wait_for_one_of(self.blocks_max);
+        let mut block = Block { file: files::in_memory("tripod-block")?, _permit: permit };
         if std::mem::take(&mut self.records.has_header) {
             self.read_header()?;
         }
-        let len = self.read_block()?;
+        let len = self.read_block(self.records.count)?;
         if len == 0 {
             return Ok(None);
         }
@@ -111,40 +84,38 @@ impl<R: Read> BlockReader<R> {
         block.file.write_all(&self.header)?;
         block.file.write_all(bytes)?;
         block.file.rewind()?;
-        block.len = (self.header.len() + len) as u64;
         let mut checksum = Crc::new();
         checksum.update(bytes);
         let (start, end) = (self.position, self.position + len as u64);
         let name = format!("bytes {start} to {end} ({:08x})", checksum.sum());
         self.rest.drain(..len);
         self.position = end;
-        Ok(Some((Values::from(OsString::from(name)), block)))
+        Ok(Some(Argument {
+            values: OsString::from(name).into(),
+            size_bytes: Some((self.header.len() + len) as u64),
+            stdin: Some(Arc::new(block)),
+            ..Argument::default()
+        }))
     }
 
     fn read_header(&mut self) -> io::Result<()> {
-        let count = self.records.count.replace(1);
-        let len = self.read_block()?;
-        self.records.count = count;
+        let len = self.read_block(Some(1))?;
         self.header = self.rest.drain(..len).collect();
         self.position += len as u64;
         Ok(())
     }
 
-    /// Reads until there is a block in `rest`, and returns its length; 0 at the end.
-    fn read_block(&mut self) -> io::Result<usize> {
-        let mut wanted = match self.records.count {
-            Some(_) => 1 << 16,
-            None => self.records.block_bytes,
-        };
-        let mut searched = 0;
-        let mut found = 0;
+    /// Reads until `rest` has a block, of `count` records if that is set. Returns its length; 0 at the end.
+    fn read_block(&mut self, count: Option<usize>) -> io::Result<usize> {
+        let mut wanted = if count.is_some() { 1 << 16 } else { self.records.block_bytes };
+        let (mut searched, mut found) = (0, 0);
         loop {
             if !self.is_over && self.rest.len() < wanted {
                 let missing = (wanted - self.rest.len()) as u64;
                 let len = self.input.by_ref().take(missing).read_to_end(&mut self.rest)?;
                 self.is_over = (len as u64) < missing;
             }
-            let end = match self.records.count {
+            let end = match count {
                 Some(count) => self.nth_end(count, &mut searched, &mut found),
                 None => self.last_end(),
             };
@@ -194,20 +165,14 @@ mod tests {
     use super::*;
 
     fn blocks(text: &str, records: RecordFormat) -> Vec<String> {
-        let mut reader = BlockReader::new(text.as_bytes(), records, 3);
-        let next = || reader.next().unwrap();
-        let read = |(_, block): (Values, Block)| io::read_to_string(block.reader().unwrap());
+        let mut reader = BlockReader::new(text.as_bytes(), records, NonZeroUsize::MIN);
+        let next = || reader.next().unwrap()?.stdin;
+        let read = |block: Arc<Block>| io::read_to_string(block.reader().unwrap());
         std::iter::from_fn(next).map(|block| read(block).unwrap()).collect()
     }
 
     fn records(block_bytes: usize, count: Option<usize>) -> RecordFormat {
-        RecordFormat {
-            block_bytes,
-            count,
-            end: b"\n".to_vec(),
-            start: Vec::new(),
-            has_header: false,
-        }
+        RecordFormat { block_bytes, count, end: b"\n".into(), start: vec![], has_header: false }
     }
 
     #[test]
@@ -244,8 +209,8 @@ mod tests {
     #[test]
     fn a_block_has_the_same_name_each_time_and_another_if_it_has_changed() {
         let name = |text: &str| {
-            let mut reader = BlockReader::new(text.as_bytes(), records(9, None), 1);
-            reader.next().unwrap().unwrap().0.text().into_owned()
+            let mut reader = BlockReader::new(text.as_bytes(), records(9, None), NonZeroUsize::MIN);
+            reader.next().unwrap().unwrap().values.text().into_owned()
         };
         assert_eq!(name("abc"), name("abc"));
         assert_ne!(name("abc"), name("abd"));

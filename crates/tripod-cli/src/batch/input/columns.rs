@@ -7,7 +7,7 @@ use regex::bytes::Regex;
 
 use super::words;
 
-/// What is between two columns.
+/// The separator of columns.
 #[derive(Debug, Clone)]
 pub(crate) enum Columns {
     /// A regular expression.

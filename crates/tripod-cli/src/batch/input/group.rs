@@ -1,6 +1,5 @@
 //! Gives a command several arguments at once.
 
-use std::ffi::OsString;
 use std::io;
 use std::num::NonZeroUsize;
 
@@ -16,10 +15,14 @@ pub(crate) struct Grouping {
     pub(crate) fits: Option<NonZeroUsize>,
 }
 
-impl Grouping {
+impl Default for Grouping {
     /// One argument for each command.
-    pub(crate) const SINGLE: Self = Self { count_max: Some(NonZeroUsize::MIN), fits: None };
+    fn default() -> Self {
+        Self { count_max: Some(NonZeroUsize::MIN), fits: None }
+    }
+}
 
+impl Grouping {
     /// The number of arguments of each command but the last, if it is fixed.
     pub(crate) fn count(&self) -> Option<usize> {
         self.count_max.filter(|_| self.fits.is_none()).map(NonZeroUsize::get)
@@ -39,18 +42,17 @@ impl Groups {
         &mut self,
         grouping: Grouping,
         bytes_max: usize,
-        mut next: impl FnMut() -> io::Result<Option<Vec<OsString>>>,
+        mut next: impl FnMut() -> io::Result<Option<Values>>,
     ) -> io::Result<Option<Values>> {
         if let Some(group) = self.made.pop() {
             return Ok(Some(group));
         }
-        let mut next = || Ok::<_, io::Error>(next()?.and_then(Values::new));
         let count_max = grouping.count_max.map_or(usize::MAX, NonZeroUsize::get);
         let Some(commands) = grouping.fits else {
             let Some(mut group) = next()? else { return Ok(None) };
             for _ in 1..count_max {
                 let Some(row) = next()? else { break };
-                group.append(row);
+                group = group.joined(row);
             }
             return Ok(Some(group));
         };
@@ -62,7 +64,7 @@ impl Groups {
                 let size = rows.len().div_ceil(commands.get()).max(1);
                 while !rows.is_empty() {
                     let start = (rows.len() - 1) / size * size;
-                    self.made.extend(joined(rows.split_off(start)));
+                    self.made.extend(rows.drain(start..).reduce(Values::joined));
                 }
                 return Ok(self.made.pop());
             };
@@ -73,7 +75,7 @@ impl Groups {
             }
             rows.push(row);
         }
-        Ok(joined(rows))
+        Ok(rows.into_iter().reduce(Values::joined))
     }
 
     /// Whether a group is available without reading more.
@@ -82,34 +84,27 @@ impl Groups {
     }
 }
 
-fn joined(rows: Vec<Values>) -> Option<Values> {
-    Values::new(rows.into_iter().flatten())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsString;
+
     use super::*;
 
+    /// The lengths of the groups of `count` rows.
     fn groups(grouping: Grouping, count: usize, bytes_max: usize) -> Vec<usize> {
-        let mut rows = (0..count).map(|number| vec![OsString::from(number.to_string())]);
-        let mut groups = Groups::default();
-        let mut all = Vec::new();
-        while let Some(group) = groups.next(grouping, bytes_max, || Ok(rows.next())).unwrap() {
-            all.extend(group.iter().map(OsString::from).collect::<Vec<_>>());
-            all.push("|".into());
-        }
-        let order = all.iter().filter(|value| *value != "|");
-        assert!(order.eq(
-            (0..count).map(|number| OsString::from(number.to_string())).collect::<Vec<_>>().iter()
-        ));
-        all.split(|value| value == "|").map(<[_]>::len).filter(|len| *len > 0).collect()
+        let numbers = (0..count).map(|number| OsString::from(number.to_string()));
+        let (mut rows, mut groups) = (numbers.clone().map(Values::from), Groups::default());
+        let next = || groups.next(grouping, bytes_max, || Ok(rows.next())).unwrap();
+        let all: Vec<Values> = std::iter::from_fn(next).collect();
+        assert!(all.iter().flat_map(Values::iter).eq(numbers));
+        all.iter().map(Values::len).collect()
     }
 
     #[test]
     fn each_gets_as_many_as_it_may() {
         let two = Grouping { count_max: NonZeroUsize::new(2), fits: None };
         assert_eq!(groups(two, 5, 0), [2, 2, 1]);
-        assert_eq!(groups(Grouping::SINGLE, 3, 0), [1, 1, 1]);
+        assert_eq!(groups(Grouping::default(), 3, 0), [1, 1, 1]);
     }
 
     #[test]

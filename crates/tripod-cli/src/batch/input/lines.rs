@@ -4,7 +4,7 @@
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::unix::ffi::OsStrExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 const UTF16: &str = "the list is text in UTF-16; `iconv -f UTF-16 -t UTF-8` converts it";
 
@@ -14,7 +14,7 @@ const UTF16: &str = "the list is text in UTF-16; `iconv -f UTF-16 -t UTF-8` conv
 /// existing file.
 #[derive(Debug, Default)]
 pub(super) struct LineCleaner {
-    /// Unknown before the first line.
+    /// Whether the lines end in CR; unknown before the first line.
     end_in_cr: Option<bool>,
 }
 
@@ -23,20 +23,22 @@ impl LineCleaner {
     ///
     /// # Errors
     /// If the list is UTF-16, whose lines cannot be arguments.
-    pub(super) fn clean(&mut self, line: &mut OsString) -> io::Result<()> {
-        let end_in_cr = match self.end_in_cr {
-            Some(known) => known,
-            None if fs::symlink_metadata(&line).is_ok() => false,
-            None => {
-                take_mark(line)?;
-                line.as_bytes().ends_with(b"\r")
+    pub(super) fn clean(&mut self, line: OsString) -> io::Result<OsString> {
+        let mut line = line.into_vec();
+        if self.end_in_cr.is_none() && !is_file(&line) {
+            match line[..] {
+                [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
+                    return Err(io::Error::new(ErrorKind::InvalidData, UTF16));
+                }
+                [0xef, 0xbb, 0xbf, ..] => drop(line.drain(..3)),
+                _ => {}
             }
-        };
-        self.end_in_cr = Some(end_in_cr);
-        if end_in_cr && let Some(rest) = line.as_bytes().strip_suffix(b"\r") {
-            *line = OsStr::from_bytes(rest).to_owned();
+            self.end_in_cr = Some(line.ends_with(b"\r"));
         }
-        Ok(())
+        if *self.end_in_cr.get_or_insert(false) {
+            line.pop_if(|last| *last == b'\r');
+        }
+        Ok(OsString::from_vec(line))
     }
 }
 
@@ -46,17 +48,9 @@ pub(super) fn end_of(start: &[u8], is_csv: bool) -> u8 {
     let unquoted = start.split(|byte| is_csv && *byte == b'"').step_by(2);
     let has_lf = unquoted.flatten().any(|byte| *byte == b'\n');
     let has_lone_cr = start.windows(2).any(|pair| pair[0] == b'\r' && pair[1] != b'\n');
-    let is_file = || fs::symlink_metadata(OsStr::from_bytes(start)).is_ok();
-    if has_lone_cr && !has_lf && !is_file() { b'\r' } else { b'\n' }
+    if has_lone_cr && !has_lf && !is_file(start) { b'\r' } else { b'\n' }
 }
 
-fn take_mark(line: &mut OsString) -> io::Result<()> {
-    match line.as_bytes() {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Err(io::Error::new(ErrorKind::InvalidData, UTF16)),
-        [0xef, 0xbb, 0xbf, rest @ ..] => {
-            *line = OsStr::from_bytes(rest).to_owned();
-            Ok(())
-        }
-        _ => Ok(()),
-    }
+fn is_file(name: &[u8]) -> bool {
+    fs::symlink_metadata(OsStr::from_bytes(name)).is_ok()
 }

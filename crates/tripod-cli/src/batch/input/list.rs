@@ -7,9 +7,10 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use tripod_os::exec::argument_bytes_max;
+use tripod_text::printable::one_line;
 
 use super::lines::{self, LineCleaner};
-use super::{columns, words};
+use super::{ArgumentList, columns, words};
 
 /// Where a list is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,9 +20,21 @@ pub(crate) enum ListOrigin {
     File(PathBuf),
 }
 
+/// Why the arguments cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InputError {
+    #[error("cannot read arguments from the command line: {}", ErrorKind::Unsupported)]
+    NoFile,
+    #[error("cannot read arguments from {}: {error}", one_line(path))]
+    File { path: PathBuf, error: io::Error },
+    #[error("cannot read arguments from the header: {0}")]
+    Header(io::Error),
+}
+
 /// How a file is divided into arguments.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Items {
+    #[default]
     Lines,
     /// Each ends with this byte.
     EndingIn(u8),
@@ -31,21 +44,18 @@ pub(crate) enum Items {
     /// in the next.
     LinesOfWords,
     /// Lines with quoted fields, which may contain line ends.
-    Csv {
-        separator: u8,
-    },
+    Csv { separator: u8 },
 }
 
-#[derive(Debug)]
 pub(super) enum List {
     Given(std::vec::IntoIter<OsString>),
-    Read(Box<StreamedList>),
+    Streamed(Box<StreamedList>),
 }
 
 /// A list that is read while commands run.
-#[derive(Debug)]
 pub(super) struct StreamedList {
-    reader: BufReader<InputFile>,
+    reader: BufReader<Box<dyn Read + Send>>,
+    is_terminal: bool,
     items: Items,
     lines: LineCleaner,
     /// The byte that ends a line; unknown before the first one.
@@ -56,68 +66,52 @@ pub(super) struct StreamedList {
     next: Vec<OsString>,
 }
 
-/// A file or standard input.
-#[derive(Debug)]
-pub(super) enum InputFile {
-    Stdin(io::Stdin),
-    File(File, PathBuf),
-    #[cfg(test)]
-    Bytes(io::Cursor<Vec<u8>>),
-    #[cfg(test)]
-    Pipe(io::PipeReader),
-}
-
 impl List {
-    pub(super) fn open(origin: ListOrigin, items: Items) -> io::Result<Self> {
+    pub(super) fn open(origin: ListOrigin, items: Items) -> Result<Self, InputError> {
+        let is_terminal = origin == ListOrigin::Stdin && io::stdin().is_terminal();
         match origin {
             ListOrigin::Given(arguments) => Ok(Self::Given(arguments.into_iter())),
-            origin => Ok(Self::Read(Box::new(StreamedList::new(
-                InputFile::open(origin)?,
-                1 << 16,
-                items,
-            )))),
+            origin => Ok(Self::streamed(origin.open()?, 1 << 16, items, is_terminal)),
         }
+    }
+
+    pub(super) fn streamed(
+        reader: Box<dyn Read + Send>,
+        capacity: usize,
+        items: Items,
+        is_terminal: bool,
+    ) -> Self {
+        let reader = BufReader::with_capacity(capacity, reader);
+        let (lines, line_end, blank, next) = Default::default();
+        let list = StreamedList { reader, is_terminal, items, lines, line_end, blank, next };
+        Self::Streamed(Box::new(list))
     }
 
     /// Whether the user types the arguments.
     pub(super) fn is_terminal(&self) -> bool {
-        match self {
-            Self::Read(reading) => {
-                matches!(reading.reader.get_ref(), InputFile::Stdin(stdin) if stdin.is_terminal())
-            }
-            Self::Given(_) => false,
-        }
+        matches!(self, Self::Streamed(list) if list.is_terminal)
     }
 
-    pub(super) fn next(&mut self) -> io::Result<Option<OsString>> {
+    /// Whether reading the next argument may block.
+    pub(super) fn may_wait(&self) -> bool {
+        let Self::Streamed(list) = self else { return false };
+        let (separator, buffered) = (list.separator(), list.reader.buffer());
+        // Blank lines alone are no argument yet.
+        let text_start = buffered.iter().position(|b| *b != separator).unwrap_or(buffered.len());
+        list.next.is_empty() && !buffered[text_start..].contains(&separator)
+    }
+}
+
+impl ArgumentList for List {
+    fn next(&mut self) -> io::Result<Option<OsString>> {
         match self {
             Self::Given(arguments) => Ok(arguments.next()),
-            Self::Read(reading) => reading.next(),
-        }
-    }
-
-    /// Whether the next argument may have to be waited for.
-    pub(super) fn may_wait(&self) -> bool {
-        match self {
-            Self::Given(_) => false,
-            Self::Read(reading) => reading.may_wait(),
+            Self::Streamed(list) => list.next(),
         }
     }
 }
 
 impl StreamedList {
-    fn new(reader: InputFile, capacity: usize, items: Items) -> Self {
-        let reader = BufReader::with_capacity(capacity, reader);
-        Self {
-            reader,
-            items,
-            lines: LineCleaner::default(),
-            line_end: None,
-            blank: 0,
-            next: Vec::new(),
-        }
-    }
-
     fn next(&mut self) -> io::Result<Option<OsString>> {
         loop {
             if self.blank > 0 && !self.next.is_empty() {
@@ -148,51 +142,40 @@ impl StreamedList {
                 start => self.line_end = Some(lines::end_of(start, is_csv)),
             }
         }
-        let end = self.separator();
-        let Some(mut item) = next_item(&mut self.reader, end)? else { return Ok(None) };
-        if matches!(self.items, Items::EndingIn(separator) if separator != b'\n') {
-            return Ok(Some(item));
+        if let Items::EndingIn(separator) = self.items
+            && separator != b'\n'
+        {
+            return next_item(&mut self.reader, separator);
         }
-        self.lines.clean(&mut item)?;
+        let Some(mut item) = self.read_line()? else { return Ok(None) };
         while self.items == Items::LinesOfWords
             && words::is_continued(item.as_encoded_bytes())
-            && let Some(mut line) = next_item(&mut self.reader, end)?
+            && let Some(line) = self.read_line()?
         {
-            self.lines.clean(&mut line)?;
-            // The blank before it may be escaped.
-            item.push(" ");
-            item.push(line);
+            // The blank at the end of the item may be escaped, so add another.
+            item.extend([" ".into(), line]);
         }
-        if let Items::Csv { separator } = self.items {
-            while columns::is_open(item.as_encoded_bytes(), separator) {
-                let Some(mut line) = next_item(&mut self.reader, end)? else {
-                    let error =
-                        "a quoted field does not end; quote a quotation mark by another one";
-                    return Err(io::Error::new(ErrorKind::InvalidData, error));
-                };
-                self.lines.clean(&mut line)?;
-                item.push("\n");
-                item.push(line);
-            }
+        while let Items::Csv { separator } = self.items
+            && columns::is_open(item.as_encoded_bytes(), separator)
+        {
+            let error = "a quoted field does not end; quote a quotation mark by another one";
+            let unclosed = || io::Error::new(ErrorKind::InvalidData, error);
+            item.extend(["\n".into(), self.read_line()?.ok_or_else(unclosed)?]);
         }
         Ok(Some(item))
+    }
+
+    fn read_line(&mut self) -> io::Result<Option<OsString>> {
+        let separator = self.separator();
+        let line = next_item(&mut self.reader, separator)?;
+        line.map(|line| self.lines.clean(line)).transpose()
     }
 
     fn separator(&self) -> u8 {
         match self.items {
             Items::EndingIn(separator) => separator,
-            Items::Lines | Items::Words | Items::LinesOfWords | Items::Csv { .. } => {
-                self.line_end.unwrap_or(b'\n')
-            }
+            _ => self.line_end.unwrap_or(b'\n'),
         }
-    }
-
-    fn may_wait(&self) -> bool {
-        let separator = self.separator();
-        let buffered = self.reader.buffer();
-        // Blank lines alone are no argument yet.
-        let text_start = buffered.iter().position(|b| *b != separator).unwrap_or(buffered.len());
-        self.next.is_empty() && !buffered[text_start..].contains(&separator)
     }
 }
 
@@ -200,7 +183,7 @@ impl StreamedList {
 ///
 /// An argument that is too long for the kernel is cut, but stays too long. Its command then fails
 /// with the reason, and a file without separators does not fill the memory.
-fn next_item(reader: &mut BufReader<InputFile>, separator: u8) -> io::Result<Option<OsString>> {
+fn next_item(reader: &mut impl BufRead, separator: u8) -> io::Result<Option<OsString>> {
     let kept_max = argument_bytes_max() + 1;
     let mut item = Vec::new();
     // A buffer is far smaller than the address space, so no length is lost here.
@@ -215,67 +198,58 @@ fn next_item(reader: &mut BufReader<InputFile>, separator: u8) -> io::Result<Opt
     Ok((len > 0).then(|| OsString::from_vec(item)))
 }
 
-impl InputFile {
-    pub(super) fn open(origin: ListOrigin) -> io::Result<Self> {
-        let path = match origin {
-            ListOrigin::Given(_) => return Err(ErrorKind::Unsupported.into()),
-            ListOrigin::Stdin => return Ok(Self::Stdin(io::stdin())),
-            ListOrigin::File(path) => path,
+impl ListOrigin {
+    /// Opens the file or standard input.
+    pub(super) fn open(self) -> Result<Box<dyn Read + Send>, InputError> {
+        let path = match self {
+            Self::Given(_) => return Err(InputError::NoFile),
+            Self::Stdin => return Ok(Box::new(io::stdin())),
+            Self::File(path) => path,
         };
-        let file = File::open(&path)?;
-        if file.metadata()?.is_dir() {
-            return Err(ErrorKind::IsADirectory.into());
+        match File::open(&path).and_then(|file| Ok((file.metadata()?.is_dir(), file))) {
+            Ok((false, file)) => Ok(Box::new(NamedFile(file, path))),
+            Ok(_) => Err(InputError::File { path, error: ErrorKind::IsADirectory.into() }),
+            Err(error) => Err(InputError::File { path, error }),
         }
-        Ok(Self::File(file, path))
     }
 }
 
-impl Read for InputFile {
-    /// The errors name the file.
+/// A file whose errors have its path.
+struct NamedFile(File, PathBuf);
+
+impl Read for NamedFile {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Self::Stdin(stdin) => stdin.read(buffer),
-            Self::File(file, path) => file.read(buffer).map_err(|error| {
-                io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-            }),
-            #[cfg(test)]
-            Self::Bytes(bytes) => bytes.read(buffer),
-            #[cfg(test)]
-            Self::Pipe(pipe) => pipe.read(buffer),
-        }
+        let read = self.0.read(buffer);
+        read.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", self.1.display())))
     }
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
 
-    /// A list that is read from `text`, in pieces of `capacity`.
-    pub(in super::super) fn list(text: &[u8], capacity: usize, items: Items) -> List {
-        let reader = InputFile::Bytes(io::Cursor::new(text.to_vec()));
-        List::Read(Box::new(StreamedList::new(reader, capacity, items)))
-    }
-
-    pub(in super::super) fn piped(pipe: io::PipeReader) -> List {
-        List::Read(Box::new(StreamedList::new(InputFile::Pipe(pipe), 1 << 16, Items::Lines)))
+    /// A list that is read from `text` in small pieces.
+    fn list(text: &[u8], items: Items) -> List {
+        List::streamed(Box::new(io::Cursor::new(text.to_vec())), 16, items, false)
     }
 
     fn read_all(text: &[u8], items: Items) -> Vec<OsString> {
-        let mut list = list(text, 16, items);
+        let mut list = list(text, items);
         std::iter::from_fn(|| list.next().unwrap()).collect()
     }
 
     #[test]
     fn each_line_is_an_argument_but_blank_ones_at_the_end() {
-        assert_eq!(
-            read_all(b"a\n\n b c \n\n\nlast", Items::Lines),
-            ["a", "", " b c ", "", "", "last"]
-        );
-        assert_eq!(read_all(b"a\n", Items::Lines), ["a"]);
-        assert_eq!(read_all(b"\na\n\n\r\n", Items::Lines), ["", "a", "", "\r"]);
-        assert_eq!(read_all(b"a\r\n\r\nb\r\n\r\n", Items::Lines), ["a", "", "b"]);
-        assert_eq!(read_all(b"\n\n", Items::Lines), Vec::<OsString>::new());
-        assert_eq!(read_all(b"", Items::Lines), Vec::<OsString>::new());
+        for (text, expected) in [
+            ("a\n\n b c \n\n\nlast", &["a", "", " b c ", "", "", "last"][..]),
+            ("a\n", &["a"]),
+            ("\na\n\n\r\n", &["", "a", "", "\r"]),
+            ("a\r\n\r\nb\r\n\r\n", &["a", "", "b"]),
+            ("\n\n", &[]),
+            ("", &[]),
+        ] {
+            assert_eq!(read_all(text.as_bytes(), Items::Lines), expected);
+        }
     }
 
     #[test]
@@ -308,17 +282,17 @@ pub(super) mod tests {
         let csv = Items::Csv { separator: b',' };
         let read = read_all(b"a,\"b\r\nc\"\r\nd,e\r\n", csv);
         assert_eq!(read, ["a,\"b\nc\"", "d,e"]);
-        let error = list(b"a,\"b\nc", 16, csv).next().unwrap_err();
+        let error = list(b"a,\"b\nc", csv).next().unwrap_err();
         assert!(error.to_string().contains("does not end"), "{error}");
     }
 
     #[test]
     fn blank_lines_alone_do_not_promise_an_argument() {
-        let mut list = list(b"a\n\n\nb\n", 16, Items::Lines);
+        let mut list = list(b"a\n\n\nb\n", Items::Lines);
         assert!(list.may_wait(), "nothing was read");
         assert_eq!(list.next().unwrap().unwrap(), "a");
         assert!(!list.may_wait(), "b is there");
-        let mut list = self::list(b"a\n\n\nb", 16, Items::Lines);
+        let mut list = self::list(b"a\n\n\nb", Items::Lines);
         list.next().unwrap();
         assert!(list.may_wait(), "b may go on");
     }

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 /// Whether `line` has several words, and is not the name of a file.
-pub(super) fn are_in(line: &OsStr) -> bool {
+pub(super) fn has_several(line: &OsStr) -> bool {
     line.as_bytes().trim_ascii().iter().any(|byte| matches!(byte, b' ' | b'\t'))
         && std::fs::symlink_metadata(line).is_err()
 }

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use tripod_os::exec::argument_bytes_max;
 
-use super::values::Values;
+use super::values::{Values, index_of_position};
 
 /// The placeholders and what replaces them, as the help and messages list them.
 pub(crate) const PLACEHOLDERS: [(&str, &str); 9] = [
@@ -68,48 +68,22 @@ impl Placeholder {
         matches!(self, Self::Value { which: ValueSelector::All, .. })
     }
 
-    /// Which of its [texts](Self::texts) replace it in the repetition of a word for the value at `index`.
-    pub(super) fn range(self, count: usize, index: Option<usize>) -> Range<usize> {
-        match index.filter(|_| self.is_of_all()) {
-            Some(index) => index..index + 1,
-            None => 0..self.texts_count(count),
-        }
+    /// The indexes of the values that it refers to, among `count`. With an `index`, it is in a word that is repeated for
+    /// that value.
+    pub(super) fn indexes(self, count: usize, index: Option<usize>) -> Range<usize> {
+        let index = match self {
+            Self::Value { which: ValueSelector::All, .. } if index.is_none() => return 0..count,
+            Self::Value { which: ValueSelector::All, .. } => index,
+            Self::Value { which: ValueSelector::At(at), .. } => index_of_position(at.into(), count),
+            Self::Value { which: ValueSelector::None, .. } | Self::Number | Self::Slot => None,
+        };
+        index.map_or(0..0, |index| index..index + 1)
     }
 
-    /// The texts that replace the placeholder. With an `index`, it is in a word that is repeated for that value.
-    pub(super) fn texts_at(self, values: &Values, index: Option<usize>) -> Vec<OsString> {
-        match (self, index) {
-            (Self::Value { which: ValueSelector::All, part }, Some(index)) => {
-                values.iter().nth(index).map(|value| part.of(value)).into_iter().collect()
-            }
-            _ => self.texts(values),
-        }
-    }
-
-    /// The texts that replace the placeholder: one for each existing value that it refers to.
-    pub(super) fn texts(self, values: &Values) -> Vec<OsString> {
-        match self {
-            Self::Value { which: ValueSelector::All, part } => {
-                values.iter().map(|value| part.of(value)).collect()
-            }
-            Self::Value { which: ValueSelector::At(position), part } => {
-                values.at(position).map(|value| part.of(value)).into_iter().collect()
-            }
-            Self::Value { which: ValueSelector::None, .. } | Self::Number | Self::Slot => {
-                Vec::new()
-            }
-        }
-    }
-
-    /// The number of [texts](Self::texts) for a command with `count` values.
-    pub(super) fn texts_count(self, count: usize) -> usize {
-        match self {
-            Self::Value { which: ValueSelector::All, .. } => count,
-            Self::Value { which: ValueSelector::At(position), .. } => {
-                usize::from(position.unsigned_abs() as usize <= count)
-            }
-            Self::Value { which: ValueSelector::None, .. } | Self::Number | Self::Slot => 0,
-        }
+    /// The texts that replace the placeholder: one for each of its [`indexes`](Self::indexes).
+    pub(super) fn texts(self, values: &Values, index: Option<usize>) -> Vec<OsString> {
+        let Self::Value { part, .. } = self else { return Vec::new() };
+        self.indexes(values.len(), index).map(|index| part.of(&values[index])).collect()
     }
 }
 
@@ -190,15 +164,9 @@ fn basename(path: &[u8]) -> &[u8] {
 }
 
 /// `a/b.txt` -> `a`, `b.txt` -> `.`, `/b` -> `/`, as dirname(1).
-fn dirname(path: &[u8]) -> &[u8] {
+pub(crate) fn dirname(path: &[u8]) -> &[u8] {
     let path = trim_trailing_slashes(path);
-    match path.iter().rposition(|b| *b == b'/') {
-        None => b".",
-        Some(slash) => match trim_trailing_slashes(&path[..slash]) {
-            b"" => b"/",
-            directory => directory,
-        },
-    }
+    memchr::memrchr(b'/', path).map_or(b".", |slash| trim_trailing_slashes(&path[..=slash]))
 }
 
 fn trim_trailing_slashes(path: &[u8]) -> &[u8] {

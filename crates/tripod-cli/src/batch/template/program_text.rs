@@ -61,6 +61,12 @@ const PLAIN: Grammar = Grammar {
     permuted: false,
     runs_stdin: false,
 };
+impl Default for &Grammar {
+    fn default() -> Self {
+        &PLAIN
+    }
+}
+
 const SHELL: Grammar = Grammar {
     text: "c",
     long_text: &["command"],
@@ -141,43 +147,21 @@ const TRAP: Grammar = Grammar { operands: Operands::TextFirst, ..PLAIN };
 const EVAL: Grammar = Grammar { operands: Operands::Text, ..PLAIN };
 
 /// Interpreters by name, without a version at its end.
-const INTERPRETERS: [(&str, &Grammar); 36] = [
-    ("$SHELL", &SHELL),
-    ("${SHELL}", &SHELL),
-    ("ash", &SHELL),
-    ("awk", &AWK),
-    ("bash", &SHELL),
-    ("bun", &NODE),
-    ("csh", &SHELL),
-    ("dash", &SHELL),
-    ("eval", &EVAL),
-    ("fish", &FISH),
-    ("gawk", &AWK),
-    ("gsed", &SED),
-    ("jruby", &RUBY),
-    ("ksh", &SHELL),
-    ("lua", &LUA),
-    ("luajit", &LUA),
-    ("mawk", &AWK),
-    ("mksh", &SHELL),
-    ("nawk", &AWK),
-    ("node", &NODE),
-    ("nodejs", &NODE),
-    ("original-awk", &AWK),
-    ("perl", &PERL),
-    ("php", &PHP),
-    ("pypy", &PYTHON),
-    ("python", &PYTHON),
-    ("rbash", &SHELL),
-    ("ruby", &RUBY),
-    ("runuser", &SU),
-    ("sed", &SED),
-    ("sh", &SHELL),
-    ("su", &SU),
-    ("tcsh", &SHELL),
-    ("trap", &TRAP),
-    ("yash", &SHELL),
-    ("zsh", &SHELL),
+const INTERPRETERS: [(&[&str], &Grammar); 14] = [
+    (&["sh", "ash", "bash", "csh", "dash", "ksh", "mksh", "rbash", "tcsh", "yash", "zsh"], &SHELL),
+    (&["$SHELL", "${SHELL}"], &SHELL),
+    (&["awk", "gawk", "mawk", "nawk", "original-awk"], &AWK),
+    (&["eval"], &EVAL),
+    (&["fish"], &FISH),
+    (&["lua", "luajit"], &LUA),
+    (&["node", "nodejs", "bun"], &NODE),
+    (&["perl"], &PERL),
+    (&["php"], &PHP),
+    (&["python", "pypy"], &PYTHON),
+    (&["ruby", "jruby"], &RUBY),
+    (&["sed", "gsed"], &SED),
+    (&["su", "runuser"], &SU),
+    (&["trap"], &TRAP),
 ];
 
 /// Commands that never run their arguments: `grep -w sed "{}.txt"`.
@@ -193,8 +177,10 @@ const RESERVED: [&str; 10] =
 fn interpreter(word: &str) -> Option<Reading> {
     let name = word.rsplit('/').next().unwrap_or_default();
     let unversioned = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
-    let found = INTERPRETERS.iter().find(|(known, _)| *known == unversioned);
-    found.map(|(name, grammar)| Reading::new(name, grammar))
+    INTERPRETERS.iter().find_map(|(names, grammar)| {
+        let name = names.iter().find(|name| **name == unversioned)?;
+        Some(Reading { name, grammar, ..Reading::default() })
+    })
 }
 
 /// A word while it is being read.
@@ -418,7 +404,7 @@ enum WordRole {
 }
 
 /// The arguments of an interpreter, up to where its program is known.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Reading {
     name: &'static str,
     grammar: &'static Grammar,
@@ -436,6 +422,7 @@ struct Reading {
     over: bool,
 }
 
+/// The meaning of the value of an option; see the fields of the same names in [`Grammar`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
     Text,
@@ -444,42 +431,18 @@ enum Next {
 }
 
 impl Reading {
-    fn new(name: &'static str, grammar: &'static Grammar) -> Self {
-        Self {
-            name,
-            grammar,
-            options_over: false,
-            next: None,
-            values_due: 0,
-            text_announced: false,
-            has_text: false,
-            runs_stdin: false,
-            over: false,
-        }
-    }
-
     fn role_of(&mut self, word: &str) -> WordRole {
-        match self.next.take() {
-            Some(Next::Text) => return self.text(),
-            Some(Next::File) => return self.file(word),
-            Some(Next::Last) => return self.last(),
-            None => {}
+        if let Some(next) = self.next.take() {
+            return self.value(next, Some(word));
         }
         if self.values_due > 0 {
             self.values_due -= 1;
             return WordRole::Plain;
         }
         if !self.options_over {
-            match word {
-                "--" => {
-                    self.options_over = true;
-                    return WordRole::Plain;
-                }
-                "-" if self.grammar.text_is_operand => {
-                    self.options_over = true;
-                    return WordRole::Plain;
-                }
-                _ => {}
+            if word == "--" || (word == "-" && self.grammar.text_is_operand) {
+                self.options_over = true;
+                return WordRole::Plain;
             }
             if let Some(long) = word.strip_prefix("--") {
                 return self.long_option(long);
@@ -516,17 +479,12 @@ impl Reading {
         let (name, value) = option.split_once('=').map_or((option, None), |(n, v)| (n, Some(v)));
         // GNU programs accept any unique prefix of a long option.
         let among = |known: &[&str]| !name.is_empty() && known.iter().any(|k| k.starts_with(name));
-        if among(self.grammar.long_text) {
-            match value {
-                Some(_) => return self.text(),
-                None if self.grammar.text_is_operand => self.text_announced = true,
-                None => self.next = Some(Next::Text),
-            }
+        if among(self.grammar.long_text) && value.is_none() && self.grammar.text_is_operand {
+            self.text_announced = true;
+        } else if among(self.grammar.long_text) {
+            return self.value(Next::Text, value);
         } else if among(self.grammar.long_file) {
-            match value {
-                Some(value) => return self.file(value),
-                None => self.next = Some(Next::File),
-            }
+            return self.value(Next::File, value);
         } else if among(self.grammar.long_valued) && value.is_none() {
             self.values_due += 1;
         }
@@ -553,15 +511,7 @@ impl Reading {
             } else {
                 continue;
             };
-            if rest.is_empty() {
-                self.next = Some(next);
-                return WordRole::Plain;
-            }
-            return match next {
-                Next::Text => self.text(),
-                Next::File => self.file(rest),
-                Next::Last => self.last(),
-            };
+            return self.value(next, Some(rest).filter(|rest| !rest.is_empty()));
         }
         WordRole::Plain
     }
@@ -579,20 +529,20 @@ impl Reading {
         WordRole::Plain
     }
 
-    fn text(&mut self) -> WordRole {
-        self.has_text = true;
-        self.over = self.grammar.text_is_last;
-        WordRole::Text
-    }
-
-    fn file(&mut self, name: &str) -> WordRole {
-        self.has_text = true;
-        self.runs_stdin |= is_stdin(name);
-        WordRole::Plain
-    }
-
-    fn last(&mut self) -> WordRole {
-        self.over = true;
+    /// Takes the `value` of an option. Without one, the next word is the value.
+    fn value(&mut self, kind: Next, value: Option<&str>) -> WordRole {
+        match (kind, value) {
+            (_, None) => self.next = Some(kind),
+            (Next::Text, _) => {
+                (self.has_text, self.over) = (true, self.grammar.text_is_last);
+                return WordRole::Text;
+            }
+            (Next::File, Some(name)) => {
+                self.has_text = true;
+                self.runs_stdin |= is_stdin(name);
+            }
+            (Next::Last, _) => self.over = true,
+        }
         WordRole::Plain
     }
 }

@@ -66,31 +66,10 @@ pub(super) fn literal_word(text: &[u8], syntax: &Syntax) -> Result<Vec<Segment>,
 }
 
 fn scan_literal_word(text: &[u8], syntax: &Syntax) -> Result<(Word, Vec<Segment>), TemplateError> {
-    let mut word = Word { started: true, ..Word::default() };
-    let mut segments = Vec::new();
-    let (mut position, mut text_start) = (0, 0);
-    let push_text = |text: &[u8], word: &mut Word, segments: &mut Vec<Segment>| {
-        if !text.is_empty() {
-            word.text.extend_from_slice(text);
-            segments.push(Segment::Text(text.to_vec()));
-        }
-    };
-    while position < text.len() {
-        let found =
-            if syntax.may_begin_with(text[position]) { syntax.at(text, position)? } else { None };
-        let Some((placeholder, len)) = found else {
-            word.missing_column = word.missing_column.or(syntax.missing_column(text, position)?);
-            position += 1;
-            continue;
-        };
-        push_text(&text[text_start..position], &mut word, &mut segments);
-        segments.push(Segment::Slot { placeholder, context: QuoteContext::Bare });
-        word.push_slot(placeholder);
-        position += len;
-        text_start = position;
-    }
-    push_text(&text[text_start..], &mut word, &mut segments);
-    Ok((word, segments))
+    let mut scanner = Scanner::new(text, syntax, Frame::Literal(QuoteContext::Bare));
+    scanner.scan()?;
+    scanner.flush_text();
+    Ok((scanner.word, scanner.segments))
 }
 
 fn has_slot(segments: &[Segment]) -> bool {
@@ -117,8 +96,8 @@ enum Frame {
     Backquotes,
     /// The body of a here-document, where quotes are ordinary characters.
     HereDocument,
-    /// The body of a here-document with a quoted delimiter, where nothing is expanded.
-    QuotedHereDocument,
+    /// Text in which only placeholders are special, such as a here-document with a quoted delimiter.
+    Literal(QuoteContext),
 }
 
 /// The state outside of `(...)` or `$(...)`, to be restored at its end.
@@ -178,21 +157,31 @@ impl<'a> Scanner<'a> {
     /// Scans up to the end of the source, where a word may still be open.
     fn scan(&mut self) -> Result<(), TemplateError> {
         while let Some(&byte) = self.source.get(self.position) {
-            match self.frame() {
-                Frame::Program => self.step_program(byte)?,
-                Frame::Double => self.step_double(byte)?,
-                Frame::Expansion => self.step_expansion(byte)?,
-                Frame::Arithmetic(open) => self.step_arithmetic(byte, open)?,
-                Frame::Backquotes => self.step_backquotes(byte)?,
-                Frame::HereDocument => self.step_common(byte, QuoteContext::HereDocument)?,
-                Frame::QuotedHereDocument => self.step_literal(QuoteContext::HereDocument)?,
+            match (*self.frames.last().expect("the bottom frame is never popped"), byte) {
+                (Frame::Program, _) => self.step_program(byte)?,
+                (Frame::Literal(context), _) => self.step_literal(context)?,
+                (Frame::Double, b'"') | (Frame::Expansion, b'}') | (Frame::Backquotes, b'`') => {
+                    self.close(1)
+                }
+                (Frame::Expansion, b'"') => self.open(Frame::Double, 1),
+                (Frame::Arithmetic(open), b'(') => self.set_arithmetic(open + 1),
+                (Frame::Arithmetic(open @ 1..), b')') => self.set_arithmetic(open - 1),
+                (Frame::Arithmetic(0), b')') => {
+                    self.close(1 + usize::from(self.rest().starts_with(b"))")))
+                }
+                (Frame::Double | Frame::Arithmetic(_), _) => {
+                    self.step_common(byte, QuoteContext::DoubleQuoted)?
+                }
+                (Frame::Expansion, _) if self.is_quoted() => {
+                    self.step_common(byte, QuoteContext::QuotedExpansion)?
+                }
+                (Frame::Expansion | Frame::Backquotes, _) => {
+                    self.step_common(byte, QuoteContext::Bare)?
+                }
+                (Frame::HereDocument, _) => self.step_common(byte, QuoteContext::HereDocument)?,
             }
         }
         Ok(())
-    }
-
-    fn frame(&self) -> Frame {
-        *self.frames.last().expect("the bottom frame is never popped")
     }
 
     fn rest(&self) -> &'a [u8] {
@@ -243,44 +232,6 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    fn step_double(&mut self, byte: u8) -> Result<(), TemplateError> {
-        match byte {
-            b'"' => self.close(1),
-            _ => self.step_common(byte, QuoteContext::DoubleQuoted)?,
-        }
-        Ok(())
-    }
-
-    fn step_expansion(&mut self, byte: u8) -> Result<(), TemplateError> {
-        match byte {
-            b'}' => self.close(1),
-            b'"' => self.open(Frame::Double, 1),
-            _ if self.is_quoted() => {
-                self.step_common(byte, QuoteContext::QuotedExpansion)?;
-            }
-            _ => self.step_common(byte, QuoteContext::Bare)?,
-        }
-        Ok(())
-    }
-
-    fn step_arithmetic(&mut self, byte: u8, open: u32) -> Result<(), TemplateError> {
-        match byte {
-            b'(' => self.set_arithmetic(open + 1),
-            b')' if open > 0 => self.set_arithmetic(open - 1),
-            b')' => self.close(self.rest().iter().take_while(|b| **b == b')').take(2).count()),
-            _ => self.step_common(byte, QuoteContext::DoubleQuoted)?,
-        }
-        Ok(())
-    }
-
-    fn step_backquotes(&mut self, byte: u8) -> Result<(), TemplateError> {
-        match byte {
-            b'`' => self.close(1),
-            _ => self.step_common(byte, QuoteContext::Bare)?,
-        }
-        Ok(())
-    }
-
     /// Handles the syntax that all frames share: escapes, expansions and placeholders.
     fn step_common(&mut self, byte: u8, context: QuoteContext) -> Result<(), TemplateError> {
         let rest = self.rest();
@@ -294,13 +245,10 @@ impl<'a> Scanner<'a> {
             b'$' if rest.starts_with(b"$((") => self.open(Frame::Arithmetic(0), 3),
             b'$' if rest.starts_with(b"$(") => self.open_program(2),
             b'$' if rest.starts_with(b"${") => self.open(Frame::Expansion, 2),
-            _ if self.syntax.may_begin_with(byte) => {
-                match self.syntax.at(self.source, self.position)? {
-                    Some((placeholder, len)) => self.slot(placeholder, len, context)?,
-                    None => self.take_other()?,
-                }
-            }
-            _ => self.take(1),
+            _ => match self.syntax.at(self.source, self.position)? {
+                Some((placeholder, len)) => self.slot(placeholder, len, context)?,
+                None => self.take_other()?,
+            },
         }
         Ok(())
     }
@@ -505,7 +453,11 @@ fn here_document_body(
     body: &[u8],
     syntax: &Syntax,
 ) -> Result<Vec<Segment>, TemplateError> {
-    let bottom = if document.quoted { Frame::QuotedHereDocument } else { Frame::HereDocument };
+    let bottom = if document.quoted {
+        Frame::Literal(QuoteContext::HereDocument)
+    } else {
+        Frame::HereDocument
+    };
     let mut scanner = Scanner::new(body, syntax, bottom);
     scanner.scan()?;
     scanner.flush_text();

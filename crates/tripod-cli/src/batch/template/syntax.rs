@@ -52,6 +52,10 @@ impl Syntax {
         text: &[u8],
         position: usize,
     ) -> Result<Option<(Placeholder, usize)>, TemplateError> {
+        // All placeholders begin with one of two characters.
+        if text[position] != b'{' && self.mark.first() != Some(&text[position]) {
+            return Ok(None);
+        }
         let found = self.as_written(text, position)?;
         Ok(found.map(|(placeholder, len)| (self.meaning(placeholder), len)))
     }
@@ -146,11 +150,6 @@ impl Syntax {
         if is_meant { Err(error) } else { Ok(Some(error)) }
     }
 
-    /// Whether the text at `position` may be a placeholder: all of them begin with one of two characters.
-    pub(super) fn may_begin_with(&self, byte: u8) -> bool {
-        byte == b'{' || self.mark.first() == Some(&byte)
-    }
-
     /// Whether commands have a value at this position.
     fn has(&self, position: i32) -> bool {
         self.count.is_none_or(|count| position.unsigned_abs() as usize <= count)
@@ -214,16 +213,11 @@ fn inner(rest: &[u8]) -> Option<&[u8]> {
 /// Splits `2/.` into the name or position and the part of the value.
 fn split_part(inner: &[u8]) -> (&[u8], Part) {
     let name_len = inner.iter().rposition(|b| !b"./".contains(b)).map_or(0, |last| last + 1);
+    let is_dots = |dots: &[u8]| dots.len() <= 3 && !dots.contains(&b'/');
     let part = match &inner[name_len..] {
-        b"" => Part::Path(0),
-        b"." => Part::Path(1),
-        b".." => Part::Path(2),
-        b"..." => Part::Path(3),
-        b"/" => Part::Name(0),
-        b"/." => Part::Name(1),
-        b"/.." => Part::Name(2),
-        b"/..." => Part::Name(3),
         b"//" => Part::Directory,
+        [b'/', dots @ ..] if is_dots(dots) => Part::Name(dots.len() as u8),
+        dots if is_dots(dots) => Part::Path(dots.len() as u8),
         // Not a placeholder: no name ends like that.
         _ => return (inner, Part::Path(0)),
     };

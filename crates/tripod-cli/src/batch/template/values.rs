@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStrExt;
+use std::ops::Index;
 
 /// The values of one command: a single argument, or one from each list, column or member of a group. There is at
 /// least one.
@@ -27,47 +27,42 @@ impl Values {
         std::iter::once(&self.first).chain(&self.others).map(OsString::as_os_str)
     }
 
-    /// The value at a position from 1, or from the end if it is negative.
-    pub(crate) fn at(&self, position: i32) -> Option<&OsStr> {
-        let distance = usize::try_from(position.unsigned_abs()).ok()?.checked_sub(1)?;
-        let index = if position > 0 { distance } else { self.len().checked_sub(distance + 1)? };
-        self.iter().nth(index)
-    }
-
     pub(crate) fn is_empty_text(&self) -> bool {
         self.iter().all(OsStr::is_empty)
     }
 
     /// All values, separated by blanks.
     pub(crate) fn text(&self) -> Cow<'_, OsStr> {
-        if self.others.is_empty() {
-            return self.first.as_os_str().into();
+        match self.others[..] {
+            [] => self.first.as_os_str().into(),
+            _ => self.iter().collect::<Vec<_>>().join(OsStr::new(" ")).into(),
         }
-        let mut text = self.first.clone();
-        for value in &self.others {
-            text.push(" ");
-            text.push(value);
-        }
-        text.into()
     }
 
     /// The approximate memory that the values use.
     pub(crate) fn bytes(&self) -> usize {
-        self.iter().map(|value| value.as_bytes().len() + size_of::<OsString>()).sum()
+        self.iter().map(|value| value.len() + size_of::<OsString>()).sum()
     }
 
-    pub(crate) fn append(&mut self, other: Self) {
+    pub(crate) fn joined(mut self, other: Self) -> Self {
         self.others.push(other.first);
         self.others.extend(other.others);
+        self
     }
 }
 
-impl IntoIterator for Values {
-    type Item = OsString;
-    type IntoIter = std::iter::Chain<std::iter::Once<OsString>, std::vec::IntoIter<OsString>>;
+/// The index of a position from 1, or from -1 at the end, among `count` values.
+pub(crate) fn index_of_position(position: i64, count: usize) -> Option<usize> {
+    let distance =
+        usize::try_from(position.unsigned_abs()).ok().filter(|d| (1..=count).contains(d))?;
+    Some(if position > 0 { distance - 1 } else { count - distance })
+}
 
-    fn into_iter(self) -> Self::IntoIter {
-        std::iter::once(self.first).chain(self.others)
+impl Index<usize> for Values {
+    type Output = OsStr;
+
+    fn index(&self, index: usize) -> &OsStr {
+        index.checked_sub(1).map_or(&self.first, |index| &self.others[index])
     }
 }
 
@@ -84,9 +79,9 @@ mod tests {
     #[test]
     fn positions_count_from_either_end() {
         let values = Values::new(["a", "b", "c"].map(OsString::from)).unwrap();
-        let found = [1, 3, -1, -3].map(|position| values.at(position).unwrap());
-        assert_eq!(found, ["a", "c", "c", "a"]);
-        assert_eq!([0, 4, -4, i32::MIN].map(|position| values.at(position)), [None; 4]);
+        let at = |position| index_of_position(position, 3).map(|index| &values[index]);
+        assert_eq!([1, 3, -1, -3].map(|position| at(position).unwrap()), ["a", "c", "c", "a"]);
+        assert_eq!([0, 4, -4, i32::MIN.into()].map(at), [None; 4]);
         assert_eq!(&*values.text(), "a b c");
     }
 }

@@ -11,7 +11,7 @@ use super::composer::{Composer, JobOptions};
 use super::edit::{Edit, Editor};
 use super::error::ParallelError;
 use super::feed::{self, Feeds};
-use super::list::{self, ListArgument, ListSource, ListSyntax};
+use super::list::{self, ListSyntax};
 use super::notation::count;
 use super::pacing::Pacing;
 use super::perl::Perl;
@@ -21,6 +21,7 @@ use super::rows::{self, Names, Rows};
 use super::run_setup::{self, RunSetup};
 use super::shell::CallerShell;
 use super::templates::Templates;
+use crate::batch::input::ListSpec;
 use crate::verbs::front_end::getopt::GivenOptions;
 
 /// How many jobs to compose ahead of the running ones: of one row each, and of several rows.
@@ -130,16 +131,13 @@ fn job_options(given: &GivenOptions, has_to_count: bool, withholds_values: bool)
 
 fn input(
     given: &GivenOptions,
-    mut lists: Vec<ListArgument>,
+    mut lists: Vec<ListSpec>,
     grouping: RowGrouping,
     jobs: usize,
 ) -> Result<JobInput, ParallelError> {
-    let file_of = |list: ListArgument| match list.origin {
-        ListSource::File(name) => Ok(name),
-        ListSource::Words(_) => Err(ParallelError::Refused {
-            reason: "--pipe-part reads files",
-            way: "write -a FILE or :::: FILE",
-        }),
+    let no_file = ParallelError::Refused {
+        reason: "--pipe-part reads files",
+        way: "write -a FILE or :::: FILE",
     };
     let (has_parts, has_tee) = (given.has("pipe-part"), given.has("tee"));
     let only_data = |feeds| JobInput { feeds: Some(feeds), ..JobInput::default() };
@@ -150,7 +148,7 @@ fn input(
         ));
     }
     if has_parts && !has_tee {
-        let names = lists.into_iter().map(file_of).collect::<Result<Vec<_>, _>>()?;
+        let names = lists.iter().map(list::file_name).collect::<Option<Vec<_>>>().ok_or(no_file)?;
         return feed::of_files(&names, given, jobs).map(only_data);
     }
     if reads_blocks(given) && lists.is_empty() {
@@ -160,10 +158,12 @@ fn input(
         let way = "add --tee for arguments, or use --pipe-part for a file";
         return Err(ParallelError::Refused { reason: "--pipe reads standard input", way });
     }
-    let file = has_parts.then(|| list::open(&file_of(lists.remove(0))?)).transpose()?;
+    let file = has_parts
+        .then(|| list::open(list::file_name(&lists.remove(0)).ok_or(no_file)?))
+        .transpose()?;
     let feeds = has_tee.then(|| feed::whole(file, run_setup::temporary(given)));
     let syntax = ListSyntax::of(given, grouping.lines.is_some_and(|lines| lines > 0))?;
-    let (rows, names) = rows::open(lists, given, syntax)?;
+    let (rows, names) = rows::open(lists, given, &syntax)?;
     Ok(JobInput { rows: Some(rows), names, feeds, numbers: None })
 }
 

@@ -8,7 +8,6 @@ use super::error::ParallelError;
 use super::notation::count;
 use super::rows::{Row, Rows};
 use super::template::LengthMeter;
-use crate::batch::input::shuffle;
 use crate::verbs::front_end::getopt::GivenOptions;
 
 /// The longest command line that GNU parallel finds possible on Linux, and the part of it that it uses.
@@ -88,7 +87,7 @@ impl RowBatches {
     pub(super) fn read_all(&mut self, shuffles: bool) -> io::Result<u64> {
         self.ahead.extend(self.rows.by_ref().collect::<io::Result<Vec<_>>>()?);
         if shuffles {
-            shuffle(self.ahead.make_contiguous());
+            fastrand::shuffle(self.ahead.make_contiguous());
         }
         Ok(self.ahead.len().div_ceil(self.grouping.count().unwrap_or(1).max(1)) as u64)
     }

@@ -7,6 +7,7 @@ use regex::bytes::{Captures, Regex};
 use super::notation::is_space;
 use super::perl::Perl;
 use super::rows::Row;
+use crate::batch::template::dirname;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Edit {
@@ -159,7 +160,7 @@ impl Editor {
             Edit::Path(count) => stem(text, *count).to_vec(),
             Edit::Base(count) => stem(&base(text), *count).to_vec(),
             Edit::Extensions(count) => extensions(text, *count).to_vec(),
-            Edit::Directory => directory(text).to_vec(),
+            Edit::Directory => dirname(text).to_vec(),
             Edit::BeforeBase => text[..memchr::memrchr(b'/', text).unwrap_or(0)].to_vec(),
             Edit::Fallback(other) => if matches!(text, b"" | b"0") { other } else { text }.to_vec(),
             Edit::Slice(start, len) => text.iter().copied().skip(*start).take(*len).collect(),
@@ -272,13 +273,4 @@ fn base(path: &[u8]) -> Vec<u8> {
     let end = memchr::memchr(b'\n', &path[slash..]).map_or(path.len(), |at| slash + at);
     let last = memchr::memrchr(b'/', &path[..end]).unwrap_or(slash);
     [&path[..start], &path[last + 1..]].concat()
-}
-
-fn directory(path: &[u8]) -> &[u8] {
-    fn without_slashes(path: &[u8]) -> &[u8] {
-        let len = path.iter().rposition(|byte| *byte != b'/').map_or(1, |at| at + 1);
-        &path[..len.min(path.len())]
-    }
-    let path = without_slashes(path);
-    memchr::memrchr(b'/', path).map_or(b".", |slash| without_slashes(&path[..=slash]))
 }

@@ -24,6 +24,8 @@ pub(super) enum ParallelError {
     UnknownTotal,
     #[error("with --csv, --colsep is one character, such as $'\\t'")]
     CsvSeparator,
+    #[error("--link cannot pair an empty list with the others")]
+    EmptyLinked,
     #[error("--shebang belongs on the first line of a script")]
     NoScript,
     #[error("there is no profile {}; create it in ~/.parallel", .0.display())]

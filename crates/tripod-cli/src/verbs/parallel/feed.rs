@@ -1,10 +1,10 @@
 //! The data that commands of `tripod parallel` read: where they come from, and how they reach a command.
 
-use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Stdin, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -68,7 +68,7 @@ pub(super) fn of_stdin(
 
 /// The parts of the files called `names`.
 pub(super) fn of_files(
-    names: &[OsString],
+    names: &[&Path],
     given: &GivenOptions,
     jobs: usize,
 ) -> Result<Feeds, ParallelError> {
@@ -98,7 +98,7 @@ pub(super) fn of_files(
 }
 
 /// `--tee`: all of `file` for each command, or of standard input, which is kept in a file in `folder`.
-pub(super) fn whole(file: Option<File>, folder: std::path::PathBuf) -> Feeds {
+pub(super) fn whole(file: Option<File>, folder: PathBuf) -> Feeds {
     let first = move || {
         let mut file = match file {
             Some(file) => file,

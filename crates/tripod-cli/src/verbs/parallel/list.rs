@@ -4,31 +4,18 @@ use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, IsTerminal};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::sync::Arc;
+use std::path::Path;
 
 use tripod_text::console::say;
 
 use super::error::ParallelError;
 use super::notation::{is_space, unescape};
+use crate::batch::input::{ArgumentList, ListOrigin, ListSpec};
 use crate::verbs::front_end::getopt::GivenOptions;
-
-/// A list on the command line.
-#[derive(Debug)]
-pub(super) struct ListArgument {
-    pub(super) origin: ListSource,
-    /// Whether this list advances together with the one before it.
-    pub(super) is_linked: bool,
-}
-
-#[derive(Debug)]
-pub(super) enum ListSource {
-    Words(Vec<OsString>),
-    /// `-` is standard input.
-    File(OsString),
-}
+use crate::verbs::front_end::replace_all;
 
 /// How arguments are written.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct ListSyntax {
     /// The text between two arguments. It is never empty.
     delimiter: Vec<u8>,
@@ -45,7 +32,9 @@ pub(super) struct ListSyntax {
 pub(super) struct ListReader {
     /// `None` for standard input, whose buffer several lists can share.
     reader: Option<Box<dyn BufRead + Send>>,
-    syntax: Arc<ListSyntax>,
+    syntax: ListSyntax,
+    /// The next argument, if it was read ahead.
+    peeked: Option<OsString>,
     is_over: bool,
     is_first: bool,
     has_had_nul: bool,
@@ -55,7 +44,7 @@ pub(super) struct ListReader {
 pub(super) fn split_off(
     words: &mut Vec<OsString>,
     given: &GivenOptions,
-) -> Result<Vec<ListArgument>, ParallelError> {
+) -> Result<Vec<ListSpec>, ParallelError> {
     let separators = [("arg-sep", &b":::"[..]), ("arg-file-sep", b"::::")];
     let [of_words, of_files] = separators.map(|(name, text)| given.value(name).unwrap_or(text));
     // For a separator: whether files follow it, and whether it links lists.
@@ -66,8 +55,10 @@ pub(super) fn split_off(
     };
     let start = words.iter().position(|word| separator(word).is_some()).unwrap_or(words.len());
     let rest = words.split_off(start);
-    let file =
-        |name: &OsStr, is_linked| ListArgument { origin: ListSource::File(name.into()), is_linked };
+    let file = |name: &OsStr, is_linked| {
+        let origin = if name == "-" { ListOrigin::Stdin } else { ListOrigin::File(name.into()) };
+        ListSpec { origin, is_linked }
+    };
     let mut lists: Vec<_> =
         given.all("arg-file").map(|f| file(OsStr::from_bytes(f), false)).collect();
     // A lone separator begins no list, so standard input is read.
@@ -75,10 +66,7 @@ pub(super) fn split_off(
         match separator(&group[0]).unwrap_or_default() {
             (true, is_linked) => lists.extend(group[1..].iter().map(|name| file(name, is_linked))),
             (false, is_linked) => {
-                lists.push(ListArgument {
-                    origin: ListSource::Words(group[1..].to_vec()),
-                    is_linked,
-                });
+                lists.push(ListSpec { origin: ListOrigin::Given(group[1..].to_vec()), is_linked });
             }
         }
     }
@@ -110,27 +98,32 @@ impl ListSyntax {
 }
 
 impl ListReader {
-    pub(super) fn open(
-        origin: ListSource,
-        syntax: &Arc<ListSyntax>,
-    ) -> Result<Self, ParallelError> {
+    pub(super) fn open(origin: ListOrigin, syntax: ListSyntax) -> Result<Self, ParallelError> {
         let reader: Option<Box<dyn BufRead + Send>> = match origin {
-            // So a word with the delimiter in it is several arguments, as in GNU parallel.
-            ListSource::Words(words) => {
+            // A word that contains the delimiter is several arguments, as in GNU parallel.
+            ListOrigin::Given(words) => {
                 let ended = |word: OsString| [word.into_vec(), syntax.delimiter.clone()].concat();
                 Some(Box::new(Cursor::new(words.into_iter().flat_map(ended).collect::<Vec<_>>())))
             }
-            ListSource::File(name) if name == "-" => None,
-            ListSource::File(name) => Some(Box::new(BufReader::new(open(&name)?))),
+            ListOrigin::Stdin => None,
+            ListOrigin::File(name) => Some(Box::new(BufReader::new(open(&name)?))),
         };
         if reader.is_none() && io::stdin().is_terminal() {
             say("reading arguments from the terminal, one per line; end with Ctrl-D");
         }
-        let syntax = Arc::clone(syntax);
-        Ok(Self { reader, syntax, is_over: false, is_first: true, has_had_nul: false })
+        let peeked = None;
+        Ok(Self { reader, syntax, peeked, is_over: false, is_first: true, has_had_nul: false })
     }
 
-    pub(super) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
+    /// Gives the list one empty argument if it has none, and returns whether that was so.
+    pub(super) fn pad_if_empty(&mut self) -> io::Result<bool> {
+        let first = self.read_argument()?;
+        let is_empty = first.is_none();
+        self.peeked = Some(first.unwrap_or_default());
+        Ok(is_empty)
+    }
+
+    fn read_argument(&mut self) -> io::Result<Option<OsString>> {
         let mut begun: Option<Vec<u8>> = None;
         while let Some(line) = self.line()? {
             let syntax = &self.syntax;
@@ -144,14 +137,14 @@ impl ListReader {
             } else if syntax.skips_blank && value.iter().all(is_space) {
                 continue;
             } else if !(syntax.continues && value.last().is_some_and(is_space)) {
-                return Ok(Some(self.passable(value)));
+                return Ok(Some(self.without_nul(value)));
             }
             begun = Some(value);
         }
-        Ok(begun.map(|value| self.passable(value)))
+        Ok(begun.map(|value| self.without_nul(value)))
     }
 
-    /// The text up to the next delimiter, whatever it is.
+    /// The raw text up to the next delimiter.
     pub(super) fn line(&mut self) -> io::Result<Option<Vec<u8>>> {
         let delimiter = &self.syntax.delimiter;
         let (mut line, last) = (Vec::new(), delimiter[delimiter.len() - 1]);
@@ -174,14 +167,17 @@ impl ListReader {
     }
 
     /// Replaces NUL bytes, which no program can receive in an argument.
-    fn passable(&mut self, value: Vec<u8>) -> Vec<u8> {
-        if !value.contains(&0) {
-            return value;
-        }
-        if !std::mem::replace(&mut self.has_had_nul, true) {
+    fn without_nul(&mut self, value: Vec<u8>) -> OsString {
+        if value.contains(&0) && !std::mem::replace(&mut self.has_had_nul, true) {
             say("a NUL byte in an argument is passed as \\0; -0 reads arguments that end with NUL");
         }
-        value.split(|byte| *byte == 0).collect::<Vec<_>>().join(&b"\\0"[..])
+        OsString::from_vec(replace_all(&value, b"\0", b"\\0"))
+    }
+}
+
+impl ArgumentList for ListReader {
+    fn next(&mut self) -> io::Result<Option<OsString>> {
+        self.peeked.take().map_or_else(|| self.read_argument(), |peeked| Ok(Some(peeked)))
     }
 }
 
@@ -196,6 +192,15 @@ fn warn_of_windows(first_line: &[u8]) {
     }
 }
 
-pub(super) fn open(name: &OsStr) -> Result<File, ParallelError> {
+/// The file of a list as the command line names it; `None` for a list of words.
+pub(super) fn file_name(list: &ListSpec) -> Option<&Path> {
+    match &list.origin {
+        ListOrigin::Given(_) => None,
+        ListOrigin::Stdin => Some(Path::new("-")),
+        ListOrigin::File(path) => Some(path),
+    }
+}
+
+pub(super) fn open(name: &Path) -> Result<File, ParallelError> {
     File::open(name).map_err(ParallelError::file("open", name))
 }

@@ -67,23 +67,22 @@ pub(super) fn jobs(text: &str, processors: usize) -> Option<usize> {
 
 /// Replaces `\t`, `\n`, `\r`, `\0` and octal codes such as `\033`.
 pub(super) fn unescape(text: &[u8]) -> Vec<u8> {
-    let (mut bytes, mut rest) = (Vec::new(), text);
-    while let Some((byte, len)) = first_byte(rest) {
-        bytes.push(byte);
-        rest = &rest[len..];
-    }
-    bytes
+    decode(text, first_byte)
 }
 
 /// Like [`unescape`], for a separator of records. That also knows `\\`, `\'` and `\"`, but no octal code other than
 /// `\0`.
 pub(super) fn unescape_separator(text: &[u8]) -> Vec<u8> {
-    let (mut bytes, mut rest) = (Vec::new(), text);
-    while let Some((byte, len)) = match rest {
+    decode(text, |rest| match rest {
         [b'\\', quoted @ (b'\\' | b'\'' | b'"'), ..] => Some((*quoted, 2)),
         [b'\\', b'1'..=b'9', ..] => Some((b'\\', 1)),
         _ => first_byte(&rest[..rest.len().min(2)]),
-    } {
+    })
+}
+
+fn decode(mut rest: &[u8], first_byte: fn(&[u8]) -> Option<(u8, usize)>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    while let Some((byte, len)) = first_byte(rest) {
         bytes.push(byte);
         rest = &rest[len..];
     }

@@ -7,6 +7,7 @@ use super::error::ParallelError;
 use super::notation::{is_space, regex};
 use super::rows::Names;
 use crate::verbs::front_end::getopt::GivenOptions;
+use crate::verbs::front_end::replace_all;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Piece {
@@ -204,7 +205,7 @@ impl Vocabulary {
             let spellings = ["}", "/}", "//}", ".}", "/.}"].map(|end| (&b"{"[..], end));
             for (start, end) in spellings.into_iter().chain([(&self.parens.0[..], "")]) {
                 let spelt = |name: &[u8]| [start, name, end.as_bytes()].concat();
-                text = replaced(&text, &spelt(name), &spelt(position.to_string().as_bytes()));
+                text = replace_all(&text, &spelt(name), &spelt(position.to_string().as_bytes()));
             }
         }
         text
@@ -230,15 +231,6 @@ fn leading_number(text: &[u8]) -> Option<(i64, usize)> {
     let sign = usize::from(text.starts_with(b"-"));
     let len = sign + text[sign..].iter().take_while(|byte| byte.is_ascii_digit()).count();
     Some((str::from_utf8(&text[..len]).ok()?.parse().ok()?, len))
-}
-
-fn replaced(text: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
-    let (mut out, mut copied) = (Vec::new(), 0);
-    for start in memmem::find_iter(text, old) {
-        out.extend([&text[copied..start], new].concat());
-        copied = start + old.len();
-    }
-    [&out, &text[copied..]].concat()
 }
 
 impl Spelling {
@@ -330,7 +322,7 @@ fn with_groups(code: &[u8], groups: &[&[u8]]) -> Vec<u8> {
     groups.iter().zip(1..).fold(code.to_vec(), |code, (group, number)| {
         let name = format!("$tripod_group_{number}");
         let hex: String = group.iter().map(|byte| format!("{byte:02x}")).collect();
-        let code = replaced(&code, format!("$${number}").as_bytes(), name.as_bytes());
+        let code = replace_all(&code, format!("$${number}").as_bytes(), name.as_bytes());
         [format!("my {name} = pack('H*', '{hex}'); ").as_bytes(), &code].concat()
     })
 }

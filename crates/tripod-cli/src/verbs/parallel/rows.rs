@@ -1,16 +1,16 @@
 //! Combines the lists of `tripod parallel` to rows, and divides their arguments into columns.
 
-use std::io;
+use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::sync::Arc;
+use std::{io, iter};
 
 use regex::bytes::Regex;
 use tripod_text::console::say;
 
 use super::error::ParallelError;
-use super::list::{ListArgument, ListReader, ListSource, ListSyntax};
+use super::list::{self, ListReader, ListSyntax};
 use super::notation::regex;
-use crate::batch::input::Columns;
+use crate::batch::input::{Columns, Combinations, ListOrigin, ListSpec};
 use crate::verbs::front_end::getopt::GivenOptions;
 
 /// An argument of each list, or its columns.
@@ -24,45 +24,53 @@ pub(super) type Names = Vec<(usize, Vec<u8>)>;
 
 /// Opens the lists, or standard input if there is none, and reads their headers.
 pub(super) fn open(
-    mut named: Vec<ListArgument>,
+    mut specs: Vec<ListSpec>,
     given: &GivenOptions,
-    syntax: ListSyntax,
+    syntax: &ListSyntax,
 ) -> Result<(Rows, Names), ParallelError> {
-    let files = named.iter().filter_map(|list| match &list.origin {
-        ListSource::File(name) if given.has("header") => Some(name.as_bytes().to_vec()),
-        _ => None,
-    });
-    let files: Vec<_> = files.collect();
-    if named.is_empty() {
-        named.push(ListArgument { origin: ListSource::File("-".into()), is_linked: false });
+    let files = specs.iter().filter_map(list::file_name).filter(|_| given.has("header"));
+    let files: Vec<_> = files.map(|name| name.as_os_str().as_bytes().to_vec()).collect();
+    if specs.is_empty() {
+        specs.push(ListSpec { origin: ListOrigin::Stdin, is_linked: false });
     }
-    let syntax = Arc::new(syntax);
-    let links = named.iter().map(|list| list.is_linked).collect();
-    let opened = named.into_iter().map(|list| ListReader::open(list.origin, &syntax));
-    let mut lists = opened.collect::<Result<Vec<_>, _>>()?;
+    let mut lists = Vec::new();
+    for ListSpec { origin, is_linked } in specs {
+        lists.push((ListReader::open(origin, syntax.clone())?, is_linked));
+    }
     if given.has("skip-first-line") {
-        lists[0].line()?;
+        lists[0].0.line()?;
     }
-    let mut names: Names = (1..).zip(header(&mut lists, given)?).collect();
-    names.extend((1..).zip(files));
-    let rows: Rows = if given.has("link") && lists.len() > 1 {
-        Box::new(paired(lists))
-    } else {
-        Box::new(combined(lists, links))
+    let names = (1..).zip(header(&mut lists, given)?).chain((1..).zip(files)).collect();
+    let (columns, links_all) = (columns(given)?, given.has("link"));
+    let rows = iter::once_with(move || combine(lists, links_all)).flatten();
+    let divide = move |row: io::Result<Vec<OsString>>| {
+        Ok(row?.into_iter().flat_map(|value| split(columns.as_ref(), value.into_vec())).collect())
     };
-    let Some(columns) = columns(given)? else { return Ok((rows, names)) };
-    let divided =
-        move |row: Row| row.into_iter().flat_map(|value| split(&columns, value)).collect();
-    Ok((Box::new(rows.map(move |row| row.map(&divided))), names))
+    Ok((Box::new(rows.map(divide)), names))
+}
+
+/// Waits for the first argument of each list, and returns the rows. An empty list beside others counts as one empty
+/// argument, except with `--link`.
+fn combine(
+    mut lists: Vec<(ListReader, bool)>,
+    links_all: bool,
+) -> Box<dyn Iterator<Item = io::Result<Vec<OsString>>> + Send> {
+    let padded = lists.iter_mut().map(|(list, _)| list.pad_if_empty().map(usize::from));
+    let error = match padded.sum::<io::Result<usize>>() {
+        Ok(empty) if empty == lists.len() => return Box::new(iter::empty()),
+        Ok(1..) if links_all => io::Error::other(ParallelError::EmptyLinked),
+        Ok(_) => {
+            let mut rows = Combinations::new(lists, links_all);
+            return Box::new(iter::from_fn(move || rows.next().transpose()).fuse());
+        }
+        Err(error) => error,
+    };
+    Box::new(iter::once(Err(error)))
 }
 
 fn separator(given: &GivenOptions) -> Option<&[u8]> {
-    let usual = if given.has("csv") {
-        Some(&b","[..])
-    } else {
-        given.value("header").and(Some(&b"\t"[..]))
-    };
-    given.value("colsep").or(usual)
+    let of_csv = given.has("csv").then_some(&b","[..]);
+    given.value("colsep").or(of_csv).or(given.has("header").then_some(b"\t"))
 }
 
 fn columns(given: &GivenOptions) -> Result<Option<Columns>, ParallelError> {
@@ -70,17 +78,15 @@ fn columns(given: &GivenOptions) -> Result<Option<Columns>, ParallelError> {
         (None, _) => None,
         (Some(pattern), false) => Some(Columns::At(regex(pattern)?)),
         (Some(&[separator]), true) => Some(Columns::Csv { separator }),
-        (Some(_), true) => {
-            return Err(ParallelError::CsvSeparator);
-        }
+        (Some(_), true) => return Err(ParallelError::CsvSeparator),
     })
 }
 
-fn header(lists: &mut [ListReader], given: &GivenOptions) -> Result<Row, ParallelError> {
+fn header(lists: &mut [(ListReader, bool)], given: &GivenOptions) -> Result<Row, ParallelError> {
     let mut names = Vec::new();
     if given.value("header").is_some_and(|header| header != b"0") {
         let separator = regex(separator(given).unwrap_or_default())?;
-        for list in lists {
+        for (list, _) in lists {
             let line = list.line()?.unwrap_or_default();
             let mut own = split_at(&separator, line.strip_suffix(b"\r").unwrap_or(&line));
             while own.pop_if(|name| name.is_empty()).is_some() {}
@@ -97,11 +103,11 @@ fn header(lists: &mut [ListReader], given: &GivenOptions) -> Result<Row, Paralle
     Ok(names)
 }
 
-fn split(columns: &Columns, value: Vec<u8>) -> Row {
-    match columns {
-        _ if value.is_empty() => vec![value],
-        Columns::At(separator) => split_at(separator, &value),
-        _ => {
+fn split(columns: Option<&Columns>, value: Vec<u8>) -> Row {
+    match columns.filter(|_| !value.is_empty()) {
+        None => vec![value],
+        Some(Columns::At(separator)) => split_at(separator, &value),
+        Some(columns) => {
             let value = value.strip_suffix(b"\r").unwrap_or(&value).to_vec();
             let fields = columns.split(&OsStringExt::from_vec(value));
             fields.into_iter().map(OsStringExt::into_vec).collect()
@@ -124,87 +130,4 @@ fn split_at(separator: &Regex, text: &[u8]) -> Row {
     }
     columns.push(text[start..].to_vec());
     columns
-}
-
-/// `--link`: the lists advance together, and short ones begin again until the longest ends.
-fn paired(mut lists: Vec<ListReader>) -> impl Iterator<Item = io::Result<Row>> {
-    let (mut seen, mut index) = (vec![Vec::new(); lists.len()], 0);
-    let mut next = move || {
-        for (list, seen) in lists.iter_mut().zip(&mut seen) {
-            seen.extend(list.next()?);
-        }
-        if seen.iter().all(|values| values.len() <= index) {
-            return Ok(None);
-        }
-        if seen.iter().any(Vec::is_empty) {
-            return Err(io::Error::other("--link cannot pair an empty list with the others"));
-        }
-        index += 1;
-        Ok(Some(seen.iter().map(|values| values[(index - 1) % values.len()].clone()).collect()))
-    };
-    std::iter::from_fn(move || next().transpose())
-}
-
-/// All combinations of the groups of linked lists. The first group changes slowest.
-fn combined(lists: Vec<ListReader>, links: Vec<bool>) -> impl Iterator<Item = io::Result<Row>> {
-    let mut groups: Vec<Vec<ListReader>> = Vec::new();
-    for (list, is_linked) in lists.into_iter().zip(links) {
-        match groups.last_mut().filter(|_| is_linked) {
-            Some(group) => group.push(list),
-            None => groups.push(vec![list]),
-        }
-    }
-    let mut combinations = Combinations { groups, read: Vec::new(), positions: Vec::new() };
-    std::iter::from_fn(move || combinations.next().transpose()).fuse()
-}
-
-/// Reads each group only as far as the next row needs it.
-struct Combinations {
-    groups: Vec<Vec<ListReader>>,
-    /// The rows of each group so far; of the first group, only the current one.
-    read: Vec<Vec<Row>>,
-    /// The current row of each group.
-    positions: Vec<usize>,
-}
-
-impl Combinations {
-    fn next(&mut self) -> io::Result<Option<Row>> {
-        let has_row = if self.read.is_empty() { self.begin()? } else { self.advance()? };
-        let current =
-            self.read.iter().zip(&self.positions).flat_map(|(rows, position)| &rows[*position]);
-        Ok(has_row.then(|| current.cloned().collect()))
-    }
-
-    /// An empty list beside others counts as one empty argument.
-    fn begin(&mut self) -> io::Result<bool> {
-        let mut has_any = false;
-        for group in &mut self.groups {
-            let first = group.iter_mut().map(ListReader::next).collect::<io::Result<Vec<_>>>()?;
-            has_any |= first.iter().any(Option::is_some);
-            self.read.push(vec![first.into_iter().map(Option::unwrap_or_default).collect()]);
-            self.positions.push(0);
-        }
-        Ok(has_any)
-    }
-
-    fn advance(&mut self) -> io::Result<bool> {
-        for (index, group) in self.groups.iter_mut().enumerate().rev() {
-            let (rows, position) = (&mut self.read[index], &mut self.positions[index]);
-            if *position + 1 == rows.len() && !group.is_empty() {
-                let row: io::Result<Option<Row>> = group.iter_mut().map(ListReader::next).collect();
-                rows.extend(row?);
-            }
-            if *position + 1 < rows.len() {
-                match index {
-                    0 => drop(rows.remove(0)),
-                    _ => *position += 1,
-                }
-                return Ok(true);
-            }
-            // Linked lists end with the shortest.
-            group.clear();
-            *position = 0;
-        }
-        Ok(false)
-    }
 }

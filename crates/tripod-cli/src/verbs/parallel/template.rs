@@ -10,6 +10,7 @@ use super::edit::{Edit, Editor, PartialCommand, Value};
 use super::notation::is_space;
 use super::placeholder::{Piece, Placeholder};
 use super::shell::Quoting;
+use crate::batch::template::index_of_position;
 
 #[derive(Debug)]
 pub(super) struct TextTemplate {
@@ -101,16 +102,14 @@ impl TextTemplate {
         let count = command.values.len().max(1);
         let index = match placeholder.position {
             0 => Some(index),
-            // Positions before the first begin at the last again, once.
-            position => place(position, count)
-                .or_else(|| place(position + count as i64, count).filter(|_| position < 0)),
-        };
-        match index {
-            Some(index) => {
-                Ok(self.quotes.apply(editor.apply(&placeholder.edit, command, index)?))
+            // A position before the first value wraps around to the last, once.
+            position if position < -(count as i64) => {
+                index_of_position(position + count as i64, count)
             }
-            None => Ok(Some(Vec::new())),
-        }
+            position => index_of_position(position, count),
+        };
+        let Some(index) = index else { return Ok(Some(Vec::new())) };
+        Ok(self.quotes.apply(editor.apply(&placeholder.edit, command, index)?))
     }
 }
 
@@ -164,9 +163,9 @@ impl LengthMeter {
     ) -> io::Result<usize> {
         let mut bytes = 0;
         for Placeholder { position, edit } in &self.placeholders {
-            let indexes = match place(*position, row.len()) {
+            let indexes = match index_of_position(*position, row.len()) {
                 _ if *position == 0 => row.clone(),
-                Some(place) => row.start + place..row.start + place + 1,
+                Some(index) => row.start + index..row.start + index + 1,
                 None => continue,
             };
             for index in indexes {
@@ -204,13 +203,6 @@ pub(super) fn begins_with_placeholder(words: &[Vec<Piece>]) -> bool {
     words
         .first()
         .is_some_and(|word| placeholders(word.iter().take_while(is_in_name)).next().is_some())
-}
-
-/// The index of a position from 1, or from -1 at the end, among `count` values.
-fn place(position: i64, count: usize) -> Option<usize> {
-    let distance =
-        usize::try_from(position.unsigned_abs()).ok().filter(|d| (1..=count).contains(d))?;
-    Some(if position > 0 { distance - 1 } else { count - distance })
 }
 
 /// Divides a word at its blanks. A tab begins the part after it.

@@ -4,10 +4,9 @@ use std::ffi::OsString;
 use std::io::{self, BufRead, Seek};
 use std::os::unix::ffi::OsStrExt;
 
-use memchr::memmem;
-
 use super::items::{Item, Items};
 use super::options::{ItemGrouping, LengthLimits, XargsOptions};
+use crate::verbs::front_end::replace_all;
 
 /// A command line, and the items in it.
 #[derive(Debug)]
@@ -105,12 +104,7 @@ impl<R: BufRead + Seek> CommandLines<R> {
         }
         let mut words = self.first_words.clone();
         for word in &mut words[1..] {
-            let (mut replaced, mut copied) = (Vec::new(), 0);
-            for start in memmem::find_iter(word, text) {
-                replaced.extend([&word[copied..start], &item].concat());
-                copied = start + text.len();
-            }
-            word.splice(..copied, replaced);
+            *word = replace_all(word, text, &item);
         }
         if self.fits(bytes_of(&words), words.len()) {
             Ok(CommandLine { words: words.into_iter().map(up_to_nul).collect(), items: vec![item] })
