@@ -36,17 +36,28 @@ pub(crate) enum Event<'a> {
     Ended(Ended<'a>),
     Sample(Sample),
     Summary(Summary),
-    Lost(Lost),
+    /// The result of an ended command does not count, and a resumed run repeats it: its output is gone, or it failed
+    /// when the whole job received a signal.
+    Lost {
+        number: u64,
+    },
     Outdated(Outdated),
-    Skipped(Skipped),
-    Ready(Ready),
+    /// A task does not have to run.
+    Skipped {
+        number: u64,
+        cause: Skip,
+    },
+    /// A service has passed its check.
+    Ready {
+        number: u64,
+    },
     /// An event of a later version, which this one can ignore.
     #[serde(other)]
     Unknown,
 }
 
 /// A run has started, or was resumed.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct RunBegan {
     pub(crate) v: u32,
     pub(crate) started_unix_ms: u64,
@@ -69,7 +80,7 @@ pub(crate) struct RunBegan {
 }
 
 /// A command was added to the queue.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Queued<'a> {
     pub(crate) number: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -114,19 +125,6 @@ pub(crate) struct Outdated {
     pub(crate) change_count: usize,
 }
 
-/// A task does not have to run.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Skipped {
-    pub(crate) number: u64,
-    pub(crate) cause: Skip,
-}
-
-/// A service has passed its check.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Ready {
-    pub(crate) number: u64,
-}
-
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Started {
     pub(crate) number: u64,
@@ -163,13 +161,6 @@ pub(crate) struct Ended<'a> {
     pub(crate) stderr: Option<KeptOutput>,
 }
 
-/// The result of an ended command does not count, and a resumed run repeats it: its output is gone, or it failed when
-/// the whole job received a signal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Lost {
-    pub(crate) number: u64,
-}
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sample {
     pub(crate) running: usize,
@@ -191,16 +182,13 @@ impl RunBegan {
         let (directory, directory_base64) = text_fields(directory);
         Self {
             v: VERSION,
-            started_unix_ms: 0,
             command_base64: texts.is_none().then(encode),
             command: texts,
             jobs,
             memory_budget_bytes,
             directory: directory.map(Cow::into_owned),
             directory_base64,
-            has_names: false,
-            resumed: false,
-            reruns_failed: false,
+            ..Self::default()
         }
     }
 
@@ -217,17 +205,7 @@ impl<'a> Queued<'a> {
     pub(crate) fn new(number: u64, argument: &'a OsStr, command: &'a OsStr) -> Self {
         let (argument, argument_base64) = text_fields(argument);
         let (command, command_base64) = text_fields(command);
-        Self {
-            number,
-            argument,
-            argument_base64,
-            command,
-            command_base64,
-            size_bytes: None,
-            after: Vec::new(),
-            variables_hash: None,
-            traits: Traits::default(),
-        }
+        Self { number, argument, argument_base64, command, command_base64, ..Self::default() }
     }
 
     pub(crate) fn argument(&self) -> Option<OsString> {
@@ -290,9 +268,7 @@ mod tests {
                 attempt: 1,
                 memory_reserved_bytes: 512,
                 others_ms: 4,
-                predicted_ms: None,
-                predicted_memory_bytes: None,
-                why: None,
+                ..Started::default()
             }),
             serde_json::json!({
                 "type": "started", "at_ms": 7, "number": 3, "attempt": 1,

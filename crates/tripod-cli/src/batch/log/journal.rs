@@ -18,7 +18,7 @@ use tripod_runner::command::{RunnerContext, Stream};
 use tripod_text::units::{Elapsed, unix_ms, whole_ms};
 
 use super::change::Change;
-use super::event::{Ended, Event, Lost, Outdated, Queued, Ready, RunBegan, Skipped, Started};
+use super::event::{Ended, Event, Outdated, Queued, RunBegan, Started};
 use super::location::{self, OUTPUT};
 use super::output::KeptOutput;
 use crate::batch::output::report::reason_with_hint;
@@ -110,10 +110,10 @@ impl Journal {
         let memory = environment.memory.clone();
         let none = (Self { log: None }, PreviousRun::none(memory.clone()));
         let Some(log_dir) = log_dir else { return Ok(none) };
-        let (path, files) = (log_dir.path().to_owned(), log_dir.files());
-        let (is_resumed, is_named) = (log_dir.resume() != Resume::No, log_dir.is_named());
+        let (path, files) = (log_dir.path.clone(), log_dir.files());
+        let (is_resumed, is_named) = (log_dir.resume != Resume::No, log_dir.is_named());
         let begun = PastEvents::of(&files, naming != Naming::Argument).and_then(|mut reading| {
-            if log_dir.resume() == Resume::Failed {
+            if log_dir.resume == Resume::Failed {
                 reading.forget_failures();
             }
             let has_names = naming == Naming::Task;
@@ -169,14 +169,14 @@ impl Journal {
         let Some(log) = &self.log else { return };
         log.writer.add_with(|lines| {
             lines.unfinished = lines.unfinished.saturating_sub(1);
-            Event::Skipped(Skipped { number: entry, cause })
+            Event::Skipped { number: entry, cause }
         });
     }
 
     /// Records that a service has passed its check.
     pub(crate) fn ready(&self, entry: u64) {
         let Some(log) = &self.log else { return };
-        log.writer.add(Event::Ready(Ready { number: entry }));
+        log.writer.add(Event::Ready { number: entry });
     }
 
     /// Records the start of an attempt, which has `waited` for the ledger of the machine.
@@ -196,12 +196,9 @@ impl Journal {
             predicted_ms: expected.map(|expected| whole_ms(expected.duration)),
             predicted_memory_bytes: expected.and_then(|expected| expected.memory_bytes),
             why: expected.map(|expected| {
-                let plural = if expected.runs == 1 { "" } else { "s" };
-                format!(
-                    "{} such command{plural}, 95 % within {}",
-                    expected.runs,
-                    Elapsed(expected.p95)
-                )
+                let (runs, p95) = (expected.runs, Elapsed(expected.p95));
+                let plural = if runs == 1 { "" } else { "s" };
+                format!("{runs} such command{plural}, 95 % within {p95}")
             }),
         };
         log.writer.add(Event::Started(started));
@@ -242,7 +239,7 @@ impl Journal {
         let mut ended = log.ended(attempt, &report.finished, true);
         log.writer.add_with(|lines| {
             lines.unfinished = lines.unfinished.saturating_sub(1);
-            joblog::write_line(&mut lines.batch.joblog, attempt.entry, report);
+            joblog::write_line(&mut lines.joblog, attempt.entry, report);
             let output = &report.finished.output;
             let keep = |copies: &mut ShortOutputs, stream| match output.stream(stream) {
                 stored if stored.is_empty() => None,
@@ -258,7 +255,7 @@ impl Journal {
     /// Takes the final result of a command back, so that a resumed run repeats it.
     pub(crate) fn retract(&self, entry: u64) {
         let Some(log) = &self.log else { return };
-        log.writer.add(Event::Lost(Lost { number: entry }));
+        log.writer.add(Event::Lost { number: entry });
     }
 
     /// Records the end of the run, and waits until everything is written.
@@ -285,42 +282,34 @@ impl OpenLog {
         let now_unix_ms = unix_ms(SystemTime::now());
         // The working directory may have been removed.
         let directory = std::env::current_dir().unwrap_or_default();
-        let mut run = RunBegan::new(
-            log_dir.command(),
-            limits.jobs.get(),
-            limits.budget_bytes,
-            directory.as_os_str(),
-        );
+        let Limits { jobs, budget_bytes, .. } = limits;
+        let mut run =
+            RunBegan::new(&log_dir.command, jobs.get(), budget_bytes, directory.as_os_str());
         run.started_unix_ms = earlier.run.as_ref().map_or(now_unix_ms, |run| run.started_unix_ms);
         let is_resumed = earlier.run.is_some();
         run.has_names = has_names;
         run.resumed = is_resumed;
-        run.reruns_failed = is_resumed && log_dir.resume() == Resume::Failed;
+        run.reruns_failed = is_resumed && log_dir.resume == Resume::Failed;
         // The clock may have been set back.
         let at_ms = now_unix_ms.saturating_sub(run.started_unix_ms);
         let at_ms = if is_resumed { at_ms.max(earlier.at_ms + 1) } else { 0 };
         files.append(Event::Run(run), at_ms)?;
         for number in &earlier.lost {
-            files.append(Event::Lost(Lost { number: *number }), at_ms)?;
+            files.append(Event::Lost { number: *number }, at_ms)?;
         }
-        let writer = Arc::new(LogWriter::new(&files, at_ms, earlier.unfinished(), stderr.clone()));
-        writer.start(files, Arc::clone(environment))?;
+        let writer = LogWriter::start(files, at_ms, earlier.unfinished(), environment, stderr)?;
         if let Some(remove) = log_dir.remove_old_runs() {
             tokio::task::spawn_blocking(remove);
         }
-        let last_number = AtomicU64::new(earlier.last_number());
-        let own = path::absolute(log_dir.path()).unwrap_or_default();
-        let budget_bytes = limits.budget_bytes;
-        let working_directory = directory;
         Ok(Self {
+            own: path::absolute(&log_dir.path).unwrap_or_default(),
             log_dir,
             writer,
             budget_bytes,
-            working_directory,
-            own,
+            working_directory: directory,
             only_logs: location::only_logs(),
             is_resumed,
-            last_number,
+            last_number: AtomicU64::new(earlier.last_number()),
         })
     }
 

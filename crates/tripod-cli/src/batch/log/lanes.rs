@@ -1,27 +1,17 @@
 //! Packs spans of time into lanes, as few as possible.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-
 /// The lane of each span, from 0: the lowest that is free at its start.
 ///
 /// The spans are given as start and end, in the order of their starts. A span may begin in the very
 /// moment in which another ends.
 pub(super) fn pack(spans: impl IntoIterator<Item = (u64, u64)>) -> Vec<u32> {
-    let mut busy = BinaryHeap::new();
-    let mut free = BinaryHeap::new();
-    let mut lanes_count = 0;
+    // The end of the last span in each lane.
+    let mut ends: Vec<u64> = Vec::new();
     let lane_of = |(start, end): (u64, u64)| {
-        while let Some(&Reverse((free_from, lane))) = busy.peek()
-            && free_from <= start
-        {
-            busy.pop();
-            free.push(Reverse(lane));
-        }
-        let lane = free.pop().map_or(lanes_count, |Reverse(lane)| lane);
-        lanes_count = lanes_count.max(lane + 1);
-        busy.push(Reverse((end, lane)));
-        lane
+        let lane = ends.iter().position(|end| *end <= start).unwrap_or(ends.len());
+        ends.resize(ends.len().max(lane + 1), 0);
+        ends[lane] = end;
+        lane as u32
     };
     spans.into_iter().map(lane_of).collect()
 }

@@ -23,24 +23,13 @@ pub(crate) enum LogLocation {
 }
 
 impl LogLocation {
-    /// The directory for the runs of the working directory; `None` if the user has no home.
-    pub(crate) fn runs(self) -> Option<PathBuf> {
+    /// The directory for the `runs` or the `tasks` of the working directory; `None` if the user has no home.
+    pub(crate) fn directory(self, name: &str) -> Option<PathBuf> {
         match self {
-            Self::Here => Some(RUNS.into()),
+            Self::Here => Some(Path::new(PROJECT_DIR).join(name)),
             Self::Home => {
                 let here = std::env::current_dir().ok()?;
-                Some(user_dirs::state()?.join("runs").join(name_of(&here)))
-            }
-        }
-    }
-
-    /// The directory for the records of tasks with `inputs` or `outputs`; `None` if the user has no home.
-    pub(crate) fn tasks(self) -> Option<PathBuf> {
-        match self {
-            Self::Here => Some(Path::new(PROJECT_DIR).join("tasks")),
-            Self::Home => {
-                let here = std::env::current_dir().ok()?;
-                Some(user_dirs::state()?.join("tasks").join(name_of(&here)))
+                Some(user_dirs::state()?.join(name).join(name_of(&here)))
             }
         }
     }
@@ -56,6 +45,7 @@ fn name_of(directory: &Path) -> String {
     let hash = hash.iter().take(HASH_BYTES).map(|byte| format!("{byte:02x}"));
     format!("{name}-{}", hash.collect::<String>())
 }
+
 pub(crate) const EVENTS: &str = "events.jsonl";
 pub(crate) const JOBLOG: &str = "joblog.tsv";
 /// Locked for as long as a process of the run is alive.
@@ -79,24 +69,19 @@ pub(crate) enum FindRunError {
 /// # Errors
 /// [`FindRunError`] if there is no such run. A path is not checked.
 pub(crate) fn find(asked: Option<&Path>) -> Result<PathBuf, FindRunError> {
-    let number = match asked {
-        None => None,
-        Some(path) => match number_of(path.as_os_str()) {
-            None => return Ok(path.to_owned()),
-            number => number,
-        },
-    };
-    let latest = latest_begun().ok_or(FindRunError::None)?;
-    let found = of_number(number.unwrap_or(latest));
-    match number {
-        Some(number) if !found.is_dir() => Err(FindRunError::NoSuchNumber { number, latest }),
-        _ => Ok(found),
+    let number = asked.and_then(|path| number_of(path.as_os_str()));
+    if let (Some(path), None) = (asked, number) {
+        return Ok(path.to_owned());
     }
+    let latest = latest_begun().ok_or(FindRunError::None)?;
+    let number = number.unwrap_or(latest);
+    let found = of_number(number);
+    if found.is_dir() { Ok(found) } else { Err(FindRunError::NoSuchNumber { number, latest }) }
 }
 
 /// The two directories that may have runs of the working directory.
 fn all_runs() -> impl Iterator<Item = PathBuf> {
-    [LogLocation::Here, LogLocation::Home].into_iter().filter_map(LogLocation::runs)
+    [LogLocation::Here, LogLocation::Home].into_iter().filter_map(|it| it.directory("runs"))
 }
 
 /// The numbers of the runs of the working directory, in ascending order. Both locations share one sequence.

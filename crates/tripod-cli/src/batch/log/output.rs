@@ -40,23 +40,17 @@ impl Outputs {
 
     /// Finds both streams in the log in `directory`. A stream without output is `None`.
     pub(crate) fn sections(self, directory: &Path, number: u64) -> [Option<Section>; 2] {
-        let own = location::outputs(directory, number);
-        match self {
-            Self::Files => own.map(|path| {
-                let bytes = path.symlink_metadata().ok()?.len();
-                Some(Section { path, start: 0, bytes })
-            }),
-            Self::Known(kept) => {
-                let [out, err] = location::shared_outputs(directory);
-                let [own_out, own_err] = own;
-                let section = |kept: Option<KeptOutput>, shared, own| {
-                    kept.map(|KeptOutput { bytes, at }| match at {
-                        Some(start) => Section { path: shared, start, bytes },
-                        None => Section { path: own, start: 0, bytes },
-                    })
-                };
-                [section(kept[0], out, own_out), section(kept[1], err, own_err)]
-            }
-        }
+        let (own, shared) =
+            (location::outputs(directory, number), location::shared_outputs(directory));
+        [0, 1].map(|stream| {
+            let KeptOutput { bytes, at } = match self {
+                Self::Files => {
+                    KeptOutput { bytes: own[stream].symlink_metadata().ok()?.len(), at: None }
+                }
+                Self::Known(kept) => kept[stream]?,
+            };
+            let paths = if at.is_some() { &shared } else { &own };
+            Some(Section { path: paths[stream].clone(), start: at.unwrap_or(0), bytes })
+        })
     }
 }

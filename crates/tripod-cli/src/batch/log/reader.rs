@@ -87,7 +87,7 @@ pub(crate) struct LoggedCommand {
 }
 
 /// One run of a command.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct LoggedAttempt {
     /// The number of the command.
     #[serde(skip)]
@@ -115,7 +115,7 @@ pub(crate) struct LoggedAttempt {
 }
 
 /// The outcome of an attempt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AttemptEnd {
     Succeeded,
@@ -126,6 +126,7 @@ pub(crate) enum AttemptEnd {
     /// The command was killed for memory, and rerun with more.
     StoppedForMemory,
     /// The run ended or was killed before the command did, or is still running.
+    #[default]
     Unfinished,
 }
 
@@ -251,22 +252,17 @@ impl EventReader {
                 self.log.has_names = run.has_names;
                 self.log.jobs = run.jobs as u64;
                 self.log.memory_budget_bytes = run.memory_budget_bytes;
-                self.log.template =
-                    run.words().unwrap_or_default().iter().map(for_people).collect();
+                self.log.template = run.words().unwrap_or_default().iter().map(lossy).collect();
                 self.log.summary = None;
             }
             Event::Queued(queued) => {
-                let [argument, text] = [queued.argument(), queued.command()]
-                    .map(|text| for_people(&text.unwrap_or_default()));
-                let (queued_ms, size_bytes, after) = (now_ms, queued.size_bytes, queued.after);
-                let traits = queued.traits;
                 let command = LoggedCommand {
-                    argument,
-                    text,
-                    queued_ms,
-                    size_bytes,
-                    after,
-                    traits,
+                    argument: lossy(&queued.argument().unwrap_or_default()),
+                    text: lossy(&queued.command().unwrap_or_default()),
+                    queued_ms: now_ms,
+                    size_bytes: queued.size_bytes,
+                    after: queued.after,
+                    traits: queued.traits,
                     ..LoggedCommand::default()
                 };
                 self.log.commands.insert(queued.number, command);
@@ -279,13 +275,13 @@ impl EventReader {
                 let command = self.command(outdated.number);
                 (command.outdated, command.skip) = (outdated, None);
             }
-            Event::Skipped(skipped) => {
-                let command = self.command(skipped.number);
-                (command.skip, command.end_ms) = (Some(skipped.cause), now_ms);
+            Event::Skipped { number, cause } => {
+                let command = self.command(number);
+                (command.skip, command.end_ms) = (Some(cause), now_ms);
                 command.outdated = Outdated::default();
             }
-            Event::Ready(ready) => self.command(ready.number).serving_ms = Some(now_ms),
-            Event::Lost(_) | Event::Unknown => {}
+            Event::Ready { number } => self.command(number).serving_ms = Some(now_ms),
+            Event::Lost { .. } | Event::Unknown => {}
         }
     }
 
@@ -299,18 +295,13 @@ impl EventReader {
         self.log.attempts.push(LoggedAttempt {
             number: started.number,
             start_ms: now_ms,
-            wall_ms: 0,
-            processor_ms: 0,
-            lane: 0,
-            end: AttemptEnd::Unfinished,
-            reason: String::new(),
-            memory_peak_bytes: None,
             others_ms: started.others_ms,
             memory_asked_bytes: started.memory_reserved_bytes,
             memory_reserved_bytes: started.memory_reserved_bytes,
             predicted_ms: started.predicted_ms,
             predicted_memory_bytes: started.predicted_memory_bytes,
             predicted_from: started.why,
+            ..LoggedAttempt::default()
         });
     }
 
@@ -393,7 +384,7 @@ fn note_ready(commands: &mut BTreeMap<u64, LoggedCommand>) {
 }
 
 /// Converts invalid UTF-8 to replacement characters.
-fn for_people(text: &OsString) -> String {
+fn lossy(text: &OsString) -> String {
     text.to_string_lossy().into_owned()
 }
 

@@ -16,7 +16,6 @@ use super::freshness::{RecordStore, TrackedTask, Tracking};
 use super::work::{CommandOptions, NamedTask};
 use crate::batch::template::Shell;
 use error::TaskFileError;
-use order::Ordered;
 use preamble::Preamble;
 pub(crate) use source::TaskFile;
 use task::{FileContext, FileTask};
@@ -29,7 +28,6 @@ mod matrix;
 mod object;
 mod order;
 mod preamble;
-mod ready;
 mod reference;
 mod source;
 mod syntax;
@@ -42,7 +40,7 @@ pub(crate) struct TaskList {
     /// The path of the file, for messages.
     file: PathBuf,
     preamble: Preamble,
-    ordered: Ordered,
+    tasks: Vec<FileTask>,
 }
 
 impl TaskList {
@@ -69,17 +67,16 @@ impl TaskList {
         if !problems.is_empty() {
             return Err(invalid(problems));
         }
-        Ok(Self { ordered: order::sort(tasks).map_err(invalid)?, preamble, file: file.shown() })
+        Ok(Self { tasks: order::sort(tasks).map_err(invalid)?, preamble, file: file.shown() })
     }
 
     /// The name and description of each task, in the order of the file. A matrix counts as one task.
     pub(crate) fn descriptions(&self) -> Vec<(&str, &str)> {
         let mut seen = HashSet::new();
-        let all =
-            self.ordered.iter().map(|(task, _)| (task.family.as_ref().unwrap_or(&task.name), task));
-        let mut tasks: Vec<_> = all.filter(|(name, _)| seen.insert(*name)).collect();
-        tasks.sort_by_key(|(_, task)| task.line);
-        tasks.into_iter().map(|(name, task)| (name.as_str(), task.description.as_str())).collect()
+        let mut tasks: Vec<_> =
+            self.tasks.iter().filter(|it| seen.insert(it.written_name())).collect();
+        tasks.sort_by_key(|task| task.line);
+        tasks.into_iter().map(|task| (task.written_name(), task.description.as_str())).collect()
     }
 
     /// Keeps the tasks with `names` and their dependencies; without names, all tasks.
@@ -87,12 +84,12 @@ impl TaskList {
     /// # Errors
     /// If a name is unknown, or one of the kept tasks uses a variable that is not set.
     pub(crate) fn select(self, names: &[String]) -> Result<Self, TaskFileError> {
-        let ordered = order::select(self.ordered, names)?;
-        let unset: Vec<_> = ordered.iter().flat_map(|(task, _)| task.unset.clone()).collect();
+        let tasks = order::select(self.tasks, names)?;
+        let unset: Vec<_> = tasks.iter().flat_map(|task| task.unset.clone()).collect();
         if !unset.is_empty() {
             return Err(TaskFileError::invalid(&self.file, unset));
         }
-        Ok(Self { ordered, ..self })
+        Ok(Self { tasks, ..self })
     }
 
     /// The tasks for a run. If it `is_forced`, they run even if their `records` say that they are up to date.
@@ -102,10 +99,9 @@ impl TaskList {
         records: RecordStore,
         is_forced: bool,
     ) -> Vec<NamedTask> {
-        let has_records =
-            self.ordered.iter().any(|(task, _)| task.tracking() == Tracking::Recorded);
+        let has_records = self.tasks.iter().any(|task| task.tracking() == Tracking::Recorded);
         let (mut named, mut recipes) = (Vec::new(), Vec::new());
-        for (task, needs) in self.ordered {
+        for task in self.tasks {
             let script = task.script();
             let new = NamedTask {
                 name: task.name.clone(),
@@ -114,12 +110,12 @@ impl TaskList {
                 script_with_values: task.script_with_values(),
                 variables: task.variables(&self.preamble),
                 options: task.options,
-                after: needs.iter().map(|index| *index as u64 + 1).collect(),
+                after: task.needs.iter().map(|index| *index as u64 + 1).collect(),
                 role: task.role(),
                 may_fail: task.may_fail,
                 tracked: None,
             };
-            recipes.extend(has_records.then(|| task.into_recipe(&new, shell, needs)));
+            recipes.extend(has_records.then(|| task.into_recipe(&new, shell)));
             named.push(new);
         }
         for (task, tracked) in named.iter_mut().zip(TrackedTask::all(recipes, records, is_forced)) {

@@ -19,7 +19,7 @@ use crate::batch::log::change::{Change, ChangeKind};
 use digest::Snapshot;
 use file_set::Unreadable;
 pub(crate) use file_set::{FileSet, PatternError};
-pub(crate) use record::RecordStore;
+pub(crate) use record::{RecordStore, without_dots};
 use record::{TaskLock, TaskRecord};
 use survey::Survey;
 
@@ -27,14 +27,6 @@ mod digest;
 mod file_set;
 mod record;
 mod survey;
-
-/// The files of a task.
-#[derive(Debug)]
-pub(crate) struct TaskFiles {
-    directory: PathBuf,
-    inputs: FileSet,
-    outputs: FileSet,
-}
 
 /// Everything that determines the result of a task.
 #[derive(Debug)]
@@ -47,7 +39,10 @@ pub(crate) struct Recipe {
     pub(crate) variables: Vec<(OsString, OsString)>,
     /// The other variables of the environment that the script names.
     pub(crate) inherited: Vec<(OsString, OsString)>,
-    pub(crate) files: TaskFiles,
+    /// The base of the patterns in `inputs` and `outputs`.
+    pub(crate) directory: PathBuf,
+    pub(crate) inputs: FileSet,
+    pub(crate) outputs: FileSet,
     /// The indexes of the dependencies, which are lower than that of the task.
     pub(crate) after: Vec<usize>,
 }
@@ -136,14 +131,6 @@ pub(crate) enum NotRecorded {
     InputChanged(PathBuf),
     #[error("cannot record its files: {0}")]
     Write(std::io::Error),
-}
-
-impl TaskFiles {
-    /// The patterns are relative to `directory`.
-    pub(crate) fn new(directory: Option<&str>, inputs: FileSet, outputs: FileSet) -> Self {
-        let directory = record::without_dots(Path::new(directory.unwrap_or_default()));
-        Self { directory, inputs, outputs }
-    }
 }
 
 impl TrackedTask {
@@ -239,7 +226,7 @@ impl TrackedTask {
     fn pass(&self) -> Freshness {
         match self.survey(None) {
             Ok(mut survey) => {
-                survey.record.migrated = self.node().recipe.files.inputs.is_empty()
+                survey.record.migrated = self.node().recipe.inputs.is_empty()
                     && self.dependencies().all(TrackedNode::is_migrated);
                 self.publish(survey);
                 Freshness::Passed

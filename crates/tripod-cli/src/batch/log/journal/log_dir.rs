@@ -5,7 +5,6 @@
 //! killed at once, the next run that takes the lock stops their commands.
 
 use std::ffi::OsString;
-use std::fmt;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -44,15 +43,16 @@ pub(crate) enum Resume {
 #[derive(Debug)]
 pub(crate) struct RunLogDir {
     /// The path for messages.
-    path: PathBuf,
+    pub(super) path: PathBuf,
     handle: File,
     /// The directory with all numbered runs; `None` if the user has named this one.
     runs: Option<File>,
     /// How much disk space the older runs in `runs` may take.
     old_bytes_max: u64,
     lock: File,
-    resume: Resume,
-    command: Vec<OsString>,
+    pub(super) resume: Resume,
+    /// The words of the template.
+    pub(super) command: Vec<OsString>,
 }
 
 /// Which directory to use.
@@ -93,10 +93,12 @@ pub(crate) enum RunLogDirError {
     Taken { path: PathBuf },
     /// `own` is the latest log of the command itself, if there is one.
     #[error(
-        "the run in {path} has another command:\n  {then}\ninstead of\n  {now}\nrepeat that \
-         command to resume it, or leave out --resume to start anew"
+        "the run in {path} has another command:\n  {}\ninstead of\n  {}\nrepeat that \
+         command to resume it, or leave out --resume to start anew",
+        as_typed(then),
+        as_typed(now)
     )]
-    OtherCommand { path: PathBuf, then: Words, now: Words, own: Option<PathBuf> },
+    OtherCommand { path: PathBuf, then: Vec<OsString>, now: Vec<OsString>, own: Option<PathBuf> },
     #[error("{path} is not of a run log, which would replace it")]
     OtherFile { path: PathBuf },
     #[error("the log in {path} has version {version}, but this tripod reads up to {VERSION}")]
@@ -108,10 +110,6 @@ impl From<NotPrivate> for RunLogDirError {
         Self::Unusable { path: RUNS.into(), error: io::Error::other(error) }
     }
 }
-
-/// The words of a command, as a person would type them.
-#[derive(Debug)]
-pub(crate) struct Words(Vec<OsString>);
 
 impl RunLogDir {
     /// Opens the directory. Waits until a run that still uses it has ended.
@@ -129,12 +127,18 @@ impl RunLogDir {
             ResumeTarget::SameCommand => latest_of(command),
             ResumeTarget::Nothing => None,
         };
-        let directory = match (choice.named, resumed) {
-            (Some(path), _) => Directory::named(path)?,
-            (None, Some(latest)) => Directory::of_run(latest)?,
-            (None, None) => Directory::create(choice.location, numbers().last().copied())?,
+        let (path, handle, runs) = match choice.named {
+            // An existing directory keeps its mode: it may also have other uses.
+            Some(path) => match private::create_folders(path).and_then(|()| File::open(path)) {
+                Ok(handle) => (path.to_owned(), handle, None),
+                Err(error) => return Err(RunLogDirError::Unusable { path: path.into(), error }),
+            },
+            None => {
+                let (path, runs) = resumed.map_or_else(|| create_run(choice.location), find_run)?;
+                let handle = PrivateFolder::open_existing(&path)?.handle;
+                (path, handle, Some(runs))
+            }
         };
-        let Directory { path, handle, runs } = directory;
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
         let lock = private::open_own(&private::path_of(&handle).join(LOCK), &mut options);
@@ -145,11 +149,6 @@ impl RunLogDir {
         log_dir.check()?;
         log_dir.stop_leftovers();
         Ok(log_dir)
-    }
-
-    /// The path for messages.
-    pub(super) fn path(&self) -> &Path {
-        &self.path
     }
 
     /// The path for opening files, which stays valid if the directory is renamed.
@@ -166,15 +165,6 @@ impl RunLogDir {
     pub(super) fn remove_old_runs(&self) -> Option<impl FnOnce() + Send + 'static> {
         let (runs, bytes_max) = (self.runs.as_ref()?.try_clone().ok()?, self.old_bytes_max);
         Some(move || old_runs::remove(&runs, bytes_max))
-    }
-
-    /// The words of the template.
-    pub(super) fn command(&self) -> &[OsString] {
-        &self.command
-    }
-
-    pub(super) fn resume(&self) -> Resume {
-        self.resume
     }
 
     /// Records the process that will run commands, for [`Self::stop_leftovers`].
@@ -228,14 +218,11 @@ impl RunLogDir {
         if run.v > VERSION {
             return Err(RunLogDirError::Newer { path, version: run.v });
         }
-        match run.words().unwrap_or_default() {
-            then if then == self.command => Ok(true),
-            then => {
-                let (then, now) = (Words(then), Words(self.command.clone()));
-                let own = latest_of(&self.command).map(of_number);
-                Err(RunLogDirError::OtherCommand { path, then, now, own })
-            }
+        let (then, now) = (run.words().unwrap_or_default(), self.command.clone());
+        if then == now {
+            return Ok(true);
         }
+        Err(RunLogDirError::OtherCommand { path, own: latest_of(&now).map(of_number), then, now })
     }
 
     /// Kills the commands of the previous run, if both of its processes were killed at once.
@@ -284,48 +271,29 @@ fn latest_of(command: &[OsString]) -> Option<u64> {
     numbers().into_iter().rev().find(|number| words(number).as_deref() == Some(command))
 }
 
-/// A directory for a log, before it is locked.
-struct Directory {
-    path: PathBuf,
-    handle: File,
-    runs: Option<File>,
+/// Creates the directory of the next run. Returns its path, and the directory of all runs.
+fn create_run(location: LogLocation) -> Result<(PathBuf, File), RunLogDirError> {
+    let latest = numbers().last().copied();
+    let path = location.directory("runs").ok_or(RunLogDirError::NoHome)?;
+    let unusable = |error| RunLogDirError::Unusable { path: path.clone(), error };
+    match location {
+        LogLocation::Here => open_project_dir()?,
+        LogLocation::Home => private::create_folders(&path).map_err(unusable)?,
+    }
+    let runs = PrivateFolder::open(&path)?.handle;
+    let number = create_next(&runs, latest).map_err(unusable)?;
+    Ok((path.join(number.to_string()), runs))
 }
 
-impl Directory {
-    fn named(path: &Path) -> Result<Self, RunLogDirError> {
-        // An existing directory keeps its mode: it may also have other uses.
-        let opened = private::create_folders(path).and_then(|()| File::open(path));
-        let handle =
-            opened.map_err(|error| RunLogDirError::Unusable { path: path.to_owned(), error })?;
-        Ok(Self { path: path.to_owned(), handle, runs: None })
+/// Like [`create_run`], for a run that exists.
+fn find_run(number: u64) -> Result<(PathBuf, File), RunLogDirError> {
+    let path = of_number(number);
+    let runs = path.parent().unwrap_or(&path);
+    if runs == Path::new(RUNS) {
+        open_project_dir()?;
     }
-
-    fn create(location: LogLocation, latest: Option<u64>) -> Result<Self, RunLogDirError> {
-        let path = location.runs().ok_or(RunLogDirError::NoHome)?;
-        let unusable = |error| RunLogDirError::Unusable { path: path.clone(), error };
-        match location {
-            LogLocation::Here => open_project_dir()?,
-            LogLocation::Home => private::create_folders(&path).map_err(unusable)?,
-        }
-        let runs = PrivateFolder::open(&path)?.handle;
-        let number = create_next(&runs, latest).map_err(unusable)?;
-        Self::in_runs(path.join(number.to_string()), runs)
-    }
-
-    fn of_run(number: u64) -> Result<Self, RunLogDirError> {
-        let path = of_number(number);
-        let runs = path.parent().unwrap_or(&path);
-        if runs == Path::new(RUNS) {
-            open_project_dir()?;
-        }
-        let runs = PrivateFolder::open_existing(runs)?.handle;
-        Self::in_runs(path, runs)
-    }
-
-    fn in_runs(path: PathBuf, runs: File) -> Result<Self, RunLogDirError> {
-        let handle = PrivateFolder::open_existing(&path)?.handle;
-        Ok(Self { path, handle, runs: Some(runs) })
-    }
+    let runs = PrivateFolder::open_existing(runs)?.handle;
+    Ok((path, runs))
 }
 
 /// Creates the directory of Tripod below the working directory, or makes it private.
@@ -356,11 +324,8 @@ fn create_next(runs: &File, latest: Option<u64>) -> io::Result<u64> {
     }
 }
 
-impl fmt::Display for Words {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let quoted = self.0.iter().map(|word| template::quote(word.as_bytes()));
-        let words: Vec<_> =
-            quoted.map(|word| String::from_utf8_lossy(&word).into_owned()).collect();
-        f.write_str(&words.join(" "))
-    }
+/// The words of a command, as a person would type them.
+fn as_typed(words: &[OsString]) -> String {
+    let words: Vec<_> = words.iter().map(|word| template::quote(word.as_bytes())).collect();
+    String::from_utf8_lossy(&words.join(&b' ')).into_owned()
 }

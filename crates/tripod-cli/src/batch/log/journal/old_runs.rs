@@ -106,19 +106,24 @@ mod tests {
 
     const BEGAN: &str = r#"{"type":"run","v":1,"started_unix_ms":1000,"command":["f"],"jobs":1,"memory_budget_bytes":1,"resumed":false,"reruns_failed":false,"at_ms":0}"#;
 
-    /// Removes runs from the directories 1 to 55, which `make` creates, and returns how many are
-    /// left.
-    #[track_caller]
-    fn check(make: impl Fn(&Path), left: usize) {
+    /// A directory with `count` runs, to each of which `change` is applied.
+    fn runs(count: u64, change: impl Fn(&Path)) -> tempfile::TempDir {
         let runs = tempfile::tempdir().unwrap();
-        for number in 1..=55 {
+        for number in 1..=count {
             let run = runs.path().join(number.to_string());
             fs::create_dir_all(run.join(OUTPUT)).unwrap();
             fs::write(run.join(EVENTS), format!("{BEGAN}\n")).unwrap();
             fs::write(run.join(OUTPUT).join("12.stdout"), "").unwrap();
             fs::write(run.join(OUTPUT).join("stderr"), "").unwrap();
-            make(&run);
+            change(&run);
         }
+        runs
+    }
+
+    /// Checks how many of 55 runs are `left` after a removal.
+    #[track_caller]
+    fn check(change: impl Fn(&Path), left: usize) {
+        let runs = runs(55, change);
         remove(&File::open(runs.path()).unwrap(), u64::MAX);
         assert_eq!(fs::read_dir(runs.path()).unwrap().count(), left);
     }
@@ -136,13 +141,7 @@ mod tests {
 
     #[test]
     fn the_latest_runs_stay_that_fit_and_always_the_one_before() {
-        let runs = tempfile::tempdir().unwrap();
-        for number in 1..=5 {
-            let run = runs.path().join(number.to_string());
-            fs::create_dir_all(run.join(OUTPUT)).unwrap();
-            fs::write(run.join(EVENTS), format!("{BEGAN}\n")).unwrap();
-            fs::write(run.join(OUTPUT).join("stdout"), vec![1; 1 << 20]).unwrap();
-        }
+        let runs = runs(5, |run| fs::write(run.join("output/stdout"), vec![1; 1 << 20]).unwrap());
         let left = |bytes_max| {
             remove(&File::open(runs.path()).unwrap(), bytes_max);
             let mut left: Vec<u64> = numbers_in(runs.path()).collect();

@@ -7,7 +7,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tripod_os::private;
 use tripod_runner::command::Stream;
@@ -32,9 +32,8 @@ pub(super) struct ShortOutputs {
 }
 
 impl ShortOutputs {
-    /// Starts with a shared file that is `end` bytes long.
-    pub(super) fn after(end: u64) -> Self {
-        Self { end, waiting: Vec::new() }
+    pub(super) fn at_end_of(file: &SharedFile) -> Self {
+        Self { end: file.initial_len, waiting: Vec::new() }
     }
 
     /// Copies an output that [`is_short`], and returns where it will be.
@@ -83,38 +82,29 @@ pub(super) fn write(folder: &Path, number: u64, output: &Capture) -> io::Result<
     Ok(())
 }
 
-/// The files that commands share. Each is created with the first output.
+/// The file for the short outputs of one stream. It is created with the first output.
 #[derive(Debug)]
-pub(super) struct SharedFiles([Option<File>; 2]);
+pub(super) struct SharedFile {
+    path: PathBuf,
+    file: Option<File>,
+    initial_len: u64,
+}
 
-impl SharedFiles {
-    /// Opens the files that exist, and returns their lengths.
-    pub(super) fn open(folder: &Path) -> io::Result<(Self, [u64; 2])> {
-        let open = |path: &Path| match private::open_own(path, File::options().append(true)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            opened => opened.map(Some),
+impl SharedFile {
+    pub(super) fn open(path: PathBuf) -> io::Result<Self> {
+        let (initial_len, file) = match private::open_own(&path, File::options().append(true)) {
+            Ok(file) => (file.metadata()?.len(), Some(file)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => (0, None),
+            Err(error) => return Err(error),
         };
-        let [out, err] = location::shared_outputs(folder);
-        let files = [open(&out)?, open(&err)?];
-        let mut ends = [0; 2];
-        for (end, file) in ends.iter_mut().zip(&files) {
-            *end = file.as_ref().map_or(Ok(0), |file| file.metadata().map(|file| file.len()))?;
-        }
-        Ok((Self(files), ends))
+        Ok(Self { path, file, initial_len })
     }
 
-    pub(super) fn append(&mut self, folder: &Path, outputs: &[Vec<u8>; 2]) -> io::Result<()> {
-        let paths = location::shared_outputs(folder);
-        for ((file, bytes), path) in self.0.iter_mut().zip(outputs).zip(paths) {
-            if bytes.is_empty() {
-                continue;
-            }
-            if file.is_none() {
-                let mut options = File::options();
-                *file = Some(private::open_own(&path, options.append(true).create(true))?);
-            }
-            file.as_mut().map_or(Ok(()), |file| file.write_all(bytes))?;
+    pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.file.is_none() && !bytes.is_empty() {
+            self.file =
+                Some(private::open_own(&self.path, File::options().append(true).create(true))?);
         }
-        Ok(())
+        self.file.as_mut().map_or(Ok(()), |file| file.write_all(bytes))
     }
 }

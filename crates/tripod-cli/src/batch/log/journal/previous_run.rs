@@ -19,7 +19,7 @@ use tripod_runner::CommandError;
 use tripod_runner::command::Outcome;
 
 use super::variables::{self, Variables};
-use crate::batch::log::event::{Ended, Event, Line, Lost, Queued, RunBegan};
+use crate::batch::log::event::{Ended, Event, Line, Queued, RunBegan};
 use crate::batch::log::location::{EVENTS, JOBLOG};
 use crate::batch::log::output::Outputs;
 use crate::batch::output::{Capture, Finished, Section};
@@ -69,7 +69,7 @@ struct PastCommand {
     started_unix_ms: u64,
 }
 
-/// The events that were read.
+/// The state of an earlier run, as its events describe it.
 #[derive(Debug, Default)]
 pub(super) struct PastEvents {
     /// The first event of the log.
@@ -155,7 +155,7 @@ impl PastEvents {
             }
             Event::Queued(queued) => self.add_queued(queued),
             Event::Ended(ended) => self.add_ended(ended),
-            Event::Lost(Lost { number }) => {
+            Event::Lost { number } => {
                 if let Some((_, record)) = self.commands.get_mut(&number) {
                     record.ended = None;
                 }
@@ -165,8 +165,8 @@ impl PastEvents {
     }
 
     fn add_queued(&mut self, queued: Queued<'_>) {
-        let (argument, command) = (queued.argument(), queued.command());
-        let [argument, command] = [argument, command].map(Option::unwrap_or_default);
+        let [argument, command] =
+            [queued.argument(), queued.command()].map(Option::unwrap_or_default);
         let key = key(&argument, &command, self.has_numbers);
         let Queued { number, variables_hash, .. } = queued;
         let record = PastCommand { number, variables_hash, ..PastCommand::default() };
@@ -202,9 +202,9 @@ impl PreviousRun {
             return None;
         }
         let records = self.commands.get_mut(&key(argument, command, self.has_numbers))?;
-        let is_it =
+        let has_variables =
             |record: &PastCommand| variables::is_of(record.variables_hash.as_deref(), variables);
-        let record = records.remove(records.iter().position(is_it)?)?;
+        let record = records.remove(records.iter().position(has_variables)?)?;
         Some(JobHistory {
             entry: record.number,
             is_resumed: true,
@@ -235,12 +235,8 @@ impl PreviousRun {
 
 /// Identifies a command in both runs.
 fn key(argument: &OsStr, command: &OsStr, has_numbers: bool) -> Vec<u8> {
-    let mut key = argument.as_bytes().to_vec();
-    if has_numbers {
-        key.push(0);
-        key.extend_from_slice(command.as_bytes());
-    }
-    key
+    let (argument, command) = (argument.as_bytes(), command.as_bytes());
+    if has_numbers { [argument, command].join(&0) } else { argument.to_vec() }
 }
 
 fn outcome(ended: &Ended<'_>) -> Outcome {

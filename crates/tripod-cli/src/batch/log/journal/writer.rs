@@ -6,7 +6,8 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::mem::take;
+use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -15,9 +16,9 @@ use tripod_os::private;
 use tripod_runner::command::RunnerContext;
 use tripod_text::units::whole_ms;
 
-use super::output::{SharedFiles, ShortOutputs};
+use super::output::{SharedFile, ShortOutputs};
 use crate::batch::log::event::{Event, Line, Sample};
-use crate::batch::log::location::{EVENTS, JOBLOG};
+use crate::batch::log::location::{self, EVENTS, JOBLOG};
 use crate::batch::output::{ConsoleWriter, joblog};
 
 /// How long lines are collected before they are written.
@@ -38,48 +39,39 @@ pub(super) struct LogWriter {
     written: Notify,
 }
 
-#[derive(Debug)]
+/// What the thread writes next, in one batch.
+#[derive(Debug, Default)]
 pub(super) struct PendingLines {
-    pub(super) batch: LineBatch,
-    /// Short outputs on standard output and standard error, to be written with the batch.
+    events: Vec<u8>,
+    pub(super) joblog: Vec<u8>,
+    /// Short outputs on standard output and standard error.
     pub(super) copies: [ShortOutputs; 2],
     /// The number of commands without a final result.
     pub(super) unfinished: usize,
-    /// Whether the log is closed.
     is_closed: bool,
     /// Whether a write has failed; it is reported once.
     has_failed: bool,
 }
 
-/// Lines that are written together.
-#[derive(Debug, Default)]
-pub(super) struct LineBatch {
-    events: Vec<u8>,
-    pub(super) joblog: Vec<u8>,
-}
-
 /// The open files of the log.
 #[derive(Debug)]
 pub(super) struct LogFiles {
-    folder: PathBuf,
     events: File,
     joblog: File,
-    outputs: SharedFiles,
-    /// The lengths of the shared files when they were opened.
-    output_ends: [u64; 2],
+    outputs: [SharedFile; 2],
 }
 
 impl LogFiles {
     pub(super) fn open(folder: &Path) -> io::Result<Self> {
         let open =
             |name| private::open_own(&folder.join(name), File::options().append(true).create(true));
-        let (events, joblog) = (open(EVENTS)?, open(JOBLOG)?);
-        let (outputs, output_ends) = SharedFiles::open(folder)?;
-        let mut files = Self { folder: folder.to_owned(), events, joblog, outputs, output_ends };
-        if files.joblog.metadata()?.len() == 0 {
-            files.joblog.write_all(joblog::HEADER.as_bytes())?;
+        let (events, mut joblog) = (open(EVENTS)?, open(JOBLOG)?);
+        let [out, err] = location::shared_outputs(folder).map(SharedFile::open);
+        let outputs = [out?, err?];
+        if joblog.metadata()?.len() == 0 {
+            joblog.write_all(joblog::HEADER.as_bytes())?;
         }
-        Ok(files)
+        Ok(Self { events, joblog, outputs })
     }
 
     /// Appends one event at once.
@@ -88,48 +80,31 @@ impl LogFiles {
         add_line(&mut line, event, at_ms);
         self.events.write_all(&line)
     }
-
-    /// Write the events last, because they refer to the other files.
-    fn write(&mut self, batch: &LineBatch, outputs: &[Vec<u8>; 2]) -> io::Result<()> {
-        self.outputs.append(&self.folder, outputs)?;
-        self.joblog.write_all(&batch.joblog)?;
-        self.events.write_all(&batch.events)
-    }
 }
 
 impl LogWriter {
-    /// `began_ms` is the current time of the log, and `unfinished` the number of commands that an
+    /// Starts the thread. `began_ms` is the current time of the log, and `unfinished` the number of commands that an
     /// earlier run has left.
-    pub(super) fn new(
-        files: &LogFiles,
+    pub(super) fn start(
+        mut files: LogFiles,
         began_ms: u64,
         unfinished: usize,
-        stderr: ConsoleWriter,
-    ) -> Self {
-        let lines = PendingLines {
-            batch: LineBatch::default(),
-            copies: files.output_ends.map(ShortOutputs::after),
-            unfinished,
-            is_closed: false,
-            has_failed: false,
-        };
-        let (lines, woken) = (Mutex::new(lines), Condvar::new());
-        Self { lines, woken, clock: Instant::now(), began_ms, stderr, written: Notify::new() }
-    }
-
-    pub(super) fn start(
-        self: &Arc<Self>,
-        mut files: LogFiles,
-        environment: Arc<RunnerContext>,
-    ) -> io::Result<()> {
-        let writer = Arc::clone(self);
+        environment: &Arc<RunnerContext>,
+        stderr: &ConsoleWriter,
+    ) -> io::Result<Arc<Self>> {
+        let copies = files.outputs.each_ref().map(ShortOutputs::at_end_of);
+        let lines = Mutex::new(PendingLines { copies, unfinished, ..PendingLines::default() });
+        let (woken, written) = (Condvar::new(), Notify::new());
+        let (clock, stderr) = (Instant::now(), stderr.clone());
+        let handle = Arc::new(Self { lines, woken, clock, began_ms, stderr, written });
+        let (writer, environment) = (Arc::clone(&handle), Arc::clone(environment));
         std::thread::Builder::new().name("journal".to_owned()).spawn(move || {
             if let Err(error) = writer.write_until_closed(&mut files, &environment) {
                 writer.give_up(&error);
             }
             writer.written.notify_one();
         })?;
-        Ok(())
+        Ok(handle)
     }
 
     pub(super) fn add(&self, event: Event<'_>) {
@@ -142,9 +117,9 @@ impl LogWriter {
         if lines.is_closed {
             return;
         }
-        let is_first = lines.batch.events.is_empty();
+        let is_first = lines.events.is_empty();
         let event = make(&mut lines);
-        add_line(&mut lines.batch.events, event, self.now_ms());
+        add_line(&mut lines.events, event, self.now_ms());
         drop(lines);
         if is_first {
             self.woken.notify_one();
@@ -177,7 +152,7 @@ impl LogWriter {
                  rerun the commands that end from now on"
             ));
         }
-        lines.batch = LineBatch::default();
+        (lines.events, lines.joblog) = Default::default();
         let _ = lines.copies.each_mut().map(ShortOutputs::take);
         self.woken.notify_one();
     }
@@ -196,7 +171,7 @@ impl LogWriter {
         let mut sample_due = Instant::now() + SAMPLE_EVERY;
         loop {
             let mut lines = self.gather(sample_due);
-            let mut batch = std::mem::take(&mut lines.batch);
+            let (mut events, joblog) = (take(&mut lines.events), take(&mut lines.joblog));
             let outputs = lines.copies.each_mut().map(ShortOutputs::take);
             let (unfinished, is_closed, now_ms) =
                 (lines.unfinished, lines.is_closed, self.now_ms());
@@ -206,11 +181,16 @@ impl LogWriter {
                 sample_due = Instant::now() + SAMPLE_EVERY;
                 let sample = sample(environment, unfinished);
                 if last_sample.as_ref() != Some(&sample) {
-                    add_line(&mut batch.events, Event::Sample(sample.clone()), now_ms);
+                    add_line(&mut events, Event::Sample(sample.clone()), now_ms);
                     last_sample = Some(sample);
                 }
             }
-            files.write(&batch, &outputs)?;
+            for (file, bytes) in files.outputs.iter_mut().zip(outputs) {
+                file.append(&bytes)?;
+            }
+            files.joblog.write_all(&joblog)?;
+            // Write the events last, because they refer to the other files.
+            files.events.write_all(&events)?;
             if is_closed {
                 return Ok(());
             }
@@ -220,7 +200,7 @@ impl LogWriter {
     /// Waits for the first line, or until `due`, and then a little longer for more lines.
     fn gather(&self, due: Instant) -> MutexGuard<'_, PendingLines> {
         let patience = due.saturating_duration_since(Instant::now());
-        let is_idle = |lines: &mut PendingLines| lines.batch.events.is_empty() && !lines.is_closed;
+        let is_idle = |lines: &mut PendingLines| lines.events.is_empty() && !lines.is_closed;
         let waited = self.woken.wait_timeout_while(self.lock(), patience, is_idle);
         let (lines, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let waited = self.woken.wait_timeout_while(lines, GATHER, |lines| !lines.is_closed);

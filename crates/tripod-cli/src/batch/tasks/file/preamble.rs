@@ -5,8 +5,7 @@ use std::path::Path;
 
 use tripod_text::text_file::{self, TextFileError};
 
-use super::error::FieldError;
-use super::error::Problem;
+use super::error::{FieldError, Problem};
 use super::hint::suggest;
 use super::syntax::Field;
 use super::vars::{self, Resolver, Scope, Table, inherited};

@@ -6,7 +6,7 @@
 use serde_json::Value;
 use serde_json::value::RawValue;
 use toml::Spanned;
-use toml::de::{DeTable, DeValue};
+use toml::de::{DeString, DeTable, DeValue};
 use tripod_text::text_file::{Lines, lookalike};
 
 use super::error::Problem;
@@ -124,7 +124,7 @@ fn read_toml(text: &str, lines: &Lines) -> Result<Contents, Problem> {
         let tasks = match value.get_ref() {
             DeValue::Table(tasks) if key.get_ref() == "task" => tasks,
             _ if KEYS.contains(&key.get_ref().as_ref()) => {
-                preamble.push(field_of_toml(key, value, lines));
+                preamble.push(field_of_toml((key, value), lines));
                 continue;
             }
             _ => {
@@ -137,8 +137,8 @@ fn read_toml(text: &str, lines: &Lines) -> Result<Contents, Problem> {
                 return Err(Problem { line: lines.at(key.span().start), text });
             }
         };
-        for (name, task) in tasks {
-            entries.push(entry_of_toml(name, task, lines)?);
+        for task in tasks {
+            entries.push(task_of_toml(task, lines)?);
         }
     }
     // The parser has sorted the tasks by name.
@@ -146,26 +146,20 @@ fn read_toml(text: &str, lines: &Lines) -> Result<Contents, Problem> {
     Ok(Contents { preamble, entries })
 }
 
-fn entry_of_toml(
-    name: &Spanned<impl ToString>,
-    task: &Spanned<DeValue<'_>>,
-    lines: &Lines,
-) -> Result<TaskEntry, Problem> {
+type TomlEntry<'a> = (&'a Spanned<DeString<'a>>, &'a Spanned<DeValue<'a>>);
+
+fn task_of_toml((name, task): TomlEntry<'_>, lines: &Lines) -> Result<TaskEntry, Problem> {
     let (name, line) = (name.get_ref().to_string(), lines.at(name.span().start));
     let DeValue::Table(fields) = task.get_ref() else {
         let text =
             format!("`{name}` is not a task; write [task.{name}], and its fields below that");
         return Err(Problem { line, text });
     };
-    let fields = fields.iter().map(|(name, value)| field_of_toml(name, value, lines));
+    let fields = fields.iter().map(|field| field_of_toml(field, lines));
     Ok(TaskEntry { name, line, fields: fields.collect() })
 }
 
-fn field_of_toml(
-    name: &Spanned<impl ToString>,
-    value: &Spanned<DeValue<'_>>,
-    lines: &Lines,
-) -> Field {
+fn field_of_toml((name, value): TomlEntry<'_>, lines: &Lines) -> Field {
     let line = lines.at(name.span().start);
     Field { name: name.get_ref().to_string(), line, value: json(value.get_ref()) }
 }

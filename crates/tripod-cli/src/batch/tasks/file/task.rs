@@ -11,13 +11,12 @@ use tripod_text::units::{parse_duration, parse_size};
 use super::command::{TaskCommand, export};
 use super::error::{FieldError, Problem};
 use super::preamble::Preamble;
-use super::ready::Ready;
 use super::reference::ExpandError;
 use super::syntax::{Field, TaskEntry};
 use super::value::{self, Pairs, switch, text, texts};
 use super::vars::Scope;
 use super::{hint, matrix};
-use crate::batch::tasks::freshness::{FileSet, Recipe, TaskFiles, Tracking};
+use crate::batch::tasks::freshness::{FileSet, Recipe, Tracking, without_dots};
 use crate::batch::tasks::readiness::Readiness;
 use crate::batch::tasks::work::{CommandOptions, NamedTask, Service, TaskRole};
 use crate::batch::template::Shell;
@@ -56,7 +55,7 @@ pub(super) struct FileContext<'a> {
 }
 
 /// A task of a file.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct FileTask {
     pub(super) name: String,
     /// The name that all tasks of its matrix share.
@@ -65,6 +64,8 @@ pub(super) struct FileTask {
     /// The names of its dependencies, and their line.
     pub(super) after: Vec<String>,
     pub(super) after_line: usize,
+    /// The positions of its dependencies, once the tasks are [sorted](super::order::sort).
+    pub(super) needs: Vec<usize>,
     pub(super) options: CommandOptions,
     pub(super) description: String,
     /// Whether it has no command, and so only stands for its dependencies.
@@ -76,7 +77,7 @@ pub(super) struct FileTask {
     pub(super) may_fail: bool,
     /// Problems with variables that are not set. They count only if the task is selected to run.
     pub(super) unset: Vec<Problem>,
-    ready: Option<Ready>,
+    ready: Option<Readiness>,
     /// An empty list says that the task reads no files; `None` says nothing.
     inputs: Option<FileSet>,
     outputs: FileSet,
@@ -114,22 +115,10 @@ impl FileTask {
             name: matrix::name(name, scope.combination),
             family: (!scope.combination.is_empty()).then(|| name.clone()),
             line: *line,
-            after: Vec::new(),
             after_line: *line,
             options: context.options,
-            description: String::new(),
             is_group: !fields.iter().any(|field| field.name == "command"),
-            is_asked_for: false,
-            is_service: false,
-            is_always: false,
-            may_fail: false,
-            unset: Vec::new(),
-            ready: None,
-            inputs: None,
-            outputs: FileSet::default(),
-            command: TaskCommand::default(),
-            directory: None,
-            env: Vec::new(),
+            ..Self::default()
         };
         let mut problems = Vec::new();
         let mut refuse = |text: String| problems.push(Problem { line: *line, text });
@@ -176,9 +165,10 @@ impl FileTask {
         context: FileContext<'_>,
     ) -> Vec<Problem> {
         let (mut problems, mut own_env) = (Vec::new(), Pairs::new());
-        // The other fields see the variables of `env`.
-        let (env, others): (Vec<_>, Vec<_>) = entry.fields.iter().partition(|it| it.name == "env");
-        for field in env.into_iter().chain(others) {
+        // The other fields see the variables of `env`, and the command of `ready` runs in `directory`.
+        let mut fields: Vec<_> = entry.fields.iter().collect();
+        fields.sort_by_key(|field| (field.name != "env", field.name == "ready"));
+        for field in fields {
             match self.set(field, Scope { own_env: &own_env, ..scope }, context) {
                 Ok(()) if field.name == "env" => own_env.clone_from(&self.env),
                 Ok(()) => {}
@@ -198,62 +188,50 @@ impl FileTask {
         context: FileContext<'_>,
     ) -> Result<(), FieldError> {
         let stops_on_error = context.preamble.stops_on_error;
+        let filled = || scope.fill(&field.value);
         match field.name.as_str() {
             "matrix" => {}
             "description" => self.description = text(&field.value)?,
             "env" => self.env = scope.fill_env(value::variables(&field.value)?)?,
             "command" => self.command = TaskCommand::read(&field.value, scope, stops_on_error)?,
-            "ready" => self.ready = Some(Ready::read(&field.value, scope, stops_on_error)?),
-            "after" => {
-                (self.after, self.after_line) = (texts(&scope.fill(&field.value)?)?, field.line)
+            "ready" if field.value.is_object() => self.ready = Some(readiness(&filled()?)?),
+            "ready" => {
+                let command = TaskCommand::read(&field.value, scope, stops_on_error)?;
+                let script = command.script(self.directory.as_deref(), "");
+                self.ready = Some(Readiness::Command(script.into()));
             }
-            name if FIELDS.contains(&name) => {
-                self.set_plain(name, &scope.fill(&field.value)?, context)?
+            "after" => (self.after, self.after_line) = (texts(&filled()?)?, field.line),
+            "priority" => self.options.priority = text(&filled()?)?.parse()?,
+            "memory" => self.options.memory_bytes = Some(memory(&filled()?, context.limits)?),
+            "use" => self.options.uses = context.ledger.uses(&requests(&filled()?)?)?,
+            "timeout" => self.options.timeout = Some(parse_duration(&text(&filled()?)?)?),
+            "retries" => {
+                let count = text(&filled()?)?;
+                self.options.retries = count.parse().map_err(|_| FieldError::NotNumber(count))?;
             }
+            "directory" => self.directory = Some(text(&filled()?)?),
+            "inputs" => self.inputs = Some(FileSet::parse(texts(&filled()?)?)?),
+            "outputs" => self.outputs = FileSet::parse(texts(&filled()?)?)?,
+            "service" => self.is_service = switch(&filled()?)?,
+            "always" => self.is_always = switch(&filled()?)?,
+            "may_fail" => self.may_fail = switch(&filled()?)?,
             name => return Err(hint::unknown_field(name, FIELDS)),
         }
         Ok(())
     }
 
-    /// Sets a field in which the variables are already replaced.
-    fn set_plain(
-        &mut self,
-        name: &str,
-        value: &Value,
-        context: FileContext<'_>,
-    ) -> Result<(), FieldError> {
-        match name {
-            "priority" => self.options.priority = text(value)?.parse()?,
-            "memory" => self.options.memory_bytes = Some(memory(&text(value)?, context.limits)?),
-            "use" => self.options.uses = context.ledger.uses(&requests(value)?)?,
-            "timeout" => self.options.timeout = Some(parse_duration(&text(value)?)?),
-            "retries" => {
-                let retries = text(value)?;
-                self.options.retries =
-                    retries.parse().map_err(|_| FieldError::NotNumber(retries))?;
-            }
-            "directory" => self.directory = Some(text(value)?),
-            "inputs" => self.inputs = Some(FileSet::parse(texts(value)?)?),
-            "outputs" => self.outputs = FileSet::parse(texts(value)?)?,
-            "service" => self.is_service = switch(value)?,
-            "always" => self.is_always = switch(value)?,
-            "may_fail" => self.may_fail = switch(value)?,
-            _ => unreachable!("`set` has all other fields"),
-        }
-        Ok(())
+    /// The name in the file, without the values of a matrix.
+    pub(super) fn written_name(&self) -> &str {
+        self.family.as_ref().unwrap_or(&self.name)
     }
 
     pub(super) fn role(&self) -> TaskRole {
-        let readiness = match &self.ready {
-            _ if self.is_always => return TaskRole::Always,
-            _ if !self.is_service => return TaskRole::Ordinary,
-            None => Readiness::Started,
-            Some(Ready::Command(command)) => {
-                Readiness::Command(command.script(self.directory.as_deref(), "").into())
-            }
-            Some(Ready::Other(readiness)) => readiness.clone(),
-        };
-        TaskRole::Service(Service { readiness, is_asked_for: self.is_asked_for })
+        let readiness = self.ready.clone().unwrap_or(Readiness::Started);
+        match (self.is_always, self.is_service) {
+            (true, _) => TaskRole::Always,
+            (_, true) => TaskRole::Service(Service { readiness, is_asked_for: self.is_asked_for }),
+            _ => TaskRole::Ordinary,
+        }
     }
 
     fn has_files(&self) -> bool {
@@ -270,19 +248,20 @@ impl FileTask {
         }
     }
 
-    /// `named` is the same task, and `after` has the indexes of its dependencies.
-    pub(super) fn into_recipe(self, named: &NamedTask, shell: &Shell, after: Vec<usize>) -> Recipe {
+    /// `named` is the same task.
+    pub(super) fn into_recipe(self, named: &NamedTask, shell: &Shell) -> Recipe {
         let is_own = |name: &OsString| named.variables.iter().any(|(own, _)| own == name);
-        let (tracking, directory) = (self.tracking(), self.directory.as_deref());
         Recipe {
+            tracking: self.tracking(),
             name: self.name,
-            tracking,
             shell: shell.name(),
             script: named.script.clone(),
             variables: named.variables.clone(),
             inherited: self.command.inherited().filter(|(name, _)| !is_own(name)).collect(),
-            files: TaskFiles::new(directory, self.inputs.unwrap_or_default(), self.outputs),
-            after,
+            directory: without_dots(self.directory.unwrap_or_default().as_ref()),
+            inputs: self.inputs.unwrap_or_default(),
+            outputs: self.outputs,
+            after: self.needs,
         }
     }
 
@@ -328,9 +307,22 @@ fn requests(value: &Value) -> Result<Vec<Request>, FieldError> {
     }
 }
 
-fn memory(text: &str, limits: Limits) -> Result<u64, FieldError> {
+/// `{ port = 5432 }` or `{ output = "listening" }`.
+fn readiness(table: &Value) -> Result<Readiness, FieldError> {
+    let only = table.as_object().filter(|table| table.len() == 1).and_then(|it| it.iter().next());
+    match only.and_then(|(name, value)| Some((name.as_str(), text(value).ok()?))) {
+        Some(("port", port)) => match port.parse() {
+            Ok(port @ 1..) => Ok(Readiness::Port(port)),
+            _ => Err(FieldError::Port(port)),
+        },
+        Some(("output", text)) if !text.is_empty() => Ok(Readiness::Output(text)),
+        _ => Err(FieldError::NotReadiness),
+    }
+}
+
+fn memory(value: &Value, limits: Limits) -> Result<u64, FieldError> {
     let budget_bytes = limits.budget_bytes;
-    match parse_size(text)? {
+    match parse_size(&text(value)?)? {
         bytes if bytes < RESERVATION_BYTES_MIN => Err(FieldError::MemoryTooSmall(bytes)),
         bytes if bytes > budget_bytes => Err(FieldError::MemoryTooLarge { bytes, budget_bytes }),
         bytes => Ok(bytes),

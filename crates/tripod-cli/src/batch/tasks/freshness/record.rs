@@ -123,7 +123,8 @@ impl RecordStore {
     }
 
     fn folder(&self) -> io::Result<PathBuf> {
-        self.location.tasks().ok_or_else(|| io::Error::other("there is no home; use --logs here"))
+        let folder = self.location.directory("tasks");
+        folder.ok_or_else(|| io::Error::other("there is no home; use --logs here"))
     }
 
     fn name(&self, task: &str) -> String {
@@ -141,6 +142,6 @@ impl Drop for TaskLock {
     }
 }
 
-pub(super) fn without_dots(path: &Path) -> PathBuf {
+pub(crate) fn without_dots(path: &Path) -> PathBuf {
     path.components().filter(|name| *name != Component::CurDir).collect()
 }

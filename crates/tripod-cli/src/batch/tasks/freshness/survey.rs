@@ -39,14 +39,13 @@ impl Survey {
         old: Option<&TaskRecord>,
     ) -> Result<Self, Change> {
         let now = SystemTime::now();
-        let files = &recipe.files;
         let none = TaskRecord::default();
-        let named = files.inputs.find(&files.directory)?;
+        let named = recipe.inputs.find(&recipe.directory)?;
         // A pattern without a match is most likely mistyped, and would hide every change.
         if let Some(pattern) = named.unmatched.first() {
             return Err(ChangeKind::InputMissing.of(pattern));
         }
-        let written = files.outputs.find(&files.directory)?;
+        let written = recipe.outputs.find(&recipe.directory)?;
         let known = old.unwrap_or(&none);
         let read = named.paths().filter(|path| !written.has_more_precisely(path, &named));
         let mut inputs = digest::of_files(now, read, |name, _| known.inputs.get(name))?;
@@ -172,8 +171,7 @@ fn outputs_of(
     written: &Found,
     known: &Digests,
 ) -> Result<Snapshot, Change> {
-    let files = &dependency.recipe.files;
-    let found = files.outputs.find(&files.directory)?;
+    let found = dependency.recipe.outputs.find(&dependency.recipe.directory)?;
     let seen = |path: &Path| Some(&dependency.state.get()?.outputs.get(path)?.digest);
     let files = found.files().filter(|path| !written.has(path));
     Ok(digest::of_files(now, files, |name, path| seen(path).or_else(|| known.get(name)))?)
