@@ -36,7 +36,7 @@ use backlog::{Backlog, Order};
 use intake::Intake;
 pub(crate) use plan::{Advice, BatchOptions, BatchPlan, FrontEnd, OutputTiming, Reporting};
 use reporter::Reporter;
-use reservations::{NO_ROOM, Reservations};
+use reservations::Reservations;
 use signalled::SignalledResults;
 use statistics::Statistics;
 use stopping::Stopping;
@@ -75,6 +75,19 @@ pub(crate) enum StartError {
     /// The system has refused a thread, a descriptor or the like.
     #[error(transparent)]
     System(#[from] io::Error),
+}
+
+/// Why a job fails although its command has not.
+#[derive(Debug, thiserror::Error)]
+enum JobError {
+    #[error(
+        "port {0} answers before the service has started; stop the program that has it, or choose another port"
+    )]
+    PortTaken(u16),
+    #[error("cannot open its standard input: {0}")]
+    Stdin(io::Error),
+    #[error("the services leave too little of the memory budget; raise --mem")]
+    NoRoom,
 }
 
 /// Runs `work`, and returns how the process has to end. The supervisor forwards signals through `signals`.
@@ -183,7 +196,7 @@ impl<'a> Engine<'a> {
 
     /// Handles events until every job has its final result.
     async fn run_jobs(&mut self) {
-        // The end of one task concerns others, so all are known before the first one starts.
+        // Register all named tasks before the first one starts, because its end releases or blocks others.
         while self.work.has_names() && self.intake.is_open() {
             let arguments = self.intake.read().await;
             self.on_input(arguments);
@@ -194,7 +207,7 @@ impl<'a> Engine<'a> {
                 self.on_ended(ended);
             }
             self.backlog.wake(now);
-            self.feed();
+            self.submit_backlog();
             self.reservations.withdraw_unfit(&self.runner);
             if self.is_over() {
                 return self.reporter.show_rest();
@@ -206,7 +219,7 @@ impl<'a> Engine<'a> {
                     "tripod: system memory is low; no new commands start {shortage}"
                 ));
             }
-            self.print_news();
+            self.print_runner_messages();
             self.handle_event().await;
         }
     }
@@ -223,8 +236,8 @@ impl<'a> Engine<'a> {
             signal = next_signal(&mut self.signals) => self.on_signal(signal),
             () = self.runner.until_sample_due() => {}
             Some(ended) = self.attempts.next() => {
-                // The run may be over before the loop looks for news again.
-                self.print_news();
+                // The run may be over before the loop prints the runner's messages again.
+                self.print_runner_messages();
                 let had_terminal = self.attempts.terminal.is_some();
                 if let Some(ended) = self.signalled.hold_if_signalled(ended, had_terminal) {
                     self.on_ended(ended);
@@ -247,9 +260,9 @@ impl<'a> Engine<'a> {
             && self.signalled.is_empty()
     }
 
-    fn print_news(&self) {
-        for news in self.runner.take_messages() {
-            self.stderr.line(format!("tripod: {news}"));
+    fn print_runner_messages(&self) {
+        for message in self.runner.take_messages() {
+            self.stderr.line(format!("tripod: {message}"));
         }
     }
 
@@ -323,7 +336,7 @@ impl Engine<'_> {
     }
 
     /// Submits jobs of the backlog while the runner has room for them.
-    fn feed(&mut self) {
+    fn submit_backlog(&mut self) {
         loop {
             self.apply_decisions();
             if !self.backlog.next().is_some_and(|job| self.has_room_for(job)) {
@@ -338,7 +351,7 @@ impl Engine<'_> {
         }
     }
 
-    /// Does all that the task graph has decided.
+    /// Applies the decisions of the task graph until it has no more.
     fn apply_decisions(&mut self) {
         loop {
             while let Some(decision) = self.graph.next_decision(self.may_start()) {
@@ -349,10 +362,10 @@ impl Engine<'_> {
                 }
             }
             if !self.may_start() {
-                let spares_finale = self.stopping.level != Some(Stop::Everything);
-                self.graph.give_up(self.backlog.drain(), spares_finale);
+                let spares_cleanup = self.stopping.level != Some(Stop::Everything);
+                self.graph.omit_waiting(self.backlog.drain(), spares_cleanup);
             }
-            if self.graph.begin_finale_if_due() {
+            if self.graph.begin_cleanup_if_due() {
                 self.runner.reopen();
             }
             if !self.graph.has_steps() {
@@ -362,7 +375,7 @@ impl Engine<'_> {
     }
 
     fn may_start(&self) -> bool {
-        self.stopping.may_start(self.graph.is_in_finale())
+        self.stopping.may_start(self.graph.is_in_cleanup())
     }
 
     fn has_room_for(&self, job: &Job) -> bool {
@@ -383,19 +396,15 @@ impl Engine<'_> {
         }
         job.attempts += 1;
         if let Some(PortConflict::Taken(port)) = conflict {
-            let remedy = "stop the program that has it, or choose another port";
-            let reason = format!("port {port} answers before the service has started; {remedy}");
-            return self.fail(job, reason);
+            return self.fail(job, JobError::PortTaken(port));
         }
         let stdin = match job.stdin.as_ref().map(|block| block.reader()).transpose() {
             Ok(stdin) => stdin,
-            Err(error) => {
-                return self.fail(job, format!("cannot open its standard input: {error}"));
-            }
+            Err(error) => return self.fail(job, JobError::Stdin(error)),
         };
         self.runner.reserve(&mut job.need);
         let Some(reservation_bytes) = self.reservations.bytes_for(&job, &self.runner) else {
-            return self.fail(job, NO_ROOM.to_owned());
+            return self.fail(job, JobError::NoRoom);
         };
         if let Err(error) = self.reporter.pending.make_room(&job.need) {
             // The command would wait for ever for the memory that buffered output holds.
@@ -419,7 +428,7 @@ impl Engine<'_> {
     /// Returns a hook that closes the gate as soon as this attempt fails or is interrupted, so that no command starts
     /// before the loop sees the result.
     fn gate_closer(&self, job: &Job) -> Option<GateCloser> {
-        if job.need.is_service || self.graph.is_in_finale() || self.reporter.is_passed_through(job)
+        if job.need.is_service || self.graph.is_in_cleanup() || self.reporter.is_passed_through(job)
         {
             return None;
         }
@@ -443,7 +452,7 @@ impl Engine<'_> {
             Err(no_result) => return self.on_no_result(job, no_result),
         };
         let is_aborted = self.stopping.level == Some(Stop::Everything);
-        finished.outcome = self.graph.judge(job.number, finished.outcome, is_aborted);
+        finished.outcome = self.graph.correct_outcome(job.number, finished.outcome, is_aborted);
         let decision = self.runner.ended(job.number, &mut job.need, &finished);
         if decision.forecasts_changed {
             self.runner.update_forecast(&mut job.need);
@@ -463,7 +472,7 @@ impl Engine<'_> {
             && self.reservations.room_beside_services(job.number, &self.runner).is_some()
         {
             // Services held part of the budget, so the message of `OutOfMemory` would be wrong.
-            finished.outcome = Outcome::Error(CommandError::Given(NO_ROOM.to_owned()));
+            finished.outcome = Outcome::Error(CommandError::Given(JobError::NoRoom.to_string()));
         }
         self.conclude_job(job, finished);
     }
@@ -483,7 +492,7 @@ impl Engine<'_> {
         }
     }
 
-    /// Returns whether `job` runs again, and counts that. `reason` is the runner's own reason for a rerun.
+    /// Returns whether `job` runs again, and counts the rerun. `reason` is the runner's own reason for a rerun.
     fn prepare_retry(
         &mut self,
         job: &mut Job,
@@ -515,8 +524,8 @@ impl Engine<'_> {
     }
 
     /// Ends a job whose command could not run.
-    fn fail(&mut self, job: Job, reason: String) {
-        self.conclude_job(job, self.reporter.failure(reason));
+    fn fail(&mut self, job: Job, reason: impl ToString) {
+        self.conclude_job(job, self.reporter.failure(reason.to_string()));
     }
 
     /// Logs, counts and prints the final result of a job.
@@ -534,7 +543,8 @@ impl Engine<'_> {
             self.journal.ended(attempt, &finished);
             return self.omit(job, OmissionCause::Stopped);
         }
-        let is_cut_short = !self.may_start() && (is_ctrl_c || would_go_on(&job, &finished.outcome));
+        let is_cut_short =
+            !self.may_start() && (is_ctrl_c || would_continue(&job, &finished.outcome));
         let front_end_stop =
             job.composed.as_ref().and_then(|composed| composed.concluded(&finished.outcome));
         let report = self.reporter.report(job, finished);
@@ -554,7 +564,7 @@ impl Engine<'_> {
             self.stopping.counted.count(report.is_success());
         }
         self.show(report, true);
-        if !self.graph.is_in_finale()
+        if !self.graph.is_in_cleanup()
             && let Some(stop) = self.stopping.check_halt(self.intake.count)
         {
             self.stop(stop);
@@ -573,7 +583,7 @@ impl Engine<'_> {
             dashboard.note_failure(&report);
         }
         let effect = if report.is_success() || report.is_failure_allowed {
-            Effect::Frees { has_run }
+            Effect::Unblocks { has_run }
         } else {
             Effect::Blocks(OmissionCause::Failed(report.number))
         };
@@ -589,7 +599,7 @@ impl Engine<'_> {
         let effect = if let OmissionCause::Skipped(skip) = cause {
             self.statistics.counts.skipped += 1;
             self.journal.skipped(job.entry, skip);
-            Effect::Frees { has_run: false }
+            Effect::Unblocks { has_run: false }
         } else {
             self.statistics.counts.not_run += 1;
             Effect::Blocks(cause)
@@ -651,7 +661,7 @@ impl Engine<'_> {
         if stop == Stop::Everything {
             self.graph.checks.abandon();
             self.runner.stop(Drain::Now);
-        } else if !self.graph.is_in_finale() {
+        } else if !self.graph.is_in_cleanup() {
             self.runner.close();
             for number in self.reservations.numbers() {
                 self.runner.withdraw(number);
@@ -707,7 +717,7 @@ impl Engine<'_> {
         if let Err(error) = self.runner.learning().take_unsaved().save() {
             tracing::warn!(%error, "cannot save the learned estimates");
         }
-        // After a signal, the user waits for the prompt.
+        // After a signal, do not keep the user waiting for the sake of the dashboard.
         let dashboard = self.displays.dashboard.filter(|_| self.stopping.exit_signal.is_none());
         let written = async {
             if let Some(joblog) = self.reporter.joblog {
@@ -721,7 +731,7 @@ impl Engine<'_> {
         };
         tokio::select! {
             () = written => {}
-            // The reader does not read, and the user has interrupted again.
+            // A write is blocked, and the user has interrupted again.
             _ = next_signal(&mut self.signals) => {}
             () = tokio::time::sleep(WRITE_GRACE), if self.stopping.level >= Some(Stop::Running) => {}
         }
@@ -730,7 +740,7 @@ impl Engine<'_> {
 }
 
 /// Whether a command with this `outcome` would have been rerun or completed if the run had not been stopped.
-fn would_go_on(job: &Job, outcome: &Outcome) -> bool {
+fn would_continue(job: &Job, outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Killed | Outcome::Starved(_) => true,
         Outcome::OutOfMemory => false,

@@ -10,7 +10,7 @@ use std::{fs, io, iter};
 use tokio::sync::mpsc;
 use tripod_os::exec::argument_bytes_max;
 
-use crate::batch::output::Composed;
+use crate::batch::output::ComposedCommand;
 use crate::batch::template::Values;
 use blocks::BlockReader;
 pub(crate) use blocks::{Block, RecordFormat};
@@ -112,7 +112,7 @@ pub(crate) struct Argument {
     /// The standard input of the command, if it has one.
     pub(crate) stdin: Option<Arc<Block>>,
     /// The command, if a front end has composed it.
-    pub(crate) composed: Option<Arc<dyn Composed>>,
+    pub(crate) composed: Option<Arc<dyn ComposedCommand>>,
 }
 
 impl From<Values> for Argument {
@@ -303,5 +303,18 @@ mod tests {
         let mut reader = reader(&b"a\n\nb\n"[..], 16);
         reader.input.skips_empty = true;
         assert_eq!(reader.next_batch().len(), 2);
+    }
+
+    #[test]
+    fn after_a_shuffle_each_argument_stays_once_and_few_keep_their_place() {
+        let lines: Vec<_> = (1000..2000).map(|number| number.to_string()).collect();
+        let mut reader = reader(io::Cursor::new(lines.join("\n")), 16);
+        reader.input.shuffles = true;
+        let mut read: Vec<_> =
+            reader.next_batch().iter().map(|it| it.text().into_owned()).collect();
+        let kept = read.iter().zip(&lines).filter(|(read, line)| *read == line.as_str()).count();
+        assert!(kept < 30, "{kept} of 1000 are where they were");
+        read.sort_unstable();
+        assert!(read.iter().eq(lines.iter().map(String::as_str)));
     }
 }

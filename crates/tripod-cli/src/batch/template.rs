@@ -307,7 +307,7 @@ impl Body {
             [Segment::Text(name)] => shell::find_program(OsStr::from_bytes(name)),
             _ => None,
         };
-        let has_slot = |segment: &Segment| segment.is(Placeholder::Slot);
+        let has_slot = |segment: &Segment| segment.is(Placeholder::JobSlot);
         // The shell knows its own commands and functions, and the number of the job slot.
         let body = match program.filter(|_| !words.iter().flatten().any(has_slot)) {
             Some(path) => {
@@ -404,7 +404,7 @@ impl<W: Fn(Placeholder, Option<usize>, QuoteContext, &mut Vec<u8>)> Rendering<W>
                 Segment::Slot { placeholder: Placeholder::Number, .. } => {
                     out.extend(self.number.to_string().bytes())
                 }
-                Segment::Slot { placeholder: Placeholder::Slot, context } => {
+                Segment::Slot { placeholder: Placeholder::JobSlot, context } => {
                     context.write_slot(out)
                 }
                 Segment::Slot { placeholder, context } => {

@@ -1,6 +1,7 @@
-//! What `tripod parallel` and `tripod xargs` share: Tripod's own options, and the way to the engine.
+//! The common part of the front ends `tripod parallel` and `tripod xargs`: Tripod's own options, and the call of the
+//! engine.
 //!
-//! A front end means what the program of its name means. So of the user's settings, it takes only those that cannot
+//! A front end behaves like the GNU program of the same name. So of the user's settings, it takes only those that cannot
 //! change a result.
 
 use std::ffi::{OsStr, OsString};
@@ -19,7 +20,7 @@ use tripod_text::failure::Failure;
 
 use crate::batch::engine::FrontEnd;
 use crate::batch::input::{Argument, Source};
-use crate::batch::output::Composed;
+use crate::batch::output::ComposedCommand;
 use crate::batch::tasks::Work;
 use crate::batch::template::{Shell, Template, Values};
 use crate::settings;
@@ -44,7 +45,7 @@ pub(crate) const OWN: &[OptionSpec] = &[
     Own("allow-insecure", Nothing, "Allow --metrics-addr to serve other machines"),
 ];
 
-/// The settings that a front end heeds.
+/// The settings that apply to a front end.
 const SETTINGS: [&str; 4] = ["mem", "task-mem", "priority", "no-learn"];
 
 /// How many arguments of a command are used to name it in messages, and to measure its input.
@@ -91,7 +92,7 @@ pub(super) fn launch(given: &GivenOptions, jobs: NonZeroUsize) -> Result<Launch,
 }
 
 /// Wraps a composed command and its `values` for the engine.
-pub(crate) fn argument(command: Arc<dyn Composed>, values: &[Vec<u8>]) -> Argument {
+pub(crate) fn argument(command: Arc<dyn ComposedCommand>, values: &[Vec<u8>]) -> Argument {
     let first = values.iter().take(VALUES_MAX).map(|value| OsStr::from_bytes(value).to_owned());
     let first = Values::new(first).unwrap_or_default();
     let argument = match values.len() {

@@ -1,7 +1,7 @@
 //! `tripod parallel`: GNU parallel 20221122, within a memory budget.
 //!
-//! Arguments go from [`list`] through [`rows`] and [`batches`] into a [`template`]. Data for standard input go from
-//! [`blocks`] into a [`feed`]. The [`composer`] makes a [`job`] of both, which the engine starts.
+//! Arguments go from [`list`] through [`rows`] and [`batches`] into a [`template`]. With `--pipe`, [`blocks`] become the
+//! [`stdin_data`] of commands. The [`composer`] makes a [`job`] of both, which the engine starts.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -22,33 +22,33 @@ use crate::batch::output::ProgressMode;
 use crate::verbs::front_end::getopt::{GivenOptions, OptionError};
 use crate::verbs::front_end::{self, answer};
 use composer::Composer;
+use counter::JobStatus;
 use run_setup::Printing;
-use tally::JobEnd;
 
 mod assembly;
 mod batches;
 mod blocks;
 mod composer;
-mod edit;
+mod conflicts;
+mod counter;
 mod error;
-mod feed;
-mod follower;
 mod job;
+mod job_templates;
 mod list;
 mod notation;
-mod pacing;
+mod options;
 mod perl;
 mod placeholder;
 mod profile;
-mod records;
-mod refusals;
+mod result_tables;
 mod rows;
 mod run_setup;
 mod shell;
-mod table;
-mod tally;
+mod stdin_data;
+mod tail;
 mod template;
-mod templates;
+mod throttle;
+mod transform;
 
 pub(crate) const NAME: &str = "parallel";
 
@@ -70,7 +70,7 @@ Example:
 pub(crate) fn definition() -> clap::Command {
     let verb =
         clap::Command::new(NAME).about("Run a command line of GNU parallel within memory limits");
-    table::TABLE.describe(verb.after_help(AFTER_HELP))
+    options::TABLE.describe(verb.after_help(AFTER_HELP))
 }
 
 /// Runs the verb with the `words` after its name, and returns its exit code.
@@ -80,10 +80,10 @@ pub(crate) fn main(words: Vec<OsString>) -> Result<ExitCode, Failure> {
 
 fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
     let (given, mut words) = profile::read(words)?;
-    if let Some(code) = answer_question(&given)? {
+    if let Some(code) = print_information(&given)? {
         return Ok(code);
     }
-    refusals::check(&given)?;
+    conflicts::check(&given)?;
     let mut launch = front_end::launch(&given, jobs(&given)?)?;
     let time = |name| given.read(name, "a time such as 2.5 or 1m30s", notation::duration);
     launch.args.timeout = time("timeout")?.filter(|timeout| !timeout.is_zero());
@@ -92,7 +92,7 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
         launch.args.progress = ProgressMode::Auto;
     }
     let blocks_max = if assembly::reads_blocks(&given) {
-        launch.reserve_blocks(feed::block_bytes(&given)?)?
+        launch.reserve_blocks(stdin_data::block_bytes(&given)?)?
     } else {
         NonZeroUsize::MAX
     };
@@ -110,23 +110,24 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
     let printing = composer.setup.printing;
     launch.args.output.line_buffer = printing == Printing::ByLine;
     launch.args.output.keep_order = composer.setup.keeps_order && printing != Printing::ByLine;
-    let (is_tailed, mut tail) = (given.has("line-buffer") && printing == Printing::AtTheEnd, None);
-    let tally = Arc::clone(&composer.setup.tally);
+    let (is_tailed, mut tail_queue) =
+        (given.has("line-buffer") && printing == Printing::AtTheEnd, None);
+    let counter = Arc::clone(&composer.setup.counter);
     let jobs = std::iter::from_fn(move || composer.next().transpose()).map(move |job| {
         let job = Arc::new(job?);
         if is_tailed {
             // The thread ends early if standard output is closed.
-            let _ = tail.get_or_insert_with(follower::start).send(Arc::downgrade(&job));
+            let _ = tail_queue.get_or_insert_with(tail::start).send(Arc::downgrade(&job));
         }
         let argument = front_end::argument(job.clone(), &job.values);
-        let size_bytes = Some(job.fed_bytes).filter(|bytes| *bytes > 0).or(argument.size_bytes);
+        let size_bytes = Some(job.data_bytes).filter(|bytes| *bytes > 0).or(argument.size_bytes);
         Ok(Argument { size_bytes, ..argument })
     });
-    front_end::run(launch, tally, &words, jobs)
+    front_end::run(launch, counter, &words, jobs)
 }
 
-/// Answers an option such as `--version`, if there is one.
-fn answer_question(given: &GivenOptions) -> Result<Option<ExitCode>, OptionError> {
+/// Handles an option that only prints information, such as `--version`.
+fn print_information(given: &GivenOptions) -> Result<Option<ExitCode>, OptionError> {
     let wanted =
         given.read("minversion", "a version such as 20170422", |text| text.parse::<u32>().ok())?;
     let text = if given.has("help") {
@@ -177,16 +178,16 @@ fn print_commands(mut composer: Composer) -> io::Result<ExitCode> {
     let mut running = VecDeque::new();
     while let Some(job) = composer.next()? {
         job.write_line(&job.text, &mut out)?;
-        let end = if job.is_skipped { JobEnd::SKIPPED } else { JobEnd::SUCCESS };
-        if job.setup.tally.count(end).is_some() {
+        let end = if job.is_skipped { JobStatus::SKIPPED } else { JobStatus::SUCCESS };
+        if job.setup.counter.count(end).is_some() {
             break;
         }
         // Keep the latest jobs alive, so that the job slots rotate as in a real run.
         running.push_back(job);
-        if running.len() >= composer.permits.get().min(composer.editor.jobs) {
+        if running.len() >= composer.permits.get().min(composer.evaluator.jobs) {
             running.pop_front();
         }
     }
     out.flush()?;
-    Ok(ExitCode::from(composer.setup.tally.exit_code(None, false)))
+    Ok(ExitCode::from(composer.setup.counter.exit_code(None, false)))
 }

@@ -1,7 +1,7 @@
 //! `tripod xargs`: the `xargs` of GNU findutils 4.9, within a memory budget.
 //!
 //! [`options`] reads the command line, [`items`] the input, [`batches`] makes command lines of both, and [`command`]
-//! starts one and judges its end.
+//! starts one and maps its status to the exit code.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -56,6 +56,20 @@ enum XargsError {
     SlotVariable,
 }
 
+/// Why the input cannot be made into command lines.
+#[derive(Debug, thiserror::Error)]
+enum ItemError {
+    /// The text is the subject of the message, with its verb.
+    #[error("{0} too long for a command line; -s sets the limit")]
+    TooLong(&'static str),
+    #[error("unmatched {} in the input; with -0 or -d '\\n', quotes are plain text", char::from(*.0))]
+    UnclosedQuote(u8),
+    #[error("-I needs a text to replace")]
+    EmptyPlaceholder,
+    #[error(transparent)]
+    Read(#[from] io::Error),
+}
+
 /// The verb, for the help.
 pub(crate) fn definition() -> clap::Command {
     let verb = clap::Command::new(NAME).about("Run a command line of xargs within memory limits");
@@ -78,7 +92,7 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
             "xargs (tripod {version}, compatible with GNU findutils) 4.9.0"
         )));
     }
-    let options = XargsOptions::of(&given)?;
+    let options = XargsOptions::from_options(&given)?;
     if given.has("show-limits") {
         say(options.length);
     }
@@ -113,7 +127,7 @@ fn commands(
         // its command can start.
         let is_exact = options.slot_variable.is_some() || options.asks;
         loop {
-            let Some(batch) = batches.next()? else { return Ok(None) };
+            let Some(batch) = batches.next().map_err(io::Error::other)? else { return Ok(None) };
             let ahead = if is_exact { 0 } else { AHEAD_MAX };
             let slot = slots.wait_for_one_of(options.jobs.saturating_add(ahead));
             let command = XargsCommand::new(batch.words, slot, Arc::clone(&shared));

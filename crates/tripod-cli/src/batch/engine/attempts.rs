@@ -30,7 +30,7 @@ pub(super) struct Attempts<'a> {
     ends: FuturesUnordered<BoxFuture<'static, EndedAttempt>>,
 }
 
-/// What an attempt needs besides its job.
+/// The parts of an attempt that the engine prepares.
 pub(super) struct AttemptInputs {
     pub(super) stdin: Option<File>,
     pub(super) output: Capture,
@@ -159,10 +159,10 @@ impl<'a> Attempts<'a> {
                 let written = tokio::task::spawn_blocking(write).await;
                 finished = written.expect("writing does not panic, and the runtime ends after it");
             }
-            let claim =
-                job.claim.take_if(|_| finished.outcome.is_success() && !finished.has_cut_work);
-            if let Some((recorder, claim)) = recorder.zip(claim) {
-                recorder.remember(*claim).await;
+            let record =
+                job.record.take_if(|_| finished.outcome.is_success() && !finished.has_cut_work);
+            if let Some((recorder, record)) = recorder.zip(record) {
+                recorder.save(*record).await;
             }
             EndedAttempt { job, result: Ok(finished) }
         })

@@ -9,13 +9,13 @@ use crate::batch::output::Summary;
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Halt {
     pub(crate) stop: Stop,
-    pub(crate) what: What,
+    pub(crate) what: HaltOn,
     pub(crate) limit: Limit,
 }
 
 /// The results that count towards the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum What {
+pub(crate) enum HaltOn {
     Failures,
     Successes,
     Ends,
@@ -34,14 +34,14 @@ const SHARE_FROM: u64 = 3;
 impl Halt {
     /// After the first failure, while running commands finish.
     pub(crate) const FIRST_FAILURE: Self =
-        Self { stop: Stop::Starts, what: What::Failures, limit: Limit::Commands(1) };
+        Self { stop: Stop::Starts, what: HaltOn::Failures, limit: Limit::Commands(1) };
 
     /// Whether the run ends now. `total` is the number of commands, as far as they are known.
     pub(crate) fn is_reached(&self, summary: &Summary, total: u64) -> bool {
         let count = match self.what {
-            What::Failures => summary.failed,
-            What::Successes => summary.succeeded,
-            What::Ends => summary.commands,
+            HaltOn::Failures => summary.failed,
+            HaltOn::Successes => summary.succeeded,
+            HaltOn::Ends => summary.commands,
         };
         match self.limit {
             Limit::Commands(limit) => count >= limit,
@@ -54,7 +54,7 @@ impl Halt {
 
     /// Whether the next failure ends the run.
     pub(crate) fn is_one_failure_away(&self, summary: &Summary) -> bool {
-        self.what == What::Failures && self.limit == Limit::Commands(summary.failed + 1)
+        self.what == HaltOn::Failures && self.limit == Limit::Commands(summary.failed + 1)
     }
 }
 
@@ -86,9 +86,9 @@ impl FromStr for Halt {
             _ => return Err(InvalidHalt),
         };
         let what = match what {
-            "fail" => What::Failures,
-            "success" => What::Successes,
-            "done" => What::Ends,
+            "fail" => HaltOn::Failures,
+            "success" => HaltOn::Successes,
+            "done" => HaltOn::Ends,
             _ => return Err(InvalidHalt),
         };
         let limit = match limit.strip_suffix('%') {

@@ -94,7 +94,7 @@ impl<'a> Intake<'a> {
             .unwrap_or_else(|| self.journal.queue(describe))
     }
 
-    /// Says that a line is probably not passed as the user meant it.
+    /// Warns if a line is probably not passed as the user meant it.
     fn remark_on(&mut self, argument: &Argument) {
         let number = self.count;
         if argument.is_blank_line && !replace(&mut self.has_noted_blank_line, true) {

@@ -11,9 +11,6 @@ use tripod_runner::{Limits, RESERVATION_BYTES_MIN, Runner};
 use crate::batch::output::MEMORY_BYTES_MAX;
 use crate::batch::tasks::Job;
 
-/// The reason of a failure for lack of memory beside services.
-pub(super) const NO_ROOM: &str = "the services leave too little of the memory budget; raise --mem";
-
 #[derive(Debug)]
 pub(super) struct Reservations {
     /// The bytes with which each command was submitted, by its number.
@@ -66,8 +63,8 @@ impl Reservations {
         Some(bytes.min(room_bytes - left_bytes).max(RESERVATION_BYTES_MIN))
     }
 
-    /// Takes back the waiting commands that no longer fit, because a service has started or grown. They are submitted
-    /// again with less.
+    /// Withdraws the waiting commands that no longer fit, because a service has started or grown. The engine submits
+    /// them again with smaller reservations.
     pub(super) fn withdraw_unfit(&self, runner: &Runner) {
         if self.services.is_empty() {
             return;

@@ -8,7 +8,7 @@ use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::supervisor;
 use tripod_os::signal::{self, SIGHUP, SIGINT, SIGKILL, SIGPIPE};
 
-use super::halt::{Halt, What};
+use super::halt::{Halt, HaltOn};
 use super::plan::FrontEnd;
 use crate::batch::output::{ConsoleWriter, Summary};
 use crate::batch::{EXIT_FAILED, Stop};
@@ -40,11 +40,11 @@ impl Stopping {
         Self { front_end, halt, ..Self::default() }
     }
 
-    /// Whether commands may start. Those of the finale do so even after most stops.
-    pub(super) fn may_start(&self, is_in_finale: bool) -> bool {
+    /// Whether commands may start. Those of the cleanup phase do so even after most stops.
+    pub(super) fn may_start(&self, is_in_cleanup: bool) -> bool {
         match self.level {
             None => true,
-            Some(Stop::Starts | Stop::Running) => is_in_finale,
+            Some(Stop::Starts | Stop::Running) => is_in_cleanup,
             Some(Stop::Everything) => false,
         }
     }
@@ -59,7 +59,7 @@ impl Stopping {
         let halt = self
             .halt
             .filter(|halt| self.level.is_none() && halt.is_reached(&self.counted, total))?;
-        self.has_enough_successes = halt.what != What::Failures;
+        self.has_enough_successes = halt.what != HaltOn::Failures;
         Some(halt.stop)
     }
 
@@ -134,7 +134,7 @@ impl Stopping {
     /// sent SIGINT to this process alone gets the exit code.
     pub(super) fn exit_status(&self, exit_code: u8) -> ExitStatus {
         if self.has_taken_ctrl_c {
-            // The terminal would have sent it to the whole process group, with the calling shell.
+            // The terminal would have sent SIGINT to the whole process group, with the calling shell.
             signal::send(0, SIGINT);
         }
         let is_ctrl_c = self.has_taken_ctrl_c || supervisor::has_reached_both(SIGINT);

@@ -8,7 +8,7 @@ use tripod_text::printable::one_line;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Change {
     pub(crate) kind: ChangeKind,
-    /// The variable, file, pattern or task that it is about.
+    /// The variable, file, pattern or task that has changed.
     pub(crate) name: Option<String>,
 }
 

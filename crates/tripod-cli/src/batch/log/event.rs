@@ -101,13 +101,13 @@ pub(crate) struct Queued<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) variables_hash: Option<String>,
     #[serde(flatten)]
-    pub(crate) traits: Traits,
+    pub(crate) traits: TaskFlags,
 }
 
 /// How a task differs from an ordinary one.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Traits {
+pub(crate) struct TaskFlags {
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) service: bool,
     #[serde(skip_serializing_if = "Not::not")]

@@ -85,7 +85,7 @@ pub(crate) enum Naming {
     Task,
 }
 
-/// Why a run cannot do without its log.
+/// An error of the log that keeps the run from starting.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JournalError {
     #[error("cannot resume the run in {path}: {error}")]
@@ -112,13 +112,13 @@ impl Journal {
         let Some(log_dir) = log_dir else { return Ok(none) };
         let (path, files) = (log_dir.path.clone(), log_dir.files());
         let (is_resumed, is_named) = (log_dir.resume != Resume::No, log_dir.is_named());
-        let begun = PastEvents::of(&files, naming != Naming::Argument).and_then(|mut reading| {
+        let begun = PastEvents::of(&files, naming != Naming::Argument).and_then(|mut past| {
             if log_dir.resume == Resume::Failed {
-                reading.forget_failures();
+                past.forget_failures();
             }
             let has_names = naming == Naming::Task;
-            let log = OpenLog::begin(log_dir, &reading, has_names, limits, environment, stderr)?;
-            Ok((Self { log: Some(Arc::new(log)) }, reading.into_previous_run(&files, memory)))
+            let log = OpenLog::begin(log_dir, &past, has_names, limits, environment, stderr)?;
+            Ok((Self { log: Some(Arc::new(log)) }, past.into_previous_run(&files, memory)))
         });
         match begun {
             Ok(begun) => Ok(begun),
@@ -220,7 +220,7 @@ impl Journal {
         let kept = tokio::task::spawn_blocking(move || {
             match output::write(&log.log_dir.files(), attempt.entry, &finished.output) {
                 Ok(()) => finished.output.is_logged = true,
-                Err(error) => log.writer.give_up(&error),
+                Err(error) => log.writer.close_after_error(&error),
             }
             finished
         });
@@ -252,7 +252,7 @@ impl Journal {
         });
     }
 
-    /// Takes the final result of a command back, so that a resumed run repeats it.
+    /// Invalidates the final result of a command, so that a resumed run repeats it.
     pub(crate) fn retract(&self, entry: u64) {
         let Some(log) = &self.log else { return };
         log.writer.add(Event::Lost { number: entry });
@@ -275,7 +275,7 @@ impl OpenLog {
         environment: &Arc<RunnerContext>,
         stderr: &ConsoleWriter,
     ) -> io::Result<Self> {
-        log_dir.sign()?;
+        log_dir.write_pid()?;
         let folder = log_dir.files();
         PrivateFolder::open(&folder.join(OUTPUT)).map_err(io::Error::other)?;
         let mut files = LogFiles::open(&folder)?;

@@ -14,7 +14,7 @@ use std::time::SystemTime;
 use serde::Serialize;
 use tripod_text::units::unix_ms;
 
-use super::event::{Ended, Event, Line, Outdated, Sample, Started, Traits, VERSION};
+use super::event::{Ended, Event, Line, Outdated, Sample, Started, TaskFlags, VERSION};
 use super::lanes;
 use super::location::{self, EVENTS};
 use super::output::Outputs;
@@ -77,10 +77,10 @@ pub(crate) struct LoggedCommand {
     pub(crate) end: Option<AttemptEnd>,
     pub(crate) end_ms: u64,
     pub(crate) outputs: Outputs,
-    pub(crate) traits: Traits,
+    pub(crate) traits: TaskFlags,
     /// Why the task did not have to run. It then has no `end`, and `end_ms` is the time of that decision.
     pub(crate) skip: Option<Skip>,
-    /// Why it was not up to date.
+    /// Why the task was not up to date.
     pub(crate) outdated: Outdated,
     /// When the service passed its check.
     serving_ms: Option<u64>,
@@ -93,7 +93,7 @@ pub(crate) struct LoggedAttempt {
     #[serde(skip)]
     pub(crate) number: u64,
     pub(crate) start_ms: u64,
-    /// How long it waited for the ledger of the machine, up to its start.
+    /// How long the attempt waited for the machine's ledger before its start.
     #[serde(skip)]
     pub(crate) others_ms: u64,
     pub(crate) wall_ms: u64,
@@ -101,7 +101,7 @@ pub(crate) struct LoggedAttempt {
     #[serde(skip)]
     pub(crate) lane: u32,
     pub(crate) end: AttemptEnd,
-    /// Why it did not succeed; empty if it did.
+    /// Why the attempt has failed; empty after a success.
     pub(crate) reason: String,
     pub(crate) memory_peak_bytes: Option<u64>,
     /// The reservation at the start.
@@ -350,17 +350,17 @@ impl EventReader {
 
 impl LoggedCommand {
     /// The time from which the tasks that depend on this one could run.
-    fn frees_ms(&self) -> Option<u64> {
-        let has_failed_freely = self.end == Some(AttemptEnd::Failed) && self.traits.may_fail;
+    fn unblocks_ms(&self) -> Option<u64> {
+        let is_allowed_failure = self.end == Some(AttemptEnd::Failed) && self.traits.may_fail;
         let is_done =
-            self.end == Some(AttemptEnd::Succeeded) || self.skip.is_some() || has_failed_freely;
+            self.end == Some(AttemptEnd::Succeeded) || self.skip.is_some() || is_allowed_failure;
         self.serving_ms.or(is_done.then_some(self.end_ms))
     }
 }
 
 /// The time from which the tasks with `always` could run. Their own services are left out, since those end only
 /// after them.
-fn finale_ms(commands: &BTreeMap<u64, LoggedCommand>) -> u64 {
+fn cleanup_ms(commands: &BTreeMap<u64, LoggedCommand>) -> u64 {
     let always = commands.values().filter(|c| c.traits.always && c.end.is_some());
     let first_end_ms = always.map(|command| command.end_ms).min().unwrap_or(u64::MAX);
     let is_before =
@@ -370,13 +370,13 @@ fn finale_ms(commands: &BTreeMap<u64, LoggedCommand>) -> u64 {
 
 /// Computes when each command could run.
 fn note_ready(commands: &mut BTreeMap<u64, LoggedCommand>) {
-    let frees = commands.values().filter_map(|c| Some((c.argument.clone(), c.frees_ms()?)));
+    let frees = commands.values().filter_map(|c| Some((c.argument.clone(), c.unblocks_ms()?)));
     let frees: HashMap<_, _> = frees.collect();
-    let finale_ms = finale_ms(commands);
+    let cleanup_ms = cleanup_ms(commands);
     for command in commands.values_mut().filter(|command| command.skip.is_none()) {
         let mut needed = command.after.iter().map(|name| frees.get(name).copied());
         command.ready_ms = if command.traits.always {
-            needed.flatten().chain([command.queued_ms, finale_ms]).max()
+            needed.flatten().chain([command.queued_ms, cleanup_ms]).max()
         } else {
             needed.try_fold(command.queued_ms, |ready, end| Some(ready.max(end?)))
         };

@@ -70,7 +70,7 @@ impl Capture {
         Self { is_logged: true, streams, ..Self::new(memory) }
     }
 
-    /// Takes the `files` to which the command has written its two streams.
+    /// Takes over the `files` to which the command has written its two streams.
     pub(crate) fn adopt(&mut self, files: [&File; 2]) -> io::Result<()> {
         for (stored, file) in self.streams.iter_mut().zip(files) {
             // Only a limited number of results may wait in files, so short output moves to memory.

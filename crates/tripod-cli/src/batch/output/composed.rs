@@ -14,7 +14,7 @@ use super::live::Tag;
 use crate::batch::Stop;
 
 /// A command of a front end. The engine calls the methods in the order in which they stand here.
-pub(crate) trait Composed: Starter {
+pub(crate) trait ComposedCommand: Starter {
     /// The command as a person would type it.
     fn text(&self) -> &OsStr;
 

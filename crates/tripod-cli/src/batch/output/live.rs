@@ -47,7 +47,7 @@ impl Tag {
     }
 }
 
-/// The way to the printer's thread.
+/// The sending end of the printer's queue.
 #[derive(Debug, Clone)]
 pub(crate) struct PrintQueue {
     pub(super) messages: mpsc::Sender<PrinterMessage>,

@@ -30,7 +30,7 @@ pub(crate) struct PrintStyle {
 #[derive(Debug)]
 pub(crate) enum PrinterMessage {
     Report(JobResult),
-    /// Output of a command that runs, and its heading.
+    /// Live output, and the name of its task.
     Text(Stream, Vec<u8>, Option<Arc<str>>),
 }
 

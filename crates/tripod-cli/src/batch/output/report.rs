@@ -18,7 +18,7 @@ use tripod_text::printable::{label, one_line};
 use tripod_text::units::{unix_ms, whole_ms};
 
 use super::capture::{CapturedStream, Finished};
-use super::composed::Composed;
+use super::composed::ComposedCommand;
 use super::live::Tag;
 use super::omission::{Omission, OmissionCause};
 use crate::batch::template::Values;
@@ -55,7 +55,7 @@ pub(crate) struct CommandReport {
     /// Whether the task has failed and has `may_fail`.
     pub(crate) is_failure_allowed: bool,
     /// Set if a front end has composed the command. The front end then prints the result.
-    pub(crate) composed: Option<Arc<dyn Composed>>,
+    pub(crate) composed: Option<Arc<dyn ComposedCommand>>,
 }
 
 impl JobResult {

@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tripod_text::printable::one_line;
 
-use super::freshness::{Claim, Freshness, TrackedTask};
+use super::freshness::{Freshness, PendingRecord, TrackedTask};
 use super::job::Job;
 use crate::batch::output::ConsoleWriter;
 
@@ -103,11 +103,11 @@ impl Checks {
 }
 
 impl Recorder {
-    pub(crate) async fn remember(mut self, claim: Claim) {
-        let name = one_line(claim.name());
+    pub(crate) async fn save(mut self, record: PendingRecord) {
+        let name = one_line(record.name());
         tokio::select! {
-            remembered = spawn_blocking(move || claim.remember()) => {
-                if let Err(reason) = remembered.expect(NO_PANIC) {
+            saved = spawn_blocking(move || record.save()) => {
+                if let Err(reason) = saved.expect(NO_PANIC) {
                     self.stderr.line(format!("tripod: {name} will run again next time: {reason}"));
                 }
             }

@@ -1,5 +1,5 @@
 //! Holds back jobs until their dependencies have succeeded. Tasks with `always` are held until all others have
-//! ended; that last phase of a run is called the finale.
+//! ended; that is the cleanup phase of a run.
 //!
 //! A service counts as done once it could start; [`super::services`] starts it for the tasks that
 //! really run. The scheduler has dependencies as well, but there each attempt is a task: a failed
@@ -18,7 +18,7 @@ pub(crate) struct Dependencies {
     held: BTreeMap<u64, Job>,
     /// How many ordinary tasks have not ended.
     open: usize,
-    is_in_finale: bool,
+    is_in_cleanup: bool,
 }
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ struct DependencyNode {
     is_service: bool,
     is_always: bool,
     dependents: Vec<u64>,
-    /// How many dependencies have not ended, plus one if the task waits for the finale.
+    /// How many dependencies have not ended, plus one if the task waits for the cleanup phase.
     missing: usize,
     /// Whether a dependency has run in this run, and not in one that it resumes.
     is_stale: bool,
@@ -40,7 +40,7 @@ impl Dependencies {
             let mut missing = usize::from(is_always);
             for needed in &task.after {
                 let needed = &mut nodes[index_of(*needed)];
-                // The finale comes after all other tasks, however they have ended.
+                // The cleanup phase comes after all other tasks, however they have ended.
                 if needed.is_always == is_always {
                     needed.dependents.push(number);
                     missing += 1;
@@ -56,7 +56,7 @@ impl Dependencies {
             });
         }
         let open = tasks.iter().filter(|task| task.role == TaskRole::Ordinary).count();
-        Self { nodes, held: BTreeMap::new(), open, is_in_finale: false }
+        Self { nodes, held: BTreeMap::new(), open, is_in_cleanup: false }
     }
 
     /// Adds a job. All are added before the first one ends.
@@ -82,8 +82,8 @@ impl Dependencies {
         for dependent in std::mem::take(&mut node.dependents) {
             match effect {
                 _ if is_always => self.count_down(dependent, false, steps),
-                Effect::Frees { .. } if is_service => {}
-                Effect::Frees { has_run } => self.count_down(dependent, has_run, steps),
+                Effect::Unblocks { .. } if is_service => {}
+                Effect::Unblocks { has_run } => self.count_down(dependent, has_run, steps),
                 Effect::Blocks(cause) => {
                     steps.extend(self.held.remove(&dependent).map(|job| Step::Omit(job, cause)));
                 }
@@ -99,30 +99,30 @@ impl Dependencies {
             && let Some(mut job) = self.held.remove(&number)
         {
             if node.is_stale {
-                job.begin_anew();
+                job.discard_history();
             }
             steps.push_back(Step::Release(job));
         }
     }
 
     /// Whether only tasks that always run are left, and they still wait.
-    pub(crate) fn is_finale_due(&self) -> bool {
-        self.open == 0 && !self.is_in_finale && !self.held.is_empty()
+    pub(crate) fn is_cleanup_due(&self) -> bool {
+        self.open == 0 && !self.is_in_cleanup && !self.held.is_empty()
     }
 
-    pub(crate) fn begin_finale(&mut self, steps: &mut Steps) {
-        self.is_in_finale = true;
+    pub(crate) fn begin_cleanup(&mut self, steps: &mut Steps) {
+        self.is_in_cleanup = true;
         let is_always = |number: &u64| self.nodes[index_of(*number)].is_always;
         for number in self.held.keys().copied().filter(is_always).collect::<Vec<_>>() {
             self.count_down(number, false, steps);
         }
     }
 
-    pub(crate) fn is_in_finale(&self) -> bool {
-        self.is_in_finale
+    pub(crate) fn is_in_cleanup(&self) -> bool {
+        self.is_in_cleanup
     }
 
-    /// Removes and returns the held jobs. If the finale `is_spared`, its jobs stay.
+    /// Removes and returns the held jobs. If the cleanup phase `is_spared`, its jobs stay.
     pub(crate) fn drain(&mut self, is_spared: bool) -> impl Iterator<Item = Job> {
         let nodes = &self.nodes;
         let goes =

@@ -100,7 +100,7 @@ impl TaskList {
         is_forced: bool,
     ) -> Vec<NamedTask> {
         let has_records = self.tasks.iter().any(|task| task.tracking() == Tracking::Recorded);
-        let (mut named, mut recipes) = (Vec::new(), Vec::new());
+        let (mut named, mut specs) = (Vec::new(), Vec::new());
         for task in self.tasks {
             let script = task.script();
             let new = NamedTask {
@@ -115,10 +115,10 @@ impl TaskList {
                 may_fail: task.may_fail,
                 tracked: None,
             };
-            recipes.extend(has_records.then(|| task.into_recipe(&new, shell)));
+            specs.extend(has_records.then(|| task.into_spec(&new, shell)));
             named.push(new);
         }
-        for (task, tracked) in named.iter_mut().zip(TrackedTask::all(recipes, records, is_forced)) {
+        for (task, tracked) in named.iter_mut().zip(TrackedTask::all(specs, records, is_forced)) {
             task.tracked = tracked;
         }
         named

@@ -10,7 +10,7 @@
 
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use tripod_text::printable::one_line;
@@ -21,16 +21,16 @@ use file_set::Unreadable;
 pub(crate) use file_set::{FileSet, PatternError};
 pub(crate) use record::{RecordStore, without_dots};
 use record::{TaskLock, TaskRecord};
-use survey::Survey;
+use scan::TaskScan;
 
 mod digest;
 mod file_set;
 mod record;
-mod survey;
+mod scan;
 
 /// Everything that determines the result of a task.
 #[derive(Debug)]
-pub(crate) struct Recipe {
+pub(crate) struct TaskSpec {
     pub(crate) name: String,
     pub(crate) tracking: Tracking,
     pub(crate) shell: Arc<OsStr>,
@@ -76,7 +76,7 @@ struct TrackedGraph {
 
 #[derive(Debug)]
 struct TrackedNode {
-    recipe: Recipe,
+    spec: TaskSpec,
     /// Whether a task with a record depends on this one, directly or not.
     is_needed: bool,
     /// The index of this task if it is opaque, or of an opaque dependency with no recorded task in between.
@@ -85,7 +85,7 @@ struct TrackedNode {
     state: OnceLock<Fingerprinted>,
 }
 
-/// What the dependents of a task need to know about it.
+/// The state of a task that is part of the fingerprints of its dependents.
 #[derive(Debug)]
 struct Fingerprinted {
     fingerprint: String,
@@ -98,25 +98,25 @@ struct Fingerprinted {
 /// The result of a check.
 #[derive(Debug)]
 pub(crate) enum Freshness {
-    /// The task is transparent, so there is nothing to decide.
+    /// The task is [transparent](Tracking::Transparent), and its fingerprint is now known.
     Passed,
     UpToDate,
     /// Another run has locked the task.
     Locked,
     Outdated {
         changes: Vec<Change>,
-        /// The claim, or the reason why the task can never be up to date.
-        claim: Result<Box<Claim>, Change>,
+        /// The record to write after a success, or the reason why the task can never be up to date.
+        record: Result<Box<PendingRecord>, Change>,
     },
     /// The task is transparent, but has no fingerprint.
-    Obstructed(Change),
+    NoFingerprint(Change),
 }
 
 /// A task that has to run: its lock, and what to record once it has succeeded.
 #[derive(Debug)]
-pub(crate) struct Claim {
+pub(crate) struct PendingRecord {
     task: TrackedTask,
-    before: Survey,
+    before: TaskScan,
     _lock: TaskLock,
 }
 
@@ -134,25 +134,25 @@ pub(crate) enum NotRecorded {
 }
 
 impl TrackedTask {
-    /// Returns an item for each of `recipes`: `None` if that task need not be checked.
+    /// Returns an item for each of `specs`: `None` if that task need not be checked.
     pub(crate) fn all(
-        recipes: Vec<Recipe>,
+        specs: Vec<TaskSpec>,
         records: RecordStore,
         is_forced: bool,
     ) -> impl Iterator<Item = Option<Self>> {
-        let mut nodes = Vec::<TrackedNode>::with_capacity(recipes.len());
-        for (position, recipe) in recipes.into_iter().enumerate() {
-            let opaque = match recipe.tracking {
+        let mut nodes = Vec::<TrackedNode>::with_capacity(specs.len());
+        for (position, spec) in specs.into_iter().enumerate() {
+            let opaque = match spec.tracking {
                 Tracking::Recorded => None,
-                Tracking::Transparent => recipe.after.iter().find_map(|need| nodes[*need].opaque),
+                Tracking::Transparent => spec.after.iter().find_map(|need| nodes[*need].opaque),
                 Tracking::Opaque => Some(position),
             };
-            nodes.push(TrackedNode { recipe, is_needed: false, opaque, state: OnceLock::new() });
+            nodes.push(TrackedNode { spec, is_needed: false, opaque, state: OnceLock::new() });
         }
         for position in (0..nodes.len()).rev() {
             let (before, rest) = nodes.split_at_mut(position);
             if rest[0].is_checked() {
-                for need in &rest[0].recipe.after {
+                for need in &rest[0].spec.after {
                     before[*need].is_needed = true;
                 }
             }
@@ -164,19 +164,18 @@ impl TrackedTask {
     }
 
     fn name(&self) -> &str {
-        &self.node().recipe.name
+        &self.node().spec.name
     }
 
     /// Whether the task would be skipped now. Call this for its dependencies first. It writes nothing.
     pub(crate) fn is_up_to_date(&self) -> bool {
-        if self.node().recipe.tracking == Tracking::Transparent {
+        if self.node().spec.tracking == Tracking::Transparent {
             self.pass();
             return false;
         }
         let old = self.graph.records.read(self.name()).filter(|_| !self.graph.is_forced);
         let Some(old) = old else { return false };
-        let current =
-            self.survey(Some(&old)).ok().filter(|new| new.changes(&old, false).is_empty());
+        let current = self.scan(Some(&old)).ok().filter(|new| new.changes(&old, false).is_empty());
         current.map(|new| self.publish(new)).is_some()
     }
 
@@ -185,13 +184,13 @@ impl TrackedTask {
     /// `has_succeeded` says that the task succeeded in the resumed run, and no dependency has run since. Its
     /// dependencies then need no fingerprints, and `--force` does not apply.
     pub(crate) fn check(&self, has_succeeded: bool) -> Freshness {
-        if self.node().recipe.tracking == Tracking::Transparent {
+        if self.node().spec.tracking == Tracking::Transparent {
             return self.pass();
         }
         let records = &self.graph.records;
         let Some(lock) = records.lock(self.name()) else { return Freshness::Locked };
         let old = records.read(self.name());
-        let new = self.survey(old.as_ref());
+        let new = self.scan(old.as_ref());
         let mut changes = match (&old, &new) {
             (_, Err(obstacle)) => vec![obstacle.clone()],
             (None, Ok(_)) => vec![ChangeKind::NoRecord.into()],
@@ -211,8 +210,9 @@ impl TrackedTask {
             }
             (_, new) => {
                 self.warn(records.remove(self.name()).map(drop));
-                let claim = |before| Box::new(Claim { task: self.clone(), before, _lock: lock });
-                Freshness::Outdated { changes, claim: new.map(claim) }
+                let record =
+                    |before| Box::new(PendingRecord { task: self.clone(), before, _lock: lock });
+                Freshness::Outdated { changes, record: new.map(record) }
             }
         }
     }
@@ -220,37 +220,37 @@ impl TrackedTask {
     /// The opaque task that keeps this one from ever being up to date.
     pub(crate) fn opaque_dependency(&self) -> Option<&str> {
         let position = self.dependencies().find_map(|need| need.opaque)?;
-        Some(&self.graph.nodes[position].recipe.name)
+        Some(&self.graph.nodes[position].spec.name)
     }
 
     fn pass(&self) -> Freshness {
-        match self.survey(None) {
-            Ok(mut survey) => {
-                survey.record.migrated = self.node().recipe.inputs.is_empty()
+        match self.scan(None) {
+            Ok(mut scan) => {
+                scan.record.migrated = self.node().spec.inputs.is_empty()
                     && self.dependencies().all(TrackedNode::is_migrated);
-                self.publish(survey);
+                self.publish(scan);
                 Freshness::Passed
             }
-            Err(obstacle) => Freshness::Obstructed(obstacle),
+            Err(obstacle) => Freshness::NoFingerprint(obstacle),
         }
     }
 
-    fn survey(&self, old: Option<&TaskRecord>) -> Result<Survey, Change> {
-        Survey::take(&self.node().recipe, &self.dependencies().collect::<Vec<_>>(), old)
+    fn scan(&self, old: Option<&TaskRecord>) -> Result<TaskScan, Change> {
+        TaskScan::take(&self.node().spec, &self.dependencies().collect::<Vec<_>>(), old)
     }
 
     /// Makes the fingerprint of this task available to its dependents.
-    fn publish(&self, survey: Survey) {
+    fn publish(&self, scan: TaskScan) {
         let node = self.node();
-        if let Some(state) = node.is_needed.then(|| survey.into_state()).flatten() {
+        if let Some(state) = node.is_needed.then(|| scan.into_state()).flatten() {
             // A task ends once in a run.
             let _ = node.state.set(state);
         }
     }
 
     /// A file that an earlier task has read, and that has changed since. Those in `own` do not count.
-    fn change_upstream(&self, own: &Survey) -> Option<PathBuf> {
-        let (mut open, mut seen) = (self.node().recipe.after.clone(), HashSet::new());
+    fn change_upstream(&self, own: &TaskScan) -> Option<PathBuf> {
+        let (mut open, mut seen) = (self.node().spec.after.clone(), HashSet::new());
         while let Some(position) = open.pop() {
             let node = &self.graph.nodes[position];
             let files = node.state.get().into_iter().flat_map(|state| &state.inputs);
@@ -258,7 +258,7 @@ impl TrackedTask {
             if let Some((path, _)) = files.find(|(path, file)| !file.is_still_at(path)) {
                 return Some(path.clone());
             }
-            open.extend(node.recipe.after.iter().filter(|need| seen.insert(**need)));
+            open.extend(node.spec.after.iter().filter(|need| seen.insert(**need)));
         }
         None
     }
@@ -268,7 +268,7 @@ impl TrackedTask {
     }
 
     fn dependencies(&self) -> impl Iterator<Item = &TrackedNode> {
-        self.node().recipe.after.iter().map(|need| &self.graph.nodes[*need])
+        self.node().spec.after.iter().map(|need| &self.graph.nodes[*need])
     }
 
     fn warn(&self, updated: std::io::Result<()>) {
@@ -280,7 +280,7 @@ impl TrackedTask {
 
 impl TrackedNode {
     fn is_checked(&self) -> bool {
-        match self.recipe.tracking {
+        match self.spec.tracking {
             Tracking::Recorded => true,
             Tracking::Transparent => self.is_needed,
             Tracking::Opaque => false,
@@ -292,20 +292,20 @@ impl TrackedNode {
     }
 }
 
-impl Claim {
+impl PendingRecord {
     pub(crate) fn name(&self) -> &str {
         self.task.name()
     }
 
     /// Records the task, which has succeeded.
-    pub(crate) fn remember(self) -> Result<(), NotRecorded> {
+    pub(crate) fn save(self) -> Result<(), NotRecorded> {
         let Self { task, before, _lock } = self;
         let records = &task.graph.records;
         // A record can only exist here if the file system has no locks.
         if records.remove(task.name()).unwrap_or(false) {
             return Err(NotRecorded::Concurrent);
         }
-        let mut after = task.survey(Some(&before.record)).map_err(NotRecorded::Obstacle)?;
+        let mut after = task.scan(Some(&before.record)).map_err(NotRecorded::Obstacle)?;
         if let Some(pattern) = after.missing_outputs.first() {
             return Err(NotRecorded::Obstacle(ChangeKind::OutputMissing.of(pattern)));
         }

@@ -1,7 +1,7 @@
 //! Decides when a job may be queued, and when it is omitted instead.
 //!
 //! A job waits for its [dependencies](super::dependencies), is [checked](super::checks) for being up to date, and then
-//! waits for its [services](super::services). This file passes it from one to the next.
+//! waits for its [services](super::services). This file connects the three stages.
 
 use std::time::Duration;
 
@@ -44,14 +44,14 @@ pub(crate) struct TaskGraph<'a> {
 /// What the engine has to do with a job.
 #[derive(Debug)]
 pub(crate) enum Decision {
-    /// Let it start when there is room.
+    /// Put the job into the backlog.
     Queue(Job),
     Omit(Job, OmissionCause),
     /// Stop the command with this number, if it was submitted.
     Cancel(u64),
 }
 
-/// Why a service cannot start now. Another program on its port would pass for the service.
+/// The port of a service is in use, so that its readiness probe would succeed wrongly.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum PortConflict {
     /// A service of this run has the port, and is being stopped.
@@ -61,9 +61,9 @@ pub(crate) enum PortConflict {
 
 /// Connects the probe of a service to one attempt.
 pub(crate) struct ProbeLink {
-    /// Send on it when the command has started.
+    /// Fired when the command has started.
     pub(crate) started: oneshot::Sender<()>,
-    /// Drop it when the attempt has ended.
+    /// Dropped when the attempt has ended.
     pub(crate) alive: oneshot::Sender<()>,
 }
 
@@ -102,7 +102,7 @@ impl<'a> TaskGraph<'a> {
         self.dependencies.add(job, &mut self.steps);
     }
 
-    /// Moves jobs on until one needs the engine. Unless commands `may_start`, the jobs are omitted.
+    /// Takes steps until one needs the engine. Unless commands `may_start`, the jobs are omitted.
     pub(crate) fn next_decision(&mut self, may_start: bool) -> Option<Decision> {
         loop {
             match self.steps.pop_front()? {
@@ -120,7 +120,7 @@ impl<'a> TaskGraph<'a> {
         }
     }
 
-    /// Whether [`next_decision`](Self::next_decision) has jobs to move on.
+    /// Whether [`next_decision`](Self::next_decision) has steps to take.
     pub(crate) fn has_steps(&self) -> bool {
         !self.steps.is_empty()
     }
@@ -137,7 +137,7 @@ impl<'a> TaskGraph<'a> {
         self.work.task(number)?.tracked.as_ref()
     }
 
-    /// Passes on a job that is not skipped.
+    /// Hands a job that is not skipped to the services.
     fn proceed(&mut self, job: Job) {
         if job.need.is_service {
             self.dependencies.offer(job.number, !job.is_resumed, &mut self.steps);
@@ -180,13 +180,13 @@ impl<'a> TaskGraph<'a> {
             }
             // A resumed run prints the result that it has.
             Freshness::UpToDate | Freshness::Passed => {}
-            Freshness::Obstructed(obstacle) => {
+            Freshness::NoFingerprint(obstacle) => {
                 self.stderr.line(format!("tripod: the tasks behind {name} always run: {obstacle}"));
             }
-            Freshness::Outdated { changes, claim } => {
+            Freshness::Outdated { changes, record } => {
                 self.journal.outdated(job.entry, changes);
-                job.begin_anew();
-                let reason = match &claim {
+                job.discard_history();
+                let reason = match &record {
                     Err(obstacle) => Some(obstacle.to_string()),
                     Ok(_) if self.is_quiet => None,
                     Ok(_) => task.opaque_dependency().map(one_line).map(|other| {
@@ -198,7 +198,7 @@ impl<'a> TaskGraph<'a> {
                 if let Some(reason) = reason {
                     self.stderr.line(format!("tripod: {name} will run again next time: {reason}"));
                 }
-                job.claim = claim.ok();
+                job.record = record.ok();
             }
         }
         self.proceed(job);
@@ -211,7 +211,7 @@ impl<'a> TaskGraph<'a> {
         }
         if result.is_ok() {
             self.journal.ready(entry);
-            if self.services.stays(number) && !self.is_quiet {
+            if self.services.is_persistent(number) && !self.is_quiet {
                 self.stderr.line(format!("tripod: {label} is ready; Ctrl-C ends it"));
             }
         }
@@ -241,12 +241,12 @@ impl<'a> TaskGraph<'a> {
                 Probe::Output { text: text.clone(), seen }
             }
         };
-        let patience = job.options.timeout.unwrap_or(READY_TIMEOUT);
+        let timeout = job.options.timeout.unwrap_or(READY_TIMEOUT);
         let label = label.to_owned();
         let ((started, has_started), (alive, has_ended)) = (oneshot::channel(), oneshot::channel());
         let ready = async move {
             has_started.await.ok()?;
-            Some(Probed { number, entry, label, result: probe.wait(patience).await })
+            Some(Probed { number, entry, label, result: probe.wait(timeout).await })
         };
         self.probes.push(Box::pin(async move {
             tokio::select! {
@@ -267,7 +267,7 @@ impl<'a> TaskGraph<'a> {
         let port = port_of(number)?;
         let is_leaving = |other: u64| {
             port_of(other) == Some(port)
-                && self.services.phase(other) == Some(&ServicePhase::Retiring)
+                && self.services.phase(other) == Some(&ServicePhase::Stopping)
         };
         if self.services.numbers().any(is_leaving) {
             return Some(PortConflict::Leaving);
@@ -282,10 +282,15 @@ impl<'a> TaskGraph<'a> {
 
     /// Corrects the outcome of a command for services: one that was stopped as planned has succeeded, and one that has
     /// ended too early has failed. `is_aborted` says that the run has killed all commands.
-    pub(crate) fn judge(&self, number: u64, outcome: Outcome, is_aborted: bool) -> Outcome {
+    pub(crate) fn correct_outcome(
+        &self,
+        number: u64,
+        outcome: Outcome,
+        is_aborted: bool,
+    ) -> Outcome {
         let was_stopped = outcome == Outcome::Killed || outcome.is_shortage();
         let reason = match (self.services.phase(number), self.services.obstacle(number)) {
-            (Some(ServicePhase::Retiring), _) if was_stopped => {
+            (Some(ServicePhase::Stopping), _) if was_stopped => {
                 return Outcome::Exited(ExitStatus::Code(0));
             }
             (Some(ServicePhase::Unready(reason)), _) => reason.clone(),
@@ -298,7 +303,7 @@ impl<'a> TaskGraph<'a> {
                 "it ended before it was ready; a service has to stay in the foreground".to_owned()
             }
             (Some(ServicePhase::Ready), _)
-                if outcome.is_success() && !self.services.stays(number) =>
+                if outcome.is_success() && !self.services.is_persistent(number) =>
             {
                 "it ended while tasks needed it; a service has to stay in the foreground".to_owned()
             }
@@ -322,25 +327,25 @@ impl<'a> TaskGraph<'a> {
     }
 
     /// Omits the `queued` jobs and all that wait here, because the run was stopped.
-    pub(crate) fn give_up(&mut self, queued: impl Iterator<Item = Job>, spares_finale: bool) {
-        let held = self.dependencies.drain(spares_finale);
+    pub(crate) fn omit_waiting(&mut self, queued: impl Iterator<Item = Job>, spares_cleanup: bool) {
+        let held = self.dependencies.drain(spares_cleanup);
         let waiting = queued.chain(self.checks.drain()).chain(held);
         self.steps.extend(waiting.map(|job| Step::Omit(job, OmissionCause::Stopped)));
-        self.services.give_up(&mut self.steps);
+        self.services.omit_waiting(&mut self.steps);
     }
 
     /// Releases the tasks that always run, if all others have ended. Returns whether it has done so now.
-    pub(crate) fn begin_finale_if_due(&mut self) -> bool {
-        let is_due = self.dependencies.is_finale_due() && self.services.are_all_needed();
+    pub(crate) fn begin_cleanup_if_due(&mut self) -> bool {
+        let is_due = self.dependencies.is_cleanup_due() && self.services.are_all_needed();
         if is_due {
-            self.dependencies.begin_finale(&mut self.steps);
+            self.dependencies.begin_cleanup(&mut self.steps);
         }
         is_due
     }
 
     /// Whether the tasks that always run have been released.
-    pub(crate) fn is_in_finale(&self) -> bool {
-        self.dependencies.is_in_finale()
+    pub(crate) fn is_in_cleanup(&self) -> bool {
+        self.dependencies.is_in_cleanup()
     }
 
     /// Whether a task is about to be queued: its files are being compared, or its service is getting ready.
@@ -350,7 +355,7 @@ impl<'a> TaskGraph<'a> {
 
     /// The writer of the record of `job`, if the job needs one after its success.
     pub(crate) fn recorder(&self, job: &Job) -> Option<Recorder> {
-        job.claim.is_some().then(|| self.checks.recorder.clone())
+        job.record.is_some().then(|| self.checks.recorder.clone())
     }
 
     /// The jobs that wait for dependencies.

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use tripod_runner::{Limits, Need};
 
-use super::freshness::Claim;
+use super::freshness::PendingRecord;
 use super::work::{CommandOptions, Work};
 use crate::batch::input::{Argument, Block};
 use crate::batch::log::journal::{AttemptId, JobHistory};
-use crate::batch::output::{Composed, Finished};
+use crate::batch::output::{ComposedCommand, Finished};
 use crate::batch::template::Values;
 
 /// A job without a final result.
@@ -20,7 +20,7 @@ pub(crate) struct Job {
     pub(crate) values: Values,
     pub(crate) stdin: Option<Arc<Block>>,
     /// The command, if a front end has made it.
-    pub(crate) composed: Option<Arc<dyn Composed>>,
+    pub(crate) composed: Option<Arc<dyn ComposedCommand>>,
     pub(crate) need: Need,
     pub(crate) attempts: u32,
     pub(crate) options: CommandOptions,
@@ -29,7 +29,7 @@ pub(crate) struct Job {
     /// Whether the resumed run had this job, and none of its dependencies has run since.
     pub(crate) is_resumed: bool,
     /// The lock of a task that is out of date, and what to record when it has succeeded.
-    pub(crate) claim: Option<Box<Claim>>,
+    pub(crate) record: Option<Box<PendingRecord>>,
 }
 
 impl Job {
@@ -64,7 +64,7 @@ impl Job {
             options,
             finished: history.finished.map(Box::new),
             is_resumed: history.is_resumed,
-            claim: None,
+            record: None,
         }
     }
 
@@ -74,7 +74,7 @@ impl Job {
     }
 
     /// Drops the result of the resumed run.
-    pub(crate) fn begin_anew(&mut self) {
+    pub(crate) fn discard_history(&mut self) {
         self.is_resumed = false;
         if self.finished.take().is_some() {
             (self.attempts, self.need.memory_stops) = (0, 0);

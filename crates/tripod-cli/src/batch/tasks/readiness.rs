@@ -23,7 +23,7 @@ const LOCAL: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr
 /// The local machine answers at once, unless a firewall or a full queue drops the request.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// What shows that a service is ready.
+/// The condition under which a service counts as ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Readiness {
     /// The service has started.
@@ -67,32 +67,32 @@ enum CheckError {
 
 /// A service has not got ready in time.
 #[derive(Debug, thiserror::Error)]
-#[error("not ready after {}: {last}", Elapsed(*.patience))]
+#[error("not ready after {}: {last}", Elapsed(*.timeout))]
 pub(crate) struct NotReady {
-    patience: Duration,
+    timeout: Duration,
     last: CheckError,
 }
 
 impl Probe {
-    /// Waits until the service is ready, at most for `patience`.
-    pub(crate) async fn wait(mut self, patience: Duration) -> Result<(), NotReady> {
+    /// Waits until the service is ready, at most for `timeout`.
+    pub(crate) async fn wait(mut self, timeout: Duration) -> Result<(), NotReady> {
         let mut last = match &self {
             Self::Output { text, .. } => CheckError::NotPrinted(text.clone()),
             _ => CheckError::Unfinished,
         };
         let tries = async {
             let mut pause = PAUSE_MIN;
-            while let Err(error) = self.ask().await {
+            while let Err(error) = self.check().await {
                 last = error;
                 tokio::time::sleep(pause).await;
                 pause = PAUSE_MAX.min(2 * pause);
             }
         };
-        let ready = tokio::time::timeout(patience, tries).await;
-        ready.map_err(|_| NotReady { patience, last })
+        let ready = tokio::time::timeout(timeout, tries).await;
+        ready.map_err(|_| NotReady { timeout, last })
     }
 
-    async fn ask(&mut self) -> Result<(), CheckError> {
+    async fn check(&mut self) -> Result<(), CheckError> {
         match self {
             Self::None => Ok(()),
             Self::Command { program, variables, reaper } => run(program, variables, reaper).await,
@@ -132,7 +132,7 @@ async fn run(
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let child = Child::start(reaper, move || command.spawn(), Leftovers::Killed, |_| {}).await;
     let child = child.map_err(CheckError::Start)?;
-    let mut unfinished = Unfinished(Some(child.pid));
+    let mut unfinished = KillOnDrop(Some(child.pid));
     let exit = child.exit.await;
     unfinished.0 = None;
     match exit.map(|exit| exit.status) {
@@ -143,9 +143,9 @@ async fn run(
 }
 
 /// Kills the process group of a check for which nobody waits any more.
-struct Unfinished(Option<i32>);
+struct KillOnDrop(Option<i32>);
 
-impl Drop for Unfinished {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         if let Some(group) = self.0 {
             signal::send(-group, SIGKILL);

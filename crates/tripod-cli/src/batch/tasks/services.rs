@@ -31,9 +31,9 @@ struct ServiceNode {
     /// The users that have not ended.
     users: BTreeSet<u64>,
     /// Whether no task of the run needs the service, which then starts without a user.
-    is_alone: bool,
+    is_standalone: bool,
     /// Whether the service has no user, and keeps running until the run is stopped.
-    stays: bool,
+    is_persistent: bool,
 }
 
 #[derive(Debug)]
@@ -47,14 +47,14 @@ struct ServiceUser {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ServicePhase {
-    /// No task has asked for it yet.
+    /// No task has needed the service yet.
     Idle,
     Starting,
     Ready,
     /// The service is being stopped because it did not get ready, with the reason.
     Unready(String),
     /// The service is being stopped because nothing needs it any more.
-    Retiring,
+    Stopping,
 }
 
 impl Services {
@@ -65,7 +65,7 @@ impl Services {
             for needed in &task.after {
                 let Some(node) = all.nodes.get_mut(needed) else { continue };
                 node.users.insert(number);
-                (node.is_alone, node.stays) = (false, false);
+                (node.is_standalone, node.is_persistent) = (false, false);
                 services.push(*needed);
             }
             if !services.is_empty() {
@@ -73,11 +73,11 @@ impl Services {
                 all.users.insert(number, ServiceUser { services, is_always, obstacle: None });
             }
             if let Some(service) = task.service() {
-                let (phase, users, stays) =
+                let (phase, users, is_persistent) =
                     (ServicePhase::Idle, BTreeSet::new(), service.is_asked_for);
                 all.nodes.insert(
                     number,
-                    ServiceNode { phase, dormant: None, users, is_alone: true, stays },
+                    ServiceNode { phase, dormant: None, users, is_standalone: true, is_persistent },
                 );
             }
         }
@@ -95,8 +95,8 @@ impl Services {
     }
 
     /// Whether a service runs until the run is stopped.
-    pub(crate) fn stays(&self, number: u64) -> bool {
-        self.nodes.get(&number).is_some_and(|node| node.stays)
+    pub(crate) fn is_persistent(&self, number: u64) -> bool {
+        self.nodes.get(&number).is_some_and(|node| node.is_persistent)
     }
 
     /// Whether every remaining service still has a remaining user.
@@ -107,7 +107,7 @@ impl Services {
     /// Why a job must not start or go on.
     pub(crate) fn obstacle(&self, number: u64) -> Option<OmissionCause> {
         match self.phase(number) {
-            Some(ServicePhase::Retiring) => Some(NOT_NEEDED),
+            Some(ServicePhase::Stopping) => Some(NOT_NEEDED),
             _ => self.users.get(&number)?.obstacle,
         }
     }
@@ -115,7 +115,7 @@ impl Services {
     /// Takes the job of a service that could start now.
     pub(crate) fn offer(&mut self, job: Job, steps: &mut Steps) {
         let Some(node) = self.nodes.get_mut(&job.number) else { return };
-        if node.is_alone {
+        if node.is_standalone {
             node.phase = ServicePhase::Starting;
             steps.push_back(Step::Admit(job));
         } else if node.users.is_empty() {
@@ -150,7 +150,7 @@ impl Services {
     pub(crate) fn probed(&mut self, number: u64, result: Result<(), NotReady>, steps: &mut Steps) {
         let Some(node) = self.nodes.get_mut(&number) else { return };
         match result {
-            Ok(()) if node.is_alone && !node.stays => self.retire(number, steps),
+            Ok(()) if node.is_standalone && !node.is_persistent => self.stop(number, steps),
             Ok(()) => {
                 node.phase = ServicePhase::Ready;
                 steps.extend(
@@ -188,28 +188,28 @@ impl Services {
             let Some(node) = self.nodes.get_mut(&service) else { continue };
             node.users.remove(&number);
             if node.users.is_empty() {
-                self.retire(service, steps);
+                self.stop(service, steps);
             }
         }
     }
 
     /// Omits the jobs that have not started, and stops services without users, because the run was stopped.
-    pub(crate) fn give_up(&mut self, steps: &mut Steps) {
+    pub(crate) fn omit_waiting(&mut self, steps: &mut Steps) {
         let dormant = self.nodes.values_mut().filter_map(|node| node.dormant.take());
         let waiting = dormant.chain(std::mem::take(&mut self.parked).into_values());
         steps.extend(waiting.map(|job| Step::Omit(job, OmissionCause::Stopped)));
-        let alone = self.nodes.iter().filter(|(_, node)| node.is_alone);
+        let alone = self.nodes.iter().filter(|(_, node)| node.is_standalone);
         for number in alone.map(|(number, _)| *number).collect::<Vec<_>>() {
-            self.retire(number, steps);
+            self.stop(number, steps);
         }
     }
 
-    fn retire(&mut self, number: u64, steps: &mut Steps) {
+    fn stop(&mut self, number: u64, steps: &mut Steps) {
         let Some(node) = self.nodes.get_mut(&number) else { return };
         if let Some(job) = node.dormant.take().or_else(|| self.parked.remove(&number)) {
             steps.push_back(Step::Omit(job, NOT_NEEDED));
         } else if matches!(node.phase, ServicePhase::Starting | ServicePhase::Ready) {
-            node.phase = ServicePhase::Retiring;
+            node.phase = ServicePhase::Stopping;
             steps.push_back(Step::Cancel(number));
         }
     }

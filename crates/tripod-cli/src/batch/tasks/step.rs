@@ -13,22 +13,22 @@ pub(crate) type Steps = VecDeque<Step>;
 /// A job is released, admitted and queued, in this order.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// Its dependencies are done: find out whether it has to run.
+    /// The dependencies are done: check whether the task is up to date.
     Release(Job),
     /// The task has to run: start its services.
     Admit(Job),
-    /// Its services are ready: let it start.
+    /// The services are ready: put the job into the backlog.
     Queue(Job),
     Omit(Job, OmissionCause),
     /// Stop the command with this number, if it was submitted.
     Cancel(u64),
 }
 
-/// What the end of a task means for those that depend on it.
+/// The effect of a task's end on its dependents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// The dependents may run. If the task `has_run` now, their results from a resumed run no longer count.
-    Frees { has_run: bool },
+    Unblocks { has_run: bool },
     /// The dependents are omitted.
     Blocks(OmissionCause),
 }

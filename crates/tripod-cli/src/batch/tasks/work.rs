@@ -13,9 +13,9 @@ use tripod_runner::command::Program;
 
 use super::freshness::TrackedTask;
 use super::readiness::Readiness;
-use crate::batch::log::event::Traits;
+use crate::batch::log::event::TaskFlags;
 use crate::batch::log::journal::Naming;
-use crate::batch::output::Composed;
+use crate::batch::output::ComposedCommand;
 use crate::batch::template::{Shell, Template, Values};
 
 /// The options of a single command.
@@ -108,8 +108,8 @@ impl Work {
         numbered.filter_map(|(task, number)| task.service().map(|_| number))
     }
 
-    pub(crate) fn traits(&self, number: u64) -> Traits {
-        self.task(number).map_or_else(Traits::default, |task| Traits {
+    pub(crate) fn traits(&self, number: u64) -> TaskFlags {
+        self.task(number).map_or_else(TaskFlags::default, |task| TaskFlags {
             service: task.service().is_some(),
             always: task.role == TaskRole::Always,
             may_fail: task.may_fail,
@@ -182,7 +182,7 @@ impl Work {
     /// Like [`display`](Self::display), unless a front end has `composed` the command.
     pub(crate) fn command_text(
         &self,
-        composed: Option<&dyn Composed>,
+        composed: Option<&dyn ComposedCommand>,
         values: &Values,
         number: u64,
     ) -> OsString {

@@ -1,4 +1,4 @@
-//! What becomes of the word around a placeholder when a command has several arguments.
+//! Repeats the word around a placeholder for each argument, when a command has several.
 //!
 //! Each argument gets the text around its placeholder: `rm cache/{}` must not become `rm cache/one two`.
 
@@ -16,14 +16,15 @@ pub(crate) enum Bundling {
 }
 
 impl Bundling {
-    /// The segments for `word`, which stands at `place`. A segment that is not repeated gets all arguments as one text.
+    /// The segments for `word`, which stands at `position`. A segment that is not repeated gets all arguments as one
+    /// text.
     ///
     /// # Errors
     /// If the word cannot be repeated, and would have to be.
     pub(super) fn arrange(
         self,
         word: &Word,
-        place: WordPosition,
+        position: WordPosition,
         segments: Vec<Segment>,
     ) -> Result<Vec<Segment>, TemplateError> {
         let Some(placeholder) = word.slots.iter().copied().find(|slot| slot.is_of_all()) else {
@@ -32,7 +33,7 @@ impl Bundling {
         let is_bare = |segment: &Segment| matches!(segment, Segment::Slot { placeholder, context: QuoteContext::Bare } if placeholder.is_of_all());
         let is_quoted = !segments.iter().any(is_bare);
         let refused = |place| Err(TemplateError::SeveralArguments { placeholder, place });
-        match place {
+        match position {
             WordPosition::Argument if !is_quoted && segments.len() == 1 => Ok(segments),
             WordPosition::Argument if is_quoted && self.lists_in(word) => Ok(segments),
             WordPosition::Argument => Ok(vec![Segment::Each(segments)]),

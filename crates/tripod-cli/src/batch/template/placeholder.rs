@@ -31,7 +31,7 @@ pub(crate) enum Placeholder {
     /// `{#}`: the number of the command, from 1.
     Number,
     /// `{%}`: the number of its job slot, from 1: no two that run at once have the same.
-    Slot,
+    JobSlot,
 }
 
 /// The values that a placeholder refers to.
@@ -60,22 +60,21 @@ impl Placeholder {
 
     /// Whether only Tripod determines the text, so that it is harmless anywhere.
     pub(super) fn is_number(self) -> bool {
-        matches!(self, Self::Number | Self::Slot)
+        matches!(self, Self::Number | Self::JobSlot)
     }
 
-    /// Whether it stands for all values of a command.
+    /// Whether the placeholder stands for all values of a command.
     pub(super) fn is_of_all(self) -> bool {
         matches!(self, Self::Value { which: ValueSelector::All, .. })
     }
 
-    /// The indexes of the values that it refers to, among `count`. With an `index`, it is in a word that is repeated for
-    /// that value.
+    /// The indexes of the referenced values, among `count`. In a repeated word, `index` is that of the current value.
     pub(super) fn indexes(self, count: usize, index: Option<usize>) -> Range<usize> {
         let index = match self {
             Self::Value { which: ValueSelector::All, .. } if index.is_none() => return 0..count,
             Self::Value { which: ValueSelector::All, .. } => index,
             Self::Value { which: ValueSelector::At(at), .. } => index_of_position(at.into(), count),
-            Self::Value { which: ValueSelector::None, .. } | Self::Number | Self::Slot => None,
+            Self::Value { which: ValueSelector::None, .. } | Self::Number | Self::JobSlot => None,
         };
         index.map_or(0..0, |index| index..index + 1)
     }
@@ -92,7 +91,7 @@ impl fmt::Display for Placeholder {
         let (which, part) = match self {
             Self::Value { which, part } => (which, part),
             Self::Number => return f.write_str("{#}"),
-            Self::Slot => return f.write_str("{%}"),
+            Self::JobSlot => return f.write_str("{%}"),
         };
         f.write_str("{")?;
         if let ValueSelector::At(position) = which {

@@ -32,7 +32,7 @@ struct Grammar {
     operands: Operands,
     /// Whether options may follow operands.
     permuted: bool,
-    /// Whether it runs its standard input if there is no other program.
+    /// Whether the interpreter runs its standard input if there is no other program.
     runs_stdin: bool,
 }
 
@@ -174,12 +174,12 @@ const RUN_NOTHING: [&str; 16] = [
 const RESERVED: [&str; 10] =
     ["!", "{", "if", "then", "elif", "else", "while", "until", "do", "time"];
 
-fn interpreter(word: &str) -> Option<Reading> {
+fn interpreter(word: &str) -> Option<InterpreterArgs> {
     let name = word.rsplit('/').next().unwrap_or_default();
     let unversioned = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
     INTERPRETERS.iter().find_map(|(names, grammar)| {
         let name = names.iter().find(|name| **name == unversioned)?;
-        Some(Reading { name, grammar, ..Reading::default() })
+        Some(InterpreterArgs { name, grammar, ..InterpreterArgs::default() })
     })
 }
 
@@ -267,11 +267,11 @@ pub(super) struct CommandWords {
     named: bool,
     runs_nothing: bool,
     declares: bool,
-    /// Whether it runs a program such as `jq`, in whose arguments braces are common.
+    /// Whether the command runs a program such as `jq`, in whose arguments braces are common.
     has_filter: bool,
     /// The next word is the `$0` of the program text, which is not executed.
     dollar_zero_next: bool,
-    reading: Option<Reading>,
+    arguments: Option<InterpreterArgs>,
     /// An interpreter that runs its standard input.
     stdin_runner: Option<&'static str>,
     /// A placeholder in the text of a here-string.
@@ -281,7 +281,7 @@ pub(super) struct CommandWords {
 
 impl CommandWords {
     /// Where `word` would stand if it came next.
-    pub(super) fn place_of(&self, word: &Word) -> WordPosition {
+    pub(super) fn position_of(&self, word: &Word) -> WordPosition {
         let may_assign = !self.named || self.declares;
         match self.target {
             Some(Target::File) => WordPosition::File,
@@ -307,13 +307,13 @@ impl CommandWords {
             None => {}
         }
         let text = String::from_utf8_lossy(&word.text);
-        let Some(reading) = &mut self.reading else {
+        let Some(arguments) = &mut self.arguments else {
             self.look_for_interpreter(&text);
             self.has_filter |= matches!(&*text, "jq" | "yq");
             return if self.has_filter { Ok(()) } else { word.check_columns() };
         };
-        let name = reading.name;
-        let role = reading.role_of(&text);
+        let name = arguments.name;
+        let role = arguments.role_of(&text);
         let refused = match role {
             WordRole::Text => word.slot_within_text(),
             WordRole::MoreText => word.slot(),
@@ -322,13 +322,13 @@ impl CommandWords {
         if let Some(placeholder) = refused {
             return Err(TemplateError::InsideProgramText { placeholder, interpreter: name });
         }
-        if reading.runs_stdin {
+        if arguments.runs_stdin {
             self.stdin_runner = Some(name);
         }
-        let over = reading.over;
-        self.dollar_zero_next = over && role == WordRole::Text && reading.grammar.text_is_operand;
+        let over = arguments.over;
+        self.dollar_zero_next = over && role == WordRole::Text && arguments.grammar.text_is_operand;
         if over {
-            self.reading = None;
+            self.arguments = None;
         }
         if role == WordRole::Operand {
             // In `docker run --name bash alpine sh -c TEXT`, a word that looks like an interpreter
@@ -352,13 +352,13 @@ impl CommandWords {
             self.runs_nothing = RUN_NOTHING.contains(&text.rsplit('/').next().unwrap_or_default());
         }
         if !self.runs_nothing
-            && let Some(reading) = interpreter(text)
+            && let Some(arguments) = interpreter(text)
         {
-            self.reading = Some(reading);
+            self.arguments = Some(arguments);
         }
     }
 
-    /// Says what the next word is.
+    /// Marks the next word as the target of a redirection.
     pub(super) fn redirect(&mut self, target: Target) {
         self.target = Some(target);
     }
@@ -372,8 +372,9 @@ impl CommandWords {
     /// # Errors
     /// [`TemplateError::InsideProgramText`] for `bash <<< "text {}"`.
     pub(super) fn finish(self) -> Result<Vec<HereDocument>, TemplateError> {
-        let waiting = self.reading.as_ref().filter(|r| r.grammar.runs_stdin && !r.has_text);
-        let Some(interpreter) = self.stdin_runner.or(waiting.map(|reading| reading.name)) else {
+        let waiting = self.arguments.as_ref().filter(|r| r.grammar.runs_stdin && !r.has_text);
+        let Some(interpreter) = self.stdin_runner.or(waiting.map(|arguments| arguments.name))
+        else {
             return Ok(self.here_documents);
         };
         if let Some(placeholder) = self.stdin_slot {
@@ -405,12 +406,12 @@ enum WordRole {
 
 /// The arguments of an interpreter, up to where its program is known.
 #[derive(Debug, Default)]
-struct Reading {
+struct InterpreterArgs {
     name: &'static str,
     grammar: &'static Grammar,
     options_over: bool,
     /// The meaning of the next word, if an option defines it.
-    next: Option<Next>,
+    next: Option<OptionValue>,
     /// The number of values that are still due for earlier options: two after `bash -oO`.
     values_due: usize,
     /// An option has said that the first operand is program text.
@@ -424,13 +425,13 @@ struct Reading {
 
 /// The meaning of the value of an option; see the fields of the same names in [`Grammar`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Next {
+enum OptionValue {
     Text,
     File,
     Last,
 }
 
-impl Reading {
+impl InterpreterArgs {
     fn role_of(&mut self, word: &str) -> WordRole {
         if let Some(next) = self.next.take() {
             return self.value(next, Some(word));
@@ -447,8 +448,8 @@ impl Reading {
             if let Some(long) = word.strip_prefix("--") {
                 return self.long_option(long);
             }
-            let sign = if self.grammar.text_is_operand { &['-', '+'][..] } else { &['-'] };
-            if let Some(letters) = word.strip_prefix(sign)
+            let write_pid = if self.grammar.text_is_operand { &['-', '+'][..] } else { &['-'] };
+            if let Some(letters) = word.strip_prefix(write_pid)
                 && !letters.is_empty()
             {
                 return self.short_options(letters);
@@ -482,9 +483,9 @@ impl Reading {
         if among(self.grammar.long_text) && value.is_none() && self.grammar.text_is_operand {
             self.text_announced = true;
         } else if among(self.grammar.long_text) {
-            return self.value(Next::Text, value);
+            return self.value(OptionValue::Text, value);
         } else if among(self.grammar.long_file) {
-            return self.value(Next::File, value);
+            return self.value(OptionValue::File, value);
         } else if among(self.grammar.long_valued) && value.is_none() {
             self.values_due += 1;
         }
@@ -498,11 +499,11 @@ impl Reading {
         for (index, letter) in letters.char_indices() {
             let rest = &letters[index + letter.len_utf8()..];
             let next = if self.grammar.text.contains(letter) {
-                Next::Text
+                OptionValue::Text
             } else if self.grammar.file.contains(letter) {
-                Next::File
+                OptionValue::File
             } else if self.grammar.last.contains(letter) {
-                Next::Last
+                OptionValue::Last
             } else if self.grammar.valued.contains(letter) {
                 self.values_due += usize::from(rest.is_empty());
                 return WordRole::Plain;
@@ -530,18 +531,18 @@ impl Reading {
     }
 
     /// Takes the `value` of an option. Without one, the next word is the value.
-    fn value(&mut self, kind: Next, value: Option<&str>) -> WordRole {
+    fn value(&mut self, kind: OptionValue, value: Option<&str>) -> WordRole {
         match (kind, value) {
             (_, None) => self.next = Some(kind),
-            (Next::Text, _) => {
+            (OptionValue::Text, _) => {
                 (self.has_text, self.over) = (true, self.grammar.text_is_last);
                 return WordRole::Text;
             }
-            (Next::File, Some(name)) => {
+            (OptionValue::File, Some(name)) => {
                 self.has_text = true;
                 self.runs_stdin |= is_stdin(name);
             }
-            (Next::Last, _) => self.over = true,
+            (OptionValue::Last, _) => self.over = true,
         }
         WordRole::Plain
     }

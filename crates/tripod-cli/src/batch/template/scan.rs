@@ -380,7 +380,7 @@ impl<'a> Scanner<'a> {
         if !word.started {
             return Ok(());
         }
-        let place = self.command.place_of(&word);
+        let place = self.command.position_of(&word);
         self.command.push(&word)?;
         if let Some(batch) = self.syntax.batch {
             self.flush_text();

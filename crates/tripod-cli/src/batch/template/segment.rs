@@ -12,6 +12,7 @@ use super::placeholder::Placeholder;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Segment {
     Text(Vec<u8>),
+    /// A placeholder at its position in the template.
     Slot {
         placeholder: Placeholder,
         context: QuoteContext,

@@ -1,4 +1,4 @@
-//! The shell that runs templates, and what is started without one.
+//! Chooses the shell for a template, and finds the programs that can start without one.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -16,11 +16,11 @@ use super::dialect;
 /// Shells that take `-c TEXT NAME ARGUMENT...`, with the arguments as `$1`, `$2` ...
 const NAMES: [&str; 8] = ["ash", "bash", "dash", "ksh", "mksh", "sh", "yash", "zsh"];
 
-/// What `sh` is where PATH names none.
+/// The shell for plain scripts, unless the user chooses one.
 const DEFAULT: &str = "/bin/sh";
 
-/// Programs that shells have in themselves as well, and not quite the same.
-const ALSO_IN_SHELLS: [&str; 7] = ["[", "echo", "kill", "printf", "pwd", "test", "time"];
+/// Programs that are also built into shells, with small differences.
+const BUILTINS: [&str; 7] = ["[", "echo", "kill", "printf", "pwd", "test", "time"];
 
 /// Where bash is, if the machine has it.
 static BASH: LazyLock<Option<Arc<OsStr>>> = LazyLock::new(|| {
@@ -37,7 +37,7 @@ static IS_SH_DASH: LazyLock<bool> =
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shell {
     name: Arc<OsStr>,
-    /// Whether it runs every script. Otherwise bash does, unless `sh` surely does the same.
+    /// Whether this shell runs every script. Otherwise bash runs those that `sh` might misread.
     is_fixed: bool,
 }
 
@@ -98,7 +98,7 @@ impl Shell {
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._+-".contains(byte);
         *self.name == *DEFAULT
             && program.as_bytes().iter().all(is_plain)
-            && !ALSO_IN_SHELLS.iter().any(|known| program == *known)
+            && !BUILTINS.iter().any(|known| program == *known)
             && find_program(program).is_some()
     }
 
@@ -112,7 +112,7 @@ pub(super) fn has_blank(word: &OsStr) -> bool {
     word.as_bytes().iter().any(u8::is_ascii_whitespace)
 }
 
-/// The file of a program that the system can start without a shell: it is on PATH, and says what runs it.
+/// The file of a program that the system can start without a shell: an ELF binary, or a script with `#!`.
 pub(super) fn find_program(name: &OsStr) -> Option<PathBuf> {
     find_executable(name).filter(|path| {
         let mut start = [0; 4];

@@ -94,7 +94,7 @@ impl Syntax {
         match inner {
             b"" => return Ok(None),
             b"#" => return found(Placeholder::Number),
-            b"%" => return found(Placeholder::Slot),
+            b"%" => return found(Placeholder::JobSlot),
             b"##" => return Err(self.unsupported(inner)),
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! Reads options as getopt_long(3) and Perl's Getopt::Long do: letters in bundles, unique beginnings of long names,
+//! Reads options as getopt_long(3) and Perl's Getopt::Long do: letters in bundles, unique prefixes of long names,
 //! optional values, and no option after the first other word.
 //!
 //! clap reads some of those lines differently, such as `-d=` and `-i{}`. It only shows the help, from the same table.
@@ -15,11 +15,11 @@ use super::OWN;
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum OptionSpec {
     /// An option of the original program. If its help is empty, `--help` does not list it.
-    Taken(&'static str, Takes, &'static str),
+    Gnu(&'static str, Takes, &'static str),
     /// An option of Tripod. It cannot be abbreviated, so that the abbreviations of the original keep working.
     Own(&'static str, Takes, &'static str),
-    /// Options of the original that are missing here, and the way to do the same.
-    Lacking(&'static str, &'static str),
+    /// Options of the original that are missing here, and a hint at an alternative.
+    Unsupported(&'static str, &'static str),
 }
 
 /// The value of an option, with its name for the help.
@@ -56,8 +56,8 @@ pub(crate) struct GivenOptions {
 pub(crate) enum OptionError {
     #[error("{program} has no option {flag}; `tripod {program} --help` lists them")]
     Unknown { program: &'static str, flag: String },
-    #[error("{program} has no {flag} here: {way}")]
-    Lacking { program: &'static str, flag: String, way: &'static str },
+    #[error("{program} has no {flag} here: {hint}")]
+    Unsupported { program: &'static str, flag: String, hint: &'static str },
     #[error("--{typed} can mean --{one} or --{other}; write more of the name")]
     Ambiguous { typed: String, one: &'static str, other: &'static str },
     #[error("{0} takes no value")]
@@ -73,7 +73,7 @@ pub(crate) enum OptionError {
 
 impl OptionSpec {
     fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
-        let (Self::Taken(names, ..) | Self::Own(names, ..) | Self::Lacking(names, _)) = *self;
+        let (Self::Gnu(names, ..) | Self::Own(names, ..) | Self::Unsupported(names, _)) = *self;
         names.split(' ')
     }
 
@@ -120,19 +120,20 @@ impl Table {
         if let Some(own) = OWN.iter().find(|own| own.name() == typed) {
             return Ok(own);
         }
-        let typed_plain = plain(typed);
+        let normalized = normalize(typed);
         let names = || {
             let all = self.options.iter().flat_map(|known| known.names().map(move |n| (n, known)));
             all.filter(|(name, _)| name.len() > 1 || self.has_long_letters)
         };
-        let is_whole = |name: &str| name == typed || (name.len() > 1 && plain(name) == typed_plain);
+        let is_whole =
+            |name: &str| name == typed || (name.len() > 1 && normalize(name) == normalized);
         if let Some((_, known)) = names().find(|(name, _)| is_whole(name)) {
             return Ok(known);
         }
-        let mut begun: Vec<_> =
-            names().filter(|(name, _)| plain(name).starts_with(&typed_plain)).collect();
-        begun.dedup_by_key(|(_, known)| known.name());
-        match begun[..] {
+        let mut candidates: Vec<_> =
+            names().filter(|(name, _)| normalize(name).starts_with(&normalized)).collect();
+        candidates.dedup_by_key(|(_, known)| known.name());
+        match candidates[..] {
             [] => Err(self.unknown(&format!("--{typed}"))),
             [(_, known)] => Ok(known),
             [(one, _), (other, _), ..] => {
@@ -168,9 +169,9 @@ impl Table {
 
     fn takes(&self, known: &OptionSpec, flag: &str) -> Result<Takes, OptionError> {
         match known {
-            OptionSpec::Taken(_, takes, _) | OptionSpec::Own(_, takes, _) => Ok(*takes),
-            OptionSpec::Lacking(_, way) => {
-                Err(OptionError::Lacking { program: self.program, flag: flag.to_owned(), way })
+            OptionSpec::Gnu(_, takes, _) | OptionSpec::Own(_, takes, _) => Ok(*takes),
+            OptionSpec::Unsupported(_, hint) => {
+                Err(OptionError::Unsupported { program: self.program, flag: flag.to_owned(), hint })
             }
         }
     }
@@ -190,8 +191,8 @@ impl Table {
 
 fn describe(known: &OptionSpec) -> Option<Arg> {
     let (takes, help, heading) = match *known {
-        OptionSpec::Taken(.., "") | OptionSpec::Lacking(..) => return None,
-        OptionSpec::Taken(_, takes, help) => (takes, help, None),
+        OptionSpec::Gnu(.., "") | OptionSpec::Unsupported(..) => return None,
+        OptionSpec::Gnu(_, takes, help) => (takes, help, None),
         OptionSpec::Own(_, takes, help) => (takes, help, Some("Options of Tripod")),
     };
     let letter = known.names().find(|name| name.len() == 1).and_then(|name| name.chars().next());
@@ -211,7 +212,7 @@ fn is_option(word: &[u8]) -> bool {
 }
 
 /// A long name in normal form. GNU parallel accepts most names with and without hyphens, in any letter case.
-fn plain(name: &str) -> String {
+fn normalize(name: &str) -> String {
     name.replace(['-', '_'], "").to_ascii_lowercase()
 }
 
@@ -289,7 +290,7 @@ pub(crate) fn flag(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::OptionSpec::{Lacking, Taken};
+    use super::OptionSpec::{Gnu, Unsupported};
     use super::Takes::{Attached, Nothing, Optional, OptionalNumber, Value};
     use super::*;
 
@@ -297,13 +298,13 @@ mod tests {
         program: "test",
         has_long_letters: true,
         options: &[
-            Taken("keep-order k", Nothing, ""),
-            Taken("jobs j", Value("N"), ""),
-            Taken("joblog", Value("FILE"), ""),
-            Taken("eof e", Attached("END"), ""),
-            Taken("replace i", Optional("TEXT"), ""),
-            Taken("max-lines l", OptionalNumber("N"), ""),
-            Lacking("memory S", "use another"),
+            Gnu("keep-order k", Nothing, ""),
+            Gnu("jobs j", Value("N"), ""),
+            Gnu("joblog", Value("FILE"), ""),
+            Gnu("eof e", Attached("END"), ""),
+            Gnu("replace i", Optional("TEXT"), ""),
+            Gnu("max-lines l", OptionalNumber("N"), ""),
+            Unsupported("memory S", "use another"),
         ],
     };
 

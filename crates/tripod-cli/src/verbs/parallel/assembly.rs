@@ -8,19 +8,19 @@ use tripod_runner::slots::Slots;
 
 use super::batches::{RowBatches, RowGrouping};
 use super::composer::{Composer, JobOptions};
-use super::edit::{Edit, Editor};
 use super::error::ParallelError;
-use super::feed::{self, Feeds};
+use super::job_templates::JobTemplates;
 use super::list::{self, ListSyntax};
 use super::notation::count;
-use super::pacing::Pacing;
 use super::perl::Perl;
-use super::placeholder::Vocabulary;
-use super::records::PastJoblog;
+use super::placeholder::PlaceholderParser;
+use super::result_tables::PastJoblog;
 use super::rows::{self, Names, Rows};
 use super::run_setup::{self, RunSetup};
 use super::shell::CallerShell;
-use super::templates::Templates;
+use super::stdin_data::{self, StdinSource};
+use super::throttle::LoadThrottle;
+use super::transform::{Evaluator, Transform};
 use crate::batch::input::ListSpec;
 use crate::verbs::front_end::getopt::GivenOptions;
 
@@ -33,7 +33,7 @@ const AHEAD_MAX_OF_BATCHES: usize = 8;
 struct JobInput {
     rows: Option<Rows>,
     names: Names,
-    feeds: Option<Feeds>,
+    stdin: Option<StdinSource>,
     /// The numbers of the commands, unless they count from 1.
     numbers: Option<Box<dyn Iterator<Item = u64> + Send>>,
 }
@@ -61,7 +61,7 @@ pub(super) fn composer(
     jobs: NonZeroUsize,
 ) -> Result<Composer, ParallelError> {
     let (grouping, past, shell) =
-        (RowGrouping::of(given)?, PastJoblog::read(given)?, CallerShell::of_caller()?);
+        (RowGrouping::from_options(given)?, PastJoblog::read(given)?, CallerShell::of_caller()?);
     let lists = list::split_off(words, given)?;
     let mut input = if given.has("retry-failed") {
         words.clear();
@@ -70,49 +70,56 @@ pub(super) fn composer(
         input(given, lists, grouping, jobs.get())?
     };
     let numbers = input.numbers.take().unwrap_or_else(|| Box::new(1..));
-    let is_fed = input.feeds.is_some() && !given.has("cat") && !given.has("fifo");
-    if is_fed && words.is_empty() {
+    let reads_stdin = input.stdin.is_some() && !given.has("cat") && !given.has("fifo");
+    if reads_stdin && words.is_empty() {
         return Err(ParallelError::Needs("--pipe", "a command to read the blocks, such as cat"));
     }
-    let vocabulary = Vocabulary::of(given, input.names.clone())?;
-    let (templates, meter) =
-        Templates::of(words, given, &vocabulary, shell.quoting, grouping.repeats_text, is_fed)?;
-    let editor = editor(given, &templates, jobs.get())?;
-    let pacing = Pacing::of(given)?;
+    let parser = PlaceholderParser::from_options(given, input.names.clone())?;
+    let (templates, meter) = JobTemplates::from_options(
+        words,
+        given,
+        &parser,
+        shell.quoting,
+        grouping.repeats_text,
+        reads_stdin,
+    )?;
+    let evaluator = evaluator(given, &templates, jobs.get())?;
+    let throttle = LoadThrottle::from_options(given)?;
     let setup = RunSetup::create(given, shell, input.names, &past, jobs.get())?;
-    let needs_total = setup.tally.needs_total()
-        || templates.placeholders().any(|placeholder| placeholder.edit.needs_total());
+    let needs_total = setup.counter.needs_total()
+        || templates.placeholders().any(|placeholder| placeholder.transform.needs_total());
     if needs_total && input.rows.is_none() {
         return Err(ParallelError::UnknownTotal);
     }
-    let is_timely = pacing.is_some() || input.feeds.is_some() || is_timely(given, &templates);
+    let depends_on_start =
+        throttle.is_some() || input.stdin.is_some() || depends_on_start(given, &templates);
     let ahead = if grouping.rows_max() == 1 { AHEAD_MAX } else { AHEAD_MAX_OF_BATCHES };
     let has_rows = input.rows.is_some();
     let withholds_values =
-        if has_rows { grouping.withholds_values() } else { is_fed && given.has("pipe-part") };
+        if has_rows { grouping.withholds_values() } else { reads_stdin && given.has("pipe-part") };
     let wants_total = needs_total || given.has("bar") || given.has("eta");
-    let options = job_options(given, wants_total && editor.total == 0, withholds_values);
-    if editor.total > 0 {
-        setup.tally.total.get_or_init(|| editor.total);
+    let options = job_options(given, wants_total && evaluator.total == 0, withholds_values);
+    if evaluator.total > 0 {
+        setup.counter.total.get_or_init(|| evaluator.total);
     }
     Ok(Composer {
         setup: Arc::new(setup),
         templates,
-        editor,
+        evaluator,
         batches: input.rows.map(|rows| RowBatches::new(rows, grouping, meter)),
-        feeds: input.feeds,
+        stdin: input.stdin,
         numbers,
         done: past.done,
         options,
-        pacing,
+        throttle,
         slots: Slots::default(),
-        permits: jobs.saturating_add(if is_timely { 0 } else { ahead }),
+        permits: jobs.saturating_add(if depends_on_start { 0 } else { ahead }),
     })
 }
 
 /// Whether a command can be composed only when it is about to start.
-fn is_timely(given: &GivenOptions, templates: &Templates) -> bool {
-    templates.placeholders().any(|placeholder| placeholder.edit.is_timely())
+fn depends_on_start(given: &GivenOptions, templates: &JobTemplates) -> bool {
+    templates.placeholders().any(|placeholder| placeholder.transform.depends_on_start())
         || ["process-slot-var", "interactive", "verbose", "filter"]
             .iter()
             .any(|name| given.has(name))
@@ -137,10 +144,10 @@ fn input(
 ) -> Result<JobInput, ParallelError> {
     let no_file = ParallelError::Refused {
         reason: "--pipe-part reads files",
-        way: "write -a FILE or :::: FILE",
+        hint: "write -a FILE or :::: FILE",
     };
     let (has_parts, has_tee) = (given.has("pipe-part"), given.has("tee"));
-    let only_data = |feeds| JobInput { feeds: Some(feeds), ..JobInput::default() };
+    let only_data = |stdin| JobInput { stdin: Some(stdin), ..JobInput::default() };
     if lists.len() < usize::from(has_parts) + usize::from(has_tee) {
         return Err(ParallelError::Needs(
             "--pipe-part",
@@ -149,29 +156,29 @@ fn input(
     }
     if has_parts && !has_tee {
         let names = lists.iter().map(list::file_name).collect::<Option<Vec<_>>>().ok_or(no_file)?;
-        return feed::of_files(&names, given, jobs).map(only_data);
+        return stdin_data::of_files(&names, given, jobs).map(only_data);
     }
     if reads_blocks(given) && lists.is_empty() {
-        return feed::of_stdin(given, grouping, jobs).map(only_data);
+        return stdin_data::of_stdin(given, grouping, jobs).map(only_data);
     }
     if reads_blocks(given) {
-        let way = "add --tee for arguments, or use --pipe-part for a file";
-        return Err(ParallelError::Refused { reason: "--pipe reads standard input", way });
+        let hint = "add --tee for arguments, or use --pipe-part for a file";
+        return Err(ParallelError::Refused { reason: "--pipe reads standard input", hint });
     }
     let file = has_parts
         .then(|| list::open(list::file_name(&lists.remove(0)).ok_or(no_file)?))
         .transpose()?;
-    let feeds = has_tee.then(|| feed::whole(file, run_setup::temporary(given)));
-    let syntax = ListSyntax::of(given, grouping.lines.is_some_and(|lines| lines > 0))?;
+    let stdin = has_tee.then(|| stdin_data::whole(file, run_setup::temporary(given)));
+    let syntax = ListSyntax::from_options(given, grouping.lines.is_some_and(|lines| lines > 0))?;
     let (rows, names) = rows::open(lists, given, &syntax)?;
-    Ok(JobInput { rows: Some(rows), names, feeds, numbers: None })
+    Ok(JobInput { rows: Some(rows), names, stdin, numbers: None })
 }
 
-fn editor(
+fn evaluator(
     given: &GivenOptions,
-    templates: &Templates,
+    templates: &JobTemplates,
     jobs: usize,
-) -> Result<Editor, ParallelError> {
+) -> Result<Evaluator, ParallelError> {
     let sides = |text: &str| {
         ["n", "l", "r", "lr", "rl"]
             .contains(&text)
@@ -179,8 +186,10 @@ fn editor(
     };
     let has_columns = given.has("colsep");
     let has_perl = given.has("filter")
-        || templates.placeholders().any(|placeholder| matches!(placeholder.edit, Edit::Perl(_)));
-    Ok(Editor {
+        || templates
+            .placeholders()
+            .any(|placeholder| matches!(placeholder.transform, Transform::Perl(_)));
+    Ok(Evaluator {
         trims: given.read("trim", "n, l, r or lr", sides)?.unwrap_or((has_columns, has_columns)),
         jobs,
         total: given.read("total-jobs", "a number", count)?.unwrap_or(0) as u64,

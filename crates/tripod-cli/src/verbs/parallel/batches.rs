@@ -3,18 +3,18 @@
 use std::collections::VecDeque;
 use std::io;
 
-use super::edit::{Editor, PartialCommand};
 use super::error::ParallelError;
 use super::notation::count;
 use super::rows::{Row, Rows};
 use super::template::LengthMeter;
+use super::transform::{Evaluator, PartialCommand};
 use crate::verbs::front_end::getopt::GivenOptions;
 
 /// The longest command line that GNU parallel finds possible on Linux, and the part of it that it uses.
 pub(super) const LINE_BYTES_POSSIBLE: usize = 130_329;
 const LINE_BYTES_MAX: usize = (LINE_BYTES_POSSIBLE - 3000) / 2;
 
-/// What the options say about the rows of a command.
+/// The options that decide how many rows a command gets.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RowGrouping {
     /// `-n` or `-N`.
@@ -40,7 +40,7 @@ pub(super) struct RowBatches {
 }
 
 impl RowGrouping {
-    pub(super) fn of(given: &GivenOptions) -> Result<Self, ParallelError> {
+    pub(super) fn from_options(given: &GivenOptions) -> Result<Self, ParallelError> {
         let read = |name| given.read(name, "a number", count);
         let old_lines =
             given.read("max-lines", "a number", |n| Some(count(n).unwrap_or(0).max(1)))?;
@@ -106,22 +106,20 @@ impl RowBatches {
     /// If a list cannot be read, or a single row is too long.
     pub(super) fn fill(
         &mut self,
-        editor: &mut Editor,
+        evaluator: &mut Evaluator,
         command: &mut PartialCommand,
     ) -> io::Result<()> {
         let mut values_bytes = 0;
         while command.widths.len() < self.rows_max && self.has_more()? {
             let start = command.values.len();
             command.push(self.ahead.pop_front().unwrap_or_default());
-            values_bytes += self.meter.bytes_of(start..command.values.len(), editor, command)?;
+            values_bytes += self.meter.bytes_of(start..command.values.len(), evaluator, command)?;
             let (bytes, bytes_max) =
                 (self.meter.length(command, values_bytes), self.grouping.bytes_max);
             if bytes >= bytes_max && command.widths.len() == 1 {
-                let number = command.number;
-                return Err(io::Error::other(format!(
-                    "command {number} is too long: {bytes} bytes, where less than {bytes_max} are \
-                     allowed; pass long data by file or --pipe"
-                )));
+                return Err(
+                    ParallelError::TooLong { number: command.number, bytes, bytes_max }.into()
+                );
             }
             if bytes >= bytes_max {
                 self.keep(command.widths.len() - 1, command);
@@ -130,7 +128,7 @@ impl RowBatches {
         }
         if self.grouping.spreads && !self.has_more()? {
             self.grouping.spreads = false;
-            self.rows_max = command.widths.len().div_ceil(editor.jobs);
+            self.rows_max = command.widths.len().div_ceil(evaluator.jobs);
             self.keep(self.rows_max, command);
         }
         Ok(())

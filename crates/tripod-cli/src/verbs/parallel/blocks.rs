@@ -17,10 +17,10 @@ use crate::verbs::front_end::getopt::GivenOptions;
 /// How much of a file is searched at a time for the end of a record.
 const WINDOW_BYTES: usize = 128 << 10;
 
-/// What the options say about records.
+/// The options that define records and the header.
 #[derive(Debug, Clone)]
 pub(super) struct RecordRules {
-    border: Border,
+    boundary: Boundary,
     /// Matches what `--rrs` removes: between records, at the start of a block, and at its end.
     removed: Vec<Regex>,
     header: Option<Regex>,
@@ -29,7 +29,7 @@ pub(super) struct RecordRules {
 
 /// The end of a record, followed by the start of the next.
 #[derive(Debug, Clone)]
-enum Border {
+enum Boundary {
     Text {
         both: Vec<u8>,
         end_len: usize,
@@ -58,7 +58,7 @@ pub(super) struct BlockSplitter<R> {
 }
 
 impl RecordRules {
-    pub(super) fn of(given: &GivenOptions) -> Result<Self, ParallelError> {
+    pub(super) fn from_options(given: &GivenOptions) -> Result<Self, ParallelError> {
         let start = given.value("recstart").unwrap_or_default();
         let end = given.value("recend").unwrap_or(if given.has("recstart") { b"" } else { b"\n" });
         let is_pattern = given.has("regexp") && !(start.is_empty() && end.is_empty());
@@ -74,13 +74,13 @@ impl RecordRules {
         });
         let (s, e) = (&start_pattern[..], &end_pattern[..]);
         let compile = |parts: &[&[u8]]| regex(&parts.concat());
-        let border = if is_pattern {
+        let boundary = if is_pattern {
             let (next, last) =
                 (compile(&[b"(", e, b")", s])?, compile(&[br"\A((?s:.)*", e, b")", s])?);
-            Border::Pattern { next, last, start: compile(&[br"\A", s])? }
+            Boundary::Pattern { next, last, start: compile(&[br"\A", s])? }
         } else {
             let end = unescape_separator(end);
-            Border::Text { end_len: end.len(), both: [end, unescape_separator(start)].concat() }
+            Boundary::Text { end_len: end.len(), both: [end, unescape_separator(start)].concat() }
         };
         let removed = [&[e, s][..], &[br"\A", s], &[e, br"(?<newline>\n?)\z"]];
         let removed = removed.into_iter().filter(|_| given.has("remove-rec-sep")).map(compile);
@@ -93,15 +93,15 @@ impl RecordRules {
                 pattern => compile(&[br"\A(?:", pattern, b")"]),
             });
         Ok(Self {
-            border,
+            boundary,
             removed: removed.collect::<Result<_, _>>()?,
             header: header.transpose()?,
             skips_first_line: given.has("skip-first-line"),
         })
     }
 
-    /// Removes from `block` what `--rrs` keeps from the command.
-    pub(super) fn passed(&self, block: Vec<u8>) -> Vec<u8> {
+    /// Removes the record separators from `block`, for `--rrs`.
+    pub(super) fn without_separators(&self, block: Vec<u8>) -> Vec<u8> {
         let remove =
             |block: Vec<u8>, pattern: &Regex| pattern.replace_all(&block, b"$newline").into_owned();
         self.removed.iter().fold(block, remove)
@@ -136,8 +136,8 @@ impl RecordRules {
             let read = window.len();
             window.resize((len - from).min((2 * read).max(WINDOW_BYTES) as u64) as usize, 0);
             file.read_exact_at(&mut window[read..], from + read as u64)?;
-            let end = match &self.border {
-                Border::Text { both, end_len } => {
+            let end = match &self.boundary {
+                Boundary::Text { both, end_len } => {
                     memmem::find(&window, both).map(|at| at + end_len)
                 }
                 pattern => pattern.last_end(&window),
@@ -169,7 +169,7 @@ impl RecordRules {
     }
 }
 
-impl Border {
+impl Boundary {
     fn last_end(&self, bytes: &[u8]) -> Option<usize> {
         match self {
             Self::Text { both, end_len } => memmem::rfind(bytes, both).map(|at| at + end_len),
@@ -229,7 +229,7 @@ impl<R: Read> BlockSplitter<R> {
             self.read()?;
         }
         Ok(self.ready.pop_front().map(|block| {
-            let mut block = self.records.passed(block);
+            let mut block = self.records.without_separators(block);
             let header = self.header.iter().flatten().filter(|_| is_first_of_command);
             block.splice(..0, header.copied());
             block
@@ -269,12 +269,12 @@ impl<R: Read> BlockSplitter<R> {
 
     fn first_block(&self, bytes: &[u8]) -> Option<usize> {
         match (self.records_per_block(), self.grouping.lines.filter(|lines| *lines > 0)) {
-            (Some(count), _) => self.records.border.nth_end(bytes, count),
+            (Some(count), _) => self.records.boundary.nth_end(bytes, count),
             (None, Some(lines)) => {
                 let surplus = memchr::memchr_iter(b'\n', bytes).count() % lines;
                 memchr::memrchr_iter(b'\n', bytes).nth(surplus).map(|at| at + 1)
             }
-            (None, None) => self.records.border.last_end(bytes).filter(|_| !self.is_over),
+            (None, None) => self.records.boundary.last_end(bytes).filter(|_| !self.is_over),
         }
     }
 }

@@ -11,28 +11,29 @@ use std::sync::{Arc, Mutex};
 use tripod_runner::slots::{Slot, Slots};
 
 use super::batches::RowBatches;
-use super::edit::{Editor, PartialCommand};
-use super::feed::{Feed, Feeds};
+use super::error::ParallelError;
 use super::job::{JobResources, ParallelJob};
-use super::pacing::Pacing;
+use super::job_templates::JobTemplates;
 use super::run_setup::{Delivery, RunSetup};
+use super::stdin_data::{StdinData, StdinSource};
 use super::template::TextTemplate;
-use super::templates::Templates;
+use super::throttle::LoadThrottle;
+use super::transform::{Evaluator, PartialCommand};
 use crate::batch::output::Tag;
 use crate::verbs::front_end::is_confirmed;
 
 pub(super) struct Composer {
     pub(super) setup: Arc<RunSetup>,
-    pub(super) templates: Templates,
-    pub(super) editor: Editor,
+    pub(super) templates: JobTemplates,
+    pub(super) evaluator: Evaluator,
     pub(super) batches: Option<RowBatches>,
-    pub(super) feeds: Option<Feeds>,
+    pub(super) stdin: Option<StdinSource>,
     /// The numbers of the commands.
     pub(super) numbers: Box<dyn Iterator<Item = u64> + Send>,
     /// The numbers of the commands that an earlier run has done.
     pub(super) done: BTreeSet<u64>,
     pub(super) options: JobOptions,
-    pub(super) pacing: Option<Pacing>,
+    pub(super) throttle: Option<LoadThrottle>,
     pub(super) slots: Slots,
     /// How many jobs may exist at a time. If that is the number that run at once, each job's permit is its job
     /// slot.
@@ -62,36 +63,36 @@ impl Composer {
             && let Some(batches) = &mut self.batches
         {
             self.options.reads_all = false;
-            self.editor.total = batches.read_all(self.options.shuffles)?;
-            self.setup.tally.total.get_or_init(|| self.editor.total);
+            self.evaluator.total = batches.read_all(self.options.shuffles)?;
+            self.setup.counter.total.get_or_init(|| self.evaluator.total);
         }
         while self.batches.as_mut().map_or(Ok(true), RowBatches::has_more)? {
-            let feed = self.feeds.as_mut().map(Iterator::next);
+            let data = self.stdin.as_mut().map(Iterator::next);
             let Some(number) = self.numbers.next() else { break };
-            if matches!(feed, Some(None)) {
+            if matches!(data, Some(None)) {
                 break;
             }
             let permit = self.slots.wait_for_one_of(self.permits);
             let mut command =
                 PartialCommand::new(number, permit.number(), self.options.withholds_values);
             match &mut self.batches {
-                Some(batches) => batches.fill(&mut self.editor, &mut command)?,
+                Some(batches) => batches.fill(&mut self.evaluator, &mut command)?,
                 None if self.setup.delivery != Delivery::Stdin => {
                     command.push(vec![b"$PARALLEL_TMP".to_vec()])
                 }
                 None => {}
             }
-            let results = self.templates.results(&self.setup, &mut self.editor, &mut command)?;
+            let results = self.templates.results(&self.setup, &mut self.evaluator, &mut command)?;
             let is_saved =
                 self.options.skips_saved && results.as_ref().is_some_and(|[out, ..]| out.is_file());
             if self.done.contains(&number) || is_saved {
-                self.setup.tally.count_resumed();
+                self.setup.counter.count_resumed();
                 continue;
             }
-            if let Some(pacing) = &mut self.pacing {
-                pacing.wait();
+            if let Some(throttle) = &mut self.throttle {
+                throttle.wait();
             }
-            return self.job(command, results, permit, feed.flatten().transpose()?).map(Some);
+            return self.job(command, results, permit, data.flatten().transpose()?).map(Some);
         }
         Ok(None)
     }
@@ -101,10 +102,10 @@ impl Composer {
         mut command: PartialCommand,
         results: Option<[PathBuf; 3]>,
         permit: Slot,
-        feed: Option<Feed>,
+        data: Option<StdinData>,
     ) -> io::Result<ParallelJob> {
-        let Self { templates, editor, setup, options, .. } = self;
-        let mut fill = |template: &TextTemplate| template.fill(editor, &mut command);
+        let Self { templates, evaluator, setup, options, .. } = self;
+        let mut fill = |template: &TextTemplate| template.fill(evaluator, &mut command);
         let path = |bytes| PathBuf::from(OsString::from_vec(bytes));
         let text = fill(&templates.command)?;
         let tag = templates.tag.as_ref().map(&mut fill).transpose()?;
@@ -117,7 +118,7 @@ impl Composer {
             .map(|[name, contents]| Ok((path(fill(name)?), fill(contents)?)));
         let copies = copies.collect::<io::Result<_>>()?;
         for condition in templates.filters.iter().map(fill).collect::<io::Result<Vec<_>>>()? {
-            command.is_skipped |= !editor.is_true(&condition, &mut command)?;
+            command.is_skipped |= !evaluator.is_true(&condition, &mut command)?;
         }
         let is_skipped = command.is_skipped
             || (options.asks && !is_confirmed(&[&text, &b" ?..."[..]].concat())?);
@@ -126,24 +127,24 @@ impl Composer {
         } else {
             (options.quotings > 0).then(|| print_quoted(&text, options.quotings, setup))
         };
-        let sent = feed.as_ref().filter(|feed| !matches!(feed, Feed::Part { .. }));
+        let sent = data.as_ref().filter(|data| !matches!(data, StdinData::Part { .. }));
         Ok(ParallelJob {
             setup: Arc::clone(setup),
             number: command.number,
             text: OsString::from_vec(text),
             script,
             is_skipped,
-            slot: (self.permits.get() <= editor.jobs).then_some(command.slot),
+            slot: (self.permits.get() <= evaluator.jobs).then_some(command.slot),
             values: command.values,
             retries: retries.filter(|_| !is_skipped).unwrap_or(0),
             tag: tag.map(|tag| Tag::new(&[&tag, &b"\t"[..]].concat()).also_after_returns()),
             directory,
             results,
             copies,
-            fed_bytes: feed.as_ref().map_or(0, Feed::len),
-            sent_bytes: sent.map_or(0, Feed::len),
-            followed: Mutex::default(),
-            held: JobResources::new(permit, feed),
+            data_bytes: data.as_ref().map_or(0, StdinData::len),
+            sent_bytes: sent.map_or(0, StdinData::len),
+            tails: Mutex::default(),
+            resources: JobResources::new(permit, data),
             problem: Arc::default(),
         })
     }
@@ -159,8 +160,7 @@ fn print_quoted(text: &[u8], count: usize, setup: &RunSetup) -> Vec<u8> {
 /// `--retries` counts all attempts, and 0 means no limit.
 fn retries(attempts: &[u8]) -> io::Result<u32> {
     let text = String::from_utf8_lossy(attempts);
-    let attempts = text.trim().parse::<u32>();
-    attempts
-        .map(|attempts| attempts.wrapping_sub(1))
-        .map_err(|_| io::Error::other(format!("--retries needs a number, not {text:?}")))
+    let attempts: u32 =
+        text.trim().parse().map_err(|_| ParallelError::Retries(text.to_string()))?;
+    Ok(attempts.wrapping_sub(1))
 }

@@ -1,4 +1,4 @@
-//! Why `tripod parallel` starts no command. Each message says what to do instead.
+//! The errors of `tripod parallel`. Each message says what to do instead.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,11 +11,11 @@ pub(super) enum ParallelError {
     Option(#[from] OptionError),
     #[error("{origin}: {error}")]
     InProfile { origin: &'static str, error: OptionError },
-    #[error("{} cannot be combined with {}; {way}", flag(one), flag(other))]
-    Conflict { one: &'static str, other: &'static str, way: &'static str },
+    #[error("{} cannot be combined with {}; {hint}", flag(one), flag(other))]
+    Conflict { one: &'static str, other: &'static str, hint: &'static str },
     /// The options ask for something that cannot work, or that only GNU parallel has.
-    #[error("{reason}; {way}")]
-    Refused { reason: &'static str, way: &'static str },
+    #[error("{reason}; {hint}")]
+    Refused { reason: &'static str, hint: &'static str },
     #[error("{0} needs {1}")]
     Needs(&'static str, &'static str),
     #[error("--round-robin and --tee need --pipe")]
@@ -44,8 +44,42 @@ pub(super) enum ParallelError {
     Shell { name: PathBuf, problem: &'static str },
     #[error("{{= ... =}}, --rpl and --filter need perl: {0}; --plus works without it")]
     NoPerl(io::Error),
+    #[error("the Perl code `{}` fails: {}", code.trim(), reason.trim())]
+    Perl { code: String, reason: String },
+    #[error("cannot read arguments: {0}")]
+    ReadArguments(io::Error),
+    #[error("--retries needs a number, not {0:?}")]
+    Retries(String),
+    #[error(
+        "command {number} is too long: {bytes} bytes, where less than {bytes_max} are allowed; pass long \
+         data by file or --pipe"
+    )]
+    TooLong { number: u64, bytes: usize, bytes_max: usize },
+    #[error("--round-robin cannot give a command its blocks again; raise --mem")]
+    BlocksConsumed,
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+/// A failure around a command rather than in it, which ends the run.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum JobError {
+    /// The runner gets the original error, which cannot be cloned.
+    #[error("{0}")]
+    Start(String),
+    #[error("its input is incomplete: {0}")]
+    Input(io::Error),
+    #[error("its output may be incomplete: the disk is full; see --tmpdir")]
+    DiskFull,
+    #[error("its output cannot be read: {0}")]
+    Output(io::Error),
+}
+
+/// The engine takes the errors of a front end's input as those of any other input.
+impl From<ParallelError> for io::Error {
+    fn from(error: ParallelError) -> Self {
+        Self::other(error)
+    }
 }
 
 impl ParallelError {

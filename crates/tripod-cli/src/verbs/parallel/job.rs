@@ -20,15 +20,16 @@ use tripod_runner::slots::Slot;
 use tripod_text::printable::{label, one_line};
 use tripod_text::units::unix_ms;
 
-use super::feed::Feed;
-use super::follower::Followed;
-use super::records::JoblogRow;
+use super::counter::JobStatus;
+use super::error::JobError;
+use super::result_tables::JoblogRow;
 use super::run_setup::{Delivery, Printing, RunSetup};
-use super::tally::JobEnd;
+use super::stdin_data::StdinData;
+use super::tail::TailState;
 use crate::batch::Stop;
 use crate::batch::output::report::reason_with_hint;
 use crate::batch::output::results_dir::{self, ResultFiles};
-use crate::batch::output::{Composed, ConsoleWriter, Finished, Tag};
+use crate::batch::output::{ComposedCommand, ConsoleWriter, Finished, Tag};
 use crate::verbs::front_end::open_terminal;
 
 #[derive(Debug)]
@@ -36,7 +37,7 @@ pub(super) struct ParallelJob {
     pub(super) setup: Arc<RunSetup>,
     pub(super) number: u64,
     pub(super) text: OsString,
-    /// What the shell gets in place of the text, if that differs.
+    /// The script to run instead of `text`, for a skipped job and for `--shell-quote`.
     pub(super) script: Option<Vec<u8>>,
     pub(super) values: Vec<Vec<u8>>,
     pub(super) is_skipped: bool,
@@ -49,39 +50,39 @@ pub(super) struct ParallelJob {
     /// Files of `--template`, and their contents.
     pub(super) copies: Vec<(PathBuf, Vec<u8>)>,
     /// The length of the job's data. The job log counts only `sent_bytes`, which leaves out parts of a file.
-    pub(super) fed_bytes: u64,
+    pub(super) data_bytes: u64,
     pub(super) sent_bytes: u64,
-    pub(super) held: Mutex<JobResources>,
-    /// What was printed of its two streams while it ran. Locked before `held`.
-    pub(super) followed: Mutex<[Followed; 2]>,
-    /// An error outside of the command, which ends the run.
-    pub(super) problem: Arc<OnceLock<String>>,
+    pub(super) resources: Mutex<JobResources>,
+    /// How much of each stream was printed while the job ran. Lock this before `resources`.
+    pub(super) tails: Mutex<[TailState; 2]>,
+    pub(super) problem: Arc<OnceLock<JobError>>,
 }
 
-/// What a job holds until it ends.
+/// The slot, data and files that a job holds until it ends.
 #[derive(Debug, Default)]
 pub(super) struct JobResources {
     pub(super) permit: Option<Slot>,
-    pub(super) feed: Option<Feed>,
-    delivered: Option<Delivered>,
+    pub(super) data: Option<StdinData>,
+    block_file: Option<BlockFile>,
     streams: Option<[Arc<File>; 2]>,
     /// The file of `--files`, which is removed unless its name is printed.
     saved: Option<TempPath>,
     saved_bytes: u64,
+    /// Whether the job has ended after `--halt now`, so that its result is dropped.
     is_late: bool,
 }
 
 /// The file of `--cat` or `--fifo`, in a directory of its own.
 #[derive(Debug)]
-struct Delivered(TempDir);
+struct BlockFile(TempDir);
 
-impl Delivered {
+impl BlockFile {
     fn path(&self) -> PathBuf {
         self.0.path().join("block")
     }
 }
 
-impl Drop for Delivered {
+impl Drop for BlockFile {
     /// Frees a writer that still waits for a reader.
     fn drop(&mut self) {
         let _ = fifo::open_no_link(&self.path(), true);
@@ -89,30 +90,30 @@ impl Drop for Delivered {
 }
 
 impl JobResources {
-    pub(super) fn new(permit: Slot, feed: Option<Feed>) -> Mutex<Self> {
-        Mutex::new(Self { permit: Some(permit), feed, ..Self::default() })
+    pub(super) fn new(permit: Slot, data: Option<StdinData>) -> Mutex<Self> {
+        Mutex::new(Self { permit: Some(permit), data, ..Self::default() })
     }
 }
 
 impl ParallelJob {
-    fn held(&self) -> MutexGuard<'_, JobResources> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn resources(&self) -> MutexGuard<'_, JobResources> {
+        self.resources.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn followed(&self) -> MutexGuard<'_, [Followed; 2]> {
-        self.followed.lock().unwrap_or_else(PoisonError::into_inner)
+    fn tails(&self) -> MutexGuard<'_, [TailState; 2]> {
+        self.tails.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Prints new lines of the running command, and returns whether there were any.
     pub(super) fn follow(&self) -> io::Result<bool> {
-        let [followed_out, followed_err] = &mut *self.followed();
-        let Some([out, err]) = self.held().streams.clone() else { return Ok(false) };
+        let [followed_out, followed_err] = &mut *self.tails();
+        let Some([out, err]) = self.resources().streams.clone() else { return Ok(false) };
         Ok(followed_out.advance(&out, io::stdout())? | followed_err.advance(&err, io::stderr())?)
     }
 
     fn prepare(&self, command: &mut Command) -> io::Result<()> {
-        *self.followed() = [(); 2].map(|()| Followed::new(self.tag.clone()));
-        let (setup, held) = (&self.setup, &mut *self.held());
+        *self.tails() = [(); 2].map(|()| TailState::new(self.tag.clone()));
+        let (setup, resources) = (&self.setup, &mut *self.resources());
         command.envs(setup.variables.iter().map(|(name, value)| (name, value)));
         command.env("PARALLEL_SEQ", self.number.to_string()).env_remove("PARALLEL_ENV");
         if let Some(slot) = self.slot {
@@ -120,55 +121,61 @@ impl ParallelJob {
             command.envs(setup.slot_variable.iter().map(|name| (name, (slot - 1).to_string())));
         }
         if let Some(directory) = &self.directory {
-            fs::create_dir_all(directory).map_err(|error| about(directory, error))?;
+            fs::create_dir_all(directory).map_err(|error| with_path(directory, error))?;
         }
         for (path, contents) in &self.copies {
-            fs::write(path, contents).map_err(|error| about(path, error))?;
+            fs::write(path, contents).map_err(|error| with_path(path, error))?;
         }
-        self.connect_input(command, held)?;
-        self.connect_output(command, held)
+        self.connect_input(command, resources)?;
+        self.connect_output(command, resources)
     }
 
-    fn connect_input(&self, command: &mut Command, held: &mut JobResources) -> io::Result<()> {
+    fn connect_input(&self, command: &mut Command, resources: &mut JobResources) -> io::Result<()> {
         let (reader, writer) = io::pipe()?;
         let terminal = self.setup.has_terminal.then(open_terminal).and_then(Result::ok);
-        command.stdin(terminal.filter(|_| held.feed.is_none()).map_or(reader.into(), Stdio::from));
-        let Some(feed) = held.feed.clone() else { return Ok(()) };
+        command.stdin(
+            terminal.filter(|_| resources.data.is_none()).map_or(reader.into(), Stdio::from),
+        );
+        let Some(data) = resources.data.clone() else { return Ok(()) };
         if self.setup.delivery == Delivery::Stdin {
-            return self.send(feed, move || Ok(writer));
+            return self.send(data, move || Ok(writer));
         }
         let folder = TempDir::with_prefix_in("par", &self.setup.temporary)?;
-        let path = held.delivered.insert(Delivered(folder)).path();
+        let path = resources.block_file.insert(BlockFile(folder)).path();
         command.env("PARALLEL_TMP", &path);
         if self.setup.delivery == Delivery::File {
-            return feed.write_to(&mut File::create(&path)?);
+            return data.write_to(&mut File::create(&path)?);
         }
         fifo::create(&path)?;
-        self.send(feed, move || File::options().write(true).open(path))
+        self.send(data, move || File::options().write(true).open(path))
     }
 
-    /// Writes `feed` on a thread. A command need not read it.
+    /// Writes `data` on a thread, since the command need not read them.
     fn send<W: Write>(
         &self,
-        feed: Feed,
+        data: StdinData,
         open: impl FnOnce() -> io::Result<W> + Send + 'static,
     ) -> io::Result<()> {
         let problem = Arc::clone(&self.problem);
         let write = move || {
             let Ok(mut out) = open() else { return };
-            if let Err(error) = feed.write_to(&mut out)
+            if let Err(error) = data.write_to(&mut out)
                 && error.kind() != io::ErrorKind::BrokenPipe
             {
-                problem.get_or_init(|| format!("its input is incomplete: {error}"));
+                problem.get_or_init(|| JobError::Input(error));
             }
         };
         std::thread::Builder::new().name("feed".to_owned()).spawn(write).map(drop)
     }
 
-    fn connect_output(&self, command: &mut Command, held: &mut JobResources) -> io::Result<()> {
+    fn connect_output(
+        &self,
+        command: &mut Command,
+        resources: &mut JobResources,
+    ) -> io::Result<()> {
         let setup = &self.setup;
         let unnamed =
-            || tempfile::tempfile_in(&setup.temporary).map_err(|e| about(&setup.temporary, e));
+            || tempfile::tempfile_in(&setup.temporary).map_err(|e| with_path(&setup.temporary, e));
         let [mut out, err] = match (setup.printing, &self.results) {
             (Printing::ByLine, _) => return Ok(()),
             (Printing::Direct, _) => {
@@ -178,7 +185,7 @@ impl ParallelJob {
             }
             (_, Some([out, err, number])) => {
                 let create =
-                    |path| results_dir::create_file(path).map_err(|error| about(path, error));
+                    |path| results_dir::create_file(path).map_err(|error| with_path(path, error));
                 create(number)?.write_all(self.number.to_string().as_bytes())?;
                 [create(out)?, create(err)?]
             }
@@ -190,32 +197,32 @@ impl ParallelJob {
                     .rand_bytes(5)
                     .tempfile_in(&setup.temporary)?;
                 let (file, path) = named.into_parts();
-                held.saved = Some(path);
+                resources.saved = Some(path);
                 [file, unnamed()?]
             }
             (Printing::AtTheEnd, None) => [unnamed()?, unnamed()?],
         };
         out.write_all(&self.first_line())?;
         command.stdout(out.try_clone()?).stderr(err.try_clone()?);
-        held.streams = Some([out, err].map(Arc::new));
+        resources.streams = Some([out, err].map(Arc::new));
         Ok(())
     }
 
     /// The end as the job log shows it; `None` if the run has killed the command.
-    fn end(&self, outcome: &Outcome) -> Option<JobEnd> {
+    fn end(&self, outcome: &Outcome) -> Option<JobStatus> {
         let (code, signal) = match *outcome {
             Outcome::Killed => return None,
             _ if self.problem.get().is_some() => (-1, 0),
-            _ if self.is_skipped => return Some(JobEnd::SKIPPED),
+            _ if self.is_skipped => return Some(JobStatus::SKIPPED),
             Outcome::Exited(ExitStatus::Code(code)) => (code.into(), 0),
             // GNU parallel has a shell around a command that it feeds.
-            Outcome::Exited(ExitStatus::Signal(signal)) if self.fed_bytes > 0 => (128 + signal, 0),
+            Outcome::Exited(ExitStatus::Signal(signal)) if self.data_bytes > 0 => (128 + signal, 0),
             Outcome::Exited(ExitStatus::Signal(signal)) => (0, signal),
             Outcome::TimedOut => (-1, SIGTERM),
             Outcome::OutOfMemory => (-1, SIGKILL),
             Outcome::Starved(_) | Outcome::Error(_) => (-1, 0),
         };
-        Some(JobEnd { code, signal })
+        Some(JobStatus { code, signal })
     }
 
     /// Writes one stream of the output, with the tag before each line.
@@ -246,13 +253,13 @@ impl ParallelJob {
         }
         match setup.printing {
             Printing::AtTheEnd => {
-                let [out, err] = &*self.followed();
+                let [out, err] = &*self.tails();
                 console
                     .write(Stream::Out, |to| self.copy(finished, Stream::Out, &mut out.rest(to)))?;
                 console.write(Stream::Err, |to| self.copy(finished, Stream::Err, &mut err.rest(to)))
             }
             Printing::Saved { names_files: true } => {
-                let saved = self.held().saved.take().map(TempPath::keep).transpose()?;
+                let saved = self.resources().saved.take().map(TempPath::keep).transpose()?;
                 let Some(path) = saved.as_ref().or(self.results.as_ref().map(|[out, ..]| out))
                 else {
                     return Ok(());
@@ -289,7 +296,7 @@ impl Starter for ParallelJob {
     fn spawn(&self, mut command: Command) -> io::Result<Child> {
         if let Err(error) = self.prepare(&mut command) {
             if !tripod_os::process::is_shortage(&error) {
-                self.problem.get_or_init(|| error.to_string());
+                self.problem.get_or_init(|| JobError::Start(error.to_string()));
             }
             return Err(error);
         }
@@ -301,7 +308,7 @@ impl Starter for ParallelJob {
     }
 }
 
-impl Composed for ParallelJob {
+impl ComposedCommand for ParallelJob {
     fn text(&self) -> &OsStr {
         &self.text
     }
@@ -328,40 +335,38 @@ impl Composed for ParallelJob {
     }
 
     fn collect(&self, finished: &mut Finished) {
-        let mut held = self.held();
-        held.delivered = None;
-        let Some([out, err]) = held.streams.take() else { return };
+        let mut resources = self.resources();
+        resources.block_file = None;
+        let Some([out, err]) = resources.streams.take() else { return };
         // A command may not notice that its output was lost.
         if files::is_disk_full(&out)
             && tempfile::tempfile_in(&self.setup.temporary)
                 .and_then(|mut probe| probe.write_all(&[0; 8192]))
                 .is_err()
         {
-            self.problem.get_or_init(|| {
-                "its output may be incomplete: the disk is full; see --tmpdir".into()
-            });
+            self.problem.get_or_init(|| JobError::DiskFull);
         }
         if self.setup.printing != Printing::AtTheEnd {
-            held.saved_bytes = out.metadata().map_or(0, |file| file.len());
+            resources.saved_bytes = out.metadata().map_or(0, |file| file.len());
         } else if let Err(error) = finished.output.adopt([&out, &err]) {
-            self.problem.get_or_init(|| format!("its output cannot be read: {error}"));
+            self.problem.get_or_init(|| JobError::Output(error));
         }
     }
 
     fn concluded(&self, outcome: &Outcome) -> Option<Stop> {
-        let mut held = self.held();
-        held.feed = None;
+        let mut resources = self.resources();
+        resources.data = None;
         if self.setup.keeps_order {
             // Free the permit now, so that the next command need not wait until this output is printed.
-            held.permit = None;
+            resources.permit = None;
         }
         for (path, _) in self.copies.iter().filter(|_| self.setup.removes_copies) {
             // The command may have removed it.
             let _ = fs::remove_file(path);
         }
-        held.is_late = self.setup.tally.is_cut();
-        let stop = self.setup.tally.count(self.end(outcome).filter(|_| !held.is_late)?);
-        if self.problem.get().is_some() { Some(self.setup.tally.give_up()) } else { stop }
+        resources.is_late = self.setup.counter.has_halted_now();
+        let stop = self.setup.counter.count(self.end(outcome).filter(|_| !resources.is_late)?);
+        if self.problem.get().is_some() { Some(self.setup.counter.abort()) } else { stop }
     }
 
     fn print(
@@ -370,16 +375,16 @@ impl Composed for ParallelJob {
         budget_bytes: u64,
         console: &ConsoleWriter,
     ) -> io::Result<()> {
-        let RunSetup { tally, keeps_order, joblog, received, .. } = &*self.setup;
-        let end = self.end(&finished.outcome).filter(|_| !self.held().is_late);
-        let is_behind_gap = *keeps_order && tally.has_gap(end.is_none());
+        let RunSetup { counter, keeps_order, joblog, received, .. } = &*self.setup;
+        let end = self.end(&finished.outcome).filter(|_| !self.resources().is_late);
+        let is_behind_gap = *keeps_order && counter.has_gap(end.is_none());
         let Some(end) = end else { return Ok(()) };
         let entry = JoblogRow {
             number: self.number,
             started_ms: unix_ms(finished.started),
             seconds: finished.wall_time.as_secs_f64(),
             sent_bytes: self.sent_bytes,
-            received_bytes: self.held().saved_bytes
+            received_bytes: self.resources().saved_bytes
                 + received.iter().map(|stream| finished.output.written_bytes(*stream)).sum::<u64>(),
             end,
             command: self.text.as_bytes(),
@@ -389,12 +394,9 @@ impl Composed for ParallelJob {
             // Log the job only after its output is printed, because `--resume` does not print it again.
             joblog.as_ref().map_or(Ok(()), |mut log| log.write_all(&entry.line()))?;
         }
-        if end.code == -1 || tally.halts_at(end) {
-            let reason = self
-                .problem
-                .get()
-                .cloned()
-                .unwrap_or_else(|| reason_with_hint(finished, budget_bytes));
+        if end.code == -1 || counter.halts_at(end) {
+            let error = self.problem.get().map(JobError::to_string);
+            let reason = error.unwrap_or_else(|| reason_with_hint(finished, budget_bytes));
             let (number, command) = (self.number, label(&self.text, 400));
             console.write_printable(&format!(
                 "tripod: #{number} failed ({}): {command}",
@@ -406,7 +408,7 @@ impl Composed for ParallelJob {
 }
 
 /// Adds the name of a file to an error. A shortage stays as it is, so that the runner recognises it and waits.
-fn about(path: &Path, error: io::Error) -> io::Error {
+fn with_path(path: &Path, error: io::Error) -> io::Error {
     if tripod_os::process::is_shortage(&error) {
         error
     } else {

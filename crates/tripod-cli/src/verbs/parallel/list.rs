@@ -73,7 +73,7 @@ pub(super) fn split_off(
     if given.has("arg-file") && !given.has("link") && lists.iter().any(|list| list.is_linked) {
         return Err(ParallelError::Refused {
             reason: "with -a, it is unclear what :::+ links to",
-            way: "write `:::: FILE` instead",
+            hint: "write `:::: FILE` instead",
         });
     }
     Ok(lists)
@@ -81,13 +81,16 @@ pub(super) fn split_off(
 
 impl ListSyntax {
     /// `continues` is for `-L`.
-    pub(super) fn of(given: &GivenOptions, continues: bool) -> Result<Self, ParallelError> {
+    pub(super) fn from_options(
+        given: &GivenOptions,
+        continues: bool,
+    ) -> Result<Self, ParallelError> {
         let usual = vec![if given.has("null") { 0 } else { b'\n' }];
         let delimiter = given.value("delimiter").map_or(usual, unescape);
         if delimiter.is_empty() {
             return Err(ParallelError::Refused {
                 reason: "-d needs a text",
-                way: "-0 is for NUL, and -d '\\n\\n' for paragraphs",
+                hint: "-0 is for NUL, and -d '\\n\\n' for paragraphs",
             });
         }
         let end = given.iter().filter(|(name, _)| matches!(*name, "E" | "eof")).last();
@@ -153,8 +156,7 @@ impl ListReader {
                 Some(reader) => reader.read_until(last, &mut line),
                 None => io::stdin().lock().read_until(last, &mut line),
             };
-            let read = read.map_err(|e| io::Error::other(format!("cannot read arguments: {e}")))?;
-            self.is_over = read == 0;
+            self.is_over = read.map_err(ParallelError::ReadArguments)? == 0;
             if line.ends_with(delimiter) {
                 line.truncate(line.len() - delimiter.len());
                 break;

@@ -9,8 +9,8 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use super::edit::{PartialCommand, Value};
 use super::error::ParallelError;
+use super::transform::{PartialCommand, Value};
 
 #[derive(Debug)]
 pub(super) struct Perl {
@@ -46,12 +46,12 @@ impl Perl {
         let mut request = vec![code, text];
         request.extend(numbers.iter().map(String::as_bytes));
         // Sending the whole row for each of its values is slow, so do it only for code that may read `@arg`.
-        let is_curious =
+        let may_read_args =
             memchr::memmem::find(code, b"arg").is_some() || code.starts_with(b"$_ = eval");
-        request.extend(command.values.iter().map(Vec::as_slice).filter(|_| is_curious));
+        request.extend(command.values.iter().map(Vec::as_slice).filter(|_| may_read_args));
         let failed = |reason: &str| {
-            let code = String::from_utf8_lossy(code);
-            io::Error::other(format!("the Perl code `{}` fails: {}", code.trim(), reason.trim()))
+            let code = String::from_utf8_lossy(code).into_owned();
+            io::Error::from(ParallelError::Perl { code, reason: reason.to_owned() })
         };
         let [error, skipped, unquoted, value] =
             self.exchange(&request).map_err(|_| failed("perl has ended"))?;

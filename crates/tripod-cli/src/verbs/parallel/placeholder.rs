@@ -2,10 +2,10 @@
 
 use memchr::memmem;
 
-use super::edit::{Edit, Replacement, Substitution};
 use super::error::ParallelError;
 use super::notation::{is_space, regex};
 use super::rows::Names;
+use super::transform::{Replacement, Substitution, Transform};
 use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::front_end::replace_all;
 
@@ -19,12 +19,12 @@ pub(super) enum Piece {
 pub(super) struct Placeholder {
     /// The position of the value: from 1, or from -1 at the end. 0 stands for all values.
     pub(super) position: i64,
-    pub(super) edit: Edit,
+    pub(super) transform: Transform,
 }
 
-/// All placeholders of a run.
+/// Parses texts with the placeholders that the options define.
 #[derive(Debug)]
-pub(super) struct Vocabulary {
+pub(super) struct PlaceholderParser {
     /// The texts before and after Perl code.
     parens: (Vec<u8>, Vec<u8>),
     /// In the order in which they are looked for.
@@ -32,7 +32,7 @@ pub(super) struct Vocabulary {
     names: Names,
 }
 
-/// The spelling of a placeholder. From its first `(` to its last `)`, that is a regular expression.
+/// The spelling of a placeholder. The part from the first `(` to the last `)` is a regular expression.
 #[derive(Debug)]
 struct Spelling {
     text: Vec<u8>,
@@ -41,49 +41,49 @@ struct Spelling {
 
 #[derive(Debug)]
 enum Meaning {
-    Fixed(Edit),
+    Fixed(Transform),
     /// Depends on the groups of the tag.
-    Made(fn(&[&[u8]]) -> Result<Edit, ParallelError>),
+    Made(fn(&[&[u8]]) -> Result<Transform, ParallelError>),
     /// Code in which `$$1` is the first group.
     Perl(Vec<u8>),
 }
 
 /// The usual placeholders, and the options that rename them.
-const USUAL: [(&str, &str, Edit); 7] = [
-    ("{}", "I", Edit::Path(0)),
-    ("{.}", "extensionreplace", Edit::Path(1)),
-    ("{/}", "basenamereplace", Edit::Base(0)),
-    ("{/.}", "basenameextensionreplace", Edit::Base(1)),
-    ("{//}", "dirnamereplace", Edit::Directory),
-    ("{#}", "seqreplace", Edit::Number { is_padded: false }),
-    ("{%}", "slotreplace", Edit::Slot { is_padded: false }),
+const STANDARD: [(&str, &str, Transform); 7] = [
+    ("{}", "I", Transform::Path(0)),
+    ("{.}", "extensionreplace", Transform::Path(1)),
+    ("{/}", "basenamereplace", Transform::Base(0)),
+    ("{/.}", "basenameextensionreplace", Transform::Base(1)),
+    ("{//}", "dirnamereplace", Transform::Directory),
+    ("{#}", "seqreplace", Transform::Number { is_padded: false }),
+    ("{%}", "slotreplace", Transform::Slot { is_padded: false }),
 ];
 
 const PLUS: [(&str, Meaning); 30] = {
     use Meaning::{Fixed, Made};
     use Replacement::{Lower, To, Upper};
     [
-        ("{..}", Fixed(Edit::Path(2))),
-        ("{...}", Fixed(Edit::Path(3))),
-        ("{/..}", Fixed(Edit::Base(2))),
-        ("{/...}", Fixed(Edit::Base(3))),
-        ("{+/}", Fixed(Edit::BeforeBase)),
-        ("{+.}", Fixed(Edit::Extensions(1))),
-        ("{+..}", Fixed(Edit::Extensions(2))),
-        ("{+...}", Fixed(Edit::Extensions(3))),
-        ("{##}", Fixed(Edit::Total)),
-        ("{0#}", Fixed(Edit::Number { is_padded: true })),
-        ("{0%}", Fixed(Edit::Slot { is_padded: true })),
-        ("{choose_k}", Fixed(Edit::Ascending)),
-        ("{uniq}", Fixed(Edit::Distinct)),
-        ("{slot}", Fixed(Edit::Code("${PARALLEL_JOBSLOT}"))),
-        ("{host}", Fixed(Edit::Code("${PARALLEL_SSHHOST}"))),
-        ("{sshlogin}", Fixed(Edit::Code("${PARALLEL_SSHLOGIN}"))),
-        ("{:-([^}]+)}", Made(|of| Ok(Edit::Fallback(of[0].to_vec())))),
-        (r"{:(\d+)(?::(\d+)|)}", Made(|of| Ok(Edit::Slice(index(of[0]), index(of[1]))))),
+        ("{..}", Fixed(Transform::Path(2))),
+        ("{...}", Fixed(Transform::Path(3))),
+        ("{/..}", Fixed(Transform::Base(2))),
+        ("{/...}", Fixed(Transform::Base(3))),
+        ("{+/}", Fixed(Transform::BeforeBase)),
+        ("{+.}", Fixed(Transform::Extensions(1))),
+        ("{+..}", Fixed(Transform::Extensions(2))),
+        ("{+...}", Fixed(Transform::Extensions(3))),
+        ("{##}", Fixed(Transform::Total)),
+        ("{0#}", Fixed(Transform::Number { is_padded: true })),
+        ("{0%}", Fixed(Transform::Slot { is_padded: true })),
+        ("{choose_k}", Fixed(Transform::Ascending)),
+        ("{uniq}", Fixed(Transform::Distinct)),
+        ("{slot}", Fixed(Transform::Code("${PARALLEL_JOBSLOT}"))),
+        ("{host}", Fixed(Transform::Code("${PARALLEL_SSHHOST}"))),
+        ("{sshlogin}", Fixed(Transform::Code("${PARALLEL_SSHLOGIN}"))),
+        ("{:-([^}]+)}", Made(|of| Ok(Transform::Fallback(of[0].to_vec())))),
+        (r"{:(\d+)(?::(\d+)|)}", Made(|of| Ok(Transform::Slice(index(of[0]), index(of[1]))))),
         ("{#([^#}][^}]*)}", Made(|of| substitute("^(?U:", of[0], ")", To(vec![]), 1))),
         ("{##([^#}][^}]*)}", Made(|of| substitute("^", of[0], "", To(vec![]), 1))),
-        ("{%([^}]+)}", Made(|of| substitute(KEEPING, of[0], ")$", To(vec![]), 1))),
+        ("{%([^}]+)}", Made(|of| substitute(SHORTEST_SUFFIX, of[0], ")$", To(vec![]), 1))),
         ("{%%([^}]+)}", Made(|of| substitute("", of[0], "$", To(vec![]), 1))),
         ("{/([^#%}/]+)/([^}]*)}", Made(|of| substitute("", of[0], "", To(of[1].into()), 1))),
         ("{//([^}]+?)/([^}]*)}", Made(|of| substitute("", of[0], "", To(of[1].into()), 0))),
@@ -97,7 +97,7 @@ const PLUS: [(&str, Meaning); 30] = {
 };
 
 /// The start of a pattern that matches as little and as late as it can.
-const KEEPING: &str = "(.*)(?U:";
+const SHORTEST_SUFFIX: &str = "(.*)(?U:";
 
 fn substitute(
     before: &str,
@@ -105,11 +105,11 @@ fn substitute(
     after: &str,
     change: Replacement,
     count_max: usize,
-) -> Result<Edit, ParallelError> {
+) -> Result<Transform, ParallelError> {
     let pattern = regex(&[before.as_bytes(), pattern, after.as_bytes()].concat())?;
-    Ok(Edit::Substitute(Substitution {
+    Ok(Transform::Substitute(Substitution {
         pattern,
-        keeps_group: before == KEEPING,
+        keeps_group: before == SHORTEST_SUFFIX,
         change,
         count_max,
     }))
@@ -120,8 +120,8 @@ fn index(digits: &[u8]) -> usize {
     String::from_utf8_lossy(digits).parse().unwrap_or(usize::MAX)
 }
 
-impl Vocabulary {
-    pub(super) fn of(given: &GivenOptions, names: Names) -> Result<Self, ParallelError> {
+impl PlaceholderParser {
+    pub(super) fn from_options(given: &GivenOptions, names: Names) -> Result<Self, ParallelError> {
         let mut tags = Vec::new();
         let mut define = |text: &[u8], meaning| {
             tags.retain(|tag: &Spelling| tag.text != text);
@@ -131,9 +131,9 @@ impl Vocabulary {
             define(text.as_bytes(), meaning);
         }
         let deprecated = given.value("replace").filter(|text| !text.is_empty());
-        for (text, option, edit) in USUAL {
+        for (text, option, transform) in STANDARD {
             let renamed = given.value(option).or(deprecated.filter(|_| option == "I"));
-            define(renamed.unwrap_or(text.as_bytes()), Meaning::Fixed(edit));
+            define(renamed.unwrap_or(text.as_bytes()), Meaning::Fixed(transform));
         }
         for definition in given.all("rpl") {
             let mut parts = definition.splitn(2, is_space);
@@ -204,8 +204,9 @@ impl Vocabulary {
         for (position, name) in &self.names {
             let spellings = ["}", "/}", "//}", ".}", "/.}"].map(|end| (&b"{"[..], end));
             for (start, end) in spellings.into_iter().chain([(&self.parens.0[..], "")]) {
-                let spelt = |name: &[u8]| [start, name, end.as_bytes()].concat();
-                text = replace_all(&text, &spelt(name), &spelt(position.to_string().as_bytes()));
+                let matching = |name: &[u8]| [start, name, end.as_bytes()].concat();
+                text =
+                    replace_all(&text, &matching(name), &matching(position.to_string().as_bytes()));
             }
         }
         text
@@ -219,11 +220,12 @@ fn perl(position: i64, code: &[u8]) -> Result<Placeholder, ParallelError> {
     if ["Global::", "opt::"].iter().any(|name| memmem::find(code, name.as_bytes()).is_some()) {
         return Err(ParallelError::Refused {
             reason: "Perl code cannot read the internals of GNU parallel here",
-            way: "it has $_, @arg, seq(), slot() and total_jobs()",
+            hint: "it has $_, @arg, seq(), slot() and total_jobs()",
         });
     }
-    let edit = if code.iter().all(is_space) { Edit::Path(0) } else { Edit::Perl(code.to_vec()) };
-    Ok(Placeholder { position, edit })
+    let transform =
+        if code.iter().all(is_space) { Transform::Path(0) } else { Transform::Perl(code.to_vec()) };
+    Ok(Placeholder { position, transform })
 }
 
 /// The number that `text` begins with, and its length.
@@ -263,7 +265,7 @@ impl Spelling {
 
     /// The placeholder that `text` begins with, and its length. A tag in braces can have a position: `{2.}`.
     fn at_start(&self, text: &[u8]) -> Result<Option<(Placeholder, usize)>, ParallelError> {
-        if let Some(found) = self.spelt(&self.text, text, 0)? {
+        if let Some(found) = self.matching(&self.text, text, 0)? {
             return Ok(Some(found));
         }
         let (Some(tag), Some(inner)) = (self.text.strip_prefix(b"{"), text.strip_prefix(b"{"))
@@ -272,11 +274,11 @@ impl Spelling {
         };
         let Some((position, len)) = leading_number(inner) else { return Ok(None) };
         let skipped = 1 + len + inner[len..].iter().take_while(|byte| is_space(byte)).count();
-        let found = self.spelt(tag, &text[skipped..], position)?;
+        let found = self.matching(tag, &text[skipped..], position)?;
         Ok(found.map(|(placeholder, len)| (placeholder, skipped + len)))
     }
 
-    fn spelt(
+    fn matching(
         &self,
         tag: &[u8],
         text: &[u8],
@@ -299,21 +301,26 @@ impl Spelling {
     }
 
     fn made(&self, position: i64, groups: &[&[u8]]) -> Result<Placeholder, ParallelError> {
-        let edit = match &self.meaning {
-            Meaning::Fixed(edit) => edit.clone(),
+        let transform = match &self.meaning {
+            Meaning::Fixed(transform) => transform.clone(),
             Meaning::Made(make) => make(groups)?,
             Meaning::Perl(code) => return perl(position, &with_groups(code, groups)),
         };
         // These have one value for a command, however many arguments it has.
-        let is_single =
-            matches!(edit, Edit::Number { .. } | Edit::Slot { .. } | Edit::Total | Edit::Code(_));
+        let is_single = matches!(
+            transform,
+            Transform::Number { .. }
+                | Transform::Slot { .. }
+                | Transform::Total
+                | Transform::Code(_)
+        );
         let position = match (is_single, position) {
             (false, _) => position,
             (true, 0) => 1,
-            // GNU parallel writes both positions in a row.
+            // GNU parallel appends the implicit position 1 to the given one, so `{2#}` has position 21.
             (true, _) => position.saturating_mul(10).saturating_add(position.signum()),
         };
-        Ok(Placeholder { position, edit })
+        Ok(Placeholder { position, transform })
     }
 }
 

@@ -8,7 +8,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use super::error::ParallelError;
-use super::table::TABLE;
+use super::options::TABLE;
 use crate::verbs::front_end::getopt::GivenOptions;
 
 /// Returns all options, and the words after them. A profile may have the first words of the command.

@@ -58,7 +58,7 @@ fn combine(
     let padded = lists.iter_mut().map(|(list, _)| list.pad_if_empty().map(usize::from));
     let error = match padded.sum::<io::Result<usize>>() {
         Ok(empty) if empty == lists.len() => return Box::new(iter::empty()),
-        Ok(1..) if links_all => io::Error::other(ParallelError::EmptyLinked),
+        Ok(1..) if links_all => ParallelError::EmptyLinked.into(),
         Ok(_) => {
             let mut rows = Combinations::new(lists, links_all);
             return Box::new(iter::from_fn(move || rows.next().transpose()).fuse());

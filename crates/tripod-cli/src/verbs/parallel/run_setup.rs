@@ -12,11 +12,11 @@ use tripod_os::exec;
 use tripod_os::signal::Signal;
 use tripod_runner::command::Stream;
 
+use super::counter::JobCounter;
 use super::error::ParallelError;
-use super::records::{PastJoblog, ResultsTable};
+use super::result_tables::{PastJoblog, ResultsTable};
 use super::rows::Names;
 use super::shell::CallerShell;
-use super::tally::Tally;
 use crate::verbs::front_end::getopt::GivenOptions;
 
 /// When output is printed.
@@ -45,7 +45,7 @@ pub(super) struct RunSetup {
     pub(super) shell: CallerShell,
     pub(super) variables: Vec<(OsString, OsString)>,
     pub(super) slot_variable: Option<OsString>,
-    /// Code that `env_parallel` wants before each command.
+    /// The code of `env_parallel`, which runs before each command.
     pub(super) prelude: Vec<u8>,
     /// How much nicer the commands are than this process.
     pub(super) niceness: u8,
@@ -66,7 +66,7 @@ pub(super) struct RunSetup {
     pub(super) names: Names,
     pub(super) joblog: Option<File>,
     pub(super) table: Option<Mutex<ResultsTable>>,
-    pub(super) tally: Arc<Tally>,
+    pub(super) counter: Arc<JobCounter>,
 }
 
 const SIGNALS: [(&str, Signal); 8] = [
@@ -131,11 +131,11 @@ impl RunSetup {
             names,
             joblog: written("joblog").map(|name| past.open_log(name)).transpose()?,
             table: table.transpose()?.map(Mutex::new),
-            tally: Arc::new(Tally::new(halt)),
+            counter: Arc::new(JobCounter::new(halt)),
         })
     }
 
-    /// What the header calls the value at `position`.
+    /// The name in the header for the value at `position`.
     pub(super) fn name_of(&self, position: usize) -> Option<&[u8]> {
         self.names.iter().rfind(|(of, _)| *of == position).map(|(_, name)| &name[..])
     }
@@ -170,7 +170,7 @@ fn printing(given: &GivenOptions, waits_for_others: bool) -> Result<Printing, Pa
         _ if is_table && (is_direct || by_line || to_files) => {
             return Err(ParallelError::Refused {
                 reason: "a table of --results needs grouped output",
-                way: "leave out -u, --lb and --files",
+                hint: "leave out -u, --lb and --files",
             });
         }
         Some(_) if !is_table => {

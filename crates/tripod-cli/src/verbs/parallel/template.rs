@@ -6,10 +6,10 @@
 use std::io;
 use std::ops::Range;
 
-use super::edit::{Edit, Editor, PartialCommand, Value};
 use super::notation::is_space;
 use super::placeholder::{Piece, Placeholder};
 use super::shell::Quoting;
+use super::transform::{Evaluator, PartialCommand, Transform, Value};
 use crate::batch::template::index_of_position;
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(super) struct LengthMeter {
     further_bytes: usize,
 }
 
-pub(super) const WHOLE: Placeholder = Placeholder { position: 0, edit: Edit::Path(0) };
+pub(super) const WHOLE: Placeholder = Placeholder { position: 0, transform: Transform::Path(0) };
 
 impl TextTemplate {
     /// With `repeats_text`, each value gets the text between the blanks around its placeholder.
@@ -58,7 +58,7 @@ impl TextTemplate {
 
     pub(super) fn fill(
         &self,
-        editor: &mut Editor,
+        evaluator: &mut Evaluator,
         command: &mut PartialCommand,
     ) -> io::Result<Vec<u8>> {
         // `None` for a word of which nothing is left, not even an empty text.
@@ -71,7 +71,7 @@ impl TextTemplate {
                 for index in 0..if is_repeated { count } else { 1 } {
                     words.extend((index > 0).then_some(None));
                     for piece in part {
-                        let text = self.text_of(piece, editor, command, index)?;
+                        let text = self.text_of(piece, evaluator, command, index)?;
                         if let Some((text, word)) = text.zip(words.last_mut()) {
                             word.get_or_insert_default().extend(text);
                         }
@@ -91,7 +91,7 @@ impl TextTemplate {
     fn text_of(
         &self,
         piece: &Piece,
-        editor: &mut Editor,
+        evaluator: &mut Evaluator,
         command: &mut PartialCommand,
         index: usize,
     ) -> io::Result<Option<Vec<u8>>> {
@@ -109,7 +109,7 @@ impl TextTemplate {
             position => index_of_position(position, count),
         };
         let Some(index) = index else { return Ok(Some(Vec::new())) };
-        Ok(self.quotes.apply(editor.apply(&placeholder.edit, command, index)?))
+        Ok(self.quotes.apply(evaluator.apply(&placeholder.transform, command, index)?))
     }
 }
 
@@ -158,18 +158,18 @@ impl LengthMeter {
     pub(super) fn bytes_of(
         &self,
         row: Range<usize>,
-        editor: &mut Editor,
+        evaluator: &mut Evaluator,
         command: &mut PartialCommand,
     ) -> io::Result<usize> {
         let mut bytes = 0;
-        for Placeholder { position, edit } in &self.placeholders {
+        for Placeholder { position, transform } in &self.placeholders {
             let indexes = match index_of_position(*position, row.len()) {
                 _ if *position == 0 => row.clone(),
                 Some(index) => row.start + index..row.start + index + 1,
                 None => continue,
             };
             for index in indexes {
-                let text = self.quotes.apply(editor.apply(edit, command, index)?);
+                let text = self.quotes.apply(evaluator.apply(transform, command, index)?);
                 bytes += text.map_or(0, |text| text.len());
             }
         }

@@ -1,9 +1,10 @@
 //! Makes the command lines of `tripod xargs` from its first words and the items.
 
 use std::ffi::OsString;
-use std::io::{self, BufRead, Seek};
+use std::io::{BufRead, Seek};
 use std::os::unix::ffi::OsStrExt;
 
+use super::ItemError;
 use super::items::{Item, Items};
 use super::options::{ItemGrouping, LengthLimits, XargsOptions};
 use crate::verbs::front_end::replace_all;
@@ -25,7 +26,7 @@ pub(super) struct CommandLines<R> {
     /// Whether the command is to run once even without items.
     owes_run: bool,
     /// The item that did not fit into the last command line, or the error that ended it.
-    held: Option<io::Result<Item>>,
+    held: Option<Result<Item, ItemError>>,
 }
 
 impl<R: BufRead + Seek> CommandLines<R> {
@@ -35,11 +36,11 @@ impl<R: BufRead + Seek> CommandLines<R> {
         words: &[OsString],
         items: Items<R>,
         options: &XargsOptions,
-    ) -> io::Result<Self> {
+    ) -> Result<Self, ItemError> {
         let first_words: Vec<_> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
         let is_replacing = matches!(options.grouping, ItemGrouping::Replacing(_));
         if !is_replacing && bytes_of(&first_words) > options.length.bytes_max {
-            return Err(too_long("the command is"));
+            return Err(ItemError::TooLong("the command is"));
         }
         Ok(Self {
             first_words,
@@ -54,7 +55,7 @@ impl<R: BufRead + Seek> CommandLines<R> {
 
     /// # Errors
     /// If the input is unreadable or invalid, or a command line would be too long.
-    pub(super) fn next(&mut self) -> io::Result<Option<CommandLine>> {
+    pub(super) fn next(&mut self) -> Result<Option<CommandLine>, ItemError> {
         if let ItemGrouping::Replacing(text) = &self.grouping {
             let item = self.items.next(self.length.bytes_max.saturating_sub(1))?;
             return item.map(|item| self.replaced(text, item.text)).transpose();
@@ -66,7 +67,7 @@ impl<R: BufRead + Seek> CommandLines<R> {
         Ok(Some(CommandLine { words: [&self.first_words[..], &items].concat(), items }))
     }
 
-    fn next_items(&mut self) -> io::Result<Vec<Vec<u8>>> {
+    fn next_items(&mut self) -> Result<Vec<Vec<u8>>, ItemError> {
         let first_bytes = bytes_of(&self.first_words);
         let item_bytes_max = self.length.bytes_max.saturating_sub(first_bytes + 1);
         let (mut items, mut bytes, mut lines) = (Vec::new(), first_bytes, 0);
@@ -86,7 +87,7 @@ impl<R: BufRead + Seek> CommandLines<R> {
             bytes += item.text.len() + 1;
             if !self.fits(bytes, self.first_words.len() + items.len() + 1) {
                 if items.is_empty() || (self.is_strict && self.grouping != ItemGrouping::Fitting) {
-                    return Err(too_long("the items of a command are"));
+                    return Err(ItemError::TooLong("the items of a command are"));
                 }
                 self.held = Some(Ok(item));
                 break;
@@ -98,9 +99,9 @@ impl<R: BufRead + Seek> CommandLines<R> {
     }
 
     /// The command line with `item` in the place of `text`, except in the name of the program.
-    fn replaced(&self, text: &[u8], item: Vec<u8>) -> io::Result<CommandLine> {
+    fn replaced(&self, text: &[u8], item: Vec<u8>) -> Result<CommandLine, ItemError> {
         if text.is_empty() && self.first_words.len() > 1 {
-            return Err(io::Error::other("-I needs a text to replace"));
+            return Err(ItemError::EmptyPlaceholder);
         }
         let mut words = self.first_words.clone();
         for word in &mut words[1..] {
@@ -109,7 +110,7 @@ impl<R: BufRead + Seek> CommandLines<R> {
         if self.fits(bytes_of(&words), words.len()) {
             Ok(CommandLine { words: words.into_iter().map(up_to_nul).collect(), items: vec![item] })
         } else {
-            Err(too_long("the command with its item is"))
+            Err(ItemError::TooLong("the command with its item is"))
         }
     }
 
@@ -123,12 +124,8 @@ fn bytes_of(words: &[Vec<u8>]) -> usize {
     words.iter().map(|word| word.len() + 1).sum()
 }
 
-/// What a program receives of `text`.
+/// Cuts `text` at its first NUL byte, as `exec` would.
 fn up_to_nul(mut text: Vec<u8>) -> Vec<u8> {
     text.truncate(memchr::memchr(0, &text).unwrap_or(text.len()));
     text
-}
-
-fn too_long(subject: &str) -> io::Error {
-    io::Error::other(format!("{subject} too long for a command line; -s sets the limit"))
 }

@@ -22,7 +22,7 @@ use super::options::XargsOptions;
 use crate::batch::Stop;
 use crate::batch::engine::FrontEnd;
 use crate::batch::output::report::reason_with_hint;
-use crate::batch::output::{Composed, ConsoleWriter, Finished};
+use crate::batch::output::{ComposedCommand, ConsoleWriter, Finished};
 use crate::verbs::front_end::open_terminal;
 
 const EXIT_FAILED: u8 = 123;
@@ -31,7 +31,7 @@ const EXIT_KILLED: u8 = 125;
 const EXIT_CANNOT_RUN: u8 = 126;
 const EXIT_NOT_FOUND: u8 = 127;
 
-/// What all commands of a run share.
+/// The options and the status that all commands of a run share.
 #[derive(Debug)]
 pub(super) struct XargsRun {
     pub(super) options: XargsOptions,
@@ -134,7 +134,7 @@ impl Starter for XargsCommand {
             let _ = io::stderr().write_all(&[self.text.as_bytes(), b"\n"].concat());
         }
         match self.start(&mut command) {
-            // A script without `#!` is for the shell, as execvp(3) has it.
+            // A script without `#!` is for the shell, as in execvp(3).
             Err(error) if exec::is_unknown_format(&error) => {
                 let mut shell = process::Command::new("/bin/sh");
                 shell.args(["-c", r#"exec "$0" "$@""#]).args(&self.words);
@@ -150,7 +150,7 @@ impl Starter for XargsCommand {
     }
 }
 
-impl Composed for XargsCommand {
+impl ComposedCommand for XargsCommand {
     fn text(&self) -> &OsStr {
         &self.text
     }

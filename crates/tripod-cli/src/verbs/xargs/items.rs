@@ -1,8 +1,10 @@
 //! Reads the items of `tripod xargs`: words with quotes and backslashes, or everything up to a delimiter.
 
-use std::io::{self, BufRead, Read, Seek, SeekFrom};
+use std::io::{BufRead, Read, Seek, SeekFrom};
 
 use tripod_text::console::say;
+
+use super::ItemError;
 
 /// How items are written.
 #[derive(Debug, Clone)]
@@ -41,7 +43,7 @@ impl<R: BufRead + Seek> Items<R> {
     ///
     /// # Errors
     /// If it is longer, a quote is not closed on its line, or the input cannot be read.
-    pub(super) fn next(&mut self, bytes_max: usize) -> io::Result<Option<Item>> {
+    pub(super) fn next(&mut self, bytes_max: usize) -> Result<Option<Item>, ItemError> {
         let item = match self.syntax {
             _ if self.is_over => None,
             ItemSyntax::Delimited(delimiter) => self.delimited(delimiter, bytes_max)?,
@@ -59,17 +61,21 @@ impl<R: BufRead + Seek> Items<R> {
         Ok(item)
     }
 
-    fn delimited(&mut self, delimiter: u8, bytes_max: usize) -> io::Result<Option<Item>> {
+    fn delimited(&mut self, delimiter: u8, bytes_max: usize) -> Result<Option<Item>, ItemError> {
         let mut text = Vec::new();
         self.input.by_ref().take(bytes_max as u64 + 1).read_until(delimiter, &mut text)?;
         let ends_line = text.pop_if(|last| *last == delimiter).is_some();
         if text.len() > bytes_max {
-            return Err(too_long());
+            return Err(ItemError::TooLong("an item is"));
         }
         Ok((ends_line || !text.is_empty()).then_some(Item { text, ends_line }))
     }
 
-    fn word(&mut self, splits_at_blanks: bool, bytes_max: usize) -> io::Result<Option<Item>> {
+    fn word(
+        &mut self,
+        splits_at_blanks: bool,
+        bytes_max: usize,
+    ) -> Result<Option<Item>, ItemError> {
         let mut next = self.byte()?;
         while next.is_some_and(|byte| byte.is_ascii_whitespace() || byte == 0x0b) {
             next = self.byte()?;
@@ -77,7 +83,7 @@ impl<R: BufRead + Seek> Items<R> {
         let (mut text, mut quote, mut is_after_blank) = (Vec::new(), None, false);
         while let Some(mut byte) = next {
             match (byte, quote) {
-                (b'\n', Some(quote)) => return Err(not_closed(quote)),
+                (b'\n', Some(quote)) => return Err(ItemError::UnclosedQuote(quote)),
                 (_, Some(open)) if byte == open => quote = None,
                 (b'\n', None) => {
                     self.is_in_line = false;
@@ -96,7 +102,7 @@ impl<R: BufRead + Seek> Items<R> {
                 _ => text.push(byte),
             }
             if text.len() > bytes_max {
-                return Err(too_long());
+                return Err(ItemError::TooLong("an item is"));
             }
             is_after_blank = matches!(byte, b' ' | b'\t');
             next = self.byte()?;
@@ -105,7 +111,7 @@ impl<R: BufRead + Seek> Items<R> {
         let item = Item { text, ends_line: false };
         match quote {
             _ if item.text.is_empty() => Ok(None),
-            Some(quote) => Err(not_closed(quote)),
+            Some(quote) => Err(ItemError::UnclosedQuote(quote)),
             // On a last line without an end, only the first word can be the end marker.
             None if self.is_in_line => Ok(Some(item)),
             None => Ok(self.unless_end(item)),
@@ -118,20 +124,9 @@ impl<R: BufRead + Seek> Items<R> {
         (!is_end).then_some(item)
     }
 
-    fn byte(&mut self) -> io::Result<Option<u8>> {
+    fn byte(&mut self) -> Result<Option<u8>, ItemError> {
         let byte = self.input.fill_buf()?.first().copied();
         self.input.consume(usize::from(byte.is_some()));
         Ok(byte)
     }
-}
-
-fn too_long() -> io::Error {
-    io::Error::other("an item is too long for a command line; -s sets the limit")
-}
-
-fn not_closed(quote: u8) -> io::Error {
-    let quote = char::from(quote);
-    io::Error::other(format!(
-        "unmatched {quote} in the input; with -0 or -d '\\n', quotes are plain text"
-    ))
 }

@@ -10,7 +10,7 @@ use tripod_text::units::JOBS_MAX;
 
 use super::XargsError;
 use super::items::ItemSyntax;
-use crate::verbs::front_end::getopt::OptionSpec::Taken;
+use crate::verbs::front_end::getopt::OptionSpec::Gnu;
 use crate::verbs::front_end::getopt::Takes::{Attached, Nothing, Value};
 use crate::verbs::front_end::getopt::{GivenOptions, OptionError, Table, flag};
 
@@ -18,33 +18,33 @@ pub(super) static TABLE: Table = Table {
     program: super::NAME,
     has_long_letters: false,
     options: &[
-        Taken("null 0", Nothing, "Items end with NUL; quotes and backslashes are plain text"),
-        Taken("delimiter d", Value("CHAR"), "Items end with CHAR, such as , or \\n"),
-        Taken("arg-file a", Value("FILE"), "Read items from FILE; commands keep standard input"),
-        Taken("E", Value("END"), "Stop reading at the item END"),
-        Taken("eof e", Attached("END"), ""),
-        Taken("I", Value("TEXT"), "Run a command for each line, which replaces TEXT in it"),
-        Taken("replace i", Attached("TEXT"), ""),
-        Taken("L", Value("N"), "Give a command the items of N lines"),
-        Taken("max-lines l", Attached("N"), ""),
-        Taken("max-args n", Value("N"), "Give a command up to N items"),
-        Taken("max-chars s", Value("N"), "Limit a command line to N bytes [default: 131072]"),
-        Taken("exit x", Nothing, "Fail if the N items of -n do not fit into a command line"),
-        Taken("max-procs P", Value("N"), "Run N commands at once; 0: as many as fit [default: 1]"),
-        Taken("process-slot-var", Value("NAME"), "Set NAME to the job slot of a command, from 0"),
-        Taken("no-run-if-empty r", Nothing, "Run nothing if there are no items"),
-        Taken("open-tty o", Nothing, "Give commands the terminal as their standard input"),
-        Taken("interactive p", Nothing, "Ask before each command"),
-        Taken("verbose t", Nothing, "Print each command on standard error"),
-        Taken("show-limits", Nothing, "Print the limits of a command line"),
-        Taken("help", Nothing, "Print help"),
-        Taken("version", Nothing, "Print the version"),
+        Gnu("null 0", Nothing, "Items end with NUL; quotes and backslashes are plain text"),
+        Gnu("delimiter d", Value("CHAR"), "Items end with CHAR, such as , or \\n"),
+        Gnu("arg-file a", Value("FILE"), "Read items from FILE; commands keep standard input"),
+        Gnu("E", Value("END"), "Stop reading at the item END"),
+        Gnu("eof e", Attached("END"), ""),
+        Gnu("I", Value("TEXT"), "Run a command for each line, which replaces TEXT in it"),
+        Gnu("replace i", Attached("TEXT"), ""),
+        Gnu("L", Value("N"), "Give a command the items of N lines"),
+        Gnu("max-lines l", Attached("N"), ""),
+        Gnu("max-args n", Value("N"), "Give a command up to N items"),
+        Gnu("max-chars s", Value("N"), "Limit a command line to N bytes [default: 131072]"),
+        Gnu("exit x", Nothing, "Fail if the N items of -n do not fit into a command line"),
+        Gnu("max-procs P", Value("N"), "Run N commands at once; 0: as many as fit [default: 1]"),
+        Gnu("process-slot-var", Value("NAME"), "Set NAME to the job slot of a command, from 0"),
+        Gnu("no-run-if-empty r", Nothing, "Run nothing if there are no items"),
+        Gnu("open-tty o", Nothing, "Give commands the terminal as their standard input"),
+        Gnu("interactive p", Nothing, "Ask before each command"),
+        Gnu("verbose t", Nothing, "Print each command on standard error"),
+        Gnu("show-limits", Nothing, "Print the limits of a command line"),
+        Gnu("help", Nothing, "Print help"),
+        Gnu("version", Nothing, "Print the version"),
     ],
 };
 
 /// The length of a command line unless `-s` says otherwise.
 const LINE_BYTES: usize = 128 << 10;
-/// What POSIX tells `xargs` to leave free, so that a command can change its environment.
+/// The space that POSIX tells `xargs` to leave free, so that a command can change its environment.
 const HEADROOM_BYTES: usize = 2048;
 
 /// Which items a command gets.
@@ -62,7 +62,7 @@ pub(super) enum ItemGrouping {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LengthLimits {
     pub(super) bytes_max: usize,
-    /// What the kernel accepts beside the environment. It also counts a pointer for each word.
+    /// The kernel's limit, less the environment. The kernel also counts a pointer for each word.
     pub(super) system_bytes_max: usize,
 }
 
@@ -84,7 +84,7 @@ pub(super) struct XargsOptions {
 }
 
 impl XargsOptions {
-    pub(super) fn of(given: &GivenOptions) -> Result<Self, Failure> {
+    pub(super) fn from_options(given: &GivenOptions) -> Result<Self, Failure> {
         let grouping = grouping(given)?;
         let slot_variable = given.value("process-slot-var").map(<[u8]>::to_vec);
         if slot_variable.as_ref().is_some_and(|name| name.is_empty() || name.contains(&b'=')) {

@@ -168,7 +168,7 @@ impl RunLogDir {
     }
 
     /// Records the process that will run commands, for [`Self::stop_leftovers`].
-    pub(super) fn sign(&mut self) -> io::Result<()> {
+    pub(super) fn write_pid(&mut self) -> io::Result<()> {
         self.lock.set_len(0)?;
         self.lock.rewind()?;
         writeln!(self.lock, "{}", std::process::id())

@@ -39,7 +39,7 @@ pub(crate) struct PreviousRun {
 pub(crate) struct JobHistory {
     /// The number of the command in the log. It equals the number in the input unless the input has changed.
     pub(crate) entry: u64,
-    /// Whether the resumed run had it, with the same command and variables.
+    /// Whether the resumed run had this job, with the same command and variables.
     pub(crate) is_resumed: bool,
     /// The number of attempts, except interrupted ones.
     pub(crate) attempts: u32,
@@ -91,14 +91,14 @@ impl PastEvents {
     /// # Errors
     /// If a file cannot be read or truncated, or has an invalid line.
     pub(super) fn of(folder: &Path, has_numbers: bool) -> io::Result<Self> {
-        let mut reading = Self { has_numbers, ..Self::default() };
+        let mut past = Self { has_numbers, ..Self::default() };
         for_each_line(&folder.join(JOBLOG), |_| Ok(()))?;
         for_each_line(&folder.join(EVENTS), |line| {
-            reading.add(serde_json::from_slice(line)?);
+            past.add(serde_json::from_slice(line)?);
             Ok(())
         })?;
-        reading.forget_lost(folder);
-        Ok(reading)
+        past.forget_lost(folder);
+        Ok(past)
     }
 
     /// Marks commands as not done if their output is missing, as after a power failure. The log must record this
@@ -295,13 +295,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let text = format!("{BEGAN}\n{}\n{tail}", lines.join("\n"));
         std::fs::write(folder.path().join(EVENTS), text).unwrap();
-        let reading = PastEvents::of(folder.path(), has_numbers).unwrap();
-        (folder, reading)
+        let past = PastEvents::of(folder.path(), has_numbers).unwrap();
+        (folder, past)
     }
 
     fn previous_run(lines: &[String], has_numbers: bool) -> PreviousRun {
-        let (folder, reading) = read(lines, "", has_numbers);
-        reading.into_previous_run(folder.path(), MemoryManager::builder().build().unwrap())
+        let (folder, past) = read(lines, "", has_numbers);
+        past.into_previous_run(folder.path(), MemoryManager::builder().build().unwrap())
     }
 
     /// The number in the log, and whether the command is done.
@@ -366,14 +366,14 @@ mod tests {
 
     #[test]
     fn a_torn_last_line_is_cut_off() {
-        let (folder, reading) = read(&[queued(1, "a")], r#"{"type":"ended","numb"#, false);
-        assert_eq!((reading.last_number(), reading.unfinished()), (1, 1));
+        let (folder, past) = read(&[queued(1, "a")], r#"{"type":"ended","numb"#, false);
+        assert_eq!((past.last_number(), past.unfinished()), (1, 1));
         let left = std::fs::read_to_string(folder.path().join(EVENTS)).unwrap();
         assert_eq!(left, format!("{BEGAN}\n{}\n", queued(1, "a")));
     }
 
     #[test]
-    fn a_line_of_somebody_else_is_refused_by_name() {
+    fn an_invalid_line_is_refused_with_the_name_of_the_file() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(EVENTS), "something\n").unwrap();
         let error = PastEvents::of(folder.path(), false).unwrap_err().to_string();

@@ -31,7 +31,7 @@ pub(super) struct LogWriter {
     lines: Mutex<PendingLines>,
     /// Notified after the first line, and at the end.
     woken: Condvar,
-    /// The moment at which the time of the log was `began_ms`.
+    /// The instant that corresponds to `began_ms` in the log's time.
     clock: Instant,
     began_ms: u64,
     stderr: ConsoleWriter,
@@ -39,7 +39,7 @@ pub(super) struct LogWriter {
     written: Notify,
 }
 
-/// What the thread writes next, in one batch.
+/// The next batch for the thread.
 #[derive(Debug, Default)]
 pub(super) struct PendingLines {
     events: Vec<u8>,
@@ -100,7 +100,7 @@ impl LogWriter {
         let (writer, environment) = (Arc::clone(&handle), Arc::clone(environment));
         std::thread::Builder::new().name("journal".to_owned()).spawn(move || {
             if let Err(error) = writer.write_until_closed(&mut files, &environment) {
-                writer.give_up(&error);
+                writer.close_after_error(&error);
             }
             writer.written.notify_one();
         })?;
@@ -143,7 +143,7 @@ impl LogWriter {
     }
 
     /// Stops writing. The log stays consistent, and the run continues without it.
-    pub(super) fn give_up(&self, error: &io::Error) {
+    pub(super) fn close_after_error(&self, error: &io::Error) {
         let mut lines = self.lock();
         lines.is_closed = true;
         if !std::mem::replace(&mut lines.has_failed, true) {
@@ -199,9 +199,9 @@ impl LogWriter {
 
     /// Waits for the first line, or until `due`, and then a little longer for more lines.
     fn gather(&self, due: Instant) -> MutexGuard<'_, PendingLines> {
-        let patience = due.saturating_duration_since(Instant::now());
+        let timeout = due.saturating_duration_since(Instant::now());
         let is_idle = |lines: &mut PendingLines| lines.events.is_empty() && !lines.is_closed;
-        let waited = self.woken.wait_timeout_while(self.lock(), patience, is_idle);
+        let waited = self.woken.wait_timeout_while(self.lock(), timeout, is_idle);
         let (lines, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let waited = self.woken.wait_timeout_while(lines, GATHER, |lines| !lines.is_closed);
         waited.unwrap_or_else(PoisonError::into_inner).0

@@ -1,4 +1,4 @@
-//! Logs as a run leaves them that did not end well.
+//! Reading the logs of runs that were killed, resumed or written by another version.
 
 use std::fs;
 
@@ -86,7 +86,7 @@ fn the_queue_is_counted_from_the_attempts() {
         &queued(2),
         &queued(3),
         &started(2, 1),
-        // It begins before the end of the other is noted, which has ended by then.
+        // Command 2 starts when command 1 has ended, but before that end is logged.
         &started(7, 2),
         &ended(8, 1, "failed", false),
         &started(9, 1),

@@ -18,7 +18,7 @@ pub(super) enum ExpandError {
     #[error("only ${{{0}}} and ${{{0}:-default}} are replaced here; write $${{ for the text ${{")]
     Operator(String),
     #[error("`{0}` leads to a variable that refers to itself")]
-    Circle(String),
+    Cycle(String),
     #[error("variables are nested more than {DEPTH_MAX} deep")]
     TooDeep,
 }

@@ -16,7 +16,7 @@ use super::syntax::{Field, TaskEntry};
 use super::value::{self, Pairs, switch, text, texts};
 use super::vars::Scope;
 use super::{hint, matrix};
-use crate::batch::tasks::freshness::{FileSet, Recipe, Tracking, without_dots};
+use crate::batch::tasks::freshness::{FileSet, TaskSpec, Tracking, without_dots};
 use crate::batch::tasks::readiness::Readiness;
 use crate::batch::tasks::work::{CommandOptions, NamedTask, Service, TaskRole};
 use crate::batch::template::Shell;
@@ -44,7 +44,7 @@ const FIELDS: &[&str] = &[
 /// The fields that mean something without a command.
 const GROUP_FIELDS: [&str; 4] = ["after", "always", "description", "matrix"];
 
-/// What all tasks of a run have in common.
+/// The defaults and limits for all tasks of a file.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FileContext<'a> {
     pub(super) preamble: &'a Preamble,
@@ -68,9 +68,9 @@ pub(super) struct FileTask {
     pub(super) needs: Vec<usize>,
     pub(super) options: CommandOptions,
     pub(super) description: String,
-    /// Whether it has no command, and so only stands for its dependencies.
+    /// Whether the task has no command, and so only stands for its dependencies.
     pub(super) is_group: bool,
-    /// Whether the command line names it, or a group that it is in.
+    /// Whether the command line names the task, or a group that contains it.
     pub(super) is_asked_for: bool,
     pub(super) is_service: bool,
     pub(super) is_always: bool,
@@ -249,9 +249,9 @@ impl FileTask {
     }
 
     /// `named` is the same task.
-    pub(super) fn into_recipe(self, named: &NamedTask, shell: &Shell) -> Recipe {
+    pub(super) fn into_spec(self, named: &NamedTask, shell: &Shell) -> TaskSpec {
         let is_own = |name: &OsString| named.variables.iter().any(|(own, _)| own == name);
-        Recipe {
+        TaskSpec {
             tracking: self.tracking(),
             name: self.name,
             shell: shell.name(),

@@ -1,4 +1,4 @@
-//! What a name means where it is referred to: in `vars`, in an `env`, and in the fields of a task.
+//! Resolves references to variables: in `vars`, in an `env`, and in the fields of a task.
 //!
 //! Nothing is replaced in a script: the shell gets the variables and expands them, so that a value never becomes code.
 
@@ -77,7 +77,7 @@ impl<'a> Resolver<'a> {
         if let Some(value) = self.done.get(&entry) {
             return Ok(value.clone());
         } else if self.open.contains(&entry) {
-            return Err(ExpandError::Circle(entry.1));
+            return Err(ExpandError::Cycle(entry.1));
         } else if self.open.len() == DEPTH_MAX {
             return Err(ExpandError::TooDeep);
         }

@@ -18,7 +18,7 @@ const READ_BYTES: usize = 64 << 10;
 
 /// By the [name](name_of) of the file.
 pub(super) type Digests = BTreeMap<String, Digest>;
-pub(super) type Snapshot = BTreeMap<PathBuf, Sighting>;
+pub(super) type Snapshot = BTreeMap<PathBuf, FileState>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Digest {
@@ -36,7 +36,7 @@ pub(super) struct Digest {
 
 /// A file as it was seen at one moment of this run.
 #[derive(Debug)]
-pub(super) struct Sighting {
+pub(super) struct FileState {
     pub(super) digest: Digest,
     /// `None` unless it is a regular file.
     inode: Option<Inode>,
@@ -52,7 +52,7 @@ struct Inode {
 }
 
 impl Digest {
-    /// What a task can see of the file.
+    /// The properties of the file that can affect a task.
     pub(super) fn identity(&self) -> (&str, Option<u32>, Option<&str>) {
         (&self.sha256, self.mode, self.link.as_deref())
     }
@@ -66,7 +66,7 @@ impl Digest {
     }
 }
 
-impl Sighting {
+impl FileState {
     /// Whether the file was written or replaced, even with the same contents.
     pub(super) fn was_written_since(&self, old: &Self) -> bool {
         let Some((new, old)) = self.inode.zip(old.inode) else { return false };
@@ -128,14 +128,14 @@ pub(super) fn of_parts(parts: &impl Serialize) -> String {
     of_bytes(&serde_json::to_vec(parts).expect("JSON can hold all of these"))
 }
 
-fn of_file(now: SystemTime, path: &Path, known: Option<&Digest>) -> io::Result<Sighting> {
+fn of_file(now: SystemTime, path: &Path, known: Option<&Digest>) -> io::Result<FileState> {
     let own = fs::symlink_metadata(path)?;
     let target = own.is_symlink().then(|| fs::read_link(path)).transpose()?;
     let metadata = if target.is_some() { fs::metadata(path).ok() } else { Some(own) };
     let Some(metadata) = metadata.filter(Metadata::is_file) else {
         // A link that leads to no file is known by its target. Reading a pipe may never end.
         let sha256 = of_bytes(target.unwrap_or_default().as_os_str().as_encoded_bytes());
-        return Ok(Sighting { digest: Digest { sha256, ..Digest::default() }, inode: None });
+        return Ok(FileState { digest: Digest { sha256, ..Digest::default() }, inode: None });
     };
     let stamp = stamp(now, &metadata);
     let sha256 = match known.filter(|known| stamp.is_some() && known.stamp == stamp) {
@@ -143,7 +143,10 @@ fn of_file(now: SystemTime, path: &Path, known: Option<&Digest>) -> io::Result<S
         None => of_contents(path)?,
     };
     let (mode, link) = (Some(metadata.mode() & 0o7777), target.as_deref().map(name_of));
-    Ok(Sighting { digest: Digest { sha256, mode, link, stamp }, inode: Some(Inode::of(&metadata)) })
+    Ok(FileState {
+        digest: Digest { sha256, mode, link, stamp },
+        inode: Some(Inode::of(&metadata)),
+    })
 }
 
 fn of_contents(path: &Path) -> io::Result<String> {

@@ -21,7 +21,7 @@ pub(crate) struct FileSet(Vec<Pattern>);
 #[derive(Debug)]
 struct Pattern {
     text: String,
-    /// Whether it begins with `!`.
+    /// Whether the pattern begins with `!`.
     excludes: bool,
     /// The components of a path for each alternative in its braces.
     paths: Vec<Vec<PatternPart>>,
@@ -35,7 +35,7 @@ enum PatternPart {
     Deep,
 }
 
-/// What a [`FileSet`] matches.
+/// The paths that a [`FileSet`] matches.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     /// Directories are among them only if they are empty.

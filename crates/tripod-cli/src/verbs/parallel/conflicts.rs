@@ -3,7 +3,7 @@
 use super::error::ParallelError;
 use crate::verbs::front_end::getopt::GivenOptions;
 
-/// Options, those that they cannot be combined with, and the way out.
+/// Options, those that they cannot be combined with, and a hint.
 const CONFLICTS: [(&[&str], &[&str], &str); 11] = [
     (&["group"], &["ungroup", "line-buffer"], "choose one"),
     (&["ungroup"], &["line-buffer"], "choose one"),
@@ -27,15 +27,15 @@ const CONFLICTS: [(&[&str], &[&str], &str); 11] = [
 ];
 
 pub(super) fn check(given: &GivenOptions) -> Result<(), ParallelError> {
-    for (some, others, way) in CONFLICTS {
+    for (some, others, hint) in CONFLICTS {
         let [one, other] = [some, others].map(|names| names.iter().find(|name| given.has(name)));
         if let Some((one, other)) = one.zip(other) {
-            return Err(ParallelError::Conflict { one, other, way });
+            return Err(ParallelError::Conflict { one, other, hint });
         }
     }
     let ends_with = |name, end: &[u8]| given.value(name).is_some_and(|value| value.ends_with(end));
     let pipes = given.has("pipe") || given.has("pipe-part");
-    let (reason, way) = if ends_with("timeout", b"%") {
+    let (reason, hint) = if ends_with("timeout", b"%") {
         return Err(ParallelError::Needs("--timeout", "a time here, such as 90 or 5m"));
     } else if given.has("resume") && ends_with("results", b".json") {
         ("--resume cannot add to a .json table", "use --results DIR")
@@ -52,5 +52,5 @@ pub(super) fn check(given: &GivenOptions) -> Result<(), ParallelError> {
     } else {
         return Ok(());
     };
-    Err(ParallelError::Refused { reason, way })
+    Err(ParallelError::Refused { reason, hint })
 }

@@ -9,42 +9,42 @@ use super::error::ParallelError;
 use super::notation::{jobs, size};
 use crate::verbs::front_end::getopt::GivenOptions;
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
-pub(super) struct Pacing {
+pub(super) struct LoadThrottle {
     busy_max: Option<f64>,
     free_bytes_min: Option<f64>,
     /// With `--noswap`, the pages swapped in and out at the last check.
     swapped: Option<[u64; 2]>,
-    has_told: bool,
+    has_warned: bool,
 }
 
-impl Pacing {
+impl LoadThrottle {
     /// `None` if nothing holds commands back.
-    pub(super) fn of(given: &GivenOptions) -> Result<Option<Self>, ParallelError> {
+    pub(super) fn from_options(given: &GivenOptions) -> Result<Option<Self>, ParallelError> {
         let busy_max =
             |text: &str| jobs(text, capacity::processors().get()).map(|n| n as f64).or(size(text));
         let [free, suspend] =
             ["memfree", "memsuspend"].map(|name| given.read(name, "a size such as 1G", size));
-        let pacing = Self {
+        let throttle = Self {
             busy_max: given.read("load", "a number, or a share such as 80%", busy_max)?,
             free_bytes_min: free?.or(suspend?),
             swapped: given.has("noswap").then(load::swapped_pages),
-            has_told: false,
+            has_warned: false,
         };
         let is_wanted =
-            pacing.busy_max.or(pacing.free_bytes_min).is_some() || pacing.swapped.is_some();
-        Ok(is_wanted.then_some(pacing))
+            throttle.busy_max.or(throttle.free_bytes_min).is_some() || throttle.swapped.is_some();
+        Ok(is_wanted.then_some(throttle))
     }
 
     pub(super) fn wait(&mut self) {
-        for looks in 0.. {
+        for polls in 0.. {
             let Some(option) = self.obstacle() else { return };
-            if looks == 50 && !std::mem::replace(&mut self.has_told, true) {
+            if polls == 50 && !std::mem::replace(&mut self.has_warned, true) {
                 say(format_args!("the next command waits because of {option}"));
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 

@@ -8,12 +8,12 @@ use std::time::SystemTime;
 use super::digest::{self, Digests, Snapshot};
 use super::file_set::Found;
 use super::record::{self, Hashes, TaskRecord};
-use super::{Fingerprinted, Recipe, TrackedNode};
+use super::{Fingerprinted, TaskSpec, TrackedNode};
 use crate::batch::log::change::{Change, ChangeKind};
 use crate::batch::log::journal::variables;
 
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(super) struct TaskScan {
     pub(super) record: TaskRecord,
     /// The patterns of outputs that match nothing.
     pub(super) missing_outputs: Vec<String>,
@@ -25,27 +25,27 @@ pub(super) struct Survey {
     /// The names of the dependencies that have no fingerprint.
     unknown: BTreeSet<String>,
     /// A hash of the command, the variables and the fingerprints of the dependencies.
-    recipe_sha256: String,
+    spec_sha256: String,
 }
 
-impl Survey {
+impl TaskScan {
     /// Hashes the files of a task, except those whose stamps are in `old`. Without `old`, the outputs are left out.
     ///
     /// # Errors
     /// Why the task cannot be up to date.
     pub(super) fn take(
-        recipe: &Recipe,
+        spec: &TaskSpec,
         dependencies: &[&TrackedNode],
         old: Option<&TaskRecord>,
     ) -> Result<Self, Change> {
         let now = SystemTime::now();
         let none = TaskRecord::default();
-        let named = recipe.inputs.find(&recipe.directory)?;
+        let named = spec.inputs.find(&spec.directory)?;
         // A pattern without a match is most likely mistyped, and would hide every change.
         if let Some(pattern) = named.unmatched.first() {
             return Err(ChangeKind::InputMissing.of(pattern));
         }
-        let written = recipe.outputs.find(&recipe.directory)?;
+        let written = spec.outputs.find(&spec.directory)?;
         let known = old.unwrap_or(&none);
         let read = named.paths().filter(|path| !written.has_more_precisely(path, &named));
         let mut inputs = digest::of_files(now, read, |name, _| known.inputs.get(name))?;
@@ -55,13 +55,13 @@ impl Survey {
         let outputs = written.files().filter(|_| old.is_some());
         let outputs = digest::of_files(now, outputs, |name, _| known.outputs.get(name))?;
         let fingerprints = fingerprints(dependencies);
-        let command = [&*recipe.shell, &recipe.script].map(OsStr::as_encoded_bytes).join(&0);
+        let command = [&*spec.shell, &spec.script].map(OsStr::as_encoded_bytes).join(&0);
         let record = TaskRecord {
             v: record::VERSION,
-            task: recipe.name.clone(),
+            task: spec.name.clone(),
             command_sha256: digest::of_bytes(&command),
-            variables: hashes(&recipe.variables, Some(&known.variables)),
-            inherited: hashes(&recipe.inherited, Some(&known.inherited)),
+            variables: hashes(&spec.variables, Some(&known.variables)),
+            inherited: hashes(&spec.inherited, Some(&known.inherited)),
             after: Some(hashes(&fingerprints, known.after.as_ref())),
             migrated: (known.after.is_none() || known.migrated)
                 && dependencies.iter().all(|dependency| dependency.is_migrated()),
@@ -69,10 +69,10 @@ impl Survey {
             outputs: digest::by_name(&outputs),
         };
         let unknown = dependencies.iter().filter(|dependency| dependency.state.get().is_none());
-        let parts = [&recipe.variables, &recipe.inherited, &fingerprints];
+        let parts = [&spec.variables, &spec.inherited, &fingerprints];
         Ok(Self {
-            unknown: unknown.map(|dependency| dependency.recipe.name.clone()).collect(),
-            recipe_sha256: digest::of_parts(&(&record.command_sha256, parts)),
+            unknown: unknown.map(|dependency| dependency.spec.name.clone()).collect(),
+            spec_sha256: digest::of_parts(&(&record.command_sha256, parts)),
             named: named.paths().cloned().collect(),
             missing_outputs: written.unmatched,
             record,
@@ -156,7 +156,7 @@ impl Survey {
     pub(super) fn into_state(self) -> Option<Fingerprinted> {
         let inputs = self.record.inputs.iter().map(|(name, digest)| (name, digest.identity()));
         self.unknown.is_empty().then_some(Fingerprinted {
-            fingerprint: digest::of_parts(&(self.recipe_sha256, inputs.collect::<Vec<_>>())),
+            fingerprint: digest::of_parts(&(self.spec_sha256, inputs.collect::<Vec<_>>())),
             is_migrated: self.record.migrated,
             inputs: self.inputs,
             outputs: self.outputs,
@@ -171,7 +171,7 @@ fn outputs_of(
     written: &Found,
     known: &Digests,
 ) -> Result<Snapshot, Change> {
-    let found = dependency.recipe.outputs.find(&dependency.recipe.directory)?;
+    let found = dependency.spec.outputs.find(&dependency.spec.directory)?;
     let seen = |path: &Path| Some(&dependency.state.get()?.outputs.get(path)?.digest);
     let files = found.files().filter(|path| !written.has(path));
     Ok(digest::of_files(now, files, |name, path| seen(path).or_else(|| known.get(name)))?)
@@ -181,7 +181,7 @@ fn outputs_of(
 fn fingerprints(tasks: &[&TrackedNode]) -> Vec<(OsString, OsString)> {
     let pair = |task: &&TrackedNode| {
         let fingerprint = task.state.get().map_or("", |state| &state.fingerprint);
-        (OsString::from(&task.recipe.name), OsString::from(fingerprint))
+        (OsString::from(&task.spec.name), OsString::from(fingerprint))
     };
     let mut pairs: Vec<_> = tasks.iter().map(pair).collect();
     pairs.sort();

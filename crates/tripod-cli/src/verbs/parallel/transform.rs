@@ -1,4 +1,4 @@
-//! What a placeholder of `tripod parallel` makes of an argument.
+//! Evaluates the placeholders of `tripod parallel`: each transforms an argument, or yields a fact about the job.
 
 use std::io;
 
@@ -10,16 +10,16 @@ use super::rows::Row;
 use crate::batch::template::dirname;
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Edit {
+pub(super) enum Transform {
     /// The argument without this many extensions, if it has as many.
     Path(usize),
     /// The last component of the argument, without this many extensions.
     Base(usize),
     /// The last extensions of the argument, this many.
     Extensions(usize),
-    /// Its directory, as by `dirname`.
+    /// The directory, as by `dirname`.
     Directory,
-    /// What is before its last slash.
+    /// The text before the last slash.
     BeforeBase,
     /// This text if the argument is empty or `0`.
     Fallback(Vec<u8>),
@@ -59,7 +59,7 @@ pub(super) enum Replacement {
     Lower,
 }
 
-/// What GNU parallel has in place of a value that `-N0` withholds. It vanishes from a command unless an edit changes it.
+/// GNU parallel's sentinel for a value that `-N0` withholds. It vanishes from a command unless it is transformed.
 const WITHHELD: &[u8] = b"\0noarg";
 
 /// A command while it is composed.
@@ -78,7 +78,7 @@ pub(super) struct PartialCommand {
     evaluated: Vec<Vec<(Vec<u8>, Value)>>,
 }
 
-/// What replaces a placeholder.
+/// The result of a placeholder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Value {
     /// Text that has to be quoted for the shell.
@@ -88,13 +88,13 @@ pub(super) enum Value {
     Nothing,
 }
 
-/// Applies edits, with what they need to know about the run.
+/// Applies transforms in the context of a run.
 #[derive(Debug)]
-pub(super) struct Editor {
+pub(super) struct Evaluator {
     /// Whether blanks are removed on the left, and on the right.
     pub(super) trims: (bool, bool),
     pub(super) jobs: usize,
-    /// The number of all commands, if an edit needs it.
+    /// The number of all commands, if a placeholder needs it.
     pub(super) total: u64,
     pub(super) perl: Option<Perl>,
 }
@@ -106,7 +106,7 @@ impl PartialEq for Substitution {
     }
 }
 
-impl Edit {
+impl Transform {
     pub(super) fn needs_total(&self) -> bool {
         match self {
             Self::Perl(code) => memchr::memmem::find(code, b"total_jobs").is_some(),
@@ -114,8 +114,8 @@ impl Edit {
         }
     }
 
-    /// Whether its value depends on the moment at which the command starts.
-    pub(super) fn is_timely(&self) -> bool {
+    /// Whether the result depends on the moment at which the command starts.
+    pub(super) fn depends_on_start(&self) -> bool {
         matches!(self, Self::Slot { .. } | Self::Perl(_))
     }
 }
@@ -142,11 +142,11 @@ impl PartialCommand {
     }
 }
 
-impl Editor {
-    /// Applies `edit` to the value at `index`, which is empty if there is none.
+impl Evaluator {
+    /// Applies `transform` to the value at `index`, which is empty if there is none.
     pub(super) fn apply(
         &mut self,
-        edit: &Edit,
+        transform: &Transform,
         command: &mut PartialCommand,
         index: usize,
     ) -> io::Result<Value> {
@@ -156,37 +156,39 @@ impl Editor {
             let width = if is_padded { highest.to_string().len() } else { 0 };
             format!("{number:0width$}").into_bytes()
         };
-        let edited = match edit {
-            Edit::Path(count) => stem(text, *count).to_vec(),
-            Edit::Base(count) => stem(&base(text), *count).to_vec(),
-            Edit::Extensions(count) => extensions(text, *count).to_vec(),
-            Edit::Directory => dirname(text).to_vec(),
-            Edit::BeforeBase => text[..memchr::memrchr(b'/', text).unwrap_or(0)].to_vec(),
-            Edit::Fallback(other) => if matches!(text, b"" | b"0") { other } else { text }.to_vec(),
-            Edit::Slice(start, len) => text.iter().copied().skip(*start).take(*len).collect(),
-            Edit::Substitute(substitution) => substitution.apply(text),
-            Edit::Ascending | Edit::Distinct => {
+        let result = match transform {
+            Transform::Path(count) => stem(text, *count).to_vec(),
+            Transform::Base(count) => stem(&base(text), *count).to_vec(),
+            Transform::Extensions(count) => extensions(text, *count).to_vec(),
+            Transform::Directory => dirname(text).to_vec(),
+            Transform::BeforeBase => text[..memchr::memrchr(b'/', text).unwrap_or(0)].to_vec(),
+            Transform::Fallback(other) => {
+                if matches!(text, b"" | b"0") { other } else { text }.to_vec()
+            }
+            Transform::Slice(start, len) => text.iter().copied().skip(*start).take(*len).collect(),
+            Transform::Substitute(substitution) => substitution.apply(text),
+            Transform::Ascending | Transform::Distinct => {
                 let (values, text) = (&command.values, text.to_vec());
-                command.is_skipped |= match edit {
-                    Edit::Ascending => !values.is_sorted_by(|one, next| one < next),
+                command.is_skipped |= match transform {
+                    Transform::Ascending => !values.is_sorted_by(|one, next| one < next),
                     _ => (1..values.len()).any(|at| values[..at].contains(&values[at])),
                 };
                 text
             }
-            Edit::Number { is_padded } => padded(command.number, *is_padded, self.total),
-            Edit::Slot { is_padded } => {
+            Transform::Number { is_padded } => padded(command.number, *is_padded, self.total),
+            Transform::Slot { is_padded } => {
                 let jobs =
                     (self.jobs as u64).min(if self.total > 0 { self.total } else { u64::MAX });
                 padded(command.slot.into(), *is_padded, jobs)
             }
-            Edit::Total => self.total.to_string().into_bytes(),
-            Edit::Code(code) => return Ok(Value::Code(code.as_bytes().to_vec())),
-            Edit::Perl(code) => {
+            Transform::Total => self.total.to_string().into_bytes(),
+            Transform::Code(code) => return Ok(Value::Code(code.as_bytes().to_vec())),
+            Transform::Perl(code) => {
                 let text = text.to_vec();
                 return self.evaluate(code, &text, command, index);
             }
         };
-        Ok(if edited == WITHHELD { Value::Nothing } else { Value::Data(edited) })
+        Ok(if result == WITHHELD { Value::Nothing } else { Value::Data(result) })
     }
 
     /// Whether Perl finds `condition` true.

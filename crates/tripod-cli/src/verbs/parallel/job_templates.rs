@@ -4,16 +4,16 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 
-use super::edit::{Editor, PartialCommand};
 use super::error::ParallelError;
 use super::notation::unescape;
-use super::placeholder::{Piece, Placeholder, Vocabulary};
-use super::records::ResultsTable;
+use super::placeholder::{Piece, Placeholder, PlaceholderParser};
+use super::result_tables::ResultsTable;
 use super::run_setup::RunSetup;
 use super::shell::Quoting;
 use super::template::{
     LengthMeter, Quotes, TextTemplate, WHOLE, begins_with_placeholder, placeholders,
 };
+use super::transform::{Evaluator, PartialCommand};
 use crate::batch::output::results_dir::{self, ResultFiles};
 use crate::verbs::front_end::getopt::GivenOptions;
 
@@ -21,7 +21,7 @@ use crate::verbs::front_end::getopt::GivenOptions;
 const NAME_BYTES_MAX: usize = 255;
 
 #[derive(Debug)]
-pub(super) struct Templates {
+pub(super) struct JobTemplates {
     pub(super) command: TextTemplate,
     pub(super) tag: Option<TextTemplate>,
     pub(super) directory: Option<TextTemplate>,
@@ -32,20 +32,20 @@ pub(super) struct Templates {
     pub(super) copies: Vec<[TextTemplate; 2]>,
 }
 
-impl Templates {
-    /// Parses all texts, and also returns the meter for the command. A command that `is_fed` on its standard input
+impl JobTemplates {
+    /// Parses all texts, and also returns the meter for the command. A command that `reads_stdin` on its standard input
     /// gets no argument appended.
-    pub(super) fn of(
+    pub(super) fn from_options(
         words: &[OsString],
         given: &GivenOptions,
-        vocabulary: &Vocabulary,
+        parser: &PlaceholderParser,
         quoting: Quoting,
         repeats_text: bool,
-        is_fed: bool,
+        reads_stdin: bool,
     ) -> Result<(Self, LengthMeter), ParallelError> {
         let mut words =
-            vocabulary.scan_words(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())?;
-        if placeholders(words.iter().flatten()).next().is_none() && !is_fed {
+            parser.scan_words(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())?;
+        if placeholders(words.iter().flatten()).next().is_none() && !reads_stdin {
             words.push(vec![Piece::Placeholder(WHOLE)]);
         }
         let quotes = if given.has("quote") {
@@ -56,7 +56,7 @@ impl Templates {
             Quotes::Values(quoting)
         };
         let of_pieces = |pieces| TextTemplate::new(vec![pieces], repeats_text, Quotes::None);
-        let text = |text: &[u8]| vocabulary.scan(text).map(of_pieces);
+        let text = |text: &[u8]| parser.scan(text).map(of_pieces);
         let tag = given
             .value("tagstring")
             .filter(|tag| !matches!(*tag, b"" | b"0"))
@@ -99,11 +99,11 @@ impl Templates {
     pub(super) fn results(
         &self,
         setup: &RunSetup,
-        editor: &mut Editor,
+        evaluator: &mut Evaluator,
         command: &mut PartialCommand,
     ) -> io::Result<Option<ResultFiles>> {
         let Some(results) = &self.results else { return Ok(None) };
-        let mut path = results.fill(editor, command)?;
+        let mut path = results.fill(evaluator, command)?;
         if results.placeholders().next().is_none() {
             path.push(b'/');
             path.extend(command.rows().flat_map(|row| folders(row, setup)));

@@ -17,7 +17,7 @@ use crate::verbs::front_end::getopt::GivenOptions;
 
 /// The data of one command.
 #[derive(Debug, Clone)]
-pub(super) enum Feed {
+pub(super) enum StdinData {
     Block(Arc<Vec<u8>>),
     Part {
         header: Arc<Vec<u8>>,
@@ -25,14 +25,14 @@ pub(super) enum Feed {
         range: Range<u64>,
     },
     /// `--round-robin`: a first block, then those that no other command has taken.
-    Share {
+    RoundRobin {
         first: Arc<Vec<u8>>,
         rest: Arc<Mutex<BlockSplitter<Stdin>>>,
         is_read: Arc<AtomicBool>,
     },
 }
 
-pub(super) type Feeds = Box<dyn Iterator<Item = io::Result<Feed>> + Send>;
+pub(super) type StdinSource = Box<dyn Iterator<Item = io::Result<StdinData>> + Send>;
 
 /// The length of the blocks of standard input.
 pub(super) fn block_bytes(given: &GivenOptions) -> Result<usize, ParallelError> {
@@ -46,21 +46,27 @@ pub(super) fn of_stdin(
     given: &GivenOptions,
     grouping: RowGrouping,
     jobs: usize,
-) -> Result<Feeds, ParallelError> {
-    let records = RecordRules::of(given)?;
+) -> Result<StdinSource, ParallelError> {
+    let records = RecordRules::from_options(given)?;
     let skips_blank = given.has("no-run-if-empty");
     let mut blocks =
         BlockSplitter::new(io::stdin(), records, grouping, block_bytes(given)?, skips_blank);
     if !given.has("round-robin") {
         let next = move || blocks.next(true).transpose();
-        return Ok(Box::new(std::iter::from_fn(next).map(|block| Ok(Feed::Block(block?.into())))));
+        return Ok(Box::new(
+            std::iter::from_fn(next).map(|block| Ok(StdinData::Block(block?.into()))),
+        ));
     }
     // Each command gets a first block before any can take a second.
     let shares = move || {
         let firsts: Vec<_> = (0..jobs).map_while(|_| blocks.next(true).transpose()).collect();
         let rest = Arc::new(Mutex::new(blocks));
         firsts.into_iter().map(move |first| {
-            Ok(Feed::Share { first: first?.into(), rest: rest.clone(), is_read: Arc::default() })
+            Ok(StdinData::RoundRobin {
+                first: first?.into(),
+                rest: rest.clone(),
+                is_read: Arc::default(),
+            })
         })
     };
     Ok(Box::new(std::iter::once_with(shares).flatten()))
@@ -71,7 +77,7 @@ pub(super) fn of_files(
     names: &[&Path],
     given: &GivenOptions,
     jobs: usize,
-) -> Result<Feeds, ParallelError> {
+) -> Result<StdinSource, ParallelError> {
     let files = names.iter().map(|name| open(name)).collect::<Result<Vec<_>, _>>()?;
     let block =
         given.read("block", "a size such as 10M, or -1", size)?.filter(|block| *block != 0.0);
@@ -84,21 +90,22 @@ pub(super) fn of_files(
         }
         bytes => (bytes as u64).max(1),
     };
-    let records = RecordRules::of(given)?;
-    let mut feeds = Vec::new();
+    let records = RecordRules::from_options(given)?;
+    let mut stdin = Vec::new();
     for (name, file) in names.iter().zip(files) {
         let (header, parts) = records
             .parts(&file, block_bytes)
             .map_err(|error| ParallelError::NotSeekable { path: name.into(), error })?;
         let (header, file) = (Arc::new(header), Arc::new(file));
-        let part = |range| Ok(Feed::Part { header: header.clone(), file: file.clone(), range });
-        feeds.extend(parts.into_iter().map(part));
+        let part =
+            |range| Ok(StdinData::Part { header: header.clone(), file: file.clone(), range });
+        stdin.extend(parts.into_iter().map(part));
     }
-    Ok(Box::new(feeds.into_iter()))
+    Ok(Box::new(stdin.into_iter()))
 }
 
 /// `--tee`: all of `file` for each command, or of standard input, which is kept in a file in `folder`.
-pub(super) fn whole(file: Option<File>, folder: PathBuf) -> Feeds {
+pub(super) fn whole(file: Option<File>, folder: PathBuf) -> StdinSource {
     let first = move || {
         let mut file = match file {
             Some(file) => file,
@@ -109,20 +116,20 @@ pub(super) fn whole(file: Option<File>, folder: PathBuf) -> Feeds {
             }
         };
         let range = 0..file.seek(SeekFrom::End(0))?;
-        Ok(Feed::Part { header: Arc::default(), file: Arc::new(file), range })
+        Ok(StdinData::Part { header: Arc::default(), file: Arc::new(file), range })
     };
-    let again = |last: &io::Result<Feed>| last.as_ref().ok().cloned().map(Ok);
+    let again = |last: &io::Result<StdinData>| last.as_ref().ok().cloned().map(Ok);
     Box::new(
         std::iter::once_with(first)
             .flat_map(move |first| std::iter::successors(Some(first), again)),
     )
 }
 
-impl Feed {
+impl StdinData {
     /// The length of the data. For `--round-robin`, only the first block is known.
     pub(super) fn len(&self) -> u64 {
         match self {
-            Self::Block(block) | Self::Share { first: block, .. } => block.len() as u64,
+            Self::Block(block) | Self::RoundRobin { first: block, .. } => block.len() as u64,
             Self::Part { header, range, .. } => header.len() as u64 + range.end - range.start,
         }
     }
@@ -139,12 +146,10 @@ impl Feed {
                     out.write_all(&chunk[..len])
                 })
             }
-            Self::Share { is_read, .. } if is_read.swap(true, Ordering::SeqCst) => {
-                Err(io::Error::other(
-                    "--round-robin cannot give a command its blocks again; raise --mem",
-                ))
+            Self::RoundRobin { is_read, .. } if is_read.swap(true, Ordering::SeqCst) => {
+                Err(ParallelError::BlocksConsumed.into())
             }
-            Self::Share { first, rest, .. } => {
+            Self::RoundRobin { first, rest, .. } => {
                 out.write_all(first)?;
                 let next = || rest.lock().unwrap_or_else(PoisonError::into_inner).next(false);
                 std::iter::from_fn(|| next().transpose())

@@ -14,13 +14,13 @@ use tripod_os::signal::{self, SIGTERM};
 use super::job::ParallelJob;
 use crate::batch::output::Tag;
 
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How much is read at a time. A longer line is printed in parts.
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// How far one stream of a job was followed.
 #[derive(Debug, Default)]
-pub(super) struct Followed {
+pub(super) struct TailState {
     read_bytes: u64,
     /// The bytes that were printed, including tags.
     printed_bytes: usize,
@@ -28,7 +28,7 @@ pub(super) struct Followed {
 }
 
 /// A writer that leaves out the bytes that are already printed.
-pub(super) struct Rest<W> {
+pub(super) struct SkipPrinted<W> {
     skipped_bytes: usize,
     out: W,
 }
@@ -48,20 +48,20 @@ fn follow(job: &Weak<ParallelJob>) -> io::Result<()> {
     while let Some(job) = job.upgrade() {
         let has_printed = job.follow().inspect_err(|_| {
             // The reader is gone, and the job may never end.
-            job.setup.tally.lose_reader();
+            job.setup.counter.note_broken_pipe();
             if let Ok(supervisor @ 1..) = i32::try_from(std::os::unix::process::parent_id()) {
                 signal::send(supervisor, SIGTERM);
             }
         })?;
         drop(job);
         if !has_printed {
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
     Ok(())
 }
 
-impl Followed {
+impl TailState {
     pub(super) fn new(tag: Option<Tag>) -> Self {
         Self { tag, ..Self::default() }
     }
@@ -82,12 +82,12 @@ impl Followed {
         out.write_all(&chunk).and_then(|()| out.flush()).map(|()| !chunk.is_empty())
     }
 
-    pub(super) fn rest<W: Write>(&self, out: W) -> Rest<W> {
-        Rest { skipped_bytes: self.printed_bytes, out }
+    pub(super) fn rest<W: Write>(&self, out: W) -> SkipPrinted<W> {
+        SkipPrinted { skipped_bytes: self.printed_bytes, out }
     }
 }
 
-impl<W: Write> Write for Rest<W> {
+impl<W: Write> Write for SkipPrinted<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self.skipped_bytes.min(bytes.len()) {
             0 => self.out.write(bytes),

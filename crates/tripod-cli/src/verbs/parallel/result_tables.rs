@@ -8,9 +8,9 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 
+use super::counter::JobStatus;
 use super::error::ParallelError;
 use super::notation::is_space;
-use super::tally::JobEnd;
 use crate::batch::output::joblog::HEADER;
 use crate::verbs::front_end::getopt::GivenOptions;
 
@@ -22,11 +22,11 @@ pub(super) struct JoblogRow<'a> {
     pub(super) seconds: f64,
     pub(super) sent_bytes: u64,
     pub(super) received_bytes: u64,
-    pub(super) end: JobEnd,
+    pub(super) end: JobStatus,
     pub(super) command: &'a [u8],
 }
 
-/// What the job log of an earlier run says.
+/// The job log of an earlier run.
 #[derive(Debug, Default)]
 pub(super) struct PastJoblog {
     /// The numbers of the commands that are not run again.
@@ -47,7 +47,7 @@ pub(super) struct ResultsTable {
 
 impl JoblogRow<'_> {
     fn fields(&self) -> [String; 8] {
-        let (number, JobEnd { code, signal }) = (self.number.to_string(), self.end);
+        let (number, JobStatus { code, signal }) = (self.number.to_string(), self.end);
         let times =
             [self.started_ms as f64 / 1000.0, self.seconds].map(|time| format!("{time:.3}"));
         let [sent, received] =
@@ -77,7 +77,7 @@ impl PastJoblog {
             None => {
                 return Err(ParallelError::Refused {
                     reason: "there is nothing to resume from",
-                    way: "add --joblog FILE",
+                    hint: "add --joblog FILE",
                 });
             }
         };
@@ -130,7 +130,7 @@ fn create(name: &[u8], is_stdout: bool, appends: bool) -> Result<File, ParallelE
 }
 
 impl ResultsTable {
-    /// Whether `name` is that of a table, and the separator of its columns.
+    /// `None` unless `name` has the extension of a table. The inner value is the separator, or `None` for JSON.
     pub(super) fn format_of(name: &[u8]) -> Option<Option<u8>> {
         let formats = [(".csv", Some(b',')), (".tsv", Some(b'\t')), (".json", None)];
         let name = name.to_ascii_lowercase();

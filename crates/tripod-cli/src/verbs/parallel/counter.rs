@@ -1,4 +1,4 @@
-//! Counts the ends of the commands of `tripod parallel`, for `--halt` and the exit code.
+//! Counts the results of the commands of `tripod parallel`, for `--halt` and the exit code.
 
 use std::sync::{Mutex, OnceLock, PoisonError};
 
@@ -7,7 +7,7 @@ use tripod_os::signal::{SIGHUP, SIGINT, SIGPIPE, SIGTERM};
 use super::EXIT_ERROR;
 use crate::batch::Stop;
 use crate::batch::engine::FrontEnd;
-use crate::batch::engine::halt::{Halt, Limit, What};
+use crate::batch::engine::halt::{Halt, HaltOn, Limit};
 
 /// The exit code for more than 100 failures.
 const FAILURES_MAX: u64 = 101;
@@ -15,13 +15,13 @@ const FAILURES_MAX: u64 = 101;
 /// The end of a command, as the job log shows it. The exit code is -1 if the command was stopped, and -2 if it was
 /// skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct JobEnd {
+pub(super) struct JobStatus {
     pub(super) code: i32,
     pub(super) signal: i32,
 }
 
 #[derive(Debug)]
-pub(super) struct Tally {
+pub(super) struct JobCounter {
     halt: Option<Halt>,
     /// The number of all commands, if they were read in advance.
     pub(super) total: OnceLock<u64>,
@@ -35,18 +35,18 @@ struct Counts {
     /// The exit code, once it is decided.
     halted: Option<u8>,
     /// Whether `--halt now` has taken effect.
-    is_cut: bool,
+    has_halted_now: bool,
     /// Whether `--halt now` has dropped a result.
     has_gap: bool,
-    has_lost_reader: bool,
+    has_broken_pipe: bool,
 }
 
-impl JobEnd {
+impl JobStatus {
     pub(super) const SUCCESS: Self = Self { code: 0, signal: 0 };
     pub(super) const SKIPPED: Self = Self { code: -2, signal: 0 };
 }
 
-impl Tally {
+impl JobCounter {
     pub(super) fn new(halt: Option<Halt>) -> Self {
         let halt = halt.filter(|halt| halt.limit != Limit::Never);
         Self { halt, total: OnceLock::new(), counts: Mutex::default() }
@@ -61,12 +61,12 @@ impl Tally {
         self.counts().ended += 1;
     }
 
-    /// Whether results come too late: after `--halt now`, they are neither printed nor logged.
-    pub(super) fn is_cut(&self) -> bool {
-        self.counts().is_cut
+    /// Whether `--halt now` has taken effect. Later results are neither printed nor logged.
+    pub(super) fn has_halted_now(&self) -> bool {
+        self.counts().has_halted_now
     }
 
-    /// Notes whether the next result in the order `is_dropped`, and returns whether any was so far.
+    /// For `--keep-order`: records whether the next result `is_dropped`, and returns whether it or an earlier one is.
     pub(super) fn has_gap(&self, is_dropped: bool) -> bool {
         let mut counts = self.counts();
         counts.has_gap |= is_dropped;
@@ -74,16 +74,16 @@ impl Tally {
     }
 
     /// Counts a final result, and says whether it ends the run.
-    pub(super) fn count(&self, end: JobEnd) -> Option<Stop> {
+    pub(super) fn count(&self, end: JobStatus) -> Option<Stop> {
         let mut counts = self.counts();
-        let has_failed = end != JobEnd::SUCCESS;
+        let has_failed = end != JobStatus::SUCCESS;
         counts.ended += 1;
         counts.failed += u64::from(has_failed);
         let halt = self.halt?;
         let count = match halt.what {
-            What::Failures if has_failed => counts.failed,
-            What::Successes if !has_failed => counts.ended - counts.failed,
-            What::Ends => counts.ended,
+            HaltOn::Failures if has_failed => counts.failed,
+            HaltOn::Successes if !has_failed => counts.ended - counts.failed,
+            HaltOn::Ends => counts.ended,
             _ => return None,
         };
         let total = self.total.get().copied().unwrap_or(counts.ended);
@@ -96,8 +96,8 @@ impl Tally {
             return None;
         }
         let code = match end {
-            _ if halt.what == What::Successes => 0,
-            JobEnd { code: 0, signal: 1.. } if limit == 1.0 => 128 + end.signal as u8,
+            _ if halt.what == HaltOn::Successes => 0,
+            JobStatus { code: 0, signal: 1.. } if limit == 1.0 => 128 + end.signal as u8,
             // The kernel keeps the low byte, so -1 becomes 255.
             _ if limit == 1.0 => end.code as u8,
             // This is what GNU parallel returns when it has no failure to count.
@@ -105,24 +105,24 @@ impl Tally {
             _ => self.code_for(counts.failed, total),
         };
         counts.halted.get_or_insert(code);
-        counts.is_cut |= halt.stop == Stop::Running;
+        counts.has_halted_now |= halt.stop == Stop::Running;
         Some(halt.stop)
     }
 
     /// Whether `end` is a failure that counts towards an early end, which the user then wants to see.
-    pub(super) fn halts_at(&self, end: JobEnd) -> bool {
-        end != JobEnd::SUCCESS && self.halt.is_some_and(|halt| halt.what == What::Failures)
+    pub(super) fn halts_at(&self, end: JobStatus) -> bool {
+        end != JobStatus::SUCCESS && self.halt.is_some_and(|halt| halt.what == HaltOn::Failures)
     }
 
     /// Ends the run after an error of `tripod parallel` itself.
-    pub(super) fn give_up(&self) -> Stop {
+    pub(super) fn abort(&self) -> Stop {
         self.counts().halted = Some(EXIT_ERROR);
         Stop::Starts
     }
 
-    /// Notes that nobody reads the output any more.
-    pub(super) fn lose_reader(&self) {
-        self.counts().has_lost_reader = true;
+    /// Records that the reader of standard output has gone.
+    pub(super) fn note_broken_pipe(&self) {
+        self.counts().has_broken_pipe = true;
     }
 
     /// The number of failures, or their share if `--halt` is about one.
@@ -139,7 +139,7 @@ impl Tally {
     }
 }
 
-impl FrontEnd for Tally {
+impl FrontEnd for JobCounter {
     fn stop_for(&self, signal: i32) -> Stop {
         if signal == SIGHUP { Stop::Starts } else { Stop::Running }
     }
@@ -150,7 +150,7 @@ impl FrontEnd for Tally {
 
     fn exit_code(&self, signal: Option<i32>, has_error: bool) -> u8 {
         let counts = self.counts();
-        let signal = if counts.has_lost_reader { Some(SIGPIPE) } else { signal };
+        let signal = if counts.has_broken_pipe { Some(SIGPIPE) } else { signal };
         match (signal.filter(|signal| *signal != SIGHUP), counts.halted) {
             (Some(SIGINT | SIGTERM), _) => EXIT_ERROR,
             (Some(signal), _) => 128 + signal as u8,
