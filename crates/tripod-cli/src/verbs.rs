@@ -1,8 +1,8 @@
 //! The verbs of the program, each in a module with its options and what it prints.
 //!
-//! To add a verb, copy a small module such as `man.rs`: a type that derives [`clap::Args`], and a function `run` that
-//! returns a [`VerbResult`] and prints with [`output`]. Name both in [`Verb`], at the place where the help should list
-//! the verb. A verb for the tasks of a server, such as `wait.rs`, is `async` and goes in `TaskVerb` instead.
+//! To add a verb, copy a small module such as `completions.rs`: a type that derives [`clap::Args`], and a function `run`
+//! that prints with [`output`] and returns a [`VerbResult`]. Name both in [`Verb`], at the place where the help should
+//! list the verb. A verb for the tasks of a server, such as `wait.rs`, is `async` and goes in `TaskVerb` instead.
 //!
 //! The snapshot `it__usage__help.snap` then changes: run the tests of `usage` with `INSTA_UPDATE=always`.
 

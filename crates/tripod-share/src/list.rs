@@ -12,7 +12,7 @@ use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::reason::Reason;
 use tripod_machine::ledger::{Settings, Viewer};
 use tripod_machine::rules::{Entry, Ledger, State};
-use tripod_text::failure::Failure;
+use tripod_text::failure::{OutputError, VerbResult};
 use tripod_text::table::{Cell, Table};
 use tripod_text::units::{Elapsed, Size, whole_ms};
 
@@ -48,28 +48,24 @@ struct BudgetTotals {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum ListError {
-    #[error("cannot read the ledger in {}: {error}", directory.display())]
-    Read { directory: PathBuf, error: io::Error },
-    #[error("cannot write the list: {0}")]
-    Write(io::Error),
+#[error("cannot read the ledger in {directory}: {error}")]
+struct ReadError {
+    directory: PathBuf,
+    error: io::Error,
 }
 
-pub(super) fn main(args: &ListArgs, settings: Settings) -> Result<ExitCode, Failure> {
+pub(super) fn main(args: &ListArgs, settings: Settings) -> VerbResult {
     let directory = settings.directory.path().to_owned();
     let (totals, rows) = Viewer::new(settings)
         .view(|viewer, ledger, absent| {
             (BudgetTotals::of(viewer, ledger), rows(viewer, ledger, absent))
         })
-        .map_err(|error| Failure::new(ListError::Read { directory, error }))?;
+        .map_err(|error| ReadError { directory, error })?;
     let mut out = io::BufWriter::new(io::stdout().lock());
     let print = if args.json { print_records } else { print_table };
-    match print(&mut out, &totals, &rows).and_then(|()| out.flush()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(Failure::new(ListError::Write(error)))
-        }
-        _ => Ok(ExitCode::SUCCESS),
-    }
+    let printed = print(&mut out, &totals, &rows).and_then(|()| out.flush());
+    printed.map_err(|error| OutputError { context: "cannot write the list", error })?;
+    Ok(ExitCode::SUCCESS)
 }
 
 fn print_records(out: &mut dyn Write, totals: &BudgetTotals, rows: &[Row]) -> io::Result<()> {

@@ -15,11 +15,10 @@ use tripod_machine::ledger;
 use tripod_os::process::supervisor::{self, Role};
 use tripod_os::{capacity, process};
 use tripod_runner::{Limits, RESERVATION_BYTES_MIN};
-use tripod_text::console::say;
-use tripod_text::failure::Failure;
+use tripod_text::console::{ignore_broken_pipe, say};
+use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::Size;
 
-use crate::batch::EXIT_FAILED;
 use crate::batch::engine::{self, Advice, BatchPlan, FrontEnd, Reporting, StartError};
 use crate::batch::input::Source;
 use crate::batch::log::journal::{LogDirChoice, Resume, ResumeTarget, RunLogDir, RunLogDirError};
@@ -50,6 +49,10 @@ enum LaunchError {
     MetricsInsecure { address: SocketAddr },
     #[error("cannot write the job log {path}: {error}")]
     Joblog { path: PathBuf, error: io::Error },
+    #[error("cannot start: {0}")]
+    Fork(io::Error),
+    #[error("--tty needs a terminal, and there is none: {0}")]
+    NoTerminal(io::Error),
 }
 
 impl LaunchError {
@@ -123,12 +126,7 @@ impl Launch {
 
     /// Runs `work` for the arguments of `source`, or only prints its commands, and returns the exit code. A later run
     /// can resume this one if it has the same `command`.
-    pub(super) fn run(
-        self,
-        work: &Work,
-        source: Source,
-        command: &[OsString],
-    ) -> Result<ExitCode, Failure> {
+    pub(super) fn run(self, work: &Work, source: Source, command: &[OsString]) -> VerbResult {
         let Self { args, limits, ledger, templates, warning, mut advice, front_end } = self;
         let (metrics, log) =
             if args.dry_run { (None, None) } else { (listen(&args)?, open_logs(&args, command)?) };
@@ -142,7 +140,8 @@ impl Launch {
             }
         }
         if args.dry_run {
-            return Ok(dry_run::run(work, source));
+            ignore_broken_pipe(dry_run::print_commands(work, source))?;
+            return Ok(ExitCode::SUCCESS);
         }
         // A progress display would disturb commands that use the terminal, or the user who types arguments.
         let is_terminal_taken = args.tty || source.is_terminal();
@@ -160,32 +159,26 @@ impl Launch {
         };
         let plan =
             BatchPlan { source, limits, ledger, options: args.options(), log, metrics, front_end };
-        Ok(supervise(work, &reporting, plan))
+        // These failures have exit code 1 even in `parallel`, which replaces the code of a returned failure.
+        Ok(supervise(work, &reporting, plan).unwrap_or_else(Failure::report))
     }
 }
 
 /// Forks into a supervisor and the process that runs the engine. If either dies, the other kills all commands.
-fn supervise(work: &Work, reporting: &Reporting, plan: BatchPlan) -> ExitCode {
-    let signals = match supervisor::split() {
-        Ok(Role::Supervisor(code)) => return code,
-        Ok(Role::Runner(signals)) => signals,
-        Err(error) => {
-            say(format_args!("cannot start: {error}"));
-            return ExitCode::from(EXIT_FAILED);
-        }
+fn supervise(work: &Work, reporting: &Reporting, plan: BatchPlan) -> VerbResult {
+    let signals = match supervisor::split().map_err(LaunchError::Fork)? {
+        Role::Supervisor(code) => return Ok(code),
+        Role::Runner(signals) => signals,
     };
     let status = engine::run(work, reporting, plan, signals);
     if !process::spares_leftovers() {
         process::procfs::kill_all_descendants();
     }
     match status {
-        Ok(status) => return process::ending::end_with(status),
-        Err(StartError::NoTerminal(error)) => {
-            say(format_args!("--tty needs a terminal, and there is none: {error}"));
-        }
-        Err(error) => say(error),
+        Ok(status) => Ok(process::ending::end_with(status)),
+        Err(StartError::NoTerminal(error)) => Err(LaunchError::NoTerminal(error).into()),
+        Err(error) => Err(error.into()),
     }
-    ExitCode::from(EXIT_FAILED)
 }
 
 fn limits(args: &BatchArgs, ledger: &ledger::Settings) -> Result<Limits, Failure> {

@@ -1,6 +1,10 @@
 //! Bad input gets a clear error: what, where, and what to do.
 
 use std::fs;
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Stdio;
 
 use insta::assert_snapshot;
 
@@ -15,6 +19,31 @@ fn the_help_lists_verbs_and_options() {
     assert_snapshot!("short_help_of_map", run("tripod map -h"));
     for verb in ["map", "run", "why", "report", "config", "xargs"] {
         assert_snapshot!(format!("help_of_{verb}"), run(&format!("tripod {verb} --help")));
+    }
+}
+
+#[test]
+fn a_closed_pipe_ends_a_verb_silently_and_a_full_disk_does_not() {
+    let bench = Bench::new();
+    assert!(bench.run(&["true", ":::", "a"], b"").status.success());
+    for (verb, words) in [
+        ("completions", &["bash"][..]),
+        ("config", &[]),
+        ("map", &["--dry-run", "echo", ":::", "a"]),
+        ("replay", &[".tripod/runs/1"]),
+        ("report", &["--json"]),
+        ("share", &["ls"]),
+        ("why", &[]),
+    ] {
+        let run_into = |out: Stdio| bench.tripod(verb).args(words).stdout(out).output().unwrap();
+        // Unlike closing the reader, a shutdown also holds for the copies in children of other tests.
+        let (reader, writer) = UnixStream::pair().unwrap();
+        reader.shutdown(Shutdown::Read).unwrap();
+        assert_eq!(transcript(&run_into(OwnedFd::from(writer).into())), "exit code: 0\n", "{verb}");
+
+        let output = run_into(fs::File::options().write(true).open("/dev/full").unwrap().into());
+        assert_eq!(output.status.code(), Some(1), "{verb}");
+        assert!(stderr(&output).contains("No space left"), "{verb}: {output:?}");
     }
 }
 

@@ -2,28 +2,16 @@
 
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
-use std::process::ExitCode;
 
-use tripod_text::console::{ignore_broken_pipe, say};
+use tripod_text::console::say;
 use tripod_text::printable::{self, one_line};
 
-use crate::batch::EXIT_FAILED;
 use crate::batch::input::Source;
 use crate::batch::output::Skip;
 use crate::batch::tasks::{NamedTask, Work, index_of};
 
 /// Prints each command as a person would type it. On a terminal, hidden characters are escaped.
-pub(super) fn run(work: &Work, source: Source) -> ExitCode {
-    match ignore_broken_pipe(print_commands(work, source)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            say(error);
-            ExitCode::from(EXIT_FAILED)
-        }
-    }
-}
-
-fn print_commands(work: &Work, source: Source) -> io::Result<()> {
+pub(super) fn print_commands(work: &Work, source: Source) -> io::Result<()> {
     let is_terminal = io::stdout().is_terminal();
     let mut out = io::BufWriter::new(io::stdout().lock());
     let skips = skips(work.tasks());
