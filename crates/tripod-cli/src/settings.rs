@@ -60,7 +60,7 @@ impl fmt::Display for Origin {
 /// Why the settings cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingsError {
-    #[error("cannot read {path}: {}", error.or("make the file readable, or remove it"))]
+    #[error("cannot read {path}: {}", error.with_remedy("make the file readable, or remove it"))]
     Read { path: PathBuf, error: TextFileError },
     #[error("{origin}: {problem}")]
     Bad { origin: Origin, problem: SettingProblem },

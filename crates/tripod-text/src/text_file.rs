@@ -23,7 +23,7 @@ pub enum TextFileError {
 
 impl TextFileError {
     /// The message, with `remedy` appended to an I/O error. The other messages already contain a remedy.
-    pub fn or(&self, remedy: &str) -> String {
+    pub fn with_remedy(&self, remedy: &str) -> String {
         match self {
             Self::Read(error) => format!("{error}; {remedy}"),
             reason => reason.to_string(),
@@ -47,50 +47,48 @@ pub fn read_from(reader: impl Read, bytes_max: u64) -> Result<String, TextFileEr
 
 /// Decodes text; line ends become line feeds.
 pub fn decode(bytes: Vec<u8>) -> Result<String, TextFileError> {
-    let text = match &bytes[..] {
-        [0xff, 0xfe, text @ ..] => from_utf16(text, u16::from_le_bytes)?,
-        [0xfe, 0xff, text @ ..] => from_utf16(text, u16::from_be_bytes)?,
-        text if text.contains(&0) => return Err(TextFileError::Binary),
-        _ => String::from_utf8(bytes).map_err(|error| {
+    let text = match utf16_units(&bytes) {
+        Some(units) => String::from_utf16(&units).map_err(|_| TextFileError::Binary)?,
+        None if bytes.contains(&0) => return Err(TextFileError::Binary),
+        None => String::from_utf8(bytes).map_err(|error| {
             let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
             TextFileError::NotUtf8 { line: before.split(|byte| *byte == b'\n').count() }
         })?,
     };
-    let text = clean(&text);
+    let text = normalize(&text);
     if text.trim_start().starts_with("```") { Err(TextFileError::Fenced) } else { Ok(text) }
 }
 
 /// Like [`decode`], for files whose comments may have any encoding: bytes that are not UTF-8 become U+FFFD.
 pub fn decode_lossy(bytes: &[u8]) -> String {
-    let text = match bytes {
-        [0xff, 0xfe, text @ ..] => String::from_utf16_lossy(&units(text, u16::from_le_bytes)),
-        [0xfe, 0xff, text @ ..] => String::from_utf16_lossy(&units(text, u16::from_be_bytes)),
-        text => return clean(&String::from_utf8_lossy(text)),
-    };
-    clean(&text)
+    match utf16_units(bytes) {
+        Some(units) => normalize(&String::from_utf16_lossy(&units)),
+        None => normalize(&String::from_utf8_lossy(bytes)),
+    }
 }
 
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextFileError> {
-    String::from_utf16(&units(bytes, unit)).map_err(|_| TextFileError::Binary)
-}
-
-fn units(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Vec<u16> {
-    bytes.as_chunks().0.iter().map(|pair| unit(*pair)).collect()
+/// The code units of a file that begins with a byte-order mark of UTF-16.
+fn utf16_units(bytes: &[u8]) -> Option<Vec<u16>> {
+    match bytes.as_chunks().0.split_first()? {
+        ([0xff, 0xfe], pairs) => Some(pairs.iter().copied().map(u16::from_le_bytes).collect()),
+        ([0xfe, 0xff], pairs) => Some(pairs.iter().copied().map(u16::from_be_bytes).collect()),
+        _ => None,
+    }
 }
 
 /// Removes a byte-order mark, and converts line ends to line feeds.
-fn clean(text: &str) -> String {
+fn normalize(text: &str) -> String {
     text.strip_prefix('\u{feff}').unwrap_or(text).replace("\r\n", "\n").replace('\r', "\n")
 }
 
-/// Completes an error about a line, counted from 1, if the line has a character that only looks
-/// like the right one. Word processors and web pages insert such characters.
+/// A note to append to a syntax error in `line` (counted from 1) if that line has a typographic quote or a no-break
+/// space, as word processors and web pages insert them. Otherwise empty.
 pub fn lookalike(text: &str, line: usize) -> String {
     let line = text.lines().nth(line - 1).unwrap_or_default();
-    let found = line.chars().find_map(|letter| match letter {
+    let found = line.chars().find_map(|character| match character {
         '\u{a0}' | '\u{202f}' => Some("a no-break space; type a normal one".to_owned()),
-        '\u{201c}'..='\u{201f}' => Some(format!("the quotation mark {letter}; write \"")),
-        '\u{2018}'..='\u{201b}' => Some(format!("the quotation mark {letter}; write '")),
+        '\u{201c}'..='\u{201f}' => Some(format!("the quotation mark {character}; write \"")),
+        '\u{2018}'..='\u{201b}' => Some(format!("the quotation mark {character}; write '")),
         _ => None,
     });
     found.map_or(String::new(), |found| format!("; the line has {found}"))

@@ -149,22 +149,25 @@ fn read_keys(events: &UnboundedSender<UiEvent>) {
 }
 
 async fn perform(client: Client, action: UserAction, events: UnboundedSender<UiEvent>) {
-    let change = async |change, id: u64, states: Vec<TaskState>| {
+    let change = async |change, id: u64, states: Vec<TaskState>, doing: &str| {
         let search = Filter { states, ..Filter::default() }.into();
-        let answers = client.apply(change, &[id], &search).await?.answers;
-        let left = || format!("task {id} has changed meanwhile, and is left alone");
-        Ok(if answers.is_empty() { left() } else { action.success_message() })
-    };
-    let switch = async |queue, verb| {
-        client.switch_queue(queue, verb).await.map(|_| action.success_message())
-    };
-    let result = match &action {
-        UserAction::Cancel(id) => {
-            change(BulkAction::Cancel, *id, BulkAction::Cancel.states()).await
+        if client.apply(change, &[id], &search).await?.answers.is_empty() {
+            return Ok(format!("task {id} has changed meanwhile, and is left alone"));
         }
-        UserAction::Retry(id) => change(BulkAction::Retry, *id, vec![TaskState::Dead]).await,
-        UserAction::Pause(queue) => switch(queue, "pause").await,
-        UserAction::Resume(queue) => switch(queue, "resume").await,
+        Ok(format!("{doing} task {id}"))
+    };
+    let switch = async |queue: &str, verb, done: &str| {
+        client.switch_queue(queue, verb).await.map(|_| format!("{done} queue {queue}"))
+    };
+    let result = match action {
+        UserAction::Cancel(id) => {
+            change(BulkAction::Cancel, id, BulkAction::Cancel.states(), "cancelling").await
+        }
+        UserAction::Retry(id) => {
+            change(BulkAction::Retry, id, vec![TaskState::Dead], "retrying").await
+        }
+        UserAction::Pause(queue) => switch(&queue, "pause", "paused").await,
+        UserAction::Resume(queue) => switch(&queue, "resume", "resumed").await,
         UserAction::Quit => return,
     };
     let note = result.unwrap_or_else(|error| client_failure(error).to_string());

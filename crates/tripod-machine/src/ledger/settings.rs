@@ -27,7 +27,7 @@ const KEYS: [&str; 4] = ["dir", "enabled", "jobs", "mem"];
 /// Why the settings cannot be used, and where.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
-    #[error("cannot read {}: {}", path.display(), error.or("make the file readable, or remove it"))]
+    #[error("cannot read {}: {}", path.display(), error.with_remedy("make the file readable, or remove it"))]
     Unreadable { path: PathBuf, error: TextFileError },
     #[error("{}:{line}: {error}", path.display())]
     InFile { path: PathBuf, line: usize, error: InvalidSetting },

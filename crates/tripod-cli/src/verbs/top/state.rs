@@ -40,19 +40,6 @@ pub(super) enum UserAction {
     Quit,
 }
 
-impl UserAction {
-    /// The message after the action has succeeded.
-    pub(super) fn success_message(&self) -> String {
-        match self {
-            Self::Cancel(id) => format!("cancelling task {id}"),
-            Self::Retry(id) => format!("retrying task {id}"),
-            Self::Pause(queue) => format!("paused queue {queue}"),
-            Self::Resume(queue) => format!("resumed queue {queue}"),
-            Self::Quit => String::new(),
-        }
-    }
-}
-
 /// The data on the screen, and the user's selection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TopState {

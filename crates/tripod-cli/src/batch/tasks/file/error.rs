@@ -18,7 +18,7 @@ pub(super) const PROBLEMS_MAX: usize = 50;
 /// Why no task can run.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TaskFileError {
-    #[error("cannot read {}: {}", one_line(file), error.or("choose a task file, or - for standard input"))]
+    #[error("cannot read {}: {}", one_line(file), error.with_remedy("choose a task file, or - for standard input"))]
     Read { file: PathBuf, error: TextFileError },
     #[error("nothing was run:\n{}", in_lines(file, problems))]
     Invalid { file: PathBuf, problems: Vec<Problem> },
@@ -89,7 +89,7 @@ pub(super) enum FieldError {
     MemoryTooLarge { bytes: u64, budget_bytes: u64 },
     #[error("{path}:{}: {}", problem.line, problem.text)]
     Dotenv { path: String, problem: Problem },
-    #[error("cannot read {path}: {}", error.or("name a readable file"))]
+    #[error("cannot read {path}: {}", error.with_remedy("name a readable file"))]
     Unreadable { path: String, error: TextFileError },
     #[error(transparent)]
     Expand(#[from] ExpandError),
