@@ -144,7 +144,8 @@ impl<'a> Attempts<'a> {
     ) -> BoxFuture<'static, EndedAttempt> {
         let files = self.templates.results.as_ref();
         let files = files.map(|results| results.files(&job.values, job.number));
-        let (recorder, journal) = (graph.recorder(&job), self.journal.clone());
+        let recorder = job.record.is_some().then(|| graph.checks.recorder.clone());
+        let journal = self.journal.clone();
         Box::pin(async move {
             let mut finished = match end.await {
                 Ok(finished) => finished,

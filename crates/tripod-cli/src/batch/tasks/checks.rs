@@ -28,7 +28,7 @@ pub(crate) struct Checks {
     /// Limits how many checks run at once. Permits are granted in the order in which jobs were added.
     permits: Arc<Semaphore>,
     results: FuturesUnordered<BoxFuture<'static, (u64, Freshness)>>,
-    pub(super) recorder: Recorder,
+    pub(crate) recorder: Recorder,
     abandon: watch::Sender<bool>,
 }
 

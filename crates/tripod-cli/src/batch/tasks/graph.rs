@@ -14,7 +14,7 @@ use tripod_runner::command::Outcome;
 use tripod_runner::{CommandError, Limits};
 use tripod_text::printable::one_line;
 
-use super::checks::{Checks, Recorder};
+use super::checks::Checks;
 use super::dependencies::Dependencies;
 use super::freshness::{Freshness, TrackedTask};
 use super::job::Job;
@@ -351,11 +351,6 @@ impl<'a> TaskGraph<'a> {
     /// Whether a task is about to be queued: its files are being compared, or its service is getting ready.
     pub(crate) fn expects_job(&self) -> bool {
         self.checks.is_comparing() || !self.probes.is_empty()
-    }
-
-    /// The writer of the record of `job`, if the job needs one after its success.
-    pub(crate) fn recorder(&self, job: &Job) -> Option<Recorder> {
-        job.record.is_some().then(|| self.checks.recorder.clone())
     }
 
     /// The jobs that wait for dependencies.

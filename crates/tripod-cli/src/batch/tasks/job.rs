@@ -28,7 +28,7 @@ pub(crate) struct Job {
     pub(crate) finished: Option<Box<Finished>>,
     /// Whether the resumed run had this job, and none of its dependencies has run since.
     pub(crate) is_resumed: bool,
-    /// The lock of a task that is out of date, and what to record when it has succeeded.
+    /// The lock of a task that is out of date, and the record to save after its success.
     pub(crate) record: Option<Box<PendingRecord>>,
 }
 

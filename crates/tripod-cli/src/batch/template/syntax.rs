@@ -247,20 +247,13 @@ mod tests {
     }
 
     #[test]
-    fn placeholders_of_gnu_parallel_are_known() {
+    fn placeholders_of_gnu_parallel_and_those_in_the_help_are_known() {
         let syntax = Syntax { count: Some(2), ..Syntax::default() };
-        for text in [
+        let known = [
             "{}", "{.}", "{/}", "{//}", "{/.}", "{..}", "{/..}", "{#}", "{%}", "{1}", "{2.}",
             "{2/}", "{1//}", "{2/.}", "{-1}", "{-2.}",
-        ] {
-            assert_eq!(found(&syntax, text).as_ref().map(Option::as_deref), Ok(Some(text)));
-        }
-    }
-
-    #[test]
-    fn what_the_help_lists_is_replaced() {
-        let syntax = Syntax { count: Some(2), ..Syntax::default() };
-        for (text, _) in PLACEHOLDERS {
+        ];
+        for text in known.into_iter().chain(PLACEHOLDERS.map(|(text, _)| text)) {
             assert_eq!(found(&syntax, text).as_ref().map(Option::as_deref), Ok(Some(text)));
         }
     }

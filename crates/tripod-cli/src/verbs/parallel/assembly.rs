@@ -98,7 +98,14 @@ pub(super) fn composer(
     let withholds_values =
         if has_rows { grouping.withholds_values() } else { reads_stdin && given.has("pipe-part") };
     let wants_total = needs_total || given.has("bar") || given.has("eta");
-    let options = job_options(given, wants_total && evaluator.total == 0, withholds_values);
+    let options = JobOptions {
+        reads_all: (wants_total && evaluator.total == 0) || given.has("shuf"),
+        shuffles: given.has("shuf"),
+        withholds_values,
+        skips_saved: given.has("resume"),
+        asks: given.has("interactive"),
+        quotings: given.all("shell-quote").count(),
+    };
     if evaluator.total > 0 {
         setup.counter.total.get_or_init(|| evaluator.total);
     }
@@ -123,17 +130,6 @@ fn depends_on_start(given: &GivenOptions, templates: &JobTemplates) -> bool {
         || ["process-slot-var", "interactive", "verbose", "filter"]
             .iter()
             .any(|name| given.has(name))
-}
-
-fn job_options(given: &GivenOptions, has_to_count: bool, withholds_values: bool) -> JobOptions {
-    JobOptions {
-        reads_all: has_to_count || given.has("shuf"),
-        shuffles: given.has("shuf"),
-        withholds_values,
-        skips_saved: given.has("resume"),
-        asks: given.has("interactive"),
-        quotings: given.all("shell-quote").count(),
-    }
 }
 
 fn input(

@@ -1,4 +1,4 @@
-//! The errors of `tripod parallel`. Each message says what to do instead.
+//! The errors of `tripod parallel`. Most messages end with a hint.
 
 use std::io;
 use std::path::PathBuf;

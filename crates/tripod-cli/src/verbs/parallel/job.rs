@@ -215,7 +215,7 @@ impl ParallelJob {
             _ if self.problem.get().is_some() => (-1, 0),
             _ if self.is_skipped => return Some(JobStatus::SKIPPED),
             Outcome::Exited(ExitStatus::Code(code)) => (code.into(), 0),
-            // GNU parallel has a shell around a command that it feeds.
+            // GNU parallel has a shell around a command that reads blocks.
             Outcome::Exited(ExitStatus::Signal(signal)) if self.data_bytes > 0 => (128 + signal, 0),
             Outcome::Exited(ExitStatus::Signal(signal)) => (0, signal),
             Outcome::TimedOut => (-1, SIGTERM),

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use super::error::ParallelError;
 use super::notation::unescape;
 use super::placeholder::{Piece, Placeholder, PlaceholderParser};
-use super::result_tables::ResultsTable;
+use super::result_tables::TableFormat;
 use super::run_setup::RunSetup;
 use super::shell::Quoting;
 use super::template::{
@@ -33,7 +33,7 @@ pub(super) struct JobTemplates {
 }
 
 impl JobTemplates {
-    /// Parses all texts, and also returns the meter for the command. A command that `reads_stdin` on its standard input
+    /// Parses all texts, and also returns the meter for the command. A command that `reads_stdin`
     /// gets no argument appended.
     pub(super) fn from_options(
         words: &[OsString],
@@ -61,7 +61,7 @@ impl JobTemplates {
             .value("tagstring")
             .filter(|tag| !matches!(*tag, b"" | b"0"))
             .map(|tag| text(&unescape(tag)));
-        let results = given.value("results").filter(|name| ResultsTable::format_of(name).is_none());
+        let results = given.value("results").filter(|name| TableFormat::of_file(name).is_none());
         let copy = |definition: &[u8]| {
             let at = memchr::memchr(b'=', definition)
                 .ok_or(ParallelError::Needs("--template", "FILE=NAME"))?;

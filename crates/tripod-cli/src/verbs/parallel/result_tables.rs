@@ -13,6 +13,7 @@ use super::error::ParallelError;
 use super::notation::is_space;
 use crate::batch::output::joblog::HEADER;
 use crate::verbs::front_end::getopt::GivenOptions;
+use crate::verbs::front_end::replace_all;
 
 /// A command that has ended.
 #[derive(Debug)]
@@ -40,9 +41,14 @@ pub(super) struct PastJoblog {
 #[derive(Debug)]
 pub(super) struct ResultsTable {
     file: File,
-    /// `None` for JSON.
-    separator: Option<u8>,
+    format: TableFormat,
     has_header: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum TableFormat {
+    Separated(u8),
+    Json,
 }
 
 impl JoblogRow<'_> {
@@ -129,20 +135,21 @@ fn create(name: &[u8], is_stdout: bool, appends: bool) -> Result<File, ParallelE
     file.map_err(ParallelError::file("write", name))
 }
 
-impl ResultsTable {
-    /// `None` unless `name` has the extension of a table. The inner value is the separator, or `None` for JSON.
-    pub(super) fn format_of(name: &[u8]) -> Option<Option<u8>> {
-        let formats = [(".csv", Some(b',')), (".tsv", Some(b'\t')), (".json", None)];
-        let name = name.to_ascii_lowercase();
-        formats
-            .into_iter()
-            .find(|(end, _)| name.ends_with(end.as_bytes()))
-            .map(|(_, format)| format)
+impl TableFormat {
+    /// `None` unless `name` has the extension of a table.
+    pub(super) fn of_file(name: &[u8]) -> Option<Self> {
+        match name.to_ascii_lowercase() {
+            name if name.ends_with(b".csv") => Some(Self::Separated(b',')),
+            name if name.ends_with(b".tsv") => Some(Self::Separated(b'\t')),
+            name => name.ends_with(b".json").then_some(Self::Json),
+        }
     }
+}
 
-    pub(super) fn create(name: &[u8], separator: Option<u8>) -> Result<Self, ParallelError> {
+impl ResultsTable {
+    pub(super) fn create(name: &[u8], format: TableFormat) -> Result<Self, ParallelError> {
         let is_stdout = matches!(name, b"-.csv" | b"-.tsv" | b"-.json");
-        Ok(Self { file: create(name, is_stdout, false)?, separator, has_header: false })
+        Ok(Self { file: create(name, is_stdout, false)?, format, has_header: false })
     }
 
     /// Adds a command with its `values`, whose columns have `names`, and its two streams.
@@ -153,7 +160,7 @@ impl ResultsTable {
         values: &[Vec<u8>],
         streams: [Vec<u8>; 2],
     ) -> io::Result<()> {
-        let Some(separator) = self.separator else {
+        let TableFormat::Separated(separator) = self.format else {
             return self.file.write_all(&json(entry, values, &streams));
         };
         if !std::mem::replace(&mut self.has_header, true) {
@@ -169,8 +176,7 @@ impl ResultsTable {
 fn csv(fields: impl Iterator<Item = Vec<u8>>, separator: u8) -> Vec<u8> {
     let quoted = |field: Vec<u8>| {
         if field.iter().any(|b| is_space(b) || [b'"', 0, separator].contains(b)) {
-            [b"\"", &field.split(|b| *b == b'"').collect::<Vec<_>>().join(&b"\"\""[..])[..], b"\""]
-                .concat()
+            [b"\"", &replace_all(&field, b"\"", b"\"\"")[..], b"\""].concat()
         } else {
             field
         }

@@ -14,7 +14,7 @@ use tripod_runner::command::Stream;
 
 use super::counter::JobCounter;
 use super::error::ParallelError;
-use super::result_tables::{PastJoblog, ResultsTable};
+use super::result_tables::{PastJoblog, ResultsTable, TableFormat};
 use super::rows::Names;
 use super::shell::CallerShell;
 use crate::verbs::front_end::getopt::GivenOptions;
@@ -99,7 +99,7 @@ impl RunSetup {
         let printing = printing(given, keeps_order && jobs > 1)?;
         let written = |name| given.value(name).filter(|_| !given.has("dry-run"));
         let table = written("results")
-            .and_then(|name| Some(ResultsTable::create(name, ResultsTable::format_of(name)?)));
+            .and_then(|name| Some(ResultsTable::create(name, TableFormat::of_file(name)?)));
         Ok(Self {
             shell,
             variables: variables(&temporary),
@@ -164,7 +164,7 @@ fn printing(given: &GivenOptions, waits_for_others: bool) -> Result<Printing, Pa
     let is_direct = given.has("ungroup") || (given.has("tty") && !given.has("group"));
     let (by_line, to_files) = (given.has("line-buffer"), given.has("files"));
     let results = given.value("results");
-    let is_table = results.and_then(ResultsTable::format_of).is_some();
+    let is_table = results.and_then(TableFormat::of_file).is_some();
     Ok(match results {
         _ if given.has("dry-run") => Printing::AtTheEnd,
         _ if is_table && (is_direct || by_line || to_files) => {
