@@ -13,6 +13,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use futures_util::{StreamExt, stream};
 use tripod_api::{Problem, ProblemKind};
 
+use crate::problems::forbidden;
 use origin::{is_from, is_loopback};
 use tokens::sessions::Sponsor;
 use tokens::{Role, Token, Tokens};
@@ -209,7 +210,7 @@ fn allow(roles: &[Role], needed: Role) -> Result<(), Problem> {
     let roles: Vec<_> = roles.iter().map(|role| role.as_str()).collect();
     let (roles, needed) = (roles.join(" and "), needed.as_str());
     let detail = format!("the token has the role {roles}, but this request needs {needed}");
-    Err(Problem::new(ProblemKind::Forbidden, detail))
+    Err(forbidden(detail))
 }
 
 fn unauthorized(detail: &str) -> Problem {
@@ -225,7 +226,7 @@ fn refuse_pages(listener_kind: ListenerKind, headers: &HeaderMap) -> Result<(), 
         let host = String::from_utf8_lossy(host);
         let detail =
             format!("the host {host:?} is not allowed without a token; use localhost or 127.0.0.1");
-        return Err(Problem::new(ProblemKind::Forbidden, detail));
+        return Err(forbidden(detail));
     }
     let host = headers.get(HOST).map_or(&b""[..], HeaderValue::as_bytes);
     let is_from_here = headers.get_all(ORIGIN).iter().all(|origin| is_from(origin.as_bytes(), host))
@@ -233,7 +234,7 @@ fn refuse_pages(listener_kind: ListenerKind, headers: &HeaderMap) -> Result<(), 
         && headers.get(SITE).is_none_or(|site| site == "same-origin" || site == "none");
     if !is_from_here {
         let detail = "a request from a page of another site needs a token";
-        return Err(Problem::new(ProblemKind::Forbidden, detail));
+        return Err(forbidden(detail));
     }
     Ok(())
 }

@@ -1,8 +1,9 @@
-//! What all routes share. [`route`] checks a request and calls its handler; the other modules are its steps.
+//! What all routes share. [`route`] checks a request and calls its [`handler`]; the other modules are its steps.
 
 pub(crate) mod answer;
 pub(crate) mod body;
 mod freshness;
+pub(crate) mod handler;
 mod head;
 pub(crate) mod limits;
 pub(crate) mod linger;

@@ -17,8 +17,8 @@
 //! | [`access`] | tokens, and what the sender of a request may do |
 //!
 //! Beside them, `options` configures a server and `error` says why it ended. [`backup`] reads and restores a directory,
-//! `demand` records which workers ask for tasks, `memory` limits large requests, and `wire` converts between the types
-//! of the API and of the queue. The crate writes a log, but prints nothing.
+//! `demand` records which workers ask for tasks, `memory` limits large requests, `problems` builds the errors of the
+//! API, and `wire` converts between the types of the API and of the queue. The crate writes a log, but prints nothing.
 #![allow(
     missing_docs,
     clippy::missing_errors_doc,
@@ -44,6 +44,7 @@ mod lifecycle;
 pub mod members;
 mod memory;
 mod options;
+mod problems;
 mod routes;
 mod server;
 mod watchdog;

@@ -222,7 +222,7 @@ fn create_server(
         commands,
         output,
         url: OnceLock::new(),
-        openapi: openapi::document(routes.iter().map(AsRef::as_ref)).to_string(),
+        openapi: openapi::document(routes).to_string(),
         memory: BodyBudgets::new(capacity::own_memory_bytes().unwrap_or(0) / 8),
         is_stopping: watch::Sender::new(false),
         commands_held: watch::Sender::new(None),

@@ -12,6 +12,7 @@ use tripod_api::limits::BODY_BYTES_MAX;
 use tripod_api::{Problem, ProblemKind};
 
 use crate::access::tokens::Role;
+use crate::problems::unavailable;
 
 /// The maximum size of requests and responses that are not counted.
 pub(crate) const SMALL_BYTES: usize = 64 << 10;
@@ -89,7 +90,7 @@ pub(crate) async fn adjust(
 /// The refusal when a budget is used up.
 pub(crate) fn busy() -> Problem {
     let detail = "the memory for large requests and responses is in use; retry later";
-    Problem::new(ProblemKind::Unavailable, detail)
+    unavailable(detail)
 }
 
 fn too_costly(error: &ReserveError) -> Problem {

@@ -1,10 +1,20 @@
 //! The routes of the HTTP API, each defined beside its handler. The router and the OpenAPI document are generated from
 //! [`all`].
 //!
-//! To add a route, list it in the `routes` function of its module, and a new module in [`all`]. Describe it in
-//! `docs/guide/serve.md`, where the test `guides::every_route_is_in_the_guide` looks for each word of its path, and add
-//! a request to the row
-//! of its role in `tests/it/serve_access/table.rs` of `tripod-cli`.
+//! # Adding a route
+//! Write a handler, and list it in the `routes` function of its module; a new module also goes into [`all`].
+//!
+//! ```text
+//! Route::get("/v1/tasks/{id}/kind", Role::Read, kind).about("Get the kind of a task.")
+//!
+//! async fn kind(call: AuthorizedCall) -> ApiResult<String> {
+//!     Ok(tasks::get(&call)?.kind.to_string())
+//! }
+//! ```
+//!
+//! A second parameter of the handler is the JSON body. Types for bodies and responses belong in `tripod-api`. Then
+//! mention the route in `docs/guide/serve.md`, add a request to the row of its role in
+//! `tripod-cli/tests/it/serve_access/table.rs`, and run `cargo test --test it -- serve guides::`.
 
 use std::sync::Arc;
 
@@ -26,6 +36,7 @@ mod members;
 mod output;
 mod preview;
 mod queues;
+mod schedules;
 mod tasks;
 mod why;
 mod workers;
@@ -35,7 +46,7 @@ pub(crate) fn all() -> Vec<Arc<Route>> {
         tasks::routes(),
         leases::routes(),
         queues::routes(),
-        queues::schedule_routes(),
+        schedules::routes(),
         health::routes(),
         access::routes(),
         dashboard::routes(),

@@ -86,7 +86,7 @@ impl Server {
         };
         tokio::select! {
             () = self.sleep(duration) => Ok(()),
-            outage = cluster.cut_off() => Err(crate::wire::problem(outage)),
+            outage = cluster.cut_off() => Err(crate::problems::of_queue(outage)),
         }
     }
 

@@ -3,28 +3,24 @@
 //! Enums are matched without a wildcard, and requests and settings are destructured in full. So a new variant or field
 //! does not compile until it is converted here.
 
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use tripod::queue::{
-    self, AfterFailure, EndInfo, LeaseInfo, QueueError, QueueInfo, Refusal, ScheduleInfo, TaskId,
-    TaskInfo, Timestamp,
+    self, AfterFailure, EndInfo, LeaseInfo, QueueInfo, Refusal, ScheduleInfo, TaskId, TaskInfo,
+    Timestamp,
 };
 use tripod_api::{
-    Backoff, Durability, End, Filter, Holder, Lease, NewTask, Priority, Problem, ProblemKind,
-    QueryError, Queue, QueueSettings, Rate, RawValue, Retention, Retry, ScheduleState, StateCounts,
-    Task, TaskAnswer, TaskState, Time, Unique,
+    Added, Backoff, Durability, End, Filter, Holder, Lease, NewTask, Priority, Queue,
+    QueueSettings, Rate, RawValue, Retention, Retry, ScheduleState, StateCounts, Task, TaskAnswer,
+    TaskState, Time, Unique,
 };
 use tripod_text::units::whole_ms;
 
 use crate::commands::command_queue::stored_command;
-
-const WITHOUT_MAJORITY: &str = "\
-All acknowledged tasks are safe as long as a majority has its disks, and work goes on when that is back.
-Old data can be read with --stale, or ?stale=true. If those members or their disks are lost: tripod cluster recover --help";
+use crate::problems;
 
 /// Converts a task that [`accept`](crate::commands::command_queue::accept) has checked.
 pub(crate) fn new_task(task: &NewTask) -> queue::NewTask {
@@ -101,7 +97,7 @@ pub(crate) fn task(info: &TaskInfo) -> Task {
     }
 }
 
-/// A task without its potentially long fields.
+/// A task without its payload, progress and result, which can be long.
 pub(crate) fn outline(info: &TaskInfo) -> Task {
     Task {
         id: info.id.get(),
@@ -176,6 +172,10 @@ fn json(bytes: &[u8]) -> Option<Box<RawValue>> {
         return None;
     }
     RawValue::from_string(text.to_owned()).or_else(|_| tripod_api::to_raw(text)).ok()
+}
+
+pub(crate) fn added(added: &queue::Enqueued) -> Added {
+    Added { id: added.id.get(), is_new: added.is_new }
 }
 
 pub(crate) fn retry(retry: Retry) -> AfterFailure {
@@ -338,62 +338,15 @@ pub(crate) fn state_in(state: TaskState) -> queue::TaskState {
 pub(crate) fn answer(task: TaskId, answer: Result<queue::TaskState, Refusal>) -> TaskAnswer {
     let (state, problem) = match answer {
         Ok(now) => (Some(state(now)), None),
-        Err(refusal) => (None, Some(refused(&refusal))),
+        Err(refusal) => (None, Some(problems::of_refusal(&refusal))),
     };
     TaskAnswer { task: task.get(), state, problem }
 }
 
-/// Converts an error of the queue.
-pub(crate) fn problem(error: QueueError) -> Problem {
-    let kind = match &error {
-        QueueError::Refused(refusal) => return refused(refusal),
-        QueueError::DiskFull(_) => ProblemKind::DiskFull,
-        QueueError::NoMajority(outage) => {
-            return Problem::new(
-                ProblemKind::NoMajority,
-                format_args!("{outage}\n{WITHOUT_MAJORITY}"),
-            );
-        }
-        QueueError::Unconfirmed => ProblemKind::Unconfirmed,
-        QueueError::TooLarge { .. } => ProblemKind::TooLarge,
-        QueueError::MemoryFull { .. } => ProblemKind::MemoryFull,
-        QueueError::BadName { .. } | QueueError::Recurrence(_) => ProblemKind::Invalid,
-        _ => ProblemKind::Unavailable,
-    };
-    Problem::new(kind, error)
-}
-
-/// Converts an error in the query of a request.
-pub(crate) fn malformed(error: QueryError) -> Problem {
-    Problem::new(ProblemKind::Malformed, error)
-}
-
-/// Converts an error of the server that may pass.
-pub(crate) fn unavailable(error: impl Display) -> Problem {
-    Problem::new(ProblemKind::Unavailable, error)
-}
-
-fn refused(refusal: &Refusal) -> Problem {
-    let kind = match refusal {
-        Refusal::UnknownQueue { .. } => ProblemKind::UnknownQueue,
-        Refusal::QueueClosed { .. } => ProblemKind::QueueClosed,
-        Refusal::QueueFull { .. } => ProblemKind::QueueFull,
-        Refusal::QueueInUse { .. } => ProblemKind::QueueInUse,
-        Refusal::UnknownTask { .. } => ProblemKind::UnknownTask,
-        Refusal::LeaseLost { .. } => ProblemKind::LeaseLost,
-        Refusal::NeedsCancelled { .. }
-        | Refusal::NeedsLost { .. }
-        | Refusal::StillNeeded { .. }
-        | Refusal::WrongState { .. } => ProblemKind::WrongState,
-        Refusal::Cluster { .. } => ProblemKind::Membership,
-        Refusal::UnknownSchedule { .. } => ProblemKind::UnknownSchedule,
-        _ => ProblemKind::Invalid,
-    };
-    Problem::new(kind, refusal)
-}
-
 #[cfg(test)]
 mod tests {
+    use tripod::queue::QueueError;
+
     use super::*;
 
     #[test]
@@ -454,7 +407,7 @@ mod tests {
             (QueueError::Closed, 503),
             (QueueError::MemoryFull { bytes: 2, bytes_max: 1 }, 429),
         ] {
-            assert_eq!(problem(error).status, status);
+            assert_eq!(problems::of_queue(error).status, status);
         }
     }
 }

@@ -10,11 +10,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use tripod::queue::TaskInfo;
-use tripod_api::{
-    COMMAND_QUEUE, Command, NewTask, Problem, ProblemKind, Task, Word, is_command_queue,
-};
+use tripod_api::{COMMAND_QUEUE, Command, NewTask, Problem, Task, Word, is_command_queue};
 
 use crate::access::Caller;
+use crate::problems::{forbidden, invalid};
 
 /// The payload of a task in the queue `commands`.
 ///
@@ -34,7 +33,7 @@ pub(crate) fn stored_command(task: &TaskInfo) -> Option<StoredCommand> {
 }
 
 /// The searchable text of a command, without its variables: its command line, then its words without quotes.
-pub(crate) fn shown(payload: &[u8]) -> String {
+pub(crate) fn searchable_text(payload: &[u8]) -> String {
     let Ok(StoredCommand { command, .. }) = serde_json::from_slice(payload) else {
         return String::new();
     };
@@ -49,7 +48,7 @@ pub(crate) fn allow_change(caller: &Caller, queue: &str) -> Result<(), Problem> 
         return Ok(());
     }
     let detail = "commands can be changed through the socket of the server, or with a token for the role admin";
-    Err(Problem::new(ProblemKind::Forbidden, detail))
+    Err(forbidden(detail))
 }
 
 /// Removes the values of a command's variables, which may be passwords, and keeps their names.
@@ -68,34 +67,26 @@ pub(crate) fn hide_values(task: &mut Task) {
 
 /// Checks a new task. If it has a command that `caller` may add, stores the command in its payload.
 pub(crate) fn accept(caller: &Caller, mut task: NewTask) -> Result<NewTask, Problem> {
-    let invalid = |detail| Err(Problem::new(ProblemKind::Invalid, detail));
     let Some(command) = task.command.take() else {
-        return if is_command_queue(&task.queue) {
-            invalid(
-                "a task in the queue `commands` needs a `command`, and must not have a `payload`",
-            )
-        } else {
-            Ok(task)
-        };
+        let detail =
+            "a task in the queue `commands` needs a `command`, and must not have a `payload`";
+        return if is_command_queue(&task.queue) { Err(invalid(detail)) } else { Ok(task) };
     };
     if !caller.may_run_commands() {
         let detail = "commands are taken through the socket of the server, or with a token for the role admin";
-        return Err(Problem::new(ProblemKind::Forbidden, detail));
+        return Err(forbidden(detail));
     }
     if task.queue == "default" {
         COMMAND_QUEUE.clone_into(&mut task.queue);
     }
     if task.payload.get() != "null" || !is_command_queue(&task.queue) {
-        return invalid(
-            "a task with a `command` must be in the queue `commands`, without a `payload`",
-        );
+        let detail = "a task with a `command` must be in the queue `commands`, without a `payload`";
+        return Err(invalid(detail));
     }
-    let Some(name) = name(&command) else {
-        return invalid("a `command` needs either `argv` or `script`, with valid base64");
-    };
+    let name = program_name(&command)
+        .ok_or_else(|| invalid("a `command` needs either `argv` or `script`, with valid base64"))?;
     let stored = StoredCommand { command, timeout_ms: task.timeout_ms.take() };
-    task.payload =
-        tripod_api::to_raw(&stored).map_err(|error| Problem::new(ProblemKind::Invalid, error))?;
+    task.payload = tripod_api::to_raw(&stored).map_err(invalid)?;
 
     task.kind.get_or_insert(name);
     task.attempts.get_or_insert(1);
@@ -103,7 +94,7 @@ pub(crate) fn accept(caller: &Caller, mut task: NewTask) -> Result<NewTask, Prob
 }
 
 /// The name of the program of a command; `None` if it cannot be run.
-fn name(command: &Command) -> Option<String> {
+fn program_name(command: &Command) -> Option<String> {
     let words = command.argv.iter().chain(&command.script).chain(&command.directory);
     if words.chain(command.environment.values()).any(|word| decode(word).is_none()) {
         return None;

@@ -3,12 +3,11 @@
 use axum::body::{Body, Bytes};
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::response::Response;
-use serde::Serialize;
 use tripod::{Budget, Reservation};
 use tripod_api::Problem;
 
 use crate::memory::{SMALL_BYTES, busy};
-use crate::wire::unavailable;
+use crate::problems::unavailable;
 
 /// The approximate maximum length of a list in a response. Clients get the rest with further requests.
 const LIST_BYTES_MAX: usize = 16 << 20;
@@ -28,17 +27,17 @@ impl AsRef<[u8]> for ReservedBody {
     }
 }
 
-/// Serializes `value` as a response. The memory of a large one is reserved in `budget`.
+/// Makes a response of serialized JSON. The memory of a large one is reserved in `budget`.
 ///
 /// If the budget has no room, a request that has changed nothing is refused. After a change, the
 /// response is sent without a reservation, because the client must learn of the change.
 pub(crate) fn json(
-    value: &impl Serialize,
+    text: serde_json::Result<Vec<u8>>,
     budget: &Budget,
     has_changed: bool,
 ) -> Result<Response, Problem> {
-    let bytes = serde_json::to_vec(value)
-        .map_err(|error| unavailable(format_args!("cannot serialize the response: {error}")))?;
+    let bytes =
+        text.map_err(|error| unavailable(format_args!("cannot serialize the response: {error}")))?;
     let body = if bytes.len() > SMALL_BYTES {
         // There is no await since the text was created, so each thread has at most one that is not counted.
         let memory = match budget.try_reserve(bytes.capacity() as u64) {
@@ -87,12 +86,14 @@ mod tests {
     async fn a_large_response_reserves_memory_until_it_is_sent() {
         let memory = MemoryManager::builder().budget_bytes(6 << 20).build().unwrap();
         let large = "x".repeat(2 << 20);
+        let json =
+            |value: &str, budget, has_changed| json(serde_json::to_vec(value), budget, has_changed);
         let first = json(&large, memory.root(), false).unwrap();
         assert!(memory.root().used_bytes() > 2 << 20);
         let refused = json(&large, memory.root(), false).unwrap_err();
         assert_eq!(refused.kind, ProblemKind::Unavailable);
         assert!(json(&large, memory.root(), true).is_ok(), "the client has to learn of the change");
-        assert!(json(&"small", memory.root(), false).is_ok());
+        assert!(json("small", memory.root(), false).is_ok());
         let text = axum::body::to_bytes(first.into_body(), usize::MAX).await.unwrap();
         assert!(memory.root().used_bytes() > 2 << 20);
         drop(text);

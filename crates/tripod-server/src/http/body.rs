@@ -1,21 +1,24 @@
-//! Reads and parses the JSON body of a request.
+//! Reads the JSON body of a request, within limits of size, time and memory.
 //!
 //! The server reads the beginning of a large body, then reserves [memory](crate::memory) before it reads the rest.
 
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
-use axum::http::HeaderMap;
 use axum::http::header::CONTENT_TYPE;
 use futures_util::StreamExt;
-use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 use tripod::{Budget, Reservation};
+use tripod_api::limits::BODY_BYTES_MAX;
 use tripod_api::{Problem, ProblemKind};
 
+use super::handler::AuthorizedCall;
 use super::limits::{Excess, SchemaLimits};
-use super::parse::parse;
+use crate::access::Caller;
+use crate::access::tokens::Role;
 use crate::memory::{COPIES, SMALL_BYTES, adjust, reserve};
+use crate::problems::{invalid, malformed, unavailable};
+use crate::server::Server;
 
 /// How long a client may send more slowly than [`BYTES_PER_S_MIN`]. It equals the timeout for the head.
 const GRACE: Duration = Duration::from_secs(30);
@@ -26,49 +29,68 @@ const BYTES_PER_S_MIN: u32 = 4 << 10;
 /// The maximum time for a whole body, since a large one occupies memory. The largest body needs 256 kbit/s.
 const BODY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Parses a body as a `T`. Also returns the reservation of its memory, which a small body does not need.
-pub(crate) async fn read<T: DeserializeOwned>(
-    headers: &HeaderMap,
+/// How long the rest of a body may take once the server is stopping.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
+
+/// The text of a body, and the reservation of its memory, which a small body does not need.
+type Collected = (Vec<u8>, Option<Reservation>);
+
+/// Reads the body for a route that needs `role`, and reserves enough memory to parse it.
+pub(super) async fn read(
+    call: &AuthorizedCall,
     body: Body,
     limits: &SchemaLimits,
-    budget: &Budget,
-    bytes_max: usize,
-) -> Result<(T, Option<Reservation>), Problem> {
+    role: Option<Role>,
+) -> Result<Collected, Problem> {
     // Browsers let pages of other sites send text, but JSON only if the server permits it (CORS).
-    if !headers.get(CONTENT_TYPE).is_some_and(|kind| is_json(kind.as_bytes())) {
+    if !call.head.headers.get(CONTENT_TYPE).is_some_and(|kind| is_json(kind.as_bytes())) {
         let detail = "send JSON, with the header `Content-Type: application/json`";
         return Err(Problem::new(ProblemKind::NotJson, detail));
     }
-    let (bytes, memory) =
-        collect(body, budget, bytes_max, Deadline::new(Instant::now(), GRACE)).await?;
-    let bytes = strip_byte_order_mark(&bytes)?;
+    let budget = call.server.memory.requests(role);
+    // Requests without a token must not use up the memory for other requests.
+    let bytes_max = if role.is_some() { BODY_BYTES_MAX } else { SMALL_BYTES / COPIES };
+    let deadline = Deadline::new(Instant::now(), GRACE);
+    let (mut bytes, memory) = collect(body, budget, bytes_max, deadline).await?;
+    match bytes[..] {
+        // Some editors add a byte-order mark to files (RFC 8259, section 8.1).
+        [0xef, 0xbb, 0xbf, ..] => drop(bytes.drain(..3)),
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
+            return Err(malformed("the body is UTF-16; send it as UTF-8"));
+        }
+        _ => {}
+    }
     // serde would also accept a list with the values of the fields.
     if bytes.trim_ascii_start().first() == Some(&b'[') {
-        return Err(Problem::new(ProblemKind::Invalid, "the body is a list; send an object"));
+        return Err(invalid("the body is a list; send an object"));
     }
-    let built_bytes = limits.check(bytes).map_err(|excess| too_long(&excess))?;
+    let built_bytes = limits.check(&bytes).map_err(too_long)?;
     let memory = adjust(memory, COPIES * bytes.len() + built_bytes, budget).await?;
-    Ok((parse(bytes)?, memory))
+    Ok((bytes, memory))
+}
+
+/// Waits for a body, unless the caller's token is removed or the server stops first.
+pub(crate) async fn unless_interrupted<T>(
+    server: &Server,
+    caller: &Caller,
+    body: impl Future<Output = T>,
+) -> Result<T, Problem> {
+    let stopped = async {
+        server.stopping().await;
+        tokio::time::sleep(SHUTDOWN_GRACE).await;
+    };
+    tokio::select! {
+        biased;
+        body = body => Ok(body),
+        problem = caller.expired() => Err(problem),
+        () = stopped => Err(unavailable("the server is stopping, and the request is incomplete")),
+    }
 }
 
 fn is_json(kind: &[u8]) -> bool {
     let kind = kind.split(|byte| *byte == b';').next().unwrap_or_default();
     kind.trim_ascii().eq_ignore_ascii_case(b"application/json")
 }
-
-/// Removes a byte-order mark, which some editors add to files (RFC 8259, section 8.1).
-fn strip_byte_order_mark(bytes: &[u8]) -> Result<&[u8], Problem> {
-    match bytes {
-        [0xef, 0xbb, 0xbf, text @ ..] => Ok(text),
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
-            Err(Problem::new(ProblemKind::Malformed, "the body is UTF-16; send it as UTF-8"))
-        }
-        text => Ok(text),
-    }
-}
-
-/// The text of a body, and the reservation of its memory.
-type Collected = (Vec<u8>, Option<Reservation>);
 
 /// The deadline for the next part of a body.
 ///
@@ -112,9 +134,7 @@ async fn collect(
     loop {
         let part = timeout_at(deadline.until(), parts.next()).await;
         let Some(part) = part.map_err(|_| too_slow(bytes.len()))? else { break };
-        let part = part.map_err(|error| {
-            Problem::new(ProblemKind::Malformed, format_args!("the body is incomplete: {error}"))
-        })?;
+        let part = part.map_err(|error| malformed(format!("the body is incomplete: {error}")))?;
         let len = bytes.len() + part.len();
         if len > bytes_max {
             return Err(too_large(bytes_max));
@@ -148,7 +168,7 @@ fn too_large(bytes_max: usize) -> Problem {
 }
 
 /// Reports which part of a request is too long.
-pub(crate) fn too_long(excess: &Excess) -> Problem {
+pub(crate) fn too_long(excess: Excess) -> Problem {
     let kind = if excess.is_of_one_value() { ProblemKind::TooLarge } else { ProblemKind::Invalid };
     Problem::new(kind, excess)
 }
@@ -160,10 +180,7 @@ mod tests {
 
     use futures_util::stream;
 
-    use tripod_api::limits::BODY_BYTES_MAX;
-
     use super::*;
-    use crate::access::tokens::Role;
     use crate::memory::BodyBudgets;
 
     /// How many seconds, of at most `seconds`, a client can send `bytes` per second before it times out.

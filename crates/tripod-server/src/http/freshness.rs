@@ -6,7 +6,7 @@ use tripod::queue::cluster::Cluster;
 use tripod_api::{Problem, QueryError};
 use tripod_text::units::whole_ms;
 
-use crate::wire::malformed;
+use crate::problems::malformed;
 
 /// Removes the parameter `stale` from a request, and returns its value.
 pub(crate) fn take_stale(uri: &mut Uri) -> Result<bool, Problem> {

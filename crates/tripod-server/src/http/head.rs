@@ -5,15 +5,11 @@ use axum::http::request::Parts;
 use super::limits::Excess;
 use super::route::Parameter;
 
-/// Checks the parameters of a request; `named` is the value of the path parameter.
-pub(crate) fn check(
-    parameters: &[Parameter],
-    head: &Parts,
-    named: Option<&str>,
-) -> Result<(), Excess> {
+/// Checks the parameters of a request; `in_path` is the value of the path parameter.
+pub(crate) fn check(parameters: &[Parameter], head: &Parts, in_path: &str) -> Result<(), Excess> {
     for parameter in parameters {
         match parameter.location {
-            "path" => parameter.limits.check_text(parameter.name, named.unwrap_or_default())?,
+            "path" => parameter.limits.check_text(parameter.name, in_path)?,
             "header" => {
                 let values = head.headers.get_all(parameter.name).iter();
                 for value in values.filter_map(|value| value.to_str().ok()) {
@@ -30,9 +26,9 @@ pub(crate) fn check(
 fn check_query(parameters: &[Parameter], query: &str) -> Result<(), Excess> {
     let mut counts = vec![0; parameters.len()];
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
-        let is_it = |known: &Parameter| known.location == "query" && known.name == name;
+        let is_named = |known: &Parameter| known.location == "query" && known.name == name;
         // Unknown parameters are refused later, when the query is parsed.
-        let Some(index) = parameters.iter().position(is_it) else { continue };
+        let Some(index) = parameters.iter().position(is_named) else { continue };
         counts[index] += 1;
         parameters[index].limits.of_each().check_text(&name, &value)?;
     }

@@ -37,8 +37,8 @@ pub(crate) struct SchemaLimits {
     /// The memory of a parsed value without its texts.
     built_bytes: usize,
     /// The lowest limit of any string, list or map, and of any JSON text, including inner values.
-    least_len: usize,
-    least_text: usize,
+    len_limit_min: usize,
+    text_limit_min: usize,
 }
 
 impl SchemaLimits {
@@ -46,7 +46,7 @@ impl SchemaLimits {
     pub(crate) fn of(schema: &Value, definitions: &Value) -> Self {
         let mut limits = Self::default();
         limits.add(schema, definitions);
-        limits.sum_up();
+        limits.summarize();
         limits
     }
 
@@ -84,18 +84,18 @@ impl SchemaLimits {
         }
     }
 
-    /// Computes `built_bytes`, `least_len` and `least_text`, for this value and for the values inside it.
-    fn sum_up(&mut self) {
+    /// Computes `built_bytes`, `len_limit_min` and `text_limit_min`, for this value and for the values inside it.
+    fn summarize(&mut self) {
         let least = |limits: &[Option<usize>]| limits.iter().flatten().min().copied();
         self.built_bytes = VALUE_BYTES * (1 + self.fields.len());
-        self.least_len =
+        self.len_limit_min =
             least(&[self.chars_max, self.items_max, self.entries_max]).unwrap_or(usize::MAX);
-        self.least_text = least(&[self.bytes_max, self.depth_max]).unwrap_or(usize::MAX);
+        self.text_limit_min = least(&[self.bytes_max, self.depth_max]).unwrap_or(usize::MAX);
         let below = [&mut self.names, &mut self.items, &mut self.values].into_iter().flatten();
         for below in below.map(AsMut::as_mut).chain(self.fields.values_mut()) {
-            below.sum_up();
-            self.least_len = self.least_len.min(below.least_len);
-            self.least_text = self.least_text.min(below.least_text);
+            below.summarize();
+            self.len_limit_min = self.len_limit_min.min(below.len_limit_min);
+            self.text_limit_min = self.text_limit_min.min(below.text_limit_min);
         }
     }
 
@@ -117,16 +117,16 @@ impl SchemaLimits {
         // Without escapes, strings are the parts between quotation marks.
         let (mut piece_bytes, mut commas) = (0, 0);
         let mut bytes = text.iter();
-        text.len() <= self.least_text
+        text.len() <= self.text_limit_min
             && bytes.all(|byte| {
                 piece_bytes = if *byte == b'"' { 0 } else { piece_bytes + 1 };
                 commas += usize::from(*byte == b',');
-                *byte != b'\\' && piece_bytes <= self.least_len && commas < self.least_len
+                *byte != b'\\' && piece_bytes <= self.len_limit_min && commas < self.len_limit_min
             })
     }
 
-    pub(crate) fn is_any(&self) -> bool {
-        self.least_len.min(self.least_text) < usize::MAX
+    pub(crate) fn has_limit(&self) -> bool {
+        self.len_limit_min.min(self.text_limit_min) < usize::MAX
     }
 
     /// The limits of an item if the value is a list, otherwise those of the value.
@@ -218,17 +218,11 @@ struct CheckState {
 impl CheckState {
     /// Ends the check if a limit is exceeded.
     fn stop_at<E: Error>(&mut self, excess: Option<Excess>) -> Result<(), E> {
-        match excess {
-            None => Ok(()),
-            excess => {
-                self.excess = excess;
-                Err(E::custom("too long"))
-            }
-        }
+        self.excess = excess;
+        if self.excess.is_some() { Err(E::custom("too long")) } else { Ok(()) }
     }
 
-    /// Adds a name to the path of the excess, if there is one.
-    fn name(&mut self, name: impl Into<String>) {
+    fn prepend_to_path(&mut self, name: impl Into<String>) {
         self.excess = self.excess.take().map(|excess| excess.within(name));
     }
 }
@@ -245,7 +239,7 @@ impl<'de> DeserializeSeed<'de> for Walk<'_> {
     fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<(), D::Error> {
         let Self { limits, found } = self;
         found.built_bytes += limits.built_bytes;
-        if !limits.is_any() {
+        if !limits.has_limit() {
             return IgnoredAny::deserialize(input).map(drop);
         }
         if limits.bytes_max.is_none() && limits.depth_max.is_none() {
@@ -285,7 +279,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
                 Some(limits) => list.next_element_seed(Walk { limits, found }),
                 None => list.next_element::<IgnoredAny>().map(|item| item.map(drop)),
             };
-            match item.inspect_err(|_| found.name(format!("[{len}]")))? {
+            match item.inspect_err(|_| found.prepend_to_path(format!("[{len}]")))? {
                 Some(()) => len += 1,
                 None => {
                     return found.stop_at(Excess::beyond(limits.items_max, len, Measure::Items));
@@ -297,7 +291,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         let Self { limits, found } = self;
         let mut len = 0;
-        while let Some((name, below)) = map.next_key_seed(FieldName(limits))? {
+        while let Some(FieldName(name)) = map.next_key()? {
             len += 1;
             if let Some(names) = limits.names.as_deref() {
                 found.built_bytes += VALUE_BYTES;
@@ -305,11 +299,11 @@ impl<'de> Visitor<'de> for Walk<'_> {
                 let of_name = |excess| Excess { measure: Measure::NameCharacters, ..excess };
                 found.stop_at(excess.map(of_name))?;
             }
-            let value = match below {
+            let value = match limits.fields.get(&*name).or(limits.values.as_deref()) {
                 Some(limits) => map.next_value_seed(Walk { limits, found }),
                 None => map.next_value::<IgnoredAny>().map(drop),
             };
-            value.inspect_err(|_| found.name(name))?;
+            value.inspect_err(|_| found.prepend_to_path(name))?;
         }
         found.stop_at(Excess::beyond(limits.entries_max, len, Measure::Entries))
     }
@@ -335,31 +329,10 @@ impl<'de> Visitor<'de> for Walk<'_> {
     }
 }
 
-/// The name of a field or an entry, with the limits of its value.
-struct FieldName<'a>(&'a SchemaLimits);
-
-impl<'de, 'a> DeserializeSeed<'de> for FieldName<'a> {
-    type Value = (Cow<'a, str>, Option<&'a SchemaLimits>);
-
-    fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Self::Value, D::Error> {
-        input.deserialize_str(self)
-    }
-}
-
-impl<'a> Visitor<'_> for FieldName<'a> {
-    type Value = (Cow<'a, str>, Option<&'a SchemaLimits>);
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a name")
-    }
-
-    fn visit_str<E>(self, name: &str) -> Result<Self::Value, E> {
-        Ok(match self.0.fields.get_key_value(name) {
-            Some((name, limits)) => (name.into(), Some(limits)),
-            None => (name.to_owned().into(), self.0.values.as_deref()),
-        })
-    }
-}
+/// The name of a field or an entry. It is borrowed from the text unless it has escapes.
+#[derive(serde::Deserialize)]
+#[serde(transparent)]
+struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// The nesting of lists and objects in a JSON text.
 fn depth(text: &str) -> usize {
@@ -422,6 +395,7 @@ mod tests {
         check(r#"{"name":"äöü","number":12345678}"#, "");
         check(r#"{"name":"äöüß"}"#, "`name` has 4 characters, and the limit is 3");
         check(r#"{"name":"\u00e4\n\"","after":[1,2]}"#, "");
+        check(r#"{"n\u0061me":"abcd"}"#, "`name` has 4 characters, and the limit is 3");
         check(r#"{"after":[1,2,3,4]}"#, "`after` has 4 items, and the limit is 2");
         check(r#"{"labels":{"team":"abcd","b":""}}"#, "");
         check(

@@ -11,9 +11,10 @@ use std::time::Duration;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::Request;
 use axum::http::header::EXPECT;
-use futures_util::future::poll_fn;
+use futures_util::StreamExt;
 use hyper::body::{Frame, Incoming, SizeHint};
 use tokio::runtime::Handle;
+use tokio::time::timeout;
 
 use crate::server::Server;
 
@@ -23,7 +24,10 @@ const BYTES_MAX: usize = 64 << 20;
 
 /// A request body. If it is dropped early, the rest is read in the background.
 #[derive(Debug)]
-pub(crate) struct Lingering(Option<Incoming>, Arc<Server>);
+pub(crate) struct Lingering {
+    body: Body,
+    server: Arc<Server>,
+}
 
 impl Lingering {
     /// Wraps the body of a request, unless its client waits to be asked for it: with `Expect: 100-continue`, reading
@@ -32,52 +36,47 @@ impl Lingering {
         if request.headers().contains_key(EXPECT) {
             return request.map(Body::new);
         }
-        request.map(|body| Body::new(Self(Some(body), Arc::clone(server))))
+        request.map(|body| Body::new(Self { body: Body::new(body), server: Arc::clone(server) }))
     }
 }
 
 impl HttpBody for Lingering {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = axum::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        match &mut self.0 {
-            Some(body) => Pin::new(body).poll_frame(context),
-            None => Poll::Ready(None),
-        }
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        Pin::new(&mut self.body).poll_frame(context)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(HttpBody::is_end_stream)
+        self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().map_or_else(SizeHint::default, HttpBody::size_hint)
+        self.body.size_hint()
     }
 }
 
 impl Drop for Lingering {
     fn drop(&mut self) {
-        let unread = self.0.take().filter(|body| !body.is_end_stream());
-        if let (Some(body), Ok(runtime)) = (unread, Handle::try_current()) {
-            let server = Arc::clone(&self.1);
-            runtime.spawn(async move {
-                tokio::select! {
-                    () = drain(body) => {}
-                    () = server.sleep(TIME_MAX) => {}
-                }
-            });
+        if !self.body.is_end_stream()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            let (body, server) = (std::mem::take(&mut self.body), Arc::clone(&self.server));
+            runtime
+                .spawn(async move { server.unless_stopping(timeout(TIME_MAX, drain(body))).await });
         }
     }
 }
 
-async fn drain(mut body: Incoming) {
-    let mut left = BYTES_MAX;
-    while let Some(Ok(frame)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
-        let Some(rest) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { return };
-        left = rest;
+async fn drain(body: Body) {
+    let (mut parts, mut bytes) = (body.into_data_stream(), 0);
+    while bytes <= BYTES_MAX
+        && let Some(Ok(part)) = parts.next().await
+    {
+        bytes += part.len();
     }
 }

@@ -1,6 +1,7 @@
 //! Generates the OpenAPI document from the routes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
@@ -8,11 +9,12 @@ use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use tripod_api::{Problem, ProblemKind};
 
+use super::handler::MakeSchema;
 use super::limits::SchemaLimits;
-use super::route::{MakeSchema, Route};
+use super::route::Route;
 
 /// Generates the document, in OpenAPI 3.1 with JSON Schema 2020-12.
-pub(crate) fn document<'a>(routes: impl Iterator<Item = &'a Route>) -> Value {
+pub(crate) fn document(routes: &[Arc<Route>]) -> Value {
     let mut generator = generator();
     let problem = generator.subschema_for::<Problem>().to_value();
     let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
@@ -35,21 +37,21 @@ pub(crate) fn document<'a>(routes: impl Iterator<Item = &'a Route>) -> Value {
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
     });
-    extend_lists(&mut document);
+    demote_max_items(&mut document);
     document
 }
 
 /// Replaces `maxItems` by an extension. Version 0.1.0 does not state these limits, and clients that
 /// are generated from this document must not refuse lists that the server accepted from them before.
-fn extend_lists(value: &mut Value) {
+fn demote_max_items(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             if let Some(most) = fields.remove("maxItems") {
                 fields.insert("x-maxItems".to_owned(), most);
             }
-            fields.values_mut().for_each(extend_lists);
+            fields.values_mut().for_each(demote_max_items);
         }
-        Value::Array(values) => values.iter_mut().for_each(extend_lists),
+        Value::Array(values) => values.iter_mut().for_each(demote_max_items),
         _ => {}
     }
 }
@@ -75,12 +77,15 @@ fn generator() -> SchemaGenerator {
             schema.insert("maximum".to_owned(), most.into());
         }
     });
-    settings.with_transform(bounded).with_transform(RecursiveTransform(enumerate)).into_generator()
+    settings
+        .with_transform(bounded)
+        .with_transform(RecursiveTransform(one_of_to_enum))
+        .into_generator()
 }
 
 /// States the names in a `oneOf` as `enum`, since clients of `openapi-python-client` accept only the
 /// first of several `const`. If there are only names, they become one list, and their descriptions part of its own.
-fn enumerate(schema: &mut Schema) {
+fn one_of_to_enum(schema: &mut Schema) {
     let Some(Value::Array(forms)) = schema.get_mut("oneOf") else { return };
     let names: Option<Vec<_>> = forms.iter().map(|form| form.get("const").cloned()).collect();
     let Some(names) = names else {
@@ -106,7 +111,7 @@ fn operation(route: &Route, problem: &Value, generator: &mut SchemaGenerator) ->
         "summary": route.about,
         "responses": responses(route, problem, generator),
     });
-    if let Some(schema) = route.body {
+    if let Some(schema) = route.handler.body {
         let schema = schema(generator);
         let content = json!({ "application/json": { "schema": schema } });
         operation["requestBody"] = json!({ "required": true, "content": content });
@@ -138,16 +143,16 @@ fn operation_id(route: &Route) -> String {
 
 fn responses(route: &Route, problem: &Value, generator: &mut SchemaGenerator) -> Value {
     let mut content = json!({});
-    if route.response.status != axum::http::StatusCode::NO_CONTENT {
-        let schema = route.response.schema.map(|schema| schema(generator).to_value());
-        let schema = schema.unwrap_or_else(|| match route.response.content_type {
+    if route.status != axum::http::StatusCode::NO_CONTENT {
+        let schema = route.handler.response.map(|schema| schema(generator).to_value());
+        let schema = schema.unwrap_or_else(|| match route.content_type {
             "application/octet-stream" => json!({ "type": "string", "format": "binary" }),
             _ => json!({ "type": "string" }),
         });
-        content[route.response.content_type] = json!({ "schema": schema });
+        content[route.content_type] = json!({ "schema": schema });
     }
     let done = json!({ "description": "Success.", "content": content });
-    let mut responses = Map::from_iter([(route.response.status.as_u16().to_string(), done)]);
+    let mut responses = Map::from_iter([(route.status.as_u16().to_string(), done)]);
     let mut problems: BTreeMap<u16, Vec<ProblemKind>> = BTreeMap::new();
     for kind in route.problems() {
         problems.entry(kind.status()).or_default().push(kind);

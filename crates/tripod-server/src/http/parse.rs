@@ -1,27 +1,30 @@
 //! Parses the JSON of a body. Errors name the field, the value and the allowed values.
 
 use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_json::error::Category;
 use serde_json::{Deserializer, Error};
-use tripod_api::{Problem, ProblemKind, RawValue};
+use tripod_api::{Problem, RawValue};
+
+use crate::problems::{invalid, malformed};
 
 /// How much text to quote before an error, and of a value in place of a name.
 const CONTEXT_BYTES: usize = 40;
 
 pub(crate) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, Problem> {
-    serde_json::from_slice(text).map_err(|error| {
-        let (line, end) = position(&error, text);
-        if let Some(what) = no_name::<T>(&error, text, end) {
-            return Problem::new(ProblemKind::Invalid, what);
-        }
-        let near = String::from_utf8_lossy(&text[line.max(end.saturating_sub(CONTEXT_BYTES))..end]);
-        let (kind, place) = match error.classify() {
-            Category::Data => (ProblemKind::Invalid, place(&text[..end])),
-            _ => (ProblemKind::Malformed, String::new()),
-        };
-        let what = to_json_terms(&error.to_string());
-        Problem::new(kind, format_args!("{place}{what}, behind `{}`", near.trim()))
-    })
+    let reparse = |text: &[u8]| serde_json::from_slice::<T>(text).err();
+    serde_json::from_slice(text).map_err(|error| explain(&error, text, reparse))
+}
+
+/// Parses a text as the type of the body, and returns the error.
+type Reparse = fn(&[u8]) -> Option<Error>;
+
+fn explain(error: &Error, text: &[u8], reparse: Reparse) -> Problem {
+    let (line, end) = position(error, text);
+    if let Some(what) = explain_enum(error, text, end, reparse) {
+        return invalid(what);
+    }
+    let near = String::from_utf8_lossy(&text[line.max(end.saturating_sub(CONTEXT_BYTES))..end]);
+    let what = format!("{}, behind `{}`", to_json_terms(&error.to_string()), near.trim());
+    if error.is_data() { invalid(path_at_end(&text[..end]) + &what) } else { malformed(what) }
 }
 
 /// The offsets of the beginning of the line with an error, and of the end of the error.
@@ -31,12 +34,12 @@ fn position(error: &Error, text: &[u8]) -> (usize, usize) {
     (line, (line + error.column()).min(text.len()))
 }
 
-/// Reports a value of another type where one of several names is required.
+/// Explains a value that is not a string where an enum is expected.
 ///
-/// serde reports that as an error in the JSON, and lists the names only for a wrong string. So the
+/// serde reports that as a syntax error, and lists the names only for a wrong string. So the
 /// value is parsed again as a string.
-fn no_name<T: DeserializeOwned>(error: &Error, text: &[u8], end: usize) -> Option<String> {
-    if error.classify() != Category::Syntax || serde_json::from_slice::<IgnoredAny>(text).is_err() {
+fn explain_enum(error: &Error, text: &[u8], end: usize, reparse: Reparse) -> Option<String> {
+    if !error.is_syntax() || serde_json::from_slice::<IgnoredAny>(text).is_err() {
         return None;
     }
     // The error ends after the first byte of the value.
@@ -49,9 +52,9 @@ fn no_name<T: DeserializeOwned>(error: &Error, text: &[u8], end: usize) -> Optio
     };
     let as_text = serde_json::to_vec(&shown).ok()?;
     let text = [before, &as_text, &rest[given.len()..]].concat();
-    let error = serde_json::from_slice::<T>(&text).err().filter(Error::is_data)?.to_string();
+    let error = reparse(&text).filter(Error::is_data)?.to_string();
     let what = error.rsplit_once(" at line ").map_or(&*error, |(what, _)| what);
-    Some(place(before) + &to_json_terms(what))
+    Some(path_at_end(before) + &to_json_terms(what))
 }
 
 /// Translates the error messages of serde from Rust's terms to those of JSON.
@@ -83,7 +86,7 @@ enum PathStep<'a> {
 
 /// The path of the value at which `text`, an incomplete JSON text, ends: `` `tasks[1].priority`:
 /// ``. Empty for the outermost value.
-fn place(text: &[u8]) -> String {
+fn path_at_end(text: &[u8]) -> String {
     let (mut steps, mut last, mut rest) = (Vec::new(), &[][..], text);
     while let Some((byte, behind)) = rest.split_first() {
         rest = behind;
@@ -98,18 +101,18 @@ fn place(text: &[u8]) -> String {
             _ => {}
         }
     }
-    let mut place = String::new();
+    let mut path = String::new();
     for step in steps {
         match step {
             PathStep::Field(None) => {}
             PathStep::Field(Some(name)) => {
-                let dot = if place.is_empty() { "" } else { "." };
-                place += &format!("{dot}{}", String::from_utf8_lossy(name));
+                let dot = if path.is_empty() { "" } else { "." };
+                path += &format!("{dot}{}", String::from_utf8_lossy(name));
             }
-            PathStep::Item(number) => place += &format!("[{number}]"),
+            PathStep::Item(number) => path += &format!("[{number}]"),
         }
     }
-    if place.is_empty() { place } else { format!("`{place}`: ") }
+    if path.is_empty() { path } else { format!("`{path}`: ") }
 }
 
 /// Splits `text`, which begins inside a string, at the end of that string.
@@ -125,7 +128,7 @@ fn split_string(text: &[u8]) -> (&[u8], &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use tripod_api::{Failures, Filter, Submission};
+    use tripod_api::{Failures, Filter, ProblemKind, Submission};
 
     use super::*;
 

@@ -5,57 +5,27 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use axum::RequestExt;
 use axum::body::Body;
 use axum::extract::{RawPathParams, Request};
 use axum::http::header::{HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
-use axum::http::{Method, StatusCode, request};
+use axum::http::{Method, StatusCode};
 use axum::response::Response;
-use futures_util::future::BoxFuture;
-use schemars::{JsonSchema, Schema, SchemaGenerator};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
-use tripod::Reservation;
+use serde_json::{Value, json};
 use tripod::queue::cluster::Cluster;
-use tripod_api::limits::BODY_BYTES_MAX;
+use tripod_api::limits::QUEUE_CHARS_MAX;
 use tripod_api::{Problem, ProblemKind};
 
-use super::answer::{JSON, json, response};
+use super::answer::{self, JSON, response};
+use super::handler::{ApiError, ApiResult, AuthorizedCall, BoxedHandler, Handler, Reply};
 use super::limits::SchemaLimits;
 use super::{body, freshness, head, openapi};
 use crate::access::tokens::{self, Role};
 use crate::access::{Caller, ListenerKind};
-use crate::memory::{COPIES, SMALL_BYTES};
+use crate::problems::malformed;
 use crate::server::Server;
-use crate::wire;
-
-type ResponseFuture = BoxFuture<'static, Result<Response, Problem>>;
-pub(crate) type MakeSchema = fn(&mut SchemaGenerator) -> Schema;
-
-/// A call of a route that has passed the access check: the request without its body, and who sent it.
-#[derive(Debug)]
-pub(crate) struct AuthorizedCall {
-    pub(crate) server: Arc<Server>,
-    pub(crate) caller: Caller,
-    pub(crate) head: request::Parts,
-    /// The value of the path parameter in braces.
-    path_parameter: Option<String>,
-    /// The reservation for the body, until the request is answered.
-    pub(crate) memory: Option<Reservation>,
-}
-
-impl AuthorizedCall {
-    pub(crate) fn query(&self) -> &str {
-        self.head.uri.query().unwrap_or_default()
-    }
-
-    pub(crate) fn path_parameter(&self) -> &str {
-        self.path_parameter.as_deref().unwrap_or_default()
-    }
-}
 
 /// A parameter in the query, the path or the headers.
 #[derive(Debug)]
@@ -68,21 +38,6 @@ pub(crate) struct Parameter {
     pub(crate) limits: SchemaLimits,
 }
 
-/// The response of a route if it succeeds.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ResponseSpec {
-    pub(crate) status: StatusCode,
-    pub(crate) content_type: &'static str,
-    pub(crate) schema: Option<MakeSchema>,
-}
-
-impl ResponseSpec {
-    fn json<T: JsonSchema>() -> Self {
-        let schema: MakeSchema = SchemaGenerator::subschema_for::<T>;
-        Self { status: StatusCode::OK, content_type: JSON, schema: Some(schema) }
-    }
-}
-
 /// A method and a path of the API, with its handler and all that the OpenAPI document says about it.
 pub(crate) struct Route {
     pub(crate) method: Method,
@@ -91,12 +46,13 @@ pub(crate) struct Route {
     pub(crate) role: Option<Role>,
     pub(crate) about: &'static str,
     pub(crate) parameters: Vec<Parameter>,
-    pub(crate) body: Option<MakeSchema>,
-    /// The limits of the request's body.
-    pub(crate) limits: Arc<SchemaLimits>,
-    pub(crate) response: ResponseSpec,
+    pub(crate) handler: BoxedHandler,
+    body_limits: SchemaLimits,
+    /// The status and the content type of a successful response.
+    pub(crate) status: StatusCode,
+    pub(crate) content_type: &'static str,
     /// The errors of this route, besides those that [`problems`](Self::problems) adds.
-    errors: &'static [ProblemKind],
+    errors: Vec<ProblemKind>,
     /// Whether the handler's future may be dropped at any point: it changes nothing, or rolls back on drop.
     is_abortable: bool,
     /// Whether a member of a cluster answers without asking the others.
@@ -104,77 +60,42 @@ pub(crate) struct Route {
     /// Whether the route reads nothing before it writes. Its entry in the log follows all acknowledged changes, so the
     /// member need not catch up first.
     only_writes: bool,
-    pub(crate) handler: Box<dyn Fn(AuthorizedCall, Body) -> ResponseFuture + Send + Sync>,
 }
 
-/// How long the rest of a body may take once the server is stopping.
-const BODY_GRACE: Duration = Duration::from_secs(1);
-
 impl Route {
-    /// A route without a request body, with a JSON response; without a role, no token is needed.
-    pub(crate) fn json<R, F>(
-        method: Method,
-        path: &'static str,
-        role: impl Into<Option<Role>>,
-        handler: fn(AuthorizedCall) -> F,
-    ) -> Self
-    where
-        R: Serialize + JsonSchema,
-        F: Future<Output = Result<R, Problem>> + Send + 'static,
-    {
-        Self::new(method, path, role.into(), ResponseSpec::json::<R>(), move |call, _| {
-            let server = Arc::clone(&call.server);
-            let has_changed = call.head.method != Method::GET;
-            let result = handler(call);
-            Box::pin(async move { json(&result.await?, &server.memory.answers, has_changed) })
-        })
+    pub(crate) fn get<A>(path: &'static str, role: Role, handler: impl Handler<A>) -> Self {
+        Self::new(Method::GET, path, Some(role), handler.boxed())
     }
 
-    /// A route with a JSON body and a JSON response; without a role, no token is needed.
-    pub(crate) fn with_body<T, R, F>(
-        method: Method,
-        path: &'static str,
-        role: impl Into<Option<Role>>,
-        handler: fn(AuthorizedCall, T) -> F,
-    ) -> Self
-    where
-        T: DeserializeOwned + JsonSchema + Send + 'static,
-        R: Serialize + JsonSchema + 'static,
-        F: Future<Output = Result<R, Problem>> + Send + 'static,
-    {
-        let schema: MakeSchema = SchemaGenerator::subschema_for::<T>;
-        let limits = Arc::new(openapi::limits(schema));
-        let role = role.into();
-        let known = Arc::clone(&limits);
-        let route = Self::new(method, path, role, ResponseSpec::json::<R>(), move |call, body| {
-            let limits = Arc::clone(&known);
-            Box::pin(async move { read_and_answer(call, body, &limits, role, handler).await })
-        });
-        Self { body: Some(schema), limits, ..route }
+    pub(crate) fn post<A>(path: &'static str, role: Role, handler: impl Handler<A>) -> Self {
+        Self::new(Method::POST, path, Some(role), handler.boxed())
     }
 
-    /// A route whose response is not JSON.
-    pub(crate) fn raw<F>(
+    pub(crate) fn put<A>(path: &'static str, role: Role, handler: impl Handler<A>) -> Self {
+        Self::new(Method::PUT, path, Some(role), handler.boxed())
+    }
+
+    pub(crate) fn delete<A>(path: &'static str, role: Role, handler: impl Handler<A>) -> Self {
+        Self::new(Method::DELETE, path, Some(role), handler.boxed())
+    }
+
+    /// A `GET` route whose response is not JSON; without a role, no token is needed.
+    pub(crate) fn raw<F: Future<Output = ApiResult<Response>> + Send + 'static>(
         path: &'static str,
         role: Option<Role>,
         content_type: &'static str,
         handler: fn(AuthorizedCall) -> F,
-    ) -> Self
-    where
-        F: Future<Output = Result<Response, Problem>> + Send + 'static,
-    {
-        let response = ResponseSpec { status: StatusCode::OK, content_type, schema: None };
-        Self::new(Method::GET, path, role, response, move |call, _| Box::pin(handler(call)))
+    ) -> Self {
+        Self { content_type, ..Self::new(Method::GET, path, role, BoxedHandler::raw(handler)) }
     }
 
-    fn new(
+    pub(crate) fn new(
         method: Method,
         path: &'static str,
         role: Option<Role>,
-        response: ResponseSpec,
-        handler: impl Fn(AuthorizedCall, Body) -> ResponseFuture + Send + Sync + 'static,
+        handler: BoxedHandler,
     ) -> Self {
-        Self {
+        let route = Self {
             is_abortable: method == Method::GET,
             only_writes: false,
             is_local: role.is_none() || !path.starts_with("/v1/"),
@@ -183,11 +104,31 @@ impl Route {
             role,
             about: "",
             parameters: Vec::new(),
-            body: None,
-            limits: Arc::default(),
-            response,
-            errors: &[],
-            handler: Box::new(handler),
+            body_limits: handler.body.map(openapi::limits).unwrap_or_default(),
+            handler,
+            status: StatusCode::OK,
+            content_type: JSON,
+            errors: Vec::new(),
+        };
+        route.with_path_parameter()
+    }
+
+    /// Declares the parameter in braces, which is the same for all routes of a collection.
+    fn with_path_parameter(self) -> Self {
+        let Some((collection, _)) = self.path.split_once("/{") else { return self };
+        match collection {
+            "/v1/tasks" => self
+                .parameter("path", "id", "The ID of the task.", openapi::whole_number())
+                .errors(&[ProblemKind::UnknownTask]),
+            "/v1/queues" | "/v1/schedules" => {
+                let name =
+                    json!({ "type": "string", "minLength": 1, "maxLength": QUEUE_CHARS_MAX });
+                self.parameter("path", "name", "The name of the queue or schedule.", name)
+            }
+            "/v1/cluster/members" => {
+                self.parameter("path", "name", "The name of the member.", openapi::text(64))
+            }
+            _ => panic!("add the parameter of {collection} to `Route::with_path_parameter`"),
         }
     }
 
@@ -197,8 +138,9 @@ impl Route {
     }
 
     /// Adds errors that only some routes have.
-    pub(crate) fn errors(self, errors: &'static [ProblemKind]) -> Self {
-        Self { errors, ..self }
+    pub(crate) fn errors(mut self, errors: &[ProblemKind]) -> Self {
+        self.errors.extend(errors);
+        self
     }
 
     /// Declares that the handler's future may be dropped at any point.
@@ -223,12 +165,11 @@ impl Route {
             return self;
         }
         let about = "In a cluster: answer from this member's copy, which may be old, even without a majority.";
-        self.query("stale", about, serde_json::json!({ "type": "boolean" }))
+        self.query("stale", about, json!({ "type": "boolean" }))
     }
 
-    pub(crate) fn status(mut self, status: StatusCode) -> Self {
-        self.response.status = status;
-        self
+    pub(crate) fn status(self, status: StatusCode) -> Self {
+        Self { status, ..self }
     }
 
     pub(crate) fn query(self, name: &'static str, about: &'static str, schema: Value) -> Self {
@@ -249,17 +190,17 @@ impl Route {
 
     /// All errors of the route.
     pub(crate) fn problems(&self) -> Vec<ProblemKind> {
-        let mut problems = self.errors.to_vec();
+        let mut problems = self.errors.clone();
         if self.role.is_some() {
             problems.extend([ProblemKind::Unauthorized, ProblemKind::Forbidden]);
         }
         if !self.parameters.is_empty() {
             problems.push(ProblemKind::Malformed);
         }
-        if self.parameters.iter().any(|parameter| parameter.limits.is_any()) {
+        if self.parameters.iter().any(|parameter| parameter.limits.has_limit()) {
             problems.extend([ProblemKind::TooLarge, ProblemKind::Invalid]);
         }
-        if self.response.schema.is_some() {
+        if self.handler.response.is_some() {
             problems.push(ProblemKind::Unavailable);
         }
         if self.method != Method::GET {
@@ -268,7 +209,7 @@ impl Route {
         if !self.is_local {
             problems.extend([ProblemKind::NoMajority, ProblemKind::Unavailable]);
         }
-        if self.body.is_some() {
+        if self.handler.body.is_some() {
             problems.extend([
                 ProblemKind::Malformed,
                 ProblemKind::TooSlow,
@@ -282,29 +223,26 @@ impl Route {
         problems
     }
 
-    pub(crate) async fn serve<F>(
+    /// Answers a request, with a problem document if it fails.
+    pub(crate) async fn serve(
         &self,
         server: &Arc<Server>,
         listener_kind: ListenerKind,
         request: Request,
-        handler: impl FnOnce(AuthorizedCall, Body) -> F,
-    ) -> Response
-    where
-        F: Future<Output = Result<Response, Problem>>,
-    {
+    ) -> Response {
         let begin = (self.method == Method::GET).then(Instant::now);
-        match self.try_serve(server, listener_kind, request, handler).await {
+        match self.try_serve(server, listener_kind, request).await {
             Ok(mut response) => {
                 response.headers_mut().extend(begin.map(timing));
-                if self.response.status != StatusCode::OK {
-                    *response.status_mut() = self.response.status;
+                if self.status != StatusCode::OK {
+                    *response.status_mut() = self.status;
                 }
                 response
             }
-            Err(problem) => {
+            Err(ApiError(problem)) => {
                 debug_assert!(
                     self.problems().contains(&problem.kind),
-                    "{} {} does not declare {problem:?}",
+                    "{} {} does not declare {problem:?}; add its kind with `Route::errors`",
                     self.method,
                     self.path
                 );
@@ -317,27 +255,23 @@ impl Route {
     }
 
     /// Waits until a member has all acknowledged changes, if this route needs them.
-    async fn catch_up(&self, cluster: &Cluster) -> Result<(), Problem> {
+    async fn catch_up(&self, cluster: &Cluster) -> ApiResult<()> {
         // A route that only writes still needs recent tokens: at most as old as a single server's copy of them.
         if self.is_local
             || (self.only_writes && cluster.staleness().is_some_and(|age| age < tokens::AGE_MAX))
         {
             return Ok(());
         }
-        cluster.catch_up().await.map_err(wire::problem)
+        Ok(cluster.catch_up().await?)
     }
 
     /// Handles a request. A waiting request ends when its token is removed.
-    async fn try_serve<F>(
+    async fn try_serve(
         &self,
         server: &Arc<Server>,
         listener_kind: ListenerKind,
         mut request: Request,
-        handler: impl FnOnce(AuthorizedCall, Body) -> F,
-    ) -> Result<Response, Problem>
-    where
-        F: Future<Output = Result<Response, Problem>>,
-    {
+    ) -> ApiResult<Response> {
         let is_stale = if self.method == Method::GET && !self.is_local {
             freshness::take_stale(request.uri_mut())
         } else {
@@ -352,58 +286,54 @@ impl Route {
             None => Caller::anonymous(&server.tokens),
         };
         // Report an outage only after the access check, since the message names the members.
-        let is_stale = caught_up.and(is_stale)?;
-        let mut segment =
-            if self.path.contains('{') { path_parameter(&mut request).await? } else { None };
+        caught_up?;
+        let is_stale = is_stale?;
+        let mut path_parameter = self.path_parameter(&mut request).await?;
         let (head, body) = request.into_parts();
-        let checked = head::check(&self.parameters, &head, segment.as_deref());
-        checked.map_err(|excess| body::too_long(&excess))?;
-        if let Some(queue) = segment.as_mut().filter(|_| self.path.starts_with("/v1/queues/")) {
-            server.resolve(queue);
+        head::check(&self.parameters, &head, &path_parameter).map_err(body::too_long)?;
+        if self.path.starts_with("/v1/queues/") {
+            server.resolve(&mut path_parameter);
         }
         let call = AuthorizedCall {
             server: Arc::clone(server),
             caller: caller.clone(),
             head,
-            path_parameter: segment,
+            path_parameter,
             memory: None,
         };
-        let mut response = tokio::select! {
+        let reply = tokio::select! {
             biased;
-            response = handler(call, body) => response?,
-            problem = caller.expired(), if self.is_abortable => return Err(problem),
+            reply = self.call_handler(call, body) => reply?,
+            problem = caller.expired(), if self.is_abortable => return Err(problem.into()),
+        };
+        let has_changed = self.method != Method::GET;
+        let mut response = match reply {
+            Reply::Json(text) => answer::json(text, &server.memory.answers, has_changed)?,
+            Reply::Raw(response) => response,
         };
         if let Some(cluster) = server.cluster() {
             freshness::describe(cluster, is_stale, response.headers_mut());
         }
         Ok(response.map(|body| caller.hold(body)))
     }
-}
 
-pub(crate) async fn read_and_answer<T, R, F>(
-    mut call: AuthorizedCall,
-    body: Body,
-    limits: &SchemaLimits,
-    role: Option<Role>,
-    handler: impl FnOnce(AuthorizedCall, T) -> F,
-) -> Result<Response, Problem>
-where
-    T: DeserializeOwned,
-    R: Serialize,
-    F: Future<Output = Result<R, Problem>>,
-{
-    let server = Arc::clone(&call.server);
-    let budget = server.memory.requests(role);
-    // Requests without a token must not use up the memory for other requests.
-    let bytes_max = if role.is_some() { BODY_BYTES_MAX } else { SMALL_BYTES / COPIES };
-    let (body, memory) = tokio::select! {
-        biased;
-        read = body::read(&call.head.headers, body, limits, budget, bytes_max) => read?,
-        problem = call.caller.expired() => return Err(problem),
-        problem = interrupted(&call.server) => return Err(problem),
-    };
-    call.memory = memory;
-    json(&handler(call, body).await?, &server.memory.answers, true)
+    async fn path_parameter(&self, request: &mut Request) -> Result<String, Problem> {
+        if !self.path.contains('{') {
+            return Ok(String::new());
+        }
+        let parameters = request.extract_parts::<RawPathParams>().await.map_err(malformed)?;
+        Ok(parameters.iter().next().map_or("", |(_, value)| value).to_owned())
+    }
+
+    async fn call_handler(&self, mut call: AuthorizedCall, body: Body) -> ApiResult<Reply> {
+        let mut text = Vec::new();
+        if self.handler.body.is_some() {
+            let read = body::read(&call, body, &self.body_limits, self.role);
+            (text, call.memory) =
+                body::unless_interrupted(&call.server, &call.caller, read).await??;
+        }
+        (self.handler.start)(call, text)?.await
+    }
 }
 
 /// The header that reports how long a response took, so that clients can poll expensive routes less often (W3C Server
@@ -413,23 +343,10 @@ fn timing(begin: Instant) -> (HeaderName, HeaderValue) {
     (HeaderName::from_static("server-timing"), value.try_into().expect("it is ASCII"))
 }
 
-/// Completes soon after the server begins to stop, to end the wait for a body.
-pub(crate) async fn interrupted(server: &Server) -> Problem {
-    server.stopping().await;
-    tokio::time::sleep(BODY_GRACE).await;
-    Problem::new(ProblemKind::Unavailable, "the server is stopping, and the request is incomplete")
-}
-
-async fn path_parameter(request: &mut Request) -> Result<Option<String>, Problem> {
-    let parameters = request.extract_parts::<RawPathParams>().await;
-    let parameters = parameters.map_err(|error| Problem::new(ProblemKind::Malformed, error))?;
-    Ok(parameters.iter().next().map(|(_, value)| value.to_owned()))
-}
-
 /// Creates the response for a problem.
 pub(crate) fn refuse(problem: &Problem) -> Response {
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    // An outage would add a line for each request; the log has its beginning.
+    // An outage is logged once when it begins, not for each request.
     if status.is_server_error() && problem.kind != ProblemKind::NoMajority {
         tracing::warn!(%status, "{problem}");
     }

@@ -6,24 +6,23 @@ use tripod_text::units::whole_ms;
 
 use crate::access::tokens::Role;
 use crate::access::tokens::sessions::SESSION_AGE;
-use crate::http::route::{AuthorizedCall, Route};
-use crate::wire::unavailable;
+use crate::http::handler::{ApiResult, AuthorizedCall, Handler};
+use crate::http::route::Route;
+use crate::problems::{forbidden, unavailable};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::json(Method::GET, "/v1/access", Role::Read, access)
-            .about("Get what the caller may do.")
-            .local(),
-        Route::json(Method::POST, "/v1/access/codes", Role::Admin, code)
+        Route::get("/v1/access", Role::Read, access).about("Get what the caller may do.").local(),
+        Route::post("/v1/access/codes", Role::Admin, code)
             .about("Create a code to sign in to the dashboard with, as the owner of the server.")
             .local(),
-        Route::with_body(Method::POST, "/v1/access/tokens", None, sign_in)
+        Route::new(Method::POST, "/v1/access/tokens", None, sign_in.boxed())
             .about("Exchange a code for a token.")
             .errors(&[ProblemKind::Unauthorized]),
     ]
 }
 
-async fn access(call: AuthorizedCall) -> Result<Access, Problem> {
+async fn access(call: AuthorizedCall) -> ApiResult<Access> {
     Ok(Access {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         submits: call.caller.has(Role::Submit),
@@ -34,17 +33,15 @@ async fn access(call: AuthorizedCall) -> Result<Access, Problem> {
     })
 }
 
-async fn code(call: AuthorizedCall) -> Result<SignInCode, Problem> {
-    let sponsor = call.caller.sponsor().ok_or_else(|| {
-        let detail =
-            "codes are given through the socket of the server, or for a token with the role admin";
-        Problem::new(ProblemKind::Forbidden, detail)
-    })?;
+async fn code(call: AuthorizedCall) -> ApiResult<SignInCode> {
+    let detail =
+        "codes are given through the socket of the server, or for a token with the role admin";
+    let sponsor = call.caller.sponsor().ok_or_else(|| forbidden(detail))?;
     let code = call.server.tokens.sessions.new_code(sponsor).map_err(unavailable)?;
     Ok(SignInCode { code, url: call.server.url.get().cloned().unwrap_or_default() })
 }
 
-async fn sign_in(call: AuthorizedCall, SignIn { code }: SignIn) -> Result<Session, Problem> {
+async fn sign_in(call: AuthorizedCall, SignIn { code }: SignIn) -> ApiResult<Session> {
     let token = call.server.tokens.sessions.redeem(&code).map_err(unavailable)?;
     let token = token.ok_or_else(|| {
         let detail =

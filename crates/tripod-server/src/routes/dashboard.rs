@@ -7,20 +7,21 @@ use std::time::SystemTime;
 
 use axum::Router;
 use axum::body::Body;
-use axum::http::Method;
 use axum::response::Response;
 use futures_util::StreamExt;
 use tripod::metrics::http::{self, SUBSCRIBERS_MAX};
 use tripod::queue::{self, Summary as QueueSummary};
-use tripod_api::{ErrorCount, Problem, ProblemKind, ReasonCount, StateCounts, Summary, Workload};
+use tripod_api::{ErrorCount, ProblemKind, ReasonCount, StateCounts, Summary, Workload};
 use tripod_dashboard::Host;
 
 use super::tasks::{self, search_off_thread};
 use super::why;
 use crate::access::tokens::Role;
 use crate::http::answer::BYTES;
-use crate::http::route::{AuthorizedCall, Route};
-use crate::wire::{self, unavailable};
+use crate::http::handler::{ApiResult, AuthorizedCall};
+use crate::http::route::Route;
+use crate::problems::unavailable;
+use crate::wire;
 
 const ERRORS_MAX: usize = 20;
 
@@ -32,12 +33,11 @@ pub(crate) fn files() -> Router {
 }
 
 pub(crate) fn routes() -> Vec<Route> {
-    let summary = Route::json(Method::GET, "/v1/tasks/summary", Role::Read, summary)
-        .about("Count the tasks that match, by state, by error and by what they wait for.")
-        .errors(&[ProblemKind::UnknownQueue]);
     vec![
-        tasks::matching(summary),
-        Route::json(Method::GET, "/v1/commands", Role::Read, commands)
+        tasks::with_filter(Route::get("/v1/tasks/summary", Role::Read, summary))
+            .about("Count the tasks that match, by state, by error and by what they wait for.")
+            .errors(&[ProblemKind::UnknownQueue]),
+        Route::get("/v1/commands", Role::Read, commands)
             .about("List the running commands, and estimate when all will be done."),
         Route::raw("/metrics/live", Some(Role::Read), BYTES, live)
             .about(
@@ -47,7 +47,7 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn commands(call: AuthorizedCall) -> Result<Workload, Problem> {
+async fn commands(call: AuthorizedCall) -> ApiResult<Workload> {
     let own = call.server.command_queue();
     let states = vec![queue::TaskState::Queued, queue::TaskState::Blocked];
     let filter =
@@ -63,8 +63,8 @@ async fn commands(call: AuthorizedCall) -> Result<Workload, Problem> {
     Ok(workload)
 }
 
-async fn summary(call: AuthorizedCall) -> Result<Summary, Problem> {
-    let search = tasks::permitted(&call, &tasks::query(&call)?);
+async fn summary(call: AuthorizedCall) -> ApiResult<Summary> {
+    let search = tasks::search_of(&call)?;
     Ok(to_api(&search_off_thread(&call, move |queue| queue.summary(&search, ERRORS_MAX)).await?))
 }
 
@@ -83,12 +83,14 @@ fn to_api(found: &QueueSummary) -> Summary {
     }
 }
 
-async fn live(call: AuthorizedCall) -> Result<Response, Problem> {
+async fn live(call: AuthorizedCall) -> ApiResult<Response> {
     let Some(sampler) = &call.server.sampler else {
-        return Err(unavailable("the server cannot record its metrics"));
+        return Err(unavailable("the server cannot record its metrics").into());
     };
     if sampler.subscriber_count() >= SUBSCRIBERS_MAX {
-        return Err(unavailable(format!("{SUBSCRIBERS_MAX} clients follow the metrics already")));
+        return Err(
+            unavailable(format!("{SUBSCRIBERS_MAX} clients follow the metrics already")).into()
+        );
     }
     let server = Arc::clone(&call.server);
     let stopping = Box::pin(async move { server.stopping().await });

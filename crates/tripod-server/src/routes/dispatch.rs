@@ -17,7 +17,7 @@ use tripod_api::{Problem, ProblemKind};
 use super::{dashboard, history, tasks};
 use crate::access::ListenerKind;
 use crate::http::linger::Lingering;
-use crate::http::route::{Route, read_and_answer, refuse};
+use crate::http::route::{Route, refuse};
 use crate::server::Server;
 
 /// Handles the requests of a listener.
@@ -46,16 +46,14 @@ impl RequestHandler {
 
     /// Handles a request.
     ///
-    /// Adding tasks is the most frequent request. It bypasses the router and its boxed future,
-    /// which saves about a sixth of the processor time of a small task.
+    /// Adding tasks is the most frequent request. It bypasses the router, whose
+    /// layers are a noticeable part of the processor time of a small task.
     pub(crate) async fn answer(&self, request: Request<Incoming>) -> Result<Response, Infallible> {
         let request = Lingering::wrap(request, &self.server);
         if request.method() != Method::POST || request.uri().path() != tasks::PATH {
             return self.router.call(request).await;
         }
-        let (limits, role) = (&*self.add.limits, self.add.role);
-        let add = |call, body| read_and_answer(call, body, limits, role, tasks::add);
-        Ok(self.add.serve(&self.server, self.listener_kind, request, add).await)
+        Ok(self.add.serve(&self.server, self.listener_kind, request).await)
     }
 }
 
@@ -64,10 +62,8 @@ fn router(server: &Arc<Server>, routes: &[Arc<Route>], listener_kind: ListenerKi
         let filter = MethodFilter::try_from(route.method.clone()).expect("a method of HTTP");
         let (server, route) = (Arc::clone(server), Arc::clone(route));
         let path = route.path;
-        let answer = move |request: Request| {
-            let (server, route) = (Arc::clone(&server), Arc::clone(&route));
-            async move { route.serve(&server, listener_kind, request, &route.handler).await }
-        };
+        let answer =
+            move |request| async move { route.serve(&server, listener_kind, request).await };
         router.route(path, on(filter, answer))
     });
     let router = router.merge(history::router(server, listener_kind)).merge(dashboard::files());

@@ -15,14 +15,15 @@ use tokio::sync::watch;
 use tripod::queue::Change;
 use tripod::queue::cluster::Cluster;
 use tripod_api::limits::QUEUE_CHARS_MAX;
-use tripod_api::{EventFilter, Missed, Problem, ProblemKind, TaskEvent};
+use tripod_api::{EventFilter, Missed, ProblemKind, TaskEvent};
 
 use crate::access::tokens::Role;
 use crate::http::answer::streamed;
+use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::openapi::{text, whole_number};
-use crate::http::route::{AuthorizedCall, Route};
+use crate::http::route::Route;
 use crate::server::Server;
-use crate::wire::{self, malformed};
+use crate::wire;
 
 const STREAM: &str = "text/event-stream";
 
@@ -46,8 +47,8 @@ fn covers(filter: &EventFilter, change: &Change) -> bool {
         && filter.task.is_none_or(|task| task == change.task.get())
 }
 
-async fn events(call: AuthorizedCall) -> Result<Response, Problem> {
-    let mut filter = EventFilter::from_query(call.query()).map_err(malformed)?;
+async fn events(call: AuthorizedCall) -> ApiResult<Response> {
+    let mut filter = EventFilter::from_query(call.query())?;
     if let Some(queue) = &mut filter.queue {
         call.server.resolve(queue);
         super::queues::find(&call.server.queue, queue)?;

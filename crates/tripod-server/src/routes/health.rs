@@ -2,14 +2,16 @@
 
 use axum::response::Response;
 use tripod::metrics::http;
+use tripod::queue::cluster::Cluster;
 use tripod_api::{Problem, ProblemKind};
 
 use crate::access::tokens::Role;
 use crate::http::answer::{JSON, response};
-use crate::http::route::{AuthorizedCall, Route};
+use crate::http::handler::{ApiResult, AuthorizedCall};
+use crate::http::route::Route;
 use crate::members::own_status;
+use crate::problems::unavailable;
 use crate::watchdog::{check_disk, check_writer};
-use crate::wire::unavailable;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
@@ -25,36 +27,37 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn openapi(call: AuthorizedCall) -> Result<Response, Problem> {
+async fn openapi(call: AuthorizedCall) -> ApiResult<Response> {
     Ok(response(JSON, call.server.openapi.clone()))
 }
 
-async fn metrics(call: AuthorizedCall) -> Result<Response, Problem> {
+async fn metrics(call: AuthorizedCall) -> ApiResult<Response> {
     Ok(http::answer(&call.server.metrics, &call.head.headers).await)
 }
 
-async fn alive(_: AuthorizedCall) -> Result<Response, Problem> {
+async fn alive(_: AuthorizedCall) -> ApiResult<Response> {
     Ok(response(TEXT, "alive\n"))
 }
 
-async fn ready(call: AuthorizedCall) -> Result<Response, Problem> {
+async fn ready(call: AuthorizedCall) -> ApiResult<Response> {
     if call.server.is_stopping() {
-        return Err(unavailable("the server is stopping"));
+        return Err(unavailable("the server is stopping").into());
     }
-    if let Some(cluster) = call.server.cluster() {
-        return match cluster.check() {
-            Ok(()) => Ok(response(TEXT, "ready\n")),
-            // This route needs no token, so its response must not name the other members.
-            Err(_) => Err(match own_status(cluster).and_then(|status| status.trouble) {
-                Some(trouble) if cluster.status().spare().is_some() => unavailable(trouble),
-                _ => Problem::new(
-                    ProblemKind::NoMajority,
-                    "this member reaches no majority, or is behind",
-                ),
-            }),
-        };
+    match call.server.cluster() {
+        Some(cluster) => cluster.check().map_err(|_| unready_member(cluster))?,
+        None => {
+            let checked =
+                check_disk(&call.server).await.and(check_writer(&call.server.queue).await);
+            checked.map_err(unavailable)?;
+        }
     }
-    let asked = check_disk(&call.server).await.and(check_writer(&call.server.queue).await);
-    asked.map_err(unavailable)?;
     Ok(response(TEXT, "ready\n"))
+}
+
+/// Why a member is not ready. The route needs no token, so the text must not name the other members.
+fn unready_member(cluster: &Cluster) -> Problem {
+    match own_status(cluster).and_then(|status| status.trouble) {
+        Some(trouble) if cluster.status().spare().is_some() => unavailable(trouble),
+        _ => Problem::new(ProblemKind::NoMajority, "this member reaches no majority, or is behind"),
+    }
 }

@@ -10,6 +10,7 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::middleware::{self, Next};
+use axum::response::Response;
 use tripod::MetricsCollector;
 use tripod::metrics::Sampler;
 use tripod::metrics::history::{Store, StoreConfig};
@@ -18,7 +19,8 @@ use tripod_api::{Problem, ProblemKind};
 
 use crate::access::tokens::Role;
 use crate::access::{Caller, ListenerKind};
-use crate::http::route::{interrupted, refuse};
+use crate::http::body::unless_interrupted;
+use crate::http::route::refuse;
 use crate::server::Server;
 
 /// A query may hold 32 MB of points, and there is one at a time for each listener.
@@ -47,18 +49,11 @@ pub(crate) fn record(metrics: &MetricsCollector) -> Option<Sampler> {
 pub(crate) fn router(server: &Arc<Server>, listener_kind: ListenerKind) -> Router {
     let metrics = server.metrics.clone();
     let server = Arc::clone(server);
-    let admit = move |request: Request, next: Next| {
+    let admit = move |request, next| {
         let server = Arc::clone(&server);
         async move {
-            let headers = request.headers();
-            let caller = match Caller::admit(listener_kind, &server.tokens, headers, Role::Read) {
-                Ok(caller) => caller,
-                Err(problem) => return refuse(&problem),
-            };
-            match read_form(&server, &caller, request).await {
-                Ok(request) => next.run(request).await.map(|body| caller.hold(body)),
-                Err(problem) => refuse(&problem),
-            }
+            let answered = authorize(&server, listener_kind, request, next).await;
+            answered.unwrap_or_else(|problem| refuse(&problem))
         }
     };
     let limits = Limits { samples_max: SAMPLES_MAX, ..Limits::default() };
@@ -68,14 +63,17 @@ pub(crate) fn router(server: &Arc<Server>, listener_kind: ListenerKind) -> Route
     .layer(middleware::from_fn(admit))
 }
 
-/// Reads the whole body, a short form, so that a slow client does not keep the server from stopping.
-async fn read_form(server: &Server, caller: &Caller, request: Request) -> Result<Request, Problem> {
+/// Checks the caller, and reads the whole form first, so that a slow client does not keep the server from stopping.
+async fn authorize(
+    server: &Server,
+    listener_kind: ListenerKind,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
     let (head, body) = request.into_parts();
-    let form = tokio::select! {
-        form = tokio::time::timeout(FORM_TIMEOUT, to_bytes(body, FORM_BYTES_MAX)) => form,
-        problem = caller.expired() => return Err(problem),
-        problem = interrupted(server) => return Err(problem),
-    };
+    let caller = Caller::admit(listener_kind, &server.tokens, &head.headers, Role::Read)?;
+    let form = tokio::time::timeout(FORM_TIMEOUT, to_bytes(body, FORM_BYTES_MAX));
+    let form = unless_interrupted(server, &caller, form).await?;
     let too_slow = |_| {
         let detail = format!("the form did not arrive within {} s", FORM_TIMEOUT.as_secs());
         Problem::new(ProblemKind::TooSlow, detail)
@@ -85,5 +83,8 @@ async fn read_form(server: &Server, caller: &Caller, request: Request) -> Result
         Problem::new(ProblemKind::TooLarge, detail)
     };
     let form = form.map_err(too_slow)?.map_err(too_large)?;
-    Ok(Request::from_parts(head, Body::from(form)))
+    Ok(next
+        .run(Request::from_parts(head, Body::from(form)))
+        .await
+        .map(|body| caller.hold(body)))
 }

@@ -2,26 +2,26 @@
 
 use std::time::{Duration, SystemTime};
 
-use axum::http::Method;
 use tripod::queue::{QueueInfo, TaskState, Timestamp, Trouble};
-use tripod_api::{Incident, IncidentKind, Incidents, Problem, Workers, is_command_queue};
+use tripod_api::{Incident, IncidentKind, Incidents, Workers, is_command_queue};
 use tripod_text::units::{Elapsed, Size};
 
 use super::{tasks, workers};
 use crate::access::tokens::Role;
-use crate::http::route::{AuthorizedCall, Route};
+use crate::http::handler::{ApiResult, AuthorizedCall};
+use crate::http::route::Route;
 use crate::{watchdog, wire};
 
 /// How long tasks may wait while none is running before that counts as an incident.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
 pub(crate) fn routes() -> Vec<Route> {
-    let route = Route::json(Method::GET, "/v1/incidents", Role::Read, list)
+    let route = Route::get("/v1/incidents", Role::Read, list)
         .about("List what needs attention: queues that fail, stall or fall behind, schedules, memory and disk.");
     vec![route]
 }
 
-async fn list(call: AuthorizedCall) -> Result<Incidents, Problem> {
+async fn list(call: AuthorizedCall) -> ApiResult<Incidents> {
     let server = &call.server;
     let troubles = tasks::search_off_thread(&call, |queue| Ok(queue.troubles())).await?;
     let workers = workers::all(server).await;
@@ -31,41 +31,39 @@ async fn list(call: AuthorizedCall) -> Result<Incidents, Problem> {
     let stalled = server.queue.queues().into_iter().filter_map(|queue| {
         let why = match held.as_ref().filter(|_| *queue.name == *own) {
             Some(error) => format!("and the server cannot run commands: {error}"),
-            None => neglect(now, &queue, &workers)?,
+            None => describe_stall(now, &queue, &workers)?,
         };
-        let detail = format!("has {}, {why}", many(queue.count(TaskState::Queued), "waiting task"));
-        Some(new(IncidentKind::Stalled, Some(&queue.name), detail))
+        let detail =
+            format!("has {}, {why}", counted(queue.count(TaskState::Queued), "waiting task"));
+        Some(incident(IncidentKind::Stalled, Some(&queue.name), detail))
     });
     let mut incidents: Vec<_> = stalled.collect();
     let stalled: Vec<_> = incidents.iter().map(|incident| incident.name.clone()).collect();
     // A stalled queue also has a growing backlog; report only the stall.
-    let forecasts_changed = |incident: &Incident| {
+    let is_not_stalled = |incident: &Incident| {
         incident.kind != IncidentKind::Growing || !stalled.contains(&incident.name)
     };
     incidents.extend(
-        troubles.into_iter().filter_map(|trouble| describe(now, trouble)).filter(forecasts_changed),
+        troubles.into_iter().filter_map(|trouble| describe(now, trouble)).filter(is_not_stalled),
     );
     if let Err(error) = watchdog::check_disk(server).await {
-        incidents.push(new(
-            IncidentKind::DiskFull,
-            None,
-            format!("The server takes no changes: {error}"),
-        ));
+        let detail = format!("The server takes no changes: {error}");
+        incidents.push(incident(IncidentKind::DiskFull, None, detail));
     }
     incidents.sort_by_key(|incident| incident.kind);
     Ok(Incidents { incidents })
 }
 
-fn new(kind: IncidentKind, name: Option<&str>, detail: String) -> Incident {
+fn incident(kind: IncidentKind, name: Option<&str>, detail: String) -> Incident {
     Incident { kind, name: name.map(str::to_owned), detail, error: None, task: None }
 }
 
-fn many(count: u32, one: &str) -> String {
+fn counted(count: u32, one: &str) -> String {
     format!("{count} {one}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Describes a queue whose tasks are ready although none is running; `None` if that is not yet an incident.
-fn neglect(now: Timestamp, queue: &QueueInfo, workers: &Workers) -> Option<String> {
+fn describe_stall(now: Timestamp, queue: &QueueInfo, workers: &Workers) -> Option<String> {
     let is_idle = queue.count(TaskState::Running) + queue.count(TaskState::Stopping) == 0;
     let waited = now.since(queue.ready_at.filter(|at| is_idle && *at <= now)?);
     // The server runs commands itself.
@@ -86,36 +84,42 @@ fn describe(now: Timestamp, trouble: Trouble) -> Option<Incident> {
                 succeeded_at.map(|at| format!(", last success {} ago", Elapsed(now.since(at))));
             let detail = format!(
                 "is failing, with {} to retry{}",
-                many(tasks, "task"),
+                counted(tasks, "task"),
                 last.unwrap_or_default()
             );
             let error = error.as_deref().map(str::to_owned);
-            Incident { error, ..new(IncidentKind::Failing, Some(&queue), detail) }
+            Incident { error, ..incident(IncidentKind::Failing, Some(&queue), detail) }
         }
         Trouble::Growing { queue, tasks, due_at } => {
-            let (tasks, waited) = (many(tasks, "task"), Elapsed(now.since(due_at)));
+            let (tasks, waited) = (counted(tasks, "task"), Elapsed(now.since(due_at)));
             let detail = format!("has a growing backlog of {tasks}, the oldest due for {waited}");
-            new(IncidentKind::Growing, Some(&queue), detail)
+            incident(IncidentKind::Growing, Some(&queue), detail)
         }
         Trouble::QueueFull { queue, tasks_max } => {
             let detail =
-                format!("is full with {}, and refuses more", many(tasks_max, "unfinished task"));
-            new(IncidentKind::QueueFull, Some(&queue), detail)
+                format!("is full with {}, and refuses more", counted(tasks_max, "unfinished task"));
+            incident(IncidentKind::QueueFull, Some(&queue), detail)
         }
         Trouble::MemoryFull { bytes, bytes_max } => {
             let (used, limit) = (Size(bytes), Size(bytes_max));
             let detail = format!(
                 "The memory for tasks is full, with {used} of {limit}: new tasks are refused if they do not fit (--queue-mem)"
             );
-            new(IncidentKind::MemoryFull, None, detail)
+            incident(IncidentKind::MemoryFull, None, detail)
         }
-        Trouble::ScheduleRefused { schedule, refusal } => {
-            new(IncidentKind::Schedule, Some(&schedule), format!("cannot add its task: {refusal}"))
-        }
+        Trouble::ScheduleRefused { schedule, refusal } => incident(
+            IncidentKind::Schedule,
+            Some(&schedule),
+            format!("cannot add its task: {refusal}"),
+        ),
         Trouble::ScheduleFails { schedule, task, error } => Incident {
             error: error.as_deref().map(str::to_owned),
             task: Some(task.get()),
-            ..new(IncidentKind::Schedule, Some(&schedule), format!("has failed in task {task}"))
+            ..incident(
+                IncidentKind::Schedule,
+                Some(&schedule),
+                format!("has failed in task {task}"),
+            )
         },
         _ => return None,
     })
@@ -143,7 +147,7 @@ mod tests {
                 workers: Vec::new(),
             });
             let workers = Workers { since, queues: Vec::from_iter(demand) };
-            neglect(start + Duration::from_secs(seconds), &queue.queues()[0], &workers)
+            describe_stall(start + Duration::from_secs(seconds), &queue.queues()[0], &workers)
         };
         assert_eq!(says(1, None).unwrap(), "and no worker has asked for 1.0 s");
         assert_eq!(says(59, Some(0)), None);

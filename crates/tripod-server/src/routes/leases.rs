@@ -5,19 +5,20 @@
 
 use std::time::Duration;
 
-use axum::http::Method;
 use futures_util::future::join_all;
 use tripod::queue::{self, Answers, Claim, QueueError, Refusal, Table, TaskId};
 use tripod_api::{
-    Completions, Failures, Heartbeats, LeaseRequest, Leases, Problem, ProblemKind, Releases,
-    TaskAnswers, is_command_queue,
+    Completions, Failures, Heartbeats, LeaseRequest, Leases, ProblemKind, Releases, TaskAnswers,
+    is_command_queue,
 };
 
 use super::tasks::{WAIT_LONGEST, WAIT_MAX, combine};
 use crate::access::tokens::Role;
 use crate::http::answer::split_off_rest;
-use crate::http::route::{AuthorizedCall, Route};
+use crate::http::handler::{ApiResult, AuthorizedCall};
+use crate::http::route::Route;
 use crate::memory::busy;
+use crate::problems::{invalid, unavailable};
 use crate::server::Server;
 use crate::wire;
 
@@ -25,59 +26,55 @@ use crate::wire;
 const TASKS_MAX: u32 = 1_000;
 
 pub(crate) fn routes() -> Vec<Route> {
-    const HELD: &[ProblemKind] = &[ProblemKind::UnknownTask, ProblemKind::LeaseLost];
+    const CLAIM_ERRORS: &[ProblemKind] = &[ProblemKind::UnknownTask, ProblemKind::LeaseLost];
     let all = [
-        Route::with_body(Method::POST, "/v1/leases", Role::Work, lease)
+        Route::post("/v1/leases", Role::Work, lease)
             .about("Lease tasks; if there are none, wait up to `wait_ms` for one.")
             .errors(&[ProblemKind::UnknownQueue])
             // If the response is dropped, the queue releases the leases.
             .abortable(),
-        Route::with_body(Method::POST, "/v1/leases/heartbeat", Role::Work, heartbeat)
+        Route::post("/v1/leases/heartbeat", Role::Work, heartbeat)
             .about("Extend leases; the state `stopping` asks the worker to stop.")
-            .errors(HELD),
-        Route::with_body(Method::POST, "/v1/leases/complete", Role::Work, complete)
+            .errors(CLAIM_ERRORS),
+        Route::post("/v1/leases/complete", Role::Work, complete)
             .about("Report tasks as succeeded.")
-            .errors(HELD),
-        Route::with_body(Method::POST, "/v1/leases/fail", Role::Work, fail)
+            .errors(CLAIM_ERRORS),
+        Route::post("/v1/leases/fail", Role::Work, fail)
             .about("Report attempts as failed.")
-            .errors(HELD),
-        Route::with_body(Method::POST, "/v1/leases/release", Role::Work, release)
+            .errors(CLAIM_ERRORS),
+        Route::post("/v1/leases/release", Role::Work, release)
             .about("Return tasks to the queue, without using up an attempt.")
-            .errors(HELD),
+            .errors(CLAIM_ERRORS),
     ];
     all.map(Route::only_writing).into()
 }
 
-async fn lease(call: AuthorizedCall, request: LeaseRequest) -> Result<Leases, Problem> {
+async fn lease(call: AuthorizedCall, request: LeaseRequest) -> ApiResult<Leases> {
     let wait = Duration::from_millis(request.wait_ms);
     if request.queues.is_empty() || !(1..=TASKS_MAX).contains(&request.tasks_max) || wait > WAIT_MAX
     {
         let detail =
             "give at least one of `queues`, `tasks_max` from 1 to 1000, and `wait_ms` up to 60000";
-        return Err(Problem::new(ProblemKind::Invalid, detail));
+        return Err(invalid(detail).into());
     }
     if request.queues.iter().any(|queue| is_command_queue(queue)) {
         let detail = "the queue `commands` is reserved for the server itself";
-        return Err(Problem::new(ProblemKind::Invalid, detail));
+        return Err(invalid(detail).into());
     }
     if call.server.is_stopping() {
-        return Err(wire::unavailable("the server is stopping; retry later"));
+        return Err(unavailable("the server is stopping; retry later").into());
     }
     // The memory of the body is not needed while waiting for tasks.
     drop(call.memory);
     let duration = Duration::from_millis(request.duration_ms);
-    let wanted = queue::LeaseRequest::new(
-        request.queues.iter().map(String::as_str),
-        request.worker.as_str(),
-        duration,
-    )
-    .tasks_max(request.tasks_max);
-    let wanted = match call.caller.lease_owner() {
-        Some(owner) => wanted.owner(owner),
-        None => wanted,
-    };
+    let queues = request.queues.iter().map(String::as_str);
+    let mut wanted =
+        queue::LeaseRequest::new(queues, &*request.worker, duration).tasks_max(request.tasks_max);
+    if let Some(owner) = call.caller.lease_owner() {
+        wanted = wanted.owner(owner);
+    }
     let queue = &call.server.queue;
-    let _asking = call.server.demands.begin(queue, &request);
+    let _waiting = call.server.demands.begin(queue, &request);
     // A cluster may take longer than a short wait to grant a task that is ready.
     let at_once = if wait.is_zero() || call.server.membership.is_some() {
         queue.try_lease(&wanted).await
@@ -93,8 +90,7 @@ async fn lease(call: AuthorizedCall, request: LeaseRequest) -> Result<Leases, Pr
             slept = call.server.sleep_while_connected(wait.min(WAIT_LONGEST)) => slept.map(|()| Ok(Vec::new()))?,
         }
     };
-    let leases = leases.map_err(wire::problem)?;
-    let leases = release_excess(&call.server, leases).await?;
+    let leases = release_excess(&call.server, leases?).await?;
     Ok(Leases { leases: leases.iter().map(wire::lease).collect() })
 }
 
@@ -102,7 +98,7 @@ async fn lease(call: AuthorizedCall, request: LeaseRequest) -> Result<Leases, Pr
 async fn release_excess(
     server: &Server,
     mut leases: Vec<queue::Lease>,
-) -> Result<Vec<queue::Lease>, Problem> {
+) -> ApiResult<Vec<queue::Lease>> {
     let payload_bytes = |lease: &queue::Lease| lease.task.payload.len();
     // The response contains two copies of each payload: the value and its text.
     let has_room = |leases: &[queue::Lease]| {
@@ -115,16 +111,15 @@ async fn release_excess(
     let is_busy = leases.is_empty() && !rest.is_empty();
     if !rest.is_empty() {
         let claims: Vec<_> = rest.iter().map(|lease| lease.claim).collect();
-        server.queue.release(&claims).await.map_err(wire::problem)?;
+        server.queue.release(&claims).await?;
     }
-    if is_busy { Err(busy()) } else { Ok(leases) }
+    if is_busy { Err(busy().into()) } else { Ok(leases) }
 }
 
-async fn heartbeat(call: AuthorizedCall, request: Heartbeats) -> Result<TaskAnswers, Problem> {
+async fn heartbeat(call: AuthorizedCall, request: Heartbeats) -> ApiResult<TaskAnswers> {
     let duration = Duration::from_millis(request.duration_ms);
     let queue = &call.server.queue;
-    let claims =
-        Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
+    let claims = Claims::new(&call, &request.claims, |held| (held.task, held.token)).await?;
     if request.claims.iter().all(|held| held.progress.is_none()) {
         return claims.answered(vec![queue.heartbeat(&claims.own, duration).await]);
     }
@@ -138,9 +133,8 @@ async fn heartbeat(call: AuthorizedCall, request: Heartbeats) -> Result<TaskAnsw
     claims.answered(answers.await)
 }
 
-async fn complete(call: AuthorizedCall, request: Completions) -> Result<TaskAnswers, Problem> {
-    let claims =
-        Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
+async fn complete(call: AuthorizedCall, request: Completions) -> ApiResult<TaskAnswers> {
+    let claims = Claims::new(&call, &request.claims, |held| (held.task, held.token)).await?;
     let results = claims.own.iter().zip(request.claims).map(|(claim, held)| {
         let result = held.result.map(|result| Box::<str>::from(result).into_string());
         (*claim, result.unwrap_or_default().into_bytes())
@@ -148,19 +142,17 @@ async fn complete(call: AuthorizedCall, request: Completions) -> Result<TaskAnsw
     claims.answered(vec![call.server.queue.complete_all(results.collect()).await])
 }
 
-async fn fail(call: AuthorizedCall, request: Failures) -> Result<TaskAnswers, Problem> {
+async fn fail(call: AuthorizedCall, request: Failures) -> ApiResult<TaskAnswers> {
     let queue = &call.server.queue;
-    let claims =
-        Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
+    let claims = Claims::new(&call, &request.claims, |held| (held.task, held.token)).await?;
     let answers = join_all(claims.own.iter().zip(&request.claims).map(async |(claim, held)| {
         single(queue.fail(*claim, &held.error, wire::retry(held.retry)).await)
     }));
     claims.answered(answers.await)
 }
 
-async fn release(call: AuthorizedCall, request: Releases) -> Result<TaskAnswers, Problem> {
-    let claims =
-        Claims::new(&call, request.claims.iter().map(|held| (held.task, held.token))).await?;
+async fn release(call: AuthorizedCall, request: Releases) -> ApiResult<TaskAnswers> {
+    let claims = Claims::new(&call, &request.claims, |held| (held.task, held.token)).await?;
     claims.answered(vec![call.server.queue.release(&claims.own).await])
 }
 
@@ -174,18 +166,19 @@ struct Claims {
 }
 
 impl Claims {
-    async fn new(
+    async fn new<T>(
         call: &AuthorizedCall,
-        sent: impl Iterator<Item = (u64, u64)>,
-    ) -> Result<Self, Problem> {
-        let sent: Vec<_> =
-            sent.map(|(task, token)| Claim { task: TaskId::new(task), token }).collect();
+        sent: &[T],
+        task_and_token: fn(&T) -> (u64, u64),
+    ) -> ApiResult<Self> {
+        let claim = |(task, token)| Claim { task: TaskId::new(task), token };
+        let sent: Vec<_> = sent.iter().map(task_and_token).map(claim).collect();
         // A lease's token is the index of the log entry that granted it. If that happened through another member, this
         // one may be behind.
         if let Some(cluster) = call.server.cluster()
             && sent.iter().map(|claim| claim.token).max() > Some(cluster.index())
         {
-            cluster.catch_up().await.map_err(wire::problem)?;
+            cluster.catch_up().await?;
         }
         let caller = call.caller.lease_owner();
         let queue = &call.server.queue;
@@ -193,9 +186,9 @@ impl Claims {
         Ok(Self { sent, own })
     }
 
-    fn answered(&self, answers: Vec<Result<Answers, QueueError>>) -> Result<TaskAnswers, Problem> {
+    fn answered(&self, answers: Vec<Result<Answers, QueueError>>) -> ApiResult<TaskAnswers> {
         let answers: Result<Vec<_>, _> = answers.into_iter().collect();
-        let answers = answers.map_err(wire::problem)?.into_iter().flatten();
+        let answers = answers?.into_iter().flatten();
         let answers = self.sent.iter().zip(answers).map(|(claim, answer)| {
             let answer = answer.map_err(|refusal| match refusal {
                 Refusal::LeaseLost { task, .. } => Refusal::LeaseLost { task, token: claim.token },

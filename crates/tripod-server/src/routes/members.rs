@@ -1,37 +1,34 @@
 //! The routes that show and change a cluster.
 
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use tripod::queue::cluster::{Cluster, MemberStatus};
 use tripod_api::{Invitation, Member, Problem, ProblemKind};
 
 use crate::access::tokens::sessions::Sponsor;
 use crate::access::tokens::{Replacement, Role};
-use crate::http::openapi::text;
-use crate::http::route::{AuthorizedCall, Route};
+use crate::http::handler::{ApiResult, AuthorizedCall};
+use crate::http::route::Route;
 use crate::members::invitation;
-use crate::wire;
+use crate::problems::{forbidden, invalid};
 
 const TOKENS: &str = "/v1/cluster/tokens";
 
 pub(crate) fn routes() -> Vec<Route> {
-    let named = |route: Route| {
-        route
-            .parameter("path", "name", "The name of the member.", text(64))
-            .status(StatusCode::NO_CONTENT)
-    };
     let all = [
-        Route::json(Method::GET, "/v1/cluster", Role::Read, show)
+        Route::get("/v1/cluster", Role::Read, show)
             .about("List the members, as this one sees them.")
             .local(),
-        Route::json(Method::POST, "/v1/cluster/invitations", Role::Admin, invite)
+        Route::post("/v1/cluster/invitations", Role::Admin, invite)
             .about("Let one server join within an hour."),
-        named(Route::json(Method::DELETE, "/v1/cluster/members/{name}", Role::Admin, remove))
+        Route::delete("/v1/cluster/members/{name}", Role::Admin, remove)
+            .status(StatusCode::NO_CONTENT)
             .about("Remove a member for good."),
-        named(Route::json(Method::POST, "/v1/cluster/members/{name}/lead", Role::Admin, lead))
+        Route::post("/v1/cluster/members/{name}/lead", Role::Admin, lead)
+            .status(StatusCode::NO_CONTENT)
             .about("Make a member the leader."),
-        Route::json(Method::GET, TOKENS, Role::Admin, show_tokens)
+        Route::get(TOKENS, Role::Admin, show_tokens)
             .about("Get the hashes of all tokens, for `tripod token`; only through the socket."),
-        Route::with_body(Method::PUT, TOKENS, Role::Admin, replace_tokens)
+        Route::put(TOKENS, Role::Admin, replace_tokens)
             .about("Replace the tokens, for `tripod token`; only through the socket."),
     ];
     all.into_iter().map(|route| route.errors(&[ProblemKind::Membership])).collect()
@@ -47,22 +44,18 @@ fn cluster(call: &AuthorizedCall) -> Result<&Cluster, Problem> {
 fn for_admin(call: &AuthorizedCall) -> Result<&Cluster, Problem> {
     let detail =
         "members are changed through the socket of a server, or with a token for the role admin";
-    call.caller
-        .sponsor()
-        .map_or_else(|| Err(Problem::new(ProblemKind::Forbidden, detail)), |_| cluster(call))
+    call.caller.sponsor().ok_or_else(|| forbidden(detail))?;
+    cluster(call)
 }
 
 fn for_owner(call: &AuthorizedCall) -> Result<&Cluster, Problem> {
     match call.caller.sponsor() {
         Some(Sponsor::Owner) => cluster(call),
-        _ => Err(Problem::new(
-            ProblemKind::Forbidden,
-            "tokens are managed with `tripod token`, on the machine of a member",
-        )),
+        _ => Err(forbidden("tokens are managed with `tripod token`, on the machine of a member")),
     }
 }
 
-async fn show(call: AuthorizedCall) -> Result<tripod_api::Cluster, Problem> {
+async fn show(call: AuthorizedCall) -> ApiResult<tripod_api::Cluster> {
     let cluster = cluster(&call)?;
     cluster.probe().await;
     let status = cluster.status();
@@ -91,28 +84,25 @@ fn member(status: MemberStatus) -> Member {
     }
 }
 
-async fn invite(call: AuthorizedCall) -> Result<Invitation, Problem> {
-    let invitation = invitation::invite(for_admin(&call)?).await.map_err(wire::problem)?;
+async fn invite(call: AuthorizedCall) -> ApiResult<Invitation> {
+    let invitation = invitation::invite(for_admin(&call)?).await?;
     Ok(Invitation { invitation })
 }
 
-async fn remove(call: AuthorizedCall) -> Result<(), Problem> {
-    for_admin(&call)?.remove(call.path_parameter()).await.map_err(wire::problem)
+async fn remove(call: AuthorizedCall) -> ApiResult<()> {
+    Ok(for_admin(&call)?.remove(&call.path_parameter).await?)
 }
 
-async fn lead(call: AuthorizedCall) -> Result<(), Problem> {
-    for_admin(&call)?.lead(call.path_parameter()).await.map_err(wire::problem)
+async fn lead(call: AuthorizedCall) -> ApiResult<()> {
+    Ok(for_admin(&call)?.lead(&call.path_parameter).await?)
 }
 
-async fn show_tokens(call: AuthorizedCall) -> Result<String, Problem> {
+async fn show_tokens(call: AuthorizedCall) -> ApiResult<String> {
     Ok(String::from_utf8_lossy(&for_owner(&call)?.settings()).into_owned())
 }
 
-async fn replace_tokens(call: AuthorizedCall, tokens: Replacement) -> Result<(), Problem> {
+async fn replace_tokens(call: AuthorizedCall, tokens: Replacement) -> ApiResult<()> {
     let cluster = for_owner(&call)?;
-    tokens.check().map_err(|error| Problem::new(ProblemKind::Invalid, error))?;
-    cluster
-        .change_settings(tokens.old.as_bytes(), tokens.new.as_bytes())
-        .await
-        .map_err(wire::problem)
+    tokens.check().map_err(invalid)?;
+    Ok(cluster.change_settings(tokens.old.as_bytes(), tokens.new.as_bytes()).await?)
 }

@@ -20,11 +20,12 @@ use crate::access::tokens::Role;
 use crate::commands::command_queue::stored_command;
 use crate::commands::{TaskAttempt, output_log};
 use crate::http::answer::{BYTES, streamed};
+use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::openapi::whole_number;
-use crate::http::route::{AuthorizedCall, Route};
+use crate::http::route::Route;
 use crate::members::transport::Topic;
+use crate::problems::unavailable;
 use crate::server::Server;
-use crate::wire::{malformed, unavailable};
 use crate::worker;
 
 /// The size of the parts in which files are read.
@@ -34,31 +35,23 @@ const PART_BYTES: usize = 64 << 10;
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 pub(crate) fn routes() -> Vec<Route> {
-    let route = Route::raw("/v1/tasks/{id}/output", Some(Role::Read), BYTES, output);
-    let route = tasks::with_task_id(route)
+    let (streams, flag) = (json!({ "enum": ["out", "err"] }), json!({ "type": "boolean" }));
+    let route = Route::raw("/v1/tasks/{id}/output", Some(Role::Read), BYTES, output)
         .about("Get the output of the last attempt of a command.")
-        .query(
-            "stream",
-            "The stream, if the command splits its output; default: out.",
-            json!({ "enum": ["out", "err"] }),
-        )
+        .query("stream", "The stream, if the command splits its output; default: out.", streams)
         .query("from", "How many bytes to skip.", whole_number())
-        .query(
-            "follow",
-            "Continue with new output until the task has ended.",
-            json!({ "type": "boolean" }),
-        )
-        .errors(&[ProblemKind::UnknownTask, ProblemKind::WrongState]);
+        .query("follow", "Continue with new output until the task has ended.", flag)
+        .errors(&[ProblemKind::WrongState]);
     vec![route]
 }
 
-async fn output(call: AuthorizedCall) -> Result<Response, Problem> {
-    let id = tasks::task_id(&call)?;
-    let range = OutputRange::from_query(call.query()).map_err(malformed)?;
-    let task = call.server.queue.task(id).ok_or_else(|| tasks::unknown(id))?;
+async fn output(call: AuthorizedCall) -> ApiResult<Response> {
+    let id = call.task_id()?;
+    let range = OutputRange::from_query(call.query())?;
+    let task = tasks::get(&call)?;
     if !is_command_queue(&task.queue) {
         let detail = format!("task {id} is not a command, so the server has no output of it");
-        return Err(Problem::new(ProblemKind::WrongState, detail));
+        return Err(Problem::new(ProblemKind::WrongState, detail).into());
     }
     let position = OutputPosition {
         task: id.get(),
@@ -75,10 +68,8 @@ async fn output(call: AuthorizedCall) -> Result<Response, Problem> {
             && !position.is_err
             && result(&task)["output_bytes"].as_u64() > Some(position.from)
         {
-            return Err(Problem::new(
-                ProblemKind::WrongState,
-                "the output was lost with the member that has run the command",
-            ));
+            let detail = "the output was lost with the member that has run the command";
+            return Err(Problem::new(ProblemKind::WrongState, detail).into());
         }
     }
     let reader = OutputReader { server: call.server, position, follows: range.follow, lease: None };

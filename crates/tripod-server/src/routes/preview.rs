@@ -1,12 +1,12 @@
 //! The route that previews a change of many tasks: which tasks match, and which side effects it has.
 
-use axum::http::Method;
 use tripod::queue::{DurableQueue, QueueError, QueueInfo, Search, TaskId, TaskState};
-use tripod_api::{Overflow, Preview, PreviewRequest, Problem, ProblemKind};
+use tripod_api::{Overflow, Preview, PreviewRequest, ProblemKind};
 
 use super::tasks;
 use crate::access::tokens::Role;
-use crate::http::route::{AuthorizedCall, Route};
+use crate::http::handler::{ApiResult, AuthorizedCall};
+use crate::http::route::Route;
 use crate::memory;
 
 const TASKS_MAX: usize = 1_000_000;
@@ -15,21 +15,21 @@ const TASKS_MAX: usize = 1_000_000;
 const ID_BYTES: usize = 16;
 
 pub(crate) fn routes() -> Vec<Route> {
-    let route = Route::with_body(Method::POST, "/v1/tasks/preview", Role::Read, preview)
+    let route = Route::post("/v1/tasks/preview", Role::Read, preview)
         .about("List the IDs of the tasks that match, and what else it would change to cancel them. Changes nothing.")
         .abortable()
         .errors(&[ProblemKind::UnknownQueue]);
-    vec![tasks::matching(route)]
+    vec![tasks::with_filter(route)]
 }
 
-async fn preview(call: AuthorizedCall, request: PreviewRequest) -> Result<Preview, Problem> {
-    let search = tasks::permitted(&call, &tasks::query(&call)?);
+async fn preview(call: AuthorizedCall, request: PreviewRequest) -> ApiResult<Preview> {
+    let search = tasks::search_of(&call)?;
     let preview =
         tasks::search_off_thread(&call, move |queue| find(queue, &search, request)).await?;
     if call.server.memory.has_room(preview.tasks.len() * ID_BYTES) {
         Ok(preview)
     } else {
-        Err(memory::busy())
+        Err(memory::busy().into())
     }
 }
 

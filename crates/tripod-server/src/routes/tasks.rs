@@ -2,9 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
 use serde_json::json;
-use tripod::queue::{self, Answers, DurableQueue, QueueError, Table, TaskId, TaskInfo, Timestamp};
+use tripod::queue::{self, DurableQueue, QueueError, Table, TaskId, TaskInfo, Timestamp};
 use tripod_api::{
     Added, AddedTasks, BulkAction, COMMAND_QUEUE, NewTask, Problem, ProblemKind, QueryError,
     Rescheduling, Selection, Submission, Task, TaskAnswer, TaskAnswers, TaskPage, TaskQuery,
@@ -14,9 +14,11 @@ use tripod_api::{
 use crate::access::tokens::Role;
 use crate::commands::command_queue;
 use crate::http::answer::split_off_rest;
+use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::openapi::{text, whole_number};
-use crate::http::route::{AuthorizedCall, Route};
-use crate::wire::{self, malformed};
+use crate::http::route::Route;
+use crate::problems::{invalid, malformed, unavailable};
+use crate::wire;
 use crate::worker;
 
 /// How many tasks to list by default, and at most.
@@ -40,96 +42,57 @@ pub(crate) const PATH: &str = "/v1/tasks";
 const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(crate) fn routes() -> Vec<Route> {
-    let add = Route::with_body(Method::POST, PATH, Role::Submit, add)
-        .about("Add a task, or several: all or none.")
-        .status(StatusCode::CREATED)
-        .only_writing()
-        .parameter(
-            "header",
-            IDEMPOTENCY_KEY,
-            "Makes it safe to resend a request: within a day, the same key in the same queue \
-             returns the existing task.",
-            json!({ "type": "string", "minLength": 1, "maxLength": 255 }),
-        )
-        .errors(&[
-            ProblemKind::UnknownQueue,
-            ProblemKind::UnknownTask,
-            ProblemKind::WrongState,
-            ProblemKind::QueueClosed,
-            ProblemKind::QueueFull,
-            ProblemKind::MemoryFull,
-        ]);
-    let list = Route::json(Method::GET, PATH, Role::Read, list)
-        .about("List tasks, newest first.")
-        .errors(&[ProblemKind::UnknownQueue, ProblemKind::Unavailable]);
-    let show = Route::json(Method::GET, "/v1/tasks/{id}", Role::Read, show)
-        .about(
-            "Get a task with its payload and result. Only `admin` and the socket see the values \
-             in the `environment` of a command; for others they are empty.",
-        )
-        .errors(&[ProblemKind::UnknownTask]);
-    let wait = Route::json(Method::GET, "/v1/tasks/{id}/wait", Role::Read, wait)
-        .about(
-            "Wait until a task has ended or the timeout has passed, then return it like \
-             `/v1/tasks/{id}`.",
-        )
-        .query(
-            "timeout_ms",
-            "How long to wait; default: 30 s.",
-            json!({ "type": "integer", "minimum": 0, "maximum": WAIT_MAX.as_millis() as u64 }),
-        )
-        .errors(&[ProblemKind::UnknownTask]);
-    let batch = |path, answer: fn(AuthorizedCall, Selection) -> _, about| {
-        matching(Route::with_body(Method::POST, path, Role::Submit, answer))
-            .about(about)
-            .errors(SELECTED)
+    use ProblemKind::{MemoryFull, QueueClosed, QueueFull, UnknownQueue, UnknownTask, WrongState};
+    let limit = json!({ "type": "integer", "minimum": 1, "maximum": LIMIT_MAX });
+    let bulk = |route| with_filter(route).errors(&[UnknownQueue, UnknownTask, WrongState]);
+    let action = |path, action| {
+        bulk(Route::post(path, Role::Submit, move |call, all| change(call, all, action)))
     };
     vec![
-        add,
-        filtered(list),
-        with_task_id(show),
-        with_task_id(wait),
-        batch(
-            "/v1/tasks/cancel",
-            |call, all| change(call, all, BulkAction::Cancel),
-            "Cancel tasks; workers that run them are asked to stop.",
+        Route::post(PATH, Role::Submit, add)
+            .about("Add a task, or several: all or none.")
+            .status(StatusCode::CREATED)
+            .only_writing()
+            .parameter(
+                "header",
+                IDEMPOTENCY_KEY,
+                "Makes it safe to resend a request: within a day, the same key in the same queue \
+                 returns the existing task.",
+                json!({ "type": "string", "minLength": 1, "maxLength": 255 }),
+            )
+            .errors(&[UnknownQueue, UnknownTask, WrongState, QueueClosed, QueueFull, MemoryFull]),
+        with_filter(Route::get(PATH, Role::Read, list))
+            .about("List tasks, newest first.")
+            .query("limit", "The maximum number of tasks; default: 100.", limit)
+            .query("cursor", "The `next` of the previous page.", whole_number())
+            .errors(&[UnknownQueue]),
+        Route::get("/v1/tasks/{id}", Role::Read, show).about(
+            "Get a task with its payload and result. Only `admin` and the socket see the values \
+             in the `environment` of a command; for others they are empty.",
         ),
-        batch(
-            "/v1/tasks/retry",
-            |call, all| change(call, all, BulkAction::Retry),
-            "Retry dead or cancelled tasks with a fresh set of attempts.",
-        ),
-        batch(
-            "/v1/tasks/prune",
-            |call, all| change(call, all, BulkAction::Prune),
-            "Delete ended tasks before their retention ends.",
-        ),
-        matching(Route::with_body(Method::POST, "/v1/tasks/reschedule", Role::Submit, reschedule))
-            .about("Change the earliest start time of tasks that have not started.")
-            .errors(SELECTED),
+        Route::get("/v1/tasks/{id}/wait", Role::Read, wait)
+            .about(
+                "Wait until a task has ended or the timeout has passed, then return it like \
+                 `/v1/tasks/{id}`.",
+            )
+            .query(
+                "timeout_ms",
+                "How long to wait; default: 30 s.",
+                json!({ "type": "integer", "minimum": 0, "maximum": WAIT_MAX.as_millis() as u64 }),
+            ),
+        action("/v1/tasks/cancel", BulkAction::Cancel)
+            .about("Cancel tasks; workers that run them are asked to stop."),
+        action("/v1/tasks/retry", BulkAction::Retry)
+            .about("Retry dead or cancelled tasks with a fresh set of attempts."),
+        action("/v1/tasks/prune", BulkAction::Prune)
+            .about("Delete ended tasks before their retention ends."),
+        bulk(Route::post("/v1/tasks/reschedule", Role::Submit, reschedule))
+            .about("Change the earliest start time of tasks that have not started."),
     ]
 }
 
-/// The errors for a selection of tasks.
-const SELECTED: &[ProblemKind] =
-    &[ProblemKind::UnknownQueue, ProblemKind::UnknownTask, ProblemKind::WrongState];
-
-pub(crate) fn with_task_id(route: Route) -> Route {
-    route.parameter("path", "id", "The ID of the task.", whole_number())
-}
-
-/// The parameters of [`TaskQuery::from_query`] for a page of tasks.
-fn filtered(route: Route) -> Route {
-    let limit = json!({ "type": "integer", "minimum": 1, "maximum": LIMIT_MAX });
-    matching(route).query("limit", "The maximum number of tasks; default: 100.", limit).query(
-        "cursor",
-        "The `next` of the previous page.",
-        whole_number(),
-    )
-}
-
-/// The parameters of [`TaskQuery::from_query`] that select tasks.
-pub(crate) fn matching(route: Route) -> Route {
+/// Adds the parameters of [`TaskQuery::from_query`] that select tasks.
+pub(crate) fn with_filter(route: Route) -> Route {
     let time =
         || json!({ "type": "string", "format": "date-time", "maxLength": limits::TIME_CHARS_MAX });
     let states = json!({ "enum": tripod_api::TaskState::ALL });
@@ -139,14 +102,10 @@ pub(crate) fn matching(route: Route) -> Route {
     let label = json!({ "type": "string", "pattern": "^[^:]*:", "maxLength": label_chars_max });
     let labels = json!({ "type": "array", "maxItems": limits::LABELS_MAX, "items": label });
     route
-        .query( "queue", "In this queue.", text(limits::QUEUE_CHARS_MAX))
-        .query( "state", "Only tasks in this state; repeatable.", states)
-        .query( "kind", "Of this kind.", text(limits::NAME_CHARS_MAX))
-        .query(
-            "label",
-            "Only tasks with this label, as name:value; repeatable.",
-            labels,
-        )
+        .query("queue", "In this queue.", text(limits::QUEUE_CHARS_MAX))
+        .query("state", "Only tasks in this state; repeatable.", states)
+        .query("kind", "Of this kind.", text(limits::NAME_CHARS_MAX))
+        .query("label", "Only tasks with this label, as name:value; repeatable.", labels)
         .query(
             "search",
             "Only tasks with this text in their kind, keys, labels, command, payload, progress, result, or \
@@ -158,14 +117,11 @@ pub(crate) fn matching(route: Route) -> Route {
             "Only tasks whose last error is of the same group as this one, as in the summary.",
             text(limits::NAME_CHARS_MAX),
         )
-        .query( "added_from", "Only tasks added at this time or later.", time())
-        .query( "added_before", "Added before.", time())
+        .query("added_from", "Only tasks added at this time or later.", time())
+        .query("added_before", "Added before.", time())
 }
 
-pub(crate) async fn add(
-    call: AuthorizedCall,
-    submission: Submission,
-) -> Result<AddedTasks, Problem> {
+async fn add(call: AuthorizedCall, submission: Submission) -> ApiResult<AddedTasks> {
     let key = idempotency_key(&call.head.headers)?;
     let queue = &call.server.queue;
     let accept = |task| accept_at(&call, task);
@@ -179,7 +135,7 @@ pub(crate) async fn add(
             let detail = format!(
                 "{IDEMPOTENCY_KEY} works for a single task; give each task a `unique` key instead"
             );
-            return Err(Problem::new(ProblemKind::Invalid, detail));
+            return Err(invalid(detail).into());
         }
     };
     Ok(AddedTasks { tasks })
@@ -192,28 +148,25 @@ pub(crate) fn accept_at(call: &AuthorizedCall, task: NewTask) -> Result<NewTask,
     Ok(task)
 }
 
-async fn add_one(queue: &DurableQueue, task: NewTask, key: Option<&str>) -> Result<Added, Problem> {
+async fn add_one(queue: &DurableQueue, task: NewTask, key: Option<&str>) -> ApiResult<Added> {
     let queue = queue.with(wire::durability(task.durability));
     let new = wire::new_task(&task);
-    let Some(key) = key else {
-        let added = queue.enqueue(new).await.map_err(wire::problem)?;
-        return Ok(Added { id: added.id.get(), is_new: added.is_new });
-    };
+    let Some(key) = key else { return Ok(wire::added(&queue.enqueue(new).await?)) };
     if task.unique.is_some() {
         let detail = format!("use either {IDEMPOTENCY_KEY} or `unique`, not both");
-        return Err(Problem::new(ProblemKind::Invalid, detail));
+        return Err(invalid(detail).into());
     }
     let new = new.unique(format!("{IDEMPOTENCY_KEY}: {key}"), IDEMPOTENCY_WINDOW);
-    let added = queue.enqueue(new).await.map_err(wire::problem)?;
+    let added = queue.enqueue(new).await?;
     if !added.is_new && queue.task(added.id).is_some_and(|first| !is_same(&first, &task)) {
         let detail = format!(
             "{IDEMPOTENCY_KEY} {key:?} was already used for another request, which added task {}; \
              use a new key",
             added.id
         );
-        return Err(Problem::new(ProblemKind::Invalid, detail));
+        return Err(invalid(detail).into());
     }
-    Ok(Added { id: added.id.get(), is_new: added.is_new })
+    Ok(wire::added(&added))
 }
 
 /// Whether a task matches the request, as far as its fields are still stored.
@@ -223,14 +176,13 @@ fn is_same(first: &TaskInfo, task: &NewTask) -> bool {
     *first.kind == **kind && (!is_kept || *first.payload == *task.payload.get().as_bytes())
 }
 
-async fn add_all(queue: &DurableQueue, tasks: &[NewTask]) -> Result<Vec<Added>, Problem> {
+async fn add_all(queue: &DurableQueue, tasks: &[NewTask]) -> ApiResult<Vec<Added>> {
     let Some(durability) = tasks.iter().map(|task| task.durability).max() else {
-        return Err(Problem::new(ProblemKind::Invalid, "`tasks` is empty; give at least one"));
+        return Err(invalid("`tasks` is empty; give at least one").into());
     };
     let queue = queue.with(wire::durability(durability));
-    let added = queue.enqueue_all(tasks.iter().map(wire::new_task).collect()).await;
-    let added = added.map_err(wire::problem)?;
-    Ok(added.iter().map(|added| Added { id: added.id.get(), is_new: added.is_new }).collect())
+    let added = queue.enqueue_all(tasks.iter().map(wire::new_task).collect()).await?;
+    Ok(added.iter().map(wire::added).collect())
 }
 
 fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
@@ -239,13 +191,13 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
         Ok(text) if (1..=255).contains(&text.len()) => Ok(Some(text)),
         _ => {
             let detail = format!("{IDEMPOTENCY_KEY} must be 1 to 255 ASCII characters");
-            Err(Problem::new(ProblemKind::Malformed, detail))
+            Err(malformed(detail))
         }
     }
 }
 
-async fn list(call: AuthorizedCall) -> Result<TaskPage, Problem> {
-    let (mut tasks, mut next) = find(&call, &query(&call)?).await?;
+async fn list(call: AuthorizedCall) -> ApiResult<TaskPage> {
+    let (mut tasks, mut next) = find(&call, &TaskQuery::from_query(call.query())?).await?;
     if !split_off_rest(&mut tasks, wire::outline_bytes).is_empty() {
         next = tasks.last().map(|task| task.id.get());
     }
@@ -258,14 +210,14 @@ async fn list(call: AuthorizedCall) -> Result<TaskPage, Problem> {
 async fn find(
     call: &AuthorizedCall,
     search: &TaskQuery,
-) -> Result<(Vec<TaskInfo>, Option<u64>), Problem> {
+) -> ApiResult<(Vec<TaskInfo>, Option<u64>)> {
     let limit = search.filter.limit.unwrap_or(LIMIT);
     if !(1..=LIMIT_MAX).contains(&limit) {
         let error = QueryError::invalid("limit", &limit.to_string(), "it must be from 1 to 1000");
-        return Err(malformed(error));
+        return Err(error.into());
     }
     let below = search.filter.cursor.map(TaskId::new);
-    let search = permitted(call, search);
+    let search = to_search(call, search);
     let page =
         search_off_thread(call, move |queue| queue.search(&search, below, limit as usize)).await?;
     Ok((page.tasks, page.next.map(TaskId::get)))
@@ -275,19 +227,20 @@ async fn find(
 pub(crate) async fn search_off_thread<T: Send + 'static>(
     call: &AuthorizedCall,
     search: impl FnOnce(&DurableQueue) -> Result<T, QueueError> + Send + 'static,
-) -> Result<T, Problem> {
+) -> ApiResult<T> {
     let queue = call.server.queue.clone();
     let found = tokio::task::spawn_blocking(move || search(&queue)).await;
-    found.map_err(wire::unavailable)?.map_err(wire::problem)
+    Ok(found.map_err(unavailable)??)
 }
 
-pub(crate) fn query(call: &AuthorizedCall) -> Result<TaskQuery, Problem> {
-    TaskQuery::from_query(call.query()).map_err(malformed)
+/// The search that the query of a request describes.
+pub(crate) fn search_of(call: &AuthorizedCall) -> ApiResult<queue::Search> {
+    Ok(to_search(call, &TaskQuery::from_query(call.query())?))
 }
 
 /// Converts a query to a search. The payload of a command contains the values of its variables, so it is searched only
 /// for callers who may see them.
-pub(crate) fn permitted(call: &AuthorizedCall, search: &TaskQuery) -> queue::Search {
+fn to_search(call: &AuthorizedCall, search: &TaskQuery) -> queue::Search {
     let mut filter = search.filter.clone();
     if let Some(queue) = &mut filter.queue {
         call.server.resolve(queue);
@@ -296,7 +249,7 @@ pub(crate) fn permitted(call: &AuthorizedCall, search: &TaskQuery) -> queue::Sea
     if let Some(error) = &search.error {
         found = found.failed_with(error);
     }
-    let search = found.showing_payloads_of(is_command_queue, command_queue::shown);
+    let search = found.showing_payloads_of(is_command_queue, command_queue::searchable_text);
     if call.caller.may_run_commands() {
         search
     } else {
@@ -304,14 +257,10 @@ pub(crate) fn permitted(call: &AuthorizedCall, search: &TaskQuery) -> queue::Sea
     }
 }
 
-pub(crate) fn task_id(call: &AuthorizedCall) -> Result<TaskId, Problem> {
-    let number = call.path_parameter().parse().map_err(|_| {
-        Problem::new(
-            ProblemKind::Malformed,
-            format!("invalid task ID {:?}; write a whole number", call.path_parameter()),
-        )
-    })?;
-    Ok(TaskId::new(number))
+/// The task that the path names.
+pub(crate) fn get(call: &AuthorizedCall) -> Result<TaskInfo, Problem> {
+    let id = call.task_id()?;
+    call.server.queue.task(id).ok_or_else(|| unknown(id))
 }
 
 fn look_up(call: &AuthorizedCall, id: TaskId) -> Result<Task, Problem> {
@@ -331,29 +280,28 @@ pub(crate) fn unknown(id: TaskId) -> Problem {
     Problem::new(ProblemKind::UnknownTask, detail)
 }
 
-async fn show(call: AuthorizedCall) -> Result<Task, Problem> {
-    let id = task_id(&call)?;
+async fn show(call: AuthorizedCall) -> ApiResult<Task> {
+    let id = call.task_id()?;
     let mut task = look_up(&call, id)?;
-    if let Some(holder) = task
-        .lease
-        .as_mut()
-        .filter(|holder| task.command.is_some() && holder.worker == worker::name(&call.server))
+    if let Some(holder) = &mut task.lease
+        && task.command.is_some()
+        && holder.worker == worker::name(&call.server)
     {
         holder.progress = worker::progress(&call.server, id).await;
     }
     Ok(task)
 }
 
-async fn wait(call: AuthorizedCall) -> Result<Task, Problem> {
-    let id = task_id(&call)?;
-    let timeout = timeout(call.query()).map_err(malformed)?;
+async fn wait(call: AuthorizedCall) -> ApiResult<Task> {
+    let id = call.task_id()?;
+    let timeout = timeout(call.query())?;
     let ended = call.server.queue.wait(id);
     tokio::select! {
         biased;
         _ = ended => {}
         slept = call.server.sleep_while_connected(timeout.min(WAIT_LONGEST)) => slept?,
     }
-    look_up(&call, id)
+    Ok(look_up(&call, id)?)
 }
 
 fn timeout(query: &str) -> Result<Duration, QueryError> {
@@ -371,31 +319,16 @@ fn timeout(query: &str) -> Result<Duration, QueryError> {
     })
 }
 
-async fn reschedule(call: AuthorizedCall, request: Rescheduling) -> Result<TaskAnswers, Problem> {
+async fn reschedule(call: AuthorizedCall, request: Rescheduling) -> ApiResult<TaskAnswers> {
     let Rescheduling { tasks, filter, run_at } = request;
     change(call, Selection { tasks, filter }, BulkAction::Reschedule(run_at)).await
-}
-
-async fn apply(
-    action: BulkAction,
-    queue: &DurableQueue,
-    ids: &[TaskId],
-) -> Result<Answers, QueueError> {
-    match action {
-        BulkAction::Cancel => queue.cancel(ids).await,
-        BulkAction::Retry => queue.retry(ids).await,
-        BulkAction::Reschedule(run_at) => {
-            queue.reschedule(ids, run_at.map(wire::time_in).unwrap_or_default()).await
-        }
-        BulkAction::Prune => queue.prune(ids).await,
-    }
 }
 
 async fn change(
     call: AuthorizedCall,
     all: Selection,
     action: BulkAction,
-) -> Result<TaskAnswers, Problem> {
+) -> ApiResult<TaskAnswers> {
     let queue = &call.server.queue;
     let (ids, next) = match (all.tasks, all.filter) {
         (Some(tasks), None) => (tasks.into_iter().map(TaskId::new).collect(), None),
@@ -408,17 +341,21 @@ async fn change(
         }
         _ => {
             let detail = "give either `tasks` or `filter`";
-            return Err(Problem::new(ProblemKind::Invalid, detail));
+            return Err(invalid(detail).into());
         }
     };
     let ids = still_matching(&call, ids).await?;
     let refused = refused(&call, &ids);
     let allowed = ids.iter().zip(&refused).filter(|(_, problem)| problem.is_none());
     let allowed: Vec<_> = allowed.map(|(id, _)| *id).collect();
-    let answers = if allowed.is_empty() {
-        Vec::new()
-    } else {
-        apply(action, queue, &allowed).await.map_err(wire::problem)?
+    let answers = match action {
+        _ if allowed.is_empty() => Vec::new(),
+        BulkAction::Cancel => queue.cancel(&allowed).await?,
+        BulkAction::Retry => queue.retry(&allowed).await?,
+        BulkAction::Prune => queue.prune(&allowed).await?,
+        BulkAction::Reschedule(run_at) => {
+            queue.reschedule(&allowed, run_at.map(wire::time_in).unwrap_or_default()).await?
+        }
     };
     let mut answers = answers.into_iter();
     let answers = ids.iter().zip(refused).filter_map(|(id, problem)| match problem {
@@ -430,7 +367,7 @@ async fn change(
 
 /// Drops the tasks that no longer match the query of the request, because they have changed since the client selected
 /// them.
-async fn still_matching(call: &AuthorizedCall, ids: Vec<TaskId>) -> Result<Vec<TaskId>, Problem> {
+async fn still_matching(call: &AuthorizedCall, ids: Vec<TaskId>) -> ApiResult<Vec<TaskId>> {
     // Unknown parameters are ignored, since earlier releases accepted them here.
     let is_known =
         |pair: &&str| !matches!(TaskQuery::from_query(pair), Err(QueryError::Unknown { .. }));
@@ -438,7 +375,7 @@ async fn still_matching(call: &AuthorizedCall, ids: Vec<TaskId>) -> Result<Vec<T
     if known.is_empty() {
         return Ok(ids);
     }
-    let search = permitted(call, &TaskQuery::from_query(&known).map_err(malformed)?);
+    let search = to_search(call, &TaskQuery::from_query(&known)?);
     search_off_thread(call, move |queue| queue.matching(&search, &ids)).await
 }
 
@@ -456,9 +393,11 @@ fn refused(call: &AuthorizedCall, ids: &[TaskId]) -> Vec<Option<Problem>> {
 }
 
 /// Combines the results for several tasks. A problem with a single task is returned as an error.
-pub(crate) fn combine(mut answers: Vec<TaskAnswer>) -> Result<TaskAnswers, Problem> {
-    match &mut answers[..] {
-        [only] if only.problem.is_some() => Err(only.problem.take().expect("just looked at")),
-        _ => Ok(TaskAnswers { answers, next: None }),
+pub(crate) fn combine(mut answers: Vec<TaskAnswer>) -> ApiResult<TaskAnswers> {
+    if let [only] = &mut answers[..]
+        && let Some(problem) = only.problem.take()
+    {
+        return Err(problem.into());
     }
+    Ok(TaskAnswers { answers, next: None })
 }

@@ -2,44 +2,41 @@
 
 use std::time::SystemTime;
 
-use axum::http::Method;
 use tripod::queue::{self, Obstacle, TaskId, Timestamp};
 use tripod_api::{
-    Dependents, FailedAttempt, FailedAttempts, Problem, ProblemKind, Reason, ReasonKind, Why,
-    command_queue_of,
+    Dependents, FailedAttempt, FailedAttempts, Reason, ReasonKind, Why, command_queue_of,
 };
 
 use super::tasks;
 use crate::access::tokens::Role;
-use crate::http::route::{AuthorizedCall, Route};
+use crate::http::handler::{ApiResult, AuthorizedCall};
+use crate::http::route::Route;
 use crate::wire;
 
 /// How many tasks to list that wait for another.
 const DEPENDENTS_MAX: usize = 100;
 
 pub(crate) fn routes() -> Vec<Route> {
-    let why = Route::json(Method::GET, "/v1/tasks/{id}/why", Role::Read, why)
-        .about("Explain why a task is not running.");
-    let dependents = Route::json(Method::GET, "/v1/tasks/{id}/dependents", Role::Read, dependents)
-        .about("List the tasks that wait for this one.");
-    let failures = Route::json(Method::GET, "/v1/tasks/{id}/failures", Role::Read, failures)
-        .about("List the failed attempts of a task, with their errors.");
-    let all = [why, dependents, failures].into_iter();
-    all.map(|route| tasks::with_task_id(route).errors(&[ProblemKind::UnknownTask])).collect()
+    vec![
+        Route::get("/v1/tasks/{id}/why", Role::Read, why)
+            .about("Explain why a task is not running."),
+        Route::get("/v1/tasks/{id}/dependents", Role::Read, dependents)
+            .about("List the tasks that wait for this one."),
+        Route::get("/v1/tasks/{id}/failures", Role::Read, failures)
+            .about("List the failed attempts of a task, with their errors."),
+    ]
 }
 
-async fn dependents(call: AuthorizedCall) -> Result<Dependents, Problem> {
-    let id = tasks::task_id(&call)?;
-    let found = call
-        .server
-        .queue
-        .look(|table| table.state_of(id).map(|_| table.needed_by(id, DEPENDENTS_MAX)));
+async fn dependents(call: AuthorizedCall) -> ApiResult<Dependents> {
+    let id = call.task_id()?;
+    let queue = &call.server.queue;
+    let found = queue.look(|table| table.state_of(id).map(|_| table.needed_by(id, DEPENDENTS_MAX)));
     let tasks = found.ok_or_else(|| tasks::unknown(id))?;
     Ok(Dependents { tasks: tasks.into_iter().map(TaskId::get).collect() })
 }
 
-async fn failures(call: AuthorizedCall) -> Result<FailedAttempts, Problem> {
-    let id = tasks::task_id(&call)?;
+async fn failures(call: AuthorizedCall) -> ApiResult<FailedAttempts> {
+    let id = call.task_id()?;
     let found = call.server.queue.look(|table| table.failures(id).map(<[_]>::to_vec));
     let failures =
         found.ok_or_else(|| tasks::unknown(id))?.into_iter().map(|failure| FailedAttempt {
@@ -52,8 +49,8 @@ async fn failures(call: AuthorizedCall) -> Result<FailedAttempts, Problem> {
     Ok(FailedAttempts { failures: failures.collect() })
 }
 
-async fn why(call: AuthorizedCall) -> Result<Why, Problem> {
-    let id = tasks::task_id(&call)?;
+async fn why(call: AuthorizedCall) -> ApiResult<Why> {
+    let id = call.task_id()?;
     let now = Timestamp::from(SystemTime::now());
     let found = call.server.queue.look(|table| Some((table.task(id)?, table.why(id, now)?)));
     let (task, reasons) = found.ok_or_else(|| tasks::unknown(id))?;

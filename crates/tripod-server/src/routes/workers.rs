@@ -1,22 +1,22 @@
 //! The route that lists which workers ask for tasks, at this server and at the other members.
 
-use axum::http::Method;
 use futures_util::future::join_all;
-use tripod_api::{Problem, Workers};
+use tripod_api::Workers;
 
 use crate::access::tokens::Role;
 use crate::demand::WORKERS_MAX;
-use crate::http::route::{AuthorizedCall, Route};
+use crate::http::handler::{ApiResult, AuthorizedCall};
+use crate::http::route::Route;
 use crate::members::transport::Topic;
 use crate::server::Server;
 
 pub(crate) fn routes() -> Vec<Route> {
-    let route = Route::json(Method::GET, "/v1/workers", Role::Read, list)
+    let route = Route::get("/v1/workers", Role::Read, list)
         .about("List the queues that workers have asked for tasks.");
     vec![route]
 }
 
-async fn list(call: AuthorizedCall) -> Result<Workers, Problem> {
+async fn list(call: AuthorizedCall) -> ApiResult<Workers> {
     Ok(all(&call.server).await)
 }
 

@@ -1,0 +1,73 @@
+//! The routes for schedules, which add a task at each time of a cron expression.
+
+use axum::http::StatusCode;
+use tripod::queue::ScheduleInfo;
+use tripod_api::ProblemKind::{MemoryFull, QueueClosed, QueueFull, UnknownQueue, UnknownSchedule};
+use tripod_api::{Added, NewSchedule, Problem, ScheduleState, ScheduleStates};
+
+use super::tasks;
+use crate::access::tokens::Role;
+use crate::commands::command_queue;
+use crate::http::handler::{ApiResult, AuthorizedCall};
+use crate::http::route::Route;
+use crate::wire;
+
+pub(crate) fn routes() -> Vec<Route> {
+    let change = |route: Route| route.status(StatusCode::NO_CONTENT).errors(&[UnknownSchedule]);
+    vec![
+        Route::get("/v1/schedules", Role::Read, list).about("List all schedules, by name."),
+        Route::put("/v1/schedules/{name}", Role::Admin, set)
+            .about(
+                "Add a task at each time of a cron expression; replaces a schedule of this name.",
+            )
+            .errors(&[UnknownQueue, UnknownSchedule, MemoryFull]),
+        change(Route::delete("/v1/schedules/{name}", Role::Admin, remove))
+            .about("Remove a schedule; tasks that it has added stay."),
+        change(Route::post("/v1/schedules/{name}/pause", Role::Admin, |call| pause(call, true)))
+            .about("Pause a schedule: it skips its times, even if it is replaced."),
+        change(Route::post("/v1/schedules/{name}/resume", Role::Admin, |call| pause(call, false)))
+            .about("Resume a paused schedule."),
+        Route::post("/v1/schedules/{name}/run", Role::Submit, run)
+            .about("Add the task of a schedule now; its next time stays the same.")
+            .status(StatusCode::CREATED)
+            .errors(&[UnknownSchedule, QueueClosed, QueueFull, MemoryFull]),
+    ]
+}
+
+fn find(call: &AuthorizedCall) -> Option<ScheduleInfo> {
+    let name = call.path_parameter.as_str();
+    call.server.queue.look(|table| table.schedules().find(|known| *known.name == *name))
+}
+
+/// The schedule that the path names. One that adds commands can be changed only by a caller who may add commands.
+fn changeable(call: &AuthorizedCall) -> Result<&str, Problem> {
+    if let Some(schedule) = find(call) {
+        command_queue::allow_change(&call.caller, &schedule.queue)?;
+    }
+    Ok(&call.path_parameter)
+}
+
+async fn list(call: AuthorizedCall) -> ApiResult<ScheduleStates> {
+    let schedules = call.server.queue.schedules();
+    Ok(ScheduleStates { schedules: schedules.iter().map(wire::schedule).collect() })
+}
+
+async fn set(call: AuthorizedCall, new: NewSchedule) -> ApiResult<ScheduleState> {
+    let name = changeable(&call)?;
+    let task = wire::new_task(&tasks::accept_at(&call, new.task)?);
+    call.server.queue.schedule(name, &new.cron, &new.zone, task).await?;
+    let removed = || Problem::new(UnknownSchedule, "another request has removed the schedule");
+    Ok(wire::schedule(&find(&call).ok_or_else(removed)?))
+}
+
+async fn run(call: AuthorizedCall) -> ApiResult<Added> {
+    Ok(wire::added(&call.server.queue.run_schedule(changeable(&call)?).await?))
+}
+
+async fn pause(call: AuthorizedCall, paused: bool) -> ApiResult<()> {
+    Ok(call.server.queue.pause_schedule(changeable(&call)?, paused).await?)
+}
+
+async fn remove(call: AuthorizedCall) -> ApiResult<()> {
+    Ok(call.server.queue.unschedule(changeable(&call)?).await?)
+}
