@@ -24,7 +24,7 @@ use tripod_os::signal::{SIGKILL, Signal};
 
 use super::child::Child;
 use super::gate::Gate;
-use super::leftovers::{self, Notes};
+use super::leftovers::{self, Messages};
 use super::monitor::{MARKER, MemoryMonitor, MonitorHandle, NewCommand, own_marker};
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
@@ -45,7 +45,7 @@ pub const SLOT: &str = "PARALLEL_JOBSLOT";
 pub const TERMINATE_GRACE: Duration = Duration::from_secs(1);
 /// How often, and for how long, to check whether the background processes of a command have ended.
 const GROUP_GRACE: Duration = Duration::from_secs(5);
-const GROUP_LOOK_EVERY: Duration = Duration::from_millis(1);
+const GROUP_POLL_EVERY: Duration = Duration::from_millis(1);
 /// How often to repeat SIGKILL, for processes that were forked during the scan.
 const KILL_AGAIN_AFTER: Duration = Duration::from_millis(20);
 
@@ -60,19 +60,20 @@ pub struct RunnerContext {
     pub slots: Slots,
     pub gate: Arc<Gate>,
     pub sharing: Sharing,
-    pub leftovers: Notes,
+    pub leftovers: Messages,
 }
 
 /// A command to run.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Spec {
+    /// Identifies the command within its run.
     pub number: u64,
     pub attempt: u32,
     /// The name of the command in messages.
     pub label: String,
     pub program: Program,
     /// The standard input; nothing if there is none.
-    pub stdin: Option<File>,
+    pub stdin: Option<Arc<File>>,
     /// The terminal to use, if it may ask the user for something.
     pub terminal: Option<Arc<Terminal>>,
     /// The working directory, if not that of this process.
@@ -94,7 +95,7 @@ pub struct Spec {
     pub starter: Option<Arc<dyn Starter>>,
 }
 
-/// Starts the process of a command in its own way.
+/// Replaces the default way to start and stop the process of a command.
 pub trait Starter: std::fmt::Debug + Send + Sync {
     /// Starts `command`, perhaps with other streams and more variables, on a thread that may block.
     ///
@@ -120,7 +121,7 @@ impl Spec {
 
 /// Runs `spec` until it ends, or until the task that it belongs to ends.
 pub(crate) async fn run<O: Output>(
-    environment: &RunnerContext,
+    shared: &RunnerContext,
     spec: Spec,
     entry: Entry,
     output: O,
@@ -131,8 +132,8 @@ pub(crate) async fn run<O: Output>(
     if let Some(timeout) = spec.timeout {
         context.set_timeout(timeout);
     }
-    finished.outcome = match start(environment, &spec, entry, context).await {
-        Ok(started) => follow(&environment.leftovers, started, &spec, context, &mut finished).await,
+    finished.outcome = match start(shared, &spec, entry, context).await {
+        Ok(started) => supervise(&shared.leftovers, started, &spec, context, &mut finished).await,
         Err(error) if is_shortage(&error) => Outcome::Starved(start_error(&spec, &error)),
         Err(error) => Outcome::Error(start_error(&spec, &error)),
     };
@@ -144,25 +145,26 @@ pub(crate) async fn run<O: Output>(
 /// A started command and its resources.
 struct RunningProcess {
     child: Child,
-    watching: MonitorHandle,
+    monitor: MonitorHandle,
     out: pipe::Receiver,
     err: pipe::Receiver,
     slot: Slot,
 }
 
 async fn start(
-    environment: &RunnerContext,
+    shared: &RunnerContext,
     spec: &Spec,
     entry: Entry,
     context: &TaskContext,
 ) -> io::Result<RunningProcess> {
     let (out, out_writer) = io::pipe()?;
     let (err, err_writer) = io::pipe()?;
-    let (out, err) = (receiver(out)?, receiver(err)?);
+    let out = pipe::Receiver::from_owned_fd(out.into())?;
+    let err = pipe::Receiver::from_owned_fd(err.into())?;
     // With joined streams, the pipe for errors is left without a writer, so its reader sees the end at once.
     let err_writer = if spec.joins_streams { out_writer.try_clone()? } else { err_writer };
     let marker = own_marker(spec.number, spec.attempt);
-    let group = environment.groups.as_ref().and_then(|groups| own_group(groups, &marker));
+    let group = shared.groups.as_ref().and_then(|groups| create_cgroup(groups, &marker));
     let mut command = spec.program.command();
     if let Some(directory) = &spec.directory {
         command.current_dir(directory);
@@ -170,7 +172,7 @@ async fn start(
     for name in spec.withheld {
         command.env_remove(name);
     }
-    let slot = environment.slots.take();
+    let slot = shared.slots.take();
     let variables = spec.variables.iter().map(|(name, value)| (name, value));
     command.env(SLOT, slot.number().to_string()).envs(variables).env(MARKER, &marker);
     if !spec.starter.as_ref().is_some_and(|starter| starter.shares_process_group()) {
@@ -178,7 +180,7 @@ async fn start(
     }
     let stdin = match &spec.terminal {
         Some(terminal) => Some(terminal.input()?),
-        None => spec.stdin.as_ref().map(File::try_clone).transpose()?,
+        None => spec.stdin.as_deref().map(File::try_clone).transpose()?,
     };
     command.stdin(stdin.map_or_else(Stdio::null, Stdio::from));
     command.stdout(out_writer).stderr(err_writer);
@@ -188,31 +190,23 @@ async fn start(
     if let Some(group) = &group {
         group.enter_on_exec(&mut command)?;
     }
-    let watching =
-        environment.monitor.add(NewCommand { entry, marker, context: context.clone(), group });
-    let turn = environment.gate.start().await;
+    let monitor = shared.monitor.add(NewCommand { entry, marker, context: context.clone(), group });
+    let in_order = shared.gate.start().await;
     let starter = spec.starter.clone();
     let spawn = move || match starter {
         Some(starter) => starter.spawn(command),
         None => command.spawn(),
     };
-    let child =
-        Child::start(&environment.reaper, spawn, Leftovers::Spared, watching.on_start()).await?;
-    drop(turn);
-    Ok(RunningProcess { child, watching, out, err, slot })
+    let child = Child::start(&shared.reaper, spawn, Leftovers::Spared, monitor.on_start()).await?;
+    drop(in_order);
+    Ok(RunningProcess { child, monitor, out, err, slot })
 }
 
 /// Creates a group for the command; it runs without one if the system refuses, for example beyond
 /// `cgroup.max.descendants`.
-fn own_group(groups: &CgroupRoot, marker: &str) -> Option<CommandGroup> {
-    groups
-        .command(marker)
-        .map_err(|error| tracing::debug!(%error, marker, "measuring by /proc"))
-        .ok()
-}
-
-fn receiver(reader: io::PipeReader) -> io::Result<pipe::Receiver> {
-    pipe::Receiver::from_owned_fd(reader.into())
+fn create_cgroup(groups: &CgroupRoot, marker: &str) -> Option<CommandGroup> {
+    let group = groups.command(marker);
+    group.map_err(|error| tracing::debug!(%error, marker, "measuring by /proc")).ok()
 }
 
 fn start_error(spec: &Spec, error: &io::Error) -> CommandError {
@@ -229,27 +223,27 @@ fn start_error(spec: &Spec, error: &io::Error) -> CommandError {
 }
 
 /// Collects the output of `started` until all its processes have ended.
-async fn follow<O: Output>(
-    notes: &Notes,
+async fn supervise<O: Output>(
+    messages: &Messages,
     started: RunningProcess,
     spec: &Spec,
     context: &TaskContext,
     finished: &mut Finished<O>,
 ) -> Outcome {
-    let RunningProcess { mut child, watching, out, err, slot: _slot } = started;
+    let RunningProcess { mut child, monitor, out, err, slot: _slot } = started;
     let (mut output_error, has_ended) = (None, Notify::new());
     let end = {
         let mut collected =
             pin!(collect(out, err, &mut finished.output, &mut output_error, &has_ended));
         let mut ended = pin!(async {
-            let mut end = wait_or_stop(&mut child, &watching, spec, context).await?;
-            watching.reaped(child.pid, end.exit.leaves_group);
-            finish_leftovers(&mut end, &watching, notes, spec, context).await;
-            watching.end();
+            let mut end = wait_or_stop(&mut child, &monitor, spec, context).await?;
+            monitor.reaped(child.pid, end.exit.leaves_group);
+            finish_leftovers(&mut end, &monitor, messages, spec, context).await;
+            monitor.end();
             if end.has_leftovers {
-                watching.leftovers();
+                monitor.leftovers();
             }
-            until_empty(&watching).await;
+            kill_remaining(&monitor).await;
             Ok::<_, CommandError>(end)
         });
         tokio::select! {
@@ -269,12 +263,12 @@ async fn follow<O: Output>(
     finished.has_cut_work = has_cut_work;
     finished.user_time = exit.user_time;
     finished.system_time = exit.system_time;
-    finished.memory_peak_bytes = peak_bytes(&exit, &watching);
+    finished.memory_peak_bytes = peak_bytes(&exit, &monitor);
     finished.memory_reserved_bytes = context.memory().map_or(0, |reservation| reservation.bytes());
     // A command that has just ended by itself is not rerun.
-    let was_stopped = watching.state() == State::Evicted
+    let was_stopped = monitor.state() == State::Evicted
         && (was_killed_with_leftovers || exit.status == ExitStatus::Signal(SIGKILL));
-    drop(watching);
+    drop(monitor);
     if let Some(terminal) = &spec.terminal {
         terminal.take_back();
         if exit.status != ExitStatus::Code(0) {
@@ -293,13 +287,14 @@ async fn follow<O: Output>(
 
 /// How the processes of a command have ended.
 struct End {
-    /// That of its first process.
+    /// The exit of its first process.
     exit: Exit,
     /// Why it was stopped, if it was.
     reason: Option<StopReason>,
     has_leftovers: bool,
     /// Whether it was killed for memory when only leftovers ran.
     was_killed_with_leftovers: bool,
+    /// See [`Finished::has_cut_work`].
     has_cut_work: bool,
     /// Why its result may be incomplete.
     problem: Option<CommandError>,
@@ -321,42 +316,42 @@ impl End {
     }
 }
 
-/// Lets the processes finish that a command has left behind when it ended by itself.
+/// If a command has ended by itself, lets its background processes finish.
 async fn finish_leftovers(
     end: &mut End,
-    watching: &MonitorHandle,
-    notes: &Notes,
+    monitor: &MonitorHandle,
+    messages: &Messages,
     spec: &Spec,
     context: &TaskContext,
 ) {
     if !end.has_leftovers || end.reason.is_some() || end.exit.wanted_terminal {
         return;
     }
-    let had_work = !watching.leftovers().is_empty();
+    let had_work = !monitor.leftovers().is_empty();
     tokio::select! {
         biased;
-        result = leftovers::finish(watching, notes) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
+        result = leftovers::finish(monitor, messages) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
         () = context.cancelled() => end.reason = context.stop_reason(),
     }
     if let Some(grace) = end.reason.and_then(|reason| spec.grace(reason)) {
-        let _ = tokio::time::timeout(grace, leftovers::terminate(watching)).await;
+        let _ = tokio::time::timeout(grace, leftovers::terminate(monitor)).await;
     }
-    end.was_killed_with_leftovers = had_work && watching.state() == State::Evicted;
+    end.was_killed_with_leftovers = had_work && monitor.state() == State::Evicted;
 }
 
 /// Kills the processes that an ended command has left in its groups, and waits until their memory is free.
-async fn until_empty(watching: &MonitorHandle) {
+async fn kill_remaining(monitor: &MonitorHandle) {
     // A process that does not end in this time is in an uninterruptible sleep.
     let deadline = Instant::now() + GROUP_GRACE;
-    while watching.kill_remains() && Instant::now() < deadline {
-        tokio::time::sleep(GROUP_LOOK_EVERY).await;
+    while monitor.kill_remains() && Instant::now() < deadline {
+        tokio::time::sleep(GROUP_POLL_EVERY).await;
     }
 }
 
 /// The peak memory of the command: the larger of the highest sampled total of its tree and the
 /// kernel's value for its largest process.
-fn peak_bytes(exit: &Exit, watching: &MonitorHandle) -> Option<u64> {
-    let sampled_bytes = Some(watching.peak_bytes()).filter(|bytes| *bytes > 0);
+fn peak_bytes(exit: &Exit, monitor: &MonitorHandle) -> Option<u64> {
+    let sampled_bytes = Some(monitor.peak_bytes()).filter(|bytes| *bytes > 0);
     sampled_bytes.max(exit.process_peak_bytes)
 }
 
@@ -364,7 +359,7 @@ fn peak_bytes(exit: &Exit, watching: &MonitorHandle) -> Option<u64> {
 /// is time for that.
 async fn wait_or_stop(
     child: &mut Child,
-    watching: &MonitorHandle,
+    monitor: &MonitorHandle,
     spec: &Spec,
     context: &TaskContext,
 ) -> Result<End, CommandError> {
@@ -381,7 +376,7 @@ async fn wait_or_stop(
         let signals = spec.starter.as_ref().map_or(&usual[..], |starter| starter.stop_signals());
         tokio::select! {
             biased;
-            () = ask_to_end(watching, signals) => {}
+            () = ask_to_end(monitor, signals) => {}
             () = terminated => {}
         }
         if let Some(exit) = ended {
@@ -391,7 +386,7 @@ async fn wait_or_stop(
     }
     let given_up = Instant::now() + STOP_GRACE;
     while Instant::now() < given_up {
-        watching.signal(Signal::KILL);
+        monitor.signal(Signal::KILL);
         match tokio::time::timeout(KILL_AGAIN_AFTER, &mut *exit).await {
             Ok(Ok(exit)) => return Ok(End::of(exit, reason)),
             Ok(Err(_)) => break,
@@ -402,11 +397,11 @@ async fn wait_or_stop(
 }
 
 /// Sends each of `signals` to the whole process tree, and waits for its time.
-async fn ask_to_end(watching: &MonitorHandle, signals: &[(Signal, Duration)]) {
+async fn ask_to_end(monitor: &MonitorHandle, signals: &[(Signal, Duration)]) {
     for (signal, time) in signals {
-        watching.signal(*signal);
+        monitor.signal(*signal);
         // A paused process receives the signal only when it resumes.
-        watching.signal(Signal::CONT);
+        monitor.signal(Signal::CONT);
         tokio::time::sleep(*time).await;
     }
 }
@@ -416,6 +411,6 @@ async fn ask_to_end(watching: &MonitorHandle, signals: &[(Signal, Duration)]) {
 async fn until_ended(pid: i32, exit: &mut oneshot::Receiver<Exit>, ended: &mut Option<Exit>) {
     *ended = exit.await.ok();
     while ended.is_some_and(|exit| exit.leaves_group) && groups::has_members(pid) {
-        tokio::time::sleep(GROUP_LOOK_EVERY).await;
+        tokio::time::sleep(GROUP_POLL_EVERY).await;
     }
 }

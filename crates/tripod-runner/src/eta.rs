@@ -17,19 +17,19 @@ pub struct Eta {
     pub latest: Duration,
 }
 
-/// Adds up what is left to do.
+/// The sum of the remaining durations of commands, with its uncertainty.
 #[derive(Debug, Default)]
-pub struct Rest {
+pub struct RemainingWork {
     work_s: f64,
     variance: f64,
     longest_s: f64,
     /// The relative error of all forecasts together, which is larger if they are based on few
     /// tasks.
-    shared: f64,
+    shared_error: f64,
     is_unknown: bool,
 }
 
-impl Rest {
+impl RemainingWork {
     /// Adds a command that has run for `elapsed`; without a forecast, there can be no estimate.
     pub fn add(&mut self, forecast: Option<&Forecast>, elapsed: Duration) {
         let Some(forecast) = forecast else {
@@ -42,14 +42,14 @@ impl Rest {
         let left_s = (expected_s - elapsed.as_secs_f64()).max(elapsed.as_secs_f64() / 10.0);
         let left_s = if elapsed.is_zero() { expected_s } else { left_s };
         let median_s = forecast.p50.as_secs_f64().max(1e-6);
-        // For a log-normal distribution. A few commands that took as long as each other say little about the next.
+        // For a log-normal distribution. A few equal durations do not prove a small spread.
         let runs = f64::from(forecast.runs.max(1));
         let scatter = (forecast.p95.as_secs_f64() / median_s).max(1.0).ln() / DEVIATIONS;
         let scatter = scatter.max(UNCERTAINTY / runs.sqrt());
         self.work_s += left_s;
         self.variance += (left_s * scatter).powi(2);
         self.longest_s = self.longest_s.max(left_s);
-        self.shared = self.shared.max(scatter.max(0.1) / runs.sqrt());
+        self.shared_error = self.shared_error.max(scatter.max(0.1) / runs.sqrt());
     }
 
     /// The time at which a run with this many parallel commands ends; `None` if too little is
@@ -60,12 +60,12 @@ impl Rest {
         }
         let at_once = at_once.max(1.0);
         let expected_s = (self.work_s / at_once).max(self.longest_s);
-        let chance_s = self.variance.sqrt() / at_once;
-        let off_s = DEVIATIONS * chance_s.hypot(expected_s * self.shared);
+        let deviation_s = self.variance.sqrt() / at_once;
+        let margin_s = DEVIATIONS * deviation_s.hypot(expected_s * self.shared_error);
         let time = |seconds: f64| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
         Some(Eta {
-            earliest: time((expected_s - off_s).max(expected_s / 10.0)),
-            latest: time(expected_s + off_s),
+            earliest: time((expected_s - margin_s).max(expected_s / 10.0)),
+            latest: time(expected_s + margin_s),
         })
     }
 }
@@ -83,7 +83,7 @@ mod tests {
     }
 
     fn eta(forecasts: &[&Forecast], at_once: f64) -> (u64, u64) {
-        let mut rest = Rest::default();
+        let mut rest = RemainingWork::default();
         forecasts.iter().for_each(|forecast| rest.add(Some(forecast), Duration::ZERO));
         let eta = rest.eta(at_once).unwrap();
         (eta.earliest.as_secs(), eta.latest.as_secs())
@@ -102,7 +102,7 @@ mod tests {
     fn the_longest_command_bounds_the_end_and_one_unknown_hides_it() {
         let (short, long) = (forecast(&[1; 50]), forecast(&[1000; 50]));
         assert!(eta(&[&short, &short, &long], 3.0).1 >= 1000);
-        let mut rest = Rest::default();
+        let mut rest = RemainingWork::default();
         rest.add(None, Duration::ZERO);
         assert_eq!(rest.eta(1.0), None);
     }

@@ -1,5 +1,4 @@
-//! Decides when commands may start: not after the run has ended them all, and not too close to each
-//! other.
+//! Decides when commands may start: not while the run is stopping, and not too soon after each other.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -26,7 +25,7 @@ impl Gate {
         Self { interval, turn: in_order.then(tokio::sync::Mutex::default), ..Self::default() }
     }
 
-    /// To be held while a command starts.
+    /// Returns the lock to hold while a command starts, if commands start in order.
     pub async fn start(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         match &self.turn {
             Some(turn) => Some(turn.lock().await),
@@ -34,7 +33,7 @@ impl Gate {
         }
     }
 
-    /// Starts nothing any more. A command that has failed calls this before it makes room for the
+    /// Lets no more commands start. A failed command calls this before it gives up its permit to the
     /// next one.
     pub fn close(&self) {
         // Relaxed is enough: the next command starts only after this thread has taken the scheduler's lock.
@@ -61,7 +60,7 @@ impl Gate {
     /// Waits until the caller may start; false if it may not.
     pub async fn enter(&self) -> bool {
         let closed = self.closed.notified();
-        if let Some(start) = self.slot(Instant::now())
+        if let Some(start) = self.schedule(Instant::now())
             && !self.is_closed()
         {
             let _ = tokio::time::timeout_at(start.into(), closed).await;
@@ -70,7 +69,7 @@ impl Gate {
     }
 
     /// When the caller may start, if that is not now.
-    fn slot(&self, now: Instant) -> Option<Instant> {
+    fn schedule(&self, now: Instant) -> Option<Instant> {
         if self.interval.is_zero() {
             return None;
         }
@@ -86,7 +85,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn nobody_waits_for_a_start_that_will_not_come() {
+    async fn closing_ends_the_wait_for_a_start() {
         let gate = Gate::new(Duration::from_secs(3600), false);
         assert!(gate.enter().await, "the first starts at once");
         let both = async { tokio::join!(gate.enter(), async { gate.close() }) };
@@ -96,13 +95,13 @@ mod tests {
     }
 
     #[test]
-    fn starts_are_apart_and_a_pause_saves_nothing_up() {
+    fn starts_keep_the_interval_even_after_a_pause() {
         let second = Duration::from_secs(1);
         let (gate, now) = (Gate::new(second, false), Instant::now());
-        assert_eq!(gate.slot(now), None);
-        assert_eq!(gate.slot(now), Some(now + second));
-        assert_eq!(gate.slot(now), Some(now + 2 * second));
+        assert_eq!(gate.schedule(now), None);
+        assert_eq!(gate.schedule(now), Some(now + second));
+        assert_eq!(gate.schedule(now), Some(now + 2 * second));
         let later = now + 10 * second;
-        assert_eq!([gate.slot(later), gate.slot(later)], [None, Some(later + second)]);
+        assert_eq!([gate.schedule(later), gate.schedule(later)], [None, Some(later + second)]);
     }
 }

@@ -1,7 +1,7 @@
 //! The processes that a command leaves behind: which may finish their work, and when they are stopped.
 //!
 //! A shell does not wait for `>(xz > file)`, so a tree of processes that reads from a pipe gets time. A daemon that has
-//! only inherited a pipe looks the same, except that it does nothing; so the wait ends when nothing is done. It ends
+//! only inherited a pipe looks the same but is idle, so the wait ends when all trees are idle. The wait ends
 //! sooner for trees that write to such a pipe, because they may never stop: `tail -f log | grep x &`.
 
 use std::collections::BTreeSet;
@@ -17,22 +17,22 @@ use tripod_os::signal::{SIGINT, Signal};
 use super::CommandError;
 use super::monitor::MonitorHandle;
 
-const LOOK_EVERY_MIN: Duration = Duration::from_millis(1);
-const LOOK_EVERY_MAX: Duration = Duration::from_millis(50);
+const POLL_EVERY_MIN: Duration = Duration::from_millis(1);
+const POLL_EVERY_MAX: Duration = Duration::from_millis(50);
 /// How long a busy process may take to open its pipe, or to end by itself.
-const SETTLE: Duration = Duration::from_millis(250);
+const SETTLE_TIME: Duration = Duration::from_millis(250);
 /// How long readers may be idle, and how long feeders (trees that write to a reader) may run.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long feeders may be idle while their pipes are empty.
-const FEEDER_PATIENCE: Duration = Duration::from_secs(1);
+const FEEDER_IDLE_MAX: Duration = Duration::from_secs(1);
 /// A second of processor time makes up for this many idle seconds.
 const WORK_WEIGHT: u32 = 10;
 
 /// The messages about leftovers: the first of each kind.
 #[derive(Debug, Default)]
-pub struct Notes(Mutex<(BTreeSet<&'static str>, Vec<String>)>);
+pub struct Messages(Mutex<(BTreeSet<&'static str>, Vec<String>)>);
 
-impl Notes {
+impl Messages {
     pub(super) fn stopped(&self, name: &str) {
         self.add("stopped", format!(
             "stopped `{name}`, which a command left in the background; to let it finish, end the command with `wait`"
@@ -47,8 +47,8 @@ impl Notes {
     }
 
     fn add(&self, kind: &'static str, text: String) {
-        let (told, news) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        news.extend(told.insert(kind).then_some(text));
+        let (kinds, unread) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        unread.extend(kinds.insert(kind).then_some(text));
     }
 
     pub(super) fn take(&self) -> Vec<String> {
@@ -84,7 +84,7 @@ impl Leftover {
         groups::has_left_session(self.root)
     }
 
-    /// Whether it was started with `&`; `None` if all processes look like that.
+    /// Whether it was started with `&`; `None` if that cannot be told, because all processes ignore SIGINT.
     fn is_detached(&self) -> Option<bool> {
         (!supervisor::is_ignored(SIGINT)).then(|| procfs::ignores_interrupt(self.root))
     }
@@ -119,15 +119,15 @@ impl Observations {
 
     /// Records the state of `all` after another `interval`.
     fn observe(&mut self, all: &[Leftover], interval: Duration) {
-        let has_input = |it: &&Leftover| it.ends.read.values().any(|end| end.is_input);
-        self.readers.extend(all.iter().filter(has_input).map(|it| it.root));
-        let ends = all.iter().flat_map(|it| it.ends.read.values());
+        let has_input = |tree: &&Leftover| tree.ends.read.values().any(|end| end.is_input);
+        self.readers.extend(all.iter().filter(has_input).map(|tree| tree.root));
+        let ends = all.iter().flat_map(|tree| tree.ends.read.values());
         let unread_bytes = ends.map(|end| end.unread_bytes()).sum();
-        let processor_time: Duration = all.iter().map(|it| it.usage.processor_time()).sum();
+        let processor_time: Duration = all.iter().map(|tree| tree.usage.processor_time()).sum();
         let work = processor_time.saturating_sub(self.processor_time) * WORK_WEIGHT;
         if unread_bytes != self.unread_bytes {
             self.idle = Duration::ZERO;
-        } else if !all.iter().any(|it| it.usage.has_busy) {
+        } else if !all.iter().any(|tree| tree.usage.has_busy) {
             self.idle += interval;
         }
         self.idle = self.idle.saturating_sub(work);
@@ -137,32 +137,35 @@ impl Observations {
 
     /// The leftovers that get no more time.
     fn due<'a>(&self, all: &'a [Leftover]) -> Vec<&'a Leftover> {
-        let is_quiet = self.idle >= FEEDER_PATIENCE && self.unread_bytes == 0;
-        let are_feeders_due = is_quiet || self.waited >= PATIENCE;
-        let read: BTreeSet<&Pipe> = all.iter().flat_map(|it| it.ends.read.keys()).collect();
-        let is_feeder = |it: &Leftover| {
-            !self.is_reader(it) && it.ends.written.iter().any(|pipe| read.contains(pipe))
+        let is_quiet = self.idle >= FEEDER_IDLE_MAX && self.unread_bytes == 0;
+        let are_feeders_due = is_quiet || self.waited >= WAIT_MAX;
+        let read: BTreeSet<&Pipe> = all.iter().flat_map(|tree| tree.ends.read.keys()).collect();
+        let is_feeder = |tree: &Leftover| {
+            !self.is_reader(tree) && tree.ends.written.iter().any(|pipe| read.contains(pipe))
         };
         let is_fed = |reader: &Leftover| {
-            let mut written = all.iter().filter(|it| is_feeder(it)).flat_map(|it| &it.ends.written);
+            let mut written =
+                all.iter().filter(|tree| is_feeder(tree)).flat_map(|tree| &tree.ends.written);
             written.any(|pipe| reader.ends.read.contains_key(pipe))
         };
-        let is_due = |it: &&Leftover| match self.is_reader(it) {
-            _ if it.is_ending() => self.idle >= PATIENCE,
-            // A pipeline in the background ends as a whole, or it would take a part of its input for all.
+        let is_due = |tree: &&Leftover| match self.is_reader(tree) {
+            _ if tree.is_ending() => self.idle >= WAIT_MAX,
+            // Stop a background pipeline as a whole, or its reader would mistake partial input for all of it.
             true if are_feeders_due
-                && (it.is_daemon() || is_fed(it) && it.is_detached() == Some(true)) =>
+                && (tree.is_daemon() || is_fed(tree) && tree.is_detached() == Some(true)) =>
             {
                 true
             }
-            true => self.idle >= PATIENCE,
-            false if is_feeder(it) => are_feeders_due,
-            false => self.waited >= if it.usage.has_busy { SETTLE } else { 2 * LOOK_EVERY_MIN },
+            true => self.idle >= WAIT_MAX,
+            false if is_feeder(tree) => are_feeders_due,
+            false => {
+                self.waited >= if tree.usage.has_busy { SETTLE_TIME } else { 2 * POLL_EVERY_MIN }
+            }
         };
         all.iter().filter(is_due).collect()
     }
 
-    fn stop(&mut self, leftover: &Leftover, notes: &Notes) {
+    fn stop(&mut self, leftover: &Leftover, messages: &Messages) {
         let name = leftover.name();
         if self.is_reader(leftover)
             && !leftover.is_daemon()
@@ -170,7 +173,7 @@ impl Observations {
         {
             self.abandoned = Some(name);
         } else if !leftover.is_ending() {
-            notes.stopped(&name);
+            messages.stopped(&name);
             self.has_cut_work |= !leftover.is_daemon();
         }
         // Processes that this misses are found again as orphans.
@@ -185,45 +188,46 @@ impl Observations {
 ///
 /// # Errors
 /// If the result of the command may be incomplete.
-pub(super) async fn finish(watching: &MonitorHandle, notes: &Notes) -> Result<bool, CommandError> {
-    let (mut watch, mut interval, mut inherited) = (Observations::default(), Duration::ZERO, None);
-    while watching.state() != State::Evicted {
-        let mut roots = watching.leftovers();
+pub(super) async fn finish(
+    monitor: &MonitorHandle,
+    messages: &Messages,
+) -> Result<bool, CommandError> {
+    let (mut seen, mut interval, mut inherited) = (Observations::default(), Duration::ZERO, None);
+    while monitor.state() != State::Evicted {
+        let mut roots = monitor.leftovers();
         if roots.is_empty() {
             // A process that ends during a scan hides its children from it.
-            roots = watching.leftovers();
+            roots = monitor.leftovers();
         }
-        roots.retain(|root| !watch.stopped.contains(root));
+        roots.retain(|root| !seen.stopped.contains(root));
         if roots.is_empty() {
             break;
         }
         let inherited = inherited.get_or_insert_with(|| Ends::of(&[own_id()]));
         let all: Vec<_> = roots.into_iter().map(|root| Leftover::of(root, inherited)).collect();
-        watch.observe(
-            &all,
-            if watching.state() == State::Paused { Duration::ZERO } else { interval },
-        );
-        for leftover in watch.due(&all) {
-            watch.stop(leftover, notes);
+        let is_paused = monitor.state() == State::Paused;
+        seen.observe(&all, if is_paused { Duration::ZERO } else { interval });
+        for leftover in seen.due(&all) {
+            seen.stop(leftover, messages);
         }
-        if watch.waited >= PATIENCE / 2
-            && let Some(reader) = all.iter().find(|it| watch.is_reader(it))
+        if seen.waited >= WAIT_MAX / 2
+            && let Some(reader) = all.iter().find(|tree| seen.is_reader(tree))
         {
-            notes.waiting(&reader.name());
+            messages.waiting(&reader.name());
         }
-        interval = (2 * interval).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX);
+        interval = (2 * interval).clamp(POLL_EVERY_MIN, POLL_EVERY_MAX);
         tokio::time::sleep(interval).await;
     }
-    watch.abandoned.map_or(Ok(watch.has_cut_work), |name| {
-        Err(CommandError::AbandonedReader { name, seconds: PATIENCE.as_secs() })
+    seen.abandoned.map_or(Ok(seen.has_cut_work), |name| {
+        Err(CommandError::AbandonedReader { name, seconds: WAIT_MAX.as_secs() })
     })
 }
 
 /// Asks the leftovers of a command to end, and waits until they have.
-pub(super) async fn terminate(watching: &MonitorHandle) {
-    watching.signal(Signal::TERM);
-    watching.signal(Signal::CONT);
-    while !watching.leftovers().is_empty() {
-        tokio::time::sleep(LOOK_EVERY_MAX).await;
+pub(super) async fn terminate(monitor: &MonitorHandle) {
+    monitor.signal(Signal::TERM);
+    monitor.signal(Signal::CONT);
+    while !monitor.leftovers().is_empty() {
+        tokio::time::sleep(POLL_EVERY_MAX).await;
     }
 }

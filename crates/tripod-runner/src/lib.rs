@@ -22,7 +22,6 @@
     reason = "a part of the program `tripod`, without a stable API"
 )]
 
-use std::future::Future;
 use std::io;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -48,7 +47,7 @@ use monitor::MemoryMonitor;
 pub use need::Need;
 use sharing::Sharing;
 use slots::Slots;
-use submitted::Submitted;
+use submitted::{Submitted, SubmittedCommand};
 use telemetry::Telemetry;
 
 pub mod child;
@@ -68,10 +67,10 @@ mod workload;
 
 /// The smallest reservation: less than any process needs.
 pub const RESERVATION_BYTES_MIN: u64 = 1 << 20;
-/// How often the rules for the machine are asked. A command can allocate 100 MiB in that time.
-const TURN_EVERY: Duration = Duration::from_millis(100);
+/// How often to measure the machine's memory and apply the rules. A command can allocate 100 MiB in that time.
+const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 /// The same while the machine is short of memory, so that a command is killed before the kernel kills anything.
-const TURN_EVERY_WHEN_SHORT: Duration = Duration::from_millis(10);
+const SAMPLE_EVERY_WHEN_SHORT: Duration = Duration::from_millis(10);
 
 /// How much longer than its own grace a command has before the scheduler drops its task.
 const STOP_GRACE: Duration = Duration::from_secs(10);
@@ -139,7 +138,7 @@ const LONG_COMMAND_MIN: Duration = Duration::from_millis(500);
 /// How many long commands are submitted beyond those that run.
 const AHEAD_MAX_OF_LONG: usize = 2;
 
-/// How a runner runs.
+/// The configuration of a [`Runner`].
 #[derive(Debug)]
 pub struct Setup {
     /// Part of the names of metrics: `map` gives `tripod_map_...`.
@@ -184,7 +183,7 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// Starts the monitor and the reaper. Calls `tell` with a message if the learned estimates
+    /// Starts the monitor and the reaper. Calls `warn` with a message if the learned estimates
     /// cannot be read.
     ///
     /// The monitor's thread keeps a copy of each file descriptor that is open now, until the
@@ -192,23 +191,13 @@ impl Runner {
     ///
     /// # Errors
     /// If the system refuses a thread.
-    pub fn start(setup: Setup, tell: impl FnOnce(String)) -> io::Result<Self> {
-        let Setup {
-            name,
-            limits,
-            ledger,
-            queued_max,
-            remembers,
-            metrics,
-            delay,
-            starts_in_order,
-            services,
-        } = setup;
-        let permits = limits.jobs.saturating_add(services);
+    pub fn start(setup: Setup, warn: impl FnOnce(String)) -> io::Result<Self> {
+        let Setup { name, limits, remembers, .. } = setup;
+        let permits = limits.jobs.saturating_add(setup.services);
         let tripod = Tripod::builder()
             .memory_budget_bytes(limits.budget_bytes)
             .scheduler(TaskScheduler::builder().concurrency(permits).emergency_slots(0))
-            .metrics(metrics)
+            .metrics(setup.metrics)
             .build()
             .map_err(io::Error::other)?;
         let monitor = MemoryMonitor::start(tripod.memory().root().clone())?;
@@ -216,24 +205,20 @@ impl Runner {
         let telemetry = telemetry.map_err(io::Error::other)?;
         // A group cannot be removed while processes are left in it.
         let groups = (!tripod_os::process::spares_leftovers()).then(CgroupRoot::create);
-        let groups = groups
-            .and_then(|it| it.map_err(|why| tracing::debug!(%why, "measuring by /proc")).ok());
-        let memory = tripod.memory().clone();
-        let (slots, gate) = (Slots::default(), Arc::new(Gate::new(delay, starts_in_order)));
-        let reaper = Reaper::start()?;
+        let log = |why| tracing::debug!(%why, "measuring by /proc");
         let environment = RunnerContext {
-            memory,
-            reaper,
+            memory: tripod.memory().clone(),
+            groups: groups.and_then(|root| root.map_err(log).ok()),
+            reaper: Reaper::start()?,
             monitor,
-            groups,
-            slots,
-            gate,
-            sharing: Sharing::new(ledger),
-            leftovers: leftovers::Notes::default(),
+            slots: Slots::default(),
+            gate: Arc::new(Gate::new(setup.delay, setup.starts_in_order)),
+            sharing: Sharing::new(setup.ledger),
+            leftovers: leftovers::Messages::default(),
         };
-        let submitted_max = limits.jobs.get().saturating_add(queued_max);
+        let submitted_max = limits.jobs.get().saturating_add(setup.queued_max);
         let throttle = Throttle::new(limits.jobs, environment.sharing.budget_bytes());
-        // Keeps the other commands from the permits of the services.
+        // Other commands must not take the permits that were added for services.
         limit_commands(&tripod, name, throttle.places());
         Ok(Self {
             name,
@@ -241,7 +226,7 @@ impl Runner {
             tripod,
             environment: Arc::new(environment),
             telemetry,
-            learning: Learning::start(remembers, tell),
+            learning: Learning::start(remembers, warn),
             reserves_learned: remembers,
             submitted: Submitted::default(),
             submitted_max_now: submitted_max,
@@ -257,9 +242,9 @@ impl Runner {
         self.submitted.jobs() < self.submitted_max_now
     }
 
-    /// Whether this command can be submitted. One that takes long is submitted shortly before it can
-    /// start, because its reservation follows what was learned until then. With one job none is
-    /// submitted ahead: it would overtake a command that has to run again.
+    /// Whether this command can be submitted. A long command is submitted only shortly before it can
+    /// start, so that its reservation uses the latest estimates. With one job, no command is
+    /// submitted ahead, since it would overtake a command that has to run again.
     pub fn has_room_for(&self, need: &Need) -> bool {
         if self.limits.is_one_by_one() {
             return self.submitted.jobs() == 0;
@@ -306,7 +291,8 @@ impl Runner {
         let slot = Arc::new(Mutex::new(None));
         let result_slot = Arc::clone(&slot);
         let task = Task::with_context(move |context| async move {
-            let finished = run_in_turn(&environment, spec, entry, output, on_start, &context).await;
+            let finished =
+                run_when_admitted(&environment, spec, entry, output, on_start, &context).await;
             if finished.is_none() {
                 // Cancel the task, or the metrics would count a command that never started as a success.
                 scheduler.cancel(context.id());
@@ -318,11 +304,15 @@ impl Runner {
         .memory_bytes(need.reservation_bytes)
         .cancel_grace(grace);
         let handle = self.tripod.submit(task)?;
-        self.submitted.add(number, handle.id(), label, need, self.limits);
+        let (task, need, since) = (handle.id(), need.clone(), Instant::now());
+        self.submitted.add(number, SubmittedCommand { task, label, need, since });
         Ok(async move {
             let result = handle.await;
             let finished = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
-            finished.ok_or_else(|| NoResult::of(result))
+            finished.ok_or_else(|| match result {
+                Ok(()) | Err(TaskError::Cancelled) => NoResult::NotRun,
+                Err(error) => NoResult::Lost(format!("{error}, and it could not be stopped")),
+            })
         })
     }
 
@@ -346,7 +336,7 @@ impl Runner {
             });
         if finished.outcome == Outcome::OutOfMemory {
             need.killed_at_bytes = finished.memory_peak_bytes.max(evicted_at_bytes);
-            // The command has made way for the rest of the machine, and may well fit this run's cap.
+            // The command was killed because the machine was short of memory, not for exceeding this run's cap.
             if evicted_at_bytes.is_some() {
                 need.memory_stops += 1;
                 return RetryDecision { forecasts_changed, again: Some(RetryReason::OutOfMemory) };
@@ -358,7 +348,7 @@ impl Runner {
     fn prepare_rerun<O>(&mut self, need: &mut Need, finished: &Finished<O>) -> Option<RetryReason> {
         match finished.outcome {
             Outcome::OutOfMemory => need
-                .outgrown(finished.memory_reserved_bytes, self.limits.budget_bytes)
+                .grow(finished.memory_reserved_bytes, self.limits.budget_bytes)
                 .then_some(RetryReason::OutOfMemory),
             Outcome::Starved(_) if self.submitted.jobs() > 0 && !self.is_stopping => {
                 // The running commands will release the missing resource; until then, run no more
@@ -379,13 +369,14 @@ impl Runner {
 
     /// Stops a command, or prevents its start. Returns false if it has already ended.
     pub fn cancel(&self, number: u64) -> bool {
-        let task = self.submitted.task(number);
-        task.is_some_and(|task| self.tripod.scheduler().cancel(task))
+        let command = self.submitted.get(number);
+        command.is_some_and(|command| self.tripod.scheduler().cancel(command.task))
     }
 
     /// Prevents the start of a command that still waits.
     pub fn withdraw(&self, number: u64) {
-        let status = self.submitted.task(number).and_then(|id| self.tripod.scheduler().status(id));
+        let Some(command) = self.submitted.get(number) else { return };
+        let status = self.tripod.scheduler().status(command.task);
         if matches!(status, Some(TaskStatus::Queued { .. } | TaskStatus::WaitingFor(_))) {
             self.cancel(number);
         }
@@ -404,15 +395,15 @@ impl Runner {
 
     /// How many commands could run now, including the running ones, if all need as much as those
     /// submitted.
-    pub fn places(&self) -> usize {
+    pub fn capacity(&self) -> usize {
         let typical_bytes = match self.submitted.len() as u64 {
             0 => self.limits.reservation_bytes,
             count => self.submitted.reservation_bytes() / count,
         };
         let fitting = self.room_bytes() / typical_bytes.max(RESERVATION_BYTES_MIN);
         let running = self.monitor().running().len();
-        let places = running.saturating_add(usize::try_from(fitting).unwrap_or(usize::MAX));
-        places.min(self.throttle.places()).min(self.submitted_max_now)
+        let by_budget = running.saturating_add(usize::try_from(fitting).unwrap_or(usize::MAX));
+        by_budget.min(self.throttle.places()).min(self.submitted_max_now)
     }
 
     /// What is left of the budget.
@@ -445,24 +436,28 @@ impl Runner {
         if self.submitted.is_empty() || now < self.sample_due {
             return None;
         }
-        self.sample_due = now + TURN_EVERY;
+        self.sample_due = now + SAMPLE_EVERY;
         let ledger = self.environment.sharing.take_turn(self.monitor());
         // A failed measurement triggers no action.
         if ledger.readings().available_bytes == u64::MAX {
             return None;
         }
         let running = self.monitor().running();
-        let next_bytes = self.submitted.next_need_bytes(&running, self.limits, self.room_bytes());
+        // The system memory matters only for a command that the jobs and the budget let start.
+        let next = self.submitted.next(&running).filter(|next| {
+            running.len() < self.limits.jobs.get() && next.reservation_bytes <= self.room_bytes()
+        });
+        let next_bytes = next.map(|next| next.known_bytes(self.limits).unwrap_or(0));
         self.throttle.update(&ledger, running.len(), next_bytes);
         limit_commands(&self.tripod, self.name, self.throttle.places());
         if self.throttle.is_braking() && running.len() > 1 {
-            self.sample_due = now + TURN_EVERY_WHEN_SHORT;
+            self.sample_due = now + SAMPLE_EVERY_WHEN_SHORT;
         }
         self.throttle.shortage().filter(|_| self.throttle.delay().is_zero())
     }
 
-    /// What the user should know of other members of the ledger, and of processes that commands have left behind,
-    /// since the last call.
+    /// The new messages for the user: about other members of the ledger, and about processes that commands have left
+    /// behind.
     pub fn take_messages(&self) -> Vec<String> {
         let RunnerContext { sharing, leftovers, monitor, .. } = &*self.environment;
         monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped(name));
@@ -501,7 +496,7 @@ impl Runner {
 
     /// The label of a submitted command.
     pub fn label(&self, number: u64) -> &str {
-        self.submitted.label(number)
+        self.submitted.get(number).map_or("", |command| &command.label)
     }
 
     /// The forecast of each submitted command, and how long it has run.
@@ -510,15 +505,15 @@ impl Runner {
     }
 }
 
-/// Lets the scheduler run at most `places` tasks of this `kind`. Waiting ones keep their position, and their timeout has
+/// Lets the scheduler run at most `count` tasks of this `kind`. Waiting ones keep their position, and their timeout has
 /// not begun.
-fn limit_commands(tripod: &Tripod, kind: &'static str, places: usize) {
-    let places = u32::try_from(places).unwrap_or(u32::MAX);
-    tripod.scheduler().limit_kind(kind, KindLimits::new().concurrency(places));
+fn limit_commands(tripod: &Tripod, kind: &'static str, count: usize) {
+    let count = u32::try_from(count).unwrap_or(u32::MAX);
+    tripod.scheduler().limit_kind(kind, KindLimits::new().concurrency(count));
 }
 
 /// Runs a command that the scheduler has started, once the ledger and the gate let it; `None` if they never do.
-async fn run_in_turn<O: Output>(
+async fn run_when_admitted<O: Output>(
     environment: &RunnerContext,
     mut spec: Spec,
     entry: Entry,
@@ -545,14 +540,4 @@ async fn run_in_turn<O: Output>(
         }
         Err(problem) => Finished::without_a_run(output, Outcome::Error(problem)),
     })
-}
-
-impl NoResult {
-    /// Converts the end of a task that left no result.
-    fn of(result: Result<(), TaskError>) -> Self {
-        match result {
-            Ok(()) | Err(TaskError::Cancelled) => Self::NotRun,
-            Err(error) => Self::Lost(format!("{error}, and it could not be stopped")),
-        }
-    }
 }

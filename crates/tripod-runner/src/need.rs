@@ -11,7 +11,7 @@ use super::{Limits, RESERVATION_BYTES_MIN};
 
 /// How often to kill a command for memory and double its reservation, before it runs alone.
 const DOUBLINGS_MAX: u32 = 3;
-/// The most that an unknown command asks of the machine's ledger. It can be run again, so this may be too little.
+/// The most that a command without an estimate asks of the machine's ledger. If that is too little, it is rerun.
 const GUESS_BYTES_MAX: u64 = 256 << 20;
 /// Commands that are estimated to need less do not ask the ledger. A learned need has 50 MiB to spare.
 const SMALL_BYTES: u64 = 64 << 20;
@@ -78,7 +78,7 @@ impl Need {
 
     /// Increases the reservation of a command that was killed for memory with `had_bytes` reserved:
     /// to twice as much, and finally to the whole budget. Returns false if it already had that.
-    pub(super) fn outgrown(&mut self, had_bytes: u64, budget_bytes: u64) -> bool {
+    pub(super) fn grow(&mut self, had_bytes: u64, budget_bytes: u64) -> bool {
         if self.reservation_bytes >= budget_bytes {
             return false;
         }
@@ -129,16 +129,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_outgrows_its_memory_gets_twice_as_much_and_all_in_the_end() {
+    fn a_reservation_doubles_and_finally_becomes_the_whole_budget() {
         let limits = Limits { jobs: NonZeroUsize::MIN, budget_bytes: 1000, reservation_bytes: 10 };
         let mut need = Need::new("any".into(), None, None, 0, limits);
         // Before the second attempt, the reservation had grown.
         let reserved = [10, 70, 140, 280].map(|had_bytes| {
-            assert!(need.outgrown(had_bytes, limits.budget_bytes));
+            assert!(need.grow(had_bytes, limits.budget_bytes));
             need.reservation_bytes
         });
         assert_eq!(reserved, [20, 140, 280, 1000]);
-        assert!(!need.outgrown(1000, limits.budget_bytes), "there is no more");
+        assert!(!need.grow(1000, limits.budget_bytes), "there is no more");
         assert_eq!(need.memory_stops, 4);
         let resumed = Need::new("any".into(), None, Some(30), 2, limits);
         assert_eq!(resumed.reservation_bytes, 120);

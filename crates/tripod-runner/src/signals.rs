@@ -3,6 +3,7 @@
 use std::io;
 use std::os::fd::OwnedFd;
 
+use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 
 /// Receives the forwarded signals in the runner process.
@@ -22,17 +23,6 @@ impl Signals {
 
     /// Waits for the next signal; `None` if the supervisor is dead. Cancel-safe.
     pub async fn next(&mut self) -> Option<i32> {
-        loop {
-            let mut byte = [0];
-            if self.channel.readable().await.is_err() {
-                return None;
-            }
-            match self.channel.try_read(&mut byte) {
-                Ok(0) => return None,
-                Ok(_) => return Some(i32::from(byte[0])),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(_) => return None,
-            }
-        }
+        self.channel.read_u8().await.ok().map(i32::from)
     }
 }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use tripod::TaskId;
 use tripod::scheduler::adaptive::Forecast;
 
+use super::Need;
 use super::monitor::Running;
-use super::{Limits, Need};
 
 /// The submitted commands, by their numbers.
 #[derive(Debug, Default)]
@@ -17,42 +17,27 @@ pub(crate) struct Submitted {
 }
 
 #[derive(Debug)]
-struct SubmittedCommand {
-    task: TaskId,
-    label: String,
-    expected: Option<Forecast>,
-    reservation_bytes: u64,
-    /// The known memory need.
-    needs_bytes: Option<u64>,
-    since: Instant,
-    is_service: bool,
+pub(crate) struct SubmittedCommand {
+    /// Its task in the scheduler.
+    pub(crate) task: TaskId,
+    pub(crate) label: String,
+    pub(crate) need: Need,
+    pub(crate) since: Instant,
 }
 
 impl Submitted {
-    pub(crate) fn add(
-        &mut self,
-        number: u64,
-        task: TaskId,
-        label: String,
-        need: &Need,
-        limits: Limits,
-    ) {
-        let entry = SubmittedCommand {
-            task,
-            label,
-            expected: need.expected,
-            reservation_bytes: need.reservation_bytes,
-            needs_bytes: need.known_bytes(limits),
-            since: Instant::now(),
-            is_service: need.is_service,
-        };
-        self.services += usize::from(entry.is_service);
-        self.entries.insert(number, entry);
+    pub(crate) fn add(&mut self, number: u64, command: SubmittedCommand) {
+        self.services += usize::from(command.need.is_service);
+        self.entries.insert(number, command);
     }
 
     pub(crate) fn remove(&mut self, number: u64) {
         let removed = self.entries.remove(&number);
-        self.services -= usize::from(removed.is_some_and(|entry| entry.is_service));
+        self.services -= usize::from(removed.is_some_and(|entry| entry.need.is_service));
+    }
+
+    pub(crate) fn get(&self, number: u64) -> Option<&SubmittedCommand> {
+        self.entries.get(&number)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -68,27 +53,9 @@ impl Submitted {
         self.entries.is_empty()
     }
 
-    /// Its task in the scheduler.
-    pub(crate) fn task(&self, number: u64) -> Option<TaskId> {
-        self.entries.get(&number).map(|entry| entry.task)
-    }
-
     /// The sum of their reservations.
     pub(crate) fn reservation_bytes(&self) -> u64 {
-        self.entries.values().map(|entry| entry.reservation_bytes).sum()
-    }
-
-    pub(crate) fn label(&self, number: u64) -> &str {
-        self.entries.get(&number).map_or("", |entry| &entry.label)
-    }
-
-    pub(crate) fn expected(&self, number: u64) -> Option<Forecast> {
-        self.entries.get(&number)?.expected
-    }
-
-    /// The reservation of the command that has waited longest.
-    pub(crate) fn next_reservation_bytes(&self, running: &[Running]) -> Option<u64> {
-        self.next(running).map(|entry| entry.reservation_bytes)
+        self.entries.values().map(|entry| entry.need.reservation_bytes).sum()
     }
 
     /// The forecast of each command, and how long it has run.
@@ -100,27 +67,14 @@ impl Submitted {
         let elapsed: HashMap<u64, Duration> =
             running.into_iter().map(|c| (c.number, now - c.started)).collect();
         self.entries.iter().map(move |(number, entry)| {
-            (entry.expected.as_ref(), elapsed.get(number).copied().unwrap_or_default())
+            (entry.need.expected.as_ref(), elapsed.get(number).copied().unwrap_or_default())
         })
     }
 
-    /// The known need of the command that starts next, or 0 if it is unknown. `None` if no command waits, or if the
-    /// jobs or the `room_bytes` of the cap hold it up.
-    pub(crate) fn next_need_bytes(
-        &self,
-        running: &[Running],
-        limits: Limits,
-        room_bytes: u64,
-    ) -> Option<u64> {
-        let next = self.next(running)?;
-        let may_start = running.len() < limits.jobs.get() && next.reservation_bytes <= room_bytes;
-        may_start.then_some(next.needs_bytes.unwrap_or(0))
-    }
-
-    /// The command that has waited longest.
-    fn next(&self, running: &[Running]) -> Option<&SubmittedCommand> {
+    /// The need of the command that has waited longest.
+    pub(crate) fn next(&self, running: &[Running]) -> Option<&Need> {
         let running: HashSet<u64> = running.iter().map(|command| command.number).collect();
         let waiting = self.entries.iter().filter(|(number, _)| !running.contains(number));
-        waiting.map(|(_, entry)| entry).min_by_key(|entry| entry.since)
+        waiting.min_by_key(|(_, entry)| entry.since).map(|(_, entry)| &entry.need)
     }
 }

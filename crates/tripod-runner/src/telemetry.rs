@@ -14,18 +14,8 @@ use super::monitor::MemoryMonitor;
 const SECONDS: [f64; 14] =
     [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 10.0, 30.0, 60.0, 300.0, 1800.0, 3600.0];
 
-/// Upper bounds in bytes: powers of four from 1 MiB to 64 GiB.
-const BYTES: [f64; 9] = [
-    1_048_576.0,
-    4_194_304.0,
-    16_777_216.0,
-    67_108_864.0,
-    268_435_456.0,
-    1_073_741_824.0,
-    4_294_967_296.0,
-    17_179_869_184.0,
-    68_719_476_736.0,
-];
+/// Upper bounds in MiB: powers of four, up to 64 GiB.
+const MEBIBYTES: [u32; 9] = [1, 4, 16, 64, 256, 1024, 4096, 16_384, 65_536];
 
 /// Upper bounds for the ratio of measured to predicted values, finest around 1.
 const RATIOS: [f64; 11] = [0.1, 0.25, 0.5, 0.7, 0.9, 1.1, 1.4, 2.0, 4.0, 10.0, 100.0];
@@ -83,7 +73,7 @@ impl Telemetry {
             peak_bytes: histogram(
                 "command_peak_bytes",
                 "Peak memory of commands, where it could be measured.",
-                &BYTES,
+                &MEBIBYTES.map(|bound| f64::from(bound) * f64::from(1 << 20)),
             )?,
             duration_ratio: histogram(
                 "command_duration_ratio",
@@ -132,7 +122,7 @@ mod tests {
     use tripod_os::process::reaper::ExitStatus;
 
     #[test]
-    fn what_was_expected_and_reserved_can_be_held_against_what_came() {
+    fn forecasts_and_reservations_can_be_compared_with_measurements() {
         let (memory, metrics) =
             (MemoryManager::builder().build().unwrap(), MetricsCollector::new());
         let monitor = MemoryMonitor::idle(memory.root().clone());
@@ -145,7 +135,6 @@ mod tests {
                 wall_time: Duration::from_secs(3),
                 memory_peak_bytes: Some(100),
                 memory_reserved_bytes: 400,
-                has_cut_work: false,
                 ..Finished::without_a_run((), outcome)
             };
             telemetry.record(&finished, expected.as_ref());

@@ -11,20 +11,18 @@ use super::monitor::Running;
 const RUNNING_MAX: usize = 100;
 
 impl Runner {
-    /// The running commands and what holds up the next. The caller knows the rest, and so their end, and whether it
-    /// `has_more` to submit.
+    /// The running commands, and what delays the next one. Only the caller knows the commands that are not yet
+    /// submitted, so it provides the `eta` and whether it `has_more`.
     pub fn workload(&self, eta: Option<Eta>, has_more: bool) -> Workload {
         let running = self.monitor().running();
+        let expected = |number| self.submitted.get(number)?.need.expected;
         let shown = running.iter().take(RUNNING_MAX).map(|command| RunningCommand {
             number: command.number,
             label: self.label(command.number).to_owned(),
             elapsed_ms: whole_ms(command.started.elapsed()),
             used_bytes: command.used_bytes,
             reserved_bytes: command.reserved_bytes,
-            expected_ms: self
-                .submitted
-                .expected(command.number)
-                .map(|known| whole_ms(known.duration)),
+            expected_ms: expected(command.number).map(|forecast| whole_ms(forecast.duration)),
         });
         let left = eta.map(|eta| Estimate {
             earliest_ms: whole_ms(eta.earliest),
@@ -37,24 +35,14 @@ impl Runner {
         let jobs = self.limits.jobs.get();
         let by_jobs =
             (running.len() >= jobs).then(|| format!("the limit is {jobs} at once (--jobs)"));
-        let Some(needed) = self.submitted.next_reservation_bytes(running) else {
+        let Some(next) = self.submitted.next(running) else {
             return by_jobs.filter(|_| has_more);
         };
-        let room = self.room_bytes();
-        if let Some(reason) = self.environment.sharing.reason() {
-            Some(reason)
-        } else if by_jobs.is_some() {
-            by_jobs
-        } else if needed > room {
-            Some(format!(
-                "it needs {}, and the budget has {} left (--mem)",
-                Size(needed),
-                Size(room)
-            ))
-        } else {
-            self.throttle
-                .shortage()
-                .map(|shortage| format!("system memory is low; it waits {shortage}"))
-        }
+        let (needed, room) = (Size(next.reservation_bytes), Size(self.room_bytes()));
+        let by_budget = (needed.0 > room.0)
+            .then(|| format!("it needs {needed}, and the budget has {room} left (--mem)"));
+        let by_system = |shortage| format!("system memory is low; it waits {shortage}");
+        let by_ledger = self.environment.sharing.reason();
+        by_ledger.or(by_jobs).or(by_budget).or_else(|| self.throttle.shortage().map(by_system))
     }
 }

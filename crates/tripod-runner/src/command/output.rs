@@ -38,8 +38,8 @@ pub trait Output: Send + 'static {
     fn ended(&mut self, _outcome: &Outcome) {}
 }
 
-/// Reads both streams to their end, or for a while after the command `has_ended`. The time for which `output` takes
-/// nothing does not count: the pipes still hold the last of what the command wrote.
+/// Reads both streams to their end, or for a while after the command `has_ended`. Time in which `output` is not
+/// ready does not count, since the pipes still hold the end of the command's output.
 pub(super) async fn collect(
     out: pipe::Receiver,
     err: pipe::Receiver,
@@ -47,9 +47,9 @@ pub(super) async fn collect(
     failure: &mut Option<io::Error>,
     has_ended: &Notify,
 ) {
-    let (mut out_open, mut err_open) = (true, true);
+    let mut is_open = [true; 2];
     let mut deadline: Option<tokio::time::Instant> = None;
-    while out_open || err_open {
+    while is_open.contains(&true) {
         let blocked = Instant::now();
         output.ready().await;
         deadline = deadline.map(|deadline| deadline + blocked.elapsed());
@@ -65,28 +65,24 @@ pub(super) async fn collect(
             Some(()) = is_due => {
                 // This thread may have stalled, with output still in the pipes.
                 for (pipe, stream) in [(&out, Stream::Out), (&err, Stream::Err)] {
-                    let mut has_more = || take(pipe, stream, output, failure).is_ok_and(|len| len > 0);
+                    let mut has_more = || read_once(pipe, stream, output, failure).is_ok_and(|len| len > 0);
                     let _ = (0..LAST_READS_MAX).all(|_| has_more());
                 }
                 return;
             }
-            ready = out.readable(), if out_open => {
-                (Stream::Out, ready.and_then(|()| take(&out, Stream::Out, output, failure)))
+            ready = out.readable(), if is_open[Stream::Out as usize] => {
+                (Stream::Out, ready.and_then(|()| read_once(&out, Stream::Out, output, failure)))
             }
-            ready = err.readable(), if err_open => {
-                (Stream::Err, ready.and_then(|()| take(&err, Stream::Err, output, failure)))
+            ready = err.readable(), if is_open[Stream::Err as usize] => {
+                (Stream::Err, ready.and_then(|()| read_once(&err, Stream::Err, output, failure)))
             }
-        };
-        let open = match stream {
-            Stream::Out => &mut out_open,
-            Stream::Err => &mut err_open,
         };
         match read {
-            Ok(0) => *open = false,
+            Ok(0) => is_open[stream as usize] = false,
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Err(error) => {
-                *open = false;
+                is_open[stream as usize] = false;
                 failure.get_or_insert(error);
             }
         }
@@ -94,7 +90,7 @@ pub(super) async fn collect(
 }
 
 /// Reads the available output once, and stores it.
-fn take(
+fn read_once(
     pipe: &pipe::Receiver,
     stream: Stream,
     output: &mut impl Output,

@@ -17,7 +17,7 @@ use tripod_machine::resources::Uses;
 use tripod_os::process::procfs;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_runner::command::{Finished, Outcome, Spec};
-use tripod_runner::eta::Rest;
+use tripod_runner::eta::RemainingWork;
 use tripod_runner::{Need, NoResult, RESERVATION_BYTES_MIN, Runner, Setup};
 
 use super::output_log::{self, OutputLog};
@@ -210,7 +210,7 @@ impl Driver {
     fn report_load(&mut self) {
         let places = match self.stopping {
             Some(_) => 0,
-            None => self.runner.places() + READY,
+            None => self.runner.capacity() + READY,
         };
         self.load.send_if_modified(|load| std::mem::replace(&mut load.slots, places) != places);
     }
@@ -276,7 +276,7 @@ impl Driver {
                 own.map_or(Duration::ZERO, |own| own.started.elapsed()),
             )
         });
-        let (mut rest, mut forecasts) = (Rest::default(), HashMap::new());
+        let (mut rest, mut forecasts) = (RemainingWork::default(), HashMap::new());
         for (kind, elapsed) in taken.chain(queued.into_iter().map(|kind| (kind, Duration::ZERO))) {
             let forecast = forecasts.entry(kind).or_insert_with_key(|kind| {
                 let mut need = Need::new(Arc::clone(kind), None, None, 0, self.settings.limits);

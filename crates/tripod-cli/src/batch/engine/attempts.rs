@@ -117,7 +117,7 @@ impl<'a> Attempts<'a> {
                 Some(niceness) => program.with_niceness(niceness),
                 None => program,
             },
-            stdin,
+            stdin: stdin.map(Arc::new),
             terminal: self.terminal.clone().filter(|_| !is_service),
             directory: self.templates.directory(&job.values, job.number),
             variables: self.work.variables(job.number).to_vec(),

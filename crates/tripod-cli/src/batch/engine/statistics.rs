@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tripod::scheduler::adaptive::Forecast;
-use tripod_runner::eta::{Eta, Rest};
+use tripod_runner::eta::{Eta, RemainingWork};
 use tripod_runner::{Limits, Runner};
 use tripod_text::units::whole_ms;
 
@@ -47,7 +47,7 @@ impl Statistics {
         runner: &Runner,
         waiting: impl Iterator<Item = &'j Job>,
     ) -> Option<Eta> {
-        let (mut rest, mut busy) = (Rest::default(), self.busy);
+        let (mut rest, mut busy) = (RemainingWork::default(), self.busy);
         for (expected, elapsed) in runner.submitted() {
             rest.add(expected.or(self.typical.as_ref()), elapsed);
             busy += elapsed;
