@@ -18,21 +18,26 @@
 use std::io::{self, BufRead, Write};
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tripod::MetricsCollector;
+use tripod_api::{Command, Word};
 use tripod_machine::ledger;
 use tripod_os::process::supervisor::{self, Role};
 use tripod_runner::Limits;
 use tripod_runner::signals::Signals;
 use tripod_server::commands::{
-    CommandEnd, CommandSettings, CommandTask, CommandThread, Program, TaskAttempt,
+    CommandEnd, CommandSettings, CommandTask, CommandThread, Ending, TaskAttempt,
 };
 
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 const GRACE: Duration = Duration::from_secs(1);
+
+/// The commands that have ended as [`Ending::Interrupted`].
+static INTERRUPTED: Mutex<Vec<u64>> = Mutex::new(Vec::new());
 
 fn main() -> ExitCode {
     let Some(settings) = settings() else {
@@ -87,10 +92,10 @@ async fn serve(settings: CommandSettings, signals: std::os::fd::OwnedFd) -> io::
             request = requests.recv() => request.unwrap_or(json!({"stop_ms": 600_000})),
         };
         if let Some(patience_ms) = request["stop_ms"].as_u64() {
-            let stopped = commands.stop(Duration::from_millis(patience_ms)).await;
+            commands.stop(Duration::from_millis(patience_ms)).await;
             // Let the stopped commands send their responses first.
             tokio::task::yield_now().await;
-            respond(&json!({"stopped": ids(stopped)}));
+            respond(&json!({"stopped": *INTERRUPTED.lock().expect("no holder panics")}));
             return Ok(());
         }
         tokio::spawn(handle(commands.clone(), request));
@@ -102,66 +107,51 @@ async fn serve(settings: CommandSettings, signals: std::os::fd::OwnedFd) -> io::
 async fn handle(commands: CommandThread, request: Value) {
     if let Some(id) = request["run"].as_u64() {
         let end = commands.run(task(id, &request)).await;
+        if end.ending == Ending::Interrupted {
+            INTERRUPTED.lock().expect("no holder panics").push(id);
+        }
         respond(&record(id, &end));
     } else if let Some(id) = request["cancel"].as_u64() {
         commands.cancel(TaskAttempt { id, number: 1 });
     } else if request.get("capacity").is_some() {
         respond(&json!({"capacity": commands.until_capacity().await}));
     } else {
-        let running = commands.running().await.into_iter().map(|running| running.attempt);
-        respond(&json!({"running": ids(running)}));
+        respond(&json!({"running": Vec::from_iter(commands.used_bytes().await.into_keys())}));
     }
-}
-
-fn ids(attempts: impl IntoIterator<Item = TaskAttempt>) -> Vec<u64> {
-    attempts.into_iter().map(|attempt| attempt.id).collect()
 }
 
 fn task(id: u64, request: &Value) -> CommandTask {
-    let text = |value: &Value| value.as_str().expect("it is text").to_owned();
-    let texts = |value: &Value| value.as_array().into_iter().flatten().map(text).collect();
-    let program = match request["script"].as_str() {
-        Some(script) => Program::Script {
-            shell: std::ffi::OsStr::new("sh").into(),
-            text: script.into(),
-            parameters: Vec::new(),
-        },
-        None => {
-            let mut words: Vec<String> = texts(&request["words"]);
-            let arguments = words.split_off(1).into_iter().map(Into::into).collect();
-            Program::Words { name: words.remove(0).into(), found: None, arguments }
-        }
-    };
+    let word = |value: &Value| Word::from(value.as_str().expect("it is text"));
     let variables = request["variables"].as_object().into_iter().flatten();
-    CommandTask {
-        attempt: TaskAttempt { id, number: 1 },
-        program,
-        directory: request["directory"].as_str().map(Into::into),
-        variables: variables.map(|(name, value)| (name.into(), text(value).into())).collect(),
-        joins_output: request["joined"].as_bool().unwrap_or(false),
-        priority: request["priority"]
-            .as_str()
-            .unwrap_or("normal")
-            .parse()
-            .expect("it is a priority"),
-        timeout: request["timeout_ms"].as_u64().map(Duration::from_millis),
+    let command = Command {
+        argv: request["words"].as_array().into_iter().flatten().map(word).collect(),
+        script: request.get("script").map(word),
+        directory: request.get("directory").map(word),
+        environment: variables.map(|(name, value)| (name.clone(), word(value))).collect(),
         memory_bytes: request["memory_mib"].as_u64().map(|mebibytes| mebibytes << 20),
-        kind: request["kind"].as_str().unwrap_or("any").into(),
-    }
+        splits_output: request["joined"] != true,
+    };
+    let kind = request["kind"].as_str().unwrap_or("any").into();
+    let priority = request["priority"].as_str().unwrap_or("normal").parse();
+    let priority = priority.expect("it is a priority");
+    let timeout = request["timeout_ms"].as_u64().map(Duration::from_millis);
+    CommandTask::new(TaskAttempt { id, number: 1 }, command, kind, priority, timeout)
+        .expect("it has words or a script")
 }
 
 fn record(id: u64, end: &CommandEnd) -> Value {
+    let run = end.last_run.as_ref();
     json!({
         "id": id,
-        "ending": end.ending.name(),
-        "exit_code": end.exit_code,
-        "signal": end.signal,
+        "ending": end.ending.as_ref(),
+        "exit_code": run.and_then(|run| run.outcome.exit_code()),
+        "signal": run.and_then(|run| run.outcome.signal()),
         "reason": end.reason,
-        "memory_peak_bytes": end.memory_peak_bytes,
-        "memory_reserved_bytes": end.memory_reserved_bytes,
+        "memory_peak_bytes": run.and_then(|run| run.memory_peak_bytes),
+        "memory_reserved_bytes": run.map(|run| run.memory_reserved_bytes),
         "memory_stops": end.memory_stops,
-        "kept_bytes": end.output.kept_bytes,
-        "dropped_bytes": end.output.dropped_bytes,
+        "kept_bytes": run.map(|run| run.output.kept_bytes),
+        "dropped_bytes": run.map(|run| run.output.dropped_bytes),
     })
 }
 

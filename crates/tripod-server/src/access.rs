@@ -93,7 +93,7 @@ impl Caller {
         let caller = Self { tokens: Arc::clone(tokens), credential, needed: Some(needed) };
         caller.check()?;
         if matches!(caller.credential, Credential::Anonymous) {
-            refuse_pages(listener_kind, headers)?;
+            refuse_cross_site(listener_kind, headers)?;
         }
         Ok(caller)
     }
@@ -113,10 +113,7 @@ impl Caller {
     pub(crate) fn has(&self, needed: Role) -> bool {
         match &self.credential {
             Credential::Owner | Credential::Anonymous | Credential::Session(_) => true,
-            Credential::Token(token) => self
-                .tokens
-                .renew(token)
-                .is_some_and(|token| token.roles.iter().any(|role| role.allows(needed))),
+            Credential::Token(token) => self.check_token(token, needed).is_ok(),
         }
     }
 
@@ -134,7 +131,7 @@ impl Caller {
         }
     }
 
-    /// The owner of the leases that this caller takes; empty without a token, since such callers cannot be told apart.
+    /// The owner of the leases that this caller takes; `None` without a token, since such callers cannot be told apart.
     ///
     /// The value is derived from the name of the token, so that a new token of the same name can replace
     /// it while a worker has tasks.
@@ -154,15 +151,13 @@ impl Caller {
             if let Err(problem) = self.check() {
                 return problem;
             }
-            if changes.changed().await.is_err() {
-                unreachable!("the sender is as old as the tokens, which are held here");
-            }
+            changes.changed().await.expect("`self.tokens` holds the sender");
         }
     }
 
     /// Ends `body` with an error once the caller may no longer read it, so that the client knows
     /// that it is incomplete. A body that is already complete stays unchanged.
-    pub(crate) fn hold(&self, body: Body) -> Body {
+    pub(crate) fn guard_body(&self, body: Body) -> Body {
         if body.size_hint().exact().is_some() {
             return body;
         }
@@ -188,11 +183,20 @@ impl Caller {
             Credential::Anonymous if self.tokens.is_open() => Ok(()),
             Credential::Anonymous if self.tokens.is_empty() => Err(unauthorized(ALL_REMOVED)),
             Credential::Anonymous => Err(unauthorized(NO_TOKEN)),
-            Credential::Token(token) => match self.tokens.renew(token) {
-                Some(token) => allow(&token.roles, needed),
-                None => Err(unauthorized(UNKNOWN_TOKEN)),
-            },
+            Credential::Token(token) => self.check_token(token, needed),
         }
+    }
+
+    /// Checks the roles that the token has now.
+    fn check_token(&self, token: &Token, needed: Role) -> Result<(), Problem> {
+        let token =
+            self.tokens.find_hash(&token.sha256).ok_or_else(|| unauthorized(UNKNOWN_TOKEN))?;
+        if token.roles.iter().any(|role| role.allows(needed)) {
+            return Ok(());
+        }
+        let roles: Vec<_> = token.roles.iter().map(|role| role.as_str()).collect();
+        let (roles, needed) = (roles.join(" and "), needed.as_str());
+        Err(forbidden(format!("the token has the role {roles}, but this request needs {needed}")))
     }
 }
 
@@ -203,22 +207,12 @@ pub(crate) fn lease_owner(name: &str) -> u64 {
     hash.as_ref().iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-fn allow(roles: &[Role], needed: Role) -> Result<(), Problem> {
-    if roles.iter().any(|role| role.allows(needed)) {
-        return Ok(());
-    }
-    let roles: Vec<_> = roles.iter().map(|role| role.as_str()).collect();
-    let (roles, needed) = (roles.join(" and "), needed.as_str());
-    let detail = format!("the token has the role {roles}, but this request needs {needed}");
-    Err(forbidden(detail))
-}
-
 fn unauthorized(detail: &str) -> Problem {
     Problem::new(ProblemKind::Unauthorized, detail)
 }
 
 /// Refuses requests that a browser sends for a page of another site.
-fn refuse_pages(listener_kind: ListenerKind, headers: &HeaderMap) -> Result<(), Problem> {
+fn refuse_cross_site(listener_kind: ListenerKind, headers: &HeaderMap) -> Result<(), Problem> {
     let mut hosts = headers.get_all(HOST).iter().map(HeaderValue::as_bytes);
     if listener_kind == ListenerKind::Loopback
         && let Some(host) = hosts.find(|host| !host.is_empty() && !is_loopback(host))

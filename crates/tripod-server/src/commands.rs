@@ -8,31 +8,47 @@
 //! memory monitoring. It owns all child processes: it must be in the runner process of
 //! [`supervisor::split`](tripod_os::process::supervisor::split), and no other code may start children.
 
-use std::ffi::OsString;
+use std::collections::HashMap;
+use std::ffi::OsStr;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc as thread_mpsc};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
+use tripod::queue::TaskInfo;
 use tripod::{MetricsCollector, Priority};
-use tripod_api::Workload;
+use tripod_api::{Command, Workload};
+use tripod_machine::ledger;
+use tripod_machine::resources::Uses;
 use tripod_os::private;
 use tripod_runner::Limits;
+use tripod_runner::command::{Finished, Program, Spec};
 
-use driver::DriverRequest;
-
-pub use tripod_runner::command::Program;
+use command_queue::{StoredCommand, decode, stored_command};
+use driver::{Driver, DriverRequest};
+use output_log::OutputLog;
 
 pub(crate) mod command_queue;
 mod driver;
 pub(crate) mod output_log;
 
+/// Variables from systemd for the server alone; a command that used them could end the server. See
+/// sd_notify(3), sd_watchdog_enabled(3) and sd_listen_fds(3).
+const SYSTEMD_VARIABLES: [&str; 6] = [
+    "NOTIFY_SOCKET",
+    "WATCHDOG_PID",
+    "WATCHDOG_USEC",
+    "LISTEN_PID",
+    "LISTEN_FDS",
+    "LISTEN_FDNAMES",
+];
+
 /// The configuration of [`CommandThread`].
 #[derive(Debug)]
 pub struct CommandSettings {
     pub limits: Limits,
-    pub ledger: tripod_machine::ledger::Settings,
+    pub ledger: ledger::Settings,
     /// The directory for output; created if it does not exist.
     pub folder: PathBuf,
     /// How much output of a command to store, for both streams together.
@@ -41,66 +57,97 @@ pub struct CommandSettings {
     pub grace: Duration,
     /// Whether to use and update the estimates of earlier runs.
     pub remembers: bool,
-    /// A collector of its own, because each scheduler needs one. The metrics of commands are called
-    /// `tripod_serve_...`.
+    /// Receives the metrics of commands, which are called `tripod_serve_...`.
     pub metrics: MetricsCollector,
 }
 
-/// The default of [`CommandSettings::output_bytes_max`].
-pub(crate) const OUTPUT_BYTES_MAX: u64 = 64 << 20;
-
 /// An attempt at a task: the ID of the task, and the number of the attempt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TaskAttempt {
     pub id: u64,
     pub number: u32,
 }
 
+impl TaskAttempt {
+    pub fn latest(task: &TaskInfo) -> Self {
+        Self { id: task.id.get(), number: task.attempts }
+    }
+}
+
 /// A command to run.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct CommandTask {
-    pub attempt: TaskAttempt,
-    pub program: Program,
-    /// The working directory, if not that of the server.
-    pub directory: Option<PathBuf>,
-    /// Variables to add to the environment of the server.
-    pub variables: Vec<(OsString, OsString)>,
-    /// Whether both streams go to one file, in the order in which they were written.
-    pub joins_output: bool,
-    pub priority: Priority,
-    /// The time limit, without the time that the command waits.
-    pub timeout: Option<Duration>,
-    /// The memory that the user specified; otherwise it is estimated from similar commands.
-    pub memory_bytes: Option<u64>,
-    /// Identifies similar commands, for estimates.
-    pub kind: Arc<str>,
+    attempt: TaskAttempt,
+    spec: Spec,
+    /// The memory that the user specified; otherwise it is estimated from commands of the same `kind`.
+    memory_bytes: Option<u64>,
+    kind: Arc<str>,
+}
+
+impl CommandTask {
+    /// `None` if the payload of the task is not a command that this version can run.
+    pub fn of(task: &TaskInfo) -> Option<Self> {
+        let StoredCommand { command, timeout_ms } = stored_command(task)?;
+        let (attempt, timeout) = (TaskAttempt::latest(task), timeout_ms.map(Duration::from_millis));
+        Self::new(attempt, command, Arc::clone(&task.kind), task.priority, timeout)
+    }
+
+    /// `None` if the command is empty or has invalid base64. Time in which it waits does not count for the `timeout`.
+    pub fn new(
+        attempt: TaskAttempt,
+        command: Command,
+        kind: Arc<str>,
+        priority: Priority,
+        timeout: Option<Duration>,
+    ) -> Option<Self> {
+        let Command { argv, script, directory, environment, memory_bytes, splits_output } = command;
+        let mut words = argv.iter().map(decode).collect::<Option<Vec<_>>>()?.into_iter();
+        let program = match &script {
+            Some(script) => Program::Script {
+                shell: OsStr::new("/bin/sh").into(),
+                text: decode(script)?,
+                parameters: words.collect(),
+            },
+            None => Program::Words { name: words.next()?, found: None, arguments: words.collect() },
+        };
+        let variables = environment.iter().map(|(name, value)| Some((name.into(), decode(value)?)));
+        let spec = Spec {
+            // The driver sets these three.
+            number: 0,
+            attempt: 0,
+            cancel_grace: None,
+            label: attempt.id.to_string(),
+            program,
+            stdin: None,
+            terminal: None,
+            directory: directory.as_ref().and_then(decode).map(Into::into),
+            variables: variables.collect::<Option<_>>()?,
+            withheld: &SYSTEMD_VARIABLES,
+            joins_streams: !splits_output,
+            priority,
+            uses: Uses::default(),
+            timeout,
+            starter: None,
+        };
+        Some(Self { attempt, spec, memory_bytes, kind })
+    }
 }
 
 /// A command that has ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct CommandEnd {
     pub ending: Ending,
-    /// The exit code of its first process, if it exited by itself.
-    pub exit_code: Option<u8>,
-    /// The signal that ended that process, if the server did not send it.
-    pub signal: Option<i32>,
-    /// Why the command did not succeed, as a phrase.
-    pub reason: Option<String>,
-    /// How long it ran. If it was rerun for memory, this and the following fields describe the last
-    /// run.
-    pub wall_time: Duration,
-    pub user_time: Duration,
-    pub system_time: Duration,
-    /// `None` for a command that was too small and too short to measure.
-    pub memory_peak_bytes: Option<u64>,
-    pub memory_reserved_bytes: u64,
+    /// Why the command did not succeed, as a phrase; empty if it did.
+    pub reason: String,
     /// How often it was killed for memory and rerun with more.
     pub memory_stops: u32,
-    pub output: KeptOutput,
+    /// `None` if it did not run, or its result is unknown.
+    pub last_run: Option<Finished<OutputLog>>,
 }
 
 /// How a command ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::AsRefStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Ending {
     Succeeded,
     /// The command exited with a code other than 0, or by a signal that the server did not send.
@@ -118,41 +165,8 @@ pub enum Ending {
     Error,
 }
 
-impl Ending {
-    /// The name in records.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::TimedOut => "timed_out",
-            Self::OutOfMemory => "out_of_memory",
-            Self::Cancelled => "cancelled",
-            Self::Interrupted => "interrupted",
-            Self::NotStarted => "not_started",
-            Self::Error => "error",
-        }
-    }
-}
-
-/// How much of a command's output was stored.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct KeptOutput {
-    pub kept_bytes: u64,
-    /// Output beyond the limit, or after an error.
-    pub dropped_bytes: u64,
-    /// Why some output could not be stored, as a phrase. The command continued.
-    pub error: Option<String>,
-}
-
-/// A running command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RunningCommand {
-    pub attempt: TaskAttempt,
-    pub used_bytes: u64,
-}
-
 /// Runs commands. Clones share the same thread, which stops when the last one is dropped, as after
-/// [`stop`](Self::stop) without patience.
+/// [`stop`](Self::stop) without a timeout.
 #[derive(Debug, Clone)]
 pub struct CommandThread {
     requests: mpsc::UnboundedSender<DriverRequest>,
@@ -198,8 +212,7 @@ impl CommandThread {
     pub fn run(&self, command: CommandTask) -> impl Future<Output = CommandEnd> + Send + use<> {
         self.load.send_modify(|load| load.used += 1);
         let (reply, end) = oneshot::channel();
-        let request = DriverRequest::Run(Box::new(command), reply);
-        let is_stopped = self.requests.send(request).is_err();
+        let is_stopped = !self.send(|driver| driver.accept(command, reply));
         async move {
             let lost = if is_stopped { Ending::NotStarted } else { Ending::Error };
             end.await.unwrap_or_else(|_| CommandEnd::without_a_run(lost))
@@ -209,31 +222,39 @@ impl CommandThread {
     /// Stops an attempt: SIGTERM to all its processes, and SIGKILL after the grace period. Has no
     /// effect if it has ended.
     pub fn cancel(&self, attempt: TaskAttempt) {
-        let _ = self.requests.send(DriverRequest::Cancel(attempt));
+        self.send(move |driver| driver.cancel(attempt));
     }
 
-    /// The running commands, the oldest first.
-    pub async fn running(&self) -> Vec<RunningCommand> {
-        let (reply, running) = oneshot::channel();
-        let _ = self.requests.send(DriverRequest::Running(reply));
-        running.await.unwrap_or_default()
+    /// The memory that each running command uses, by the ID of its task.
+    pub async fn used_bytes(&self) -> HashMap<u64, u64> {
+        self.ask(Driver::used_bytes).await
     }
 
-    /// The running commands, and an estimate of when they and the `waiting` ones will have ended.
-    pub async fn workload(&self, waiting: Vec<Arc<str>>) -> Workload {
-        let (reply, workload) = oneshot::channel();
-        let _ = self.requests.send(DriverRequest::Workload(waiting, reply));
-        workload.await.unwrap_or_default()
+    /// The running commands, and an estimate of when they and the `queued` kinds of commands will have ended.
+    pub async fn workload(&self, queued: Vec<Arc<str>>) -> Workload {
+        self.ask(|driver| driver.workload(queued)).await
     }
 
-    /// Starts no more commands, waits up to `patience` for the running ones, and then stops the
-    /// rest. Returns the stopped ones once no process is left.
-    ///
-    /// The future of each command completes as well. A second call can shorten the patience of the first.
-    pub async fn stop(&self, patience: Duration) -> Vec<TaskAttempt> {
-        let (reply, stopped) = oneshot::channel();
-        let _ = self.requests.send(DriverRequest::Stop(patience, reply));
-        stopped.await.unwrap_or_default()
+    /// Starts no more commands, waits up to `timeout` for the running ones, and then stops the
+    /// rest. Returns once no process is left, and the future of each command is complete.
+    pub async fn stop(&self, timeout: Duration) {
+        self.send(move |driver| driver.stop(timeout));
+        self.requests.closed().await;
+    }
+
+    /// Runs `request` on the thread; returns false if the thread has stopped.
+    fn send(&self, request: impl FnOnce(&mut Driver) + Send + 'static) -> bool {
+        self.requests.send(Box::new(request)).is_ok()
+    }
+
+    /// Runs `query` on the thread; returns the default if the thread has stopped.
+    async fn ask<T: Default + Send + 'static>(
+        &self,
+        query: impl FnOnce(&Driver) -> T + Send + 'static,
+    ) -> T {
+        let (reply, answer) = oneshot::channel();
+        self.send(|driver| drop(reply.send(query(driver))));
+        answer.await.unwrap_or_default()
     }
 }
 
@@ -245,18 +266,6 @@ impl CommandEnd {
             Ending::NotStarted => "the server was stopped before it started",
             _ => "the server lost track of the command",
         };
-        Self {
-            ending,
-            exit_code: None,
-            signal: None,
-            reason: Some(reason.to_owned()),
-            wall_time: Duration::ZERO,
-            user_time: Duration::ZERO,
-            system_time: Duration::ZERO,
-            memory_peak_bytes: None,
-            memory_reserved_bytes: 0,
-            memory_stops: 0,
-            output: KeptOutput::default(),
-        }
+        Self { ending, reason: reason.to_owned(), memory_stops: 0, last_run: None }
     }
 }

@@ -10,15 +10,16 @@ use tripod_api::{Demand, LeaseRequest, Time, Workers};
 /// How many names of workers to keep for each queue.
 pub(crate) const WORKERS_MAX: usize = 10;
 
+/// The demand for each queue, since the server has started.
 #[derive(Debug)]
 pub(crate) struct Demands {
     since: Time,
     queues: Mutex<BTreeMap<String, Demand>>,
 }
 
-/// A request that counts as waiting until it is dropped.
+/// A lease request, which counts as waiting until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Asking<'a> {
+pub(crate) struct WaitingRequest<'a> {
     demands: &'a Demands,
     queues: Vec<&'a str>,
 }
@@ -38,7 +39,7 @@ impl Demands {
         &'a self,
         queue: &DurableQueue,
         request: &'a LeaseRequest,
-    ) -> Asking<'a> {
+    ) -> WaitingRequest<'a> {
         let mut demands = self.lock();
         let mut queues = Vec::new();
         for name in &request.queues {
@@ -54,7 +55,7 @@ impl Demands {
             demand.workers.truncate(WORKERS_MAX);
             queues.push(name.as_str());
         }
-        Asking { demands: self, queues }
+        WaitingRequest { demands: self, queues }
     }
 
     /// Forgets a queue that was removed.
@@ -67,7 +68,7 @@ impl Demands {
     }
 }
 
-impl Drop for Asking<'_> {
+impl Drop for WaitingRequest<'_> {
     fn drop(&mut self) {
         let mut demands = self.demands.lock();
         for name in &self.queues {

@@ -1,6 +1,6 @@
 //! The data directory of a server: whether a server uses it, and who may read it.
 //!
-//! The directory contains payloads and hashes of tokens, so new files are created private. [`close`] handles
+//! The directory contains payloads and hashes of tokens, so new files are created private. [`make_private`] handles
 //! directories that other users can still access, such as copies, or those of older versions.
 
 use std::fs::{self, File, TryLockError};
@@ -72,9 +72,9 @@ fn link(directory: &Path) -> PathBuf {
     directory.join(FOLDER).join("socket")
 }
 
-/// The result of [`close`].
+/// The result of [`make_private`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Closed {
+pub(crate) enum MadePrivate {
     /// Other users had no access, or the directory does not exist yet.
     Already,
     /// Other users had access, which was removed.
@@ -84,15 +84,15 @@ pub(crate) enum Closed {
 }
 
 /// Removes the access of other users to a directory and to the server's files in it.
-pub(crate) fn close(directory: &Path) -> io::Result<Closed> {
+pub(crate) fn make_private(directory: &Path) -> io::Result<MadePrivate> {
     let folder = match File::open(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Closed::Already),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(MadePrivate::Already),
         folder => folder?,
     };
     if !private::is_open_to_others(&folder.metadata()?) {
-        return Ok(Closed::Already);
+        return Ok(MadePrivate::Already);
     }
-    let mut has_other_things = false;
+    let mut has_other_files = false;
     for entry in fs::read_dir(directory)? {
         let name = entry?.file_name();
         match name.to_str() {
@@ -101,16 +101,16 @@ pub(crate) fn close(directory: &Path) -> io::Result<Closed> {
                 private::close_to_others(&open_folder(&path_of(&folder).join(FOLDER))?)?;
             }
             Some(name) if is_server_file(name) => close_file(&folder, name)?,
-            _ => has_other_things = true,
+            _ => has_other_files = true,
         }
     }
-    if !has_other_things {
+    if !has_other_files {
         private::close_to_others(&folder)?;
     }
     if private::is_open_to_others(&folder.metadata()?) {
-        Ok(Closed::FilesOnly)
+        Ok(MadePrivate::FilesOnly)
     } else {
-        Ok(Closed::Now)
+        Ok(MadePrivate::Now)
     }
 }
 
@@ -169,13 +169,13 @@ mod tests {
     #[test]
     fn a_server_directory_becomes_private() {
         let directory = open_directory("log.lock");
-        assert_eq!(close(directory.path()).unwrap(), Closed::Now);
+        assert_eq!(make_private(directory.path()).unwrap(), MadePrivate::Now);
         for name in ["log-1.tql", "tokens.json", "output/1.1.log", "log.lock"] {
             assert_eq!(mode(&directory, name), 0o600, "{name}");
         }
         assert_eq!((mode(&directory, ""), mode(&directory, OUTPUT)), (0o700, 0o700));
-        assert_eq!(close(directory.path()).unwrap(), Closed::Already);
-        assert_eq!(close(&directory.path().join("none")).unwrap(), Closed::Already);
+        assert_eq!(make_private(directory.path()).unwrap(), MadePrivate::Already);
+        assert_eq!(make_private(&directory.path().join("none")).unwrap(), MadePrivate::Already);
     }
 
     #[test]
@@ -183,7 +183,7 @@ mod tests {
         let directory = open_directory("notes.txt");
         let elsewhere = open_directory("log.lock");
         symlink(elsewhere.path().join("log.lock"), directory.path().join("log-2.tql")).unwrap();
-        assert_eq!(close(directory.path()).unwrap(), Closed::FilesOnly);
+        assert_eq!(make_private(directory.path()).unwrap(), MadePrivate::FilesOnly);
         assert_eq!((mode(&directory, ""), mode(&directory, "notes.txt")), (0o755, 0o644));
         assert_eq!((mode(&directory, "log-1.tql"), mode(&directory, OUTPUT)), (0o600, 0o700));
         assert_eq!(mode(&elsewhere, "log.lock"), 0o644);

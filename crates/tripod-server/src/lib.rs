@@ -31,7 +31,8 @@ use std::time::Duration;
 
 pub use error::{ServeError, TlsError};
 pub use lifecycle::run;
-pub use options::{MemberOptions, Options, Requirement};
+pub use members::MemberOptions;
+pub use options::{Options, Requirement};
 
 pub mod access;
 pub mod backup;

@@ -1,4 +1,4 @@
-//! The life of a server: it checks its directory, joins a cluster if it is to, opens its queue and its listeners, and
+//! The life of a server: it checks its directory, joins a cluster if asked to, opens its queue and its listeners, and
 //! serves until a signal or a failure stops it.
 
 use std::convert::Infallible;
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
 use tripod::MetricsCollector;
 use tripod::metrics::process;
 use tripod::metrics::runtime::RuntimeMetrics;
@@ -26,8 +27,8 @@ use tripod_runner::{Limits, RESERVATION_BYTES_MIN, monitor};
 
 use crate::access::tokens::Tokens;
 use crate::access::{self, ListenerKind};
-use crate::commands::{self, CommandThread};
-use crate::directory::{self, Closed, OUTPUT};
+use crate::commands::{CommandSettings, CommandThread};
+use crate::directory::{self, MadePrivate, OUTPUT};
 use crate::http::openapi;
 use crate::http::route::Route;
 use crate::members::{self, MemberError, Membership, Secret};
@@ -48,13 +49,16 @@ const LOCK_PAUSE: Duration = Duration::from_millis(20);
 /// How long open requests may take when the server stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long running commands may take when the server stops, and the time between SIGTERM and
-/// SIGKILL. Stopped commands run again after the next start.
+/// How long running commands may take when the server stops. Stopped commands run again after the next start.
 const COMMAND_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time between SIGTERM and SIGKILL.
 const COMMAND_GRACE: Duration = Duration::from_secs(5);
 
+const COMMAND_OUTPUT_BYTES_MAX: u64 = 64 << 20;
+
 /// How long a member waits for its queues of commands before it serves clients anyway.
-const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs a server until a signal stops it. `on_ready` gets its URL once it accepts requests.
 ///
@@ -69,9 +73,9 @@ pub fn run(
         return Err(ServeError::Planted(options.directory.clone()));
     }
     joining::check_directory(options)?;
-    let closed = directory::close(&options.directory);
-    let note = DirectoryNote { directory: &options.directory, closed };
-    let last = directory::last_server(&options.directory);
+    let result = directory::make_private(&options.directory);
+    let warning = PermissionWarning { directory: &options.directory, result };
+    let last_server = directory::last_server(&options.directory);
     // Before the address is bound, so that a second server on the same directory reports that conflict first.
     joining::join(options)?;
     let secret = options.member.secret_file.as_deref().map(Secret::read).transpose()?;
@@ -79,7 +83,7 @@ pub fn run(
         return Ok(());
     }
     let opened = open_queue(options)?;
-    monitor::kill_leftovers_of(last);
+    monitor::kill_leftovers_of(last_server);
     // Leave one processor to the writer thread, which clients that add tasks wait for.
     let workers = available_parallelism().map_or(1, NonZeroUsize::get).saturating_sub(1).max(1);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -87,7 +91,7 @@ pub fn run(
     runtime.block_on(async {
         let signals = Signals::listen(signals)?;
         let queue = opened.membership.as_ref().map(|_| opened.queue.clone());
-        let served = serve(options, opened, secret, signals, note, on_ready).await;
+        let served = serve(options, opened, secret, signals, warning, on_ready).await;
         // Close a member's queue even if the start has failed, since the thread of Raft holds a handle to it.
         if let Some(queue) = queue {
             queue.close().await;
@@ -100,19 +104,19 @@ pub fn run(
 fn check_options(options: &Options, has_tokens: bool) -> Result<(), ServeError> {
     limits(options)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime
-        .block_on(Listeners::open(options, has_tokens))
-        .map(|listeners| listeners.socket_name.remove())
+    runtime.block_on(Listeners::open(options, has_tokens))?.socket_name.remove();
+    Ok(())
 }
 
-struct Opened {
+/// The queue of a directory, with what was created to open it.
+struct OpenedQueue {
     queue: DurableQueue,
     membership: Option<Arc<Membership>>,
     metrics: MetricsCollector,
 }
 
 /// Opens the queue in a directory. A server that was just killed may still hold the lock for a moment.
-fn open_queue(options: &Options) -> Result<Opened, ServeError> {
+fn open_queue(options: &Options) -> Result<OpenedQueue, ServeError> {
     let directory = &options.directory;
     let start = Instant::now();
     let memory_bytes_max =
@@ -130,7 +134,7 @@ fn open_queue(options: &Options) -> Result<Opened, ServeError> {
             }
             opened => {
                 let (queue, membership) = opened?;
-                return Ok(Opened { queue, membership: membership.map(Arc::new), metrics });
+                return Ok(OpenedQueue { queue, membership: membership.map(Arc::new), metrics });
             }
         }
     }
@@ -138,10 +142,10 @@ fn open_queue(options: &Options) -> Result<Opened, ServeError> {
 
 async fn serve(
     options: &Options,
-    opened: Opened,
+    opened: OpenedQueue,
     secret: Option<Secret>,
     mut signals: Signals,
-    note: DirectoryNote<'_>,
+    warning: PermissionWarning<'_>,
     on_ready: impl FnOnce(&str),
 ) -> Result<(), ServeError> {
     let routes = routes::all();
@@ -151,7 +155,7 @@ async fn serve(
         members::metrics::register(&server.metrics, &membership.cluster);
         tokio::select! {
             started = joining::connect(&server, membership, &options.member, secret) => started?,
-            _ = wait_for_end(&mut signals) => return Ok(()),
+            _ = stop_signal(&mut signals) => return Ok(()),
         }
         // The cluster may have its first token although this member has not received it yet.
         if listener_kind(options, !server.tokens.is_empty()).is_err() {
@@ -168,7 +172,7 @@ async fn serve(
     }
     let all_closed = start(&server, &routes, listeners).await;
     on_ready(&url);
-    drop(note);
+    drop(warning);
     if server.tokens.is_empty() && !server.tokens.is_open() {
         tracing::warn!("{}", access::ALL_REMOVED);
     }
@@ -176,7 +180,7 @@ async fn serve(
 
     // After a failure of the disk, the server ends: only a restart can tell what was saved.
     let failure = tokio::select! {
-        _ = wait_for_end(&mut signals) => None,
+        _ = stop_signal(&mut signals) => None,
         failure = failure(&server) => Some(failure),
     };
     systemd::notify("STOPPING=1");
@@ -185,7 +189,7 @@ async fn serve(
         () = stop(&server, all_closed) => {}
         // Acknowledged changes are already on disk, and the supervisor kills the running commands,
         // so only the next start takes longer. If the supervisor is dead, nothing else ends this process.
-        Some(signal) = wait_for_end(&mut signals) => std::process::exit(128 + signal),
+        Some(signal) = stop_signal(&mut signals) => std::process::exit(128 + signal),
     }
     socket.remove();
     failure.map_or(Ok(()), Err)
@@ -195,7 +199,7 @@ async fn serve(
 /// for commands would keep them open.
 fn create_server(
     options: &Options,
-    Opened { queue, membership, metrics }: Opened,
+    OpenedQueue { queue, membership, metrics }: OpenedQueue,
     routes: &[Arc<Route>],
 ) -> Result<Server, ServeError> {
     let tokens = Arc::new(match &membership {
@@ -204,11 +208,11 @@ fn create_server(
     });
     let output = options.directory.join(OUTPUT);
     let (limits, ledger) = limits(options)?;
-    let commands = CommandThread::start(commands::CommandSettings {
+    let commands = CommandThread::start(CommandSettings {
         limits,
         ledger,
         folder: output.clone(),
-        output_bytes_max: commands::OUTPUT_BYTES_MAX,
+        output_bytes_max: COMMAND_OUTPUT_BYTES_MAX,
         grace: COMMAND_GRACE,
         remembers: true,
         metrics: metrics.clone(),
@@ -224,8 +228,8 @@ fn create_server(
         url: OnceLock::new(),
         openapi: openapi::document(routes).to_string(),
         memory: BodyBudgets::new(capacity::own_memory_bytes().unwrap_or(0) / 8),
-        is_stopping: watch::Sender::new(false),
-        commands_held: watch::Sender::new(None),
+        shutdown: CancellationToken::new(),
+        command_error: watch::Sender::new(None),
         demands: demand::Demands::new(),
         is_disk_full: AtomicBool::new(false),
     })
@@ -238,21 +242,20 @@ async fn start(
     listeners: Listeners,
 ) -> mpsc::Receiver<Infallible> {
     let Listeners { listener, listener_kind, tls, socket, .. } = listeners;
-    let (is_open, all_closed) = mpsc::channel(1);
+    let (shutdown_guard, all_closed) = mpsc::channel(1);
     let context = |listener_kind, tls| ConnectionContext {
         server: Arc::clone(server),
         handler: Arc::new(RequestHandler::new(server, routes, listener_kind)),
         tls,
-        _is_open: is_open.clone(),
+        _shutdown_guard: shutdown_guard.clone(),
     };
     // Prepare the queue of commands before accepting connections, because the first request may add a command. A member
     // must answer even without a majority, so it does not wait long.
-    let patience = if server.membership.is_some() { TAKE_OVER_TIMEOUT } else { Duration::MAX };
-    let has_taken_over =
-        tokio::time::timeout(patience, worker::take_over(server)).await == Ok(true);
+    let limit = if server.membership.is_some() { PREPARE_TIMEOUT } else { Duration::MAX };
+    let is_prepared = tokio::time::timeout(limit, worker::prepare(server)).await == Ok(true);
     tokio::spawn(context(listener_kind, tls).accept_at_address(listener));
     tokio::spawn(context(ListenerKind::Socket, None).accept_at_socket(socket));
-    tokio::spawn(worker::work(Arc::clone(server), has_taken_over, is_open));
+    tokio::spawn(worker::work(Arc::clone(server), is_prepared, shutdown_guard));
     tokio::spawn(worker::sweep_output(Arc::clone(server)));
     tokio::spawn(worker::orphans::watch(Arc::clone(server)));
     tokio::spawn(follow_tokens(Arc::clone(server)));
@@ -271,12 +274,12 @@ async fn failure(server: &Server) -> ServeError {
 
 /// Watches the tokens for changes, so that the open requests of a removed token end.
 async fn follow_tokens(server: Arc<Server>) {
-    server.unless_stopping(server.tokens.follow()).await;
+    server.shutdown.run_until_cancelled(server.tokens.follow()).await;
 }
 
 /// Finishes the open requests, stops the commands and closes the queue.
 async fn stop(server: &Server, mut all_closed: mpsc::Receiver<Infallible>) {
-    server.is_stopping.send_replace(true);
+    server.shutdown.cancel();
     let closed = tokio::time::timeout(DRAIN_TIMEOUT, all_closed.recv());
     if tokio::join!(closed, server.commands.stop(COMMAND_DRAIN_TIMEOUT)).0.is_err() {
         tracing::warn!("some requests were not answered in time");
@@ -307,20 +310,20 @@ fn limits(options: &Options) -> Result<(Limits, ledger::Settings), ServeError> {
 /// Logs on drop whether other users had access to the tasks. So the warning follows the line with the address, which
 /// scripts read first, and also appears if the start fails. It is only a warning, since the file system may have no
 /// permissions.
-struct DirectoryNote<'a> {
+struct PermissionWarning<'a> {
     directory: &'a Path,
-    closed: io::Result<Closed>,
+    result: io::Result<MadePrivate>,
 }
 
-impl Drop for DirectoryNote<'_> {
+impl Drop for PermissionWarning<'_> {
     fn drop(&mut self) {
         let path = self.directory.display();
-        match &self.closed {
-            Ok(Closed::Already) => {}
-            Ok(Closed::Now) => {
+        match &self.result {
+            Ok(MadePrivate::Already) => {}
+            Ok(MadePrivate::Now) => {
                 tracing::warn!("other users had access to {path} until now; made it private");
             }
-            Ok(Closed::FilesOnly) => {
+            Ok(MadePrivate::FilesOnly) => {
                 tracing::warn!(
                     "other users can list {path}; use a separate directory for the server"
                 );
@@ -332,7 +335,7 @@ impl Drop for DirectoryNote<'_> {
 
 /// Waits for a signal to stop, and returns it; `None` if the supervisor is dead, because signals
 /// would no longer arrive.
-async fn wait_for_end(signals: &mut Signals) -> Option<i32> {
+async fn stop_signal(signals: &mut Signals) -> Option<i32> {
     loop {
         match signals.next().await {
             // The supervisor suspends itself; this process continues.

@@ -5,8 +5,8 @@
 //! `recovery`.
 
 use std::io;
-use std::net::TcpListener;
-use std::path::Path;
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub use formation::FirstToken;
 pub(crate) use formation::Formation;
 pub use founding::{Founder, new_cluster};
 pub(crate) use greeting::Secret;
-use identity::{Identity, MemberCard};
+use identity::{Identity, MemberInfo};
 pub use identity::{check_key, parse_address, parse_name};
 pub use invitation::Invitation;
 pub use peers::Peers;
@@ -48,6 +48,23 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
+/// How a server becomes a member of a cluster, and runs as one.
+#[derive(Debug)]
+pub struct MemberOptions {
+    /// The servers to form a cluster with. They all have the same secret.
+    pub peers: Option<Peers>,
+    pub secret_file: Option<PathBuf>,
+    pub first_tokens: Vec<FirstToken>,
+    pub invitation: Option<Invitation>,
+    /// Where the other members reach a new member.
+    pub address: Option<String>,
+    pub name: Option<String>,
+    /// Where to listen for members, if not at the member's address.
+    pub listen: Option<SocketAddr>,
+    pub election_timeout: Duration,
+}
+
+/// What a running member has beyond a single server.
 #[derive(Debug)]
 pub(crate) struct Membership {
     pub(crate) cluster: Cluster,
@@ -91,14 +108,11 @@ impl Membership {
             return Ok((queue.open()?, None));
         }
         let identity = Identity::read(directory)?;
-        let network = Arc::new(Network {
-            links: Links::new(&identity)
-                .map_err(MemberError::at(directory))?
-                .remembering(directory.join(FOLDER).join(ADDRESSES)),
-            is_up: watch::Sender::new(false),
-            is_removed: false.into(),
-        });
-        let peers = identity.peers.iter().map(MemberCard::member).collect();
+        let links = Links::new(&identity).map_err(MemberError::at(directory))?;
+        let links = links.remembering(directory.join(FOLDER).join(ADDRESSES));
+        let (is_up, is_removed) = Default::default();
+        let network = Arc::new(Network { links, is_up, is_removed });
+        let peers = identity.peers.iter().map(MemberInfo::member).collect();
         let (queue, cluster) =
             queue.open_member(identity.own.member(), peers, Arc::<Network>::clone(&network))?;
         Ok((queue, Some(Self { cluster, links: network.links.for_another_runtime(), network })))
@@ -106,9 +120,8 @@ impl Membership {
 
     /// Begins to answer the other members, and lets Raft call them.
     pub(crate) fn listen(&self, listener: TcpListener, answerer: impl Answerer) -> io::Result<()> {
-        listener.set_nonblocking(true)?;
         let _runtime = self.cluster.runtime().enter();
-        tokio::spawn(self.links.listen(listener.try_into()?, answerer));
+        self.links.listen(listener, answerer)?;
         self.network.is_up.send_replace(true);
         Ok(())
     }
@@ -120,16 +133,12 @@ impl Membership {
         key: &[u8],
         question: &[u8],
     ) -> io::Result<Vec<u8>> {
-        match (serde_json::from_slice(question), secret) {
-            (Ok(signed), Some(secret)) => {
-                greeting::answer_as_member(secret, &self.cluster, &self.network.links, key, &signed)
-                    .await
-            }
-            (Ok(_), None) => {
-                Err(io::Error::other("it is a member that runs without --secret-file"))
-            }
-            (Err(_), _) => invitation::admit(&self.cluster, key, question).await,
-        }
+        let Ok(signed) = serde_json::from_slice(question) else {
+            return invitation::admit(&self.cluster, key, question).await;
+        };
+        let secret = secret
+            .ok_or_else(|| io::Error::other("it is a member that runs without --secret-file"))?;
+        greeting::answer_as_member(secret, &self.cluster, &self.network.links, key, &signed).await
     }
 
     /// Waits until this member was removed from its cluster; returns an error if it fails first.

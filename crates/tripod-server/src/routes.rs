@@ -8,7 +8,7 @@
 //! Route::get("/v1/tasks/{id}/kind", Role::Read, kind).about("Get the kind of a task.")
 //!
 //! async fn kind(call: AuthorizedCall) -> ApiResult<String> {
-//!     Ok(tasks::get(&call)?.kind.to_string())
+//!     Ok(tasks::look_up(&call, Table::task)?.kind.to_string())
 //! }
 //! ```
 //!

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tripod::MetricsCollector;
 use tripod::metrics::Sampler;
 use tripod::queue::DurableQueue;
@@ -30,6 +31,7 @@ pub(crate) struct Server {
     pub(crate) sampler: Option<Sampler>,
     /// Runs the command tasks.
     pub(crate) commands: CommandThread,
+    /// The folder with the output of commands.
     pub(crate) output: PathBuf,
     pub(crate) demands: Demands,
     /// The address for a browser on this machine.
@@ -37,9 +39,10 @@ pub(crate) struct Server {
     pub(crate) openapi: String,
     /// Budgets for large requests and responses.
     pub(crate) memory: BodyBudgets,
-    pub(crate) is_stopping: watch::Sender<bool>,
+    /// Is cancelled when the server begins to stop.
+    pub(crate) shutdown: CancellationToken,
     /// Why commands cannot run; `None` if they can.
-    pub(crate) commands_held: watch::Sender<Option<String>>,
+    pub(crate) command_error: watch::Sender<Option<String>>,
     /// Whether a write has failed because the disk was full, and none has succeeded since.
     pub(crate) is_disk_full: AtomicBool,
 }
@@ -60,20 +63,14 @@ impl Server {
     }
 
     /// Replaces the name `commands` by the name of this server's queue of commands.
-    pub(crate) fn resolve(&self, queue: &mut String) {
+    pub(crate) fn resolve_queue(&self, queue: &mut String) {
         if queue == COMMAND_QUEUE {
             *queue = self.command_queue();
         }
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
-        *self.is_stopping.borrow()
-    }
-
-    /// Waits until the server begins to stop.
-    pub(crate) async fn stopping(&self) {
-        // An error would mean that the sender is gone, but `self` holds it.
-        let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
+        self.shutdown.is_cancelled()
     }
 
     /// Sleeps on behalf of a client that waits for a change.
@@ -90,16 +87,8 @@ impl Server {
         }
     }
 
-    /// Runs `work`; returns `None` if the server begins to stop first.
-    pub(crate) async fn unless_stopping<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        tokio::select! {
-            done = work => Some(done),
-            () = self.stopping() => None,
-        }
-    }
-
     /// Waits for `duration`, or until the server begins to stop.
     pub(crate) async fn sleep(&self, duration: Duration) {
-        let _ = tokio::time::timeout(duration, self.stopping()).await;
+        let _ = tokio::time::timeout(duration, self.shutdown.cancelled()).await;
     }
 }

@@ -17,17 +17,14 @@ const SMALL_TASK_BYTES: usize = 1024;
 pub(crate) async fn check_disk(server: &Server) -> Result<(), QueueError> {
     // A test write adds an entry to the log, so only do it after the disk was full.
     if server.cluster().is_none() && server.is_disk_full.load(Ordering::Relaxed) {
-        test_write(&server.queue).await?;
+        // No client can have leased this task, so the request is written to the log and then refused.
+        let nothing = Claim { task: TaskId::new(0), token: 0 };
+        unless_refused(
+            server.queue.progress(nothing, [0; SMALL_TASK_BYTES], Duration::ZERO).await,
+        )?;
         server.is_disk_full.store(false, Ordering::Relaxed);
     }
     Ok(())
-}
-
-/// Checks whether the disk has space for a small task.
-async fn test_write(queue: &DurableQueue) -> Result<(), QueueError> {
-    // No client can have leased this task, so the request is written to the log and then refused.
-    let nothing = Claim { task: TaskId::new(0), token: 0 };
-    unless_refused(queue.progress(nothing, [0; SMALL_TASK_BYTES], Duration::ZERO).await)
 }
 
 pub(crate) async fn check_writer(queue: &DurableQueue) -> Result<(), QueueError> {

@@ -45,13 +45,13 @@ pub(crate) fn new_task(task: &NewTask) -> queue::NewTask {
         durability: _,
     } = task;
     let mut new = queue::NewTask::new(queue.as_str(), payload.get())
-        .priority(priority_in(*priority))
+        .priority(priority_from_api(*priority))
         .delay(Duration::from_millis(*delay_ms));
     if let Some(kind) = kind {
         new = new.kind(kind.as_str());
     }
     if let Some(run_at) = run_at {
-        new = new.run_at(time_in(*run_at));
+        new = new.run_at(time_from_api(*run_at));
     }
     if let Some(attempts) = attempts {
         new = new.attempts(*attempts);
@@ -210,11 +210,11 @@ pub(crate) fn filter(filter: &Filter) -> queue::Filter {
     let labels = labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     queue::Filter {
         queue: text(queue),
-        states: states.iter().map(|state| state_in(*state)).collect(),
+        states: states.iter().map(|state| state_from_api(*state)).collect(),
         kind: text(kind),
         labels: labels.map(|(name, value)| (name.into(), value.into())).collect(),
-        added_from: added_from.map(time_in),
-        added_before: added_before.map(time_in),
+        added_from: added_from.map(time_from_api),
+        added_before: added_before.map(time_from_api),
     }
 }
 
@@ -224,7 +224,7 @@ pub(crate) fn queue(info: &QueueInfo) -> Queue {
         settings: settings(&info.settings),
         is_paused: info.paused,
         is_closed: info.closed,
-        counts: StateCounts::new(|state| info.count(state_in(state))),
+        counts: StateCounts::new(|state| info.count(state_from_api(state))),
         ready_at: info.ready_at.map(time),
     }
 }
@@ -253,7 +253,7 @@ fn settings(settings: &queue::QueueSettings) -> QueueSettings {
     }
 }
 
-pub(crate) fn settings_in(settings: &QueueSettings) -> queue::QueueSettings {
+pub(crate) fn settings_from_api(settings: &QueueSettings) -> queue::QueueSettings {
     let to_rate =
         |Rate { tasks, period_ms }| queue::Rate::new(tasks, Duration::from_millis(period_ms));
     let to_retention = |Retention { tasks_max, age_ms }| queue::Retention { tasks_max, age_ms };
@@ -286,7 +286,7 @@ pub(crate) fn time(time: Timestamp) -> Time {
     Time::from_ms(time.as_ms())
 }
 
-pub(crate) fn time_in(time: Time) -> Timestamp {
+pub(crate) fn time_from_api(time: Time) -> Timestamp {
     Timestamp::from_ms(time.as_ms())
 }
 
@@ -300,7 +300,7 @@ fn priority(priority: tripod::Priority) -> Priority {
     }
 }
 
-fn priority_in(priority: Priority) -> tripod::Priority {
+fn priority_from_api(priority: Priority) -> tripod::Priority {
     match priority {
         Priority::Low => tripod::Priority::Low,
         Priority::Normal => tripod::Priority::Normal,
@@ -322,7 +322,7 @@ pub(crate) fn state(state: queue::TaskState) -> TaskState {
     }
 }
 
-pub(crate) fn state_in(state: TaskState) -> queue::TaskState {
+pub(crate) fn state_from_api(state: TaskState) -> queue::TaskState {
     match state {
         TaskState::Blocked => queue::TaskState::Blocked,
         TaskState::Queued => queue::TaskState::Queued,
@@ -353,12 +353,12 @@ mod tests {
     fn every_priority_and_state_round_trips_under_the_same_name() {
         assert_eq!(tripod::Priority::ALL.map(priority), Priority::ALL);
         for engine in tripod::Priority::ALL {
-            assert_eq!(priority_in(priority(engine)), engine);
+            assert_eq!(priority_from_api(priority(engine)), engine);
             assert_eq!(priority(engine).as_str(), engine.as_str());
         }
         assert_eq!(queue::TaskState::ALL.map(state), TaskState::ALL);
         for engine in queue::TaskState::ALL {
-            assert_eq!(state_in(state(engine)), engine);
+            assert_eq!(state_from_api(state(engine)), engine);
             assert_eq!(state(engine).as_str(), engine.as_str());
             assert_eq!(state(engine).is_final(), engine.is_final());
         }
@@ -375,14 +375,14 @@ mod tests {
             history: queue::Retention { tasks_max: 8, age_ms: 9 },
             dead: queue::Retention { tasks_max: 10, age_ms: 11 },
         };
-        assert_eq!(settings_in(&settings(&limits)), limits);
+        assert_eq!(settings_from_api(&settings(&limits)), limits);
     }
 
     #[test]
     fn the_api_and_the_queue_have_the_same_defaults() {
         let defaults = queue::QueueSettings::default();
         assert_eq!(settings(&defaults), QueueSettings::default());
-        assert_eq!(settings_in(&QueueSettings::default()), defaults);
+        assert_eq!(settings_from_api(&QueueSettings::default()), defaults);
         let task = NewTask { backoff: Some(Backoff::default()), ..NewTask::default() };
         assert_eq!(new_task(&task), queue::NewTask::new("default", "null"));
     }

@@ -6,7 +6,6 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::ffi::OsStr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,15 +19,12 @@ use tripod::queue::{
     AfterFailure, Claim, DurableQueue, Filter, Lease, LeaseInfo, LeaseRequest, QueueError,
     QueueSettings, TaskId, TaskState,
 };
-use tripod_api::{
-    ANY_MEMBER, Command, RawValue, Task, WAITS_IN_LINE, command_queue_of, is_command_queue,
-};
+use tripod_api::{ANY_MEMBER, Task, WAITS_IN_LINE, command_queue_of, is_command_queue};
 use tripod_os::process::{SIGNAL_PATIENCE, is_stop_request};
 use tripod_text::units::whole_ms;
 
 use crate::access::lease_owner;
-use crate::commands::command_queue::{StoredCommand, decode, stored_command};
-use crate::commands::{CommandEnd, CommandTask, Ending, Program, TaskAttempt};
+use crate::commands::{CommandEnd, CommandTask, Ending, TaskAttempt};
 use crate::server::Server;
 use orphans::{RENEW_EVERY, STOP_AFTER};
 
@@ -57,27 +53,25 @@ pub(crate) fn member_of(worker: &str) -> Option<&str> {
 
 /// The queues whose commands the server runs.
 fn queues(server: &Server) -> Vec<String> {
-    [server.command_queue()]
-        .into_iter()
-        .chain(server.name().map(|_| command_queue_of(ANY_MEMBER)))
-        .collect()
+    let shared = server.name().map(|_| command_queue_of(ANY_MEMBER));
+    [server.command_queue()].into_iter().chain(shared).collect()
 }
 
-/// Runs commands until the server stops. Drops the last `is_open` when all results are recorded.
+/// Runs commands until the server stops. The last copy of `shutdown_guard` is dropped when all results are recorded.
 ///
-/// `has_taken_over` says whether [`take_over`] succeeded. If not, it is repeated until it does,
+/// `is_prepared` says whether [`prepare`] succeeded. If not, it is repeated until it does,
 /// since a full disk may get free space.
 pub(crate) async fn work(
     server: Arc<Server>,
-    mut has_taken_over: bool,
-    is_open: mpsc::Sender<Infallible>,
+    mut is_prepared: bool,
+    shutdown_guard: mpsc::Sender<Infallible>,
 ) {
-    while !has_taken_over {
+    while !is_prepared {
         server.sleep(PAUSE).await;
         if server.is_stopping() {
             return;
         }
-        has_taken_over = take_over(&server).await;
+        is_prepared = prepare(&server).await;
     }
     tokio::spawn(stop_cancelled(Arc::clone(&server)));
     let mut review = tokio::time::interval(LEASE);
@@ -85,7 +79,7 @@ pub(crate) async fn work(
     while !server.is_stopping() {
         let leases = tokio::select! {
             leases = lease(&server) => leases,
-            () = server.stopping() => break,
+            () = server.shutdown.cancelled() => break,
             _ = review.tick(), if server.membership.is_some() => release_unknown(&server, &running).await.map(|()| Vec::new()),
         };
         match leases {
@@ -96,7 +90,7 @@ pub(crate) async fn work(
                     if let Some(earlier) = running.remove(&lease.task.id) {
                         let _ = earlier.await;
                     }
-                    running.insert(lease.task.id, start(&server, lease, is_open.clone()));
+                    running.insert(lease.task.id, start(&server, lease, shutdown_guard.clone()));
                 }
             }
             Err(error) => {
@@ -113,14 +107,14 @@ pub(crate) async fn work(
 
 /// Prepares the queue, and returns whether commands can run. If not, `/readyz` and the reasons of
 /// commands report the error.
-pub(crate) async fn take_over(server: &Server) -> bool {
-    let error = prepare(server).await.err();
+pub(crate) async fn prepare(server: &Server) -> bool {
+    let error = reclaim_queues(server).await.err();
     if let Some(error) = &error {
         warn(error);
         // So that `/readyz` checks whether there is free space again.
         server.is_disk_full.store(true, Ordering::Relaxed);
     }
-    server.commands_held.send_replace(error.as_ref().map(QueueError::to_string));
+    server.command_error.send_replace(error.as_ref().map(QueueError::to_string));
     error.is_none()
 }
 
@@ -132,7 +126,7 @@ fn warn(error: &QueueError) {
 }
 
 /// Creates the queues if necessary, and releases the leases of an earlier process.
-async fn prepare(server: &Server) -> Result<(), QueueError> {
+async fn reclaim_queues(server: &Server) -> Result<(), QueueError> {
     create_queues(server).await?;
     let (queue, worker) = (&server.queue, name(server));
     for name in queues(server) {
@@ -180,11 +174,8 @@ pub(crate) fn leases_in(
         ..Filter::default()
     };
     let tasks = queue.tasks(&held, None, usize::MAX)?.tasks.into_iter();
-    Ok(tasks
-        .filter_map(|task| {
-            Some(Claim { task: task.id, token: task.lease.filter(&is_wanted)?.token })
-        })
-        .collect())
+    let leases = tasks.filter_map(|task| Some((task.id, task.lease.filter(&is_wanted)?)));
+    Ok(leases.map(|(task, lease)| Claim { task, token: lease.token }).collect())
 }
 
 async fn lease(server: &Server) -> Result<Vec<Lease>, QueueError> {
@@ -194,31 +185,16 @@ async fn lease(server: &Server) -> Result<Vec<Lease>, QueueError> {
 }
 
 /// Submits the command before returning, so that the next capacity includes it.
-fn start(server: &Arc<Server>, lease: Lease, is_open: mpsc::Sender<Infallible>) -> JoinHandle<()> {
-    let ended = stored_command(&lease.task)
-        .and_then(|stored| command(stored, &lease))
-        .map(|task| server.commands.run(task));
+fn start(
+    server: &Arc<Server>,
+    lease: Lease,
+    shutdown_guard: mpsc::Sender<Infallible>,
+) -> JoinHandle<()> {
+    let ended = CommandTask::of(&lease.task).map(|command| server.commands.run(command));
     let (server, claim) = (Arc::clone(server), lease.claim);
     tokio::spawn(async move {
         let recorded = match ended {
-            Some(ended) => {
-                let mut end = renew_until_end(&server, &lease, ended).await;
-                if is_interrupted(&server, &end).await {
-                    end.ending = Ending::Interrupted;
-                }
-                loop {
-                    match record_end(&server, claim, &end).await {
-                        Err(
-                            QueueError::NoMajority(_)
-                            | QueueError::Unconfirmed
-                            | QueueError::DiskFull(_),
-                        ) if server.membership.is_some() && !server.is_stopping() => {
-                            server.sleep(PAUSE).await
-                        }
-                        recorded => break recorded,
-                    }
-                }
-            }
+            Some(ended) => finish(&server, &lease, ended).await,
             None => {
                 let error = "the server cannot run this command";
                 server.queue.fail(claim, error, AfterFailure::Never).await.map(drop)
@@ -227,66 +203,54 @@ fn start(server: &Arc<Server>, lease: Lease, is_open: mpsc::Sender<Infallible>) 
         if let Err(error) = recorded {
             tracing::warn!(task = %claim.task, %error, "cannot record the end of a command");
         }
-        drop(is_open);
+        drop(shutdown_guard);
     })
 }
 
-fn command(stored: StoredCommand, lease: &Lease) -> Option<CommandTask> {
-    let StoredCommand { command, timeout_ms } = stored;
-    let Command { argv, script, directory, environment, memory_bytes, splits_output } = command;
-    let mut words = argv.iter().map(decode).collect::<Option<Vec<_>>>()?.into_iter();
-    let program = match &script {
-        Some(script) => Program::Script {
-            shell: OsStr::new("/bin/sh").into(),
-            text: decode(script)?,
-            parameters: words.collect(),
-        },
-        None => Program::Words { name: words.next()?, found: None, arguments: words.collect() },
-    };
-    let variables = environment.iter();
-    let variables = variables.map(|(name, value)| Some((name.into(), decode(value)?)));
-    Some(CommandTask {
-        attempt: attempt(lease),
-        program,
-        directory: directory.as_ref().and_then(decode).map(Into::into),
-        variables: variables.collect::<Option<_>>()?,
-        joins_output: !splits_output,
-        priority: lease.task.priority,
-        timeout: timeout_ms.map(Duration::from_millis),
-        memory_bytes,
-        kind: Arc::clone(&lease.task.kind),
-    })
+/// Waits for the end of a command, and records it. A member retries that until the cluster has confirmed it.
+async fn finish(
+    server: &Server,
+    lease: &Lease,
+    ended: impl Future<Output = CommandEnd>,
+) -> Result<(), QueueError> {
+    let mut end = renew_until_end(server, lease, ended).await;
+    // The signal may have been meant for the server: systemd signals all processes of a unit, in any order.
+    if let (Ending::Failed, Some(run)) = (end.ending, &end.last_run)
+        && is_stop_request(run.outcome.signal(), run.outcome.exit_code())
+    {
+        server.sleep(SIGNAL_PATIENCE).await;
+        if server.is_stopping() {
+            end.ending = Ending::Interrupted;
+        }
+    }
+    loop {
+        match record_end(server, lease.claim, &end).await {
+            Err(QueueError::NoMajority(_) | QueueError::Unconfirmed | QueueError::DiskFull(_))
+                if server.membership.is_some() && !server.is_stopping() => {}
+            recorded => return recorded,
+        }
+        server.sleep(PAUSE).await;
+    }
 }
 
-fn attempt(lease: &Lease) -> TaskAttempt {
-    TaskAttempt { id: lease.task.id.get(), number: lease.task.attempts }
-}
-
-/// The progress of a command: the memory that it uses, or a note that it was leased in advance and has not started.
-pub(crate) async fn progress(server: &Server, id: TaskId) -> Option<Box<RawValue>> {
-    let running = server.commands.running().await;
-    let progress = match running.iter().find(|running| running.attempt.id == id.get()) {
-        Some(running) => json!({ "memory_bytes": running.used_bytes }),
-        None => json!(WAITS_IN_LINE),
-    };
-    tripod_api::to_raw(&progress).ok()
-}
-
-/// Marks the commands among `tasks` that are leased but not yet started.
-pub(crate) async fn mark_waiting(server: &Server, tasks: &mut [Task]) {
+/// Sets the progress of the commands among `tasks` that this server has leased: a note if one has not started yet, and
+/// otherwise, if `shows_memory`, the memory that it uses.
+pub(crate) async fn add_progress(server: &Server, tasks: &mut [Task], shows_memory: bool) {
     let own = name(server);
-    let is_leased = |task: &&mut Task| {
-        is_command_queue(&task.queue)
-            && task.lease.as_ref().is_some_and(|lease| lease.worker == own)
-    };
-    let mut leased = tasks.iter_mut().filter(is_leased).peekable();
-    if leased.peek().is_none() {
+    let commands = tasks.iter_mut().filter(|task| is_command_queue(&task.queue));
+    let leases = commands.filter_map(|task| Some((task.id, task.lease.as_mut()?)));
+    let leases: Vec<_> = leases.filter(|(_, lease)| lease.worker == own).collect();
+    if leases.is_empty() {
         return;
     }
-    let running = server.commands.running().await;
-    let waiting = leased.filter(|task| !running.iter().any(|run| run.attempt.id == task.id));
-    for lease in waiting.filter_map(|task| task.lease.as_mut()) {
-        lease.progress = tripod_api::to_raw(WAITS_IN_LINE).ok();
+    let used_bytes = server.commands.used_bytes().await;
+    for (id, lease) in leases {
+        let progress = match used_bytes.get(&id) {
+            None => json!(WAITS_IN_LINE),
+            Some(bytes) if shows_memory => json!({ "memory_bytes": bytes }),
+            Some(_) => continue,
+        };
+        lease.progress = tripod_api::to_raw(&progress).ok();
     }
 }
 
@@ -297,20 +261,19 @@ async fn renew_until_end(
     ended: impl Future<Output = CommandEnd>,
 ) -> CommandEnd {
     let mut ended = std::pin::pin!(ended);
-    let patience =
+    let limit =
         if *lease.task.queue == *server.command_queue() { Duration::MAX } else { STOP_AFTER };
-    let renewing = async { while timeout(patience, renew(server, lease)).await.is_ok() {} };
+    let renewing = async { while timeout(limit, renew(server, lease)).await.is_ok() {} };
     tokio::select! {
         end = &mut ended => return end,
-        () = renewing => server.commands.cancel(attempt(lease)),
+        () = renewing => server.commands.cancel(TaskAttempt::latest(&lease.task)),
     }
     tracing::warn!(task = %lease.claim.task, "stopping a command, since another member may take it over");
-    let end = ended.await;
+    let mut end = ended.await;
     if end.ending == Ending::Cancelled {
-        CommandEnd { ending: Ending::Interrupted, ..end }
-    } else {
-        end
+        end.ending = Ending::Interrupted;
     }
+    end
 }
 
 /// Waits until a renewal is due, and retries until the queue has answered it.
@@ -320,45 +283,34 @@ async fn renew(server: &Server, lease: &Lease) {
         match server.queue.heartbeat(&[lease.claim], LEASE).await.as_deref() {
             Ok([Ok(TaskState::Running)]) => return,
             // The task was cancelled. A disk error, however, is no reason to stop the command.
-            Ok(_) => return server.commands.cancel(attempt(lease)),
+            Ok(_) => return server.commands.cancel(TaskAttempt::latest(&lease.task)),
             Err(error) => tracing::warn!(task = %lease.claim.task, %error,
                 "cannot extend the lease of a command"),
         }
     }
 }
 
-/// Whether a command was ended by a signal that was meant for the server: systemd, for example,
-/// signals all processes of a unit, and the command may receive it first.
-async fn is_interrupted(server: &Server, end: &CommandEnd) -> bool {
-    if end.ending != Ending::Failed || !is_stop_request(end.signal, end.exit_code) {
-        return false;
-    }
-    server.sleep(SIGNAL_PATIENCE).await;
-    server.is_stopping()
-}
-
 async fn record_end(server: &Server, claim: Claim, end: &CommandEnd) -> Result<(), QueueError> {
-    let queue = &server.queue;
-    let reason = end.reason.as_deref().unwrap_or_default();
-    tracing::debug!(task = %claim.task, ending = end.ending.name(), reason, "a command has ended");
-    match end.ending {
-        Ending::Succeeded => {
+    let (queue, reason) = (&server.queue, end.reason.as_str());
+    tracing::debug!(task = %claim.task, ending = end.ending.as_ref(), reason, "a command has ended");
+    match (end.ending, &end.last_run) {
+        (Ending::Succeeded, Some(run)) => {
             let mut result = json!({
-                "wall_ms": whole_ms(end.wall_time),
-                "user_ms": whole_ms(end.user_time),
-                "system_ms": whole_ms(end.system_time),
-                "memory_peak_bytes": end.memory_peak_bytes,
+                "wall_ms": whole_ms(run.wall_time),
+                "user_ms": whole_ms(run.user_time),
+                "system_ms": whole_ms(run.system_time),
+                "memory_peak_bytes": run.memory_peak_bytes,
                 "memory_stops": end.memory_stops,
-                "output_bytes": end.output.kept_bytes,
-                "output_dropped_bytes": end.output.dropped_bytes,
+                "output_bytes": run.output.kept_bytes,
+                "output_dropped_bytes": run.output.dropped_bytes,
             });
             if let Some(member) = server.name() {
                 result["member"] = member.into();
             }
             queue.complete(claim, result.to_string()).await.map(drop)
         }
-        Ending::Interrupted | Ending::NotStarted => queue.release(&[claim]).await.map(drop),
-        Ending::Cancelled => queue.fail(claim, "", AfterFailure::Never).await.map(drop),
+        (Ending::Interrupted | Ending::NotStarted, _) => queue.release(&[claim]).await.map(drop),
+        (Ending::Cancelled, _) => queue.fail(claim, "", AfterFailure::Never).await.map(drop),
         _ => queue.fail(claim, reason, AfterFailure::Backoff).await.map(drop),
     }
 }
@@ -367,18 +319,16 @@ async fn record_end(server: &Server, claim: Claim, end: &CommandEnd) -> Result<(
 async fn stop_cancelled(server: Arc<Server>) {
     let mut changes = server.queue.changes();
     loop {
-        match changes.recv().await {
-            Ok(change)
-                if change.state == TaskState::Stopping && is_command_queue(&change.queue) =>
-            {
-                if let Some(task) = server.queue.task(change.task) {
-                    server
-                        .commands
-                        .cancel(TaskAttempt { id: task.id.get(), number: task.attempts });
-                }
-            }
-            Ok(_) | Err(RecvError::Lagged(_)) => {}
+        let change = match changes.recv().await {
+            Ok(change) => change,
+            Err(RecvError::Lagged(_)) => continue,
             Err(RecvError::Closed) => return,
+        };
+        if change.state == TaskState::Stopping
+            && is_command_queue(&change.queue)
+            && let Some(task) = server.queue.task(change.task)
+        {
+            server.commands.cancel(TaskAttempt::latest(&task));
         }
     }
 }

@@ -1,5 +1,5 @@
 //! The access tokens of a server and their roles, in `tokens.json` in its directory. Only hashes
-//! are stored. A token is `tripod_` and 32 random bytes; they and the hash are written in base64url without padding.
+//! are stored. A token is `tripod_` and 32 random bytes. Both the bytes and the hash are in base64url without padding.
 //!
 //! `tripod token` writes the file, and a running server reads it again when it has changed
 //! ([`current`]). A cluster keeps the same text in its log ([`cluster`]).
@@ -10,6 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::rand;
 use base64::Engine as _;
@@ -33,8 +34,9 @@ pub const FILE: &str = "tokens.json";
 pub(crate) const NONE: &str = r#"{"tokens":[]}"#;
 
 /// The role of a token. The help of `tripod token add` says what each allows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum Role {
     Read,
     Submit,
@@ -54,13 +56,8 @@ impl Role {
         self == needed || self == Self::Admin || needed == Self::Read
     }
 
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Read => "read",
-            Self::Submit => "submit",
-            Self::Work => "work",
-            Self::Admin => "admin",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 
@@ -86,7 +83,6 @@ pub struct TokenSet {
 
 /// Why tokens cannot be read or changed.
 #[derive(Debug, thiserror::Error)]
-
 pub enum TokenError {
     #[error("cannot use {}: {error}", path.display())]
     File { path: PathBuf, error: io::Error },
@@ -102,7 +98,6 @@ pub enum TokenError {
     Gone { path: PathBuf },
     #[error("the system gives no random numbers")]
     NoRandomness,
-
     #[error("cannot read the tokens of the cluster: {0}")]
     Unreadable(#[from] serde_json::Error),
 }
@@ -131,12 +126,8 @@ impl TokenSet {
 
     fn insert(&mut self, name: &str, roles: &[Role], text: &str) {
         let (name, roles) = (name.to_owned(), roles.to_vec());
-        self.tokens.push(Token {
-            name,
-            roles,
-            added_at: SystemTime::now().into(),
-            sha256: hash(text),
-        });
+        let added_at = SystemTime::now().into();
+        self.tokens.push(Token { name, roles, added_at, sha256: hash(text) });
         self.is_open = false;
     }
 
@@ -214,6 +205,11 @@ fn read(path: &Path) -> Result<Option<TokenSet>, TokenError> {
 
 fn hash(text: &str) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, text.as_bytes()))
+}
+
+/// Compares in constant time, so that response times reveal nothing about a hash.
+fn is_same_hash(one: &str, other: &str) -> bool {
+    verify_slices_are_equal(one.as_bytes(), other.as_bytes()).is_ok()
 }
 
 #[cfg(test)]

@@ -13,15 +13,14 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tripod::Drain;
 use tripod_api::Workload;
 use tripod_machine::estimates::UnsavedEstimates;
-use tripod_machine::resources::Uses;
 use tripod_os::process::procfs;
 use tripod_os::process::reaper::ExitStatus;
-use tripod_runner::command::{Finished, Outcome, Spec};
+use tripod_runner::command::{Finished, Outcome};
 use tripod_runner::eta::RemainingWork;
 use tripod_runner::{Need, NoResult, RESERVATION_BYTES_MIN, Runner, Setup};
 
 use super::output_log::{self, OutputLog};
-use super::{CommandEnd, CommandSettings, CommandTask, Ending, Load, RunningCommand, TaskAttempt};
+use super::{CommandEnd, CommandSettings, CommandTask, Ending, Load, TaskAttempt};
 
 /// How many commands to lease beyond those that could run: enough for short commands until the server
 /// has leased more, and few enough that most stay in the queue.
@@ -32,53 +31,22 @@ const QUEUED_MAX: usize = 1024;
 /// How often to save the estimates, so that a crash loses little.
 const SAVE_EVERY: Duration = Duration::from_secs(300);
 
-/// Variables from systemd for the server alone; a command that used them could end the server. See
-/// sd_notify(3), sd_watchdog_enabled(3) and sd_listen_fds(3).
-const OF_SERVICE: [&str; 6] = [
-    "NOTIFY_SOCKET",
-    "WATCHDOG_PID",
-    "WATCHDOG_USEC",
-    "LISTEN_PID",
-    "LISTEN_FDS",
-    "LISTEN_FDNAMES",
-];
-
-/// A request to the thread.
-#[derive(Debug)]
-pub(super) enum DriverRequest {
-    Run(Box<CommandTask>, oneshot::Sender<CommandEnd>),
-    Cancel(TaskAttempt),
-    Running(oneshot::Sender<Vec<RunningCommand>>),
-    /// Asks for the workload; carries the kinds of the commands that are still in the queue.
-    Workload(Vec<Arc<str>>, oneshot::Sender<Workload>),
-    /// Starts no more commands, and stops the running ones after this time.
-    Stop(Duration, oneshot::Sender<Vec<TaskAttempt>>),
-}
+/// A call that the server wants made on the thread.
+pub(super) type DriverRequest = Box<dyn FnOnce(&mut Driver) + Send>;
 
 /// A command whose final result is not yet known.
 #[derive(Debug)]
 struct PendingCommand {
     command: CommandTask,
     need: Need,
-    /// How often it was started.
-    runs: u32,
     /// How the command ends if it was asked to stop.
     requested_end: Option<Ending>,
     reply: oneshot::Sender<CommandEnd>,
 }
 
-/// The state of a shutdown.
-#[derive(Debug)]
-struct Stopping {
-    /// When to stop the running commands; `None` once they were stopped.
-    due: Option<Instant>,
-    replies: Vec<oneshot::Sender<Vec<TaskAttempt>>>,
-    stopped: Vec<TaskAttempt>,
-}
-
 type EndedRun = (u64, Result<Finished<OutputLog>, NoResult>);
 
-struct Driver {
+pub(super) struct Driver {
     settings: CommandSettings,
     runner: Runner,
     requests: mpsc::UnboundedReceiver<DriverRequest>,
@@ -91,7 +59,9 @@ struct Driver {
     /// Commands that are not yet submitted to the runner.
     waiting: VecDeque<u64>,
     in_flight: FuturesUnordered<BoxFuture<'static, EndedRun>>,
-    stopping: Option<Stopping>,
+    is_stopping: bool,
+    /// When to stop the running commands, until they were stopped.
+    stop_due: Option<Instant>,
     save_due: Instant,
 }
 
@@ -143,7 +113,8 @@ impl Driver {
             last_number: 0,
             waiting: VecDeque::new(),
             in_flight: FuturesUnordered::new(),
-            stopping: None,
+            is_stopping: false,
+            stop_due: None,
             save_due: Instant::now() + SAVE_EVERY,
         };
         driver.report_load();
@@ -152,24 +123,29 @@ impl Driver {
 
     async fn drive(mut self) {
         loop {
-            self.feed();
+            self.submit_waiting();
             if let Some(shortage) = self.runner.sample_machine() {
                 tracing::warn!("system memory is low; no new commands start {shortage}");
             }
-            for news in self.runner.take_messages() {
-                tracing::info!("{news}");
+            for message in self.runner.take_messages() {
+                tracing::info!("{message}");
             }
             self.report_load();
-            if self.stopping.is_some() && self.pending.is_empty() {
+            if self.is_stopping && self.pending.is_empty() {
                 break;
             }
-            let stop_due = self.stopping.as_ref().and_then(|stopping| stopping.due);
             tokio::select! {
                 biased;
                 Some(ended) = self.in_flight.next() => self.on_ended(ended),
-                request = self.requests.recv(), if self.is_connected => self.on_request(request),
+                request = self.requests.recv(), if self.is_connected => match request {
+                    Some(request) => request(&mut self),
+                    None => {
+                        self.is_connected = false;
+                        self.stop(Duration::ZERO);
+                    }
+                },
                 () = self.runner.until_sample_due() => {}
-                () = until(stop_due) => self.stop_running(),
+                () = until(self.stop_due) => self.stop_running(),
                 () = until(Some(self.save_due)) => {
                     self.save_due = Instant::now() + SAVE_EVERY;
                     let estimates = self.runner.learning().take_unsaved();
@@ -177,11 +153,15 @@ impl Driver {
                 }
             }
         }
-        self.finish();
+        // This includes processes that no longer belong to a command's process tree.
+        procfs::kill_all_descendants();
+        save(self.runner.learning().take_unsaved());
+        // `CommandThread::stop` waits for this.
+        self.requests.close();
     }
 
     /// Submits waiting commands while the runner has room.
-    fn feed(&mut self) {
+    fn submit_waiting(&mut self) {
         while self.runner.has_room()
             && let Some(number) = self.waiting.pop_front()
         {
@@ -191,13 +171,12 @@ impl Driver {
 
     fn submit(&mut self, number: u64) {
         let Some(pending) = self.pending.get_mut(&number) else { return };
-        pending.runs += 1;
+        pending.command.spec.attempt += 1;
         self.runner.reserve(&mut pending.need);
-        let CommandTask { attempt, joins_output, .. } = pending.command;
-        let paths = output_log::files(&self.settings.folder, attempt, joins_output);
+        let CommandTask { attempt, spec, .. } = &pending.command;
+        let paths = output_log::files(&self.settings.folder, *attempt, spec.joins_streams);
         let output = OutputLog::begin(paths, self.settings.output_bytes_max);
-        let spec = pending.spec(number, self.settings.grace);
-        match self.runner.submit(spec, &pending.need, output, |_, _| {}) {
+        match self.runner.submit(spec.clone(), &pending.need, output, |_, _| {}) {
             Ok(end) => self.in_flight.push(Box::pin(async move { (number, end.await) })),
             Err(error) => {
                 tracing::debug!(%error, "not started");
@@ -208,73 +187,50 @@ impl Driver {
 
     /// Reports to the server how many commands it may submit.
     fn report_load(&mut self) {
-        let places = match self.stopping {
-            Some(_) => 0,
-            None => self.runner.capacity() + READY,
-        };
-        self.load.send_if_modified(|load| std::mem::replace(&mut load.slots, places) != places);
+        let slots = if self.is_stopping { 0 } else { self.runner.capacity() + READY };
+        self.load.send_if_modified(|load| std::mem::replace(&mut load.slots, slots) != slots);
     }
 
-    fn on_request(&mut self, request: Option<DriverRequest>) {
-        match request {
-            Some(DriverRequest::Run(command, reply)) => self.take(*command, reply),
-            Some(DriverRequest::Cancel(attempt)) => self.cancel(attempt),
-            Some(DriverRequest::Running(reply)) => drop(reply.send(self.running())),
-            Some(DriverRequest::Workload(kinds, reply)) => drop(reply.send(self.workload(kinds))),
-            Some(DriverRequest::Stop(patience, reply)) => self.stop(patience, Some(reply)),
-            None => {
-                self.is_connected = false;
-                self.stop(Duration::ZERO, None);
-            }
-        }
-    }
-
-    fn take(&mut self, command: CommandTask, reply: oneshot::Sender<CommandEnd>) {
+    pub(super) fn accept(&mut self, mut command: CommandTask, reply: oneshot::Sender<CommandEnd>) {
         let (kind, limits) = (Arc::clone(&command.kind), self.settings.limits);
         // Without a reservation, the budget would not limit the command.
         let memory_bytes = command.memory_bytes.map(|bytes| bytes.max(RESERVATION_BYTES_MIN));
         let need = Need::new(kind, None, memory_bytes, 0, limits);
         self.last_number += 1;
         let number = self.last_number;
-        self.pending
-            .insert(number, PendingCommand { command, need, runs: 0, requested_end: None, reply });
-        match self.stopping {
-            Some(_) => self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted)),
-            None => self.waiting.push_back(number),
+        command.spec.number = number;
+        command.spec.cancel_grace = Some(self.settings.grace);
+        self.pending.insert(number, PendingCommand { command, need, requested_end: None, reply });
+        if self.is_stopping {
+            return self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted));
         }
+        self.waiting.push_back(number);
     }
 
-    fn cancel(&mut self, attempt: TaskAttempt) {
-        let is_it = |pending: &PendingCommand| pending.command.attempt == attempt;
-        let found = self.pending.iter_mut().find(|(_, pending)| is_it(pending));
-        let Some((number, pending)) = found else { return };
-        let number = *number;
+    pub(super) fn cancel(&mut self, attempt: TaskAttempt) {
+        let found = self.pending.iter_mut().find(|(_, pending)| pending.command.attempt == attempt);
+        let Some((&number, pending)) = found else { return };
         pending.requested_end.get_or_insert(Ending::Cancelled);
         if !self.runner.cancel(number)
-            && let Some(place) = self.waiting.iter().position(|waiting| *waiting == number)
+            && let Some(index) = self.waiting.iter().position(|waiting| *waiting == number)
         {
-            self.waiting.remove(place);
+            self.waiting.remove(index);
             self.conclude(number, CommandEnd::without_a_run(Ending::Cancelled));
         }
     }
 
-    fn running(&self) -> Vec<RunningCommand> {
+    pub(super) fn used_bytes(&self) -> HashMap<u64, u64> {
+        let task = |number| Some(self.pending.get(&number)?.command.attempt.id);
         let running = self.runner.monitor().running().into_iter();
-        let known = running.filter_map(|command| {
-            let attempt = self.pending.get(&command.number)?.command.attempt;
-            Some(RunningCommand { attempt, used_bytes: command.used_bytes })
-        });
-        known.collect()
+        running.filter_map(|command| Some((task(command.number)?, command.used_bytes))).collect()
     }
 
-    fn workload(&self, queued: Vec<Arc<str>>) -> Workload {
+    pub(super) fn workload(&self, queued: Vec<Arc<str>>) -> Workload {
         let running = self.runner.monitor().running();
         let taken = self.pending.iter().map(|(number, pending)| {
             let own = running.iter().find(|command| command.number == *number);
-            (
-                Arc::clone(&pending.command.kind),
-                own.map_or(Duration::ZERO, |own| own.started.elapsed()),
-            )
+            let elapsed = own.map_or(Duration::ZERO, |own| own.started.elapsed());
+            (Arc::clone(&pending.command.kind), elapsed)
         });
         let (mut rest, mut forecasts) = (RemainingWork::default(), HashMap::new());
         for (kind, elapsed) in taken.chain(queued.into_iter().map(|kind| (kind, Duration::ZERO))) {
@@ -296,14 +252,13 @@ impl Driver {
     }
 
     /// Starts no more commands, and sets when to stop the running ones.
-    fn stop(&mut self, patience: Duration, reply: Option<oneshot::Sender<Vec<TaskAttempt>>>) {
-        let due = Instant::now() + patience;
-        let stopping = self.stopping.get_or_insert_with(|| {
+    pub(super) fn stop(&mut self, timeout: Duration) {
+        let due = Instant::now() + timeout;
+        if !std::mem::replace(&mut self.is_stopping, true) {
             self.runner.stop(Drain::FinishRunning);
-            Stopping { due: Some(due), replies: Vec::new(), stopped: Vec::new() }
-        });
-        stopping.due = stopping.due.map(|planned| planned.min(due));
-        stopping.replies.extend(reply);
+            self.stop_due = Some(due);
+        }
+        self.stop_due = self.stop_due.map(|planned| planned.min(due));
         for number in std::mem::take(&mut self.waiting) {
             self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted));
         }
@@ -316,9 +271,7 @@ impl Driver {
     }
 
     fn stop_running(&mut self) {
-        if let Some(stopping) = &mut self.stopping {
-            stopping.due = None;
-        }
+        self.stop_due = None;
         for pending in self.pending.values_mut() {
             pending.requested_end.get_or_insert(Ending::Interrupted);
         }
@@ -339,10 +292,9 @@ impl Driver {
         if matches!(finished.outcome, Outcome::Exited(_)) {
             self.runner.allow_one_more();
         }
-        let is_stopping = self.stopping.is_some();
         let is_starved = matches!(finished.outcome, Outcome::Starved(_));
-        if decision.again.is_some() || (is_starved && is_stopping) {
-            if pending.requested_end.is_none() && !is_stopping {
+        if decision.again.is_some() || (is_starved && self.is_stopping) {
+            if pending.requested_end.is_none() && !self.is_stopping {
                 return self.waiting.push_front(number);
             }
             pending.requested_end.get_or_insert(Ending::Interrupted);
@@ -354,51 +306,17 @@ impl Driver {
     /// Returns the final result of a command to the server.
     fn conclude(&mut self, number: u64, end: CommandEnd) {
         let Some(pending) = self.pending.remove(&number) else { return };
-        if let (Some(stopping), Ending::Interrupted) = (&mut self.stopping, end.ending) {
-            stopping.stopped.push(pending.command.attempt);
-        }
         self.load.send_modify(|load| load.used = load.used.saturating_sub(1));
         // The server may no longer be waiting for the result.
         let _ = pending.reply.send(end);
     }
-
-    fn finish(mut self) {
-        // This includes processes that no longer belong to a command's process tree.
-        procfs::kill_all_descendants();
-        save(self.runner.learning().take_unsaved());
-        let Some(Stopping { replies, stopped, .. }) = self.stopping else { return };
-        for reply in replies {
-            let _ = reply.send(stopped.clone());
-        }
-    }
 }
 
 impl PendingCommand {
-    fn spec(&self, number: u64, grace: Duration) -> Spec {
-        let command = self.command.clone();
-        Spec {
-            number,
-            attempt: self.runs,
-            label: command.attempt.id.to_string(),
-            program: command.program,
-            stdin: None,
-            terminal: None,
-            directory: command.directory,
-            variables: command.variables,
-            withheld: &OF_SERVICE,
-            joins_streams: command.joins_output,
-            priority: command.priority,
-            uses: Uses::default(),
-            timeout: command.timeout,
-            cancel_grace: Some(grace),
-            starter: None,
-        }
-    }
-
     fn end_without_a_run(&self, no_result: NoResult) -> CommandEnd {
         match no_result {
             NoResult::Lost(reason) => {
-                CommandEnd { reason: Some(reason), ..CommandEnd::without_a_run(Ending::Error) }
+                CommandEnd { reason, ..CommandEnd::without_a_run(Ending::Error) }
             }
             NoResult::NotRun if self.requested_end == Some(Ending::Cancelled) => {
                 CommandEnd::without_a_run(Ending::Cancelled)
@@ -420,27 +338,14 @@ impl PendingCommand {
             Outcome::Starved(_) => self.requested_end.unwrap_or(Ending::Error),
         };
         let reason = match ending {
-            Ending::Succeeded => None,
-            Ending::Cancelled => Some("cancelled".to_owned()),
-            Ending::Interrupted => Some("stopped with the server".to_owned()),
-            _ if finished.outcome == Outcome::OutOfMemory => {
-                Some(finished.reason(budget_bytes) + "; raise --mem")
-            }
-            _ => Some(finished.reason(budget_bytes)),
+            Ending::Succeeded => String::new(),
+            Ending::Cancelled => "cancelled".to_owned(),
+            Ending::Interrupted => "stopped with the server".to_owned(),
+            Ending::OutOfMemory => finished.reason(budget_bytes) + "; raise --mem",
+            _ => finished.reason(budget_bytes),
         };
-        CommandEnd {
-            ending,
-            exit_code: finished.outcome.exit_code(),
-            signal: finished.outcome.signal(),
-            reason,
-            wall_time: finished.wall_time,
-            user_time: finished.user_time,
-            system_time: finished.system_time,
-            memory_peak_bytes: finished.memory_peak_bytes,
-            memory_reserved_bytes: finished.memory_reserved_bytes,
-            memory_stops: self.need.memory_stops,
-            output: finished.output.close(),
-        }
+        let memory_stops = self.need.memory_stops;
+        CommandEnd { ending, reason, memory_stops, last_run: Some(finished) }
     }
 }
 

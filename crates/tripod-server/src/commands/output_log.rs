@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 use tripod_os::private::FILE_MODE;
 use tripod_os::process::is_shortage;
-use tripod_runner::command::{Output, Stream};
+use tripod_runner::command::{Outcome, Output, Stream};
 
-use super::{KeptOutput, TaskAttempt};
+use super::TaskAttempt;
 
 /// How much of a stream to buffer while no file descriptor is available for its file.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
@@ -34,11 +34,15 @@ pub(crate) fn task_of(name: &str) -> Option<u64> {
 
 /// Writes the output of a command, up to the limit.
 #[derive(Debug)]
-pub(super) struct OutputLog {
+pub struct OutputLog {
     /// One file per stream, or one for both.
     outputs: Vec<OutputFile>,
     bytes_max: u64,
-    total: KeptOutput,
+    pub kept_bytes: u64,
+    /// Output beyond the limit, or after an error.
+    pub dropped_bytes: u64,
+    /// The first error of a write. The command continues.
+    error: Option<String>,
 }
 
 #[derive(Debug)]
@@ -60,17 +64,7 @@ impl OutputLog {
         }
         let outputs =
             paths.into_iter().map(|path| OutputFile { path, file: None, unwritten: Vec::new() });
-        Self { outputs: outputs.collect(), bytes_max, total: KeptOutput::default() }
-    }
-
-    /// Closes the files of an ended command.
-    pub(super) fn close(mut self) -> KeptOutput {
-        for index in 0..self.outputs.len() {
-            // The pipes of the command are closed now, so descriptors are available again.
-            let written = self.outputs[index].write_out();
-            self.record(index, written);
-        }
-        self.total
+        Self { outputs: outputs.collect(), bytes_max, kept_bytes: 0, dropped_bytes: 0, error: None }
     }
 
     /// Counts output that could not be written as dropped.
@@ -78,23 +72,23 @@ impl OutputLog {
         let Err(error) = written else { return };
         let output = &mut self.outputs[index];
         let lost_bytes = std::mem::take(&mut output.unwritten).len() as u64;
-        self.total.kept_bytes -= lost_bytes;
-        self.total.dropped_bytes += lost_bytes;
+        self.kept_bytes -= lost_bytes;
+        self.dropped_bytes += lost_bytes;
         let path = output.path.display();
-        self.total.error.get_or_insert_with(|| format!("cannot write {path}: {error}"));
+        self.error.get_or_insert_with(|| format!("cannot write {path}: {error}"));
     }
 }
 
 impl Output for OutputLog {
     /// Never fails: losing output to a full disk is no reason to rerun a finished command.
     fn append(&mut self, stream: Stream, bytes: &[u8]) -> io::Result<()> {
-        let room_bytes = match self.total.error {
+        let room_bytes = match self.error {
             Some(_) => 0,
-            None => self.bytes_max - self.total.kept_bytes,
+            None => self.bytes_max - self.kept_bytes,
         };
         let len = usize::try_from(room_bytes).map_or(bytes.len(), |room| room.min(bytes.len()));
-        self.total.kept_bytes += len as u64;
-        self.total.dropped_bytes += (bytes.len() - len) as u64;
+        self.kept_bytes += len as u64;
+        self.dropped_bytes += (bytes.len() - len) as u64;
         let output = &mut self.outputs[stream as usize];
         output.unwritten.extend_from_slice(&bytes[..len]);
         match output.write_out() {
@@ -102,6 +96,14 @@ impl Output for OutputLog {
             written => self.record(stream as usize, written),
         }
         Ok(())
+    }
+
+    /// The pipes of the command are closed now, so descriptors are available for the unwritten output.
+    fn ended(&mut self, _: &Outcome) {
+        for index in 0..self.outputs.len() {
+            let written = self.outputs[index].write_out();
+            self.record(index, written);
+        }
     }
 }
 
@@ -137,8 +139,9 @@ mod tests {
         {
             output_log.append(stream, text.as_bytes()).unwrap();
         }
-        let kept = output_log.close();
-        assert_eq!(kept, KeptOutput { kept_bytes: 10, dropped_bytes: 3, error: None });
+        output_log.ended(&Outcome::Killed);
+        assert_eq!((output_log.kept_bytes, output_log.dropped_bytes), (10, 3));
+        assert_eq!(output_log.error, None);
         let texts: Vec<_> =
             paths.iter().map(|path| std::fs::read_to_string(path).unwrap()).collect();
         assert_eq!(texts, ["123456", "abcd"]);
@@ -152,8 +155,8 @@ mod tests {
         let mut output_log = OutputLog::begin(paths, 10);
         output_log.append(Stream::Out, b"123").unwrap();
         output_log.append(Stream::Out, b"4").unwrap();
-        let kept = output_log.close();
-        assert_eq!((kept.kept_bytes, kept.dropped_bytes), (0, 4));
-        assert!(kept.error.unwrap().contains("17.2.log: No such file"));
+        output_log.ended(&Outcome::Killed);
+        assert_eq!((output_log.kept_bytes, output_log.dropped_bytes), (0, 4));
+        assert!(output_log.error.unwrap().contains("17.2.log: No such file"));
     }
 }

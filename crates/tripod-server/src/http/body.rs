@@ -76,7 +76,7 @@ pub(crate) async fn unless_interrupted<T>(
     body: impl Future<Output = T>,
 ) -> Result<T, Problem> {
     let stopped = async {
-        server.stopping().await;
+        server.shutdown.cancelled().await;
         tokio::time::sleep(SHUTDOWN_GRACE).await;
     };
     tokio::select! {

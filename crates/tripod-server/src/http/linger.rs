@@ -66,8 +66,9 @@ impl Drop for Lingering {
             && let Ok(runtime) = Handle::try_current()
         {
             let (body, server) = (std::mem::take(&mut self.body), Arc::clone(&self.server));
-            runtime
-                .spawn(async move { server.unless_stopping(timeout(TIME_MAX, drain(body))).await });
+            runtime.spawn(async move {
+                server.shutdown.run_until_cancelled(timeout(TIME_MAX, drain(body))).await
+            });
         }
     }
 }

@@ -292,7 +292,7 @@ impl Route {
         let (head, body) = request.into_parts();
         head::check(&self.parameters, &head, &path_parameter).map_err(body::too_long)?;
         if self.path.starts_with("/v1/queues/") {
-            server.resolve(&mut path_parameter);
+            server.resolve_queue(&mut path_parameter);
         }
         let call = AuthorizedCall {
             server: Arc::clone(server),
@@ -314,7 +314,7 @@ impl Route {
         if let Some(cluster) = server.cluster() {
             freshness::describe(cluster, is_stale, response.headers_mut());
         }
-        Ok(response.map(|body| caller.hold(body)))
+        Ok(response.map(|body| caller.guard_body(body)))
     }
 
     async fn path_parameter(&self, request: &mut Request) -> Result<String, Problem> {
@@ -354,7 +354,6 @@ pub(crate) fn refuse(problem: &Problem) -> Response {
         response("application/problem+json", serde_json::to_vec(problem).unwrap_or_default());
     *response.status_mut() = status;
     let headers = response.headers_mut();
-
     match problem.kind {
         ProblemKind::Unauthorized => {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tripod::queue::cluster::{Cluster, Standing, is_member, restore_mark};
 use tripod_runner::signals::Signals;
 
-use super::{check_options, failure, wait_for_end};
+use super::{check_options, failure, stop_signal};
 use crate::members::{self, Formation, JoinError, MemberError, Membership, Secret};
 use crate::routes::MemberRoutes;
 use crate::server::Server;
@@ -62,16 +62,8 @@ pub(super) fn form(
     let wanted = member.peers.as_ref().zip(secret).filter(|_| !is_member(directory));
     let Some((peers, secret)) = wanted else { return Ok(true) };
     check_options(options, true)?;
-    let formation = Formation {
-        directory,
-        peers,
-        secret,
-        address: member.address.as_deref(),
-        listen: member.listen,
-        name: member.name.as_deref(),
-        tokens: &member.first_tokens,
-        needs_tokens: matches!(check_options(options, false), Err(ServeError::Insecure { .. })),
-    };
+    let needs_tokens = matches!(check_options(options, false), Err(ServeError::Insecure { .. }));
+    let formation = Formation { directory, options: member, peers, secret, needs_tokens };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let formed = runtime.block_on(async {
         let mut signals = Signals::listen(signals.try_clone()?)?;
@@ -82,7 +74,7 @@ pub(super) fn form(
                 }
                 formed => Ok(formed.map(|()| true)?),
             },
-            _ = wait_for_end(&mut signals) => Ok(false),
+            _ = stop_signal(&mut signals) => Ok(false),
         }
     });
     // This closes the port, but does not wait for a name server.
@@ -120,8 +112,8 @@ pub(super) async fn connect(
 
 /// Logs the warning after three seconds, and then once a minute.
 async fn wait_until(is_done: impl Fn() -> bool, warning: &str) {
-    for turn in (0_u64..).take_while(|_| !is_done()) {
-        if turn % 600 == 30 {
+    for check in (0_u64..).take_while(|_| !is_done()) {
+        if check % 600 == 30 {
             tracing::warn!("{warning}");
         }
         tokio::time::sleep(CHECK_EVERY).await;

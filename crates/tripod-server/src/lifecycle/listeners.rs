@@ -46,11 +46,8 @@ pub(super) struct Listeners {
 impl Listeners {
     pub(super) async fn open(options: &Options, has_tokens: bool) -> Result<Self, ServeError> {
         let listener_kind = listener_kind(options, has_tokens)?;
-        let tls = options
-            .tls_files
-            .as_ref()
-            .map(|(certificate, key)| acceptor(certificate, key))
-            .transpose()?;
+        let files = options.tls_files.as_ref();
+        let tls = files.map(|(certificate, key)| acceptor(certificate, key)).transpose()?;
         let listener = TcpListener::bind(options.listen).await;
         let listener =
             listener.map_err(|error| ServeError::Listen { address: options.listen, error })?;
@@ -102,11 +99,10 @@ fn acceptor(certificate: &Path, key: &Path) -> Result<TlsAcceptor, TlsError> {
     let key_der = key_der.map_err(|error| TlsError::Key { path: key.into(), error })?;
     let chain = File::open(certificate).map_err(PemError::from).and_then(pem::certificates);
     let chain = chain.map_err(|error| TlsError::Certificate { path: certificate.into(), error })?;
-    let config = ServerConfig::builder_with_provider(Arc::new(
-        rustls::crypto::aws_lc_rs::default_provider(),
-    ))
-    .with_protocol_versions(&[&rustls::version::TLS13])
-    .and_then(|config| config.with_no_client_auth().with_single_cert(chain, key_der));
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .and_then(|config| config.with_no_client_auth().with_single_cert(chain, key_der));
     let config = config.map_err(|error| TlsError::Mismatch {
         certificate: certificate.into(),
         key: key.into(),
@@ -130,12 +126,13 @@ pub(super) struct ConnectionContext {
     pub(super) server: Arc<Server>,
     pub(super) handler: Arc<RequestHandler>,
     pub(super) tls: Option<TlsAcceptor>,
-    pub(super) _is_open: mpsc::Sender<Infallible>,
+    pub(super) _shutdown_guard: mpsc::Sender<Infallible>,
 }
 
 impl ConnectionContext {
     pub(super) async fn accept_at_socket(self, listener: UnixListener) {
-        while let Some(accepted) = self.server.unless_stopping(listener.accept()).await {
+        let shutdown = &self.server.shutdown;
+        while let Some(accepted) = shutdown.run_until_cancelled(listener.accept()).await {
             match accepted {
                 Ok((stream, _)) => drop(tokio::spawn(self.clone().serve(stream))),
                 Err(error) => wait_on_shortage(&error).await,
@@ -145,7 +142,8 @@ impl ConnectionContext {
 
     /// Accepts connections from a TCP address until the server stops.
     pub(super) async fn accept_at_address(self, listener: TcpListener) {
-        while let Some(accepted) = self.server.unless_stopping(listener.accept()).await {
+        let shutdown = &self.server.shutdown;
+        while let Some(accepted) = shutdown.run_until_cancelled(listener.accept()).await {
             match accepted {
                 Ok((stream, _)) => {
                     // Responses are written at once, so Nagle's algorithm would only delay them.
@@ -172,11 +170,7 @@ impl ConnectionContext {
 
     /// Answers the requests of a connection. When the server stops, the current request is still answered.
     async fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin) {
-        let handler = self.handler;
-        let service = service_fn(move |request| {
-            let handler = Arc::clone(&handler);
-            async move { handler.answer(request).await }
-        });
+        let service = service_fn(|request| self.handler.answer(request));
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
         builder.max_buf_size(HEAD_BYTES_MAX);
@@ -185,7 +179,7 @@ impl ConnectionContext {
         let ended = tokio::select! {
             biased;
             ended = connection.as_mut() => ended,
-            () = self.server.stopping() => {
+            () = self.server.shutdown.cancelled() => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,11 @@ use tripod::queue::cluster::Seed;
 use tripod_os::network;
 use tripod_text::printable::one_line;
 
-use super::greeting::{self, ConnectionKeys, Greeting, GreetingReply, Secret};
-use super::identity::{Identity, MemberCard};
+use super::greeting::{self, ANSWER, ConnectionKeys, Greeting, GreetingReply, QUESTION, Secret};
+use super::identity::{Identity, MemberInfo};
 use super::peers::Peers;
 use super::transport::{Answerer, Links, Topic, bind};
-use super::{JoinError, MemberError, SyntaxError, founding, invitation};
+use super::{JoinError, MemberError, MemberOptions, SyntaxError, founding, invitation};
 use crate::access::tokens::{self, Role};
 
 pub(super) const LOOK_TIMEOUT: Duration = Duration::from_secs(6);
@@ -48,23 +48,19 @@ impl FirstToken {
     }
 }
 
-/// The options of a server that is not yet a member.
+/// A server that is not yet a member, and looks for its peers.
 pub(crate) struct Formation<'a> {
     pub(crate) directory: &'a Path,
+    pub(crate) options: &'a MemberOptions,
     pub(crate) peers: &'a Peers,
     pub(crate) secret: &'a Secret,
-    pub(crate) address: Option<&'a str>,
-    pub(crate) name: Option<&'a str>,
-    pub(crate) tokens: &'a [FirstToken],
     /// Whether the listener for clients is allowed only with tokens.
     pub(crate) needs_tokens: bool,
-    /// Where to listen for members, if not at the address.
-    pub(crate) listen: Option<SocketAddr>,
 }
 
 /// The result of asking all peers once.
 enum RoundResult {
-    Admitted(Vec<MemberCard>),
+    Admitted(Vec<MemberInfo>),
     NoClusterYet,
     /// Why the server must wait, for each peer that is the cause.
     Wait(BTreeMap<String, String>),
@@ -81,7 +77,7 @@ impl Formation<'_> {
         if !may_join && address != self.peers.0[0] {
             return Err(JoinError::NotFirstPeer(self.directory.into()));
         }
-        let name = self.name.map(str::to_owned).or_else(|| self.peers.name_of(&address));
+        let name = self.options.name.clone().or_else(|| self.peers.name_of(&address));
         let mut identity = Identity::new(name.as_deref(), &address)?;
         identity.write(self.directory)?;
         let links = self.listen(&identity, listener).map_err(MemberError::at(self.directory))?;
@@ -94,10 +90,10 @@ impl Formation<'_> {
                 }
                 RoundResult::NoClusterYet => break,
                 RoundResult::Wait(obstacles) => {
-                    for (at, why) in
-                        obstacles.iter().filter(|(at, why)| logged.get(*at) != Some(*why))
-                    {
-                        tracing::warn!("waiting for {at}: {}", one_line(why));
+                    for (peer, why) in &obstacles {
+                        if logged.get(peer) != Some(why) {
+                            tracing::warn!("waiting for {peer}: {}", one_line(why));
+                        }
                     }
                     logged = obstacles;
                 }
@@ -117,7 +113,7 @@ impl Formation<'_> {
 
     fn read_tokens(&self) -> Result<Vec<(Role, String)>, JoinError> {
         let mut all: Vec<(Role, String)> = Vec::new();
-        for FirstToken { role, file } in self.tokens {
+        for FirstToken { role, file } in &self.options.first_tokens {
             let text = greeting::read_text(file)?;
             if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
                 return Err(JoinError::TokenNotAscii(file.clone()));
@@ -133,11 +129,11 @@ impl Formation<'_> {
 
     /// Finds this server's own entry in the list of peers, and opens its port.
     async fn find_self(&self) -> Result<(String, TcpListener), JoinError> {
-        if let Some(address) = self.address {
+        if let Some(address) = &self.options.address {
             if !self.peers.0.iter().any(|peer| peer == address) {
                 return Err(JoinError::NotAPeer(address.to_owned()));
             }
-            return Ok((address.to_owned(), bind(address, self.listen)?));
+            return Ok((address.to_owned(), bind(address, self.options.listen)?));
         }
         // Servers on the same machine each take the first free port, and prefer that port after a restart.
         let earlier = Identity::read(self.directory).ok().map(|identity| identity.own.address);
@@ -147,7 +143,7 @@ impl Formation<'_> {
             found.local.sort_by_key(|peer| Some(*peer) != earlier.as_deref());
             let mut error = JoinError::NoLocalPeer;
             for address in &found.local {
-                match bind(address, self.listen) {
+                match bind(address, self.options.listen) {
                     Ok(listener) => return Ok(((*address).to_owned(), listener)),
                     Err(refusal) => error = refusal,
                 }
@@ -168,20 +164,19 @@ impl Formation<'_> {
     /// Answers the peers until the runtime ends.
     fn listen(&self, identity: &Identity, listener: TcpListener) -> io::Result<Links> {
         let (links, own) = (Links::new(identity)?, identity.own.clone());
-        let blank = NonMember(Arc::new((self.secret.clone(), own, self.peers.clone())));
-        listener.set_nonblocking(true)?;
-        tokio::spawn(links.listen(listener.try_into()?, blank));
+        let state = Arc::new((self.secret.clone(), own, self.peers.clone()));
+        links.listen(listener, NonMember(state))?;
         Ok(links)
     }
 
     async fn ask_all(
         &self,
         links: &Links,
-        own: &MemberCard,
+        own: &MemberInfo,
         may_join: bool,
     ) -> Result<RoundResult, JoinError> {
-        let ask = async |address: &str, question, patience| {
-            timeout(patience, self.secret.ask(links, &own.key.0, address, &question)).await?
+        let ask = async |address: &str, question, limit| {
+            timeout(limit, self.secret.ask(links, &own.key.0, address, &question)).await?
         };
         let others = self.peers.0.iter().filter(|other| **other != own.address);
         let looks =
@@ -196,7 +191,7 @@ impl Formation<'_> {
                     });
                 }
                 Ok(GreetingReply::Member) => {
-                    let MemberCard { name, address, .. } = own.clone();
+                    let MemberInfo { name, address, .. } = own.clone();
                     ask(other, Greeting::Join { name, address }, JOIN_TIMEOUT).await
                 }
                 look => look,
@@ -224,23 +219,16 @@ impl Formation<'_> {
 
 /// Answers peers while this server is not yet a member.
 #[derive(Clone)]
-struct NonMember(Arc<(Secret, MemberCard, Peers)>);
+struct NonMember(Arc<(Secret, MemberInfo, Peers)>);
 
 impl Answerer for NonMember {
-    fn knows(&self, _: &[u8]) -> bool {
-        false
-    }
-
-    fn has_removed(&self, _: &[u8]) -> bool {
-        false
-    }
-
     async fn answer(&self, key: &[u8], _: Topic, question: &[u8]) -> io::Result<Vec<u8>> {
         let (secret, own, peers) = &*self.0;
         let question = serde_json::from_slice(question)
             .map_err(|_| io::Error::other("it is no member of a cluster yet"))?;
         let answer = GreetingReply::Blank { address: own.address.clone(), peers: peers.0.clone() };
         let ends = ConnectionKeys { asker: key, answerer: &own.key.0 };
-        secret.answer(ends, &question, |_| std::future::ready(Ok(answer))).await
+        secret.open::<Greeting>(QUESTION, ends, &question)?;
+        secret.sign(ANSWER, ends, &answer)
     }
 }

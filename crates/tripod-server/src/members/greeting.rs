@@ -13,15 +13,15 @@ use serde::{Deserialize, Serialize};
 use tripod::queue::cluster::{Cluster, Member};
 use tripod_text::text_file::{self, TextFileError};
 
-use super::identity::{KeyBytes, MemberCard, parse_address, parse_name};
+use super::identity::{KeyBytes, MemberInfo, parse_member};
 use super::transport::{Links, Topic};
 use super::{JoinError, SecretError};
 
 /// An attacker who has seen one message can guess secrets offline, so a short password is not enough.
 const SECRET_CHARS_MIN: usize = 32;
 
-const QUESTION: &[u8] = b"tripod question 1";
-const ANSWER: &[u8] = b"tripod answer 1";
+pub(super) const QUESTION: &[u8] = b"tripod question 1";
+pub(super) const ANSWER: &[u8] = b"tripod answer 1";
 
 #[derive(Clone, Debug)]
 pub(crate) struct Secret(hmac::Key);
@@ -45,7 +45,7 @@ pub(super) enum GreetingReply {
     },
     Member,
     Admitted {
-        members: Vec<MemberCard>,
+        members: Vec<MemberInfo>,
     },
 }
 
@@ -98,53 +98,45 @@ impl Secret {
         address: &str,
         question: &Greeting,
     ) -> io::Result<GreetingReply> {
-        let other = links.meet(address).await?;
+        let other = links.identify(address).await?;
         let ends = ConnectionKeys { asker: key, answerer: &other.key };
         let answer = links.ask(&other, Topic::Join, &self.sign(QUESTION, ends, question)?).await?;
         self.open(ANSWER, ends, &serde_json::from_slice(&answer)?)
     }
 
-    /// Answers a question, if its sender knows the secret.
-    pub(super) async fn answer<F: Future<Output = io::Result<GreetingReply>>>(
+    pub(super) fn sign(
         &self,
-        ends: ConnectionKeys<'_>,
-        question: &Signed,
-        answer: impl FnOnce(Greeting) -> F,
-    ) -> io::Result<Vec<u8>> {
-        let question = self.open(QUESTION, ends, question)?;
-        self.sign(ANSWER, ends, &answer(question).await?)
-    }
-
-    fn sign(
-        &self,
-        role: &[u8],
+        direction: &[u8],
         ends: ConnectionKeys<'_>,
         message: &impl Serialize,
     ) -> io::Result<Vec<u8>> {
         let text = serde_json::to_string(message)?;
-        let proof = KeyBytes(hmac::sign(&self.0, &ends.with(role, &text)).as_ref().to_vec());
+        let proof = KeyBytes(hmac::sign(&self.0, &ends.with(direction, &text)).as_ref().to_vec());
         Ok(serde_json::to_vec(&Signed { text, proof })?)
     }
 
-    fn open<T: DeserializeOwned>(
+    /// Parses a message, if its sender knows the secret.
+    pub(super) fn open<T: DeserializeOwned>(
         &self,
-        role: &[u8],
+        direction: &[u8],
         ends: ConnectionKeys<'_>,
         signed: &Signed,
     ) -> io::Result<T> {
-        hmac::verify(&self.0, &ends.with(role, &signed.text), &signed.proof.0).map_err(|_| {
-            io::Error::other(
-                "the secrets differ; --secret-file must have the same text on all members",
-            )
-        })?;
+        hmac::verify(&self.0, &ends.with(direction, &signed.text), &signed.proof.0).map_err(
+            |_| {
+                io::Error::other(
+                    "the secrets differ; --secret-file must have the same text on all members",
+                )
+            },
+        )?;
         Ok(serde_json::from_str(&signed.text)?)
     }
 }
 
 impl ConnectionKeys<'_> {
     /// The bytes to sign. They need no separators, since keys have a fixed length.
-    fn with(self, role: &[u8], text: &str) -> Vec<u8> {
-        [role, self.asker, self.answerer, text.as_bytes()].concat()
+    fn with(self, direction: &[u8], text: &str) -> Vec<u8> {
+        [direction, self.asker, self.answerer, text.as_bytes()].concat()
     }
 }
 
@@ -156,16 +148,15 @@ pub(super) async fn answer_as_member(
     key: &[u8],
     question: &Signed,
 ) -> io::Result<Vec<u8>> {
-    let answer = async |question| {
-        let Greeting::Join { name, address } = question else { return Ok(GreetingReply::Member) };
-        let name = parse_name(&name).map_err(io::Error::other)?.into();
-        let address = parse_address(&address).map_err(io::Error::other)?.into();
-        let members = admit(cluster, links, Member { name, address, key: key.into() }).await?;
-        Ok(GreetingReply::Admitted { members: members.iter().map(MemberCard::of).collect() })
+    let ends = ConnectionKeys { asker: key, answerer: &cluster.own().key };
+    let reply = match secret.open(QUESTION, ends, question)? {
+        Greeting::Look => GreetingReply::Member,
+        Greeting::Join { name, address } => {
+            let members = admit(cluster, links, parse_member(&name, &address, key)?).await?;
+            GreetingReply::Admitted { members: members.iter().map(MemberInfo::of).collect() }
+        }
     };
-    secret
-        .answer(ConnectionKeys { asker: key, answerer: &cluster.own().key }, question, answer)
-        .await
+    secret.sign(ANSWER, ends, &reply)
 }
 
 /// Admits a server, and removes an earlier member with the same address. The removal needs a majority without that
@@ -178,7 +169,7 @@ async fn admit(cluster: &Cluster, links: &Links, new: Member) -> io::Result<Vec<
     })?;
     // A server that states a wrong address must not replace the member that really has it.
     let found =
-        tokio::time::timeout(super::formation::LOOK_TIMEOUT, links.meet(&new.address)).await;
+        tokio::time::timeout(super::formation::LOOK_TIMEOUT, links.identify(&new.address)).await;
     let unreachable = |error| io::Error::other(format!("it cannot reach {}: {error}", new.address));
     if found.map_err(io::Error::from).flatten().map_err(unreachable)?.key != new.key {
         return Err(io::Error::other(format!("it finds another server at {}", new.address)));
@@ -205,19 +196,15 @@ mod tests {
             (Secret::of("one two"), ConnectionKeys { asker: &[1; 32], answerer: &[2; 32] });
         let mut signed: Signed =
             serde_json::from_slice(&secret.sign(QUESTION, ends, &1).unwrap()).unwrap();
-        let opens = |secret: &str, role, ends, signed: &Signed| {
-            Secret::of(secret).open::<u8>(role, ends, signed).is_ok()
+        let opens = |secret: &str, direction, ends, signed: &Signed| {
+            Secret::of(secret).open::<u8>(direction, ends, signed).is_ok()
         };
         assert!(opens("one\ntwo", QUESTION, ends, &signed));
         assert!(!opens("one three", QUESTION, ends, &signed));
         assert!(!opens("one two", ANSWER, ends, &signed));
-        assert!(!opens("one two", QUESTION, ConnectionKeys { asker: &[3; 32], ..ends }, &signed));
-        assert!(!opens(
-            "one two",
-            QUESTION,
-            ConnectionKeys { answerer: &[3; 32], ..ends },
-            &signed
-        ));
+        let other = &[3; 32];
+        assert!(!opens("one two", QUESTION, ConnectionKeys { asker: other, ..ends }, &signed));
+        assert!(!opens("one two", QUESTION, ConnectionKeys { answerer: other, ..ends }, &signed));
         signed.text = "2".to_owned();
         assert!(!opens("one two", QUESTION, ends, &signed));
     }

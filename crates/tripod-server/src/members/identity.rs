@@ -18,11 +18,11 @@ const DEFAULT_PORT: u16 = 8748;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    pub(crate) own: MemberCard,
+    pub(crate) own: MemberInfo,
     /// Ed25519, in PKCS #8.
     pub(super) private_key: KeyBytes,
     /// The members at the time when this one joined.
-    pub(crate) peers: Vec<MemberCard>,
+    pub(crate) peers: Vec<MemberInfo>,
     /// Whether the key has never belonged to a running member. Only such a key may ask to join: a former member would
     /// get its vote back without the entries that it had confirmed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -33,7 +33,7 @@ pub(crate) struct Identity {
 
 /// The public part of a member's identity.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct MemberCard {
+pub(crate) struct MemberInfo {
     pub(crate) name: String,
     pub(crate) address: String,
     pub(super) key: KeyBytes,
@@ -64,7 +64,7 @@ impl fmt::Debug for KeyBytes {
     }
 }
 
-impl MemberCard {
+impl MemberInfo {
     pub(super) fn of(member: &Member) -> Self {
         Self {
             name: member.name.to_string(),
@@ -94,7 +94,7 @@ impl Identity {
         let failed = |_| MemberError::NoKey;
         let pair = Ed25519KeyPair::generate().map_err(failed)?;
         let key = KeyBytes(pair.public_key().as_ref().to_vec());
-        let own = MemberCard { name, address: address.to_owned(), key };
+        let own = MemberInfo { name, address: address.to_owned(), key };
         Ok(Self {
             checksum: Some(own.checksum()),
             own,
@@ -112,10 +112,10 @@ impl Identity {
             file => file.map_err(MemberError::at(&path))?,
         };
         let identity = serde_json::from_reader(io::BufReader::new(file));
-        identity.ok().filter(Self::is_whole).ok_or_else(|| lost("damaged"))
+        identity.ok().filter(Self::is_intact).ok_or_else(|| lost("damaged"))
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_intact(&self) -> bool {
         let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&self.private_key.0);
         pair.is_ok_and(|pair| *pair.public_key().as_ref() == *self.own.key.0)
             && self.checksum.is_none_or(|checksum| checksum == self.own.checksum())
@@ -142,6 +142,13 @@ fn is_plain(text: &str, len_max: usize) -> bool {
     text.len() <= len_max
         && text.starts_with(|first: char| first.is_ascii_alphanumeric())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+/// Checks the name and the address that a server states when it asks to join.
+pub(super) fn parse_member(name: &str, address: &str, key: &[u8]) -> io::Result<Member> {
+    let name = parse_name(name).map_err(io::Error::other)?.into();
+    let address = parse_address(address).map_err(io::Error::other)?.into();
+    Ok(Member { name, address, key: key.into() })
 }
 
 pub fn parse_name(text: &str) -> Result<String, SyntaxError> {

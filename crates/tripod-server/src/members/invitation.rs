@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tripod::queue::QueueError;
 use tripod::queue::cluster::{Cluster, Member, Seed};
 
-use super::identity::{Identity, KeyBytes, MemberCard, parse_address, parse_name};
+use super::identity::{Identity, KeyBytes, MemberInfo, parse_address, parse_member};
 use super::transport::{Links, Topic};
 use super::{JoinError, MemberError, SyntaxError};
 use crate::access::tokens;
@@ -48,16 +48,9 @@ pub(crate) async fn invite(cluster: &Cluster) -> Result<String, QueueError> {
 /// Admits the server with `key` if its request has the secret of an invitation. Returns the list of members.
 pub(crate) async fn admit(cluster: &Cluster, key: &[u8], request: &[u8]) -> io::Result<Vec<u8>> {
     let JoinRequest { name, address, secret } = serde_json::from_slice(request)?;
-    let member = Member {
-        name: parse_name(&name).map_err(io::Error::other)?.into(),
-        address: parse_address(&address).map_err(io::Error::other)?.into(),
-        key: key.into(),
-    };
-    let all = cluster
-        .admit(digest(&SHA256, &secret.0).as_ref(), member)
-        .await
-        .map_err(io::Error::other)?;
-    Ok(serde_json::to_vec(&Vec::from_iter(all.iter().map(MemberCard::of)))?)
+    let (hash, member) = (digest(&SHA256, &secret.0), parse_member(&name, &address, key)?);
+    let all = cluster.admit(hash.as_ref(), member).await.map_err(io::Error::other)?;
+    Ok(serde_json::to_vec(&Vec::from_iter(all.iter().map(MemberInfo::of)))?)
 }
 
 /// Refuses a directory with tasks, schedules or tokens, since joining would discard them.
@@ -132,8 +125,8 @@ impl Invitation {
         Ok(enter(directory, seed, identity)?)
     }
 
-    fn ask(&self, identity: &Identity) -> io::Result<Vec<MemberCard>> {
-        let MemberCard { name, address, .. } = identity.own.clone();
+    fn ask(&self, identity: &Identity) -> io::Result<Vec<MemberInfo>> {
+        let MemberInfo { name, address, .. } = identity.own.clone();
         let request =
             serde_json::to_vec(&JoinRequest { name, address, secret: self.secret.clone() })?;
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {

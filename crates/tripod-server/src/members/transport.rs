@@ -62,14 +62,19 @@ const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_MAX: usize = 8;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// Long messages are sent in parts of this size, and their progress is recorded in [`Flows`].
+/// Long messages are sent in parts of this size, and their progress is recorded in [`LastProgress`].
 const PART_BYTES: usize = 16 << 10;
 
 /// Handles the questions that arrive on a member's port.
 pub(crate) trait Answerer: Clone + Send + Sync + 'static {
-    fn knows(&self, key: &[u8]) -> bool;
+    /// Whether the key belongs to a member.
+    fn knows(&self, _key: &[u8]) -> bool {
+        false
+    }
 
-    fn has_removed(&self, key: &[u8]) -> bool;
+    fn has_removed(&self, _key: &[u8]) -> bool {
+        false
+    }
 
     fn answer(
         &self,
@@ -84,15 +89,15 @@ type Idle = HashMap<Arc<[u8]>, Vec<TlsStream<TcpStream>>>;
 /// For each member, when a part of a long Raft message was last sent to it or received from it. Raft takes that as a
 /// sign of life.
 #[derive(Debug, Default)]
-struct Flows(Mutex<HashMap<Vec<u8>, Instant>>);
+struct LastProgress(Mutex<HashMap<Vec<u8>, Instant>>);
 
-impl Flows {
+impl LastProgress {
     fn all(&self) -> MutexGuard<'_, HashMap<Vec<u8>, Instant>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns a callback that records progress. It takes the tag and the length of the frame.
-    fn of(&self, key: &[u8]) -> impl Fn(u8, usize) {
+    fn recorder(&self, key: &[u8]) -> impl Fn(u8, usize) {
         move |tag, len| {
             if tag == Topic::Raft as u8 && len > PART_BYTES {
                 self.all().insert(key.to_vec(), Instant::now());
@@ -102,20 +107,20 @@ impl Flows {
 }
 
 /// The connections to other members. They belong to one tokio runtime.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Links {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
-    idle: Mutex<Idle>,
+    idle: Arc<Mutex<Idle>>,
     addresses: Arc<Addresses>,
-    flows: Arc<Flows>,
+    progress: Arc<LastProgress>,
 }
 
 impl Links {
     pub(crate) fn new(identity: &Identity) -> io::Result<Self> {
         let (client, server) = tls::configs(identity).map_err(io::Error::other)?;
-        let (idle, addresses, flows) = Default::default();
-        Ok(Self { client: client.into(), server: server.into(), idle, addresses, flows })
+        let (idle, addresses, progress) = Default::default();
+        Ok(Self { client: client.into(), server: server.into(), idle, addresses, progress })
     }
 
     /// Keeps the addresses that have worked in a file.
@@ -125,17 +130,11 @@ impl Links {
 
     /// Shares the keys and addresses, but not the connections, which cannot be used from another runtime.
     pub(crate) fn for_another_runtime(&self) -> Self {
-        Self {
-            client: Arc::clone(&self.client),
-            server: Arc::clone(&self.server),
-            idle: Mutex::default(),
-            addresses: Arc::clone(&self.addresses),
-            flows: Arc::clone(&self.flows),
-        }
+        Self { idle: Arc::default(), ..self.clone() }
     }
 
     pub(crate) fn since_flow(&self, member: &Member) -> Option<Duration> {
-        self.flows.all().get(&*member.key).map(Instant::elapsed)
+        self.progress.all().get(&*member.key).map(Instant::elapsed)
     }
 
     /// Sends a question to a member, and again on a new connection if an idle one fails. The caller limits the time.
@@ -157,11 +156,11 @@ impl Links {
     }
 
     /// Connects to an address, and returns the key that the server there presents. The caller limits the time.
-    pub(crate) async fn meet(&self, address: &str) -> io::Result<Member> {
+    pub(crate) async fn identify(&self, address: &str) -> io::Result<Member> {
         // Cached addresses are not used here, since another server may have them by now.
         let found = self.addresses.look_up(address).await?;
         let attempts =
-            Vec::from_iter(found.into_iter().map(|address| Box::pin(self.shake_hands(address))));
+            Vec::from_iter(found.into_iter().map(|address| Box::pin(self.handshake(address))));
         if attempts.is_empty() {
             return Err(io::Error::other(NO_ADDRESS));
         }
@@ -174,7 +173,7 @@ impl Links {
     async fn connect(&self, to: &Member) -> io::Result<TlsStream<TcpStream>> {
         let known = self.addresses.known(&to.address);
         let attempt = async |address| {
-            let stream = self.shake_hands(address).await?;
+            let stream = self.handshake(address).await?;
             if *tls::key_of(stream.get_ref().1)? != *to.key {
                 return Err(io::Error::other("a server with another key is at its address"));
             }
@@ -204,7 +203,7 @@ impl Links {
         }
     }
 
-    async fn shake_hands(&self, address: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
+    async fn handshake(&self, address: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         // Keep the kernel from buffering megabytes, so that a finished write shows progress.
@@ -221,43 +220,40 @@ impl Links {
         topic: Topic,
         question: &[u8],
     ) -> io::Result<io::Result<Vec<u8>>> {
-        write(&mut stream, topic as u8, question, self.flows.of(&to.key)).await?;
+        write(&mut stream, topic as u8, question, self.progress.recorder(&to.key)).await?;
         let (tag, answer) = read(&mut stream, u32::MAX, |_, _| ()).await?;
         let mut idle = self.idle();
         let idle = idle.entry(Arc::clone(&to.key)).or_default();
         idle.truncate(IDLE_MAX - 1);
         idle.push(stream);
-        Ok(if tag == DONE {
-            Ok(answer)
-        } else {
-            Err(io::Error::other(String::from_utf8_lossy(&answer)))
-        })
+        let failure = |text| io::Error::other(String::from_utf8_lossy(text));
+        Ok(if tag == DONE { Ok(answer) } else { Err(failure(&answer)) })
     }
 
     fn idle(&self) -> MutexGuard<'_, Idle> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Accepts connections and answers their questions; never completes.
-    pub(crate) fn listen<A: Answerer>(
+    /// Accepts connections and answers their questions, until the current runtime ends.
+    pub(crate) fn listen(
         &self,
-        listener: TcpListener,
-        answerer: A,
-    ) -> impl Future<Output = ()> + use<A> {
-        let (tls, strangers) =
-            (TlsAcceptor::from(Arc::clone(&self.server)), Arc::new(Semaphore::new(STRANGERS_MAX)));
-        let flows = Arc::clone(&self.flows);
-        async move {
+        listener: net::TcpListener,
+        answerer: impl Answerer,
+    ) -> io::Result<()> {
+        listener.set_nonblocking(true)?;
+        let (listener, links) = (TcpListener::from_std(listener)?, self.clone());
+        let strangers = Arc::new(Semaphore::new(STRANGERS_MAX));
+        tokio::spawn(async move {
             while let Ok(permit) = Arc::clone(&strangers).acquire_owned().await {
                 match listener.accept().await {
                     Ok((stream, _)) => {
-                        let sides = (answerer.clone(), Arc::clone(&flows));
-                        tokio::spawn(serve(tls.clone(), stream, sides, permit));
+                        tokio::spawn(serve(links.clone(), stream, answerer.clone(), permit));
                     }
                     Err(error) => wait_on_shortage(&error).await,
                 }
             }
-        }
+        });
+        Ok(())
     }
 }
 
@@ -279,23 +275,23 @@ pub(crate) fn bind(
 }
 
 async fn serve(
-    tls: TlsAcceptor,
+    Links { server, progress, .. }: Links,
     stream: TcpStream,
-    (answerer, flows): (impl Answerer, Arc<Flows>),
+    answerer: impl Answerer,
     permit: OwnedSemaphorePermit,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let mut stream = timeout(STRANGER_TIMEOUT, tls.accept(stream)).await??;
+    let mut stream = timeout(STRANGER_TIMEOUT, TlsAcceptor::from(server).accept(stream)).await??;
     let key = tls::key_of(stream.get_ref().1)?.to_vec();
     let stranger = (!answerer.knows(&key)).then_some(permit);
-    let (patience, bytes_max) = if stranger.is_some() {
+    let (limit, bytes_max) = if stranger.is_some() {
         (STRANGER_TIMEOUT, STRANGER_BYTES_MAX)
     } else {
         (IDLE_TIMEOUT, u32::MAX)
     };
     loop {
         let (tag, question) =
-            timeout(patience, read(&mut stream, bytes_max, flows.of(&key))).await??;
+            timeout(limit, read(&mut stream, bytes_max, progress.recorder(&key))).await??;
         // The member may have been removed since it connected.
         let is_member = answerer.knows(&key);
         let answer = match TOPICS.get(usize::from(tag)) {
@@ -308,7 +304,7 @@ async fn serve(
         };
         let (tag, answer) =
             answer.map_or_else(|error| (FAILED, error.to_string().into()), |answer| (DONE, answer));
-        timeout(patience, write(&mut stream, tag, &answer, |_, _| ())).await??;
+        timeout(limit, write(&mut stream, tag, &answer, |_, _| ())).await??;
         if stranger.is_some() || !is_member {
             return Ok(());
         }
@@ -319,12 +315,12 @@ async fn write(
     stream: &mut (impl AsyncWrite + Unpin),
     tag: u8,
     bytes: &[u8],
-    moved: impl Fn(u8, usize),
+    on_progress: impl Fn(u8, usize),
 ) -> io::Result<()> {
     let len = u32::try_from(bytes.len()).map_err(io::Error::other)?;
     for part in [&[tag][..], &len.to_le_bytes(), bytes].concat().chunks(PART_BYTES) {
         stream.write_all(part).await?;
-        moved(tag, bytes.len());
+        on_progress(tag, bytes.len());
     }
     stream.flush().await
 }
@@ -332,7 +328,7 @@ async fn write(
 async fn read(
     stream: &mut (impl AsyncRead + Unpin),
     bytes_max: u32,
-    moved: impl Fn(u8, usize),
+    on_progress: impl Fn(u8, usize),
 ) -> io::Result<(u8, Vec<u8>)> {
     // Keep only the kind of the error, since the message of rustls would confuse users.
     let tag = stream.read_u8().await.map_err(|error| error.kind())?;
@@ -343,7 +339,7 @@ async fn read(
     let mut bytes = vec![0; len as usize];
     for part in bytes.chunks_mut(PART_BYTES) {
         stream.read_exact(part).await?;
-        moved(tag, len as usize);
+        on_progress(tag, len as usize);
     }
     Ok((tag, bytes))
 }
@@ -361,10 +357,6 @@ mod tests {
             *self.0.key == *key
         }
 
-        fn has_removed(&self, _: &[u8]) -> bool {
-            false
-        }
-
         async fn answer(&self, _: &[u8], _: Topic, question: &[u8]) -> io::Result<Vec<u8>> {
             Ok(question.to_vec())
         }
@@ -372,11 +364,11 @@ mod tests {
 
     #[tokio::test]
     async fn both_sides_must_own_the_keys_that_are_pinned() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let [host, friend, mut stranger] =
             ["a", "b", "c"].map(|name| Identity::new(Some(name), &address).unwrap());
-        tokio::spawn(Links::new(&host).unwrap().listen(listener, Echo(friend.own.member())));
+        Links::new(&host).unwrap().listen(listener, Echo(friend.own.member())).unwrap();
         let ask = async |from: &Identity, to: &Identity, topic, len| {
             let answer =
                 Links::new(from).unwrap().ask(&to.own.member(), topic, &vec![7; len]).await;
@@ -395,10 +387,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_member_is_reached_where_it_was_while_its_name_does_not_resolve() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = net::TcpListener::bind("127.0.0.1:0").unwrap();
         let name = format!("localhost:{}", listener.local_addr().unwrap().port());
         let [host, friend] = ["a", "b"].map(|member| Identity::new(Some(member), &name).unwrap());
-        tokio::spawn(Links::new(&host).unwrap().listen(listener, Echo(friend.own.member())));
+        Links::new(&host).unwrap().listen(listener, Echo(friend.own.member())).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("addresses.json");
         let start = || Links::new(&friend).unwrap().remembering(file.clone());

@@ -2,7 +2,6 @@
 //!
 //! The files of the dashboard need no token, so that the page can load and then ask for one.
 
-use std::sync::Arc;
 use std::time::SystemTime;
 
 use axum::Router;
@@ -77,7 +76,7 @@ fn to_api(found: &QueueSummary) -> Summary {
     };
     let reason = |&(obstacle, tasks)| ReasonCount { reason: why::kind(obstacle), tasks };
     Summary {
-        counts: StateCounts::new(|state| found.count(wire::state_in(state))),
+        counts: StateCounts::new(|state| found.count(wire::state_from_api(state))),
         errors: found.errors.iter().map(error).collect(),
         reasons: found.obstacles.iter().map(reason).collect(),
     }
@@ -92,8 +91,7 @@ async fn live(call: AuthorizedCall) -> ApiResult<Response> {
             unavailable(format!("{SUBSCRIBERS_MAX} clients follow the metrics already")).into()
         );
     }
-    let server = Arc::clone(&call.server);
-    let stopping = Box::pin(async move { server.stopping().await });
+    let stopping = call.server.shutdown.clone().cancelled_owned();
     let until_stop = |body: Body| Body::from_stream(body.into_data_stream().take_until(stopping));
     Ok(http::follow(sampler).map(until_stop))
 }

@@ -50,7 +50,7 @@ fn covers(filter: &EventFilter, change: &Change) -> bool {
 async fn events(call: AuthorizedCall) -> ApiResult<Response> {
     let mut filter = EventFilter::from_query(call.query())?;
     if let Some(queue) = &mut filter.queue {
-        call.server.resolve(queue);
+        call.server.resolve_queue(queue);
         super::queues::find(&call.server.queue, queue)?;
     }
     let gaps = call.server.cluster().map_or_else(|| watch::channel(()).1, Cluster::gaps);

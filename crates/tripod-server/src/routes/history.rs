@@ -86,5 +86,5 @@ async fn authorize(
     Ok(next
         .run(Request::from_parts(head, Body::from(form)))
         .await
-        .map(|body| caller.hold(body)))
+        .map(|body| caller.guard_body(body)))
 }

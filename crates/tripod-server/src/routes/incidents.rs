@@ -26,10 +26,10 @@ async fn list(call: AuthorizedCall) -> ApiResult<Incidents> {
     let troubles = tasks::search_off_thread(&call, |queue| Ok(queue.troubles())).await?;
     let workers = workers::all(server).await;
     let now = Timestamp::from(SystemTime::now());
-    let held = server.commands_held.borrow().clone();
+    let command_error = server.command_error.borrow().clone();
     let own = server.command_queue();
     let stalled = server.queue.queues().into_iter().filter_map(|queue| {
-        let why = match held.as_ref().filter(|_| *queue.name == *own) {
+        let why = match command_error.as_ref().filter(|_| *queue.name == *own) {
             Some(error) => format!("and the server cannot run commands: {error}"),
             None => describe_stall(now, &queue, &workers)?,
         };
@@ -68,7 +68,7 @@ fn describe_stall(now: Timestamp, queue: &QueueInfo, workers: &Workers) -> Optio
     let waited = now.since(queue.ready_at.filter(|at| is_idle && *at <= now)?);
     // The server runs commands itself.
     let silence = workers.silent_since(&queue.name).filter(|_| !is_command_queue(&queue.name));
-    match silence.map(|since| now.since(wire::time_in(since))) {
+    match silence.map(|since| now.since(wire::time_from_api(since))) {
         Some(silence) if silence >= STALLED_AFTER || workers.of(&queue.name).is_none() => {
             Some(format!("and no worker has asked for {}", Elapsed(silence)))
         }

@@ -12,7 +12,7 @@ use axum::response::Response;
 use futures_util::stream;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tripod::queue::{TaskId, TaskInfo};
+use tripod::queue::{Table, TaskId, TaskInfo};
 use tripod_api::{ANY_MEMBER, OutputRange, Problem, ProblemKind, Stream, is_command_queue};
 
 use super::tasks;
@@ -48,7 +48,7 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn output(call: AuthorizedCall) -> ApiResult<Response> {
     let id = call.task_id()?;
     let range = OutputRange::from_query(call.query())?;
-    let task = tasks::get(&call)?;
+    let task = tasks::look_up(&call, Table::task)?;
     if !is_command_queue(&task.queue) {
         let detail = format!("task {id} is not a command, so the server has no output of it");
         return Err(Problem::new(ProblemKind::WrongState, detail).into());

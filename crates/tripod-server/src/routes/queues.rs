@@ -56,7 +56,7 @@ fn changeable(call: &AuthorizedCall) -> Result<&str, Problem> {
 }
 
 async fn configure(call: AuthorizedCall, settings: QueueSettings) -> ApiResult<Queue> {
-    call.server.queue.configure(changeable(&call)?, wire::settings_in(&settings)).await?;
+    call.server.queue.configure(changeable(&call)?, wire::settings_from_api(&settings)).await?;
     show(call).await
 }
 

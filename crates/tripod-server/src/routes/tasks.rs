@@ -144,7 +144,7 @@ async fn add(call: AuthorizedCall, submission: Submission) -> ApiResult<AddedTas
 /// Checks a new task. A command that names no member is for this one.
 pub(crate) fn accept_at(call: &AuthorizedCall, task: NewTask) -> Result<NewTask, Problem> {
     let mut task = command_queue::accept(&call.caller, task)?;
-    call.server.resolve(&mut task.queue);
+    call.server.resolve_queue(&mut task.queue);
     Ok(task)
 }
 
@@ -202,7 +202,7 @@ async fn list(call: AuthorizedCall) -> ApiResult<TaskPage> {
         next = tasks.last().map(|task| task.id.get());
     }
     let mut tasks: Vec<_> = tasks.iter().map(wire::outline).collect();
-    worker::mark_waiting(&call.server, &mut tasks).await;
+    worker::add_progress(&call.server, &mut tasks, false).await;
     Ok(TaskPage { tasks, next })
 }
 
@@ -243,7 +243,7 @@ pub(crate) fn search_of(call: &AuthorizedCall) -> ApiResult<queue::Search> {
 fn to_search(call: &AuthorizedCall, search: &TaskQuery) -> queue::Search {
     let mut filter = search.filter.clone();
     if let Some(queue) = &mut filter.queue {
-        call.server.resolve(queue);
+        call.server.resolve_queue(queue);
     }
     let mut found = queue::Search::from(wire::filter(&filter)).containing(&search.text);
     if let Some(error) = &search.error {
@@ -257,16 +257,24 @@ fn to_search(call: &AuthorizedCall, search: &TaskQuery) -> queue::Search {
     }
 }
 
-/// The task that the path names.
-pub(crate) fn get(call: &AuthorizedCall) -> Result<TaskInfo, Problem> {
+/// Reads something about the task that the path names. `read` returns `None` if there is no such task.
+pub(crate) fn look_up<T>(
+    call: &AuthorizedCall,
+    read: impl FnOnce(&Table, TaskId) -> Option<T>,
+) -> ApiResult<T> {
     let id = call.task_id()?;
-    call.server.queue.task(id).ok_or_else(|| unknown(id))
+    Ok(call.server.queue.look(|table| read(table, id)).ok_or_else(|| unknown(id))?)
 }
 
-fn look_up(call: &AuthorizedCall, id: TaskId) -> Result<Task, Problem> {
+/// The task that the path names, and why it is not running.
+pub(crate) fn with_reasons(call: &AuthorizedCall) -> ApiResult<(TaskInfo, Vec<queue::Reason>)> {
     let now = Timestamp::from(SystemTime::now());
-    let seen = call.server.queue.look(|table| Some((table.task(id)?, table.why(id, now)?)));
-    let (info, why) = seen.ok_or_else(|| unknown(id))?;
+    look_up(call, |table, id| Some((table.task(id)?, table.why(id, now)?)))
+}
+
+/// The task that the path names, as the caller may see it.
+fn details(call: &AuthorizedCall) -> ApiResult<Task> {
+    let (info, why) = with_reasons(call)?;
     let why = why.iter().map(ToString::to_string).collect();
     let mut task = Task { why, ..wire::task(&info) };
     if !call.caller.may_run_commands() {
@@ -275,20 +283,14 @@ fn look_up(call: &AuthorizedCall, id: TaskId) -> Result<Task, Problem> {
     Ok(task)
 }
 
-pub(crate) fn unknown(id: TaskId) -> Problem {
+fn unknown(id: TaskId) -> Problem {
     let detail = format!("there is no task {id}, or it is no longer stored");
     Problem::new(ProblemKind::UnknownTask, detail)
 }
 
 async fn show(call: AuthorizedCall) -> ApiResult<Task> {
-    let id = call.task_id()?;
-    let mut task = look_up(&call, id)?;
-    if let Some(holder) = &mut task.lease
-        && task.command.is_some()
-        && holder.worker == worker::name(&call.server)
-    {
-        holder.progress = worker::progress(&call.server, id).await;
-    }
+    let mut task = details(&call)?;
+    worker::add_progress(&call.server, std::slice::from_mut(&mut task), true).await;
     Ok(task)
 }
 
@@ -301,7 +303,7 @@ async fn wait(call: AuthorizedCall) -> ApiResult<Task> {
         _ = ended => {}
         slept = call.server.sleep_while_connected(timeout.min(WAIT_LONGEST)) => slept?,
     }
-    Ok(look_up(&call, id)?)
+    details(&call)
 }
 
 fn timeout(query: &str) -> Result<Duration, QueryError> {
@@ -354,7 +356,7 @@ async fn change(
         BulkAction::Retry => queue.retry(&allowed).await?,
         BulkAction::Prune => queue.prune(&allowed).await?,
         BulkAction::Reschedule(run_at) => {
-            queue.reschedule(&allowed, run_at.map(wire::time_in).unwrap_or_default()).await?
+            queue.reschedule(&allowed, run_at.map(wire::time_from_api).unwrap_or_default()).await?
         }
     };
     let mut answers = answers.into_iter();

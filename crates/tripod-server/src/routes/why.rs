@@ -1,8 +1,6 @@
 //! The routes that explain why a task is not running, how it has failed, and what waits for it.
 
-use std::time::SystemTime;
-
-use tripod::queue::{self, Obstacle, TaskId, Timestamp};
+use tripod::queue::{self, Obstacle, Table, TaskId};
 use tripod_api::{
     Dependents, FailedAttempt, FailedAttempts, Reason, ReasonKind, Why, command_queue_of,
 };
@@ -28,38 +26,32 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn dependents(call: AuthorizedCall) -> ApiResult<Dependents> {
-    let id = call.task_id()?;
-    let queue = &call.server.queue;
-    let found = queue.look(|table| table.state_of(id).map(|_| table.needed_by(id, DEPENDENTS_MAX)));
-    let tasks = found.ok_or_else(|| tasks::unknown(id))?;
+    let needed_by =
+        |table: &Table, id| table.state_of(id).map(|_| table.needed_by(id, DEPENDENTS_MAX));
+    let tasks = tasks::look_up(&call, needed_by)?;
     Ok(Dependents { tasks: tasks.into_iter().map(TaskId::get).collect() })
 }
 
 async fn failures(call: AuthorizedCall) -> ApiResult<FailedAttempts> {
-    let id = call.task_id()?;
-    let found = call.server.queue.look(|table| table.failures(id).map(<[_]>::to_vec));
-    let failures =
-        found.ok_or_else(|| tasks::unknown(id))?.into_iter().map(|failure| FailedAttempt {
-            attempt: failure.attempt,
-            worker: failure.worker.to_string(),
-            at: wire::time(failure.at),
-            duration_ms: failure.duration_ms,
-            error: failure.error.to_string(),
-        });
+    let failures = tasks::look_up(&call, |table, id| table.failures(id).map(<[_]>::to_vec))?;
+    let failures = failures.into_iter().map(|failure| FailedAttempt {
+        attempt: failure.attempt,
+        worker: failure.worker.to_string(),
+        at: wire::time(failure.at),
+        duration_ms: failure.duration_ms,
+        error: failure.error.to_string(),
+    });
     Ok(FailedAttempts { failures: failures.collect() })
 }
 
 async fn why(call: AuthorizedCall) -> ApiResult<Why> {
-    let id = call.task_id()?;
-    let now = Timestamp::from(SystemTime::now());
-    let found = call.server.queue.look(|table| Some((table.task(id)?, table.why(id, now)?)));
-    let (task, reasons) = found.ok_or_else(|| tasks::unknown(id))?;
+    let (task, reasons) = tasks::with_reasons(&call)?;
     let (state, is_command) = (task.state, *task.queue == *call.server.command_queue());
     let mut reasons: Vec<_> = reasons.iter().map(reason).collect();
-    let held = call.server.commands_held.borrow().clone();
+    let command_error = call.server.command_error.borrow().clone();
     // If commands cannot run, a running task is still leased by an earlier server.
     let is_due = matches!(state, queue::TaskState::Queued | queue::TaskState::Running);
-    if let Some(error) = held.filter(|_| is_command && is_due) {
+    if let Some(error) = command_error.filter(|_| is_command && is_due) {
         let detail = format!("waiting until the server can run commands: {error}");
         reasons.insert(0, Reason { kind: ReasonKind::Other, detail, until: None });
     }
@@ -73,7 +65,7 @@ async fn why(call: AuthorizedCall) -> ApiResult<Why> {
             reasons.insert(0, Reason { kind: ReasonKind::Other, detail, until: None });
         }
     }
-    Ok(Why { task: id.get(), state: wire::state(state), reasons })
+    Ok(Why { task: task.id.get(), state: wire::state(state), reasons })
 }
 
 fn reason(reason: &queue::Reason) -> Reason {

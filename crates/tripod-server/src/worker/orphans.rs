@@ -1,4 +1,4 @@
-//! The leader's care for the commands of a member that has stopped renewing their leases.
+//! What the leader does with the commands of a member that has stopped renewing their leases.
 //!
 //! An expired lease would use up an attempt, and most commands have only one. So the leader renews the lease of a
 //! command that only the lost member may run, since it may still be running. Other commands return to their queue, late
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tripod::queue::cluster::Cluster;
-use tripod::queue::{QueueError, Table};
+use tripod::queue::{QueueError, QueueInfo, Table};
 use tripod_api::{command_queue_of, is_command_queue};
 
 use super::{LEASE, leases_in};
@@ -27,7 +27,7 @@ const RELEASE_AFTER: Duration = Duration::from_secs(30);
 pub(crate) async fn watch(server: Arc<Server>) {
     while let Some(cluster) = server.cluster().filter(|_| !server.is_stopping()) {
         if own_status(cluster).is_some_and(|status| status.leads)
-            && let Err(error) = look_after(&server, cluster).await
+            && let Err(error) = renew_or_release(&server, cluster).await
         {
             tracing::debug!(%error, "cannot look after the commands of other members");
         }
@@ -35,24 +35,17 @@ pub(crate) async fn watch(server: Arc<Server>) {
     }
 }
 
-async fn look_after(server: &Server, cluster: &Cluster) -> Result<(), QueueError> {
+async fn renew_or_release(server: &Server, cluster: &Cluster) -> Result<(), QueueError> {
     cluster.catch_up().await?;
-    let pinned: Vec<_> = cluster
-        .status()
-        .members
-        .iter()
-        .map(|status| command_queue_of(&status.member.name))
-        .collect();
-    let queue = &server.queue;
-    for name in
-        queue.queues().into_iter().map(|info| info.name).filter(|name| is_command_queue(name))
+    let (queue, members) = (&server.queue, cluster.status().members);
+    for QueueInfo { name, .. } in queue.queues().iter().filter(|info| is_command_queue(&info.name))
     {
         let now = queue.look(Table::now);
-        let claims = leases_in(queue, &name, |lease| lease.until + RELEASE_AFTER <= now + LEASE)?;
+        let claims = leases_in(queue, name, |lease| lease.until + RELEASE_AFTER <= now + LEASE)?;
         if claims.is_empty() {
             continue;
         }
-        if pinned.iter().any(|pinned| **pinned == *name) {
+        if members.iter().any(|status| *command_queue_of(&status.member.name) == **name) {
             queue.heartbeat(&claims, LEASE).await?;
         } else {
             queue.release(&claims).await?;

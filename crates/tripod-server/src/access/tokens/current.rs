@@ -9,12 +9,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant, SystemTime};
 
-use aws_lc_rs::constant_time::verify_slices_are_equal;
 use tokio::sync::watch;
 use tripod::queue::cluster::Cluster;
 
 use super::sessions::{Sessions, Sponsor};
-use super::{Role, Token, TokenError, TokenSet, hash, path, read};
+use super::{Role, Token, TokenError, TokenSet, hash, is_same_hash, path, read};
 
 /// How old the server's copy of the tokens may be when it checks a request.
 pub(crate) const AGE_MAX: Duration = Duration::from_millis(100);
@@ -37,7 +36,7 @@ struct CachedTokens {
     tokens: Vec<Arc<Token>>,
     is_open: bool,
     version: Option<Version>,
-    looked_at: Instant,
+    checked_at: Instant,
     /// Whether an unreadable file was already logged.
     is_reported: bool,
 }
@@ -106,7 +105,7 @@ impl Tokens {
         let known = self.read_lock();
         let tokens = known.tokens.iter().map(|token| Token::clone(token)).collect();
         serde_json::to_vec(&TokenSet { tokens, is_open: known.is_open })
-            .expect("its keys are texts")
+            .expect("all keys are strings")
     }
 
     /// Whether there are no tokens.
@@ -141,16 +140,9 @@ impl Tokens {
         }
     }
 
-    /// Returns the current state of a token; `None` if it was removed.
-    pub(crate) fn renew(&self, token: &Token) -> Option<Arc<Token>> {
-        self.find_hash(&token.sha256)
-    }
-
-    fn find_hash(&self, hash: &str) -> Option<Arc<Token>> {
-        // Takes constant time, so that response times reveal nothing about a hash.
-        let is_it = |known: &str| verify_slices_are_equal(known.as_bytes(), hash.as_bytes());
-        let known = self.known();
-        known.tokens.iter().find(|token| is_it(&token.sha256).is_ok()).cloned()
+    /// Returns the current state of the token with this hash; `None` if it was removed.
+    pub(crate) fn find_hash(&self, hash: &str) -> Option<Arc<Token>> {
+        self.known().tokens.iter().find(|token| is_same_hash(&token.sha256, hash)).cloned()
     }
 
     /// Receives all changes from now on, while [`follow`](Self::follow) runs.
@@ -169,7 +161,7 @@ impl Tokens {
     fn known(&self) -> RwLockReadGuard<'_, CachedTokens> {
         let known = self.read_lock();
         let is_current = match self.source {
-            TokenSource::File(_) => known.looked_at.elapsed() < AGE_MAX,
+            TokenSource::File(_) => known.checked_at.elapsed() < AGE_MAX,
             TokenSource::Cluster(_) => known.version == self.source.version(),
         };
         if is_current {
@@ -187,7 +179,7 @@ impl Tokens {
     pub(crate) fn reload(&self) {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         let version = self.source.version();
-        known.looked_at = Instant::now();
+        known.checked_at = Instant::now();
         if version == known.version {
             return;
         }
@@ -213,7 +205,7 @@ impl CachedTokens {
             is_open: stored.is_open && stored.tokens.is_empty(),
             tokens: stored.tokens.into_iter().map(Arc::new).collect(),
             version,
-            looked_at: Instant::now(),
+            checked_at: Instant::now(),
             is_reported: false,
         }
     }

@@ -5,9 +5,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use aws_lc_rs::constant_time::verify_slices_are_equal;
-
-use super::{TokenError, hash, new_text};
+use super::{TokenError, hash, is_same_hash, new_text};
 
 const CODE_AGE: Duration = Duration::from_secs(30);
 
@@ -47,18 +45,15 @@ impl Sessions {
     /// Exchanges a code for a token; `None` if it was used before, or is too old.
     pub(crate) fn redeem(&self, code: &str) -> Result<Option<String>, TokenError> {
         let code = hash(code);
-        let sponsor = {
-            let mut entries = self.entries();
-            let found = entries.iter().position(|entry| entry.is_code && entry.is(&code));
-            found.map(|index| entries.remove(index).sponsor)
-        };
-        sponsor.map(|sponsor| self.add(sponsor, false, SESSION_AGE)).transpose()
+        let is_match = |entry: &mut SessionEntry| entry.is_code && is_same_hash(&entry.hash, &code);
+        let entry = self.entries().extract_if(.., is_match).next();
+        entry.map(|entry| self.add(entry.sponsor, false, SESSION_AGE)).transpose()
     }
 
     /// Returns the sponsor of the session token with this hash; `None` if it is not valid.
     pub(crate) fn sponsor(&self, hash: &str) -> Option<Sponsor> {
         let entries = self.entries();
-        let found = entries.iter().find(|entry| !entry.is_code && entry.is(hash));
+        let found = entries.iter().find(|entry| !entry.is_code && is_same_hash(&entry.hash, hash));
         found.map(|entry| entry.sponsor.clone())
     }
 
@@ -68,12 +63,8 @@ impl Sessions {
         if entries.len() == COUNT_MAX {
             entries.remove(0);
         }
-        entries.push(SessionEntry {
-            hash: hash(&text),
-            sponsor,
-            is_code,
-            until: Instant::now() + age,
-        });
+        let until = Instant::now() + age;
+        entries.push(SessionEntry { hash: hash(&text), sponsor, is_code, until });
         Ok(text)
     }
 
@@ -86,19 +77,12 @@ impl Sessions {
     }
 }
 
-impl SessionEntry {
-    /// Takes constant time, so that response times reveal nothing about a hash.
-    fn is(&self, hash: &str) -> bool {
-        verify_slices_are_equal(self.hash.as_bytes(), hash.as_bytes()).is_ok()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_code_is_good_once_and_is_no_token() {
+    fn a_code_works_once_and_is_not_a_token() {
         let sessions = Sessions::default();
         let sponsor = Sponsor::Token("hash".into());
         let code = sessions.new_code(sponsor.clone()).unwrap();
@@ -111,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_old_is_not_good() {
+    fn expired_codes_and_tokens_are_refused() {
         let sessions = Sessions::default();
         let code = sessions.add(Sponsor::Owner, true, Duration::ZERO).unwrap();
         assert_eq!(sessions.redeem(&code).unwrap(), None);

@@ -31,17 +31,15 @@ pub(super) fn configs(identity: &Identity) -> Result<(ClientConfig, ServerConfig
         .load_private_key(PrivateKeyDer::Pkcs8(identity.private_key.0.clone().into()))?;
     let own =
         Arc::new(CertifiedKey::new(vec![[ED25519, &identity.own.key.0].concat().into()], signer));
-    let proof = Arc::new(Possession(provider.signature_verification_algorithms));
+    let verifier = Arc::new(KeyVerifier(provider.signature_verification_algorithms));
     let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::<Possession>::clone(&proof))
-        .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::clone(
-            &own,
-        ))));
+        .with_custom_certificate_verifier(verifier.clone())
+        .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own.clone())));
     let mut server = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(proof)
+        .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own)));
     (client.resumption, server.send_tls13_tickets) = (Resumption::disabled(), 0);
     Ok((client, server))
@@ -55,7 +53,7 @@ pub(super) fn key_of(connection: &CommonState) -> io::Result<&[u8]> {
 
 /// Accepts any key whose owner has signed the handshake.
 #[derive(Debug)]
-struct Possession(WebPkiSupportedAlgorithms);
+struct KeyVerifier(WebPkiSupportedAlgorithms);
 
 /// The methods that both kinds of verifier have.
 macro_rules! signatures {
@@ -88,7 +86,7 @@ macro_rules! signatures {
     };
 }
 
-impl ServerCertVerifier for Possession {
+impl ServerCertVerifier for KeyVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -103,7 +101,7 @@ impl ServerCertVerifier for Possession {
     signatures!();
 }
 
-impl ClientCertVerifier for Possession {
+impl ClientCertVerifier for KeyVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
