@@ -40,16 +40,14 @@ pub enum ServeError {
         "{0} belongs to a member of a cluster, but the file that marks it as one is damaged or gone"
     )]
     Unmarked(PathBuf),
-    #[error("{0} is not a member of a cluster, which --require asks for; is its volume mounted?")]
+    #[error("{0} is not a member of a cluster")]
     MemberRequired(PathBuf),
-    #[error("{0} has no data of a server, which --require asks for; is its volume mounted?")]
+    #[error("{0} has no data of a server")]
     DataRequired(PathBuf),
     #[error("cannot listen on {address}: {error}")]
     Listen { address: SocketAddr, error: io::Error },
-    #[error(
-        "{address} is reachable from other machines: it needs tokens (`tripod token add`) and TLS \
-         (--tls-cert, --tls-key), or --allow-insecure behind a proxy"
-    )]
+    /// The address needs tokens and TLS, and lacks one of them.
+    #[error("{address} is reachable from other machines")]
     Insecure { address: SocketAddr, is_new_cluster: bool },
     #[error("the memory budget is too small")]
     BudgetTooSmall,

@@ -131,6 +131,10 @@ pub(super) async fn run(args: &ClusterArgs) -> VerbResult {
     Ok(ExitCode::SUCCESS)
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("give the member a name with --name")]
+struct NameNeeded;
+
 /// Adds a hint to the errors that the user can remedy.
 pub(super) fn member_failure(error: MemberError) -> Failure {
     let hint = match error {
@@ -138,6 +142,7 @@ pub(super) fn member_failure(error: MemberError) -> Failure {
             "remove the member with `tripod cluster remove`, and add a new one with an empty directory. If no \
              majority is left, use `tripod cluster recover`"
         }
+        MemberError::NoName => return Failure::usage(NameNeeded),
         MemberError::LostName(_) => "give them with --name and --address",
         MemberError::QueuesCollide { .. } => {
             "let the commands of the first end and remove its schedules, or choose another --name"

@@ -190,7 +190,45 @@ fn announce(directory: &Path, address: &str, socket: &Path, log_format: LogForma
     }
 }
 
+/// Words an error of the server in terms of the options that have caused it.
+#[derive(Debug, thiserror::Error)]
+enum OptionError {
+    #[error("{0}, which --require asks for; is its volume mounted?")]
+    Required(ServeError),
+    #[error(
+        "{0}: it needs tokens (`tripod token add`) and TLS (--tls-cert, --tls-key), or --allow-insecure behind a proxy"
+    )]
+    Insecure(ServeError),
+    #[error(
+        "{0} has tasks, schedules or tokens, which only the first server of --peers can bring along"
+    )]
+    NotFirstPeer(PathBuf),
+    #[error("--address {0} is not among --peers")]
+    NotAPeer(String),
+    #[error(
+        "none of --peers has the name or an address of this machine; say with --address which one it is"
+    )]
+    NoLocalPeer,
+}
+
 fn failure(error: ServeError) -> Failure {
+    Failure::usage(match error {
+        ServeError::MemberRequired(_) | ServeError::DataRequired(_) => OptionError::Required(error),
+        ServeError::Insecure { is_new_cluster: false, .. } => OptionError::Insecure(error),
+        ServeError::Insecure { is_new_cluster: true, .. } => {
+            let failure = Failure::usage(OptionError::Insecure(error));
+            return failure.hint("--first-token gives a new cluster its tokens");
+        }
+        ServeError::Join(JoinError::NotFirstPeer(directory)) => {
+            OptionError::NotFirstPeer(directory)
+        }
+        ServeError::Join(JoinError::NotAPeer(address)) => OptionError::NotAPeer(address),
+        ServeError::Join(JoinError::NoLocalPeer) => OptionError::NoLocalPeer,
+        _ => return with_hint(error),
+    })
+}
+
+fn with_hint(error: ServeError) -> Failure {
     let hint = match error {
         ServeError::System(_) | ServeError::Failed(_) => return Failure::new(error),
         ServeError::Member(error) | ServeError::Join(JoinError::Member(error)) => {
@@ -202,10 +240,6 @@ fn failure(error: ServeError) -> Failure {
         ServeError::Listen { .. } => "choose another address with --listen",
         ServeError::BudgetTooSmall => "set --mem to 1M or more",
         ServeError::Unmarked(_) => "start it with `--require member`, which restores that file",
-        ServeError::Insecure { is_new_cluster: true, .. } => {
-            "--first-token gives a new cluster its tokens"
-        }
-        ServeError::Join(JoinError::NoLocalPeer) => "say with --address which one it is",
         ServeError::Join(JoinError::AlreadyMember(_)) => {
             "join with an empty directory, or leave out --join"
         }

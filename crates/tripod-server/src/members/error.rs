@@ -31,7 +31,7 @@ pub enum MemberError {
     NotMember(PathBuf),
     #[error("the queues {COMMAND_QUEUE} and {own} cannot become one")]
     QueuesCollide { own: String },
-    #[error("give the member a name with --name")]
+    #[error("the name of this machine cannot be the name of a member")]
     NoName,
     #[error("cannot create a key")]
     NoKey,
@@ -60,18 +60,16 @@ pub enum JoinError {
         "{0} has tasks, schedules or tokens, which it would lose; join with an empty directory"
     )]
     NotEmpty(PathBuf),
-    #[error(
-        "{0} has tasks, schedules or tokens, which only the first server of --peers can bring along"
-    )]
+    #[error("{0} has tasks, schedules or tokens, which only the first peer can bring along")]
     NotFirstPeer(PathBuf),
     #[error(
         "{directory} has tasks, schedules or tokens, but {peer} is in a cluster already; join with an empty \
          directory, or begin anew with empty ones on the others"
     )]
     ClusterExists { directory: PathBuf, peer: String },
-    #[error("--address {0} is not among --peers")]
+    #[error("{0} is not among the peers")]
     NotAPeer(String),
-    #[error("none of --peers has the name or an address of this machine")]
+    #[error("no peer has the name or an address of this machine")]
     NoLocalPeer,
     #[error("the new cluster would have no tokens")]
     NoTokens,
