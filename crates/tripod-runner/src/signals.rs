@@ -3,7 +3,6 @@
 use std::io;
 use std::os::fd::OwnedFd;
 
-use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 
 /// Receives the forwarded signals in the runner process.
@@ -23,6 +22,13 @@ impl Signals {
 
     /// Waits for the next signal; `None` if the supervisor is dead. Cancel-safe.
     pub async fn next(&mut self) -> Option<i32> {
-        self.channel.read_u8().await.ok().map(i32::from)
+        let mut byte = [0];
+        loop {
+            self.channel.readable().await.ok()?;
+            match self.channel.try_read(&mut byte) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                read => return matches!(read, Ok(1)).then(|| byte[0].into()),
+            }
+        }
     }
 }
