@@ -7,12 +7,12 @@
 //! |---|---|
 //! | `need` | estimates its memory; the scheduler starts it once that reservation fits the run's cap |
 //! | `sharing` | asks the ledger of the machine |
-//! | [`gate`], [`slots`] | keep starts apart, and number the commands that run at once |
+//! | [`gate`], [`slots`] | space out the starts, and number the commands that run at once |
 //! | [`command`], [`child`] | start its process, read its output, and wait for its end |
 //! | [`monitor`] | measures it, and carries out what the [rules](tripod_machine::rules) decide |
 //! | `leftovers` | decides which of its background processes may finish |
 //!
-//! [`eta`], `workload` and `telemetry` report progress, and [`signals`] receives those of the supervisor.
+//! [`eta`], `workload` and `telemetry` report progress, and [`signals`] receives the signals that the supervisor forwards.
 //!
 //! A process can have only one runner, which owns all its child processes.
 #![allow(
@@ -72,7 +72,7 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 /// The same while the machine is short of memory, so that a command is killed before the kernel kills anything.
 const SAMPLE_EVERY_WHEN_SHORT: Duration = Duration::from_millis(10);
 
-/// How much longer than its own grace a command has before the scheduler drops its task.
+/// How long after a command's own grace period the scheduler drops its task.
 const STOP_GRACE: Duration = Duration::from_secs(10);
 
 /// Limits of the number and the memory of commands.

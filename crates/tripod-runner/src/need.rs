@@ -13,10 +13,10 @@ use super::{Limits, RESERVATION_BYTES_MIN};
 const DOUBLINGS_MAX: u32 = 3;
 /// The most that a command without an estimate asks of the machine's ledger. If that is too little, it is rerun.
 const GUESS_BYTES_MAX: u64 = 256 << 20;
-/// Commands that are estimated to need less do not ask the ledger. A learned need has 50 MiB to spare.
+/// Commands that are estimated to need less do not ask the ledger. A learned need includes a margin of 50 MiB.
 const SMALL_BYTES: u64 = 64 << 20;
 
-/// What is known of the memory of a command. It lasts over all attempts.
+/// What is known of the memory of a command. It is kept across attempts.
 #[derive(Debug, Clone)]
 pub struct Need {
     /// The kind of the command, for estimates.

@@ -265,9 +265,10 @@ async fn start(
 /// Waits until the queue has failed for good, or this member was removed.
 async fn failure(server: &Server) -> ServeError {
     match &server.membership {
-        Some(membership) => {
-            membership.removal().await.map_or_else(ServeError::Failed, |()| ServeError::Removed)
-        }
+        Some(membership) => membership
+            .until_removed()
+            .await
+            .map_or_else(ServeError::Failed, |()| ServeError::Removed),
         None => ServeError::Failed(watchdog::until_broken(&server.queue).await),
     }
 }

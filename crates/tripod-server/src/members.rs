@@ -109,7 +109,7 @@ impl Membership {
         }
         let identity = Identity::read(directory)?;
         let links = Links::new(&identity).map_err(MemberError::at(directory))?;
-        let links = links.remembering(directory.join(FOLDER).join(ADDRESSES));
+        let links = links.with_address_file(directory.join(FOLDER).join(ADDRESSES));
         let (is_up, is_removed) = Default::default();
         let network = Arc::new(Network { links, is_up, is_removed });
         let peers = identity.peers.iter().map(MemberInfo::member).collect();
@@ -142,7 +142,7 @@ impl Membership {
     }
 
     /// Waits until this member was removed from its cluster; returns an error if it fails first.
-    pub(crate) async fn removal(&self) -> Result<(), QueueError> {
+    pub(crate) async fn until_removed(&self) -> Result<(), QueueError> {
         loop {
             sleep(CHECK_EVERY).await;
             if let Some(failure) = self.cluster.failure() {

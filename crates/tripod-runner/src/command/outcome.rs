@@ -34,7 +34,7 @@ impl Outcome {
         matches!(self, Self::Exited(status) if ends.contains(status))
     }
 
-    /// Whether the machine lacked something, so that the command is rerun whatever its retries are.
+    /// Whether the machine lacked a resource. Such a command is rerun without using up a retry.
     pub fn is_shortage(&self) -> bool {
         matches!(self, Self::OutOfMemory | Self::Starved(_))
     }
@@ -84,7 +84,7 @@ pub struct Finished<O> {
     /// `None` for a command that was too small and too short to measure.
     pub memory_peak_bytes: Option<u64>,
     pub memory_reserved_bytes: u64,
-    /// Whether work that it had left in the background was stopped.
+    /// Whether background processes of the command were stopped although they may have had work to do.
     pub has_cut_work: bool,
 }
 

@@ -29,12 +29,12 @@ pub trait Output: Send + 'static {
     /// If it cannot be stored. The rest is then dropped, and the command counts as failed.
     fn append(&mut self, stream: Stream, bytes: &[u8]) -> io::Result<()>;
 
-    /// Waits until it can take more.
+    /// Waits until more output can be stored.
     fn ready(&mut self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
 
-    /// Is called when the command has ended, before another one can start in its place.
+    /// Is called when the command has ended, before the next one can start.
     fn ended(&mut self, _outcome: &Outcome) {}
 }
 

@@ -24,7 +24,7 @@ use super::{CommandEnd, CommandSettings, CommandTask, Ending, Load, TaskAttempt}
 
 /// How many commands to lease beyond those that could run: enough for short commands until the server
 /// has leased more, and few enough that most stay in the queue.
-const READY: usize = 4;
+const PREFETCH: usize = 4;
 /// How many commands may be submitted beyond the running ones if the server ignores the capacity:
 /// the scheduler orders them by priority.
 const QUEUED_MAX: usize = 1024;
@@ -73,7 +73,7 @@ pub(super) fn run(
     started: &thread_mpsc::Sender<io::Result<()>>,
 ) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let begun = runtime.and_then(|runtime| {
+    let result = runtime.and_then(|runtime| {
         runtime.block_on(async {
             let driver = Driver::start(settings, requests, load)?;
             let _ = started.send(Ok(()));
@@ -81,7 +81,7 @@ pub(super) fn run(
             Ok(())
         })
     });
-    if let Err(error) = begun {
+    if let Err(error) = result {
         let _ = started.send(Err(error));
     }
 }
@@ -187,7 +187,7 @@ impl Driver {
 
     /// Reports to the server how many commands it may submit.
     fn report_load(&mut self) {
-        let slots = if self.is_stopping { 0 } else { self.runner.capacity() + READY };
+        let slots = if self.is_stopping { 0 } else { self.runner.capacity() + PREFETCH };
         self.load.send_if_modified(|load| std::mem::replace(&mut load.slots, slots) != slots);
     }
 
@@ -227,13 +227,14 @@ impl Driver {
 
     pub(super) fn workload(&self, queued: Vec<Arc<str>>) -> Workload {
         let running = self.runner.monitor().running();
-        let taken = self.pending.iter().map(|(number, pending)| {
+        let accepted = self.pending.iter().map(|(number, pending)| {
             let own = running.iter().find(|command| command.number == *number);
             let elapsed = own.map_or(Duration::ZERO, |own| own.started.elapsed());
             (Arc::clone(&pending.command.kind), elapsed)
         });
         let (mut rest, mut forecasts) = (RemainingWork::default(), HashMap::new());
-        for (kind, elapsed) in taken.chain(queued.into_iter().map(|kind| (kind, Duration::ZERO))) {
+        for (kind, elapsed) in accepted.chain(queued.into_iter().map(|kind| (kind, Duration::ZERO)))
+        {
             let forecast = forecasts.entry(kind).or_insert_with_key(|kind| {
                 let mut need = Need::new(Arc::clone(kind), None, None, 0, self.settings.limits);
                 self.runner.update_forecast(&mut need);

@@ -26,11 +26,12 @@ use super::transport::{Answerer, Links, Topic, bind};
 use super::{JoinError, MemberError, MemberOptions, SyntaxError, founding, invitation};
 use crate::access::tokens::{self, Role};
 
-pub(super) const LOOK_TIMEOUT: Duration = Duration::from_secs(6);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The shortest and the longest pause between two rounds. It doubles after each round.
-const PAUSE: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
+/// The pause between two rounds doubles from the first of these to the second.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A token that a new cluster has from its beginning.
 #[derive(Clone, Debug)]
@@ -48,7 +49,7 @@ impl FirstToken {
     }
 }
 
-/// A server that is not yet a member, and looks for its peers.
+/// A server that is not yet a member, and replies for its peers.
 pub(crate) struct Formation<'a> {
     pub(crate) directory: &'a Path,
     pub(crate) options: &'a MemberOptions,
@@ -81,12 +82,12 @@ impl Formation<'_> {
         let mut identity = Identity::new(name.as_deref(), &address)?;
         identity.write(self.directory)?;
         let links = self.listen(&identity, listener).map_err(MemberError::at(self.directory))?;
-        let (mut logged, mut pause) = (BTreeMap::new(), PAUSE[0]);
+        let (mut logged, mut pause) = (BTreeMap::new(), PAUSE_MIN);
         loop {
             match self.ask_all(&links, &identity.own, may_join).await? {
                 RoundResult::Admitted(members) => {
                     identity.peers = members;
-                    return Ok(invitation::enter(self.directory, seed, identity)?);
+                    return Ok(invitation::become_member(self.directory, seed, identity)?);
                 }
                 RoundResult::NoClusterYet => break,
                 RoundResult::Wait(obstacles) => {
@@ -99,7 +100,7 @@ impl Formation<'_> {
                 }
             }
             sleep(pause).await;
-            pause = (2 * pause).min(PAUSE[1]);
+            pause = (2 * pause).min(PAUSE_MAX);
         }
         let settings = tokens::export(self.directory, &tokens).map_err(MemberError::from)?;
         if self.needs_tokens && !tokens::has_any(&settings) {
@@ -118,7 +119,8 @@ impl Formation<'_> {
             if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
                 return Err(JoinError::TokenNotAscii(file.clone()));
             }
-            if self.secret.is(&text) || all.iter().any(|other| other.0 == *role || other.1 == text)
+            if self.secret.matches(&text)
+                || all.iter().any(|other| other.0 == *role || other.1 == text)
             {
                 return Err(JoinError::TokenReused(file.clone()));
             }
@@ -157,7 +159,7 @@ impl Formation<'_> {
                     "waiting for the addresses of {names}, to learn which one this server is"
                 );
             }
-            sleep(PAUSE[1]).await;
+            sleep(PAUSE_MAX).await;
         }
     }
 
@@ -179,11 +181,12 @@ impl Formation<'_> {
             timeout(limit, self.secret.ask(links, &own.key.0, address, &question)).await?
         };
         let others = self.peers.0.iter().filter(|other| **other != own.address);
-        let looks =
-            join_all(others.clone().map(|other| ask(other, Greeting::Look, LOOK_TIMEOUT))).await;
+        let replies =
+            join_all(others.clone().map(|other| ask(other, Greeting::IsMember, PROBE_TIMEOUT)))
+                .await;
         let mut obstacles = BTreeMap::new();
-        for (other, look) in others.zip(looks) {
-            let answer = match look {
+        for (other, reply) in others.zip(replies) {
+            let answer = match reply {
                 Ok(GreetingReply::Member) if !may_join => {
                     return Err(JoinError::ClusterExists {
                         directory: self.directory.into(),
@@ -194,19 +197,19 @@ impl Formation<'_> {
                     let MemberInfo { name, address, .. } = own.clone();
                     ask(other, Greeting::Join { name, address }, JOIN_TIMEOUT).await
                 }
-                look => look,
+                reply => reply,
             };
             let why = match answer {
                 Ok(GreetingReply::Admitted { members }) => {
                     return Ok(RoundResult::Admitted(members));
                 }
-                Ok(GreetingReply::Blank { peers, .. }) if peers != self.peers.0 => {
+                Ok(GreetingReply::NotMember { peers, .. }) if peers != self.peers.0 => {
                     format!("it has --peers {}; all need the same list", peers.join(","))
                 }
-                Ok(GreetingReply::Blank { address, .. }) if address != *other => {
+                Ok(GreetingReply::NotMember { address, .. }) if address != *other => {
                     format!("it takes itself for {address}")
                 }
-                Ok(GreetingReply::Blank { .. }) => continue,
+                Ok(GreetingReply::NotMember { .. }) => continue,
                 Ok(GreetingReply::Member) => "it has not admitted this server".to_owned(),
                 Err(error) => error.to_string(),
             };
@@ -226,7 +229,8 @@ impl Answerer for NonMember {
         let (secret, own, peers) = &*self.0;
         let question = serde_json::from_slice(question)
             .map_err(|_| io::Error::other("it is no member of a cluster yet"))?;
-        let answer = GreetingReply::Blank { address: own.address.clone(), peers: peers.0.clone() };
+        let answer =
+            GreetingReply::NotMember { address: own.address.clone(), peers: peers.0.clone() };
         let ends = ConnectionKeys { asker: key, answerer: &own.key.0 };
         secret.open::<Greeting>(QUESTION, ends, &question)?;
         secret.sign(ANSWER, ends, &answer)

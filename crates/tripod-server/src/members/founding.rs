@@ -41,7 +41,7 @@ pub(super) fn convert(
     mut seed: Seed,
     identity: &Identity,
 ) -> Result<Founder, MemberError> {
-    adopt(&mut seed, &identity.own.name)?;
+    rename_command_queue(&mut seed, &identity.own.name)?;
     let founder = found(directory, seed, identity)?;
     // The tokens are in the log of the cluster now.
     let _ = std::fs::remove_file(directory.join(tokens::FILE));
@@ -49,7 +49,7 @@ pub(super) fn convert(
 }
 
 /// Renames the queue of a single server's commands to the queue of the first member.
-fn adopt(seed: &mut Seed, name: &str) -> Result<(), MemberError> {
+fn rename_command_queue(seed: &mut Seed, name: &str) -> Result<(), MemberError> {
     let (table, own) = (seed.table(), command_queue_of(name));
     let is_unfinished = |(state, count): (TaskState, _)| count > 0 && !state.is_final();
     let has_work =

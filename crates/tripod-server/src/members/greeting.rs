@@ -30,7 +30,8 @@ pub(crate) struct Secret(hmac::Key);
 #[serde(rename_all = "lowercase", tag = "type")]
 pub(super) enum Greeting {
     /// Asks whether the receiver is a member.
-    Look,
+    #[serde(rename = "look")]
+    IsMember,
     /// Asks a member to admit the sender, which replaces any member with the same address.
     Join { name: String, address: String },
 }
@@ -39,7 +40,8 @@ pub(super) enum Greeting {
 #[serde(rename_all = "lowercase", tag = "type")]
 pub(super) enum GreetingReply {
     /// The receiver is not a member of any cluster; these are its options.
-    Blank {
+    #[serde(rename = "blank")]
+    NotMember {
         address: String,
         peers: Vec<String>,
     },
@@ -86,7 +88,8 @@ impl Secret {
         Self(hmac::Key::new(hmac::HMAC_SHA256, text.replace(char::is_whitespace, "").as_bytes()))
     }
 
-    pub(super) fn is(&self, text: &str) -> bool {
+    /// Whether `text` is this secret.
+    pub(super) fn matches(&self, text: &str) -> bool {
         hmac::verify(&self.0, b"", hmac::sign(&Self::of(text).0, b"").as_ref()).is_ok()
     }
 
@@ -140,7 +143,7 @@ impl ConnectionKeys<'_> {
     }
 }
 
-/// Answers the owner of `key` for a running member.
+/// Answers the greeting of the server with `key`, as a running member.
 pub(super) async fn answer_as_member(
     secret: &Secret,
     cluster: &Cluster,
@@ -150,7 +153,7 @@ pub(super) async fn answer_as_member(
 ) -> io::Result<Vec<u8>> {
     let ends = ConnectionKeys { asker: key, answerer: &cluster.own().key };
     let reply = match secret.open(QUESTION, ends, question)? {
-        Greeting::Look => GreetingReply::Member,
+        Greeting::IsMember => GreetingReply::Member,
         Greeting::Join { name, address } => {
             let members = admit(cluster, links, parse_member(&name, &address, key)?).await?;
             GreetingReply::Admitted { members: members.iter().map(MemberInfo::of).collect() }
@@ -169,7 +172,7 @@ async fn admit(cluster: &Cluster, links: &Links, new: Member) -> io::Result<Vec<
     })?;
     // A server that states a wrong address must not replace the member that really has it.
     let found =
-        tokio::time::timeout(super::formation::LOOK_TIMEOUT, links.identify(&new.address)).await;
+        tokio::time::timeout(super::formation::PROBE_TIMEOUT, links.identify(&new.address)).await;
     let unreachable = |error| io::Error::other(format!("it cannot reach {}: {error}", new.address));
     if found.map_err(io::Error::from).flatten().map_err(unreachable)?.key != new.key {
         return Err(io::Error::other(format!("it finds another server at {}", new.address)));

@@ -63,7 +63,7 @@ pub(super) fn check_empty(directory: &Path, seed: &Seed) -> Result<(), JoinError
 }
 
 /// Makes the directory a member, after the cluster has admitted its key.
-pub(super) fn enter(
+pub(super) fn become_member(
     directory: &Path,
     seed: Seed,
     mut identity: Identity,
@@ -122,7 +122,7 @@ impl Invitation {
         identity.write(directory)?;
         let refused = |error| JoinError::Refused { address: self.host.address.to_string(), error };
         identity.peers = self.ask(&identity).map_err(refused)?;
-        Ok(enter(directory, seed, identity)?)
+        Ok(become_member(directory, seed, identity)?)
     }
 
     fn ask(&self, identity: &Identity) -> io::Result<Vec<MemberInfo>> {

@@ -124,7 +124,7 @@ impl Links {
     }
 
     /// Keeps the addresses that have worked in a file.
-    pub(crate) fn remembering(self, file: PathBuf) -> Self {
+    pub(crate) fn with_address_file(self, file: PathBuf) -> Self {
         Self { addresses: Arc::new(Addresses::in_file(file)), ..self }
     }
 
@@ -193,7 +193,7 @@ impl Links {
                 }
                 Some(connected) = attempts.next() => match connected {
                     Ok((address, stream)) => {
-                        self.addresses.note_worked(&to.address, address);
+                        self.addresses.record_success(&to.address, address);
                         return Ok(stream);
                     }
                     Err(error) => failure = Some(error),
@@ -393,7 +393,7 @@ mod tests {
         Links::new(&host).unwrap().listen(listener, Echo(friend.own.member())).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("addresses.json");
-        let start = || Links::new(&friend).unwrap().remembering(file.clone());
+        let start = || Links::new(&friend).unwrap().with_address_file(file.clone());
         let (links, mut member) = (start(), host.own.member());
         links.ask(&member, Topic::Raft, &[7; PART_BYTES]).await.unwrap();
         assert!(links.since_flow(&member).is_none());

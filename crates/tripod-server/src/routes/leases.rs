@@ -121,16 +121,16 @@ async fn heartbeat(call: AuthorizedCall, request: Heartbeats) -> ApiResult<TaskA
     let queue = &call.server.queue;
     let claims = Claims::new(&call, &request.claims, |held| (held.task, held.token)).await?;
     if request.claims.iter().all(|held| held.progress.is_none()) {
-        return claims.answered(vec![queue.heartbeat(&claims.own, duration).await]);
+        return claims.respond(vec![queue.heartbeat(&claims.own, duration).await]);
     }
     // Requests that are sent together share one write.
     let answers = join_all(claims.own.iter().zip(&request.claims).map(async |(claim, held)| {
         match &held.progress {
-            Some(progress) => single(queue.progress(*claim, progress.get(), duration).await),
+            Some(progress) => as_list(queue.progress(*claim, progress.get(), duration).await),
             None => queue.heartbeat(&[*claim], duration).await,
         }
     }));
-    claims.answered(answers.await)
+    claims.respond(answers.await)
 }
 
 async fn complete(call: AuthorizedCall, request: Completions) -> ApiResult<TaskAnswers> {
@@ -139,21 +139,21 @@ async fn complete(call: AuthorizedCall, request: Completions) -> ApiResult<TaskA
         let result = held.result.map(|result| Box::<str>::from(result).into_string());
         (*claim, result.unwrap_or_default().into_bytes())
     });
-    claims.answered(vec![call.server.queue.complete_all(results.collect()).await])
+    claims.respond(vec![call.server.queue.complete_all(results.collect()).await])
 }
 
 async fn fail(call: AuthorizedCall, request: Failures) -> ApiResult<TaskAnswers> {
     let queue = &call.server.queue;
     let claims = Claims::new(&call, &request.claims, |held| (held.task, held.token)).await?;
     let answers = join_all(claims.own.iter().zip(&request.claims).map(async |(claim, held)| {
-        single(queue.fail(*claim, &held.error, wire::retry(held.retry)).await)
+        as_list(queue.fail(*claim, &held.error, wire::retry(held.retry)).await)
     }));
-    claims.answered(answers.await)
+    claims.respond(answers.await)
 }
 
 async fn release(call: AuthorizedCall, request: Releases) -> ApiResult<TaskAnswers> {
     let claims = Claims::new(&call, &request.claims, |held| (held.task, held.token)).await?;
-    claims.answered(vec![call.server.queue.release(&claims.own).await])
+    claims.respond(vec![call.server.queue.release(&claims.own).await])
 }
 
 /// The leases in a request.
@@ -182,11 +182,13 @@ impl Claims {
         }
         let caller = call.caller.lease_owner();
         let queue = &call.server.queue;
-        let own = queue.look(|table| sent.iter().map(|claim| own(table, *claim, caller)).collect());
+        let own = queue.look(|table| {
+            sent.iter().map(|claim| restrict_to_owner(table, *claim, caller)).collect()
+        });
         Ok(Self { sent, own })
     }
 
-    fn answered(&self, answers: Vec<Result<Answers, QueueError>>) -> ApiResult<TaskAnswers> {
+    fn respond(&self, answers: Vec<Result<Answers, QueueError>>) -> ApiResult<TaskAnswers> {
         let answers: Result<Vec<_>, _> = answers.into_iter().collect();
         let answers = answers?.into_iter().flatten();
         let answers = self.sent.iter().zip(answers).map(|(claim, answer)| {
@@ -202,7 +204,7 @@ impl Claims {
 
 /// Returns `claim` if its lease belongs to `caller`, or to nobody because it was taken without an
 /// access token. Otherwise returns a claim that matches no lease.
-fn own(table: &Table, claim: Claim, caller: Option<u64>) -> Claim {
+fn restrict_to_owner(table: &Table, claim: Claim, caller: Option<u64>) -> Claim {
     let is_own = match table.lease_of(claim) {
         Some(lease) => lease.owner.is_none() || lease.owner == caller,
         // Workers may resend a result, in case the first response was lost.
@@ -212,7 +214,7 @@ fn own(table: &Table, claim: Claim, caller: Option<u64>) -> Claim {
 }
 
 /// Converts the result for one task to a list of results.
-fn single(answer: Result<queue::TaskState, QueueError>) -> Result<Answers, QueueError> {
+fn as_list(answer: Result<queue::TaskState, QueueError>) -> Result<Answers, QueueError> {
     match answer {
         Ok(state) => Ok(vec![Ok(state)]),
         Err(QueueError::Refused(refusal)) => Ok(vec![Err(refusal)]),
@@ -233,7 +235,9 @@ mod tests {
         let id = queue.enqueue(NewTask::new("default", "")).await.unwrap().id;
         let request = LeaseRequest::new(["default"], "one", Duration::from_secs(600)).owner(7);
         let claim = queue.lease(&request).await.unwrap().remove(0).claim;
-        let counts = |claim: Claim, caller| queue.look(|table| own(table, claim, caller)) == claim;
+        let counts = |claim: Claim, caller| {
+            queue.look(|table| restrict_to_owner(table, claim, caller)) == claim
+        };
         assert_eq!(
             [Some(7), Some(8), None].map(|caller| counts(claim, caller)),
             [true, false, false]

@@ -54,7 +54,7 @@ async fn list(call: AuthorizedCall) -> ApiResult<ScheduleStates> {
 
 async fn set(call: AuthorizedCall, new: NewSchedule) -> ApiResult<ScheduleState> {
     let name = changeable(&call)?;
-    let task = wire::new_task(&tasks::accept_at(&call, new.task)?);
+    let task = wire::new_task(&tasks::accept(&call, new.task)?);
     call.server.queue.schedule(name, &new.cron, &new.zone, task).await?;
     let removed = || Problem::new(UnknownSchedule, "another request has removed the schedule");
     Ok(wire::schedule(&find(&call).ok_or_else(removed)?))

@@ -124,11 +124,11 @@ pub(crate) fn with_filter(route: Route) -> Route {
 async fn add(call: AuthorizedCall, submission: Submission) -> ApiResult<AddedTasks> {
     let key = idempotency_key(&call.head.headers)?;
     let queue = &call.server.queue;
-    let accept = |task| accept_at(&call, task);
     let tasks = match submission {
-        Submission::One(task) => vec![add_one(queue, accept(*task)?, key).await?],
+        Submission::One(task) => vec![add_one(queue, accept(&call, *task)?, key).await?],
         Submission::All(all) if key.is_none() => {
-            let tasks: Result<Vec<_>, _> = all.tasks.into_iter().map(accept).collect();
+            let tasks: Result<Vec<_>, _> =
+                all.tasks.into_iter().map(|task| accept(&call, task)).collect();
             add_all(queue, &tasks?).await?
         }
         Submission::All(_) => {
@@ -142,7 +142,7 @@ async fn add(call: AuthorizedCall, submission: Submission) -> ApiResult<AddedTas
 }
 
 /// Checks a new task. A command that names no member is for this one.
-pub(crate) fn accept_at(call: &AuthorizedCall, task: NewTask) -> Result<NewTask, Problem> {
+pub(crate) fn accept(call: &AuthorizedCall, task: NewTask) -> Result<NewTask, Problem> {
     let mut task = command_queue::accept(&call.caller, task)?;
     call.server.resolve_queue(&mut task.queue);
     Ok(task)

@@ -24,7 +24,7 @@ struct Names {
     worked: BTreeMap<String, SocketAddr>,
     /// The latest result for each name. It may have arrived after its caller had given up.
     answered: BTreeMap<String, Vec<SocketAddr>>,
-    asking: BTreeMap<String, watch::Receiver<LookUpResult>>,
+    running: BTreeMap<String, watch::Receiver<LookUpResult>>,
 }
 
 impl Addresses {
@@ -52,29 +52,30 @@ impl Addresses {
         if let Ok(address) = name.parse() {
             return Ok(vec![address]);
         }
-        let mut answer = self.begin(name)?;
+        let mut answer = self.start_look_up(name)?;
         let found = answer.wait_for(Option::is_some).await.map_err(io::Error::other)?.clone();
         found.unwrap_or(Ok(Vec::new())).map_err(io::Error::other)
     }
 
-    fn begin(self: &Arc<Self>, name: &str) -> io::Result<watch::Receiver<LookUpResult>> {
+    fn start_look_up(self: &Arc<Self>, name: &str) -> io::Result<watch::Receiver<LookUpResult>> {
         let mut names = self.names();
-        if let Some(answer) = names.asking.get(name) {
+        if let Some(answer) = names.running.get(name) {
             return Ok(answer.clone());
         }
-        let ((tell, answer), all, host) = (watch::channel(None), Arc::clone(self), name.to_owned());
+        let ((sender, answer), all, host) =
+            (watch::channel(None), Arc::clone(self), name.to_owned());
         thread::Builder::new().name("look-up".to_owned()).spawn(move || {
             let found = host.to_socket_addrs().map(Vec::from_iter).map_err(Arc::new);
             let mut names = all.names();
-            names.asking.remove(&host);
+            names.running.remove(&host);
             names.answered.extend(found.clone().ok().map(|found| (host, found)));
-            tell.send_replace(Some(found));
+            sender.send_replace(Some(found));
         })?;
-        names.asking.insert(name.to_owned(), answer.clone());
+        names.running.insert(name.to_owned(), answer.clone());
         Ok(answer)
     }
 
-    pub(super) fn note_worked(&self, name: &str, address: SocketAddr) {
+    pub(super) fn record_success(&self, name: &str, address: SocketAddr) {
         let mut names = self.names();
         if name.parse() == Ok(address)
             || names.worked.insert(name.to_owned(), address) == Some(address)
