@@ -21,7 +21,7 @@ const NAME: &str = "learned";
 /// The maximum number of results to add to the file; more would hardly improve the estimates.
 const MEASUREMENTS_MAX: usize = 10_000;
 /// `tripod why` shows the estimates from this number of commands on.
-const TOLD_FROM: u32 = 4;
+const SHOWN_FROM_RUNS: u32 = 4;
 
 /// A command that has ended.
 #[derive(Debug)]
@@ -130,7 +130,8 @@ impl Learning {
     /// For example `xz: 0.1 s + 1.3 s/MiB, 48 MiB + 11 MiB/MiB`, if there are enough results.
     pub fn describe(&self, kind: &Kind) -> Option<String> {
         let growth = self.learner.growth(&kind.text);
-        let forecast = self.forecast(&kind.text, None).filter(|known| known.runs >= TOLD_FROM)?;
+        let forecast =
+            self.forecast(&kind.text, None).filter(|known| known.runs >= SHOWN_FROM_RUNS)?;
         let duration = match growth.seconds {
             Some(Slope { at_zero, per_mib }) => format!("{}{per_mib:.2} s/MiB", base(at_zero, "s")),
             None => format!("{}, 95 % in {}", Elapsed(forecast.duration), Elapsed(forecast.p95)),

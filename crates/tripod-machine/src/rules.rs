@@ -78,7 +78,7 @@ impl Ledger {
             next = self.enforce(member);
         }
         if next.is_empty() {
-            next = self.give_way(member);
+            next = self.release_unused(member);
         }
         if next.is_empty() && may_claim {
             if own().any(|entry| !entry.is_holder()) {

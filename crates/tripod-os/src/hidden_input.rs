@@ -1,15 +1,12 @@
 //! Reads from a terminal without echo, and restores the terminal before a signal ends or suspends the process.
-#![allow(unsafe_code, reason = "signalfd and signal masks are not offered by a safe crate")]
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::fd::{FromRawFd, OwnedFd};
-use std::ptr::null_mut;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
-use crate::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, set_of};
+use crate::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SignalSet};
 
 /// The signals that usually end or suspend a program.
 const HELD: [i32; 5] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGTSTP];
@@ -18,7 +15,7 @@ const HELD: [i32; 5] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGTSTP];
 pub const SIGNALLED: ErrorKind = ErrorKind::WouldBlock;
 
 /// Reads from a terminal whose echo is off until this is dropped.
-#[expect(missing_debug_implementations, reason = "a set of signals has none")]
+#[derive(Debug)]
 pub struct HiddenInput<'a> {
     terminal: &'a File,
     before: Termios,
@@ -69,31 +66,21 @@ impl Drop for HiddenInput<'_> {
 ///
 /// `arrivals` is readable when a signal has arrived. In a process with several
 /// threads, another thread would receive them.
+#[derive(Debug)]
 struct HeldSignals {
-    before: libc::sigset_t,
-    arrivals: OwnedFd,
+    arrivals: File,
+    previous_mask: SignalSet,
 }
 
 impl HeldSignals {
     fn new() -> io::Result<Self> {
-        let (held, mut before) = (set_of(HELD), set_of([]));
-        // SAFETY: `held` is valid for reading.
-        let arrivals = unsafe { libc::signalfd(-1, &raw const held, libc::SFD_CLOEXEC) };
-        if arrivals < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: it was opened above, and no other code uses it.
-        let arrivals = unsafe { OwnedFd::from_raw_fd(arrivals) };
-        // SAFETY: both sets are valid for the length of the call.
-        let failed =
-            unsafe { libc::sigprocmask(libc::SIG_BLOCK, &raw const held, &raw mut before) };
-        if failed == 0 { Ok(Self { before, arrivals }) } else { Err(io::Error::last_os_error()) }
+        let held = SignalSet::of(HELD);
+        Ok(Self { arrivals: held.open_queue()?, previous_mask: held.block() })
     }
 }
 
 impl Drop for HeldSignals {
     fn drop(&mut self) {
-        // SAFETY: `before` is valid for reading, and a null third argument asks for nothing back.
-        unsafe { libc::sigprocmask(libc::SIG_SETMASK, &raw const self.before, null_mut()) };
+        self.previous_mask.set_as_mask();
     }
 }

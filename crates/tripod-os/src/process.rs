@@ -27,8 +27,8 @@ pub mod reaper;
 pub mod signal_queue;
 pub mod supervisor;
 pub mod terminal;
+pub mod thread_priority;
 pub mod tree;
-pub mod urgency;
 
 /// How much later than a command this program may receive a signal that was sent to both.
 pub const SIGNAL_PATIENCE: Duration = Duration::from_millis(500);

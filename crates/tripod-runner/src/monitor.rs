@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tripod::{Budget, TaskContext};
 use tripod_machine::rules::{Entry, State};
 use tripod_os::process::cgroup::CommandGroup;
-use tripod_os::process::{descriptor_table, procfs, urgency};
+use tripod_os::process::{descriptor_table, procfs, thread_priority};
 use tripod_os::signal::Signal;
 
 use command::MonitoredCommand;
@@ -33,13 +33,13 @@ pub const MARKER: &str = "TRIPOD_TASK";
 /// The running commands and their memory.
 #[derive(Debug)]
 pub struct MemoryMonitor {
-    watched: Mutex<Watched>,
+    shared: Mutex<Shared>,
     /// Notified when the next sample becomes due earlier.
-    hastened: Condvar,
+    rescheduled: Condvar,
 }
 
 #[derive(Debug)]
-struct Watched {
+struct Shared {
     commands: Commands,
     /// When the next sample is due; `None` while nothing runs.
     sample_due: Option<Instant>,
@@ -90,11 +90,11 @@ impl MemoryMonitor {
         let (ready, is_ready) = mpsc::channel();
         let thread = std::thread::Builder::new().name("watch".to_owned());
         thread.spawn(move || {
-            let urgency = urgency::raise();
+            let policy = thread_priority::raise();
             let descriptors = descriptor_table::own_table();
             // The receiver is gone if the run was cancelled meanwhile.
             let _ = ready.send(());
-            tracing::debug!(?urgency, ?descriptors, "watching memory");
+            tracing::debug!(?policy, ?descriptors, "watching memory");
             watching.run();
         })?;
         // The pipes of a command that started earlier would stay open in the copied table.
@@ -104,49 +104,49 @@ impl MemoryMonitor {
 
     /// A monitor without a thread.
     pub(crate) fn idle(budget: Budget) -> Arc<Self> {
-        let watched = Mutex::new(Watched { commands: Commands::new(budget), sample_due: None });
-        Arc::new(Self { watched, hastened: Condvar::new() })
+        let shared = Mutex::new(Shared { commands: Commands::new(budget), sample_due: None });
+        Arc::new(Self { shared, rescheduled: Condvar::new() })
     }
 
     /// Registers a command before it starts: a process whose marker belongs to no registered command counts as a
     /// leftover.
     pub(crate) fn add(self: &Arc<Self>, command: NewCommand) -> MonitorHandle {
         let now = Instant::now();
-        let mut watched = self.lock();
-        let id = watched.commands.add(command, now);
+        let mut shared = self.lock();
+        let id = shared.commands.add(command, now);
         // The new reservation leaves the other commands less room, so sample them sooner too.
-        if let Some(wait) = watched.commands.next_sample() {
-            self.hasten(&mut watched, now + wait);
+        if let Some(wait) = shared.commands.next_sample() {
+            self.sample_by(&mut shared, now + wait);
         }
         MonitorHandle { monitor: Arc::clone(self), id }
     }
 
     /// Makes the next sample due at `due` at the latest.
-    fn hasten(&self, watched: &mut Watched, due: Instant) {
-        if watched.sample_due.is_none_or(|planned| due < planned) {
-            watched.sample_due = Some(due);
-            self.hastened.notify_one();
+    fn sample_by(&self, shared: &mut Shared, due: Instant) {
+        if shared.sample_due.is_none_or(|planned| due < planned) {
+            shared.sample_due = Some(due);
+            self.rescheduled.notify_one();
         }
     }
 
     /// Samples the commands forever.
     fn run(&self) {
-        let mut watched = self.lock();
+        let mut shared = self.lock();
         loop {
             let now = Instant::now();
-            watched = match watched.sample_due {
-                None => self.hastened.wait(watched).unwrap_or_else(PoisonError::into_inner),
+            shared = match shared.sample_due {
+                None => self.rescheduled.wait(shared).unwrap_or_else(PoisonError::into_inner),
                 Some(due) if now < due => {
-                    let woken = self.hastened.wait_timeout(watched, due - now);
+                    let woken = self.rescheduled.wait_timeout(shared, due - now);
                     woken.unwrap_or_else(PoisonError::into_inner).0
                 }
                 Some(_) => {
-                    let wait = watched.commands.sample(now);
+                    let wait = shared.commands.sample(now);
                     // Even after a slow sample, leave the processor and the lock to others for a
                     // moment.
                     let earliest = Instant::now() + SAMPLE_INTERVAL_MIN;
-                    watched.sample_due = wait.map(|wait| earliest.max(now + wait));
-                    watched
+                    shared.sample_due = wait.map(|wait| earliest.max(now + wait));
+                    shared
                 }
             }
         }
@@ -184,11 +184,11 @@ impl MemoryMonitor {
     }
 
     /// Carries out what the rules for the machine have decided for the command with each number.
-    pub(crate) fn obey(&self, decision: impl Fn(u64) -> State) {
+    pub(crate) fn apply_decisions(&self, decision: impl Fn(u64) -> State) {
         let now = Instant::now();
-        let mut watched = self.lock();
+        let mut shared = self.lock();
         let mut has_changed = false;
-        for command in &mut watched.commands.all {
+        for command in &mut shared.commands.all {
             let state = decision(command.entry.number);
             has_changed |= command.is_held != (state == State::Paused);
             command.is_held = state == State::Paused;
@@ -197,22 +197,22 @@ impl MemoryMonitor {
             }
         }
         if has_changed {
-            self.hasten(&mut watched, now);
+            self.sample_by(&mut shared, now);
         }
     }
 
     /// Pauses or resumes all commands, for Ctrl-Z and `fg`.
     pub fn set_suspended(&self, is_suspended: bool) {
         let now = Instant::now();
-        let mut watched = self.lock();
-        watched.commands.set_suspended(is_suspended, now);
+        let mut shared = self.lock();
+        shared.commands.set_suspended(is_suspended, now);
         if !is_suspended {
-            self.hasten(&mut watched, now);
+            self.sample_by(&mut shared, now);
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Watched> {
-        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -241,7 +241,7 @@ impl MonitorHandle {
         let (monitor, id) = (Arc::clone(&self.monitor), self.id);
         move |pid| {
             if let Some(command) = monitor.lock().commands.get(id) {
-                command.runs_as(pid);
+                command.set_running(pid);
             }
         }
     }
@@ -249,7 +249,7 @@ impl MonitorHandle {
     /// Records that the first process `pid` was reaped. Those that it has left behind count as the command until that
     /// has [ended](Self::end).
     pub(crate) fn reaped(&self, pid: i32, leaves_group: bool) {
-        self.with(|command| command.finishes(pid, leaves_group));
+        self.with(|command| command.set_finishing(pid, leaves_group));
     }
 
     /// The roots of the trees of processes that the first process has left behind. Also kills the leftovers of ended
@@ -263,7 +263,7 @@ impl MonitorHandle {
 
     /// Records that the command has ended, so that its remaining processes are killed when they are found.
     pub(crate) fn end(&self) {
-        self.with(MonitoredCommand::ends);
+        self.with(MonitoredCommand::set_ended);
     }
 
     /// Kills what is left in the command's process group or control group. Returns whether there was anything.
@@ -302,13 +302,13 @@ impl MonitorHandle {
 
 impl Drop for MonitorHandle {
     fn drop(&mut self) {
-        let mut watched = self.monitor.lock();
-        let _ended = watched.commands.remove(self.id);
-        if watched.commands.paused_by_cap().next().is_some() {
+        let mut shared = self.monitor.lock();
+        let _ended = shared.commands.remove(self.id);
+        if shared.commands.paused_by_cap().next().is_some() {
             // The next sample resumes the commands that fit now, or kills another one.
-            self.monitor.hasten(&mut watched, Instant::now());
+            self.monitor.sample_by(&mut shared, Instant::now());
         }
         // The control group of the command is removed without the lock, since that may wait.
-        drop(watched);
+        drop(shared);
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tripod_machine::ledger::label::Label;
-use tripod_machine::ledger::reason::{Reason, making_way};
+use tripod_machine::ledger::reason::{Reason, describe_yield};
 use tripod_machine::ledger::{self, Member, Settings};
 use tripod_machine::rules::{Entry, Ledger, State};
 
@@ -34,8 +34,8 @@ struct Membership {
     evicted: BTreeMap<u64, u64>,
     /// Why the first waiting command waits, as of the last turn.
     reason: Option<String>,
-    /// What to tell the user, and the kinds of news that were told.
-    news: Vec<String>,
+    /// Messages for the user, and the kinds of message that were already given.
+    messages: Vec<String>,
     told: BTreeSet<&'static str>,
 }
 
@@ -59,7 +59,7 @@ impl Sharing {
             waiting: BTreeMap::new(),
             evicted: BTreeMap::new(),
             reason: None,
-            news: Vec::new(),
+            messages: Vec::new(),
             told: BTreeSet::new(),
         }))
     }
@@ -104,7 +104,7 @@ impl Sharing {
         }
         let states: BTreeMap<u64, State> =
             decided.iter().map(|entry| (entry.number, entry.state)).collect();
-        monitor.obey(|number| states.get(&number).copied().unwrap_or(State::Running));
+        monitor.apply_decisions(|number| states.get(&number).copied().unwrap_or(State::Running));
         ledger
     }
 
@@ -119,7 +119,7 @@ impl Sharing {
 
     /// Messages for the user: the first of each kind.
     pub fn take_messages(&self) -> Vec<String> {
-        std::mem::take(&mut self.lock().news)
+        std::mem::take(&mut self.lock().messages)
     }
 
     fn lock(&self) -> MutexGuard<'_, Membership> {
@@ -151,7 +151,7 @@ impl Membership {
     }
 
     fn report(&mut self, running: &[(Entry, Option<Duration>)]) {
-        for (entry, worked) in running {
+        for (entry, processor_time) in running {
             if self.accounts && self.member.entry(entry.number).is_none() {
                 let now = ledger::now();
                 self.member.add(Entry {
@@ -161,7 +161,7 @@ impl Membership {
                     ..*entry
                 });
             }
-            self.member.observe(entry.number, entry.used_bytes, *worked);
+            self.member.observe(entry.number, entry.used_bytes, *processor_time);
         }
     }
 
@@ -212,11 +212,11 @@ impl Membership {
         let (viewer, own) = (self.member.viewer(), self.member.id());
         let reason = Reason::of_member(ledger, own);
         self.reason = reason.as_ref().map(|reason| format!("it {}", reason.describe(viewer)));
-        // A wait for another command of this run is no news, unless that is a service, which does not end by itself.
+        // A wait for another command of this run needs no message, unless that is a service, which does not end by itself.
         let waits = reason.filter(|reason| {
-            reason.rivals.iter().any(|rival| rival.member != own || rival.is_service())
+            reason.blockers.iter().any(|rival| rival.member != own || rival.is_service())
         });
-        let mut news = vec![waits.map(|reason| ("waits", reason.describe(viewer)))];
+        let mut found = vec![waits.map(|reason| ("waits", reason.describe(viewer)))];
         for (state, word) in
             [(State::Paused, "is paused"), (State::Evicted, "is killed and run again")]
         {
@@ -224,13 +224,15 @@ impl Membership {
                 .member
                 .entries()
                 .find(|entry| entry.state == state && !self.told.contains(word));
-            news.push(
-                entry.map(|entry| (word, format!("{word} {}", making_way(viewer, ledger, entry)))),
+            found.push(
+                entry.map(|entry| {
+                    (word, format!("{word} {}", describe_yield(viewer, ledger, entry)))
+                }),
             );
         }
-        for (kind, text) in news.into_iter().flatten() {
+        for (kind, text) in found.into_iter().flatten() {
             if self.told.insert(kind) {
-                self.news.push(format!("a command {text} (see `tripod share ls`)"));
+                self.messages.push(format!("a command {text} (see `tripod share ls`)"));
             }
         }
     }

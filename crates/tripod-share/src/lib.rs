@@ -1,9 +1,9 @@
 //! `tripod share`: runs one command in the foreground, as a member of the machine's [ledger].
 //!
-//! The process that the user has started [waits](wait) for room, and then forks. It stays as the [stand-in](stand_in)
+//! The process that the user has started [waits](wait) for room, and then forks. It stays as the [proxy](proxy)
 //! for the command: it passes signals on, and stops and ends as the command does. The other process, the
 //! [watcher](watch), starts and measures the command, and takes its turns in the ledger. All three are in the caller's
-//! process group, so the terminal is the command's. If the stand-in or the watcher is killed, the other kills the command before the
+//! process group, so the terminal is the command's. If the proxy or the watcher is killed, the other kills the command before the
 //! ledger gives its share away.
 
 use std::ffi::OsString;
@@ -29,18 +29,18 @@ use estimate::Estimate;
 use notice::Notices;
 use wait::NotAdmitted;
 
+mod channel;
 mod estimate;
 mod jobserver;
-mod line;
 mod list;
 mod notice;
-mod stand_in;
+mod proxy;
 mod started;
 mod wait;
 mod watch;
 
 /// Exit codes: `EX_TEMPFAIL` of sysexits.h, and those of `env` and `timeout`.
-const EXIT_WAITED_IN_VAIN: u8 = 75;
+const EXIT_WAIT_TIMED_OUT: u8 = 75;
 const EXIT_OWN_FAILURE: u8 = 125;
 const EXIT_CANNOT_RUN: u8 = 126;
 const EXIT_NOT_FOUND: u8 = 127;
@@ -188,12 +188,12 @@ fn share(args: ShareArgs, settings: Settings) -> Result<ExitCode, Failure> {
         Ok(()) => {
             let invocation =
                 Invocation { words: args.words, entry, jobs: args.jobs, estimate, notices };
-            stand_in::run(member, invocation)
+            proxy::run(member, invocation)
         }
-        Err(NotAdmitted::TooLate) => ExitCode::from(EXIT_WAITED_IN_VAIN),
+        Err(NotAdmitted::TimedOut) => ExitCode::from(EXIT_WAIT_TIMED_OUT),
         // A build should not fail because of the ledger. But nobody else can hand out resources.
-        Err(NotAdmitted::Unusable) if uses.is_empty() => replace_with(&args.words, args.jobs),
-        Err(NotAdmitted::Unusable) => ExitCode::from(EXIT_OWN_FAILURE),
+        Err(NotAdmitted::LedgerUnusable) if uses.is_empty() => replace_with(&args.words, args.jobs),
+        Err(NotAdmitted::LedgerUnusable) => ExitCode::from(EXIT_OWN_FAILURE),
     })
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tripod_machine::ledger::Viewer;
-use tripod_machine::ledger::reason::{Reason, making_way};
+use tripod_machine::ledger::reason::{Reason, describe_yield};
 use tripod_machine::rules::{Entry, Ledger};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_text::console::say;
@@ -103,7 +103,7 @@ impl Notices {
     }
 
     pub(super) fn paused(&mut self, viewer: &Viewer, ledger: &Ledger, entry: &Entry) {
-        let text = format!("paused {}", making_way(viewer, ledger, entry));
+        let text = format!("paused {}", describe_yield(viewer, ledger, entry));
         self.tell("paused", json!({ "used_bytes": entry.used_bytes }), Some(text));
     }
 
@@ -113,7 +113,7 @@ impl Notices {
     }
 
     pub(super) fn evicted(&mut self, viewer: &Viewer, ledger: &Ledger, entry: &Entry) {
-        let text = format!("killed {}; it will run again", making_way(viewer, ledger, entry));
+        let text = format!("killed {}; it will run again", describe_yield(viewer, ledger, entry));
         self.warn("rerun", json!({ "used_bytes": entry.used_bytes }), text);
         (self.since, self.has_told) = (Instant::now(), false);
     }
@@ -146,7 +146,7 @@ impl Notices {
 
 /// The fields that say why a command waits.
 pub(super) fn reason_fields(reason: &Reason) -> Value {
-    let behind: Vec<u32> = reason.rivals.iter().take(100).map(|rival| rival.pid).collect();
+    let behind: Vec<u32> = reason.blockers.iter().take(100).map(|rival| rival.pid).collect();
     json!({ "reason": reason.obstacle.name(), "behind": behind, "starts_in_ms": reason.left.map(whole_ms) })
 }
 
@@ -163,5 +163,5 @@ fn is_on_screen() -> bool {
     let is_dumb = std::env::var_os("TERM").is_none_or(|name| name == "dumb");
     !is_dumb
         && io::stderr().is_terminal()
-        && tripod_os::process::groups::is_in_front(io::stderr()) == Some(true)
+        && tripod_os::process::groups::is_in_foreground(io::stderr()) == Some(true)
 }

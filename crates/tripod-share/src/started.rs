@@ -22,8 +22,8 @@ pub(super) struct StartedCommand {
     paused: Option<Instant>,
     /// Since when the user has stopped the command.
     pub(super) suspended: Option<Instant>,
-    /// How long the command has stood still for either reason.
-    still: Duration,
+    /// How long the command was stopped for either reason.
+    stopped_for: Duration,
     /// When the command was asked to end.
     pub(super) signalled: Option<Instant>,
     /// When shared pages may be counted again.
@@ -41,7 +41,7 @@ impl StartedCommand {
             started: now,
             paused: None,
             suspended: None,
-            still: Duration::ZERO,
+            stopped_for: Duration::ZERO,
             signalled: None,
             count_due: now,
         }
@@ -82,7 +82,7 @@ impl StartedCommand {
             self.tree.resume(Instant::now());
         }
         let paused = self.paused.take()?.elapsed();
-        self.still += paused;
+        self.stopped_for += paused;
         Some(paused)
     }
 
@@ -101,7 +101,7 @@ impl StartedCommand {
 
     pub(super) fn end_suspension(&mut self) {
         if let Some(since) = self.suspended.take().filter(|_| !self.is_paused()) {
-            self.still += since.elapsed();
+            self.stopped_for += since.elapsed();
         }
     }
 
@@ -109,6 +109,6 @@ impl StartedCommand {
     pub(super) fn finish(&mut self) -> Duration {
         self.resume();
         self.tree.resume(Instant::now());
-        self.started.elapsed().saturating_sub(self.still)
+        self.started.elapsed().saturating_sub(self.stopped_for)
     }
 }

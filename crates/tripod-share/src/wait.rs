@@ -12,8 +12,8 @@ use super::notice::Notices;
 /// Why the command has no share. The user has been told.
 #[derive(Debug)]
 pub(super) enum NotAdmitted {
-    TooLate,
-    Unusable,
+    TimedOut,
+    LedgerUnusable,
 }
 
 /// Blocks until the command of `member` has its share. Signals have their default effect meanwhile.
@@ -31,7 +31,7 @@ pub(super) fn until_admitted(
             Ok(ledger) => ledger,
             Err(error) => {
                 notices.unusable(member.viewer().settings().directory.path(), &error);
-                break NotAdmitted::Unusable;
+                break NotAdmitted::LedgerUnusable;
             }
         };
         if member.entry(COMMAND).is_some_and(Entry::is_holder) {
@@ -41,17 +41,17 @@ pub(super) fn until_admitted(
             max_wait.map_or(Duration::MAX, |max_wait| max_wait.saturating_sub(clock.elapsed()));
         if left.is_zero() {
             notices.gave_up(member.viewer(), Reason::of_member(&ledger, member.id()).as_ref());
-            break NotAdmitted::TooLate;
+            break NotAdmitted::TimedOut;
         }
-        tell(member, &ledger, notices);
+        report_reason(member, &ledger, notices);
         member.wait(ledger, left);
     };
     member.remove(COMMAND);
     Err(failure)
 }
 
-/// Says why the command waits, if that would be news.
-pub(super) fn tell(member: &Member, ledger: &Ledger, notices: &mut Notices) {
+/// Says why the command waits, unless the user knows that already.
+pub(super) fn report_reason(member: &Member, ledger: &Ledger, notices: &mut Notices) {
     if notices.wants_reason()
         && let Some(reason) = Reason::of_member(ledger, member.id())
     {

@@ -19,8 +19,8 @@ use tripod_os::signal::{
     SIGWINCH,
 };
 
+use super::channel::{Channel, Message};
 use super::jobserver::{self, Jobserver};
-use super::line::{Line, Message};
 use super::started::StartedCommand;
 use super::{COMMAND, Invocation, cannot_start};
 
@@ -35,50 +35,49 @@ const SIGNAL_GRACE: Duration = Duration::from_secs(10);
 const OF_TERMINAL: [i32; 6] = [SIGINT, SIGQUIT, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH];
 /// The signals that ask a command to end.
 const ENDING: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
-/// Within this time, the stand-in reports a signal that both processes have received.
+/// Within this time, the proxy reports a signal that both processes have received.
 const REPORTED_WITHIN: Duration = Duration::from_secs(1);
 
 struct Watcher {
     member: Member,
     invocation: Invocation,
     signals: SignalQueue,
-    line: Line,
-    stand_in: i32,
+    channel: Channel,
+    proxy: i32,
     /// `None` while the command waits to run again.
     started: Option<StartedCommand>,
     /// The signals of the terminal that this process has received, and when.
     received: BTreeMap<i32, Instant>,
     /// The signal that has last stopped the command.
     stop_signal: i32,
-    /// Whether the stand-in was told to stop, and has not yet reported that it runs again.
-    is_stand_in_stopped: bool,
+    /// Whether the proxy was told to stop, and has not yet reported that it runs again.
+    is_proxy_stopped: bool,
     turn_due: Instant,
 }
 
-/// Runs the command to its end, and tells the stand-in its exit status.
+/// Runs the command to its end, and tells the proxy its exit status.
 pub(super) fn run(
     member: Member,
     invocation: Invocation,
     signals: SignalQueue,
-    line: Line,
-    stand_in: i32,
+    channel: Channel,
+    proxy: i32,
 ) {
     let _ = supervisor::become_subreaper();
-    let (received, turn_due) = (BTreeMap::new(), Instant::now());
     let mut watcher = Watcher {
         member,
         invocation,
         signals,
-        line,
-        stand_in,
+        channel,
+        proxy,
         started: None,
-        received,
+        received: BTreeMap::new(),
         stop_signal: SIGTSTP,
-        is_stand_in_stopped: false,
-        turn_due,
+        is_proxy_stopped: false,
+        turn_due: Instant::now(),
     };
     let status = watcher.start().unwrap_or_else(|| watcher.watch());
-    watcher.conclude(status);
+    watcher.finish(status);
 }
 
 impl Watcher {
@@ -132,7 +131,7 @@ impl Watcher {
 
     /// Waits for a message, a signal, a token that is owed, or the next turn. Returns whether a message has come.
     fn wait_for_event(&self) -> bool {
-        let mut sources = vec![self.line.as_fd(), self.signals.as_fd()];
+        let mut sources = vec![self.channel.as_fd(), self.signals.as_fd()];
         let owing = self.started.as_ref().and_then(|started| started.jobserver.as_ref()?.owing());
         sources.extend(owing.map(AsFd::as_fd));
         let timeout = self.turn_due.saturating_duration_since(Instant::now());
@@ -148,20 +147,20 @@ impl Watcher {
     }
 
     fn on_message(&mut self) -> Option<ExitStatus> {
-        match self.line.receive() {
+        match self.channel.receive() {
             Some(Message::Received(signal)) => return self.pass_on(signal),
-            Some(_) => self.is_stand_in_stopped = false,
+            Some(_) => self.is_proxy_stopped = false,
             None => {
-                // The stand-in was killed, which was meant for the command.
+                // The proxy was killed, which was meant for the command.
                 procfs::kill_all_descendants();
-                self.is_stand_in_stopped = false;
+                self.is_proxy_stopped = false;
                 return Some(ExitStatus::Signal(SIGKILL));
             }
         }
         None
     }
 
-    /// Passes on a signal that the stand-in has received, unless the terminal has sent it to the command as well.
+    /// Passes on a signal that the proxy has received, unless the terminal has sent it to the command as well.
     fn pass_on(&mut self, signal: i32) -> Option<ExitStatus> {
         let was_to_group =
             self.received.remove(&signal).is_some_and(|time| time.elapsed() < REPORTED_WITHIN);
@@ -192,16 +191,16 @@ impl Watcher {
         }
     }
 
-    /// Stops the stand-in while the command is stopped, so that the shell takes over, and continues it otherwise.
+    /// Stops the proxy while the command is stopped, so that the shell takes over, and continues it otherwise.
     ///
-    /// Send only one `Stopped` until the stand-in answers: a queued second one would stop it again after `fg`.
+    /// Send only one `Stopped` until the proxy answers: a queued second one would stop it again after `fg`.
     fn mirror_command(&mut self) {
         let is_suspended = self.started.as_ref().is_some_and(|started| started.suspended.is_some());
-        if is_suspended && !self.is_stand_in_stopped {
-            self.is_stand_in_stopped = true;
-            self.line.send(Message::Stopped(self.stop_signal));
-        } else if !is_suspended && self.is_stand_in_stopped {
-            signal::send(self.stand_in, SIGCONT);
+        if is_suspended && !self.is_proxy_stopped {
+            self.is_proxy_stopped = true;
+            self.channel.send(Message::Stopped(self.stop_signal));
+        } else if !is_suspended && self.is_proxy_stopped {
+            signal::send(self.proxy, SIGCONT);
         }
     }
 
@@ -234,7 +233,7 @@ impl Watcher {
         self.report();
         let turn = self.member.turn();
         match turn {
-            Ok(ledger) => return self.obey(&ledger),
+            Ok(ledger) => return self.apply_decisions(&ledger),
             Err(error) => tracing::warn!(%error, "cannot use the ledger"),
         }
         // Nothing is known of the others, so nothing keeps the command paused.
@@ -264,10 +263,10 @@ impl Watcher {
     }
 
     /// Does what the rules have decided in this turn. Returns how the command has ended if it fails to start again.
-    fn obey(&mut self, ledger: &Ledger) -> Option<ExitStatus> {
+    fn apply_decisions(&mut self, ledger: &Ledger) -> Option<ExitStatus> {
         let entry = *self.entry();
         let Some(started) = &mut self.started else {
-            super::wait::tell(&self.member, ledger, &mut self.invocation.notices);
+            super::wait::report_reason(&self.member, ledger, &mut self.invocation.notices);
             return if entry.is_holder() { self.start() } else { None };
         };
         if let Some(jobserver) = &mut started.jobserver {
@@ -305,7 +304,7 @@ impl Watcher {
         self.turn_due = Instant::now();
     }
 
-    fn conclude(mut self, status: ExitStatus) {
+    fn finish(mut self, status: ExitStatus) {
         if let Some(mut started) = self.started.take() {
             let ran = started.finish();
             let peak_bytes = started.tree.peak_bytes().max(reaper::largest_child_bytes());
@@ -318,15 +317,15 @@ impl Watcher {
             self.member.remove(COMMAND);
             self.invocation.notices.clear();
         }
-        while self.is_stand_in_stopped {
-            signal::send(self.stand_in, SIGCONT);
+        while self.is_proxy_stopped {
+            signal::send(self.proxy, SIGCONT);
             self.turn_due = Instant::now() + TURN_EVERY_MIN;
             self.receive_signals();
             if self.wait_for_event() {
                 self.on_message();
             }
         }
-        self.line.send(Message::Ended(status));
+        self.channel.send(Message::Ended(status));
     }
 
     fn entry(&self) -> &Entry {

@@ -30,7 +30,7 @@ impl Doorbell {
     }
 
     /// Waits until it rings, the member `ahead` stops waiting, or `timeout` has passed.
-    pub(super) fn wait(&self, ahead: Option<&Door>, timeout: Duration) {
+    pub(super) fn wait(&self, ahead: Option<&RemoteDoorbell>, timeout: Duration) {
         // The writing end of a pipe reports an error once it has no reader (poll(2)).
         let pipes = [Some(&self.0), ahead.map(|door| &door.0)];
         fifo::wait_for_any(
@@ -42,9 +42,9 @@ impl Doorbell {
 
 /// The doorbell of another member.
 #[derive(Debug)]
-pub(super) struct Door(File);
+pub(super) struct RemoteDoorbell(File);
 
-impl Door {
+impl RemoteDoorbell {
     /// `None` if the member does not wait.
     pub(super) fn of(store: &Store, member: u64) -> Option<Self> {
         fifo::open_writer(&store.path(member, MemberFile::Doorbell)).ok().map(Self)

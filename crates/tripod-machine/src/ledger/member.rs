@@ -20,7 +20,7 @@ use crate::rules::{Entry, Ledger, Readings, State};
 
 /// How often the first member of the queue takes a turn without being woken. For the others the interval grows with the
 /// square of their position.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_EVERY: Duration = Duration::from_millis(500);
 /// After this many steps, a member leaves further claims to its next turn.
 const CLAIMING_STEPS_MAX: usize = 6;
 
@@ -85,9 +85,9 @@ impl Member {
     }
 
     /// Records the memory that a command uses, and its processor time so far if that was measured.
-    pub fn observe(&mut self, number: u64, used_bytes: u64, worked: Option<Duration>) {
+    pub fn observe(&mut self, number: u64, used_bytes: u64, processor_time: Option<Duration>) {
         if let Some(own) = self.own.get_mut(&number) {
-            own.observe(now(), used_bytes, worked);
+            own.observe(now(), used_bytes, processor_time);
         }
     }
 
@@ -232,7 +232,7 @@ impl Member {
         drop(ledger);
         doorbell.wait(
             door.as_ref(),
-            LOOK_EVERY.saturating_mul(position.saturating_pow(2)).min(timeout),
+            POLL_EVERY.saturating_mul(position.saturating_pow(2)).min(timeout),
         );
     }
 

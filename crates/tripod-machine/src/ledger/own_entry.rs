@@ -19,16 +19,21 @@ pub(super) struct OwnEntry {
     /// The start of the current period, and the peak within it.
     period: (Duration, u64),
     /// The processor time when the command was last active.
-    worked: Duration,
+    processor_time: Duration,
 }
 
 impl OwnEntry {
     pub(super) fn new(entry: Entry) -> Self {
-        Self { entry, record: None, period: (Duration::ZERO, 0), worked: Duration::ZERO }
+        Self { entry, record: None, period: (Duration::ZERO, 0), processor_time: Duration::ZERO }
     }
 
     /// Records the memory that the command uses, and its processor time so far if that was measured.
-    pub(super) fn observe(&mut self, now: Duration, used_bytes: u64, worked: Option<Duration>) {
+    pub(super) fn observe(
+        &mut self,
+        now: Duration,
+        used_bytes: u64,
+        processor_time: Option<Duration>,
+    ) {
         let entry = &mut self.entry;
         // A paused command shows nothing of what it needs.
         if entry.state == State::Running && now > self.period.0 + PEAK_PERIOD {
@@ -42,8 +47,10 @@ impl OwnEntry {
             entry.need_bytes = entry.need_bytes.min(entry.observed_need_bytes());
         }
         // The processor time falls when a process leaves the tree.
-        if let Some(worked) = worked.filter(|worked| worked.abs_diff(self.worked) >= WORK_MIN) {
-            (self.worked, entry.active) = (worked, now);
+        if let Some(processor_time) = processor_time
+            .filter(|processor_time| processor_time.abs_diff(self.processor_time) >= WORK_MIN)
+        {
+            (self.processor_time, entry.active) = (processor_time, now);
         }
     }
 }

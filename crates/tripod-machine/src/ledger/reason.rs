@@ -17,7 +17,7 @@ const COMMAND_WIDTH_MAX: usize = 40;
 pub struct Reason {
     pub obstacle: Obstacle,
     /// The commands in the way, the most important first.
-    pub rivals: Vec<Entry>,
+    pub blockers: Vec<Entry>,
     pub left: Option<Duration>,
     need_bytes: u64,
 }
@@ -59,7 +59,7 @@ impl Reason {
         start: Option<Duration>,
     ) -> Self {
         let ahead = || ledger.waiters().take_while(|other| other.id() != entry.id());
-        let rivals: Vec<Entry> = match obstacle {
+        let blockers: Vec<Entry> = match obstacle {
             Obstacle::Memory { .. } | Obstacle::Machine { .. } | Obstacle::Stalls => {
                 let mut holders: Vec<Entry> = ledger.holders_in(entry.group).copied().collect();
                 holders.sort_by_key(|holder| std::cmp::Reverse(holder.held_bytes()));
@@ -78,7 +78,7 @@ impl Reason {
             }
         };
         let left = start.map(|start| start.saturating_sub(ledger.readings().now));
-        Self { obstacle, rivals, left, need_bytes: entry.share_bytes() }
+        Self { obstacle, blockers, left, need_bytes: entry.share_bytes() }
     }
 
     /// For example `2.0 GiB (1.1 GiB free)`, to follow "waits for".
@@ -97,7 +97,7 @@ impl Reason {
     /// For example ``waits about 40.0 s for 2.0 GiB (1.1 GiB free), behind `make` in kernel and 2 more``.
     pub fn describe(&self, viewer: &Viewer) -> String {
         let time = self.left.map(|left| format!(" about {}", Elapsed(left))).unwrap_or_default();
-        let whom = match &self.rivals[..] {
+        let whom = match &self.blockers[..] {
             [] => String::new(),
             [one] => format!(", behind {}", name(viewer, one)),
             [first, rest @ ..] => {
@@ -109,7 +109,7 @@ impl Reason {
 }
 
 /// The end of a message that `entry` is paused or killed, such as ``at 2.0 GiB, to leave memory to `make` in kernel``.
-pub fn making_way(viewer: &Viewer, ledger: &Ledger, entry: &Entry) -> String {
+pub fn describe_yield(viewer: &Viewer, ledger: &Ledger, entry: &Entry) -> String {
     let others = ledger.holders_in(entry.group).filter(|other| other.id() != entry.id());
     let whom = others.max_by_key(|other| other.held_bytes()).map(|other| name(viewer, other));
     let whom = whom.map(|whom| format!(", to leave memory to {whom}")).unwrap_or_default();

@@ -73,23 +73,22 @@ impl Store {
                 private::create_folders(path).and_then(|()| File::open(path))?
             }
         };
-        let (within, mode) = (private::path_of(&folder), shared_mode(&folder)?);
+        let within = private::path_of(&folder);
         let file = match open_file(&within) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 // The file gets its name only once other members have permission to open it.
                 let new = tempfile::Builder::new().prefix(PREFIX).tempfile_in(&within)?;
-                new.as_file().set_permissions(Permissions::from_mode(mode))?;
+                new.as_file().set_permissions(Permissions::from_mode(shared_mode(&folder)?))?;
                 new.persist_noclobber(within.join(FILE))?
             }
             opened => opened?,
         };
-        Ok(Self {
-            directory: directory.clone(),
-            folder,
-            file,
-            shared_mode: mode,
-            own: BTreeSet::new(),
-        })
+        Self::new(directory, folder, file)
+    }
+
+    fn new(directory: &Directory, folder: File, file: File) -> io::Result<Self> {
+        let (directory, shared_mode) = (directory.clone(), shared_mode(&folder)?);
+        Ok(Self { directory, folder, file, shared_mode, own: BTreeSet::new() })
     }
 
     /// Opens the ledger if there is one.
@@ -99,15 +98,8 @@ impl Store {
             Directory::Given(path) => File::open(path),
         };
         let store = folder.and_then(|folder| {
-            let (file, shared_mode) =
-                (open_file(&private::path_of(&folder))?, shared_mode(&folder)?);
-            Ok(Self {
-                directory: directory.clone(),
-                folder,
-                file,
-                shared_mode,
-                own: BTreeSet::new(),
-            })
+            let file = open_file(&private::path_of(&folder))?;
+            Self::new(directory, folder, file)
         });
         match store {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

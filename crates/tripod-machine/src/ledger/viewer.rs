@@ -8,7 +8,7 @@ use std::io;
 
 use tripod_os::capacity::{self, Memory};
 
-use super::doorbell::Door;
+use super::doorbell::RemoteDoorbell;
 use super::label::Label;
 use super::store::Store;
 use super::{Settings, now};
@@ -159,8 +159,8 @@ impl Viewer {
         self.door(member).is_some_and(|door| door.is_absent())
     }
 
-    pub(super) fn door(&self, member: u64) -> Option<Door> {
-        Door::of(self.store.as_ref()?, member)
+    pub(super) fn door(&self, member: u64) -> Option<RemoteDoorbell> {
+        RemoteDoorbell::of(self.store.as_ref()?, member)
     }
 }
 

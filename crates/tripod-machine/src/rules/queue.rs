@@ -3,8 +3,7 @@
 //! A command may overtake the first one that waits for memory, but only with memory that the first can do without. So
 //! the first starts at the latest when all commands that were ahead of it have ended. If the first could start only
 //! after idle commands end, which may never happen, others overtake it freely. No command overtakes with a resource
-//! that an earlier one waits
-//! for.
+//! that an earlier one waits for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +65,7 @@ impl Ledger {
 
     /// If a command waits for memory and all holders are idle, they may be waiting for that command, as in a pipeline.
     /// Returns the entries of `member` without the memory that they have not used.
-    pub(super) fn give_way(&self, member: u64) -> Vec<Entry> {
+    pub(super) fn release_unused(&self, member: u64) -> Vec<Entry> {
         let Some(own) = self.holders().find(|entry| entry.member == member) else {
             return Vec::new();
         };

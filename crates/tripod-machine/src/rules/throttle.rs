@@ -25,9 +25,9 @@ pub struct Throttle {
     /// The budget of the machine when the run began.
     budget_bytes: u64,
     /// The most commands to run at once.
-    places: usize,
+    limit: usize,
     /// Whether the machine is short of memory, so that commands run one at a time.
-    is_braking: bool,
+    is_short: bool,
     /// Why a command that is otherwise ready cannot start.
     shortage: Option<Shortage>,
     updated: Duration,
@@ -41,8 +41,8 @@ impl Throttle {
         Self {
             jobs: jobs.get(),
             budget_bytes,
-            places: jobs.get(),
-            is_braking: false,
+            limit: jobs.get(),
+            is_short: false,
             shortage: None,
             updated: Duration::ZERO,
             delay: Duration::ZERO,
@@ -61,15 +61,15 @@ impl Throttle {
         let unallocated_bytes: u64 =
             ledger.holders_in(readings.group).map(Entry::unallocated_bytes).sum();
         let shortage = self.find_shortage(supply);
-        self.is_braking = shortage.is_some();
+        self.is_short = shortage.is_some();
         // Without a known need there is no limit.
         let more = supply.room_bytes(unallocated_bytes).checked_div(next_bytes.unwrap_or(0));
         let fitting = running
             .saturating_add(more.and_then(|more| more.try_into().ok()).unwrap_or(usize::MAX));
-        // One more place at a time, because a new command needs a while to allocate its memory.
-        self.places =
-            if self.is_braking { 1 } else { (self.places + 1).min(self.jobs).min(fitting).max(1) };
-        self.shortage = next_bytes.filter(|_| running >= self.places).map(|next_bytes| {
+        // The limit rises by one at a time, because a new command needs a while to allocate its memory.
+        self.limit =
+            if self.is_short { 1 } else { (self.limit + 1).min(self.jobs).min(fitting).max(1) };
+        self.shortage = next_bytes.filter(|_| running >= self.limit).map(|next_bytes| {
             shortage.unwrap_or(Shortage::Free(
                 next_bytes.saturating_add(unallocated_bytes + supply.floor_bytes),
             ))
@@ -78,21 +78,21 @@ impl Throttle {
 
     /// A shortage ends only at twice the memory and half the stalls at which it began, so that the limit does not flap.
     fn find_shortage(&self, supply: Supply) -> Option<Shortage> {
-        if supply.is_short(if self.is_braking { supply.floor_bytes } else { 0 }) {
+        if supply.is_short(if self.is_short { supply.floor_bytes } else { 0 }) {
             return Some(Shortage::Free(2 * supply.floor_bytes));
         }
-        let still_stalls = self.is_braking && supply.stalled_percent >= STALLED_PERCENT / 2;
+        let still_stalls = self.is_short && supply.stalled_percent >= STALLED_PERCENT / 2;
         (supply.is_stalled() || still_stalls).then_some(Shortage::Stalls)
     }
 
     /// The most commands to run at once.
     pub fn places(&self) -> usize {
-        self.places
+        self.limit
     }
 
     /// Whether the machine is short of memory.
     pub fn is_braking(&self) -> bool {
-        self.is_braking
+        self.is_short
     }
 
     /// Why a command that is otherwise ready cannot start.
@@ -134,7 +134,7 @@ mod tests {
             let ledger =
                 Ledger::new(running.to_vec(), Readings { now: self.updated + TICK, ..readings });
             self.update(&ledger, running.len(), next_mib.map(|mib| mib * MIB));
-            self.places
+            self.limit
         }
     }
 

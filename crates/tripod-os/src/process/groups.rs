@@ -33,6 +33,6 @@ pub fn has_left_session(pid: i32) -> bool {
 }
 
 /// Whether the group of this process may read a terminal; `None` if that cannot be told.
-pub fn is_in_front(terminal: impl AsFd) -> Option<bool> {
-    tcgetpgrp(terminal).ok().map(|front| Some(front.as_raw_pid()) == own_group())
+pub fn is_in_foreground(terminal: impl AsFd) -> Option<bool> {
+    tcgetpgrp(terminal).ok().map(|foreground| Some(foreground.as_raw_pid()) == own_group())
 }

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal};
 use rustix::process::Pid;
 use rustix::termios::{LocalModes, tcgetattr, tcgetpgrp, tcsetpgrp};
 
-use super::groups::{group_of, is_in_front, own_group};
+use super::groups::{group_of, is_in_foreground, own_group};
 use crate::signal::{self, SIGCONT};
 
 #[derive(Debug)]
@@ -26,18 +26,18 @@ impl JobTerminal {
 
     /// Whether the command with these processes reads the terminal key by key, as editors, pagers and `ssh` do.
     pub fn is_interactive(&self, pids: &[i32]) -> bool {
-        let Some(front) = self.front() else { return false };
+        let Some(foreground) = self.foreground() else { return false };
         let is_raw = || {
             tcgetattr(&self.file).is_ok_and(|modes| !modes.local_modes.contains(LocalModes::ICANON))
         };
         // A shell among its processes would take a pause for Ctrl-Z.
-        pids.contains(&front) || (Some(front) == own_group() && is_raw())
+        pids.contains(&foreground) || (Some(foreground) == own_group() && is_raw())
     }
 
     /// Lends the terminal to a `command` that has made a process group of its own, as `timeout` does. Started by the
     /// shell itself, it would have led the job already. Returns whether the terminal was lent.
     pub fn lend(&mut self, command: i32) -> bool {
-        let may = group_of(command) == Some(command) && is_in_front(&self.file) == Some(true);
+        let may = group_of(command) == Some(command) && is_in_foreground(&self.file) == Some(true);
         let is_lent = may && self.give_to(command);
         if is_lent {
             self.lent = Some(command);
@@ -47,7 +47,7 @@ impl JobTerminal {
     }
 
     /// The process group in the foreground.
-    fn front(&self) -> Option<i32> {
+    fn foreground(&self) -> Option<i32> {
         tcgetpgrp(&self.file).ok().map(Pid::as_raw_pid)
     }
 
@@ -59,7 +59,7 @@ impl JobTerminal {
 impl Drop for JobTerminal {
     fn drop(&mut self) {
         if self.lent.is_some()
-            && self.front() == self.lent
+            && self.foreground() == self.lent
             && let Some(own) = own_group()
         {
             self.give_to(own);

@@ -12,11 +12,13 @@ use std::{env, io, ptr};
 
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
+use crate::signal::{self, SignalSet};
+
 /// What the child needs, prepared by the parent because the child must not allocate.
 struct ExecRequest {
     words: Vec<*const c_char>,
     environment: Vec<*const c_char>,
-    mask: libc::sigset_t,
+    mask: SignalSet,
     parent: i32,
     /// Why the program could not be executed.
     error: Option<io::Error>,
@@ -26,7 +28,7 @@ struct ExecRequest {
 pub(super) fn spawn(
     words: &[OsString],
     variables: Vec<(OsString, OsString)>,
-    mask: libc::sigset_t,
+    mask: SignalSet,
 ) -> io::Result<i32> {
     let environment: BTreeMap<_, _> = env::vars_os().chain(variables).collect();
     let environment = environment
@@ -38,7 +40,7 @@ pub(super) fn spawn(
     let list =
         |texts: &[CString]| texts.iter().map(|text| text.as_ptr()).chain([ptr::null()]).collect();
     let parent = super::own_id();
-    let mut launch = ExecRequest {
+    let mut request = ExecRequest {
         words: list(&words),
         environment: list(&environment),
         mask,
@@ -49,34 +51,32 @@ pub(super) fn spawn(
     let mut stack = Vec::<u128>::with_capacity(4096 + words.len());
     let top = stack.spare_capacity_mut().as_mut_ptr_range().end;
     let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
-    // SAFETY: this thread sleeps until the child has executed the program or ended, so the stack and `launch` are the
+    // SAFETY: this thread sleeps until the child has executed the program or ended, so the stack and `request` are the
     // child's alone. No signal handler runs there while the signals are blocked.
-    let pid = unsafe { libc::clone(execute, top.cast(), flags, (&raw mut launch).cast()) };
+    let pid = unsafe { libc::clone(execute, top.cast(), flags, (&raw mut request).cast()) };
     if pid < 0 {
         return Err(io::Error::last_os_error());
     }
-    let Some(error) = launch.error else { return Ok(pid) };
+    let Some(error) = request.error else { return Ok(pid) };
     super::reaper::wait_for(pid);
     Err(error)
 }
 
 /// Runs in the child, and returns only if the program cannot be executed.
-extern "C" fn execute(launch: *mut c_void) -> c_int {
-    // SAFETY: `spawn` passes its `Launch`, and does not use it meanwhile.
-    let launch = unsafe { &mut *launch.cast::<ExecRequest>() };
+extern "C" fn execute(request: *mut c_void) -> c_int {
+    // SAFETY: `spawn` passes its `ExecRequest`, and does not use it meanwhile.
+    let request = unsafe { &mut *request.cast::<ExecRequest>() };
     let _ = set_parent_process_death_signal(Some(Signal::KILL));
     // Rust programs ignore SIGPIPE, which the program would inherit.
-    // SAFETY: the default action involves no handler, and the child has its own table of actions.
-    unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
-    // SAFETY: the mask is valid for reading, and a null third argument asks for nothing back.
-    unsafe { libc::sigprocmask(libc::SIG_SETMASK, &raw const launch.mask, ptr::null_mut()) };
+    signal::reset(libc::SIGPIPE);
+    request.mask.set_as_mask();
     // The parent may have died before the kernel knew what to do then.
-    if getppid().is_some_and(|parent| parent.as_raw_pid() == launch.parent) {
+    if getppid().is_some_and(|parent| parent.as_raw_pid() == request.parent) {
         // SAFETY: both lists end with a null pointer, and their strings live until `spawn` returns.
         unsafe {
-            libc::execvpe(launch.words[0], launch.words.as_ptr(), launch.environment.as_ptr())
+            libc::execvpe(request.words[0], request.words.as_ptr(), request.environment.as_ptr())
         };
-        launch.error = Some(io::Error::last_os_error());
+        request.error = Some(io::Error::last_os_error());
     }
     127
 }

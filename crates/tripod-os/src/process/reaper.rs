@@ -49,7 +49,7 @@ pub enum Leftovers {
 
 /// A start that was announced with [`Reaper::begin`].
 #[derive(Debug)]
-pub struct Start {
+pub struct PendingStart {
     registry: Arc<Registry>,
     number: u64,
 }
@@ -73,22 +73,22 @@ struct Registry {
 #[derive(Debug, Default)]
 struct Children {
     /// Children that were started and not yet reaped.
-    known: HashMap<i32, Known>,
+    known: HashMap<i32, KnownChild>,
     /// The numbers of the unfinished starts, whose children may end before they are registered.
     starting: BTreeSet<u64>,
     starts: u64,
 }
 
 /// A child that was started and not yet reaped.
-struct Known {
+struct KnownChild {
     on_exit: Box<dyn FnOnce(Exit) + Send>,
     leftovers: Leftovers,
     wanted_terminal: bool,
 }
 
-impl fmt::Debug for Known {
+impl fmt::Debug for KnownChild {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Known").field("leftovers", &self.leftovers).finish_non_exhaustive()
+        f.debug_struct("KnownChild").field("leftovers", &self.leftovers).finish_non_exhaustive()
     }
 }
 
@@ -105,12 +105,12 @@ impl Reaper {
     }
 
     /// Announces a start, so that a child which ends before it is registered is not taken for an orphan.
-    pub fn begin(&self) -> Start {
+    pub fn begin(&self) -> PendingStart {
         let mut children = self.registry.lock();
         children.starts += 1;
         let number = children.starts;
         children.starting.insert(number);
-        Start { registry: Arc::clone(&self.registry), number }
+        PendingStart { registry: Arc::clone(&self.registry), number }
     }
 
     /// Suspends the whole run when the user suspends a child, which has the terminal.
@@ -119,7 +119,7 @@ impl Reaper {
     }
 }
 
-impl Start {
+impl PendingStart {
     /// Registers the child that was spawned, and returns its process ID. The reaper's thread calls `on_exit` when the
     /// child has ended.
     pub fn finish(
@@ -132,7 +132,7 @@ impl Start {
         children.starting.remove(&self.number);
         self.registry.settled.notify_one();
         let pid = i32::try_from(spawned?.id()).expect("a process id fits");
-        let known = Known { on_exit: Box::new(on_exit), leftovers, wanted_terminal: false };
+        let known = KnownChild { on_exit: Box::new(on_exit), leftovers, wanted_terminal: false };
         children.known.insert(pid, known);
         Ok(pid)
     }

@@ -2,9 +2,9 @@
 //!
 //! The runner process acts on signals only from the supervisor, as bytes on a pipe. The terminal
 //! sends Ctrl-C to both processes, but `kill` signals only the supervisor; with the pipe, each
-//! signal counts once. When the supervisor dies, the pipe closes. The runner process only notes the
+//! signal counts once. When the supervisor dies, the pipe closes. The runner process only records the
 //! signals that reach it directly: they were meant for more than this program.
-#![allow(unsafe_code, reason = "fork, sigwait and wait are not offered by a safe crate")]
+#![allow(unsafe_code, reason = "fork, signal actions and wait are not offered by a safe crate")]
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -19,6 +19,7 @@ use rustix::process::{
 
 use super::reaper::ExitStatus;
 use super::{ending, procfs};
+use crate::signal::{self, SignalSet};
 
 /// The signals that the supervisor forwards.
 const FORWARDED: [libc::c_int; 5] =
@@ -41,19 +42,19 @@ pub enum Role {
 /// Must be called while the process has a single thread.
 ///
 /// # Errors
-/// If the system refuses a pipe, a signal mask, or a fork (for lack of processes or memory).
+/// If the system refuses a pipe or a fork (for lack of processes or memory).
 pub fn split() -> io::Result<Role> {
     // If the parent process has ignored SIGCHLD, the end of a child would not be reported.
-    // SAFETY: the default action involves no handler.
-    unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
+    signal::reset(libc::SIGCHLD);
     let (read_end, write_end) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
-    let taken = signals_to_take();
-    let original = block(&taken)?;
+    let forwarded = FORWARDED.into_iter().filter(|signal| !is_ignored(*signal));
+    let taken = SignalSet::of(forwarded.chain([libc::SIGCHLD]));
+    let original = taken.block();
     match fork()? {
         None => {
             drop(write_end);
-            note_signals();
-            set_mask(&original)?;
+            record_signals();
+            original.set_as_mask();
             // Emulators, such as those for containers of another architecture, may not support it.
             if let Err(error) = become_subreaper() {
                 tracing::warn!(%error,
@@ -64,7 +65,7 @@ pub fn split() -> io::Result<Role> {
         Some(pid) => {
             drop(read_end);
             let runner = Pid::from_raw(pid).expect("fork returns a positive id to the parent");
-            Ok(Role::Supervisor(supervise(runner, &taken, &write_end)))
+            Ok(Role::Supervisor(supervise(runner, taken, &write_end)))
         }
     }
 }
@@ -81,11 +82,11 @@ pub fn fork() -> io::Result<Option<i32>> {
 }
 
 /// Replaces the default actions of the forwarded signals, which would end the runner process.
-fn note_signals() {
-    extern "C" fn note(signal: libc::c_int) {
+fn record_signals() {
+    extern "C" fn record(signal: libc::c_int) {
         RECEIVED.fetch_or(1 << signal, Ordering::SeqCst);
     }
-    let handler: extern "C" fn(libc::c_int) = note;
+    let handler: extern "C" fn(libc::c_int) = record;
     for signal in FORWARDED.into_iter().filter(|signal| !is_ignored(*signal)) {
         // SAFETY: the handler only changes an atomic, which is safe at any moment.
         unsafe { libc::signal(signal, handler as libc::sighandler_t) };
@@ -108,13 +109,13 @@ pub fn is_ignored(signal: libc::c_int) -> bool {
 }
 
 /// Forwards signals until the runner process has ended, then kills its remaining processes.
-fn supervise(runner: Pid, taken: &libc::sigset_t, channel: &OwnedFd) -> ExitCode {
+fn supervise(runner: Pid, taken: SignalSet, channel: &OwnedFd) -> ExitCode {
     // A failure only matters after a `kill -9` of the runner process, whose commands then keep running.
     let _ = become_subreaper();
     let _ = rustix::io::ioctl_fionbio(channel, true);
     detach_stdio();
     loop {
-        match wait_for_signal(taken) {
+        match taken.wait() {
             libc::SIGCHLD => {
                 if let Some(status) = reap(runner) {
                     return finish(status);
@@ -190,17 +191,17 @@ fn reap(runner: Pid) -> Option<libc::c_int> {
     None
 }
 
-/// Waits until a process has stopped or ended, but not for long: that of a server goes on.
+/// Waits until a process has stopped or ended, but only briefly, because the runner process of a server does not stop.
 fn wait_until_stopped(pid: Pid) {
-    const LOOK_EVERY: Duration = Duration::from_millis(2);
-    const PATIENCE: Duration = Duration::from_millis(200);
+    const POLL_EVERY: Duration = Duration::from_millis(2);
+    const TIMEOUT: Duration = Duration::from_millis(200);
     let options = WaitIdOptions::STOPPED
         | WaitIdOptions::EXITED
         | WaitIdOptions::NOHANG
         | WaitIdOptions::NOWAIT;
     let start = Instant::now();
-    while matches!(waitid(WaitId::Pid(pid), options), Ok(None)) && start.elapsed() < PATIENCE {
-        std::thread::sleep(LOOK_EVERY);
+    while matches!(waitid(WaitId::Pid(pid), options), Ok(None)) && start.elapsed() < TIMEOUT {
+        std::thread::sleep(POLL_EVERY);
     }
 }
 
@@ -214,34 +215,4 @@ fn reap_any() -> Option<(libc::pid_t, libc::c_int)> {
     // SAFETY: `status` is valid for writing for the length of the call.
     let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
     (pid > 0).then_some((pid, status))
-}
-
-fn signals_to_take() -> libc::sigset_t {
-    let forwarded = FORWARDED.into_iter().filter(|signal| !is_ignored(*signal));
-    crate::signal::set_of(forwarded.chain([libc::SIGCHLD]))
-}
-
-/// Blocks the signals in `set`, and returns the previous mask.
-fn block(set: &libc::sigset_t) -> io::Result<libc::sigset_t> {
-    // SAFETY: all zeroes is a valid value of this plain C struct.
-    let mut original: libc::sigset_t = unsafe { std::mem::zeroed() };
-    // SAFETY: both pointers are valid for the length of the call.
-    let failed = unsafe { libc::sigprocmask(libc::SIG_BLOCK, set, &raw mut original) };
-    if failed == 0 { Ok(original) } else { Err(io::Error::last_os_error()) }
-}
-
-fn set_mask(mask: &libc::sigset_t) -> io::Result<()> {
-    // SAFETY: `mask` is valid for reading, and a null third argument asks for nothing back.
-    let failed = unsafe { libc::sigprocmask(libc::SIG_SETMASK, mask, std::ptr::null_mut()) };
-    if failed == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
-}
-
-fn wait_for_signal(set: &libc::sigset_t) -> libc::c_int {
-    loop {
-        // SAFETY: `set` is valid for reading, and a null second argument asks for no details.
-        let signal = unsafe { libc::sigwaitinfo(set, std::ptr::null_mut()) };
-        if signal > 0 {
-            return signal;
-        }
-    }
 }

@@ -1,20 +1,19 @@
 //! The controlling terminal, which one process group at a time can read.
 
-#![allow(unsafe_code, reason = "a step between fork and exec, and the signal mask of a thread")]
+#![allow(unsafe_code, reason = "a step between fork and exec")]
 
 use std::fs::File;
 use std::io;
-use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use std::ptr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::process::{Pid, getpid};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr};
 
-use super::groups::{is_in_front, own_group};
+use super::groups::{is_in_foreground, own_group};
+use crate::signal::SignalSet;
 
 /// The terminal of this process, to be given to its commands one after the other.
 #[derive(Debug)]
@@ -22,7 +21,7 @@ pub struct Terminal {
     file: File,
     /// Its settings, such as whether it shows what is typed, from before the commands.
     settings: Option<Termios>,
-    /// Who had it when the user suspended the run.
+    /// The foreground process group when the user suspended the run.
     suspended: Mutex<Option<Pid>>,
 }
 
@@ -43,11 +42,11 @@ impl Terminal {
         self.file.try_clone()
     }
 
-    /// Lets the process group of `command` read the terminal, from before it runs its program on.
+    /// Puts the process group of `command` in the foreground before it executes its program.
     pub fn give_to(&self, command: &mut Command) {
         let terminal = self.file.as_raw_fd();
         let take = move || {
-            set_reader(terminal, getpid());
+            set_foreground(terminal, getpid());
             Ok(())
         };
         // SAFETY: between fork and exec it only makes system calls. The descriptor is open in the
@@ -58,7 +57,7 @@ impl Terminal {
     /// Takes the terminal back.
     pub fn take_back(&self) {
         if let Some(own) = own_group().and_then(Pid::from_raw) {
-            set_reader(self.file.as_raw_fd(), own);
+            set_foreground(self.file.as_raw_fd(), own);
         }
     }
 
@@ -70,7 +69,7 @@ impl Terminal {
         }
     }
 
-    /// Takes it back from a command that is suspended.
+    /// Takes the terminal back from a command that is suspended.
     pub fn suspend(&self) {
         let reader = tcgetpgrp(&self.file)
             .ok()
@@ -79,11 +78,11 @@ impl Terminal {
         self.take_back();
     }
 
-    /// Gives it to the command that was suspended, unless the run goes on in the background.
+    /// Gives the terminal to the command that was suspended, unless the run goes on in the background.
     pub fn resume(&self) {
-        let is_ours = is_in_front(&self.file) == Some(true);
+        let is_ours = is_in_foreground(&self.file) == Some(true);
         if let Some(reader) = self.lock().take().filter(|_| is_ours) {
-            set_reader(self.file.as_raw_fd(), reader);
+            set_foreground(self.file.as_raw_fd(), reader);
         }
     }
 
@@ -92,20 +91,13 @@ impl Terminal {
     }
 }
 
-/// Lets a process group read the terminal. A process that may not do so itself must block SIGTTOU for
+/// Makes `group` the foreground process group. A caller in the background must block SIGTTOU for
 /// that (tcsetpgrp(3)).
-fn set_reader(terminal: RawFd, group: Pid) {
-    let mut blocked = MaybeUninit::uninit();
-    let mut before = MaybeUninit::uninit();
-    // SAFETY: `sigemptyset` initialises the set that the next two calls read, and the first
-    // `pthread_sigmask` the one that the second restores. Nothing is done if the group is gone.
-    unsafe {
-        libc::sigemptyset(blocked.as_mut_ptr());
-        libc::sigaddset(blocked.as_mut_ptr(), libc::SIGTTOU);
-        libc::pthread_sigmask(libc::SIG_BLOCK, blocked.as_ptr(), before.as_mut_ptr());
-        libc::tcsetpgrp(terminal, group.as_raw_nonzero().get());
-        libc::pthread_sigmask(libc::SIG_SETMASK, before.as_ptr(), ptr::null_mut());
-    }
+fn set_foreground(terminal: RawFd, group: Pid) {
+    let mask = SignalSet::of([libc::SIGTTOU]).block();
+    // SAFETY: the call takes numbers. Nothing is done if the group is gone.
+    unsafe { libc::tcsetpgrp(terminal, group.as_raw_nonzero().get()) };
+    mask.set_as_mask();
 }
 
 impl Drop for Terminal {

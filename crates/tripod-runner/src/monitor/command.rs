@@ -63,7 +63,7 @@ impl MonitoredCommand {
     }
 
     /// Names the first process, unless it was already reaped.
-    pub(super) fn runs_as(&mut self, pid: i32) {
+    pub(super) fn set_running(&mut self, pid: i32) {
         if matches!(self.phase, Phase::Starting | Phase::Running(_)) {
             self.phase = Phase::Running(pid);
             self.tree.set_first(pid);
@@ -71,13 +71,13 @@ impl MonitoredCommand {
     }
 
     /// Records that the first process `pid` was reaped.
-    pub(super) fn finishes(&mut self, pid: i32, leaves_group: bool) {
+    pub(super) fn set_finishing(&mut self, pid: i32, leaves_group: bool) {
         self.phase = Phase::Finishing(pid);
         self.tree.first_has_ended(leaves_group.then_some(pid));
     }
 
     /// Records that the remaining processes are leftovers, to which the rules no longer apply.
-    pub(super) fn ends(&mut self) {
+    pub(super) fn set_ended(&mut self) {
         self.phase = Phase::Ended;
     }
 
@@ -154,7 +154,7 @@ pub(super) mod tests {
             Instant::now(),
         );
         if let Phase::Running(pid) = phase {
-            command.runs_as(pid);
+            command.set_running(pid);
         }
         command.phase = phase;
         command

@@ -59,11 +59,11 @@ impl Commands {
     /// Removes a command. Its reservation goes to the paused commands, before any that has not started.
     pub(super) fn remove(&mut self, id: u64) -> Option<MonitoredCommand> {
         let ended = self.all.remove(self.all.iter().position(|command| command.id == id)?);
-        let mut heirs: Vec<_> = self.paused_by_cap().collect();
-        heirs.sort_unstable_by_key(|heir| heir.entry.seniority());
-        for heir in heirs {
-            if let (Some(from), Some(to)) = (ended.reservation(), heir.reservation()) {
-                from.move_to(to, heir.as_reserved().wanted_bytes());
+        let mut paused: Vec<_> = self.paused_by_cap().collect();
+        paused.sort_unstable_by_key(|command| command.entry.seniority());
+        for command in paused {
+            if let (Some(from), Some(to)) = (ended.reservation(), command.reservation()) {
+                from.move_to(to, command.as_reserved().wanted_bytes());
             }
         }
         Some(ended)

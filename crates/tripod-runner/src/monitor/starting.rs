@@ -27,7 +27,7 @@ pub(super) fn find(commands: &mut [MonitoredCommand]) {
         let Some(marker) = procfs::environment_variable(pid, MARKER) else { continue };
         let mut starting = commands.iter_mut().filter(|command| is_starting(command));
         if let Some(command) = starting.find(|command| command.marker == marker) {
-            command.runs_as(pid);
+            command.set_running(pid);
         }
     }
 }

@@ -152,7 +152,7 @@ fn has_terminal_for_itself() -> bool {
 
 /// Whether the shell has not moved this program to the background.
 fn is_in_foreground() -> bool {
-    tripod_os::process::groups::is_in_front(std::io::stderr()).unwrap_or(true)
+    tripod_os::process::groups::is_in_foreground(std::io::stderr()).unwrap_or(true)
 }
 
 impl Bar {

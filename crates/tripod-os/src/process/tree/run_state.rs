@@ -54,8 +54,8 @@ impl RunState {
     }
 
     /// Records a complete sample, and whether it found a stopped process.
-    pub(super) fn observe(&mut self, any_stands_still: bool) {
-        if self.is_resuming() && !any_stands_still {
+    pub(super) fn observe(&mut self, has_stopped: bool) {
+        if self.is_resuming() && !has_stopped {
             *self = Self::Running;
         }
     }
@@ -108,9 +108,9 @@ mod tests {
     }
 
     /// Processes a sample as a driver does: observe, decide, send.
-    fn sample(run_state: &mut RunState, stands_still: &mut [bool; 3], sample: Sample) {
+    fn sample(run_state: &mut RunState, stopped: &mut [bool; 3], sample: Sample) {
         if sample.is_read {
-            run_state.observe(stands_still.contains(&true));
+            run_state.observe(stopped.contains(&true));
             match sample.is_within {
                 true if run_state.is_paused() => run_state.resume(),
                 true => {}
@@ -118,9 +118,9 @@ mod tests {
             }
         }
         let Some(signal) = run_state.due() else { return };
-        for (stands_still, is_reached) in stands_still.iter_mut().zip(sample.reached) {
+        for (stopped, is_reached) in stopped.iter_mut().zip(sample.reached) {
             if is_reached || sample.is_to_all {
-                *stands_still = signal == Signal::STOP;
+                *stopped = signal == Signal::STOP;
             }
         }
         run_state.sent(sample.is_to_all);
@@ -144,46 +144,46 @@ mod tests {
     proptest! {
         // A command that counts as running but stays stopped would hang the run.
         #[test]
-        fn one_that_is_taken_to_run_runs_and_two_good_looks_always_get_it_there(
+        fn running_means_no_process_is_stopped_and_two_good_samples_always_reach_it(
             samples in prop::collection::vec(any_sample(), 0..40)
         ) {
-            let (mut run_state, mut stands_still) = (RunState::Running, [false; 3]);
+            let (mut run_state, mut stopped) = (RunState::Running, [false; 3]);
             for each in samples {
-                sample(&mut run_state, &mut stands_still, each);
-                prop_assert!(run_state != RunState::Running || stands_still == [false; 3]);
+                sample(&mut run_state, &mut stopped, each);
+                prop_assert!(run_state != RunState::Running || stopped == [false; 3]);
             }
             for _ in 0..2 {
-                sample(&mut run_state, &mut stands_still, GOOD);
+                sample(&mut run_state, &mut stopped, GOOD);
             }
-            prop_assert_eq!((run_state, stands_still), (RunState::Running, [false; 3]));
+            prop_assert_eq!((run_state, stopped), (RunState::Running, [false; 3]));
         }
 
         #[test]
-        fn what_cannot_be_read_is_left_as_it_was_decided(
+        fn an_incomplete_sample_neither_pauses_nor_resumes(
             samples in prop::collection::vec(any_sample(), 0..40)
         ) {
-            let (mut run_state, mut stands_still) = (RunState::Running, [false; 3]);
+            let (mut run_state, mut stopped) = (RunState::Running, [false; 3]);
             for each in samples {
                 let before = run_state;
-                sample(&mut run_state, &mut stands_still, each);
+                sample(&mut run_state, &mut stopped, each);
                 prop_assert!(each.is_read || run_state.is_paused() == before.is_paused());
             }
         }
     }
 
     #[test]
-    fn one_that_stops_a_process_of_its_own_is_not_let_go_on_for_ever() {
+    fn a_process_that_the_command_keeps_stopping_gets_sigcont_only_a_few_times() {
         let (mut run_state, mut signals) = (RunState::Paused, 0);
         for _ in 0..10 {
-            let mut stands_still = [true, false, false];
-            sample(&mut run_state, &mut stands_still, GOOD);
-            signals += u8::from(!stands_still[0]);
+            let mut stopped = [true, false, false];
+            sample(&mut run_state, &mut stopped, GOOD);
+            signals += u8::from(!stopped[0]);
         }
         assert_eq!((run_state, signals), (RunState::Running, SENT_TO_ALL_MAX));
     }
 
     #[test]
-    fn one_that_is_killed_stays_so_and_is_killed_again_at_each_look() {
+    fn a_kill_is_final_and_is_repeated_at_each_sample() {
         let mut run_state = RunState::Paused;
         run_state.kill();
         run_state.resume();

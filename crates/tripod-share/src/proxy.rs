@@ -12,22 +12,22 @@ use tripod_os::process::{ending, own_id, procfs, supervisor};
 use tripod_os::signal::{SIGCHLD, SIGKILL};
 use tripod_text::console::say;
 
-use super::line::{self, Forked, Line, Message};
+use super::channel::{self, Channel, Forked, Message};
 use super::{COMMAND, EXIT_OWN_FAILURE, Invocation, watch};
 
 /// Runs the command of `member`, which has its share.
 pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
     // A failure only matters after a `kill -9` of the watcher.
     let _ = supervisor::become_subreaper();
-    let stand_in = own_id();
-    match SignalQueue::take_all().and_then(|signals| Ok((signals, line::fork()?))) {
-        Ok((signals, Forked::Child(line))) => {
-            watch::run(member, invocation, signals, line, stand_in);
+    let proxy = own_id();
+    match SignalQueue::take_all().and_then(|signals| Ok((signals, channel::fork()?))) {
+        Ok((signals, Forked::Child(channel))) => {
+            watch::run(member, invocation, signals, channel, proxy);
             ExitCode::SUCCESS
         }
-        Ok((signals, Forked::Parent(watcher, line))) => {
+        Ok((signals, Forked::Parent(watcher, channel))) => {
             supervisor::detach_stdio();
-            let status = relay(&signals, &line, watcher).unwrap_or_else(|| {
+            let status = relay(&signals, &channel, watcher).unwrap_or_else(|| {
                 procfs::kill_all_descendants();
                 member.remove(COMMAND);
                 ExitStatus::Signal(SIGKILL)
@@ -44,28 +44,28 @@ pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
 }
 
 /// Returns how the command has ended; `None` if the watcher was killed.
-fn relay(signals: &SignalQueue, line: &Line, watcher: i32) -> Option<ExitStatus> {
+fn relay(signals: &SignalQueue, channel: &Channel, watcher: i32) -> Option<ExitStatus> {
     let pass_on_signals = || {
         while let Some((signal, sender)) = signals.pop() {
             // SIGCONT from the watcher, or SIGPIPE from a write to it after its end.
             let is_own = [watcher, own_id()].contains(&sender);
             if signal != SIGCHLD && !is_own {
-                line.send(Message::Received(signal));
+                channel.send(Message::Received(signal));
             }
         }
     };
     loop {
-        let has_message = fifo::wait_for_any(&[line.as_fd(), signals.as_fd()], None)[0];
+        let has_message = fifo::wait_for_any(&[channel.as_fd(), signals.as_fd()], None)[0];
         pass_on_signals();
         if !has_message {
             continue;
         }
-        match line.receive()? {
+        match channel.receive()? {
             Message::Stopped(signal) => {
-                ending::suffer(signal);
+                ending::raise_default(signal);
                 // SIGCONT goes first, or the watcher would stop this process again for a command that is still stopped.
                 pass_on_signals();
-                line.send(Message::Continued);
+                channel.send(Message::Continued);
             }
             Message::Ended(status) => return Some(status),
             Message::Received(_) | Message::Continued => {}

@@ -1,4 +1,4 @@
-//! The line between the stand-in and the watcher: two pipes, and the messages on them.
+//! The channel between the proxy and the watcher: two pipes, and the messages on them.
 
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -9,18 +9,18 @@ use tripod_os::process::supervisor;
 /// What the two processes tell each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Message {
-    /// From the stand-in: it has received this signal.
+    /// From the proxy: it has received this signal.
     Received(i32),
     /// From the watcher: the command was stopped by this signal.
     Stopped(i32),
-    /// From the stand-in: it was stopped likewise, and runs again.
+    /// From the proxy: it was stopped likewise, and runs again.
     Continued,
     Ended(ExitStatus),
 }
 
-/// One end of the line.
+/// One end of the channel.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct Channel {
     incoming: PipeReader,
     outgoing: PipeWriter,
 }
@@ -28,20 +28,20 @@ pub(super) struct Line {
 /// The two results of [`fork`].
 #[derive(Debug)]
 pub(super) enum Forked {
-    Parent(i32, Line),
-    Child(Line),
+    Parent(i32, Channel),
+    Child(Channel),
 }
 
 /// Must be called while the process has a single thread.
 pub(super) fn fork() -> io::Result<Forked> {
     let (down, up) = (io::pipe()?, io::pipe()?);
     Ok(match supervisor::fork()? {
-        Some(child) => Forked::Parent(child, Line { incoming: up.0, outgoing: down.1 }),
-        None => Forked::Child(Line { incoming: down.0, outgoing: up.1 }),
+        Some(child) => Forked::Parent(child, Channel { incoming: up.0, outgoing: down.1 }),
+        None => Forked::Child(Channel { incoming: down.0, outgoing: up.1 }),
     })
 }
 
-impl Line {
+impl Channel {
     pub(super) fn send(&self, message: Message) {
         let byte = |signal: i32| u8::try_from(signal).expect("there are fewer signals");
         let bytes = match message {
@@ -69,7 +69,7 @@ impl Line {
     }
 }
 
-impl AsFd for Line {
+impl AsFd for Channel {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.incoming.as_fd()
     }

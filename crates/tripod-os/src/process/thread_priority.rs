@@ -6,7 +6,7 @@ use std::io;
 
 /// The scheduling policy of the thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Urgency {
+pub enum Policy {
     /// Before all ordinary threads. Needs a privilege (`CAP_SYS_NICE` or `RLIMIT_RTPRIO`).
     RealTime,
     /// An ordinary thread with short time slices, which is scheduled sooner (Linux 6.12).
@@ -19,13 +19,13 @@ pub enum Urgency {
 const SLICE_NANOS: u64 = 100_000;
 
 /// Raises the priority of the calling thread as far as the system permits. Its work must be short.
-pub fn raise() -> Urgency {
+pub fn raise() -> Policy {
     if set_real_time().is_ok() {
-        Urgency::RealTime
+        Policy::RealTime
     } else if set_slice().is_ok() {
-        Urgency::ShortSlice
+        Policy::ShortSlice
     } else {
-        Urgency::Ordinary
+        Policy::Ordinary
     }
 }
 
@@ -52,16 +52,8 @@ fn set_slice() -> io::Result<()> {
 /// The scheduling attributes of the calling thread.
 fn attributes() -> io::Result<libc::sched_attr> {
     let size = u32::try_from(size_of::<libc::sched_attr>()).expect("a small struct");
-    let mut attributes = libc::sched_attr {
-        size,
-        sched_policy: 0,
-        sched_flags: 0,
-        sched_nice: 0,
-        sched_priority: 0,
-        sched_runtime: 0,
-        sched_deadline: 0,
-        sched_period: 0,
-    };
+    // SAFETY: all zeroes is a valid value of this plain C struct.
+    let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
     let (this_thread, no_flags) = (0, 0);
     // SAFETY: sched_getattr(2) writes at most `size` bytes to the struct, which is valid during the call.
     let failed = unsafe {
@@ -76,9 +68,9 @@ mod tests {
 
     #[test]
     fn raising_the_priority_needs_no_privilege() {
-        let urgency = std::thread::spawn(raise).join().unwrap();
+        let policy = std::thread::spawn(raise).join().unwrap();
         // Only a system call filter could refuse a short slice.
-        assert_ne!(urgency, Urgency::Ordinary);
+        assert_ne!(policy, Policy::Ordinary);
         std::thread::spawn(|| assert!(set_slice().is_ok())).join().unwrap();
     }
 
