@@ -8,10 +8,8 @@
 //! There is no thread here: the collector takes samples and passes the time in ([`monitor`]). The system's values are
 //! hints, on which no decision of the ledger depends.
 
-mod cgroup;
 mod classifier;
 mod monitor;
-mod psi;
 mod subscription;
 mod system;
 

@@ -63,7 +63,6 @@ mod event;
 mod hold;
 mod pages;
 mod parity;
-mod poison;
 mod pool;
 mod repair;
 mod repair_history;

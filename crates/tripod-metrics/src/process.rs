@@ -21,15 +21,14 @@
 //! It needs Linux's `/proc`; on other systems registration fails. Context switches are omitted,
 //! since Linux reports them per thread only.
 
-mod proc;
-
 use std::error::Error;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use self::proc::{Limits, Stat};
+use tripod_os::own_process::{self as proc, Limits, Stat};
+
 use crate::collector::MetricsCollector;
 use crate::error::{LabelError, RegisterError};
 use crate::sync::{Mutex, lock};
@@ -130,7 +129,7 @@ impl Process {
     fn open(read_file: ReadFile) -> io::Result<Self> {
         let (page_bytes, ticks_per_second) = proc::units()?;
         let stat = proc::stat(&read_file("self/stat")?);
-        let stat = stat.ok_or_else(|| io::Error::other("/proc/self/stat cannot be parsed"))?;
+        let stat = stat.ok_or_else(|| io::Error::other("the file self/stat cannot be parsed"))?;
         let boot_seconds = read_file("stat").ok().and_then(|text| proc::boot_seconds(&text));
         let start_seconds = boot_seconds
             .map(|boot_seconds| boot_seconds as f64 + stat.start_ticks as f64 / ticks_per_second);

@@ -4,11 +4,14 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+/// How much of a file is read. The longest is the list of mounts on a machine with many containers.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
 /// Like [`std::fs::read_to_string`], which takes up to ten system calls for a file that reports no size.
 pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<String> {
     let mut bytes = Vec::with_capacity(4096);
-    // `take` hides the size, which is not worth asking for.
-    File::open(path)?.take(u64::MAX).read_to_end(&mut bytes)?;
+    // `take` also hides the size, which is not worth asking for.
+    File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
     // Paths and the names of processes can be any bytes.
     Ok(String::from_utf8(bytes)
         .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))

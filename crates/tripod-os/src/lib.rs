@@ -1,11 +1,11 @@
-//! What the program `tripod` asks of the operating system: processes, the machine's capacity, and files that other
-//! users must not reach.
+//! What Tripod asks of the operating system. It is internal: the libraries and the program `tripod` use it.
 //!
 //! Every call of `libc` or `rustix`, and every read of /proc or /sys, belongs here. The crate has no async runtime and
-//! prints no results.
+//! prints no results. Features keep the libraries from building what only the program needs.
 //!
 //! | subject | modules |
 //! |---|---|
+//! | for the libraries too | [`memory`], [`cgroup`], [`own_process`], [`disk`], [`host`] |
 //! | processes | [`process`], with the [`Tree`](process::tree::Tree) of a command; [`exec`], [`signal`] |
 //! | the machine | [`capacity`], [`load`], [`clock`], [`random`], [`network`], [`systemd`] |
 //! | files that others must not reach | [`private`], [`secret`], [`socket`], [`user_dirs`] |
@@ -14,26 +14,58 @@
     missing_docs,
     clippy::missing_errors_doc,
     clippy::missing_panics_doc,
-    reason = "a part of the program `tripod`, without a stable API"
+    reason = "an internal crate, without a stable API"
+)]
+#![cfg_attr(
+    not(feature = "program"),
+    allow(rustdoc::broken_intra_doc_links, reason = "the table lists all modules")
 )]
 
-pub mod byte_lock;
-pub mod capacity;
-pub mod clock;
-pub mod descriptor;
-pub mod exec;
-pub mod fifo;
-pub mod files;
-pub mod hidden_input;
+pub mod cgroup;
+#[cfg(feature = "disk")]
+pub mod disk;
+pub mod host;
 mod kernel_file;
+#[cfg(feature = "memory")]
+pub mod memory;
+#[cfg(feature = "own-process")]
+pub mod own_process;
+
+#[cfg(feature = "program")]
+pub mod byte_lock;
+#[cfg(feature = "program")]
+pub mod capacity;
+#[cfg(feature = "program")]
+pub mod clock;
+#[cfg(feature = "program")]
+pub mod descriptor;
+#[cfg(feature = "program")]
+pub mod exec;
+#[cfg(feature = "program")]
+pub mod fifo;
+#[cfg(feature = "program")]
+pub mod files;
+#[cfg(feature = "program")]
+pub mod hidden_input;
+#[cfg(feature = "program")]
 pub mod load;
+#[cfg(feature = "program")]
 pub mod network;
+#[cfg(feature = "program")]
 pub mod output_file;
+#[cfg(feature = "program")]
 pub mod private;
+#[cfg(feature = "program")]
 pub mod process;
+#[cfg(feature = "program")]
 pub mod random;
+#[cfg(feature = "program")]
 pub mod secret;
+#[cfg(feature = "program")]
 pub mod signal;
+#[cfg(feature = "program")]
 pub mod socket;
+#[cfg(feature = "program")]
 pub mod systemd;
+#[cfg(feature = "program")]
 pub mod user_dirs;

@@ -1,15 +1,10 @@
-//! The name and the addresses of this machine, and the options of TCP that are not portable.
+//! The addresses of this machine, and the options of TCP that are not portable.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
 use socket2::SockRef;
-
-/// The name of this machine; empty if it is unknown.
-pub fn host_name() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
-}
 
 /// Whether this machine has the address. No packet is sent.
 pub fn is_local(address: SocketAddr) -> bool {

@@ -7,9 +7,6 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
-use rustix::io::{Errno, retry_on_intr};
-
 #[cfg(any(test, fuzzing))]
 pub(crate) mod simulated;
 
@@ -209,11 +206,7 @@ impl DiskFile for File {
     }
 
     fn reserve(&self, len: u64) -> io::Result<()> {
-        match retry_on_intr(|| fallocate(self, FallocateFlags::KEEP_SIZE, 0, len)) {
-            // Not supported by the file system; space is then allocated when zeros are written.
-            Err(Errno::OPNOTSUPP) => Ok(()),
-            other => Ok(other?),
-        }
+        tripod_os::disk::reserve(self, len)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -225,6 +218,6 @@ impl DiskFile for File {
     }
 
     fn forget(&self) -> io::Result<()> {
-        Ok(fadvise(self, 0, None, Advice::DontNeed)?)
+        tripod_os::disk::drop_cached_pages(self)
     }
 }

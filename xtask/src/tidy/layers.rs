@@ -10,12 +10,13 @@ use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
 const LAYERS: [(&str, &[&str]); 19] = [
+    ("tripod-os", &[]),
     ("tripod-history", &[]),
-    ("tripod-metrics", &["tripod-history"]),
-    ("tripod-memory", &["tripod-metrics"]),
+    ("tripod-metrics", &["tripod-history", "tripod-os"]),
+    ("tripod-memory", &["tripod-metrics", "tripod-os"]),
     ("tripod-model", &[]),
     ("tripod-scheduler", &["tripod-metrics", "tripod-memory", "tripod-model"]),
-    ("tripod-queue", &["tripod-metrics", "tripod-scheduler"]),
+    ("tripod-queue", &["tripod-metrics", "tripod-os", "tripod-scheduler"]),
     ("tripod-api", &[]),
     ("tripod-dashboard", &[]),
     (
@@ -28,7 +29,6 @@ const LAYERS: [(&str, &[&str]); 19] = [
             "tripod-dashboard",
         ],
     ),
-    ("tripod-os", &[]),
     ("tripod-text", &["tripod-os"]),
     ("tripod-machine", &["tripod-model", "tripod-os", "tripod-text"]),
     ("tripod-runner", &["tripod", "tripod-api", "tripod-os", "tripod-text", "tripod-machine"]),

@@ -1,7 +1,6 @@
-//! In the program, only `tripod-os` calls the system, so that a port to another one changes a single crate.
+//! Only `tripod-os` calls the system, so that a port to another one changes a single crate.
 
 use super::Finding;
-use super::cycles::CRATES;
 use super::tree::Tree;
 
 const OS: &str = "tripod-os";
@@ -9,15 +8,17 @@ const SIGNS: [&str; 4] = ["libc::", "rustix::", "\"/proc", "\"/sys"];
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let is_checked = |file: &str| {
-        let mut others = CRATES.iter().filter(|name| **name != OS);
-        others.any(|name| file.starts_with(&format!("crates/{name}/src/")))
+        file.starts_with("crates/")
+            && file.split('/').nth(1) != Some(OS)
+            && file.split('/').nth(2) == Some("src")
             && file.ends_with(".rs")
             && !file.ends_with("/tests.rs")
     };
     let mut findings = Vec::new();
     for (file, text) in tree.texts().filter(|(file, _)| is_checked(file)) {
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        for (number, line) in (1..).zip(code.lines()) {
+        let is_code = |(_, line): &(usize, &str)| !line.trim_start().starts_with("//");
+        for (number, line) in (1..).zip(code.lines()).filter(is_code) {
             if let Some(sign) = SIGNS.iter().find(|sign| line.contains(**sign)) {
                 findings.push(Finding::new(
                     format!("{file}:{number}"),
@@ -38,11 +39,11 @@ mod tests {
     #[test]
     fn only_the_crate_for_the_system_and_tests_may_call_it() {
         let text = "use libc::SIGINT;\nlet a = 1;\nread(\"/proc/self\");\n#[cfg(test)]\nmod tests {\nuse rustix::fs;";
-        let files = [("crates/tripod-share/src/a.rs", text), ("crates/tripod-os/src/a.rs", text)];
+        let files = [("crates/tripod-memory/src/a.rs", text), ("crates/tripod-os/src/a.rs", text)];
         assert_places(
             check,
             &files,
-            &["crates/tripod-share/src/a.rs:1", "crates/tripod-share/src/a.rs:3"],
+            &["crates/tripod-memory/src/a.rs:1", "crates/tripod-memory/src/a.rs:3"],
         );
     }
 }

@@ -19,7 +19,8 @@ const RELEASED_LIBRARIES: [&str; 5] =
     ["tripod", "tripod-memory", "tripod-metrics", "tripod-queue", "tripod-scheduler"];
 
 /// Tests that Miri gets through in minutes: by package, how it is built and which tests are run.
-const MIRI_TESTS: [(&str, &[&str], &[&str]); 3] = [
+const MIRI_TESTS: [(&str, &[&str], &[&str]); 4] = [
+    ("tripod-os", &["--features=memory"], &["memory::"]),
     ("tripod-metrics", &[], &["cells::", "series::cache", "series::expiry", "series::text"]),
     (
         "tripod-memory",

@@ -1,15 +1,10 @@
 //! Reads the kernel's memory values.
 
-use std::fs::File;
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+
+use tripod_os::cgroup::{self, CgroupPath, Psi};
 
 use super::Readings;
-use super::cgroup::{CgroupPath, bytes, stat};
-use super::psi::Psi;
-
-/// How many bytes of a file are read at most. A machine with many containers has a long list of mounts.
-const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Reads the kernel's memory values: stalls, and the limits of the process's control groups.
 ///
@@ -34,9 +29,9 @@ pub struct SystemMemory {
 
 #[derive(Clone, Debug)]
 struct Found {
-    /// The name of the process's group at that time.
-    cgroup: String,
-    place: CgroupPath,
+    /// The names of the process's groups at that time.
+    names: String,
+    path: CgroupPath,
 }
 
 /// The values of one group.
@@ -81,14 +76,10 @@ impl SystemMemory {
     /// assert_eq!(SystemMemory::at("/nothing/there").read(), Readings::default());
     /// ```
     pub fn read(&mut self) -> Readings {
-        let place = self.place();
-        let group = place.as_ref().map(|place| place.levels().collect::<Vec<_>>());
-        let of_group = group.iter().flatten().next();
-        let psi = of_group
-            .and_then(|directory| self.text(&directory.join("memory.pressure")))
-            .or_else(|| self.text(Path::new("/proc/pressure/memory")))
-            .map_or(Psi::default(), |text| Psi::parse(&text));
-        let level = place.and_then(|place| self.tightest(&place));
+        let path = self.locate();
+        let group = path.as_ref().and_then(|path| path.levels().next());
+        let psi = Psi::read(&self.root, group.as_ref());
+        let level = path.as_ref().and_then(tightest);
         Readings {
             psi_some_avg10: psi.some_avg10,
             psi_full_avg10: psi.full_avg10,
@@ -98,46 +89,26 @@ impl SystemMemory {
     }
 
     /// The current location of the process's group.
-    fn place(&mut self) -> Option<CgroupPath> {
-        let cgroup = self.text(Path::new("/proc/self/cgroup"))?;
-        if let Some(found) = &self.found
-            && found.cgroup == cgroup
-        {
-            return Some(found.place.clone());
+    fn locate(&mut self) -> Option<CgroupPath> {
+        let names = cgroup::own_names(&self.root)?;
+        if self.found.as_ref().is_none_or(|found| found.names != names) {
+            let mut paths = CgroupPath::of(&self.root, &names).into_iter();
+            let path = paths.find(|path| tightest(path).is_some())?;
+            self.found = Some(Found { names, path });
         }
-        let mountinfo = self.text(Path::new("/proc/self/mountinfo"))?;
-        let mut places = CgroupPath::find(&cgroup, &mountinfo).into_iter();
-        let place = places.find(|place| self.tightest(place).is_some())?;
-        self.found = Some(Found { cgroup, place: place.clone() });
-        Some(place)
+        self.found.as_ref().map(|found| found.path.clone())
     }
+}
 
-    /// The group with the least room below its limit; the lowest readable one if there is no limit.
-    fn tightest(&self, place: &CgroupPath) -> Option<Level> {
-        let levels = place.levels().filter_map(|directory| self.level(place, &directory));
-        // Of two with the same room, the first and lower one is kept.
-        levels.min_by_key(|level| {
-            level.limit.map_or(u64::MAX, |limit| limit.saturating_sub(level.used))
-        })
-    }
-
-    fn level(&self, place: &CgroupPath, directory: &Path) -> Option<Level> {
-        let version = place.version;
-        let read = |file: &str| self.text(&directory.join(file));
-        let used = bytes(&read(version.used_file())?)?;
-        let limits = version.limit_files().iter().filter_map(|file| bytes(&read(file)?));
-        let inactive =
-            read("memory.stat").and_then(|text| stat(&text, version.inactive_file_key()));
-        Some(Level { limit: limits.min(), used: used.saturating_sub(inactive.unwrap_or(0)) })
-    }
-
-    /// The start of a file, if it can be read; invalid UTF-8 is replaced.
-    fn text(&self, path: &Path) -> Option<String> {
-        let file = File::open(self.root.join(path.strip_prefix("/").unwrap_or(path))).ok()?;
-        let mut bytes = Vec::new();
-        file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
-        Some(String::from_utf8_lossy(&bytes).into_owned())
-    }
+/// The group with the least room below its limit; the lowest readable one if there is no limit.
+fn tightest(path: &CgroupPath) -> Option<Level> {
+    let levels = path.levels().filter_map(|group| {
+        let used = group.charged_bytes()?.saturating_sub(group.caches().inactive_bytes);
+        Some(Level { limit: group.limits().lowest_bytes(), used })
+    });
+    // Of two with the same room, the first and lower one is kept.
+    levels
+        .min_by_key(|level| level.limit.map_or(u64::MAX, |limit| limit.saturating_sub(level.used)))
 }
 
 impl Default for SystemMemory {

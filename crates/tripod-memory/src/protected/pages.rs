@@ -16,8 +16,8 @@
 use std::ptr::NonNull;
 
 use super::checksum::Sums;
-use super::poison::{Watch, Watched};
 use super::{BLOCK_BYTES, Block, Shape};
+use crate::sys::lost_pages::{Watch, Watched};
 use crate::sys::{self, Base, REGION_ALIGN, page_bytes};
 
 /// The number of copies of the checksums.
@@ -86,33 +86,9 @@ impl Pages {
     ///
     /// # Safety
     /// No other thread accesses the block.
-    #[cfg(not(any(miri, loom)))]
     pub(super) unsafe fn replace(&self, stripe: usize, lane: usize) -> bool {
-        if page_bytes() != BLOCK_BYTES {
-            return false;
-        }
-        let block = self.block(stripe, lane).as_ptr().cast();
-        let flags = libc::MREMAP_MAYMOVE | libc::MREMAP_DONTUNMAP;
-        let anywhere = std::ptr::null_mut::<libc::c_void>();
-        // SAFETY: the caller has exclusive access to the page. It stays mapped, so its address is not reused.
-        let old = unsafe { libc::mremap(block, BLOCK_BYTES, BLOCK_BYTES, flags, anywhere) };
-        if old == libc::MAP_FAILED {
-            return false;
-        }
-        // Locked, so that it is not swapped out and its physical page reused. If that fails, it probably stays
-        // anyway.
-        // SAFETY: the call above has moved the page here, and nothing else refers to it.
-        unsafe { libc::mlock(old, BLOCK_BYTES) };
-        // SAFETY: as above.
-        unsafe { libc::mprotect(old, BLOCK_BYTES, libc::PROT_NONE) };
-        true
-    }
-
-    /// # Safety
-    /// Not needed here.
-    #[cfg(any(miri, loom))]
-    pub(super) unsafe fn replace(&self, _stripe: usize, _lane: usize) -> bool {
-        false
+        // SAFETY: the block is a whole page, to which the caller has exclusive access.
+        page_bytes() == BLOCK_BYTES && unsafe { sys::retire_page(self.block(stripe, lane).cast()) }
     }
 
     /// The stripe and lane of the block at an address; `None` if there is none.

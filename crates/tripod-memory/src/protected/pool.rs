@@ -12,7 +12,6 @@ use tripod_metrics::MetricsCollector;
 
 use super::block::{ProtectedBlock, ReadError};
 use super::event::{self, BlockId, Event, ProtectedStats, Source, Tally};
-use super::poison;
 use super::repair::Outcome;
 use super::repair_history::RepairHistory;
 use super::scrubber::{self, ScrubSchedule};
@@ -21,7 +20,7 @@ use super::{BLOCK_BYTES, Block, Protection, Shape};
 use crate::api::budget::Budget;
 use crate::api::reserve::{Reservation, ReserveError};
 use crate::engine::meter::MeterError;
-use crate::sys::page_bytes;
+use crate::sys::{lost_pages, page_bytes};
 
 /// Blocks of 4 KiB whose bytes are checked when they are read, and repaired if necessary.
 ///
@@ -452,7 +451,7 @@ impl ProtectedPoolBuilder {
             return Err(ProtectedPoolError::Blocks { blocks: self.blocks });
         }
         if self.survives_poison {
-            poison::install().map_err(ProtectedPoolError::Handler)?;
+            lost_pages::install().map_err(ProtectedPoolError::Handler)?;
         }
         let metrics = self.metrics.unwrap_or_default();
         let bytes = Store::bytes(shape, stripes);

@@ -14,10 +14,10 @@ use std::sync::PoisonError;
 use super::checksum::{Binding, ChecksumCopies, Sums};
 use super::hold::Hold;
 use super::pages::{CHECKSUM_COPIES, Pages};
-use super::poison::Watch;
 use super::repair::{Members, Outcome, Stripe};
 use super::{BLOCK_BYTES, Block, Shape, parity};
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, Shadow};
+use crate::sys::lost_pages::Watch;
 
 #[cfg(all(test, loom))]
 mod model;

@@ -455,7 +455,6 @@ fn fill_random(place: &mut [u8]) -> io::Result<()> {
     #[cfg(not(miri))]
     let is_filled = aws_lc_rs::rand::fill(place).is_ok();
     #[cfg(miri)]
-    // SAFETY: the range has this length.
-    let is_filled = unsafe { libc::getrandom(place.as_mut_ptr().cast(), place.len(), 0) } >= 0;
+    let is_filled = crate::sys::fill_random(place);
     if is_filled { Ok(()) } else { Err(io::Error::other("there are no random bytes")) }
 }

@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
+use tripod_os::host;
+
 use super::cells_file::{self, CellsFile};
 use super::header::{Boot, Header, NoHeader, Page};
 use super::inventory::{Inventory, Unusable};
@@ -24,7 +26,6 @@ use crate::cells::PAGE_BYTES;
 const LOCK_NAME: &str = "tripod-metrics.lock";
 const DAMAGED_SERIES_NAME: &str = "tripod-metrics.series.damaged";
 const DAMAGED_CELLS_NAME: &str = "tripod-metrics.damaged-cells";
-const BOOT_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
 /// The data of the previous process.
 pub(super) struct Found {
@@ -40,9 +41,9 @@ impl Found {
 
 /// The ID of the current boot.
 pub(super) fn current_boot() -> Result<Boot, ResumeError> {
-    let text = fs::read_to_string(BOOT_PATH).map_err(failed("read", Path::new(BOOT_PATH)))?;
+    let text = host::boot_id().map_err(failed("read", Path::new(host::BOOT_ID_FILE)))?;
     let unreadable = || io::Error::new(io::ErrorKind::InvalidData, "invalid boot ID");
-    Boot::parse(&text).ok_or_else(|| failed("read", Path::new(BOOT_PATH))(unreadable()))
+    Boot::parse(&text).ok_or_else(|| failed("read", Path::new(host::BOOT_ID_FILE))(unreadable()))
 }
 
 /// Opens a directory, and creates it if necessary.

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::capacity::{MemoryGroup, memory_groups};
+use crate::cgroup::{CgroupPath, Version, stat};
 use crate::kernel_file;
 
 /// The prefix of the name of a run's group, before its process ID.
@@ -54,17 +54,16 @@ impl CgroupRoot {
     /// # Errors
     /// The reason for each candidate, for the debug log.
     pub fn create() -> io::Result<Self> {
-        let groups = kernel_file::read("/proc/self/cgroup").unwrap_or_default();
-        let mounts = kernel_file::read("/proc/self/mountinfo").unwrap_or_default();
-        let unified = memory_groups(&groups, &mounts).into_iter().find(|group| group.unified);
+        let unified = CgroupPath::own().into_iter().find(|path| path.version == Version::V2);
         let Some(own) = unified else {
             return Err(io::Error::other("no control groups of version 2 are mounted"));
         };
         let name = format!("{NAME_PREFIX}{}", std::process::id());
         let mut refusals = Vec::new();
-        for place in candidates(&own) {
-            let allowed = if place == own.directory { Ok(()) } else { may_leave(&own.directory) };
-            match allowed.and_then(|()| Self::create_in(place, &name)) {
+        let own_directory = own.mount.join(&own.below);
+        for place in own.levels().take(2).map(|group| group.directory) {
+            let allowed = if place == own_directory { Ok(()) } else { may_leave(&own_directory) };
+            match allowed.and_then(|()| Self::create_in(&place, &name)) {
                 Ok(root) => return Ok(root),
                 Err(error) => refusals.push(format!("{}: {error}", place.display())),
             }
@@ -101,11 +100,6 @@ impl CgroupRoot {
         fs::create_dir(&directory)?;
         Ok(CommandGroup { directory })
     }
-}
-
-/// The groups to create ours in: our own, then its parent.
-fn candidates(own: &MemoryGroup) -> impl Iterator<Item = &Path> {
-    own.directory.ancestors().take(2).filter(|place| place.starts_with(&own.mount_point))
 }
 
 /// Whether a process may leave `own` for a sibling group without escaping limits.
@@ -177,9 +171,8 @@ impl CommandGroup {
 
     /// The processor time of all processes that are or were in the group.
     pub(super) fn processor_time(&self) -> Option<Duration> {
-        let stat = kernel_file::read(self.directory.join("cpu.stat")).ok()?;
-        let micros = stat.lines().find_map(|line| line.strip_prefix("usage_usec "))?;
-        micros.parse().ok().map(Duration::from_micros)
+        let text = kernel_file::read(self.directory.join("cpu.stat")).ok()?;
+        stat(&text, "usage_usec").map(Duration::from_micros)
     }
 
     /// Whether the group has processes that have not released their memory.
@@ -203,11 +196,8 @@ impl Drop for CommandGroup {
 
 /// Sums the relevant values of memory.stat. Reclaimable memory of the kernel is left out, such as
 /// its cache of all file names that a command has accessed.
-fn used_bytes(stat: &str) -> Option<u64> {
-    let field = |wanted: &str| {
-        let mut fields = stat.lines().filter_map(|line| line.split_once(' '));
-        fields.find_map(|(name, bytes)| (name == wanted).then(|| bytes.parse::<u64>().ok())?)
-    };
+fn used_bytes(text: &str) -> Option<u64> {
+    let field = |key| stat(text, key);
     // Counted since Linux 5.18.
     let kernel = field("kernel").unwrap_or(0);
     let kernel = kernel.saturating_sub(field("slab_reclaimable").unwrap_or(0));
@@ -269,20 +259,6 @@ mod tests {
         assert_eq!(used_bytes(stat), Some(1009));
         assert_eq!(used_bytes("anon 1000\nslab_reclaimable 25\n"), Some(1000), "before 5.18");
         assert_eq!(used_bytes("file 1\n"), None);
-    }
-
-    #[test]
-    fn candidates_are_the_own_group_and_its_parent_within_the_mount() {
-        let group = |directory: &str| MemoryGroup {
-            directory: PathBuf::from(directory),
-            mount_point: PathBuf::from("/cg"),
-            unified: true,
-        };
-        let places = |group: &MemoryGroup| {
-            candidates(group).map(|place| place.to_str().unwrap().to_owned()).collect::<Vec<_>>()
-        };
-        assert_eq!(places(&group("/cg/a/b")), ["/cg/a/b", "/cg/a"]);
-        assert_eq!(places(&group("/cg")), ["/cg"]);
     }
 
     #[test]

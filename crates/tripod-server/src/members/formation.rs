@@ -16,7 +16,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tripod::queue::cluster::Seed;
-use tripod_os::network;
 use tripod_text::printable::one_line;
 
 use super::greeting::{self, ANSWER, ConnectionKeys, Greeting, GreetingReply, QUESTION, Secret};
@@ -141,7 +140,7 @@ impl Formation<'_> {
         let earlier = Identity::read(self.directory).ok().map(|identity| identity.own.address);
         let mut has_logged = false;
         loop {
-            let mut found = self.peers.candidates(&network::host_name()).await;
+            let mut found = self.peers.candidates(&tripod_os::host::name()).await;
             found.local.sort_by_key(|peer| Some(*peer) != earlier.as_deref());
             let mut error = JoinError::NoLocalPeer;
             for address in &found.local {

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use tripod::queue::cluster::{FOLDER, IDENTITY, Member};
 use tripod_api::ANY_MEMBER;
-use tripod_os::{network, private};
+use tripod_os::private;
 
 use super::{MemberError, SyntaxError};
 
@@ -89,8 +89,8 @@ impl MemberInfo {
 impl Identity {
     /// Creates an identity with a new key. The default name is that of the machine.
     pub(super) fn new(name: Option<&str>, address: &str) -> Result<Self, MemberError> {
-        let name =
-            parse_name(name.unwrap_or(&network::host_name())).map_err(|_| MemberError::NoName)?;
+        let name = parse_name(name.unwrap_or(&tripod_os::host::name()))
+            .map_err(|_| MemberError::NoName)?;
         let failed = |_| MemberError::NoKey;
         let pair = Ed25519KeyPair::generate().map_err(failed)?;
         let key = KeyBytes(pair.public_key().as_ref().to_vec());

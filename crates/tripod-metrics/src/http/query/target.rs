@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::env;
 use std::path::Path;
-use std::{env, fs};
 
 use tripod_history::{
     Labels, MatchOp, Matcher, Point, SelectError, SeriesPoints, Source, Store, is_stale,
@@ -31,8 +31,7 @@ impl Target {
             .as_deref()
             .and_then(Path::file_name)
             .map(|name| name.to_string_lossy().into_owned());
-        let machine = fs::read_to_string("/proc/sys/kernel/hostname").ok();
-        let instance = machine.map(|name| name.trim().to_owned()).filter(|name| !name.is_empty());
+        let instance = Some(tripod_os::host::name()).filter(|name| !name.is_empty());
         let (job, instance) = (
             job.unwrap_or_else(|| "tripod".to_owned()),
             instance.unwrap_or_else(|| "localhost".to_owned()),

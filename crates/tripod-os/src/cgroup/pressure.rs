@@ -3,16 +3,28 @@
 //! The file has a line for `some` and one for `full`, each with averages in per cent and a total:
 //! `some avg10=0.12 avg60=0.05 avg300=0.00 total=1234`.
 
+use std::path::Path;
+
+use super::Cgroup;
+use crate::kernel_file;
+
 /// The averages over 10 seconds, in per cent.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Psi {
-    pub(super) some_avg10: Option<f64>,
-    pub(super) full_avg10: Option<f64>,
+pub struct Psi {
+    pub some_avg10: Option<f64>,
+    pub full_avg10: Option<f64>,
 }
 
 impl Psi {
+    /// The stalls of `group`, or of the whole machine if the group reports none.
+    pub fn read(root: &Path, group: Option<&Cgroup>) -> Self {
+        let of_group = group.map(|group| group.directory.join("memory.pressure"));
+        let mut files = of_group.into_iter().chain([root.join("proc/pressure/memory")]);
+        Self::parse(&files.find_map(|file| kernel_file::read(file).ok()).unwrap_or_default())
+    }
+
     /// Parses the known values and ignores the rest.
-    pub(super) fn parse(text: &str) -> Self {
+    fn parse(text: &str) -> Self {
         let mut psi = Self::default();
         for line in text.lines() {
             let mut words = line.split_ascii_whitespace();

@@ -1,12 +1,11 @@
 //! Handles pages that the machine has lost, due to uncorrectable memory errors. Touching one raises SIGBUS, which
 //! ends a process without a handler.
 //!
-//! The handler does little. If the thread is [copying](Watch) from a pool and the lost page belongs to that pool, it
+//! The handler does little. If the thread is [copying](Watch) from a pool of protected memory and the lost page belongs to that pool, it
 //! maps an empty page in its place. The checksum then fails, and the block is repaired as usual. Elsewhere the zeroes
 //! would go unnoticed, so the signal is passed to the previous handler.
 //!
 //! The handler calls only `mmap` and `sigaction`, which need no locks and no heap of the process.
-#![allow(unsafe_code, reason = "a signal handler that replaces pages")]
 
 use std::io;
 use std::marker::PhantomData;
@@ -14,14 +13,14 @@ use std::ptr::{self, null_mut};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering, compiler_fence};
 
-use crate::sys::page_bytes;
+use super::page_bytes;
 
 /// The highest number of members in a stripe. Further pages are replaced, but not reported.
 const REMEMBERED: usize = 34;
 
 /// The memory of a pool, as the handler needs it.
 #[derive(Debug)]
-pub(super) struct Watched {
+pub struct Watched {
     start: usize,
     end: usize,
     /// The addresses of replaced pages that were not reported yet; 0 means none.
@@ -34,13 +33,13 @@ thread_local! {
 }
 
 impl Watched {
-    pub(super) fn new(start: usize, len: usize) -> Self {
+    pub fn new(start: usize, len: usize) -> Self {
         Self { start, end: start + len, replaced: [const { AtomicUsize::new(0) }; REMEMBERED] }
     }
 
     /// Replaces lost pages while this thread copies.
     #[inline]
-    pub(super) fn watch(&self) -> Watch<'_> {
+    pub fn watch(&self) -> Watch<'_> {
         WATCHED.with(|watched| watched.store(ptr::from_ref(self).cast_mut(), Ordering::Relaxed));
         // The handler runs on this thread, so only the compiler must not move a copy before this.
         compiler_fence(Ordering::SeqCst);
@@ -48,7 +47,7 @@ impl Watched {
     }
 
     /// The addresses of pages that were replaced since the last call.
-    pub(super) fn take_replaced(&self) -> impl Iterator<Item = usize> {
+    pub fn take_replaced(&self) -> impl Iterator<Item = usize> {
         let taken = self.replaced.iter().filter(|page| page.load(Ordering::Relaxed) != 0);
         taken.map(|page| page.swap(0, Ordering::Relaxed))
     }
@@ -70,7 +69,7 @@ impl Watched {
 
 /// While this exists, the thread copies from a pool and checks the copies.
 #[derive(Debug)]
-pub(super) struct Watch<'a>(PhantomData<&'a Watched>);
+pub struct Watch<'a>(PhantomData<&'a Watched>);
 
 impl Drop for Watch<'_> {
     #[inline]
@@ -85,7 +84,7 @@ impl Drop for Watch<'_> {
 static PREVIOUS: OnceLock<libc::sigaction> = OnceLock::new();
 
 /// Lets the process survive lost pages of pools from now on.
-pub(super) fn install() -> io::Result<()> {
+pub fn install() -> io::Result<()> {
     static INSTALLED: OnceLock<Result<(), i32>> = OnceLock::new();
     let installed = INSTALLED.get_or_init(|| {
         let previous = exchange(None).map_err(|error| error.raw_os_error().unwrap_or(0))?;

@@ -1,4 +1,4 @@
-//! Reads and parses `/proc`; the formats are documented in proc(5).
+//! What `/proc` reports of this process, for its metrics; the formats are documented in proc(5).
 //!
 //! The parsers return `None` for invalid input.
 
@@ -6,30 +6,30 @@ use std::io;
 
 /// The relevant values of `/proc/self/stat`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stat {
-    pub(super) minor_faults: u64,
-    pub(super) major_faults: u64,
-    pub(super) user_ticks: u64,
-    pub(super) system_ticks: u64,
-    pub(super) threads: u64,
+pub struct Stat {
+    pub minor_faults: u64,
+    pub major_faults: u64,
+    pub user_ticks: u64,
+    pub system_ticks: u64,
+    pub threads: u64,
     /// Since system boot.
-    pub(super) start_ticks: u64,
-    pub(super) virtual_bytes: u64,
-    pub(super) resident_pages: u64,
+    pub start_ticks: u64,
+    pub virtual_bytes: u64,
+    pub resident_pages: u64,
 }
 
 /// Soft limits; `None` for unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Limits {
-    pub(super) open_files: Option<u64>,
-    pub(super) address_space_bytes: Option<u64>,
+pub struct Limits {
+    pub open_files: Option<u64>,
+    pub address_space_bytes: Option<u64>,
 }
 
 /// Parses `/proc/self/stat`.
 ///
 /// The second field is the program name in parentheses, which may itself contain blanks and
 /// parentheses.
-pub(super) fn stat(text: &str) -> Option<Stat> {
+pub fn stat(text: &str) -> Option<Stat> {
     let (_, fields) = text.rsplit_once(')')?;
     let fields: Vec<&str> = fields.split_ascii_whitespace().collect();
     // The field numbers are those of proc(5), which counts from 1; `fields` begins with the third.
@@ -47,7 +47,7 @@ pub(super) fn stat(text: &str) -> Option<Stat> {
 }
 
 /// Parses `/proc/self/limits`.
-pub(super) fn limits(text: &str) -> Limits {
+pub fn limits(text: &str) -> Limits {
     let soft = |name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name))?;
         line.split_ascii_whitespace().next()?.parse().ok()
@@ -56,18 +56,17 @@ pub(super) fn limits(text: &str) -> Limits {
 }
 
 /// The boot time in `/proc/stat`, in seconds since 1970.
-pub(super) fn boot_seconds(text: &str) -> Option<u64> {
+pub fn boot_seconds(text: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()
 }
 
 /// Reads a file below `/proc`. It may contain a program name that is not UTF-8.
-pub(super) fn read_file(name: &str) -> io::Result<String> {
-    let bytes = std::fs::read(format!("/proc/{name}"))?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+pub fn read_file(name: &str) -> io::Result<String> {
+    crate::kernel_file::read(format!("/proc/{name}"))
 }
 
 /// Counts the open file descriptors.
-pub(super) fn open_fds() -> io::Result<u64> {
+pub fn open_fds() -> io::Result<u64> {
     // Since Linux 6.2 the size is the number of descriptors; earlier it is 0.
     let count = std::fs::metadata("/proc/self/fd")?.len();
     if count > 0 {
@@ -79,14 +78,10 @@ pub(super) fn open_fds() -> io::Result<u64> {
 }
 
 /// The bytes of a page, and the clock ticks per second.
-#[cfg(target_os = "linux")]
-pub(super) fn units() -> io::Result<(u64, f64)> {
-    let ticks_per_second = rustix::param::clock_ticks_per_second();
-    Ok((rustix::param::page_size() as u64, ticks_per_second as f64))
-}
-
-#[cfg(not(target_os = "linux"))]
-pub(super) fn units() -> io::Result<(u64, f64)> {
+pub fn units() -> io::Result<(u64, f64)> {
+    #[cfg(target_os = "linux")]
+    return Ok((rustix::param::page_size() as u64, rustix::param::clock_ticks_per_second() as f64));
+    #[cfg(not(target_os = "linux"))]
     Err(io::Error::from(io::ErrorKind::Unsupported))
 }
 

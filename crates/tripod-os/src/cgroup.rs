@@ -1,78 +1,140 @@
-//! Finds the control group of this process and parses its files.
+//! Finds the control groups that limit the memory of this process, and reads their files.
 //!
 //! `/proc/self/cgroup` names the group, and `/proc/self/mountinfo` says where groups are mounted. The two need not
 //! match: in a container, the group may be named relative to the host's root while the mount shows only a part of the
-//! hierarchy. So a [`CgroupPath`] consists of a directory and the root of the mount. The search goes up from the first to
-//! the second, and skips directories that do not exist.
+//! hierarchy. So a [`CgroupPath`] consists of a mount and a path below it, some of whose directories may not exist.
 //!
-//! The formats are described in `proc(5)`, `cgroups(7)`, and the kernel's documentation of cgroup v1 and v2.
+//! The formats are described in `proc(5)`, `cgroups(7)`, and the kernel's documentation of cgroup v1 and v2. A `root`
+//! is the directory in which `proc` and `sys` are mounted: `/`, except in tests and some containers.
 
 use std::path::{Component, Path, PathBuf};
 
+use crate::kernel_file;
+pub use pressure::Psi;
+
+mod pressure;
+
 /// The cgroup version, which determines the files of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Version {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Version {
     V1,
     V2,
 }
 
-impl Version {
-    /// The files with limits in bytes; the lowest applies.
-    pub(super) fn limit_files(self) -> &'static [&'static str] {
-        match self {
-            Self::V1 => &["memory.limit_in_bytes"],
-            Self::V2 => &["memory.max", "memory.high"],
-        }
-    }
-
-    /// The file with the used bytes.
-    pub(super) fn used_file(self) -> &'static str {
-        match self {
-            Self::V1 => "memory.usage_in_bytes",
-            Self::V2 => "memory.current",
-        }
-    }
-
-    /// The key in `memory.stat` for inactive file pages of the group and its descendants.
-    pub(super) fn inactive_file_key(self) -> &'static str {
-        match self {
-            Self::V1 => "total_inactive_file",
-            Self::V2 => "inactive_file",
-        }
-    }
-}
-
 /// A possible location of the process's group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct CgroupPath {
-    pub(super) version: Version,
+pub struct CgroupPath {
+    pub version: Version,
     /// The mount point.
-    pub(super) mount: PathBuf,
+    pub mount: PathBuf,
     /// The process's group, below `mount`.
-    pub(super) below: PathBuf,
+    pub below: PathBuf,
+}
+
+/// One control group. Its figures include the groups below it.
+#[derive(Clone, Debug)]
+pub struct Cgroup {
+    version: Version,
+    pub directory: PathBuf,
+}
+
+/// The memory limits of a group; `None` for no limit.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub hard_bytes: Option<u64>,
+    /// Above this, the kernel slows the processes down and reclaims memory.
+    pub soft_bytes: Option<u64>,
+}
+
+/// The caches of a group, which the kernel can drop.
+#[derive(Clone, Copy, Debug)]
+pub struct Caches {
+    /// Pages of files that were not used recently.
+    pub inactive_bytes: u64,
+    /// All that /proc/meminfo counts as available. It can fill most of a group that has read many files.
+    pub all_bytes: u64,
+}
+
+/// The names of this process's groups, one line for each hierarchy. They change when the process is moved.
+pub fn own_names(root: &Path) -> Option<String> {
+    kernel_file::read(root.join("proc/self/cgroup")).ok()
 }
 
 impl CgroupPath {
-    /// The directories of the group and its ancestors, up to the mount.
-    pub(super) fn levels(&self) -> impl Iterator<Item = PathBuf> {
-        self.below.ancestors().map(|below| self.mount.join(below))
+    /// The possible locations of the group of this process.
+    pub fn own() -> Vec<Self> {
+        let root = Path::new("/");
+        Self::of(root, &own_names(root).unwrap_or_default())
     }
 
-    /// All possible locations; those that name the memory controller come first.
-    pub(super) fn find(cgroup: &str, mountinfo: &str) -> Vec<Self> {
-        let groups = cgroup.lines().filter_map(Group::parse);
-        let (mut places, mut second) = (Vec::new(), Vec::new());
-        for group in groups {
-            let into = if group.version == Version::V1 { &mut places } else { &mut second };
+    /// The possible locations of the groups with these [`names`](own_names); version 1 comes first, because it names
+    /// the memory controller.
+    pub fn of(root: &Path, names: &str) -> Vec<Self> {
+        let mounts = kernel_file::read(root.join("proc/self/mountinfo")).unwrap_or_default();
+        let mut paths = Self::find(names, &mounts);
+        for path in &mut paths {
+            path.mount = root.join(path.mount.strip_prefix("/").unwrap_or(&path.mount));
+        }
+        paths
+    }
+
+    /// The group and its ancestors, up to the mount.
+    pub fn levels(&self) -> impl Iterator<Item = Cgroup> {
+        let level = |below| Cgroup { version: self.version, directory: self.mount.join(below) };
+        self.below.ancestors().map(level)
+    }
+
+    fn find(names: &str, mountinfo: &str) -> Vec<Self> {
+        let mut paths = Vec::new();
+        for group in names.lines().filter_map(Group::parse) {
             let mounts = mountinfo.lines().filter_map(Mount::parse);
-            into.extend(mounts.filter(|mount| mount.version == group.version).map(|mount| Self {
+            paths.extend(mounts.filter(|mount| mount.version == group.version).map(|mount| Self {
                 version: group.version,
                 below: below(&mount.root, Path::new(group.path)),
                 mount: mount.point,
             }));
         }
-        places.append(&mut second);
-        places
+        paths.sort_by_key(|path| path.version);
+        paths
+    }
+}
+
+impl Cgroup {
+    pub fn limits(&self) -> Limits {
+        let (hard_bytes, soft_bytes) = match self.version {
+            Version::V1 => (self.read_bytes("memory.limit_in_bytes"), None),
+            Version::V2 => (self.read_bytes("memory.max"), self.read_bytes("memory.high")),
+        };
+        Limits { hard_bytes, soft_bytes }
+    }
+
+    /// The memory that the group is charged for, including its caches; `None` if it has no memory controller.
+    pub fn charged_bytes(&self) -> Option<u64> {
+        self.read_bytes(match self.version {
+            Version::V1 => "memory.usage_in_bytes",
+            Version::V2 => "memory.current",
+        })
+    }
+
+    pub fn caches(&self) -> Caches {
+        let keys: &[&str] = match self.version {
+            Version::V1 => &["total_inactive_file", "total_active_file"],
+            Version::V2 => &["inactive_file", "active_file", "slab_reclaimable"],
+        };
+        let text = kernel_file::read(self.directory.join("memory.stat")).unwrap_or_default();
+        let value = |key: &&str| stat(&text, key).unwrap_or(0);
+        let all_bytes = keys.iter().map(value).fold(0, u64::saturating_add);
+        Caches { inactive_bytes: value(&keys[0]), all_bytes }
+    }
+
+    fn read_bytes(&self, file: &str) -> Option<u64> {
+        bytes(&kernel_file::read(self.directory.join(file)).ok()?)
+    }
+}
+
+impl Limits {
+    pub fn lowest_bytes(self) -> Option<u64> {
+        self.hard_bytes.into_iter().chain(self.soft_bytes).min()
     }
 }
 
@@ -152,14 +214,14 @@ fn below(root: &Path, path: &Path) -> PathBuf {
 }
 
 /// Parses a file with a number of bytes; `None` if it says that there is no limit.
-pub(super) fn bytes(text: &str) -> Option<u64> {
+fn bytes(text: &str) -> Option<u64> {
     // Version 1 expresses "no limit" as the highest multiple of the page size, and pages may have 64 KiB.
     const UNLIMITED: u64 = i64::MAX as u64 & !0xffff;
     text.trim_ascii().parse().ok().filter(|&bytes| bytes < UNLIMITED)
 }
 
 /// The value of `key` in a file with a key and a number per line.
-pub(super) fn stat(text: &str, key: &str) -> Option<u64> {
+pub(crate) fn stat(text: &str, key: &str) -> Option<u64> {
     let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' '))?;
     value.trim_ascii().parse().ok()
 }
@@ -219,10 +281,11 @@ mod tests {
 
     #[test]
     fn the_levels_go_from_the_group_up_to_the_mount() {
-        let levels: Vec<PathBuf> = place(Version::V2, "/cg", "a/b").levels().collect();
-        assert_eq!(levels, [Path::new("/cg/a/b"), Path::new("/cg/a"), Path::new("/cg/")]);
-        let root: Vec<PathBuf> = place(Version::V2, "/cg", "").levels().collect();
-        assert_eq!(root, [Path::new("/cg/")]);
+        let levels = |below| -> Vec<PathBuf> {
+            place(Version::V2, "/cg", below).levels().map(|group| group.directory).collect()
+        };
+        assert_eq!(levels("a/b"), [Path::new("/cg/a/b"), Path::new("/cg/a"), Path::new("/cg/")]);
+        assert_eq!(levels(""), [Path::new("/cg/")]);
     }
 
     #[test]

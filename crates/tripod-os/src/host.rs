@@ -1,0 +1,18 @@
+//! What identifies this machine, and its current boot.
+
+use std::io;
+
+use crate::kernel_file;
+
+/// Where [`boot_id`] comes from, for error messages.
+pub const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
+
+/// The name of this machine; empty if it is unknown.
+pub fn name() -> String {
+    kernel_file::read("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
+}
+
+/// A UUID that changes with each boot, as a line of text.
+pub fn boot_id() -> io::Result<String> {
+    kernel_file::read(BOOT_ID_FILE)
+}

@@ -1,0 +1,54 @@
+//! Raw memory for `tripod-memory`: mappings, advice about their pages, and a process-wide barrier.
+//!
+//! Each call is one small function without policy. Mappings are private, anonymous, zeroed, and aligned to
+//! [`REGION_ALIGN`]. They do not use huge pages by default, whatever the system's setting: touching a page makes one
+//! page resident, so committed and resident memory agree. Only [`prefer_huge`] and [`collapse`] create huge pages.
+//!
+//! Under Miri and loom the memory comes from the standard allocator, and the caller's fences are the only barriers.
+#![allow(unsafe_code, reason = "system calls on raw memory")]
+
+// Not from loom: the value is a constant that is read lazily.
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+#[cfg(not(any(miri, loom)))]
+pub use linux::*;
+#[cfg(any(miri, loom))]
+pub use simulated::*;
+
+#[cfg(not(any(miri, loom)))]
+mod linux;
+pub mod lost_pages;
+pub mod secret;
+#[cfg(any(miri, loom))]
+mod simulated;
+#[cfg(test)]
+mod tests;
+
+/// The smallest page size of Linux. Every page begins at a multiple of it.
+pub const PAGE_BYTES_MIN: usize = 4096;
+
+/// The page size of the system, which is the unit of mapping and discarding.
+///
+/// On ARM it can be 16 or 64 KiB. If only a part of such a page is discarded, the kernel discards all of it,
+/// including neighbouring data.
+#[inline]
+pub fn page_bytes() -> usize {
+    static PAGE_BYTES: AtomicUsize = AtomicUsize::new(0);
+    match PAGE_BYTES.load(Ordering::Relaxed) {
+        0 => {
+            let bytes = system_page_bytes();
+            PAGE_BYTES.store(bytes, Ordering::Relaxed);
+            bytes
+        }
+        bytes => bytes,
+    }
+}
+
+/// The alignment of mappings: the size of a huge page.
+pub const REGION_ALIGN: usize = 2 << 20;
+
+/// Whether a mapping of this length is possible: it must be whole pages, and with the padding for alignment still a
+/// valid allocation size.
+fn is_mappable(len: usize) -> bool {
+    len > 0 && len.is_multiple_of(page_bytes()) && len <= isize::MAX as usize - REGION_ALIGN
+}

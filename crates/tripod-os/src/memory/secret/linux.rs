@@ -1,0 +1,203 @@
+//! An area consists of a marker page that detects forks, a guard page, the secret pages and another guard page. In a
+//! child, the kernel wipes the marker (`MADV_WIPEONFORK`) and omits the secret pages (`MADV_DONTFORK`).
+
+use std::ffi::c_int;
+use std::io;
+use std::mem::ManuallyDrop;
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::ptr::{self, NonNull};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use super::{Backing, FailedCall};
+use crate::memory::page_bytes;
+
+/// The length before the secret pages: the marker and a guard page.
+fn before() -> usize {
+    2 * page_bytes()
+}
+
+/// The length including the marker and both guard pages.
+fn whole(len: usize) -> usize {
+    before() + len + page_bytes()
+}
+
+/// The marker's value in the process that mapped it; the kernel wipes it in children.
+const HERE: u32 = 1;
+
+/// See the module's header; `start` is the address of the marker.
+#[derive(Debug)]
+pub struct Area {
+    start: NonNull<u8>,
+    len: usize,
+}
+
+// SAFETY: it is only a range of addresses; code that accesses them ensures that it may.
+unsafe impl Send for Area {}
+// SAFETY: as above; the marker is an atomic.
+unsafe impl Sync for Area {}
+
+impl Area {
+    pub fn map(len: usize, backing: Backing) -> Result<Self, FailedCall> {
+        let whole = whole(len);
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
+        // SAFETY: without `MAP_FIXED` the kernel chooses addresses that nothing uses.
+        let start = unsafe { libc::mmap(ptr::null_mut(), whole, libc::PROT_NONE, flags, -1, 0) };
+        let area = Self { start: mapped("mmap", start)?, len };
+        match area.prepare(backing) {
+            Ok(()) => Ok(area),
+            Err(reason) => {
+                // The marker may not be readable yet.
+                ManuallyDrop::new(area).unmap();
+                Err(reason)
+            }
+        }
+    }
+
+    fn prepare(&self, backing: Backing) -> Result<(), FailedCall> {
+        self.leave_mark()?;
+        self.back_with(backing)?;
+        // SAFETY: both calls apply to the secret pages, and do not change their contents.
+        check("madvise(DONTFORK)", unsafe {
+            libc::madvise(self.base().as_ptr().cast(), self.len, libc::MADV_DONTFORK)
+        })
+    }
+
+    /// Writes the marker, and makes the kernel wipe it in children.
+    fn leave_mark(&self) -> Result<(), FailedCall> {
+        let page = self.start.as_ptr().cast();
+        // SAFETY: the page belongs to this area, and nothing refers to it.
+        check("mprotect", unsafe {
+            libc::mprotect(page, page_bytes(), libc::PROT_READ | libc::PROT_WRITE)
+        })?;
+        // SAFETY: as above.
+        check("madvise(WIPEONFORK)", unsafe {
+            libc::madvise(page, page_bytes(), libc::MADV_WIPEONFORK)
+        })?;
+        self.mark().store(HERE, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn mark(&self) -> &AtomicU32 {
+        // SAFETY: the page is readable, writable and aligned, and only accessed as this atomic.
+        unsafe { AtomicU32::from_ptr(self.start.as_ptr().cast()) }
+    }
+
+    fn back_with(&self, backing: Backing) -> Result<(), FailedCall> {
+        match backing {
+            Backing::SecretMemory => self.map_secret_memory(),
+            Backing::Locked => {
+                self.map_undumped()?;
+                // SAFETY: the range is mapped; its contents do not change.
+                check("mlock", unsafe { libc::mlock(self.base().as_ptr().cast(), self.len) })
+            }
+            Backing::Unlocked => self.map_undumped(),
+        }
+    }
+
+    fn map_undumped(&self) -> Result<(), FailedCall> {
+        let base = self.base().as_ptr().cast();
+        // SAFETY: the pages belong to this area, and nothing refers to them.
+        check("mprotect", unsafe {
+            libc::mprotect(base, self.len, libc::PROT_READ | libc::PROT_WRITE)
+        })?;
+        // SAFETY: as above.
+        check("madvise(DONTDUMP)", unsafe { libc::madvise(base, self.len, libc::MADV_DONTDUMP) })
+    }
+
+    /// The descriptor is closed at the end of the function; the mapping remains.
+    fn map_secret_memory(&self) -> Result<(), FailedCall> {
+        // The manual names FD_CLOEXEC, which the kernel refuses: it wants the flag of `open`.
+        // SAFETY: the call touches no memory of ours.
+        let file = unsafe { libc::syscall(libc::SYS_memfd_secret, libc::O_CLOEXEC) };
+        let file = c_int::try_from(file).expect("descriptors are small numbers");
+        check("memfd_secret", file.min(0))?;
+        // SAFETY: the descriptor is new and has no other owner.
+        let file = unsafe { OwnedFd::from_raw_fd(file) };
+        let len = self.len.try_into().expect("the range is mapped, so it is shorter than that");
+        // SAFETY: the call touches no memory of ours.
+        check("ftruncate", unsafe { libc::ftruncate(file.as_raw_fd(), len) })?;
+        let (base, access) = (self.base().as_ptr().cast(), libc::PROT_READ | libc::PROT_WRITE);
+        let flags = libc::MAP_SHARED | libc::MAP_FIXED;
+        // SAFETY: it replaces pages of this area, to which nothing refers.
+        let secret = unsafe { libc::mmap(base, self.len, access, flags, file.as_raw_fd(), 0) };
+        mapped("mmap(memfd_secret)", secret)?;
+        self.touch_pages()
+    }
+
+    /// Makes the kernel provide each page now.
+    ///
+    /// Some kernels, such as Linux 7.3, check the limit of locked memory at the first access and not in `mmap`. Beyond
+    /// it, an access of ours would end the process by SIGBUS, while one by a system call only fails. `mlock` and
+    /// `MADV_POPULATE_WRITE` refuse secret memory.
+    fn touch_pages(&self) -> Result<(), FailedCall> {
+        for offset in (0..self.len).step_by(page_bytes()) {
+            let byte = self.base().as_ptr().wrapping_add(offset);
+            // SAFETY: it writes one byte of this area, to which nothing refers. The function of libc might do so
+            // without the kernel.
+            let written =
+                unsafe { libc::syscall(libc::SYS_getrandom, byte, 1_usize, libc::GRND_INSECURE) };
+            check("locking a page of memfd_secret", if written == 1 { 0 } else { -1 })?;
+            // SAFETY: as above, and the page is there now.
+            unsafe { byte.write(0) };
+        }
+        Ok(())
+    }
+
+    /// Only for the end of the area, when nothing refers to the pages.
+    fn unmap(&mut self) {
+        let whole = whole(self.len);
+        // SAFETY: the range belongs to this area, which ends here.
+        let result = unsafe { libc::munmap(self.start.as_ptr().cast(), whole) };
+        debug_assert_eq!(result, 0, "a mapped range can be unmapped");
+    }
+
+    #[inline]
+    pub fn is_here(&self) -> bool {
+        self.mark().load(Ordering::Relaxed) == HERE
+    }
+
+    #[inline]
+    pub fn base(&self) -> NonNull<u8> {
+        // SAFETY: the area is longer than that.
+        unsafe { self.start.add(before()) }
+    }
+
+    #[inline]
+    #[allow(clippy::len_without_is_empty, reason = "an area is never empty")]
+    pub fn len(&self) -> usize {
+        self.len
+    }
+}
+
+impl Drop for Area {
+    fn drop(&mut self) {
+        // In a child, the secret pages are missing, and other data may be at their addresses.
+        if self.is_here() {
+            self.unmap();
+        }
+    }
+}
+
+fn mapped(call: &'static str, start: *mut libc::c_void) -> Result<NonNull<u8>, FailedCall> {
+    if start == libc::MAP_FAILED {
+        return Err(failed(call));
+    }
+    Ok(NonNull::new(start.cast()).expect("the kernel maps nothing at 0 by itself"))
+}
+
+fn check(call: &'static str, result: c_int) -> Result<(), FailedCall> {
+    if result == 0 { Ok(()) } else { Err(failed(call)) }
+}
+
+fn failed(call: &'static str) -> FailedCall {
+    let code = io::Error::last_os_error().raw_os_error();
+    FailedCall { call, code: code.expect("a failed call sets errno") }
+}
+
+/// How many bytes this process may lock, if there is a limit. It does not apply to privileged processes.
+pub fn lockable_bytes() -> Option<u64> {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the call writes to the structure that is passed.
+    let result = unsafe { libc::getrlimit(libc::RLIMIT_MEMLOCK, &raw mut limit) };
+    (result == 0 && limit.rlim_cur != libc::RLIM_INFINITY).then_some(limit.rlim_cur)
+}

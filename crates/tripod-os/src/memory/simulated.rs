@@ -1,0 +1,96 @@
+//! Mappings from the standard allocator, for Miri and loom, which have no kernel.
+
+use std::{
+    alloc::{self, Layout},
+    io,
+    os::fd::BorrowedFd,
+    ptr::NonNull,
+};
+
+use super::{REGION_ALIGN, is_mappable};
+
+pub(super) fn system_page_bytes() -> usize {
+    super::PAGE_BYTES_MIN
+}
+
+fn layout(len: usize) -> Layout {
+    Layout::from_size_align(len, REGION_ALIGN).expect("`map` has checked the length")
+}
+
+pub fn map(len: usize) -> Option<NonNull<u8>> {
+    // Miri would end the process where the system refuses, so a tebibyte is refused here.
+    if !is_mappable(len) || len > 1 << 40 {
+        return None;
+    }
+    // SAFETY: the length is not 0.
+    NonNull::new(unsafe { alloc::alloc_zeroed(layout(len)) })
+}
+
+/// # Safety
+/// `base` and `len` are a whole mapping from [`map`], and nothing refers to it any more.
+pub unsafe fn unmap(base: NonNull<u8>, len: usize) {
+    // SAFETY: it came from `map` with the same length.
+    unsafe { alloc::dealloc(base.as_ptr(), layout(len)) }
+}
+
+/// # Safety
+/// The range is within a mapping from [`map`], and no other thread accesses it.
+pub unsafe fn discard(base: NonNull<u8>, len: usize) -> bool {
+    // SAFETY: the caller ensures it.
+    unsafe { base.write_bytes(0, len) };
+    true
+}
+
+pub fn resident_bytes(_base: NonNull<u8>, _len: usize) -> Option<u64> {
+    None
+}
+
+/// # Safety
+/// Not needed here.
+pub unsafe fn prefer_huge(_base: NonNull<u8>, _len: usize) {}
+
+/// # Safety
+/// Not needed here.
+pub unsafe fn collapse(_base: NonNull<u8>, _len: usize) -> bool {
+    false
+}
+
+/// # Safety
+/// Not needed here.
+pub unsafe fn map_file(
+    _base: NonNull<u8>,
+    _file: BorrowedFd<'_>,
+    _offset: u64,
+    _len: usize,
+    _shared: bool,
+) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// # Safety
+/// Not needed here.
+pub unsafe fn sync_file(_base: NonNull<u8>, _len: usize) -> io::Result<()> {
+    Ok(())
+}
+
+/// False under Miri, which has only fences. In a loom model the guard's fences are the barrier.
+pub fn register_barrier() -> bool {
+    cfg!(loom)
+}
+
+pub fn heavy_barrier() {
+    assert!(cfg!(loom), "`register_barrier` returns false");
+}
+
+/// # Safety
+/// Not needed here.
+pub unsafe fn retire_page(_page: NonNull<u8>) -> bool {
+    false
+}
+
+/// Miri cannot run the C library that supplies random bytes otherwise.
+#[cfg(miri)]
+pub fn fill_random(bytes: &mut [u8]) -> bool {
+    // SAFETY: the range has this length.
+    unsafe { libc::getrandom(bytes.as_mut_ptr().cast(), bytes.len(), 0) >= 0 }
+}

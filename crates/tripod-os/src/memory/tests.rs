@@ -1,0 +1,231 @@
+//! Mappings, compared with what the kernel reports of them.
+
+use std::ptr::NonNull;
+use std::slice;
+
+use super::*;
+
+/// A mapping that only the test uses.
+struct Mapping(NonNull<u8>, usize);
+
+impl Mapping {
+    fn new(len: usize) -> Self {
+        Self(map(len).unwrap(), len)
+    }
+
+    fn bytes(&mut self) -> &mut [u8] {
+        // SAFETY: the mapping is zeroed or written, and borrowed through `self`.
+        unsafe { slice::from_raw_parts_mut(self.0.as_ptr(), self.1) }
+    }
+
+    fn at(&self, offset: usize) -> NonNull<u8> {
+        assert!(offset < self.1);
+        // SAFETY: checked above.
+        unsafe { self.0.add(offset) }
+    }
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        // SAFETY: it came from `map`, and `bytes` borrows from the value that is dropped here.
+        unsafe { unmap(self.0, self.1) }
+    }
+}
+
+#[test]
+fn mappings_are_aligned_zeroed_and_writable_to_the_last_byte() {
+    for len in [page_bytes(), REGION_ALIGN, REGION_ALIGN + page_bytes(), 3 * REGION_ALIGN] {
+        let mut mapping = Mapping::new(len);
+        assert_eq!(mapping.0.addr().get() % REGION_ALIGN, 0);
+        let bytes = mapping.bytes();
+        assert_eq!((bytes[0], bytes[len / 2], bytes[len - 1]), (0, 0, 0));
+        bytes[len - 1] = 7;
+    }
+}
+
+#[test]
+fn impossible_lengths_are_refused() {
+    for len in [0, 1, page_bytes() + 1, 1 << 50, (1 << 63) - page_bytes(), 1 << 63] {
+        assert_eq!(map(len), None, "{len}");
+    }
+}
+
+#[test]
+fn discarded_pages_read_zero_and_their_neighbours_stay() {
+    let mut mapping = Mapping::new(REGION_ALIGN);
+    mapping.bytes()[..4 * page_bytes()].fill(9);
+    // SAFETY: nothing else uses the mapping.
+    assert!(unsafe { discard(mapping.at(page_bytes()), 2 * page_bytes()) });
+    let firsts: Vec<u8> = mapping.bytes().iter().step_by(page_bytes()).copied().collect();
+    assert_eq!(firsts[..5], [9, 0, 0, 9, 0]);
+}
+
+#[cfg(not(any(miri, loom)))]
+mod with_a_kernel {
+    use std::{fs::File, io::Write, os::fd::AsFd, process::Command};
+
+    use super::*;
+
+    #[test]
+    fn the_page_size_is_the_systems() {
+        // SAFETY: the call has no preconditions.
+        let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+        assert_eq!(usize::try_from(page), Ok(page_bytes()));
+    }
+
+    fn resident_pages(mapping: &Mapping) -> usize {
+        let mut pages = vec![0_u8; mapping.1 / page_bytes()];
+        // SAFETY: the vector has a byte for every page of the range.
+        let result =
+            unsafe { libc::mincore(mapping.0.as_ptr().cast(), mapping.1, pages.as_mut_ptr()) };
+        assert_eq!(result, 0);
+        pages.iter().filter(|&&page| page & 1 == 1).count()
+    }
+
+    #[test]
+    fn a_touch_makes_one_page_resident_and_a_discard_none() {
+        let mut mapping = Mapping::new(2 * REGION_ALIGN);
+        assert_eq!(resident_pages(&mapping), 0);
+        mapping.bytes()[REGION_ALIGN] = 1;
+        mapping.bytes()[0] = 1;
+        assert_eq!(resident_pages(&mapping), 2);
+        assert_eq!(resident_bytes(mapping.0, mapping.1), Some(2 * page_bytes() as u64));
+        // SAFETY: nothing else uses the mapping.
+        assert!(unsafe { discard(mapping.0, mapping.1) });
+        assert_eq!(resident_pages(&mapping), 0);
+    }
+
+    #[test]
+    fn locked_pages_are_discarded_too() {
+        let mut mapping = Mapping::new(REGION_ALIGN);
+        // SAFETY: the range is mapped; locking changes no contents.
+        let locked = unsafe { libc::mlock(mapping.0.as_ptr().cast(), page_bytes()) };
+        if locked != 0 {
+            assert!(std::env::var_os("CI").is_none(), "a page can be locked");
+            eprintln!("skipped: the limit on locked memory allows not one page");
+            return;
+        }
+        mapping.bytes()[..page_bytes()].fill(9);
+        // SAFETY: nothing else uses the mapping.
+        let given_back = unsafe { discard(mapping.0, page_bytes()) };
+        if given_back {
+            assert_eq!(resident_pages(&mapping), 0);
+        }
+        assert!(mapping.bytes()[..page_bytes()].iter().all(|&byte| byte == 0));
+    }
+
+    #[test]
+    fn collapsed_ranges_keep_their_contents_and_are_resident_throughout() {
+        let mut mapping = Mapping::new(REGION_ALIGN);
+        mapping.bytes()[5 * page_bytes()] = 9;
+        // SAFETY: nothing else uses the mapping.
+        let collapsed = unsafe { collapse(mapping.0, REGION_ALIGN) };
+        assert_eq!(mapping.bytes()[5 * page_bytes()], 9);
+        if !collapsed {
+            eprintln!("skipped: this system has no huge page to collapse into");
+            return;
+        }
+        assert_eq!(resident_pages(&mapping), REGION_ALIGN / page_bytes());
+        // Discarded memory comes back in small pages.
+        // SAFETY: as above.
+        assert!(unsafe { discard(mapping.0, REGION_ALIGN) });
+        mapping.bytes()[0] = 1;
+        assert_eq!(resident_pages(&mapping), 1);
+    }
+
+    #[test]
+    fn preferring_huge_pages_keeps_the_contents() {
+        let mut mapping = Mapping::new(REGION_ALIGN);
+        mapping.bytes()[0] = 9;
+        // SAFETY: nothing else uses the mapping.
+        unsafe { prefer_huge(mapping.0, mapping.1) };
+        mapping.bytes()[page_bytes()] = 8;
+        assert_eq!((mapping.bytes()[0], mapping.bytes()[page_bytes()]), (9, 8));
+    }
+
+    /// An unlinked file in memory.
+    fn file_of(bytes: &[u8]) -> File {
+        use std::os::fd::FromRawFd;
+        // SAFETY: the name is a C string.
+        let file = unsafe { libc::memfd_create(c"tripod-test".as_ptr(), libc::MFD_CLOEXEC) };
+        assert!(file >= 0);
+        // SAFETY: the descriptor was just created and has no other owner.
+        let mut file = unsafe { File::from_raw_fd(file) };
+        file.write_all(bytes).unwrap();
+        file
+    }
+
+    #[test]
+    fn a_file_can_be_mapped_in_the_middle_and_is_unmapped_with_the_rest() {
+        use std::os::unix::fs::FileExt;
+        for shared in [false, true] {
+            let file = file_of(&[vec![1; page_bytes()], vec![2; page_bytes()]].concat());
+            let mut mapping = Mapping::new(REGION_ALIGN);
+            let at = mapping.at(page_bytes());
+            let second = page_bytes() as u64;
+            // SAFETY: nothing else uses the mapping, or the file.
+            unsafe { map_file(at, file.as_fd(), second, page_bytes(), shared) }.unwrap();
+            assert_eq!(mapping.bytes()[page_bytes() - 1..][..2], [0, 2]);
+            assert_eq!(mapping.bytes()[2 * page_bytes() - 1..][..2], [2, 0]);
+            mapping.bytes()[page_bytes()] = 3;
+            let mut byte = [0];
+            file.read_exact_at(&mut byte, second).unwrap();
+            assert_eq!(byte, if shared { [3] } else { [2] });
+            // SAFETY: as above.
+            unsafe { sync_file(at, page_bytes()) }.unwrap();
+            let mapped = || std::fs::read_to_string("/proc/self/maps").unwrap();
+            assert!(mapped().contains("memfd:tripod-test"));
+            drop(mapping);
+            assert!(!mapped().contains("memfd:tripod-test"));
+        }
+    }
+
+    #[test]
+    fn a_failed_file_mapping_leaves_the_memory_unchanged() {
+        let file = File::open("/dev/null").unwrap();
+        let mut mapping = Mapping::new(REGION_ALIGN);
+        mapping.bytes()[0] = 9;
+        for offset in [0, u64::MAX] {
+            // SAFETY: nothing else uses the mapping.
+            unsafe { map_file(mapping.0, file.as_fd(), offset, page_bytes(), true) }.unwrap_err();
+            assert_eq!(mapping.bytes()[0], 9);
+        }
+    }
+
+    #[test]
+    fn the_barrier_works_where_it_is_registered() {
+        let registered = register_barrier();
+        assert_eq!(registered, register_barrier());
+        if registered {
+            heavy_barrier();
+        } else {
+            assert!(std::env::var_os("CI").is_none(), "the kernel has membarrier(2)");
+            eprintln!("skipped: no membarrier(2) here");
+        }
+    }
+
+    /// The limit applies to the whole process, so this test runs itself in a child with a limit.
+    #[test]
+    fn a_limit_on_address_space_refuses_and_leaks_nothing() {
+        const INNER: &str = "TRIPOD_TEST_ADDRESS_SPACE";
+        if std::env::var_os(INNER).is_none() {
+            let name = std::thread::current().name().unwrap().to_owned();
+            let status = Command::new(std::env::current_exe().unwrap())
+                .args(["--exact", &name])
+                .env(INNER, "1")
+                .status();
+            assert!(status.unwrap().success());
+            return;
+        }
+        let statm = std::fs::read_to_string("/proc/self/statm").unwrap();
+        let pages: u64 = statm.split(' ').next().unwrap().parse().unwrap();
+        let most = pages * page_bytes() as u64 + (64 << 20);
+        let limit = libc::rlimit { rlim_cur: most, rlim_max: most };
+        // SAFETY: the pointer is to a live value.
+        assert_eq!(unsafe { libc::setrlimit(libc::RLIMIT_AS, &limit) }, 0);
+        for _ in 0..1000 {
+            assert_eq!(map(128 << 20), None);
+            drop(Mapping::new(REGION_ALIGN));
+        }
+    }
+}
