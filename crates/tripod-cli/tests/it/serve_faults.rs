@@ -169,7 +169,9 @@ fn a_server_started_on_a_full_disk_runs_commands_when_there_is_space() {
     drop(within_deadline(move || File::open(fifo).unwrap()));
     server.kill();
 
+    // With a spare segment, if the earlier server had time to make one, the log would have room on a full disk.
     let mount = "mount -t tmpfs -o size=72m none tasks && cp -a earlier/. tasks && \
+                 find tasks -name 'spare-*' -delete && \
                  { cat /dev/zero > tasks/filler 2> /dev/null || true; }";
     let Some(mut command) = in_own_mounts(&bench, mount) else { return };
     let server = Server::of(&mut command, &bench);
