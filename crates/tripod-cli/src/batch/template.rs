@@ -73,7 +73,6 @@ struct Script {
 
 /// Why a template was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub(crate) enum TemplateError {
     #[error("no COMMAND given; for example: tripod map 'gzip -9 {{}}'")]
     Empty,
@@ -244,11 +243,10 @@ impl Template {
     pub(crate) fn display(&self, values: &Values, number: u64) -> OsString {
         match &self.body {
             Body::Script(script) => {
-                let write =
-                    |placeholder: Placeholder, index, context: QuoteContext, out: &mut _| {
-                        context.write_values(&placeholder.texts(values, index), out);
-                    };
-                Rendering { count: values.len(), number, write }.text(&script.segments)
+                let write = |placeholder: Placeholder, index, context: QuoteContext| {
+                    context.literal(&placeholder.texts(values, index))
+                };
+                OsString::from_vec(render(&script.segments, (values.len(), number), None, &write))
             }
             Body::Words { words, .. } => {
                 let words = words.iter().flat_map(|word| expand(word, values, number, None));
@@ -353,19 +351,13 @@ impl Script {
     }
 
     fn text_with(&self, prefix: &str, count: usize, number: u64) -> OsString {
-        let write =
-            |placeholder: Placeholder, index: Option<usize>, context: QuoteContext, out: &mut _| {
-                let earlier = self.parameters.iter().take_while(|other| **other != placeholder);
-                let first =
-                    1 + earlier.map(|other| other.indexes(count, None).len()).sum::<usize>();
-                let first = first + index.filter(|_| placeholder.is_of_all()).unwrap_or(0);
-                context.write_references(
-                    prefix,
-                    first..first + placeholder.indexes(count, index).len(),
-                    out,
-                );
-            };
-        Rendering { count, number, write }.text(&self.segments)
+        let write = |placeholder: Placeholder, index: Option<usize>, context: QuoteContext| {
+            let earlier = self.parameters.iter().take_while(|other| **other != placeholder);
+            let first = 1 + earlier.map(|other| other.indexes(count, None).len()).sum::<usize>();
+            let first = first + index.filter(|_| placeholder.is_of_all()).unwrap_or(0);
+            context.references(prefix, first..first + placeholder.indexes(count, index).len())
+        };
+        OsString::from_vec(render(&self.segments, (count, number), None, &write))
     }
 }
 
@@ -383,44 +375,27 @@ fn divide_long_script(program: &mut Program) {
 }
 
 /// Makes the text of a script for command `number`, which has `count` values.
-struct Rendering<W> {
-    count: usize,
-    number: u64,
-    /// Writes a placeholder. Within a repeated word, it gets the index of the current value.
-    write: W,
-}
-
-impl<W: Fn(Placeholder, Option<usize>, QuoteContext, &mut Vec<u8>)> Rendering<W> {
-    fn text(&self, segments: &[Segment]) -> OsString {
-        let mut out = Vec::new();
-        self.add(segments, None, &mut out);
-        OsString::from_vec(out)
-    }
-
-    fn add(&self, segments: &[Segment], index: Option<usize>, out: &mut Vec<u8>) {
-        for segment in segments {
-            match segment {
-                Segment::Text(text) => out.extend_from_slice(text),
-                Segment::Slot { placeholder: Placeholder::Number, .. } => {
-                    out.extend(self.number.to_string().bytes())
-                }
-                Segment::Slot { placeholder: Placeholder::JobSlot, context } => {
-                    context.write_slot(out)
-                }
-                Segment::Slot { placeholder, context } => {
-                    (self.write)(*placeholder, index, *context, out)
-                }
-                // This word is inside `$(...)` in a word that is already being repeated.
-                Segment::Each(word) if index.is_some() => self.add(word, index, out),
-                Segment::Each(word) => {
-                    for index in 0..self.count {
-                        out.extend((index > 0).then_some(b' '));
-                        self.add(word, Some(index), out);
-                    }
-                }
-            }
-        }
-    }
+///
+/// `write` writes a placeholder for values. Within a repeated word, `index` is that of the current value.
+fn render(
+    segments: &[Segment],
+    (count, number): (usize, u64),
+    index: Option<usize>,
+    write: &impl Fn(Placeholder, Option<usize>, QuoteContext) -> Vec<u8>,
+) -> Vec<u8> {
+    let repetition = |word: &[Segment], index| render(word, (count, number), Some(index), write);
+    let text = |segment: &Segment| match segment {
+        Segment::Text(text) => text.clone(),
+        Segment::Slot { placeholder: Placeholder::Number, .. } => number.to_string().into(),
+        Segment::Slot { placeholder: Placeholder::JobSlot, context } => context.job_slot(),
+        Segment::Slot { placeholder, context } => write(*placeholder, index, *context),
+        Segment::Each(word) => match index {
+            // This word is inside `$(...)` in a word that is already being repeated.
+            Some(index) => repetition(word, index),
+            None => Vec::from_iter((0..count).map(|index| repetition(word, index))).join(&b' '),
+        },
+    };
+    Vec::from_iter(segments.iter().map(text)).concat()
 }
 
 /// The words as a part of a program, which passes them on unchanged.

@@ -236,14 +236,6 @@ pub(crate) fn interpreter_of<'a>(
     })
 }
 
-/// The word after a redirection operator.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Target {
-    File,
-    /// `<<<`: the text of the standard input.
-    HereString,
-}
-
 /// Where a word is in a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WordPosition {
@@ -261,8 +253,8 @@ const DECLARING: [&str; 5] = ["declare", "export", "local", "readonly", "typeset
 /// The words of the simple command being read.
 #[derive(Debug, Default)]
 pub(super) struct CommandWords {
-    /// The meaning of the next word, if it is not part of the command.
-    target: Option<Target>,
+    /// The position of the next word, if it follows a redirection operator.
+    pub(super) redirection: Option<WordPosition>,
     /// Whether the name of the command has been read.
     named: bool,
     runs_nothing: bool,
@@ -276,16 +268,15 @@ pub(super) struct CommandWords {
     stdin_runner: Option<&'static str>,
     /// A placeholder in the text of a here-string.
     stdin_slot: Option<Placeholder>,
-    here_documents: Vec<HereDocument>,
+    pub(super) here_documents: Vec<HereDocument>,
 }
 
 impl CommandWords {
     /// Where `word` would stand if it came next.
     pub(super) fn position_of(&self, word: &Word) -> WordPosition {
         let may_assign = !self.named || self.declares;
-        match self.target {
-            Some(Target::File) => WordPosition::File,
-            Some(Target::HereString) => WordPosition::Input,
+        match self.redirection {
+            Some(position) => position,
             None if may_assign && is_assignment(&String::from_utf8_lossy(&word.text)) => {
                 WordPosition::Assignment
             }
@@ -298,13 +289,11 @@ impl CommandWords {
     /// # Errors
     /// [`TemplateError::InsideProgramText`] if a placeholder is part of program text.
     pub(super) fn push(&mut self, word: &Word) -> Result<(), TemplateError> {
-        match self.target.take() {
-            Some(Target::File) => return word.check_columns(),
-            Some(Target::HereString) => {
+        if let Some(position) = self.redirection.take() {
+            if position == WordPosition::Input {
                 self.stdin_slot = word.slot_within_text();
-                return word.check_columns();
             }
-            None => {}
+            return word.check_columns();
         }
         let text = String::from_utf8_lossy(&word.text);
         let Some(arguments) = &mut self.arguments else {
@@ -358,33 +347,20 @@ impl CommandWords {
         }
     }
 
-    /// Marks the next word as the target of a redirection.
-    pub(super) fn redirect(&mut self, target: Target) {
-        self.target = Some(target);
-    }
-
-    pub(super) fn push_here_document(&mut self, document: HereDocument) {
-        self.here_documents.push(document);
-    }
-
     /// Ends the command, and returns its here-documents with their interpreter.
     ///
     /// # Errors
     /// [`TemplateError::InsideProgramText`] for `bash <<< "text {}"`.
-    pub(super) fn finish(self) -> Result<Vec<HereDocument>, TemplateError> {
+    pub(super) fn finish(mut self) -> Result<Vec<HereDocument>, TemplateError> {
         let waiting = self.arguments.as_ref().filter(|r| r.grammar.runs_stdin && !r.has_text);
-        let Some(interpreter) = self.stdin_runner.or(waiting.map(|arguments| arguments.name))
-        else {
-            return Ok(self.here_documents);
-        };
-        if let Some(placeholder) = self.stdin_slot {
+        let interpreter = self.stdin_runner.or(waiting.map(|arguments| arguments.name));
+        if let (Some(interpreter), Some(placeholder)) = (interpreter, self.stdin_slot) {
             return Err(TemplateError::InsideProgramText { placeholder, interpreter });
         }
-        let mut documents = self.here_documents;
-        for document in &mut documents {
-            document.interpreter = Some(interpreter);
+        for document in &mut self.here_documents {
+            document.interpreter = interpreter;
         }
-        Ok(documents)
+        Ok(self.here_documents)
     }
 }
 
@@ -448,8 +424,8 @@ impl InterpreterArgs {
             if let Some(long) = word.strip_prefix("--") {
                 return self.long_option(long);
             }
-            let write_pid = if self.grammar.text_is_operand { &['-', '+'][..] } else { &['-'] };
-            if let Some(letters) = word.strip_prefix(write_pid)
+            let signs = if self.grammar.text_is_operand { &['-', '+'][..] } else { &['-'] };
+            if let Some(letters) = word.strip_prefix(signs)
                 && !letters.is_empty()
             {
                 return self.short_options(letters);
@@ -461,11 +437,8 @@ impl InterpreterArgs {
     fn operand(&mut self, word: &str) -> WordRole {
         let text_first = self.grammar.operands == Operands::TextFirst && !self.has_text;
         if self.grammar.operands == Operands::Text {
-            return if std::mem::replace(&mut self.has_text, true) {
-                WordRole::MoreText
-            } else {
-                WordRole::Text
-            };
+            let had_text = std::mem::replace(&mut self.has_text, true);
+            return if had_text { WordRole::MoreText } else { WordRole::Text };
         }
         self.over = !self.grammar.permuted;
         if self.text_announced || text_first {

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use super::TemplateError;
 use super::here_document::HereDocument;
 use super::placeholder::Placeholder;
-use super::program_text::{CommandWords, Target, Word, WordPosition};
+use super::program_text::{CommandWords, Word, WordPosition};
 use super::segment::{QuoteContext, Segment};
 use super::syntax::{self, Syntax};
 
@@ -68,7 +68,6 @@ pub(super) fn literal_word(text: &[u8], syntax: &Syntax) -> Result<Vec<Segment>,
 fn scan_literal_word(text: &[u8], syntax: &Syntax) -> Result<(Word, Vec<Segment>), TemplateError> {
     let mut scanner = Scanner::new(text, syntax, Frame::Literal(QuoteContext::Bare));
     scanner.scan()?;
-    scanner.flush_text();
     Ok((scanner.word, scanner.segments))
 }
 
@@ -144,7 +143,6 @@ impl<'a> Scanner<'a> {
     fn run(mut self) -> Result<Vec<Segment>, TemplateError> {
         self.scan()?;
         self.end_word()?;
-        self.flush_text();
         if self.syntax.appends && !has_slot(&self.segments) {
             self.segments.extend([Segment::Text(b" ".to_vec()), argument()]);
             self.word_start = self.segments.len() - 1;
@@ -181,6 +179,7 @@ impl<'a> Scanner<'a> {
                 (Frame::HereDocument, _) => self.step_common(byte, QuoteContext::HereDocument)?,
             }
         }
+        self.flush_text();
         Ok(())
     }
 
@@ -203,14 +202,12 @@ impl<'a> Scanner<'a> {
             }
             b'<' | b'>' => self.redirection()?,
             b'&' if self.rest().starts_with(b"&>") => self.redirection()?,
-            b'\n' => {
+            b'\n' | b';' | b'&' | b'|' => {
                 self.end_command()?;
                 self.skip(1);
-                self.here_document_bodies()?;
-            }
-            b';' | b'&' | b'|' => {
-                self.end_command()?;
-                self.skip(1);
+                if byte == b'\n' {
+                    self.here_document_bodies()?;
+                }
             }
             b'(' => {
                 self.end_command()?;
@@ -281,8 +278,8 @@ impl<'a> Scanner<'a> {
 
     /// Whether `${...}` is in double quotes or a here-document, but not in a `$(...)` inside them.
     fn is_quoted(&self) -> bool {
-        let inner = self.frames.iter().rev().take_while(|frame| **frame != Frame::Program);
-        inner.into_iter().any(|frame| matches!(frame, Frame::Double | Frame::HereDocument))
+        let mut inner = self.frames.iter().rev().take_while(|frame| **frame != Frame::Program);
+        inner.any(|frame| matches!(frame, Frame::Double | Frame::HereDocument))
     }
 
     fn single_quoted(&mut self) -> Result<(), TemplateError> {
@@ -413,17 +410,17 @@ impl<'a> Scanner<'a> {
         let starts_with = |operator: &&&[u8]| rest.starts_with(operator);
         if rest.starts_with(b"<<<") {
             self.skip(3);
-            self.command.redirect(Target::HereString);
+            self.command.redirection = Some(WordPosition::Input);
         } else if rest.starts_with(b"<<") {
             let strips_tabs = rest.starts_with(b"<<-");
             self.skip(2 + usize::from(strips_tabs));
             let (document, len) = HereDocument::parse(self.rest(), strips_tabs);
             self.skip(len);
-            self.command.push_here_document(document);
+            self.command.here_documents.push(document);
         } else {
             let operators: [&[u8]; 7] = [b"&>>", b"&>", b">>", b">&", b">|", b"<&", b"<>"];
             self.skip(operators.iter().find(starts_with).map_or(1, |operator| operator.len()));
-            self.command.redirect(Target::File);
+            self.command.redirection = Some(WordPosition::File);
         }
         Ok(())
     }
@@ -460,7 +457,6 @@ fn here_document_body(
     };
     let mut scanner = Scanner::new(body, syntax, bottom);
     scanner.scan()?;
-    scanner.flush_text();
     if let Some(interpreter) = document.interpreter
         && let Some(placeholder) = scanner.word.slot_within_text()
     {

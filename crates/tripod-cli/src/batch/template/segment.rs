@@ -54,51 +54,42 @@ pub(super) enum QuoteContext {
 }
 
 impl QuoteContext {
-    /// Writes references to the parameters at `positions`, which begin at 1. Outside of quotes each
-    /// is a word. With a `prefix`, they are variables.
-    pub(super) fn write_references(self, prefix: &str, positions: Range<usize>, out: &mut Vec<u8>) {
-        let bare = |position| format!("\"${{{prefix}{position}}}\"");
-        let quoted = |position| format!("${{{prefix}{position}}}");
-        let references: Vec<String> = match self {
-            Self::Bare => positions.map(bare).collect(),
-            _ => positions.map(quoted).collect(),
-        };
-        let references = references.join(" ");
-        match self {
-            Self::SingleQuoted => out.extend(format!("'\"{references}\"'").bytes()),
-            _ => out.extend(references.bytes()),
-        }
+    /// References to the parameters at `positions`, which begin at 1. Outside of quotes each is a word. With a
+    /// `prefix`, they are variables.
+    pub(super) fn references(self, prefix: &str, positions: Range<usize>) -> Vec<u8> {
+        let quote = if self == Self::Bare { "\"" } else { "" };
+        let references = positions.map(|position| format!("{quote}${{{prefix}{position}}}{quote}"));
+        let references = Vec::from_iter(references).join(" ");
+        if self == Self::SingleQuoted { format!("'\"{references}\"'") } else { references }.into()
     }
 
-    /// Writes a reference to the variable with the number of the job slot.
-    pub(super) fn write_slot(self, out: &mut Vec<u8>) {
+    /// A reference to the variable with the number of the job slot.
+    pub(super) fn job_slot(self) -> Vec<u8> {
         let quote = if self == Self::SingleQuoted { "'" } else { "" };
-        out.extend(format!("{quote}${{{SLOT}}}{quote}").bytes());
+        format!("{quote}${{{SLOT}}}{quote}").into()
     }
 
-    /// Writes the text of values, with the quoting that keeps it data.
-    pub(super) fn write_values(self, values: &[OsString], out: &mut Vec<u8>) {
+    /// The text of `values`, with the quoting that keeps it data.
+    pub(super) fn literal(self, values: &[OsString]) -> Vec<u8> {
         if self == Self::Bare {
-            let words: Vec<_> = values.iter().map(|value| quote(value.as_bytes())).collect();
-            return out.extend(words.join(&b' '));
+            return Vec::from_iter(values.iter().map(|value| quote(value.as_bytes()))).join(&b' ');
         }
-        let text = values.join(OsStr::new(" "));
-        self.write_quoted(text.as_bytes(), out);
+        self.escape(values.join(OsStr::new(" ")).as_bytes())
     }
 
-    fn write_quoted(self, value: &[u8], out: &mut Vec<u8>) {
-        if self == Self::SingleQuoted {
-            return write_single_quoted(value, out);
-        }
-        for byte in value {
-            if matches!(byte, b'\\' | b'$' | b'`')
-                || (*byte == b'"' && self != Self::HereDocument)
-                || (*byte == b'}' && self == Self::QuotedExpansion)
-            {
-                out.push(b'\\');
+    /// Escapes `value` so that it stays inside the open quotes.
+    fn escape(self, value: &[u8]) -> Vec<u8> {
+        let mut out = Vec::with_capacity(value.len());
+        for &byte in value {
+            match (self, byte) {
+                (Self::SingleQuoted, b'\'') => out.extend(br"'\''"),
+                (Self::SingleQuoted, _) | (Self::HereDocument, b'"') => out.push(byte),
+                (_, b'\\' | b'$' | b'`' | b'"') => out.extend([b'\\', byte]),
+                (Self::QuotedExpansion, b'}') => out.extend(br"\}"),
+                _ => out.push(byte),
             }
-            out.push(*byte);
         }
+        out
     }
 }
 
@@ -108,18 +99,5 @@ pub(crate) fn quote(value: &[u8]) -> Vec<u8> {
     if !value.is_empty() && value.iter().all(plain) {
         return value.to_vec();
     }
-    let mut out = vec![b'\''];
-    write_single_quoted(value, &mut out);
-    out.push(b'\'');
-    out
-}
-
-/// Writes `value` so that it stays inside an open pair of single quotes.
-fn write_single_quoted(value: &[u8], out: &mut Vec<u8>) {
-    for byte in value {
-        match byte {
-            b'\'' => out.extend_from_slice(b"'\\''"),
-            byte => out.push(*byte),
-        }
-    }
+    [b"'", &QuoteContext::SingleQuoted.escape(value)[..], b"'"].concat()
 }

@@ -131,6 +131,5 @@ pub(crate) fn find_executable(name: &OsStr) -> Option<PathBuf> {
         return Some(PathBuf::from(name)).filter(is_executable);
     }
     let path = env::var_os("PATH").unwrap_or_default();
-    let folders: Vec<PathBuf> = env::split_paths(&path).collect();
-    folders.into_iter().map(|folder| folder.join(name)).find(is_executable)
+    env::split_paths(&path).map(|folder| folder.join(name)).find(is_executable)
 }
