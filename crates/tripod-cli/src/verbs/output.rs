@@ -5,8 +5,7 @@ use std::io::{self, BufWriter, Write};
 use serde::Serialize;
 use tripod_text::failure::OutputError;
 
-/// The version of the JSON records; see `docs/formats`.
-pub(super) const RECORD_VERSION: u32 = 1;
+pub(super) use crate::batch::output::report::{RECORD_VERSION, write_record};
 
 /// Writes to standard output, and flushes it.
 pub(super) fn print(
@@ -34,20 +33,4 @@ pub(super) fn write_json(out: &mut dyn Write, value: &impl Serialize) -> io::Res
     // A payload is raw JSON and may span lines. Line breaks inside strings are escaped, so it is safe to replace the
     // others.
     writeln!(out, "{}", serde_json::to_string(value)?.replace(['\n', '\r'], " "))
-}
-
-/// Writes a line of JSON with the version, the `type` of the record, and then the `fields`.
-pub(super) fn write_record(
-    out: &mut dyn Write,
-    r#type: &str,
-    fields: impl Serialize,
-) -> io::Result<()> {
-    #[derive(Serialize)]
-    struct Record<'a, T> {
-        v: u32,
-        r#type: &'a str,
-        #[serde(flatten)]
-        fields: T,
-    }
-    write_json(out, &Record { v: RECORD_VERSION, r#type, fields })
 }

@@ -15,20 +15,8 @@ use tripod_text::printable::one_line;
 /// A handle to both streams. Clones share the thread.
 #[derive(Debug, Clone)]
 pub(crate) struct ConsoleWriter {
-    queue: mpsc::Sender<Request>,
-    screen: Screen,
-}
-
-#[derive(Debug)]
-enum Request {
-    Line(String),
-    /// Dropped when all earlier lines are written.
-    Flush(oneshot::Sender<()>),
-}
-
-/// Hides the progress bar while other text is written to the terminal.
-#[derive(Debug, Clone)]
-struct Screen {
+    /// The jobs for the thread, which ends when all senders are dropped.
+    queue: mpsc::Sender<Box<dyn FnOnce() + Send>>,
     bar: Option<MultiProgress>,
     /// Whether standard output goes to the same terminal as the bar.
     shows_output: bool,
@@ -37,18 +25,10 @@ struct Screen {
 impl ConsoleWriter {
     /// Starts the thread; `bar` is hidden while a line is written.
     pub(crate) fn start(bar: Option<MultiProgress>) -> io::Result<Self> {
-        let (queue, notes) = mpsc::channel();
-        let screen = Screen { bar, shows_output: io::stdout().is_terminal() };
-        let writer = screen.clone();
-        std::thread::Builder::new().name("notes".to_owned()).spawn(move || {
-            for note in notes {
-                match note {
-                    Request::Line(text) => writer.write_line(&text),
-                    Request::Flush(done) => drop(done),
-                }
-            }
-        })?;
-        Ok(Self { queue, screen })
+        let (queue, jobs) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
+        let run_jobs = || jobs.into_iter().for_each(|job| job());
+        std::thread::Builder::new().name("notes".to_owned()).spawn(run_jobs)?;
+        Ok(Self { queue, bar, shows_output: io::stdout().is_terminal() })
     }
 
     /// Queues a message of one line. Never blocks.
@@ -58,20 +38,20 @@ impl ConsoleWriter {
 
     /// Queues text that may have several lines or colours; untrusted parts must be escaped already. Never blocks.
     pub(crate) fn printable(&self, text: String) {
-        // The thread ends when all senders are dropped.
-        let _ = self.queue.send(Request::Line(text));
+        let writer = self.clone();
+        let _ = self.queue.send(Box::new(move || writer.write_printable(&text)));
     }
 
     /// Waits until all earlier lines are written.
     pub(crate) async fn flush(&self) {
-        let (done, flushed) = oneshot::channel();
-        let _ = self.queue.send(Request::Flush(done));
+        let (done, flushed) = oneshot::channel::<()>();
+        let _ = self.queue.send(Box::new(|| drop(done)));
         let _ = flushed.await;
     }
 
     /// Like [`printable`](Self::printable), but writes on the calling thread, and so may block.
     pub(crate) fn write_printable(&self, text: &str) {
-        self.screen.write_line(text);
+        let _ = self.with_bar_hidden(Stream::Err, || writeln!(io::stderr().lock(), "{text}"));
     }
 
     /// Writes the output of a command; may block.
@@ -83,11 +63,23 @@ impl ConsoleWriter {
         stream: Stream,
         write: impl FnOnce(&mut LineTracker<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let ends_line = self.screen.bar_on(stream).is_some();
-        self.screen.with_bar_hidden(stream, || match stream {
+        let ends_line = self.bar_on(stream).is_some();
+        self.with_bar_hidden(stream, || match stream {
             Stream::Out => LineTracker::run(&mut io::stdout().lock(), ends_line, write),
             Stream::Err => LineTracker::run(&mut io::stderr().lock(), ends_line, write).or(Ok(())),
         })
+    }
+
+    /// The bar, if `stream` goes to its terminal. A pipe can block for long, and must not delay the bar.
+    fn bar_on(&self, stream: Stream) -> Option<&MultiProgress> {
+        self.bar.as_ref().filter(|_| stream == Stream::Err || self.shows_output)
+    }
+
+    fn with_bar_hidden<T>(&self, stream: Stream, write: impl FnOnce() -> T) -> T {
+        match self.bar_on(stream) {
+            Some(bar) => bar.suspend(write),
+            None => write(),
+        }
     }
 }
 
@@ -125,24 +117,6 @@ impl Write for LineTracker<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.stream.flush()
-    }
-}
-
-impl Screen {
-    /// The bar, if `stream` goes to its terminal. A pipe can block for long, and must not delay the bar.
-    fn bar_on(&self, stream: Stream) -> Option<&MultiProgress> {
-        self.bar.as_ref().filter(|_| stream == Stream::Err || self.shows_output)
-    }
-
-    fn write_line(&self, text: &str) {
-        let _ = self.with_bar_hidden(Stream::Err, || writeln!(io::stderr().lock(), "{text}"));
-    }
-
-    fn with_bar_hidden<T>(&self, stream: Stream, write: impl FnOnce() -> T) -> T {
-        match self.bar_on(stream) {
-            Some(bar) => bar.suspend(write),
-            None => write(),
-        }
     }
 }
 

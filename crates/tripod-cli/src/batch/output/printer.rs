@@ -10,7 +10,7 @@ use tripod_text::printable::one_line;
 
 use super::console_writer::ConsoleWriter;
 use super::live::{PrintQueue, Unwritten};
-use super::report::{CommandReport, JobResult, write_json_record};
+use super::report::{CommandReport, JobResult, write_record};
 use super::summary::Summary;
 
 /// The format and the destination of results.
@@ -122,7 +122,7 @@ impl Printer {
     /// Results that are still unwritten are dropped: their reader has stopped reading.
     pub(crate) fn finish(&self, summary: &Summary) -> io::Result<()> {
         if self.style.json && self.backlog == 0 {
-            write_json_record(&mut io::stdout().lock(), "summary", summary)?;
+            write_record(&mut io::stdout().lock(), "summary", summary)?;
         }
         Ok(())
     }

@@ -158,7 +158,7 @@ fn is_in_foreground() -> bool {
 impl Bar {
     fn new() -> Self {
         let target = if std::io::stderr().is_terminal() {
-            ProgressDrawTarget::term_like_with_hz(Box::new(BarScreen::new()), DRAWS_PER_SECOND)
+            ProgressDrawTarget::term_like_with_hz(Box::<BarScreen>::default(), DRAWS_PER_SECOND)
         } else {
             ProgressDrawTarget::hidden()
         };

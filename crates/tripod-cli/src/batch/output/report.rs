@@ -1,6 +1,6 @@
 //! The result of a command, as a failure message or as a JSON record.
 //!
-//! The JSON is described in `docs/formats/runs.md`; a change that breaks a reader raises [`VERSION`].
+//! The JSON is described in `docs/formats/runs.md`; a change that breaks a reader raises [`RECORD_VERSION`].
 
 use std::ffi::OsString;
 use std::fmt;
@@ -23,7 +23,8 @@ use super::live::Tag;
 use super::omission::{Omission, OmissionCause};
 use crate::batch::template::Values;
 
-const VERSION: u32 = 1;
+/// The version of all JSON records that the program prints.
+pub(crate) const RECORD_VERSION: u32 = 1;
 
 /// The maximum length of a failed command in messages.
 const COMMAND_WIDTH_MAX: usize = 400;
@@ -68,18 +69,18 @@ impl JobResult {
 
     pub(super) fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
         match self {
-            Self::Command(report) => write_json_record(out, "command", report),
+            Self::Command(report) => write_record(out, "command", report),
             Self::Omitted(omission) => match omission.cause {
-                OmissionCause::Skipped(_) => write_json_record(out, "skipped", omission),
-                _ => write_json_record(out, "not_run", omission),
+                OmissionCause::Skipped(_) => write_record(out, "skipped", omission),
+                _ => write_record(out, "not_run", omission),
             },
         }
     }
 }
 
 /// Writes one line of JSON with the version, the type and the `fields`, and flushes.
-pub(super) fn write_json_record(
-    out: &mut impl Write,
+pub(crate) fn write_record(
+    out: &mut (impl Write + ?Sized),
     r#type: &str,
     fields: impl Serialize,
 ) -> io::Result<()> {
@@ -90,7 +91,7 @@ pub(super) fn write_json_record(
         #[serde(flatten)]
         fields: T,
     }
-    serde_json::to_writer(&mut *out, &Record { v: VERSION, r#type, fields })?;
+    serde_json::to_writer(&mut *out, &Record { v: RECORD_VERSION, r#type, fields })?;
     out.write_all(b"\n")?;
     out.flush()
 }
@@ -268,7 +269,7 @@ mod tests {
 
     fn json(report: &CommandReport) -> serde_json::Value {
         let mut line = Vec::new();
-        write_json_record(&mut line, "command", report).unwrap();
+        write_record(&mut line, "command", report).unwrap();
         assert_eq!(line.iter().filter(|b| **b == b'\n').count(), 1, "one line");
         serde_json::from_slice(&line).unwrap()
     }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tripod_text::units::{Elapsed, Size};
+use tripod_text::units::{Elapsed, Size, plural};
 
 /// The run as a whole.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,8 +46,7 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let plural = if self.commands == 1 { "" } else { "s" };
-        write!(f, "{} command{plural}: {} succeeded", self.commands, self.succeeded)?;
+        write!(f, "{}: {} succeeded", plural(self.commands as usize, "command"), self.succeeded)?;
         for (count, what) in [
             (self.failed - self.failed_allowed, "failed"),
             (self.failed_allowed, "failed as allowed"),

@@ -13,17 +13,12 @@ use indicatif::TermLike;
 pub(super) const MARGIN: usize = 3;
 
 /// Collects what is drawn, and writes it to standard error in one piece, without trailing blanks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct BarScreen {
-    terminal: Term,
     drawn: Mutex<String>,
 }
 
 impl BarScreen {
-    pub(super) fn new() -> Self {
-        Self { terminal: Term::stderr(), drawn: Mutex::default() }
-    }
-
     fn drawn(&self) -> MutexGuard<'_, String> {
         self.drawn.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -31,20 +26,17 @@ impl BarScreen {
     /// Adds a control sequence that moves the cursor by `count`. Terminals read a count of zero as one, so that
     /// adds nothing.
     fn move_cursor(&self, count: usize, direction: char) -> io::Result<()> {
-        if count > 0 {
-            self.drawn().push_str(&format!("\x1b[{count}{direction}"));
-        }
-        Ok(())
+        if count > 0 { self.write_str(&format!("\x1b[{count}{direction}")) } else { Ok(()) }
     }
 }
 
 impl TermLike for BarScreen {
     fn width(&self) -> u16 {
-        self.terminal.size().1
+        Term::stderr().size().1
     }
 
     fn height(&self) -> u16 {
-        self.terminal.size().0
+        Term::stderr().size().0
     }
 
     fn move_cursor_up(&self, count: usize) -> io::Result<()> {
