@@ -7,14 +7,15 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::io::{self, Write};
-use std::slice::Chunks;
 
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use super::outputs::{self, FailedOutput};
 use super::totals::Totals;
-use crate::batch::log::{AttemptEnd, LoggedAttempt, RunLog, queue};
+use crate::batch::log::event::Sample;
+use crate::batch::log::queue::{self, QueueLength};
+use crate::batch::log::{AttemptEnd, LoggedAttempt, RunLog};
 
 /// The maximum number of attempts on the page: about 15 MB, which a browser opens in seconds.
 const ATTEMPTS_MAX: usize = 200_000;
@@ -40,39 +41,20 @@ const SCRIPT: &str = concat!(
 
 /// Writes the page of a run.
 pub(super) fn write(log: &RunLog, totals: &Totals, out: &mut dyn Write) -> io::Result<()> {
+    let data = html_safe_json(&PageData::of(log, totals))?;
     let mut rest = PAGE;
-    let mut write_until = |out: &mut dyn Write, marker: &str| {
-        let (before, after) = rest.split_once(marker).expect("the page has a place for each part");
+    for (marker, part) in [("{{style}}", STYLE), ("{{data}}", &data), ("{{script}}", SCRIPT)] {
+        let (before, after) = rest.split_once(marker).expect("the page has a marker for each part");
+        write!(out, "{before}{part}")?;
         rest = after;
-        out.write_all(before.as_bytes())
-    };
-    write_until(out, "{{style}}")?;
-    out.write_all(STYLE.as_bytes())?;
-    write_until(out, "{{data}}")?;
-    serde_json::to_writer(HtmlSafeJson(out), &PageData::of(log, totals))?;
-    write_until(out, "{{script}}")?;
-    out.write_all(SCRIPT.as_bytes())?;
+    }
     out.write_all(rest.as_bytes())
 }
 
-/// Writes JSON without any `<`, so that it can be embedded in an HTML element.
-struct HtmlSafeJson<'a>(&'a mut dyn Write);
-
-impl Write for HtmlSafeJson<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        for (index, part) in bytes.split(|byte| *byte == b'<').enumerate() {
-            if index > 0 {
-                // In JSON, `<` occurs only in strings, where it can be escaped.
-                self.0.write_all(br"\u003c")?;
-            }
-            self.0.write_all(part)?;
-        }
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
-    }
+/// JSON without any `<`, so that it can be embedded in an HTML element.
+fn html_safe_json(value: &impl Serialize) -> serde_json::Result<String> {
+    // In JSON, `<` occurs only in strings, where it can be escaped.
+    Ok(serde_json::to_string(value)?.replace('<', r"\u003c"))
 }
 
 /// The data for the scripts.
@@ -104,8 +86,8 @@ impl<'a> PageData<'a> {
             lanes,
             commands: CommandColumns::of(log, &attempts),
             attempts: AttemptColumns::of(&attempts),
-            queue: queue_series(log),
-            memory: memory_series(log),
+            queue: plot(&queue::over_time(&log.commands, &log.attempts), &QUEUE_COLUMNS),
+            memory: plot(&log.memory, &MEMORY_COLUMNS),
             failures: outputs::failures(log),
         }
     }
@@ -242,44 +224,30 @@ fn deduplicate<'a>(given: impl Iterator<Item = &'a str>) -> (Deltas, Vec<Cow<'a,
     (Deltas(given.map(index_of).collect()), phrases)
 }
 
-/// A series, split into at most [`POINTS_MAX`] buckets.
-struct Buckets<'a, T>(Chunks<'a, (u64, T)>);
+/// The name of a column, and its value in a sample.
+type Column<T> = (&'static str, fn(&T) -> u64);
 
-impl<'a, T> Buckets<'a, T> {
-    fn of(series: &'a [(u64, T)]) -> Self {
-        Self(series.chunks(series.len().div_ceil(POINTS_MAX).max(1)))
+/// A series by column, in at most [`POINTS_MAX`] buckets. A bucket has the maximum, so that peaks stay visible.
+fn plot<T>(series: &[(u64, T)], columns: &[Column<T>]) -> Value {
+    let buckets = series.chunks(series.len().div_ceil(POINTS_MAX).max(1));
+    let mut plot = json!({ "at_ms": Deltas(buckets.clone().map(|bucket| bucket[0].0).collect()) });
+    for &(name, value) in columns {
+        let maximum = |bucket: &[(u64, T)]| bucket.iter().map(|(_, sample)| value(sample)).max();
+        plot[name] = json!(Deltas(buckets.clone().filter_map(maximum).collect()));
     }
-
-    fn at_ms(&self) -> Deltas {
-        Deltas(self.0.clone().map(|bucket| bucket[0].0).collect())
-    }
-
-    /// The maximum of each bucket, so that peaks stay visible.
-    fn maxima(&self, value: fn(&T) -> u64) -> Deltas {
-        let of_bucket = |bucket: &[(u64, T)]| bucket.iter().map(|(_, moment)| value(moment)).max();
-        Deltas(self.0.clone().filter_map(of_bucket).collect())
-    }
+    plot
 }
 
-fn queue_series(log: &RunLog) -> Value {
-    let lengths = queue::over_time(&log.commands, &log.attempts);
-    let queue = Buckets::of(&lengths);
-    json!({
-        "at_ms": queue.at_ms(),
-        "running": queue.maxima(|queue| queue.running.cast_unsigned()),
-        "waiting": queue.maxima(|queue| queue.waiting.cast_unsigned()),
-    })
-}
+const QUEUE_COLUMNS: [Column<QueueLength>; 2] = [
+    ("running", |queue| queue.running.cast_unsigned()),
+    ("waiting", |queue| queue.waiting.cast_unsigned()),
+];
 
-fn memory_series(log: &RunLog) -> Value {
-    let memory = Buckets::of(&log.memory);
-    json!({
-        "at_ms": memory.at_ms(),
-        "used_bytes": memory.maxima(|sample| sample.memory_used_bytes),
-        "reserved_bytes": memory.maxima(|sample| sample.memory_reserved_bytes),
-        "budget_bytes": memory.maxima(|sample| sample.memory_budget_bytes),
-    })
-}
+const MEMORY_COLUMNS: [Column<Sample>; 3] = [
+    ("used_bytes", |sample| sample.memory_used_bytes),
+    ("reserved_bytes", |sample| sample.memory_reserved_bytes),
+    ("budget_bytes", |sample| sample.memory_budget_bytes),
+];
 
 #[cfg(test)]
 mod tests {
@@ -310,10 +278,9 @@ mod tests {
 
     #[test]
     fn data_cannot_close_its_element() {
-        let mut out = Vec::new();
-        serde_json::to_writer(HtmlSafeJson(&mut out), &["</script><script>", "<!--"]).unwrap();
-        assert!(!out.contains(&b'<'));
-        let read: [String; 2] = serde_json::from_slice(&out).unwrap();
+        let out = html_safe_json(&["</script><script>", "<!--"]).unwrap();
+        assert!(!out.contains('<'));
+        let read: [String; 2] = serde_json::from_str(&out).unwrap();
         assert_eq!(read, ["</script><script>", "<!--"]);
     }
 }

@@ -6,6 +6,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 const SHOW_AFTER: Duration = Duration::from_secs(1);
 
+/// The bar clears itself when it is dropped.
 pub(crate) struct ByteProgress {
     started: Instant,
     /// Counts from the start, so that the speed is correct when the bar appears.
@@ -34,11 +35,5 @@ impl ByteProgress {
             // Draws nothing if standard error is not a terminal.
             self.bar.set_draw_target(ProgressDrawTarget::stderr_with_hz(10));
         }
-    }
-}
-
-impl Drop for ByteProgress {
-    fn drop(&mut self) {
-        self.bar.finish_and_clear();
     }
 }
