@@ -34,7 +34,7 @@ enum Destination {
     Nameless(File),
     /// For file systems without nameless files.
     Temporary(NamedTempFile),
-    Special(File),
+    Direct(File),
 }
 
 impl Output {
@@ -43,21 +43,23 @@ impl Output {
     /// An existing file is replaced by one with the same owner and group, and with its mode as far
     /// as `mode` permits.
     pub fn create(path: &Path, mode: u32) -> io::Result<Self> {
-        Self::replace(path, mode, mode)
+        Self::open(path, mode, Some(mode))
     }
 
     /// Like [`create`](Self::create), for contents that were secret: a new file is private, and an
     /// existing one keeps its mode.
     pub fn create_private(path: &Path) -> io::Result<Self> {
-        Self::replace(path, FILE_MODE, 0o666)
+        Self::open(path, FILE_MODE, Some(0o666))
     }
 
-    fn replace(path: &Path, new_mode: u32, kept_mode: u32) -> io::Result<Self> {
-        if let Some(open) = Self::open_file(path) {
-            return open;
+    /// An existing file is replaced by one with at most `kept_mode`; without that, it is an error.
+    fn open(path: &Path, new_mode: u32, kept_mode: Option<u32>) -> io::Result<Self> {
+        if let Some(descriptor) = Descriptor::at(path) {
+            return Ok(Self::direct(path, descriptor.writer()?));
         }
         match path.metadata() {
             Ok(existing) if existing.is_file() => {
+                let kept_mode = kept_mode.ok_or(ErrorKind::AlreadyExists)?;
                 let output = Self::file(resolve_links(path)?, FILE_MODE, true)?;
                 // In a shared directory, a file of another user must not receive the output.
                 if !is_planted(path) {
@@ -65,9 +67,9 @@ impl Output {
                 }
                 Ok(output)
             }
-            Ok(_) => Self::special(path),
+            Ok(_) => Ok(Self::direct(path, File::options().write(true).open(path)?)),
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            Err(_) => Self::file(resolve_links(path)?, new_mode, true),
+            Err(_) => Self::file(resolve_links(path)?, new_mode, kept_mode.is_some()),
         }
     }
 
@@ -80,35 +82,18 @@ impl Output {
     /// Like [`create`](Self::create), but never replaces a file: fails if there is one now or in
     /// [`keep`](Self::keep).
     pub fn create_new(path: &Path, mode: u32) -> io::Result<Self> {
-        if let Some(open) = Self::open_file(path) {
-            return open;
-        }
-        match path.metadata() {
-            Ok(existing) if existing.is_file() => Err(ErrorKind::AlreadyExists.into()),
-            Ok(_) => Self::special(path),
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            Err(_) => Self::file(resolve_links(path)?, mode, false),
-        }
+        Self::open(path, mode, None)
     }
 
     /// Prepares to write to standard output. Bypasses the buffer of the standard library, which
     /// flushes at line feeds.
     pub fn stdout() -> io::Result<Self> {
         let file = io::stdout().as_fd().try_clone_to_owned()?;
-        Ok(Self::existing_file(Path::new("/dev/stdout"), file.into()))
+        Ok(Self::direct(Path::new("/dev/stdout"), file.into()))
     }
 
-    fn open_file(path: &Path) -> Option<io::Result<Self>> {
-        let file = Descriptor::at(path)?.writer();
-        Some(file.map(|file| Self::existing_file(path, file)))
-    }
-
-    fn special(path: &Path) -> io::Result<Self> {
-        Ok(Self::existing_file(path, File::options().write(true).open(path)?))
-    }
-
-    fn existing_file(path: &Path, file: File) -> Self {
-        Self { path: path.to_owned(), file: Destination::Special(file), replaces: false }
+    fn direct(path: &Path, file: File) -> Self {
+        Self { path: path.to_owned(), file: Destination::Direct(file), replaces: false }
     }
 
     fn file(path: PathBuf, mode: u32, replaces: bool) -> io::Result<Self> {
@@ -126,12 +111,12 @@ impl Output {
     /// Syncs the file to the disk, then gives it its name.
     pub fn keep(self) -> io::Result<()> {
         let Self { path, file, replaces } = self;
-        if !matches!(file, Destination::Special(_)) {
+        if !matches!(file, Destination::Direct(_)) {
             file.as_file().sync_all()?;
         }
         match file {
-            Destination::Special(_) => return Ok(()),
-            Destination::Nameless(file) => name(&file, &path, replaces)?,
+            Destination::Direct(_) => return Ok(()),
+            Destination::Nameless(file) => link_as(&file, &path, replaces)?,
             Destination::Temporary(file) if replaces => drop(file.persist(&path)?),
             Destination::Temporary(file) => drop(file.persist_noclobber(&path)?),
         }
@@ -148,7 +133,7 @@ impl Destination {
 
     fn as_file(&self) -> &File {
         match self {
-            Self::Nameless(file) | Self::Special(file) => file,
+            Self::Nameless(file) | Self::Direct(file) => file,
             Self::Temporary(file) => file.as_file(),
         }
     }
@@ -178,7 +163,7 @@ fn copy_permissions(file: &File, path: &Path, existing: &Metadata, mode: u32) {
     let _ = file.set_permissions(Permissions::from_mode(mode & existing.mode() & kept));
 }
 
-fn name(file: &File, path: &Path, replaces: bool) -> io::Result<()> {
+fn link_as(file: &File, path: &Path, replaces: bool) -> io::Result<()> {
     let link = |name: &Path| linkat(CWD, path_of(file), CWD, name, AtFlags::SYMLINK_FOLLOW);
     match link(path) {
         // Unlike a rename, a link cannot replace a file. So create it under a temporary name first.

@@ -65,13 +65,13 @@ fn makes_files_of(folder: &Path, owner: u32) -> bool {
 /// Why a directory is not used.
 #[derive(Debug, thiserror::Error)]
 pub enum NotPrivate {
-    #[error("{} is a link or a file, possibly created by another user", path.display())]
+    #[error("{path} is a link or a file, possibly created by another user")]
     NoFolder { path: PathBuf },
-    #[error("{} belongs to another user", path.display())]
+    #[error("{path} belongs to another user")]
     Foreign { path: PathBuf },
-    #[error("other users can write to {}, and its permissions cannot be changed", path.display())]
+    #[error("other users can write to {path}, and its permissions cannot be changed")]
     Writable { path: PathBuf },
-    #[error("cannot use {}: {error}", path.display())]
+    #[error("cannot use {path}: {error}")]
     System { path: PathBuf, error: io::Error },
 }
 
@@ -103,12 +103,9 @@ impl PrivateFolder {
     pub fn open_existing(path: &Path) -> Result<Self, NotPrivate> {
         let system = |error| NotPrivate::System { path: path.to_owned(), error };
         let handle = match open_folder(path) {
-            Ok(handle) => handle,
-            Err(error) if is_no_folder(&error) => {
-                return Err(NotPrivate::NoFolder { path: path.to_owned() });
-            }
-            Err(error) => return Err(system(error)),
-        };
+            Err(error) if is_no_folder(&error) => Err(NotPrivate::NoFolder { path: path.into() }),
+            handle => handle.map_err(system),
+        }?;
         let metadata = handle.metadata().map_err(system)?;
         if !is_own(&metadata) && !makes_files_of(&path_of(&handle), metadata.uid()) {
             return Err(NotPrivate::Foreign { path: path.to_owned() });

@@ -28,7 +28,7 @@ pub enum Exposed {
     /// The usual permissions of a certificate's key that several servers share.
     #[error("{0} belongs to root and may be read by its group; `chmod g= {0}` prevents that", path.display())]
     ReadableByGroupOfRoot { path: PathBuf },
-    #[error("{} belongs to another user, who may change it", path.display())]
+    #[error("{path} belongs to another user, who may change it")]
     Foreign { path: PathBuf },
 }
 

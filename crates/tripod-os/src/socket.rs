@@ -22,13 +22,13 @@ const BACKLOG: i32 = 1024;
 /// Why a server cannot listen on its socket.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    #[error("{} belongs to another user or is open to others", folder.display())]
+    #[error("{folder} belongs to another user or is open to others")]
     Shared { folder: PathBuf },
-    #[error("{} exists and is not a socket", path.display())]
+    #[error("{path} exists and is not a socket")]
     NoSocket { path: PathBuf },
-    #[error("another server listens on {}", path.display())]
+    #[error("another server listens on {path}")]
     InUse { path: PathBuf },
-    #[error("cannot listen on {}: {error}", path.display())]
+    #[error("cannot listen on {path}: {error}")]
     System { path: PathBuf, error: io::Error },
 }
 

@@ -77,16 +77,8 @@ fn unit_scale(unit: &str) -> Option<u64> {
             None => (unit.as_str(), 1024),
         },
     };
-    let power = match prefix {
-        "" if unit.is_empty() => 0,
-        "k" => 1,
-        "m" => 2,
-        "g" => 3,
-        "t" => 4,
-        "p" => 5,
-        _ => return None,
-    };
-    Some(base.pow(power))
+    let power = ["", "k", "m", "g", "t", "p"].iter().position(|known| *known == prefix)?;
+    (power > 0 || unit.is_empty()).then(|| base.pow(power as u32))
 }
 
 /// Parses a memory budget: a [size](parse_size), or a share of the available memory, such as `50%`.
