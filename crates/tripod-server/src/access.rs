@@ -227,8 +227,7 @@ fn refuse_cross_site(listener_kind: ListenerKind, headers: &HeaderMap) -> Result
         // Browsers also send it for embedded resources such as scripts, which have no origin.
         && headers.get(SITE).is_none_or(|site| site == "same-origin" || site == "none");
     if !is_from_here {
-        let detail = "a request from a page of another site needs a token";
-        return Err(forbidden(detail));
+        return Err(forbidden("a request from a page of another site needs a token"));
     }
     Ok(())
 }

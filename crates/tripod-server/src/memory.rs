@@ -89,8 +89,7 @@ pub(crate) async fn adjust(
 
 /// The refusal when a budget is used up.
 pub(crate) fn busy() -> Problem {
-    let detail = "the memory for large requests and responses is in use; retry later";
-    unavailable(detail)
+    unavailable("the memory for large requests and responses is in use; retry later")
 }
 
 fn too_costly(error: &ReserveError) -> Problem {

@@ -84,9 +84,9 @@ pub struct TokenSet {
 /// Why tokens cannot be read or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
-    #[error("cannot use {}: {error}", path.display())]
+    #[error("cannot use {path}: {error}")]
     File { path: PathBuf, error: io::Error },
-    #[error("{} belongs to another user, who may know its tokens; remove it", path.display())]
+    #[error("{path} belongs to another user, who may know its tokens; remove it")]
     Foreign { path: PathBuf },
     #[error("token {name:?} already exists; remove it first, or choose another name")]
     Taken { name: String },
@@ -94,7 +94,7 @@ pub enum TokenError {
     Unknown { name: String },
     #[error("requests need a token while there are any")]
     InUse,
-    #[error("{} is gone", path.display())]
+    #[error("{path} is gone")]
     Gone { path: PathBuf },
     #[error("the system gives no random numbers")]
     NoRandomness,

@@ -31,18 +31,14 @@ impl Recovery {
         }
         check_own(directory)?;
         // The member gets a new key, so that the old cluster and the new one ignore each other.
-        let identity = match (Identity::read(directory), address, name) {
-            (Ok(Identity { own, .. }), ..) => {
-                Identity::new(Some(name.unwrap_or(&own.name)), address.unwrap_or(&own.address))?
+        let identity = match (Identity::read(directory), address.zip(name)) {
+            (Ok(Identity { own, .. }), _) => {
+                Identity::new(Some(name.unwrap_or(&own.name)), address.unwrap_or(&own.address))
             }
-            (Err(MemberError::LostKey { .. }), Some(address), Some(_)) => {
-                Identity::new(name, address)?
-            }
-            (Err(MemberError::LostKey { .. }), ..) => {
-                return Err(MemberError::LostName(directory.into()));
-            }
-            (Err(error), ..) => return Err(error),
-        };
+            (Err(MemberError::LostKey { .. }), Some((address, _))) => Identity::new(name, address),
+            (Err(MemberError::LostKey { .. }), _) => Err(MemberError::LostName(directory.into())),
+            (Err(error), _) => Err(error),
+        }?;
         // This fails if it would overwrite the tasks of a single server.
         restore_mark(directory)?;
         let mut seed = Seed::salvage(directory)?;

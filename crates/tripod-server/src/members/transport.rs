@@ -33,7 +33,7 @@ mod addresses;
 mod tls;
 
 /// The tag of a question.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
 pub(crate) enum Topic {
     Raft = 0,
     /// The only topic that is open to servers that are not members.
@@ -41,8 +41,6 @@ pub(crate) enum Topic {
     Output = 2,
     Workers = 3,
 }
-
-const TOPICS: [Topic; 4] = [Topic::Raft, Topic::Join, Topic::Output, Topic::Workers];
 
 /// The tags of an answer: a result, or the text of an error.
 const DONE: u8 = 0;
@@ -294,8 +292,8 @@ async fn serve(
             timeout(limit, read(&mut stream, bytes_max, progress.recorder(&key))).await??;
         // The member may have been removed since it connected.
         let is_member = answerer.knows(&key);
-        let answer = match TOPICS.get(usize::from(tag)) {
-            Some(&topic) if is_member || topic == Topic::Join => {
+        let answer = match Topic::from_repr(tag.into()) {
+            Some(topic) if is_member || topic == Topic::Join => {
                 answerer.answer(&key, topic, &question).await
             }
             Some(_) if answerer.has_removed(&key) => Err(io::Error::other(REMOVED)),

@@ -58,8 +58,7 @@ async fn lease(call: AuthorizedCall, request: LeaseRequest) -> ApiResult<Leases>
         return Err(invalid(detail).into());
     }
     if request.queues.iter().any(|queue| is_command_queue(queue)) {
-        let detail = "the queue `commands` is reserved for the server itself";
-        return Err(invalid(detail).into());
+        return Err(invalid("the queue `commands` is reserved for the server itself").into());
     }
     if call.server.is_stopping() {
         return Err(unavailable("the server is stopping; retry later").into());

@@ -239,7 +239,8 @@ pub(crate) async fn answer(server: &Server, question: &[u8]) -> io::Result<Vec<u
 
 /// Reads the next part of the first of `files` that exists, and advances `from`; empty at the end of the file.
 fn read(files: &[PathBuf], from: &mut u64) -> io::Result<Vec<u8>> {
-    let file = files.iter().map(File::open).find(|opened| !is_missing(opened));
+    let is_missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
+    let file = files.iter().map(File::open).find(|file| !file.as_ref().is_err_and(is_missing));
     let Some(file) = file.transpose()? else { return Ok(Vec::new()) };
     if file.metadata()?.len() < *from {
         // The command was restarted with more memory, so its output begins again.
@@ -250,8 +251,4 @@ fn read(files: &[PathBuf], from: &mut u64) -> io::Result<Vec<u8>> {
     part.truncate(len);
     *from += len as u64;
     Ok(part)
-}
-
-fn is_missing(opened: &io::Result<File>) -> bool {
-    opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }

@@ -153,8 +153,7 @@ async fn add_one(queue: &DurableQueue, task: NewTask, key: Option<&str>) -> ApiR
     let new = wire::new_task(&task);
     let Some(key) = key else { return Ok(wire::added(&queue.enqueue(new).await?)) };
     if task.unique.is_some() {
-        let detail = format!("use either {IDEMPOTENCY_KEY} or `unique`, not both");
-        return Err(invalid(detail).into());
+        return Err(invalid(format!("use either {IDEMPOTENCY_KEY} or `unique`, not both")).into());
     }
     let new = new.unique(format!("{IDEMPOTENCY_KEY}: {key}"), IDEMPOTENCY_WINDOW);
     let added = queue.enqueue(new).await?;
@@ -189,10 +188,7 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     let Some(key) = headers.get(&IDEMPOTENCY_HEADER) else { return Ok(None) };
     match key.to_str() {
         Ok(text) if (1..=255).contains(&text.len()) => Ok(Some(text)),
-        _ => {
-            let detail = format!("{IDEMPOTENCY_KEY} must be 1 to 255 ASCII characters");
-            Err(malformed(detail))
-        }
+        _ => Err(malformed(format!("{IDEMPOTENCY_KEY} must be 1 to 255 ASCII characters"))),
     }
 }
 
@@ -341,10 +337,7 @@ async fn change(
             let (tasks, next) = find(&call, &filter.into()).await?;
             (tasks.iter().map(|task| task.id).collect::<Vec<_>>(), next)
         }
-        _ => {
-            let detail = "give either `tasks` or `filter`";
-            return Err(invalid(detail).into());
-        }
+        _ => return Err(invalid("give either `tasks` or `filter`").into()),
     };
     let ids = still_matching(&call, ids).await?;
     let refused = refused(&call, &ids);
