@@ -48,7 +48,7 @@ Example:
 /// Why `tripod xargs` starts no command.
 #[derive(Debug, thiserror::Error)]
 enum XargsError {
-    #[error("cannot open {}: {error}", path.display())]
+    #[error("cannot open {path}: {error}")]
     Open { path: PathBuf, error: io::Error },
     #[error("cannot read standard input: {0}")]
     Stdin(io::Error),

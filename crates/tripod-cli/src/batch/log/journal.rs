@@ -15,7 +15,7 @@ use tripod::scheduler::adaptive::Forecast;
 use tripod_os::private::PrivateFolder;
 use tripod_runner::Limits;
 use tripod_runner::command::{RunnerContext, Stream};
-use tripod_text::units::{Elapsed, unix_ms, whole_ms};
+use tripod_text::units::{Elapsed, plural, unix_ms, whole_ms};
 
 use super::change::Change;
 use super::event::{Ended, Event, Outdated, Queued, RunBegan, Started};
@@ -197,8 +197,7 @@ impl Journal {
             predicted_memory_bytes: expected.and_then(|expected| expected.memory_bytes),
             why: expected.map(|expected| {
                 let (runs, p95) = (expected.runs, Elapsed(expected.p95));
-                let plural = if runs == 1 { "" } else { "s" };
-                format!("{runs} such command{plural}, 95 % within {p95}")
+                format!("{}, 95 % within {p95}", plural(runs as usize, "such command"))
             }),
         };
         log.writer.add(Event::Started(started));

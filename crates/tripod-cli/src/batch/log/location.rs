@@ -53,7 +53,6 @@ pub(crate) const LOCK: &str = "lock";
 
 /// Why no run was found.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub(crate) enum FindRunError {
     #[error(
         "there is no log of a run in this directory; change to the one where `tripod map` ran, or \

@@ -144,15 +144,13 @@ impl AttemptEnd {
 
 /// Why a log could not be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub(crate) enum LogError {
-    #[error("cannot read {}: {error}; give the number or the log directory of a run", path.display())]
+    #[error("cannot read {path}: {error}; give the number or the log directory of a run")]
     Read { path: PathBuf, error: io::Error },
-    #[error("{} is not a run log: it does not begin with a `run` event", path.display())]
+    #[error("{path} is not a run log: it does not begin with a `run` event")]
     NoLog { path: PathBuf },
     #[error(
-        "{} has version {version}, but this tripod reads version {VERSION}; use a newer tripod",
-        path.display()
+        "{path} has version {version}, but this tripod reads version {VERSION}; use a newer tripod"
     )]
     Version { path: PathBuf, version: u32 },
 }

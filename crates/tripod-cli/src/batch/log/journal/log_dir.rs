@@ -242,10 +242,7 @@ fn foreign_file(path: &Path) -> Option<&'static str> {
         Some(start)
     };
     let begins_like = |name: &str, known: &str| {
-        start(name).is_none_or(|start| {
-            let len = start.len().min(known.len());
-            start[..len] == known.as_bytes()[..len]
-        })
+        start(name).is_none_or(|start| start.into_iter().zip(known.bytes()).all(|(a, b)| a == b))
     };
     let is_number = |start: Vec<u8>| start.trim_ascii().iter().all(u8::is_ascii_digit);
     let checks = [

@@ -56,7 +56,7 @@ type Precision = (usize, usize);
 
 /// A file or directory that cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[error("{}: {error}", path.display())]
+#[error("{path}: {error}")]
 pub(super) struct Unreadable {
     pub(super) path: PathBuf,
     pub(super) error: io::Error,
