@@ -14,31 +14,31 @@ use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 /// The access rights of group and others.
-const OF_OTHERS: u32 = 0o077;
-const TO_WRITE: u32 = 0o022;
+const OTHERS_ALL: u32 = 0o077;
+const OTHERS_WRITE: u32 = 0o022;
 /// The mode of a shared directory: every user can create files, but remove only their own.
-const FOR_ALL: u32 = 0o1002;
+const STICKY_SHARED: u32 = 0o1002;
 
 /// The mode of new private files.
 pub const FILE_MODE: u32 = 0o600;
 pub const FOLDER_MODE: u32 = 0o700;
 
-/// Whether it belongs to the user of this process.
+/// Whether a file belongs to the user of this process.
 pub fn is_own(metadata: &Metadata) -> bool {
     metadata.uid() == rustix::process::geteuid().as_raw()
 }
 
-/// Whether users other than the owner and root can read it, or enter it if it is a directory.
+/// Whether users other than the owner and root can read a file, or enter a directory.
 pub fn is_open_to_others(metadata: &Metadata) -> bool {
-    metadata.mode() & OF_OTHERS != 0
+    metadata.mode() & OTHERS_ALL != 0
 }
 
-/// Whether users other than this one and root can change it.
+/// Whether users other than this one and root can change a file.
 pub fn others_can_write(metadata: &Metadata) -> bool {
-    metadata.mode() & TO_WRITE != 0 || !(is_own(metadata) || metadata.uid() == 0)
+    metadata.mode() & OTHERS_WRITE != 0 || !(is_own(metadata) || metadata.uid() == 0)
 }
 
-/// Whether every user can change it. Pipes and devices only pass data on.
+/// Whether every user can change a file. Pipes and devices only pass data on.
 pub fn everybody_can_write(metadata: &Metadata) -> bool {
     metadata.is_file() && metadata.mode() & 0o002 != 0
 }
@@ -48,8 +48,9 @@ pub fn everybody_can_write(metadata: &Metadata) -> bool {
 pub fn is_planted(path: &Path) -> bool {
     let is_foreign =
         |place: &Path| place.metadata().is_ok_and(|found| !is_own(&found) && found.uid() != 0);
-    let is_for_all =
-        |folder: &Path| folder.metadata().is_ok_and(|folder| folder.mode() & FOR_ALL == FOR_ALL);
+    let is_for_all = |folder: &Path| {
+        folder.metadata().is_ok_and(|folder| folder.mode() & STICKY_SHARED == STICKY_SHARED)
+    };
     path.canonicalize().is_ok_and(|path| {
         path.ancestors().any(|place| is_foreign(place) && place.parent().is_some_and(is_for_all))
     })
@@ -103,7 +104,9 @@ impl PrivateFolder {
     pub fn open_existing(path: &Path) -> Result<Self, NotPrivate> {
         let system = |error| NotPrivate::System { path: path.to_owned(), error };
         let handle = match open_folder(path) {
-            Err(error) if is_no_folder(&error) => Err(NotPrivate::NoFolder { path: path.into() }),
+            Err(error) if is_link_or_file(&error) => {
+                Err(NotPrivate::NoFolder { path: path.into() })
+            }
             handle => handle.map_err(system),
         }?;
         let metadata = handle.metadata().map_err(system)?;
@@ -152,7 +155,7 @@ pub fn open_own(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let refuse = |reason| Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
     let file = match options.mode(FILE_MODE).custom_flags(flags.bits().cast_signed()).open(path) {
-        Err(error) if is_no_folder(&error) => return refuse("it is a link"),
+        Err(error) if is_link_or_file(&error) => return refuse("it is a link"),
         file => file?,
     };
     let metadata = file.metadata()?;
@@ -199,7 +202,7 @@ pub fn open_folder(path: &Path) -> io::Result<File> {
     File::options().read(true).custom_flags(flags.bits().cast_signed()).open(path)
 }
 
-fn is_no_folder(error: &io::Error) -> bool {
+fn is_link_or_file(error: &io::Error) -> bool {
     [Errno::NOTDIR, Errno::LOOP].contains(&Errno::from_io_error(error).unwrap_or(Errno::IO))
 }
 

@@ -434,7 +434,7 @@ impl Engine<'_> {
         }
         let at_failure = self.stopping.is_one_failure_away()
             && !job.has_retries()
-            && !self.work.traits(job.number).may_fail;
+            && !self.work.flags(job.number).may_fail;
         let gate = || Arc::clone(&self.runner.environment().gate);
         (at_failure || self.attempts.terminal.is_some())
             .then(|| GateCloser { gate: gate(), at_failure })

@@ -83,7 +83,7 @@ impl<'a> Intake<'a> {
             let mut queued = Queued::new(entry, text, &command);
             queued.size_bytes = argument.size_bytes;
             queued.after = work.dependency_names(number);
-            queued.traits = work.traits(number);
+            queued.flags = work.flags(number);
             queued.variables_hash = variables::hash(variables);
             queued
         };

@@ -117,7 +117,7 @@ impl<'a> Reporter<'a> {
         CommandReport {
             tag: self.options.templates.tag(&job.values, job.number),
             heading: self.heading(job.number),
-            is_failure_allowed: has_failed && self.work.traits(job.number).may_fail,
+            is_failure_allowed: has_failed && self.work.flags(job.number).may_fail,
             number: job.number,
             command: self.work.command_text(job.composed.as_deref(), &job.values, job.number),
             composed: job.composed,

@@ -101,7 +101,7 @@ pub(crate) struct Queued<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) variables_hash: Option<String>,
     #[serde(flatten)]
-    pub(crate) traits: TaskFlags,
+    pub(crate) flags: TaskFlags,
 }
 
 /// How a task differs from an ordinary one.

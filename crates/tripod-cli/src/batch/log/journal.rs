@@ -104,10 +104,10 @@ impl Journal {
         log_dir: Option<RunLogDir>,
         naming: Naming,
         limits: Limits,
-        environment: &Arc<RunnerContext>,
+        context: &Arc<RunnerContext>,
         stderr: &ConsoleWriter,
     ) -> Result<(Self, PreviousRun), JournalError> {
-        let memory = environment.memory.clone();
+        let memory = context.memory.clone();
         let none = (Self { log: None }, PreviousRun::none(memory.clone()));
         let Some(log_dir) = log_dir else { return Ok(none) };
         let (path, files) = (log_dir.path.clone(), log_dir.files());
@@ -117,7 +117,7 @@ impl Journal {
                 past.forget_failures();
             }
             let has_names = naming == Naming::Task;
-            let log = OpenLog::begin(log_dir, &past, has_names, limits, environment, stderr)?;
+            let log = OpenLog::begin(log_dir, &past, has_names, limits, context, stderr)?;
             Ok((Self { log: Some(Arc::new(log)) }, past.into_previous_run(&files, memory)))
         });
         match begun {
@@ -271,7 +271,7 @@ impl OpenLog {
         earlier: &PastEvents,
         has_names: bool,
         limits: Limits,
-        environment: &Arc<RunnerContext>,
+        context: &Arc<RunnerContext>,
         stderr: &ConsoleWriter,
     ) -> io::Result<Self> {
         log_dir.write_pid()?;
@@ -296,7 +296,7 @@ impl OpenLog {
         for number in &earlier.lost {
             files.append(Event::Lost { number: *number }, at_ms)?;
         }
-        let writer = LogWriter::start(files, at_ms, earlier.unfinished(), environment, stderr)?;
+        let writer = LogWriter::start(files, at_ms, earlier.unfinished(), context, stderr)?;
         if let Some(remove) = log_dir.remove_old_runs() {
             tokio::task::spawn_blocking(remove);
         }

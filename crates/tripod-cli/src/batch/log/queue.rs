@@ -27,7 +27,7 @@ pub(crate) fn over_time(
         change.reserved_bytes += reserved_bytes;
     };
     // Services hold memory, but are not among the jobs.
-    for command in commands.values().filter(|command| !command.traits.service) {
+    for command in commands.values().filter(|command| !command.flags.service) {
         let Some(ready_ms) = command.ready_ms else { continue };
         change(ready_ms, 0, 1, 0);
         // The command waits again after each attempt except the last.
@@ -37,7 +37,7 @@ pub(crate) fn over_time(
     }
     for attempt in attempts {
         let reserved_bytes = attempt.memory_reserved_bytes.cast_signed();
-        let is_service = commands.get(&attempt.number).is_some_and(|it| it.traits.service);
+        let is_service = commands.get(&attempt.number).is_some_and(|it| it.flags.service);
         let jobs = i64::from(!is_service);
         change(attempt.start_ms, jobs, -jobs, reserved_bytes);
         change(attempt.start_ms + attempt.wall_ms, -jobs, jobs, -reserved_bytes);

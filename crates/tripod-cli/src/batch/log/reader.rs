@@ -77,7 +77,7 @@ pub(crate) struct LoggedCommand {
     pub(crate) end: Option<AttemptEnd>,
     pub(crate) end_ms: u64,
     pub(crate) outputs: Outputs,
-    pub(crate) traits: TaskFlags,
+    pub(crate) flags: TaskFlags,
     /// Why the task did not have to run. It then has no `end`, and `end_ms` is the time of that decision.
     pub(crate) skip: Option<Skip>,
     /// Why the task was not up to date.
@@ -260,7 +260,7 @@ impl EventReader {
                     queued_ms: now_ms,
                     size_bytes: queued.size_bytes,
                     after: queued.after,
-                    traits: queued.traits,
+                    flags: queued.flags,
                     ..LoggedCommand::default()
                 };
                 self.log.commands.insert(queued.number, command);
@@ -349,7 +349,7 @@ impl EventReader {
 impl LoggedCommand {
     /// The time from which the tasks that depend on this one could run.
     fn unblocks_ms(&self) -> Option<u64> {
-        let is_allowed_failure = self.end == Some(AttemptEnd::Failed) && self.traits.may_fail;
+        let is_allowed_failure = self.end == Some(AttemptEnd::Failed) && self.flags.may_fail;
         let is_done =
             self.end == Some(AttemptEnd::Succeeded) || self.skip.is_some() || is_allowed_failure;
         self.serving_ms.or(is_done.then_some(self.end_ms))
@@ -359,21 +359,21 @@ impl LoggedCommand {
 /// The time from which the tasks with `always` could run. Their own services are left out, since those end only
 /// after them.
 fn cleanup_ms(commands: &BTreeMap<u64, LoggedCommand>) -> u64 {
-    let always = commands.values().filter(|c| c.traits.always && c.end.is_some());
+    let always = commands.values().filter(|c| c.flags.always && c.end.is_some());
     let first_end_ms = always.map(|command| command.end_ms).min().unwrap_or(u64::MAX);
     let is_before =
-        |c: &&LoggedCommand| !c.traits.always && (!c.traits.service || c.end_ms < first_end_ms);
+        |c: &&LoggedCommand| !c.flags.always && (!c.flags.service || c.end_ms < first_end_ms);
     commands.values().filter(is_before).map(|command| command.end_ms).max().unwrap_or(0)
 }
 
 /// Computes when each command could run.
 fn note_ready(commands: &mut BTreeMap<u64, LoggedCommand>) {
-    let frees = commands.values().filter_map(|c| Some((c.argument.clone(), c.unblocks_ms()?)));
-    let frees: HashMap<_, _> = frees.collect();
+    let done_ms = commands.values().filter_map(|c| Some((c.argument.clone(), c.unblocks_ms()?)));
+    let done_ms: HashMap<_, _> = done_ms.collect();
     let cleanup_ms = cleanup_ms(commands);
     for command in commands.values_mut().filter(|command| command.skip.is_none()) {
-        let mut needed = command.after.iter().map(|name| frees.get(name).copied());
-        command.ready_ms = if command.traits.always {
+        let mut needed = command.after.iter().map(|name| done_ms.get(name).copied());
+        command.ready_ms = if command.flags.always {
             needed.flatten().chain([command.queued_ms, cleanup_ms]).max()
         } else {
             needed.try_fold(command.queued_ms, |ready, end| Some(ready.max(end?)))

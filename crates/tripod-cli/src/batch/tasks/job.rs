@@ -44,15 +44,15 @@ impl Job {
         let mut options = work.options(number);
         let kind = work.kind_of(&argument.values, number);
         options.retries = argument.composed.as_ref().map_or(options.retries, |it| it.retries());
-        let traits = work.traits(number);
-        if traits.service || traits.always {
+        let flags = work.flags(number);
+        if flags.service || flags.always {
             // These have to run in every run, so their earlier result does not count.
             let JobHistory { entry, is_resumed, .. } = history;
             history = JobHistory { entry, is_resumed, ..JobHistory::default() };
         }
         let (size_bytes, memory_stops) = (argument.size_bytes, history.memory_stops);
         let mut need = Need::new(kind, size_bytes, options.memory_bytes, memory_stops, limits);
-        need.is_service = traits.service;
+        need.is_service = flags.service;
         Self {
             number,
             entry: history.entry,

@@ -108,7 +108,7 @@ impl Work {
         numbered.filter_map(|(task, number)| task.service().map(|_| number))
     }
 
-    pub(crate) fn traits(&self, number: u64) -> TaskFlags {
+    pub(crate) fn flags(&self, number: u64) -> TaskFlags {
         self.task(number).map_or_else(TaskFlags::default, |task| TaskFlags {
             service: task.service().is_some(),
             always: task.role == TaskRole::Always,

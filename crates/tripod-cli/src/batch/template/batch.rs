@@ -41,13 +41,13 @@ impl Bundling {
             WordPosition::File => refused("a redirection"),
             WordPosition::Assignment => {
                 let value = word.text.splitn(2, |byte| *byte == b'=').last().unwrap_or_default();
-                if is_quoted && is_set_off(word, value) {
+                if is_quoted && stands_alone(word, value) {
                     Ok(segments)
                 } else {
                     refused("an assignment")
                 }
             }
-            WordPosition::Input if is_quoted && is_set_off(word, &word.text) => Ok(segments),
+            WordPosition::Input if is_quoted && stands_alone(word, &word.text) => Ok(segments),
             WordPosition::Input => refused("the text for standard input"),
         }
     }
@@ -56,12 +56,12 @@ impl Bundling {
     pub(super) fn lists_in(self, word: &Word) -> bool {
         self == Self::Counted
             && word.text.iter().any(u8::is_ascii_whitespace)
-            && is_set_off(word, &word.text)
+            && stands_alone(word, &word.text)
     }
 }
 
 /// Whether each placeholder of `word` that stands for all values is a word of its own in `text`.
-fn is_set_off(word: &Word, text: &[u8]) -> bool {
+fn stands_alone(word: &Word, text: &[u8]) -> bool {
     word.slots.iter().filter(|slot| slot.is_of_all()).all(|slot| {
         let slot = slot.to_string().into_bytes();
         let mut parts = text.split(u8::is_ascii_whitespace);

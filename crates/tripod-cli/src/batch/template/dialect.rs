@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 /// The commands and reserved words of bash, without those that `sh` has in the same way.
-const OF_BASH: &str = ". alias bg bind builtin caller case command compgen complete compopt coproc declare dirs disown \
+const BASH_WORDS: &str = ". alias bg bind builtin caller case command compgen complete compopt coproc declare dirs disown \
     enable eval exec export fc fg function getopts hash help history jobs kill let local logout mapfile popd printf \
     pushd read readarray readonly select set shopt source suspend test time times trap type typeset ulimit umask \
     unalias unset wait";
@@ -17,7 +17,7 @@ const READ_ONLY: [&str; 3] = ["UID=", "EUID=", "GROUPS="];
 
 /// Whether `text` only starts programs, with quotes, patterns, pipes, redirections and these `parameters`.
 pub(super) fn is_plain(text: &[u8], parameters: &[OsString]) -> bool {
-    let is_special = |word: &[u8]| OF_BASH.split(' ').any(|name| name.as_bytes() == word);
+    let is_special = |word: &[u8]| BASH_WORDS.split(' ').any(|name| name.as_bytes() == word);
     has_plain_syntax(text) && !words(text).any(is_special) && !has_echo_with_options(text) && {
         let is_text = |value: &OsString| {
             !value.as_bytes().starts_with(b"-") && !value.as_bytes().contains(&b'\\')

@@ -203,7 +203,7 @@ impl Word {
     }
 
     /// # Errors
-    /// If it has a name in braces that no column has.
+    /// If the word has a name in braces that no column has.
     pub(super) fn check_columns(&self) -> Result<(), TemplateError> {
         self.missing_column.clone().map_or(Ok(()), Err)
     }

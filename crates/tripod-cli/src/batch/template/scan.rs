@@ -377,12 +377,12 @@ impl<'a> Scanner<'a> {
         if !word.started {
             return Ok(());
         }
-        let place = self.command.position_of(&word);
+        let position = self.command.position_of(&word);
         self.command.push(&word)?;
         if let Some(batch) = self.syntax.batch {
             self.flush_text();
             let segments = self.segments.split_off(self.word_start);
-            self.segments.extend(batch.arrange(&word, place, segments)?);
+            self.segments.extend(batch.arrange(&word, position, segments)?);
         }
         Ok(())
     }

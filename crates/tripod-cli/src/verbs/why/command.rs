@@ -106,9 +106,9 @@ impl<'a> CommandExplanation<'a> {
 fn failed_dependency<'a>(log: &RunLog, task: &'a LoggedCommand) -> Option<&'a str> {
     let has_failed = |name: &&String| {
         let mut named = log.commands.values().filter(|command| command.argument == **name);
-        named.any(|command| command.end == Some(AttemptEnd::Failed) && !command.traits.may_fail)
+        named.any(|command| command.end == Some(AttemptEnd::Failed) && !command.flags.may_fail)
     };
-    task.after.iter().find(has_failed).filter(|_| !task.traits.always).map(String::as_str)
+    task.after.iter().find(has_failed).filter(|_| !task.flags.always).map(String::as_str)
 }
 
 fn state(log: &RunLog, attempts: &[&LoggedAttempt]) -> CommandState {

@@ -46,7 +46,7 @@ impl ShortOutputs {
         KeptOutput { bytes: self.end - at, at: Some(at) }
     }
 
-    pub(super) fn are_many(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.waiting.len() >= WAITING_BYTES_MAX
     }
 

@@ -89,7 +89,7 @@ impl LogWriter {
         mut files: LogFiles,
         began_ms: u64,
         unfinished: usize,
-        environment: &Arc<RunnerContext>,
+        context: &Arc<RunnerContext>,
         stderr: &ConsoleWriter,
     ) -> io::Result<Arc<Self>> {
         let copies = files.outputs.each_ref().map(ShortOutputs::at_end_of);
@@ -97,9 +97,9 @@ impl LogWriter {
         let (woken, written) = (Condvar::new(), Notify::new());
         let (clock, stderr) = (Instant::now(), stderr.clone());
         let handle = Arc::new(Self { lines, woken, clock, began_ms, stderr, written });
-        let (writer, environment) = (Arc::clone(&handle), Arc::clone(environment));
+        let (writer, context) = (Arc::clone(&handle), Arc::clone(context));
         std::thread::Builder::new().name("journal".to_owned()).spawn(move || {
-            if let Err(error) = writer.write_until_closed(&mut files, &environment) {
+            if let Err(error) = writer.write_until_closed(&mut files, &context) {
                 writer.close_after_error(&error);
             }
             writer.written.notify_one();
@@ -135,7 +135,7 @@ impl LogWriter {
 
     /// Whether so much output waits to be written that no more should be copied.
     pub(super) fn is_behind(&self) -> bool {
-        self.lock().copies.iter().any(ShortOutputs::are_many)
+        self.lock().copies.iter().any(ShortOutputs::is_full)
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -162,11 +162,7 @@ impl LogWriter {
         self.began_ms + whole_ms(self.clock.elapsed())
     }
 
-    fn write_until_closed(
-        &self,
-        files: &mut LogFiles,
-        environment: &RunnerContext,
-    ) -> io::Result<()> {
+    fn write_until_closed(&self, files: &mut LogFiles, context: &RunnerContext) -> io::Result<()> {
         let mut last_sample = None;
         let mut sample_due = Instant::now() + SAMPLE_EVERY;
         loop {
@@ -179,7 +175,7 @@ impl LogWriter {
             drop(lines);
             if Instant::now() >= sample_due {
                 sample_due = Instant::now() + SAMPLE_EVERY;
-                let sample = sample(environment, unfinished);
+                let sample = sample(context, unfinished);
                 if last_sample.as_ref() != Some(&sample) {
                     add_line(&mut events, Event::Sample(sample.clone()), now_ms);
                     last_sample = Some(sample);
@@ -218,13 +214,13 @@ fn add_line(events: &mut Vec<u8>, event: Event<'_>, at_ms: u64) {
     events.push(b'\n');
 }
 
-fn sample(environment: &RunnerContext, unfinished: usize) -> Sample {
-    let running = environment.monitor.running().len();
-    let budget = environment.memory.root();
+fn sample(context: &RunnerContext, unfinished: usize) -> Sample {
+    let running = context.monitor.running().len();
+    let budget = context.memory.root();
     Sample {
         running,
         waiting: unfinished.saturating_sub(running),
-        memory_used_bytes: environment.monitor.totals().used_bytes,
+        memory_used_bytes: context.monitor.totals().used_bytes,
         memory_reserved_bytes: budget.used_bytes(),
         memory_budget_bytes: budget.limit_bytes(),
     }

@@ -4,7 +4,7 @@ use super::error::FieldError;
 use super::preamble;
 
 /// Our fields, and their names in other task runners.
-const OF_OTHERS: [(&str, &[&str]); 9] = [
+const SYNONYMS: [(&str, &[&str]); 9] = [
     (
         "after",
         &[
@@ -33,7 +33,7 @@ pub(super) fn unknown_field(name: &str, fields: &[&str]) -> FieldError {
     if preamble::KEYS.contains(&name) {
         return FieldError::ForWholeFile;
     }
-    let remedy = match OF_OTHERS.iter().find(|(_, others)| others.contains(&name)) {
+    let remedy = match SYNONYMS.iter().find(|(_, others)| others.contains(&name)) {
         // A list would be taken for a program and its arguments.
         Some(("command", _)) => {
             "write `command`, with several commands as lines of one text".into()

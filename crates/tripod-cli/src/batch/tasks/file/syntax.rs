@@ -40,10 +40,10 @@ pub(super) struct Field {
 /// If it is neither TOML nor JSON, or contains anything but tasks and the keys of a file.
 pub(super) fn read(text: &str) -> Result<Contents, Problem> {
     let lines = Lines::of(text);
-    let start = behind_comments(text);
+    let start = skip_comments(text);
     // No TOML file begins with a brace, or has a brace or bracket after its first bracket.
     let is_list =
-        start.strip_prefix('[').is_some_and(|rest| behind_comments(rest).starts_with(['{', ']']));
+        start.strip_prefix('[').is_some_and(|rest| skip_comments(rest).starts_with(['{', ']']));
     match (start.starts_with('{'), is_list) {
         (false, false) => read_toml(text, &lines),
         (_, is_list) => read_json(text, &lines, is_list),
@@ -51,7 +51,7 @@ pub(super) fn read(text: &str) -> Result<Contents, Problem> {
 }
 
 /// The text from its first line that is not a comment.
-fn behind_comments(text: &str) -> &str {
+fn skip_comments(text: &str) -> &str {
     let mut rest = text.trim_start();
     while is_comment(rest) {
         rest = rest.split_once('\n').map_or("", |(_, rest)| rest).trim_start();
