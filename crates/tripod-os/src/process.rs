@@ -15,12 +15,14 @@ use std::{fs, io};
 
 use rustix::fs::{Mode, OFlags};
 
+pub mod busy;
 pub mod cgroup;
 pub mod descriptor_table;
 pub mod ending;
 pub mod groups;
+pub mod inherited;
 pub mod job_terminal;
-mod launch;
+pub mod launch;
 pub mod pipes;
 pub mod procfs;
 pub mod reaper;

@@ -1,6 +1,6 @@
-//! Starts a program that dies with its parent, without a fork.
+//! Starts a program as the caller of this process would have: in its place, or as a child that dies with it.
 //!
-//! [`std::process::Command`] can ask for that only after a fork, which copies this process and takes a tenth of the time
+//! [`std::process::Command`] can ask for that death only after a fork, which copies this process and takes a tenth of the time
 //! of `tripod-share -- true`. Here the child borrows the parent's memory until it executes the program, as in
 //! `posix_spawn`.
 #![allow(unsafe_code, reason = "clone and exec are not offered by a safe crate")]
@@ -8,11 +8,14 @@
 use std::collections::BTreeMap;
 use std::ffi::{CString, OsString, c_char, c_int, c_void};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::{env, io, ptr};
 
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
-use crate::signal::{self, SignalSet};
+use super::inherited;
+use crate::signal::SignalSet;
 
 /// What the child needs, prepared by the parent because the child must not allocate.
 struct ExecRequest {
@@ -22,6 +25,18 @@ struct ExecRequest {
     parent: i32,
     /// Why the program could not be executed.
     error: Option<io::Error>,
+}
+
+/// Replaces this process with the program `words[0]`. Returns only if that fails.
+pub fn replace(words: &[OsString], variables: Vec<(OsString, OsString)>) -> io::Error {
+    let mut command = Command::new(&words[0]);
+    command.args(&words[1..]).envs(variables);
+    let restore = || {
+        inherited::restore();
+        Ok(())
+    };
+    // SAFETY: there is no fork, and the closure only makes system calls.
+    unsafe { command.pre_exec(restore) }.exec()
 }
 
 /// Starts the program `words[0]` with the signal `mask`. The caller has blocked all signals.
@@ -67,8 +82,7 @@ extern "C" fn execute(request: *mut c_void) -> c_int {
     // SAFETY: `spawn` passes its `ExecRequest`, and does not use it meanwhile.
     let request = unsafe { &mut *request.cast::<ExecRequest>() };
     let _ = set_parent_process_death_signal(Some(Signal::KILL));
-    // Rust programs ignore SIGPIPE, which the program would inherit.
-    signal::reset(libc::SIGPIPE);
+    inherited::restore();
     request.mask.set_as_mask();
     // The parent may have died before the kernel knew what to do then.
     if getppid().is_some_and(|parent| parent.as_raw_pid() == request.parent) {

@@ -1,0 +1,79 @@
+//! What this process got from its caller and has changed since, so that a program can start as it would without it.
+//!
+//! Before `main`, the Rust runtime ignores SIGPIPE and opens `/dev/null` for closed standard streams. So the state is
+//! read earlier, by a function that the C library calls.
+#![allow(
+    unsafe_code,
+    reason = "no safe crate runs code before `main`, or acts on descriptors by number"
+)]
+
+use std::fs::File;
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::sync::OnceLock;
+
+use rustix::fs::{FileType, fstat};
+
+use super::supervisor::is_ignored;
+
+/// The signals whose action this program changes.
+const SIGNALS: [i32; 2] = [libc::SIGPIPE, libc::SIGCHLD];
+const STREAMS: [RawFd; 3] = [0, 1, 2];
+/// The other descriptors that shells give to programs.
+const OTHERS: std::ops::Range<RawFd> = 3..256;
+
+struct AtStart {
+    is_ignored: [bool; SIGNALS.len()],
+    is_closed: [bool; STREAMS.len()],
+}
+
+static AT_START: OnceLock<AtStart> = OnceLock::new();
+
+#[used]
+#[cfg_attr(not(miri), unsafe(link_section = ".init_array"))]
+static RECORD: extern "C" fn() = record;
+
+extern "C" fn record() {
+    AT_START.get_or_init(|| AtStart {
+        is_ignored: SIGNALS.map(is_ignored),
+        is_closed: STREAMS.map(|stream| flags_of(stream) < 0),
+    });
+}
+
+/// Restores the state of the start, just before a program is executed. It only makes system calls.
+pub(super) fn restore() {
+    let Some(start) = AT_START.get() else { return };
+    for (signal, is_ignored) in SIGNALS.into_iter().zip(start.is_ignored) {
+        // SAFETY: neither action involves a handler.
+        unsafe { libc::signal(signal, if is_ignored { libc::SIG_IGN } else { libc::SIG_DFL }) };
+    }
+    for (stream, _) in STREAMS.into_iter().zip(start.is_closed).filter(|(_, is_closed)| *is_closed)
+    {
+        // SAFETY: the call touches no memory, and the descriptor stays open in this program.
+        unsafe { libc::fcntl(stream, libc::F_SETFD, libc::FD_CLOEXEC) };
+    }
+}
+
+/// Gives up the pipes and sockets above standard error that a child has inherited, so that their other ends see when the
+/// child closes them. Files stay open, because closing one would release the caller's locks on it.
+pub fn release_pipes() {
+    let mut all: Vec<_> = OTHERS.map(|fd| libc::pollfd { fd, events: 0, revents: 0 }).collect();
+    // SAFETY: the list is valid for its length. One call finds the closed descriptors, faster than `/proc` does.
+    unsafe { libc::poll(all.as_mut_ptr(), all.len() as libc::nfds_t, 0) };
+    for number in all.iter().filter(|it| it.revents & libc::POLLNVAL == 0).map(|it| it.fd) {
+        if flags_of(number) == 0
+            // SAFETY: the descriptor is open, and this program does not close those that children inherit meanwhile.
+            && let Ok(file) = fstat(unsafe { BorrowedFd::borrow_raw(number) })
+            && matches!(FileType::from_raw_mode(file.st_mode), FileType::Fifo | FileType::Socket)
+            && let Ok(null) = File::open("/dev/null")
+        {
+            // SAFETY: the number stays valid for whoever owns it. This program uses no descriptor that children inherit.
+            unsafe { libc::dup3(null.as_raw_fd(), number, libc::O_CLOEXEC) };
+        }
+    }
+}
+
+/// Negative if the descriptor is closed.
+fn flags_of(descriptor: RawFd) -> i32 {
+    // SAFETY: the call touches no memory.
+    unsafe { libc::fcntl(descriptor, libc::F_GETFD) }
+}
