@@ -147,13 +147,22 @@ impl Learning {
     }
 }
 
-/// The memory to reserve for a command with this `forecast`. One that may be killed when it needs more gets a wide
-/// margin, 10 % and 50 MiB. One that is at worst paused gets 3 %.
+/// The memory to reserve for a command with this `forecast`.
 pub fn need_bytes(forecast: &Forecast, may_be_killed: bool) -> Option<u64> {
     if may_be_killed {
         return forecast.memory_bytes;
     }
-    forecast.memory_peak_bytes.map(|peak_bytes| peak_bytes + peak_bytes / 32)
+    forecast.memory_peak_bytes.map(|peak_bytes| with_margin(peak_bytes, false))
+}
+
+/// The memory to reserve for a command with this peak. One that may be killed when it needs more gets a wide margin, 10 %
+/// and 50 MiB, as in a [`Forecast`]. One that is at worst paused gets 3 %.
+pub fn with_margin(peak_bytes: u64, may_be_killed: bool) -> u64 {
+    peak_bytes.saturating_add(if may_be_killed {
+        peak_bytes / 10 + (50 << 20)
+    } else {
+        peak_bytes / 32
+    })
 }
 
 impl UnsavedEstimates {

@@ -1,7 +1,8 @@
 //! Resources with names, such as `gpu` or `licence`: which there are, and what a command uses.
 //!
 //! A resource consists of numbered units, and a unit belongs to one command at a time. The parts of that command can
-//! divide its units among themselves in the same way, one level deeper.
+//! divide its units among themselves in the same way, one level deeper. A lock is a resource with one unit, which needs
+//! no settings.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -12,6 +13,8 @@ use std::str::FromStr;
 /// The most units of a resource: the bits of [`Use::units`].
 pub(crate) const UNITS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 16;
+/// How the name of a lock begins. No resource of the settings has such a name.
+const LOCK: &str = "lock:";
 const CUDA: &str = "CUDA_VISIBLE_DEVICES";
 
 /// Why a command cannot ask for a resource.
@@ -21,7 +24,9 @@ pub enum ResourceError {
     InvalidName(String),
     #[error("write {0}=N, with N from 1 to {UNITS_MAX}")]
     InvalidCount(Name),
-    #[error("a command can use at most {} resources", Uses::MAX)]
+    #[error("a lock needs a name")]
+    UnnamedLock,
+    #[error("a command can use at most {} resources and locks", Uses::MAX)]
     TooMany,
     #[error(
         "the settings have no resource `{0}`; say how many there are, such as `{0} = 2` under [share.resources] in \
@@ -47,9 +52,31 @@ impl Name {
         Ok(name)
     }
 
+    /// The name of the lock that the user calls `text`. A text that does not fit is shortened, and ends with its checksum.
+    fn of_lock(text: &str) -> Self {
+        let is_plain = |letter: &char| letter.is_ascii_alphanumeric() || "_-./".contains(*letter);
+        let mut full = format!("{LOCK}{text}");
+        if full.len() > NAME_BYTES_MAX || !text.chars().all(|letter| is_plain(&letter)) {
+            let start: String = text.chars().filter(is_plain).take(4).collect();
+            full = format!("{LOCK}{start}~{:06x}", crc32c::crc32c(text.as_bytes()) >> 8);
+        }
+        let mut name = Self::default();
+        name.0[..full.len()].copy_from_slice(full.as_bytes());
+        name
+    }
+
     /// The variables that tell a command its units, and the depth at which it has them.
     fn variables(self) -> [String; 2] {
-        ["USING", "SHARED"].map(|word| format!("TRIPOD_{word}_{}", self.to_string().to_uppercase()))
+        let name = if self.is_lock() {
+            format!("LOCK_{:032X}", u128::from_be_bytes(self.0))
+        } else {
+            self.to_string().to_uppercase()
+        };
+        ["USING", "SHARED"].map(|word| format!("TRIPOD_{word}_{name}"))
+    }
+
+    fn is_lock(self) -> bool {
+        self.0.starts_with(LOCK.as_bytes())
     }
 
     fn is_gpu(self) -> bool {
@@ -69,6 +96,16 @@ impl fmt::Display for Name {
 pub struct Request {
     name: Name,
     count: u8,
+}
+
+impl Request {
+    /// Asks for the lock with this name, which may be any text.
+    pub fn lock(name: &str) -> Result<Self, ResourceError> {
+        if name.is_empty() {
+            return Err(ResourceError::UnnamedLock);
+        }
+        Ok(Self { name: Name::of_lock(name), count: 1 })
+    }
 }
 
 impl FromStr for Request {
@@ -153,13 +190,17 @@ impl Resources {
         }
         let mut uses = Uses::default();
         for (used, (name, count)) in uses.0.iter_mut().zip(counts) {
-            let Some(units) = self.0.get(&name) else {
-                return Err(ResourceError::Unknown(name));
-            };
             let [list, depth] =
                 name.variables().map(|variable| env::var(variable).ok().filter(|_| is_nested));
             let depth =
                 depth.and_then(|depth| depth.parse::<u8>().ok()?.checked_add(1)).unwrap_or(0);
+            if name.is_lock() {
+                *used = Use { name, count, depth, pool: 1, units: 0 };
+                continue;
+            }
+            let Some(units) = self.0.get(&name) else {
+                return Err(ResourceError::Unknown(name));
+            };
             let (list, limited_by) = match (list, env::var(CUDA).ok().filter(|_| name.is_gpu())) {
                 (Some(list), _) => (Some(list), "the command around this one has"),
                 (None, Some(list)) => {
@@ -200,7 +241,9 @@ impl Resources {
                 variables.push((CUDA.into(), list.clone().into()));
             }
             let values = [list, used.depth.to_string()].map(OsString::from);
-            variables.extend(used.name.variables().map(OsString::from).into_iter().zip(values));
+            let both = used.name.variables().map(OsString::from).into_iter().zip(values);
+            // The unit of a lock has no name.
+            variables.extend(both.skip(usize::from(used.name.is_lock())));
         }
         variables
     }

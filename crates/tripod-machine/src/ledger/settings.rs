@@ -22,7 +22,7 @@ const MACHINE_FILE: &str = "/etc/tripod/config.toml";
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const BUDGET_BYTES_MIN: u64 = 1 << 20;
 /// The keys with a single value. Each has a variable, such as `TRIPOD_SHARE_DIR`.
-const KEYS: [&str; 4] = ["dir", "enabled", "jobs", "mem"];
+const KEYS: [&str; 5] = ["dir", "enabled", "jobs", "mem", "threads"];
 
 /// Why the settings cannot be used, and where.
 #[derive(Debug, thiserror::Error)]
@@ -46,8 +46,8 @@ pub enum InvalidSetting {
     UnknownKey(String),
     #[error("`dir` is {0:?}; write a path that begins with /")]
     RelativeDirectory(String),
-    #[error("`enabled` is {0:?}; write true or false")]
-    NoBoolean(String),
+    #[error("`{0}` is {1:?}; write true or false")]
+    NoBoolean(String, String),
     #[error(
         "write `{0}` as a number up to {UNITS_MAX}, or as a list of different names without commas"
     )]
@@ -85,6 +85,8 @@ pub struct Settings {
     pub directory: Directory,
     pub budget_bytes: Option<u64>,
     pub jobs: Option<NonZeroUsize>,
+    /// Whether `share` tells programs such as OpenMP their share of the processors.
+    pub limits_threads: bool,
     pub resources: Resources,
 }
 
@@ -99,6 +101,7 @@ impl Default for Settings {
             directory,
             budget_bytes: None,
             jobs: None,
+            limits_threads: false,
             resources,
         }
     }
@@ -169,14 +172,18 @@ impl Settings {
     }
 
     fn set(&mut self, key: &str, value: &str) -> Result<(), InvalidSetting> {
+        let boolean = || match value {
+            "true" | "1" => Ok(true),
+            "false" | "0" => Ok(false),
+            _ => Err(InvalidSetting::NoBoolean(key.to_owned(), value.to_owned())),
+        };
         match key {
             "dir" if Path::new(value).is_absolute() => {
                 self.directory = Directory::Given(value.into())
             }
             "dir" => return Err(InvalidSetting::RelativeDirectory(value.to_owned())),
-            "enabled" if ["true", "1"].contains(&value) => self.accounts = true,
-            "enabled" if ["false", "0"].contains(&value) => self.accounts = false,
-            "enabled" => return Err(InvalidSetting::NoBoolean(value.to_owned())),
+            "enabled" => self.accounts = boolean()?,
+            "threads" => self.limits_threads = boolean()?,
             "jobs" => self.jobs = Some(parse_jobs(value)?),
             "mem" => self.budget_bytes = Some(parse_memory(value)?),
             _ => return Err(InvalidSetting::UnknownKey(key.to_owned())),
