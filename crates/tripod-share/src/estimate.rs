@@ -1,66 +1,237 @@
-//! What a command needed when it ran before, with the same words in the same directory.
+//! What a command is expected to need, judged by the earlier [runs](runs) of the most similar commands.
 //!
-//! The directory and the words, with NUL between them, are its kind for the learner. The estimates are in up to 64
-//! files in `~/.local/share/tripod/learned-share`; the name of a file is the checksum of the kind modulo 64, in two
-//! digits.
+//! Those are, in this order: the same words in the same directory; the same words at the same place of another worktree of
+//! the repository; the same program and verb there.
 
 use std::ffi::OsString;
-use std::sync::Arc;
-use std::time::Duration;
+use std::io;
+use std::time::{Duration, SystemTime};
 
-use tripod_machine::estimates::{self, Learning, Measurement};
-use tripod_model::Forecast;
-use tripod_os::user_dirs;
+use tripod_machine::estimates::{self, Learning};
+use tripod_os::process::reaper::ExitStatus;
 use tripod_text::console::say;
+use tripod_text::units::unix_ms;
+
+use identity::Identity;
+use runs::{Outcome, Run, RunFile};
+
+mod identity;
+mod runs;
+
+pub(super) use identity::is_query;
 
 /// The need of an unknown command: a large compiler or linker.
 pub(super) const GUESS_BYTES: u64 = 2 << 30;
-/// The estimates are spread over this many files, because each start reads one.
-const FILES: u32 = 64;
-/// A run that is shorter and smaller than this is not worth a write to the disk, except the first.
+/// A run that is shorter and smaller than this is not worth a write to the disk, if that was expected.
 const TRIVIAL: (Duration, u64) = (Duration::from_millis(500), 64 << 20);
+/// In its own directory, a command is judged by this many complete runs. A new worktree has to build everything, so all
+/// stored runs count there.
+const RECENT_RUNS: usize = 8;
+/// A run no longer counts once a complete one is this much younger.
+const FADES_AFTER: Duration = Duration::from_hours(30 * 24);
+
+/// What a run has used.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Usage {
+    /// Its time without its pauses.
+    pub(super) ran: Duration,
+    pub(super) peak_bytes: u64,
+    /// Zero if it was not measured.
+    pub(super) processor_time: Duration,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+struct Expectation {
+    peak_bytes: Option<u64>,
+    duration: Option<Duration>,
+    /// The processor time of the runs in which it was measured, and how long they took.
+    work: (Duration, Duration),
+    /// Whether any of the runs was complete. Otherwise the peak is only a lower bound.
+    is_complete: bool,
+    /// Whether a complete run had the same words and directory.
+    is_own: bool,
+}
 
 #[derive(Debug)]
 pub(super) struct Estimate {
-    kind: Arc<str>,
-    learning: Learning,
-    forecast: Option<Forecast>,
+    identity: Identity,
+    /// `None` if nothing is to be learned.
+    file: Option<RunFile>,
+    /// What an earlier version has learned, until it is copied to the file.
+    inherited: Option<Run>,
+    expected: Expectation,
 }
 
 impl Estimate {
     pub(super) fn of(words: &[OsString], remembers: bool) -> Self {
-        let directory = std::env::current_dir().unwrap_or_default().into_os_string();
-        let words: Vec<_> =
-            [&directory].into_iter().chain(words).map(|word| word.to_string_lossy()).collect();
-        let kind: Arc<str> = words.join("\0").into();
-        let name = format!("learned-share/{:02}", crc32c::crc32c(kind.as_bytes()) % FILES);
-        let file = user_dirs::data().filter(|_| remembers).map(|folder| folder.join(name));
-        let learning = Learning::of_file(file, say);
-        Self { forecast: learning.forecast(&kind, None), kind, learning }
+        let identity = Identity::of(words);
+        let file = remembers.then(|| RunFile::of(&identity)).flatten();
+        let mut runs = file.as_ref().map(RunFile::read).unwrap_or_default();
+        let is_replaced = runs.iter().any(|run| run.identity == identity || run.forgets(&identity));
+        let inherited =
+            file.as_ref().filter(|_| !is_replaced).and_then(|_| inherited_run(words, identity));
+        runs.extend(inherited);
+        Self { expected: Expectation::of(&identity, &runs), identity, file, inherited }
     }
 
-    pub(super) fn memory_bytes(&self, may_be_killed: bool) -> Option<u64> {
-        estimates::need_bytes(&self.forecast?, may_be_killed)
+    /// `None` if a guess is better. `guess_bytes` says how much that would get.
+    pub(super) fn memory_bytes(
+        &self,
+        may_be_killed: bool,
+        guess_bytes: impl FnOnce() -> u64,
+    ) -> Option<u64> {
+        let need_bytes = estimates::with_margin(self.expected.peak_bytes?, may_be_killed);
+        (self.expected.is_complete || need_bytes > guess_bytes()).then_some(need_bytes)
     }
 
     pub(super) fn duration(&self) -> Option<Duration> {
-        Some(self.forecast?.duration)
+        self.expected.duration
     }
 
-    /// Learns from a run that has ended by itself, and took this long without its pauses.
-    pub(super) fn learn(&mut self, ran: Duration, peak_bytes: u64) {
-        if self.forecast.is_some() && ran < TRIVIAL.0 && peak_bytes < TRIVIAL.1 {
-            return;
-        }
-        let kind = Arc::clone(&self.kind);
-        self.learning.add(Measurement {
-            kind,
-            size_bytes: None,
-            ran,
-            peak_bytes: Some(peak_bytes),
-        });
-        if let Err(error) = self.learning.take_unsaved().save() {
+    /// Learns from a run. `was_signalled` says that it was asked to end.
+    pub(super) fn learn(&self, status: ExitStatus, was_signalled: bool, used: Usage) {
+        let Usage { ran, peak_bytes, processor_time } = used;
+        // `timeout` and shells report the end of their program by these codes.
+        let is_complete = !was_signalled
+            && matches!(status, ExitStatus::Code(code) if !matches!(code, 124 | 129..=192));
+        let Expectation { peak_bytes: expected_bytes, duration, is_own, .. } = self.expected;
+        let is_trivial = ran.max(duration.unwrap_or_default()) < TRIVIAL.0
+            && peak_bytes.max(expected_bytes.unwrap_or(0)) < TRIVIAL.1;
+        let Some(file) = self.file.as_ref().filter(|_| !(is_own && is_trivial)) else { return };
+        let outcome = if is_complete { Outcome::Complete } else { Outcome::Killed };
+        let run = Run { ran, peak_bytes, processor_time, ..new_run(self.identity, outcome) };
+        if let Err(error) = file.update(|runs| runs.extend(self.inherited.into_iter().chain([run])))
+        {
             tracing::warn!(%error, "cannot save the estimates");
+        }
+    }
+}
+
+impl Expectation {
+    /// `runs` begin with the oldest.
+    fn of(identity: &Identity, runs: &[Run]) -> Self {
+        let mut expected = Self::default();
+        for likeness in [3, 2, 1] {
+            let is_own = likeness == 3;
+            let similar =
+                runs.iter().rev().filter(|run| run.identity.likeness(identity) == likeness);
+            let mut complete: Vec<&Run> = Vec::new();
+            for run in similar.filter(|run| run.outcome != Outcome::Forgotten) {
+                let has_faded =
+                    complete.first().is_some_and(|latest| run.ended + FADES_AFTER < latest.ended);
+                if has_faded || (is_own && complete.len() == RECENT_RUNS) {
+                    break;
+                }
+                // Zero stands for a peak that was not measured.
+                expected.peak_bytes =
+                    expected.peak_bytes.max(Some(run.peak_bytes).filter(|bytes| *bytes > 0));
+                complete.extend((run.outcome == Outcome::Complete).then_some(run));
+            }
+            if let Ok(count @ 1..) = u32::try_from(complete.len()) {
+                let total: Duration = complete.iter().map(|run| run.ran).sum();
+                // Other arguments say little about the time.
+                let duration = (likeness > 1).then(|| total / count);
+                let measured = || complete.iter().filter(|run| !run.processor_time.is_zero());
+                let work = (
+                    measured().map(|run| run.processor_time).sum(),
+                    measured().map(|run| run.ran).sum(),
+                );
+                return Self { duration, work, is_complete: true, is_own, ..expected };
+            }
+        }
+        expected
+    }
+}
+
+/// Forgets the runs of this repository or directory: those with the program and verb of `words`, or all without any.
+/// Returns their number.
+pub(super) fn forget(words: &[OsString]) -> io::Result<usize> {
+    let mark = new_run(Identity::of(words), Outcome::Forgotten);
+    let Some(file) = RunFile::of(&mark.identity) else { return Ok(0) };
+    let mut count = 0;
+    file.update(|runs| {
+        count = runs
+            .extract_if(.., |run| mark.forgets(&run.identity))
+            .filter(|run| run.outcome != Outcome::Forgotten)
+            .count();
+        runs.push(mark);
+    })?;
+    Ok(count)
+}
+
+pub(super) fn forget_all() -> io::Result<()> {
+    match runs::folder().map(std::fs::remove_dir_all) {
+        Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn new_run(identity: Identity, outcome: Outcome) -> Run {
+    let ended = Duration::from_millis(unix_ms(SystemTime::now()));
+    Run {
+        identity,
+        outcome,
+        ended,
+        ran: Duration::ZERO,
+        peak_bytes: 0,
+        processor_time: Duration::ZERO,
+    }
+}
+
+/// What commit bb1ed0f has learned. Its kind is the directory and the words, with NUL between them, and the name of its
+/// file is the checksum of the kind modulo 64.
+fn inherited_run(words: &[OsString], identity: Identity) -> Option<Run> {
+    let directory = std::env::current_dir().unwrap_or_default().into_os_string();
+    let words: Vec<_> =
+        [&directory].into_iter().chain(words).map(|word| word.to_string_lossy()).collect();
+    let kind = words.join("\0");
+    let file = runs::folder()?.join(format!("{:02}", crc32c::crc32c(kind.as_bytes()) % 64));
+    let forecast = Learning::of_file(Some(file), say).forecast(&kind.into(), None)?;
+    let peak_bytes = forecast.memory_peak_bytes.unwrap_or(0);
+    Some(Run { ran: forecast.duration, peak_bytes, ..new_run(identity, Outcome::Complete) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: Identity = Identity { project: 1, verb: 1, words: 1, directory: 1 };
+
+    fn run(identity: Identity, outcome: Outcome, day: u64, peak_bytes: u64) -> Run {
+        Run {
+            identity,
+            outcome,
+            ended: Duration::from_hours(24 * day),
+            ran: Duration::from_secs(1),
+            processor_time: Duration::from_secs(2),
+            peak_bytes,
+        }
+    }
+
+    #[test]
+    fn a_peak_fades_after_eight_complete_runs_or_a_month() {
+        let mut runs = vec![run(OWN, Outcome::Complete, 0, 900)];
+        runs.extend([run(OWN, Outcome::Killed, 0, 5); 20]);
+        runs.extend([run(OWN, Outcome::Complete, 1, 100); 7]);
+        assert_eq!(Expectation::of(&OWN, &runs).peak_bytes, Some(900));
+        runs.push(run(OWN, Outcome::Complete, 1, 50));
+        assert_eq!(Expectation::of(&OWN, &runs).peak_bytes, Some(100));
+        let worktree = Identity { directory: 2, ..OWN };
+        assert_eq!(Expectation::of(&worktree, &runs).peak_bytes, Some(900));
+        runs.push(run(OWN, Outcome::Complete, 32, 20));
+        assert_eq!(Expectation::of(&worktree, &runs).peak_bytes, Some(20));
+    }
+
+    #[test]
+    fn a_killed_run_only_raises_what_the_most_similar_runs_say() {
+        let other = Identity { words: 2, ..OWN };
+        for (killed_bytes, expected_bytes) in [(10, 300), (500, 500)] {
+            let runs =
+                [run(other, Outcome::Complete, 0, 300), run(OWN, Outcome::Killed, 0, killed_bytes)];
+            let expected = Expectation::of(&OWN, &runs);
+            assert_eq!((expected.peak_bytes, expected.duration), (Some(expected_bytes), None));
+            assert_eq!(expected.work, (Duration::from_secs(2), Duration::from_secs(1)));
+            assert!(expected.is_complete && !Expectation::of(&OWN, &runs[1..]).is_complete);
         }
     }
 }

@@ -3,6 +3,8 @@
 //!
 //! Each command has a pipe of its own, and the ledger says how many tokens belong to it. In one pipe for all, the tokens
 //! of a killed build would be lost for good. A client does not ask for tokens, so an empty pipe counts as a request.
+//!
+//! Only a [client](client) gets a jobserver. Other commands get fixed [limits](limits), if the user asks for them.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -12,14 +14,23 @@ use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use tripod_machine::ledger::{self, Member};
-use tripod_machine::rules::{Entry, Ledger};
-use tripod_os::fifo;
+use tripod_machine::rules::{Entry, Ledger, State};
+use tripod_os::process::busy;
+use tripod_os::{capacity, fifo};
 
 use super::COMMAND;
+use client::{Client, Form};
+use sleepers::Sleepers;
 
+mod cargo;
+mod client;
 mod flags;
+pub(super) mod limits;
+mod sleepers;
 
-const VARIABLE: &str = "MAKEFLAGS";
+type Variables = Vec<(OsString, OsString)>;
+
+const MAKE_VARIABLE: &str = "MAKEFLAGS";
 /// How long a token may lie in the pipe while another command wants it.
 const UNUSED_FOR: Duration = Duration::from_millis(50);
 /// A command that has left its tokens unused is offered none for a while. The time doubles, within these bounds.
@@ -29,13 +40,16 @@ const REST_MAX: Duration = Duration::from_secs(8);
 #[derive(Debug)]
 pub(super) struct Jobserver {
     pipe: File,
-    /// The ends that make inherits, if it is to run several jobs.
+    /// The ends that the client inherits, unless it opens the pipe by its path.
     _inherited: Option<[File; 2]>,
-    flags: OsString,
     /// How many tokens are in the pipe or with jobs.
     issued: u16,
-    /// How many tokens the rules allow the command.
+    /// How many tokens the command may have.
     allowed: u16,
+    /// How many of the issued tokens, and of the allowed ones, make up for [sleeping jobs](sleepers).
+    extra_issued: u16,
+    extra_allowed: u16,
+    sleepers: Sleepers,
     /// When tokens were last put in.
     offered: Instant,
     /// Until when the command asks for no tokens.
@@ -44,87 +58,110 @@ pub(super) struct Jobserver {
     next_rest: Duration,
 }
 
+/// Gives the command its share of the processors: a jobserver if it can use one, and otherwise the limit of `jobs`. May
+/// change the `words`, and returns the variables that the command needs.
+pub(super) fn share_processors(
+    member: &mut Member,
+    words: &mut Vec<OsString>,
+    jobs: Option<NonZeroUsize>,
+) -> (Option<Jobserver>, Variables) {
+    let settings = member.viewer().settings();
+    let (accounts, limits_threads) = (settings.accounts, settings.limits_threads);
+    let of_settings = settings.jobs;
+    let processors = || of_settings.unwrap_or_else(capacity::processors);
+    let client = accounts.then(|| Client::of(words, jobs, processors)).flatten();
+    let started =
+        client.and_then(|client| Some((Jobserver::start(member, &client)?, client.words)));
+    let (jobserver, mut variables) = match started {
+        Some(((jobserver, variables), rest)) => {
+            *words = rest;
+            (Some(jobserver), variables)
+        }
+        None => (None, limits::of_jobs(words, jobs)),
+    };
+    if accounts
+        && limits_threads
+        && let Ok(ledger) = member.turn()
+    {
+        let share = u32::from(ledger.readings().jobs) / ledger.running_jobs().max(1);
+        let share = NonZeroUsize::new(share as usize).unwrap_or(NonZeroUsize::MIN);
+        let share = jobs.map_or(share, |jobs| jobs.min(share));
+        variables.extend(limits::of_threads(words, share, jobserver.is_some()));
+    }
+    (jobserver, variables)
+}
+
+/// Whether the command gets a jobserver from its caller.
+fn is_inherited() -> bool {
+    let mut values = ["CARGO_MAKEFLAGS", MAKE_VARIABLE].into_iter().filter_map(std::env::var_os);
+    values.any(|flags| flags::have_jobserver(&flags))
+}
+
 impl Jobserver {
-    /// Creates the pipe, with the tokens that are free. An option such as `-j4` in `words` would override the
-    /// jobserver, so it is removed and becomes the limit, as `jobs` does. `None` if there is a jobserver already, or there can be none.
-    pub(super) fn start(
-        member: &mut Member,
-        words: &mut Vec<OsString>,
-        jobs: Option<NonZeroUsize>,
-    ) -> Option<Self> {
-        let before = std::env::var_os(VARIABLE).unwrap_or_default();
-        if flags::have_jobserver(&before) || member.entry(COMMAND)?.is_nested {
-            return None;
-        }
-        let (pipe, path) =
-            member.create_jobserver().ok().filter(|(_, path)| flags::can_name(path))?;
-        let mut rest = words.clone();
-        let (before, of_variable) = flags::without_jobs(&before);
-        let of_words = flags::take_jobs(&mut rest);
-        if of_words == Some(NonZeroUsize::MIN) {
-            return None;
-        }
-        let jobs = [jobs, of_words.or(of_variable)].into_iter().flatten().min();
-        let inherited = match jobs {
-            Some(_) => Some(fifo::inheritable_ends(&pipe).ok()?),
-            None => None,
+    /// Creates the pipe, with the tokens that are free, and the variables that name it.
+    fn start(member: &mut Member, client: &Client) -> Option<(Self, Variables)> {
+        let (pipe, path) = member.create_jobserver().ok()?;
+        let (inherited, address) = if client.form == Form::MakeWithPath {
+            (None, flags::can_name(&path).then(|| format!("fifo:{}", path.display()))?)
+        } else {
+            let ends = fifo::inheritable_ends(&pipe).ok()?;
+            let address = format!("{},{}", ends[0].as_raw_fd(), ends[1].as_raw_fd());
+            (Some(ends), address)
         };
-        let flags = flags::naming(
-            &before,
-            &path,
-            inherited.as_ref().map(|ends| ends.each_ref().map(File::as_raw_fd)),
-        );
-        *words = rest;
         let now = Instant::now();
         let mut jobserver = Self {
             pipe,
             _inherited: inherited,
-            flags,
             issued: 0,
             allowed: 0,
+            extra_issued: 0,
+            extra_allowed: 0,
+            sleepers: Sleepers::default(),
             offered: now,
             resting_until: now,
             next_rest: REST_MIN,
         };
         let entry = member.entry_mut(COMMAND)?;
-        entry.tokens_max =
-            jobs.and_then(|jobs| u16::try_from(jobs.get() - 1).ok()).unwrap_or(u16::MAX);
+        entry.tokens_max = u16::try_from(client.jobs.get() - 1).unwrap_or(u16::MAX);
         jobserver.report(entry);
-        // Ninja looks for tokens at its start, and then only when a job ends.
         if let Ok(ledger) = member.turn() {
             jobserver.follow(&ledger, member.entry(COMMAND)?);
         }
-        Some(jobserver)
-    }
-
-    pub(super) fn variable(&self) -> (OsString, OsString) {
-        (VARIABLE.into(), self.flags.clone())
+        Some((jobserver, client.variables(&address)))
     }
 
     /// Writes in `entry` what the command has and wants, before a turn.
     pub(super) fn report(&mut self, entry: &mut Entry) {
-        let unused = self.unused();
-        if unused < self.issued {
+        let granted = self.issued - self.extra_issued;
+        let unused = self.unused().min(granted);
+        if unused < granted {
             self.next_rest = REST_MIN;
         }
-        if self.issued - unused > entry.tokens.saturating_sub(entry.tokens_unused) {
+        if granted - unused > entry.tokens.saturating_sub(entry.tokens_unused) {
             // A job has started, even if it uses no processor here.
             entry.active = ledger::now();
         }
-        (entry.tokens, entry.tokens_unused) = (self.issued, unused);
-        entry.wants_tokens =
-            unused == 0 && self.issued < entry.tokens_max && Instant::now() >= self.resting_until;
+        (entry.tokens, entry.tokens_unused) = (granted, unused);
+        entry.wants_tokens = self.unused() == 0
+            && granted < entry.tokens_max
+            && Instant::now() >= self.resting_until;
     }
 
     /// Puts in or takes out tokens, after a turn.
     pub(super) fn follow(&mut self, ledger: &Ledger, entry: &Entry) {
         let now = Instant::now();
-        let more = vec![b'+'; entry.tokens.saturating_sub(self.issued).into()];
+        self.allow_for_sleepers(entry, now);
+        // At the limit of the command, a token of the ledger replaces an extra one.
+        let room = entry.tokens_max.saturating_sub(entry.tokens);
+        self.extra_allowed = self.extra_allowed.min(room);
+        let wanted = entry.tokens + self.extra_issued.max(self.extra_allowed).min(room);
+        let more = vec![b'+'; wanted.saturating_sub(self.issued).into()];
         if let Some(written) = (&self.pipe).write(&more).ok().filter(|written| *written > 0) {
             self.issued += u16::try_from(written).expect("no more than was asked");
             self.offered = now;
         }
-        self.allowed = ledger.tokens_allowed(entry);
+        self.extra_issued = self.issued.saturating_sub(entry.tokens);
+        self.allowed = ledger.tokens_allowed(entry).min(entry.tokens) + self.extra_allowed;
         let unused = self.unused();
         if unused > 0 && now > self.offered + UNUSED_FOR && ledger.others_want_tokens(entry) {
             self.allowed = self.allowed.min(self.issued - unused);
@@ -132,6 +169,20 @@ impl Jobserver {
             self.next_rest = REST_MAX.min(2 * self.next_rest);
         }
         self.collect();
+    }
+
+    /// Decides on the extra tokens. A command that has all its tokens, or leaves some unused, is not examined.
+    fn allow_for_sleepers(&mut self, entry: &Entry, now: Instant) {
+        let unused = self.unused();
+        if unused > 0 && now > self.offered + UNUSED_FOR {
+            self.extra_allowed = self.extra_allowed.min(self.extra_issued.saturating_sub(unused));
+        }
+        let may_lack_tokens = unused == 0 && entry.tokens < entry.tokens_max;
+        if !may_lack_tokens || entry.state != State::Running {
+            self.sleepers = Sleepers::default();
+        } else if let Some(busy) = self.sleepers.sample(now, busy::descendant_threads) {
+            self.extra_allowed = sleepers::extra_tokens(self.extra_issued, 1 + entry.tokens, busy);
+        }
     }
 
     /// The pipe to watch while the command has more tokens than it is allowed. Jobs put them back as they end.
@@ -143,19 +194,15 @@ impl Jobserver {
     pub(super) fn collect(&mut self) {
         let mut owed = vec![0; self.issued.saturating_sub(self.allowed).into()];
         if !owed.is_empty() {
-            self.issued -= u16::try_from((&self.pipe).read(&mut owed).unwrap_or(0))
+            let taken = u16::try_from((&self.pipe).read(&mut owed).unwrap_or(0))
                 .expect("no more than was asked");
+            self.issued -= taken;
+            let extra_owed = self.extra_issued.saturating_sub(self.extra_allowed);
+            self.extra_issued = self.issued.min(self.extra_issued - taken.min(extra_owed));
         }
     }
 
     fn unused(&self) -> u16 {
         u16::try_from(fifo::unread_bytes(&self.pipe)).unwrap_or(u16::MAX).min(self.issued)
     }
-}
-
-/// The variable that gives make its `jobs` where we offer no jobserver, unless it has one from elsewhere.
-pub(super) fn without_server(jobs: Option<NonZeroUsize>) -> Option<(OsString, OsString)> {
-    let before = std::env::var_os(VARIABLE).unwrap_or_default();
-    let jobs = jobs.filter(|_| !flags::have_jobserver(&before))?;
-    Some((VARIABLE.into(), flags::with_jobs(&flags::without_jobs(&before).0, jobs)))
 }

@@ -8,8 +8,8 @@
 
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
-use std::os::unix::process::CommandExt;
-use std::process::{Command, ExitCode};
+use std::path::Path;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, FromArgMatches, Subcommand};
@@ -20,21 +20,28 @@ use tripod_machine::ledger::{self, Member, Settings};
 use tripod_machine::resources::Request;
 use tripod_machine::rules::Entry;
 use tripod_model::Priority;
+use tripod_os::process::launch;
+use tripod_os::process::reaper::ExitStatus;
 use tripod_text::console::say;
 use tripod_text::failure::Failure;
 use tripod_text::printable;
-use tripod_text::units::{DurationError, parse_duration, parse_jobs};
+use tripod_text::units::{DurationError, parse_duration, parse_jobs, whole_ms};
 
-use estimate::Estimate;
+use ended::Ended;
+use estimate::{Estimate, Usage};
 use notice::Notices;
+use shims::Repeats;
 use wait::NotAdmitted;
 
 mod channel;
+mod ended;
 mod estimate;
+mod forget;
 mod jobserver;
 mod list;
 mod notice;
 mod proxy;
+mod shims;
 mod started;
 mod wait;
 mod watch;
@@ -50,12 +57,13 @@ const COMMAND: u64 = 0;
 
 const AFTER_HELP: &str = "\
 The command keeps the terminal, standard input, signals and its exit code. It starts when the machine has room for what \
-it needed before in this directory. make, ninja and cargo share the processors through a jobserver.
+it needed before in this repository or directory. Builds of make and cargo share the processors through a jobserver.
 
 Settings of the machine are in ~/.config/tripod/config.toml, or for all users in /etc/tripod/config.toml:
   [share]
   mem = \"24G\"                 # default: 80% of the available memory
   jobs = 8                    # default: the processors
+  threads = true              # tell pytest-xdist, Go, OpenMP and others their share of them
   dir = \"/run/tripod-share\"   # all who may write there share one budget
   [share.resources]
   gpu = 2
@@ -67,6 +75,8 @@ Examples:
   tripod share -- cargo test
   tripod share --mem 6G -j 4 -- make
   tripod share --use gpu=1 -- python train.py
+  tripod share --lock database -- npm test
+  tripod share install
   tripod share ls";
 
 /// Run a command within one budget for the whole machine.
@@ -76,7 +86,7 @@ Examples:
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true,
     disable_help_subcommand = true,
-    override_usage = "tripod share [OPTIONS] -- <COMMAND>...\n       tripod share ls [--json]"
+    override_usage = "tripod share [OPTIONS] -- <COMMAND>...\n       tripod share <ls|install|uninstall|forget> [OPTIONS]"
 )]
 pub struct ShareArgs {
     #[command(subcommand)]
@@ -90,13 +100,17 @@ pub struct ShareArgs {
     #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
     mem: Option<u64>,
 
-    /// Let make, ninja or cargo run up to N jobs, while processors are free
+    /// Let make, ninja or cargo run up to N jobs; a lower limit of their own stays
     #[arg(short = 'j', long, value_name = "N", value_parser = parse_jobs, allow_negative_numbers = true)]
     jobs: Option<NonZeroUsize>,
 
     /// Wait for N units of a resource from the settings, such as gpu=1; can be repeated
     #[arg(long = "use", value_name = "NAME=N")]
     uses: Vec<Request>,
+
+    /// Wait until no other command has the lock NAME, which can be any text; can be repeated
+    #[arg(long = "lock", value_name = "NAME", value_parser = Request::lock)]
+    locks: Vec<Request>,
 
     /// Give up with exit code 75 if the command cannot start within TIME, such as 10m; 0 does not wait
     #[arg(long, value_name = "TIME", value_parser = parse_max_wait)]
@@ -125,11 +139,18 @@ pub struct ShareArgs {
     /// Do not say when the command waits or is paused
     #[arg(short = 'q', long, conflicts_with = "json")]
     quiet: bool,
+
+    /// The caller is a shim: look for the program in PATH, and skip the shims there
+    #[arg(long, hide = true)]
+    shim: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum Verb {
     Ls(list::ListArgs),
+    Install(shims::InstallArgs),
+    Uninstall(shims::UninstallArgs),
+    Forget(forget::ForgetArgs),
 }
 
 /// The command, and how the caller wants it to be run.
@@ -142,34 +163,103 @@ struct Invocation {
     jobs: Option<NonZeroUsize>,
     estimate: Estimate,
     notices: Notices,
+    /// What is known so far for the list of ended commands.
+    ended: Ended,
+}
+
+impl Invocation {
+    /// Learns from the run, and adds it to the list of ended commands.
+    fn record_end(&mut self, status: ExitStatus, was_signalled: bool, used: Usage) {
+        self.estimate.learn(status, was_signalled, used);
+        let (exit_code, signal) = match status {
+            ExitStatus::Code(code) => (Some(code), None),
+            ExitStatus::Signal(signal) => (None, Some(signal)),
+        };
+        let known = std::mem::take(&mut self.ended);
+        Ended {
+            exit_code,
+            signal,
+            ran_ms: whole_ms(used.ran),
+            processor_ms: whole_ms(used.processor_time),
+            memory_peak_bytes: used.peak_bytes,
+            ..known
+        }
+        .save();
+    }
+}
+
+/// Why a shim has no program to run.
+#[derive(Debug, thiserror::Error)]
+enum CallError {
+    #[error(
+        "cannot start {0}: PATH has only its shim; install it, or run `tripod share uninstall {0}`"
+    )]
+    OnlyShim(String),
+    #[error(
+        "cannot start {0}: it calls itself through `tripod share`; `tripod share install` writes shims that do not"
+    )]
+    CallsItself(String),
 }
 
 /// Parses the `arguments` as those of `program`, runs the verb, and returns its exit code.
 pub fn main(program: clap::Command, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let definition = ShareArgs::augment_args(program).no_binary_name(true).max_term_width(100);
-    let args = definition
-        .try_get_matches_from(arguments)
-        .and_then(|matches| ShareArgs::from_arg_matches(&matches));
+    let mut definition = ShareArgs::augment_args(program).no_binary_name(true).max_term_width(100);
+    let mut arguments = Vec::from_iter(arguments);
+    let mut matches = definition.try_get_matches_from_mut(&arguments);
+    if names_program(&arguments, matches.as_ref().is_err_and(clap::Error::use_stderr)) {
+        arguments.insert(0, "--".into());
+        matches = definition.try_get_matches_from_mut(&arguments);
+    }
+    let args = matches.and_then(|matches| ShareArgs::from_arg_matches(&matches));
     run(args.unwrap_or_else(|error| printable::usage_error(error).exit()))
+}
+
+/// Whether the first word is the name of a verb but means a program, as in `tripod share install -m 755 a b`. Such lines
+/// are older than these verbs.
+fn names_program(arguments: &[OsString], is_refused_by_verb: bool) -> bool {
+    let Some((first, rest)) = arguments.split_first() else { return false };
+    let copies_file =
+        || first == "install" && matches!(rest, [source, _, ..] if Path::new(source).is_file());
+    let has_own_option = || {
+        rest.iter()
+            .filter_map(|word| word.to_str()?.split('=').next())
+            .any(|word| ["--shims", "--max-wait"].contains(&word))
+    };
+    ["install", "uninstall", "forget"].iter().any(|verb| first == verb)
+        && (is_refused_by_verb || copies_file())
+        && !has_own_option()
+        && shims::in_path(first).next().is_some()
 }
 
 /// Runs the verb and returns its exit code.
 pub fn run(args: ShareArgs) -> ExitCode {
-    let done = Settings::load().map_err(Failure::usage).and_then(|settings| match &args.verb {
-        Some(Verb::Ls(args)) => list::main(args, settings),
-        None => share(args, settings),
-    });
+    let settings = || Settings::load().map_err(Failure::usage);
+    let done = match &args.verb {
+        Some(Verb::Ls(args)) => settings().and_then(|settings| list::main(args, settings)),
+        Some(Verb::Install(args)) => shims::install(args),
+        Some(Verb::Uninstall(args)) => shims::uninstall(args),
+        Some(Verb::Forget(args)) => forget::main(args),
+        None => settings().and_then(|settings| share(args, settings)),
+    };
     done.unwrap_or_else(Failure::report)
 }
 
-fn share(args: ShareArgs, settings: Settings) -> Result<ExitCode, Failure> {
-    let uses = settings.uses(&args.uses).map_err(Failure::usage)?;
-    if uses.is_empty() && !settings.accounts {
-        return Ok(replace_with(&args.words, args.jobs));
+fn share(mut args: ShareArgs, mut settings: Settings) -> Result<ExitCode, Failure> {
+    let uses = settings.uses(&[&args.uses[..], &args.locks].concat()).map_err(Failure::usage)?;
+    let (label, repeats) = (Label::here(&args.words), Repeats::of(&args.words));
+    find_program(&mut args, &repeats)?;
+    let has_events = args.json && settings.accounts;
+    settings.accounts &= args.mem.is_some() || !estimate::is_query(&args.words);
+    if uses.is_empty() && !settings.accounts && !has_events {
+        return Ok(replace_with(args.words, args.jobs, &repeats));
     }
-    let mut member = Member::new(settings, Label::here(&args.words));
+    let mut member = Member::new(settings, label.clone());
     let estimate = Estimate::of(&args.words, !args.no_learn);
-    let need_bytes = args.mem.or(estimate.memory_bytes(args.rerun));
+    let guess_bytes = || {
+        let viewer = member.viewer();
+        estimate::GUESS_BYTES.min(viewer.budget_bytes(&[], viewer.readings()) / 2)
+    };
+    let need_bytes = args.mem.or_else(|| estimate.memory_bytes(args.rerun, guess_bytes));
     let entry = Entry {
         number: COMMAND,
         priority: args.priority,
@@ -184,24 +274,52 @@ fn share(args: ShareArgs, settings: Settings) -> Result<ExitCode, Failure> {
     };
     let mut notices = Notices::new(args.json, args.quiet);
     member.add(entry);
-    Ok(match wait::until_admitted(&mut member, &mut notices, args.max_wait) {
+    let admitted = wait::until_admitted(&mut member, &mut notices, args.max_wait);
+    let waited_ms = whole_ms(ledger::now().saturating_sub(entry.arrived));
+    let ended = Ended { label, waited_ms, ..Ended::default() };
+    Ok(match admitted {
         Ok(()) => {
             let invocation =
-                Invocation { words: args.words, entry, jobs: args.jobs, estimate, notices };
+                Invocation { words: args.words, entry, jobs: args.jobs, estimate, notices, ended };
             proxy::run(member, invocation)
         }
-        Err(NotAdmitted::TimedOut) => ExitCode::from(EXIT_WAIT_TIMED_OUT),
+        Err(NotAdmitted::TimedOut) => {
+            ended.save();
+            ExitCode::from(EXIT_WAIT_TIMED_OUT)
+        }
         // A build should not fail because of the ledger. But nobody else can hand out resources.
-        Err(NotAdmitted::LedgerUnusable) if uses.is_empty() => replace_with(&args.words, args.jobs),
+        Err(NotAdmitted::LedgerUnusable) if uses.is_empty() => {
+            replace_with(args.words, args.jobs, &repeats)
+        }
         Err(NotAdmitted::LedgerUnusable) => ExitCode::from(EXIT_OWN_FAILURE),
     })
 }
 
+/// Puts the real program in the words of a shim, and refuses a command that keeps calling itself.
+fn find_program(args: &mut ShareArgs, repeats: &Repeats) -> Result<(), Failure> {
+    let program = &mut args.words[0];
+    let name = program.display().to_string();
+    if repeats.count >= Repeats::MAX {
+        return Err(Failure::new(CallError::CallsItself(name)).exit_code(EXIT_CANNOT_RUN));
+    }
+    if args.shim {
+        let found = shims::find_tool(program, repeats);
+        *program = found
+            .ok_or_else(|| Failure::new(CallError::OnlyShim(name)).exit_code(EXIT_NOT_FOUND))?
+            .into();
+    }
+    Ok(())
+}
+
 /// Replaces this process with the command. Returns only if that fails.
-fn replace_with(words: &[OsString], jobs: Option<NonZeroUsize>) -> ExitCode {
-    let error =
-        Command::new(&words[0]).args(&words[1..]).envs(jobserver::without_server(jobs)).exec();
-    ExitCode::from(cannot_start(words, &error))
+fn replace_with(
+    mut words: Vec<OsString>,
+    jobs: Option<NonZeroUsize>,
+    repeats: &Repeats,
+) -> ExitCode {
+    let mut variables = jobserver::limits::of_jobs(&mut words, jobs);
+    variables.push(repeats.variable());
+    ExitCode::from(cannot_start(&words, &launch::replace(&words, variables)))
 }
 
 /// Says why the command has not started, and returns the exit code that a shell would.

@@ -16,6 +16,7 @@ use tripod_text::failure::{OutputError, VerbResult};
 use tripod_text::table::{Cell, Table};
 use tripod_text::units::{Elapsed, Size, whole_ms};
 
+use super::ended;
 use super::notice::{VERSION, reason_fields};
 
 /// Show who runs, who waits, why, and until when.
@@ -24,6 +25,10 @@ pub(super) struct ListArgs {
     /// Print a line of JSON for the budget, and one for each command
     #[arg(long)]
     json: bool,
+
+    /// Show your latest commands instead: how long they have waited, and what they have used
+    #[arg(long)]
+    ended: bool,
 }
 
 /// A command, as far as the user may see it.
@@ -55,15 +60,22 @@ struct ReadError {
 }
 
 pub(super) fn main(args: &ListArgs, settings: Settings) -> VerbResult {
+    if args.ended {
+        return print(|out| ended::print(out, args.json));
+    }
     let directory = settings.directory.path().to_owned();
     let (totals, rows) = Viewer::new(settings)
         .view(|viewer, ledger, absent| {
             (BudgetTotals::of(viewer, ledger), rows(viewer, ledger, absent))
         })
         .map_err(|error| ReadError { directory, error })?;
+    let print_rows = if args.json { print_records } else { print_table };
+    print(|out| print_rows(out, &totals, &rows))
+}
+
+fn print(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> VerbResult {
     let mut out = io::BufWriter::new(io::stdout().lock());
-    let print = if args.json { print_records } else { print_table };
-    let printed = print(&mut out, &totals, &rows).and_then(|()| out.flush());
+    let printed = write(&mut out).and_then(|()| out.flush());
     printed.map_err(|error| OutputError { context: "cannot write the list", error })?;
     Ok(ExitCode::SUCCESS)
 }

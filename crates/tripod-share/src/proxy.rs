@@ -8,7 +8,7 @@ use tripod_machine::ledger::Member;
 use tripod_os::fifo;
 use tripod_os::process::reaper::{self, ExitStatus};
 use tripod_os::process::signal_queue::SignalQueue;
-use tripod_os::process::{ending, own_id, procfs, supervisor};
+use tripod_os::process::{ending, inherited, own_id, procfs, supervisor};
 use tripod_os::signal::{SIGCHLD, SIGKILL};
 use tripod_text::console::say;
 
@@ -27,6 +27,7 @@ pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
         }
         Ok((signals, Forked::Parent(watcher, channel))) => {
             supervisor::detach_stdio();
+            inherited::release_pipes();
             let status = relay(&signals, &channel, watcher).unwrap_or_else(|| {
                 procfs::kill_all_descendants();
                 member.remove(COMMAND);

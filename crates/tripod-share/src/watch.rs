@@ -13,14 +13,16 @@ use tripod_os::fifo;
 use tripod_os::process::groups::{group_of, own_group};
 use tripod_os::process::reaper::{self, ChildEvent, ExitStatus};
 use tripod_os::process::signal_queue::SignalQueue;
-use tripod_os::process::{procfs, supervisor};
+use tripod_os::process::{inherited, procfs, supervisor};
 use tripod_os::signal::{
     self, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU,
     SIGWINCH,
 };
+use tripod_text::units::whole_ms;
 
 use super::channel::{Channel, Message};
-use super::jobserver::{self, Jobserver};
+use super::estimate::Usage;
+use super::jobserver;
 use super::started::StartedCommand;
 use super::{COMMAND, Invocation, cannot_start};
 
@@ -85,11 +87,10 @@ impl Watcher {
     fn start(&mut self) -> Option<ExitStatus> {
         self.invocation.notices.clear();
         let mut words = self.invocation.words.clone();
-        let jobserver = Jobserver::start(&mut self.member, &mut words, self.invocation.jobs);
+        let (jobserver, mut variables) =
+            jobserver::share_processors(&mut self.member, &mut words, self.invocation.jobs);
         let entry = *self.entry();
-        let mut variables = self.member.variables(COMMAND);
-        let variable = jobserver.as_ref().map(Jobserver::variable);
-        variables.extend(variable.or_else(|| jobserver::without_server(self.invocation.jobs)));
+        variables.extend(self.member.variables(COMMAND));
         // Signals of the terminal that came before the start have not reached the command.
         self.receive_signals();
         self.received.clear();
@@ -98,9 +99,11 @@ impl Watcher {
             Err(error) => return Some(ExitStatus::Code(cannot_start(&words, &error))),
         };
         self.invocation.notices.started(&entry, pid);
+        self.invocation.ended.reserved_bytes = entry.share_bytes();
         self.started = Some(StartedCommand::new(pid, jobserver));
         if !entry.may_rerun {
             supervisor::detach_stdio();
+            inherited::release_pipes();
         }
         self.turn_due = Instant::now() + TURN_EVERY_MIN;
         None
@@ -291,6 +294,7 @@ impl Watcher {
     fn resume(&mut self) {
         if let Some(paused) = self.started.as_mut().and_then(StartedCommand::resume) {
             self.invocation.notices.resumed(paused);
+            self.invocation.ended.paused_ms += whole_ms(paused);
         }
     }
 
@@ -309,9 +313,9 @@ impl Watcher {
             let ran = started.finish();
             let peak_bytes = started.tree.peak_bytes().max(reaper::largest_child_bytes());
             self.member.remove(COMMAND);
-            if matches!(status, ExitStatus::Code(_)) && started.signalled.is_none() {
-                self.invocation.estimate.learn(ran, peak_bytes);
-            }
+            let processor_time = started.tree.processor_time().unwrap_or_default();
+            let used = Usage { ran, peak_bytes, processor_time };
+            self.invocation.record_end(status, started.signalled.is_some(), used);
             self.invocation.notices.ended(status, ran, peak_bytes);
         } else {
             self.member.remove(COMMAND);

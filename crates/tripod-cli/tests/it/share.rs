@@ -9,14 +9,16 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::harness::{Bench, records, run_on, stderr, within_deadline};
+use crate::harness::{Bench, records, run_on, stderr, stdout, within_deadline};
 
+mod estimates;
 mod faults;
 mod foreground;
 mod growth;
 mod jobserver;
 mod members;
 mod queue;
+mod shims;
 mod users;
 
 const MIB: u64 = 1 << 20;
@@ -51,6 +53,22 @@ impl Machine {
 
     fn run(&self, options: &str, script: &str) -> Output {
         finish(self.command(options, script))
+    }
+
+    /// Runs a script that is not shared itself, and returns what it prints. `share` is a function there.
+    #[track_caller]
+    fn shell(&self, script: &str) -> String {
+        let mut command = self.bench.program("bash");
+        command.args(["-ec", &format!("share() {{ \"$TRIPOD-share\" \"$@\"; }}\n{script}")]);
+        command.env("TRIPOD", env!("CARGO_BIN_EXE_tripod")).env("CARGO", env!("CARGO"));
+        for name in
+            ["CARGO_MAKEFLAGS", "CARGO_BUILD_JOBS", "CARGO_TARGET_DIR", "MAKELEVEL", "MFLAGS"]
+        {
+            command.env_remove(name);
+        }
+        let output = finish(command);
+        assert!(output.status.success(), "{script}\n{output:?}");
+        stdout(&output) + &stderr(&output)
     }
 
     /// Starts a caller that tells its events.

@@ -1,20 +1,12 @@
-//! How make, ninja and cargo learn of a jobserver, and what would make them ignore it.
-//!
-//! No single form serves all. make before 4.4 fails on `--jobserver-auth=fifo:PATH`, and ninja knows no other. But make
-//! takes what follows `--` in `MAKEFLAGS` for variables, and the others take the last such word wherever it stands. So
-//! the named pipe comes last, and make gets descriptors. It gets them only if somebody has asked for several jobs: not
-//! every Makefile can run in parallel.
+//! The number of jobs and the jobserver in `MAKEFLAGS` and in command lines.
 
 use std::ffi::{OsStr, OsString};
 use std::num::NonZeroUsize;
-use std::os::fd::RawFd;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
-/// The commands of cargo, besides `run`, whose `-j` counts compilers.
-const CARGO_BUILDS: [&str; 12] =
-    ["b", "bench", "build", "c", "check", "clippy", "d", "doc", "fix", "install", "t", "test"];
+/// What `-j` without a number means to make.
+pub(super) const UNLIMITED: NonZeroUsize = NonZeroUsize::MAX;
 /// The short options of make that take no value.
 const MAKE_SWITCHES: &str = "BdeikLnpqrRsStw";
 
@@ -36,96 +28,54 @@ pub(super) fn can_name(path: &Path) -> bool {
     })
 }
 
-/// The flags without a number of jobs or an old jobserver, and that number.
-pub(super) fn without_jobs(flags: &OsStr) -> (OsString, Option<NonZeroUsize>) {
-    let words = flags
-        .as_bytes()
-        .split(|byte| *byte == b' ')
-        .filter(|word| !word.starts_with(b"--jobserver-"));
-    let mut words: Vec<OsString> = words.map(|word| OsStr::from_bytes(word).into()).collect();
-    let jobs = take_option(&mut words, true);
-    (words.join(OsStr::new(" ")), jobs)
+/// The value of `MAKEFLAGS`, taken apart.
+#[derive(Debug)]
+pub(super) struct MakeFlags {
+    /// All but the number of jobs and an old jobserver.
+    words: Vec<OsString>,
+    pub(super) jobs: Option<NonZeroUsize>,
 }
 
-/// The flags `before` with a jobserver at `path`, and for make at these `ends`.
-pub(super) fn naming(before: &OsStr, path: &Path, ends: Option<[RawFd; 2]>) -> OsString {
-    let (mut flags, variables) = split(before);
-    flags.push(
-        ends.map(|[read, write]| format!(" -j --jobserver-auth={read},{write}"))
-            .unwrap_or_default(),
-    );
-    flags.extend([
-        " --".as_ref(),
-        &*variables,
-        " --jobserver-auth=fifo:".as_ref(),
-        path.as_os_str(),
-    ]);
-    flags
-}
-
-/// The flags `before` with a number of jobs.
-pub(super) fn with_jobs(before: &OsStr, jobs: NonZeroUsize) -> OsString {
-    let (mut flags, variables) = split(before);
-    flags.push(format!(" -j{jobs}"));
-    if !variables.is_empty() {
-        flags.extend([" --".as_ref(), &*variables]);
+impl MakeFlags {
+    pub(super) fn parse(flags: &OsStr) -> Self {
+        let is_jobserver = |word: &[u8]| {
+            word.starts_with(b"--jobserver-auth") || word.starts_with(b"--jobserver-fds")
+        };
+        let words = flags.as_bytes().split(|byte| *byte == b' ').filter(|word| !is_jobserver(word));
+        let mut words: Vec<OsString> = words.map(|word| OsStr::from_bytes(word).into()).collect();
+        // The first word needs no dash.
+        if let Some(first) = words.first_mut()
+            && first.as_bytes().contains(&b'j')
+            && first.as_bytes().iter().all(u8::is_ascii_alphanumeric)
+        {
+            *first = [OsStr::new("-"), first].into_iter().collect();
+        }
+        let jobs = take_jobs(&mut words, true);
+        Self { words, jobs }
     }
-    flags
-}
 
-/// What stands before `--`, and what after.
-fn split(flags: &OsStr) -> (OsString, OsString) {
-    let flags = [b" ", flags.as_bytes(), b" "].concat();
-    let at = flags.windows(4).position(|bytes| bytes == b" -- ");
-    let (options, variables) =
-        at.map_or((&flags[..], &[][..]), |at| (&flags[..at], &flags[at + 3..]));
-    let options = options.get(1..).unwrap_or_default();
-    [options, variables].map(|part| OsString::from_vec(part.trim_ascii_end().to_vec())).into()
-}
-
-/// Removes the number of jobs from a command line of make, ninja or cargo, and returns it.
-pub(super) fn take_jobs(words: &mut Vec<OsString>) -> Option<NonZeroUsize> {
-    let is_option = |word: &OsString| matches!(word.as_bytes().first(), Some(b'+' | b'-'));
-    let verb = (1..words.len()).find(|at| !is_option(&words[*at]));
-    match (Path::new(words.first()?).file_name()?.to_str()?, verb.and_then(|at| words[at].to_str()))
-    {
-        ("make" | "gmake", _) => take_option(words, true),
-        // The tools of ninja have options of their own.
-        ("ninja", _) if !words.iter().any(|word| word == "-t") => {
-            let mut rest = words.clone();
-            let jobs = take_option(&mut rest, false).filter(|_| is_client_ninja(&words[0]))?;
-            *words = rest;
-            Some(jobs)
-        }
-        ("cargo", Some("r" | "run")) => {
-            // From the first word that may be no option of cargo, all belong to the program.
-            let is_own = |at: &usize| {
-                is_option(&words[*at]) || ["-j", "--jobs"].iter().any(|name| words[at - 1] == *name)
-            };
-            let of_program = words
-                .split_off((verb? + 1..words.len()).find(|at| !is_own(at)).unwrap_or(words.len()));
-            let jobs = take_option(words, false);
-            words.extend(of_program);
-            jobs
-        }
-        ("cargo", Some(verb)) if CARGO_BUILDS.contains(&verb) => take_option(words, false),
-        _ => None,
+    /// The flags with a number of jobs, and with the jobserver at `address`, as make itself passes them on.
+    pub(super) fn with(mut self, jobs: NonZeroUsize, address: Option<&str>) -> OsString {
+        let jobs = if jobs == UNLIMITED { "-j".to_owned() } else { format!("-j{jobs}") };
+        let server = address.map(|address| format!("--jobserver-auth={address}"));
+        let end = self.words.iter().position(|word| word == "--").unwrap_or(self.words.len());
+        self.words.splice(end..end, [jobs].into_iter().chain(server).map(OsString::from));
+        self.words.join(OsStr::new(" "))
     }
 }
 
-/// Whether this ninja knows jobservers. An older one would take all processors without its `-j`.
-fn is_client_ninja(program: &OsStr) -> bool {
-    let output = Command::new(program).arg("--version").stdin(Stdio::null()).output();
-    let version = output
-        .map(|output| String::from_utf8_lossy(&output.stdout).into_owned())
-        .unwrap_or_default();
-    let numbers = version.trim().split('.').map_while(|number| number.parse::<u32>().ok());
-    numbers.take(2).ge([1, 13])
+/// Whether one of these words may be a number of jobs in a form that [`take_jobs`] does not know, such as `-vj2`.
+pub(super) fn may_have_jobs(words: &[OsString]) -> bool {
+    words.iter().take_while(|word| *word != "--").any(|word| match word.as_bytes() {
+        [b'-', b'-', name @ ..] => name.starts_with(b"j"),
+        [b'-', letters @ ..] => letters.contains(&b'j'),
+        _ => false,
+    })
 }
 
 /// Removes `-j 8`, `-j8`, `--jobs 8` and `--jobs=8` before `--`, and returns the last number. For make, `-j` alone sets
 /// no limit, and it can follow other letters, as in `-sj8`.
-fn take_option(words: &mut Vec<OsString>, is_make: bool) -> Option<NonZeroUsize> {
+pub(super) fn take_jobs(words: &mut Vec<OsString>, is_make: bool) -> Option<NonZeroUsize> {
     let number = |text: &str| text.parse::<NonZeroUsize>().ok();
     let (mut jobs, mut at) = (None, 0);
     while let Some(word) = words.get(at).filter(|word| *word != "--") {
@@ -139,7 +89,7 @@ fn take_option(words: &mut Vec<OsString>, is_make: bool) -> Option<NonZeroUsize>
         let next = words.get(at + 1).and_then(|next| number(next.to_str()?));
         let found = long.or_else(short).and_then(|(letters, value)| match (value, next) {
             ("", Some(jobs)) => Some((letters, jobs, 2)),
-            ("", None) => is_make.then_some((letters, NonZeroUsize::MAX, 1)),
+            ("", None) => is_make.then_some((letters, UNLIMITED, 1)),
             (value, _) => Some((letters, number(value)?, 1)),
         });
         match found {
@@ -161,44 +111,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_jobs_of_a_build_are_taken_from_its_words() {
-        for (line, rest, jobs) in [
-            ("make -j 8 all", "make all", 8),
-            ("/usr/bin/gmake -j2 -k --jobs=4", "/usr/bin/gmake -k", 4),
-            ("make -j all", "make all", usize::MAX),
-            ("make all", "make all", 0),
-            ("make -skj8 -fjobs.mk -Cj2", "make -sk -fjobs.mk -Cj2", 8),
-            ("/no/such/ninja -j 3", "/no/such/ninja -j 3", 0),
-            ("cargo run -j 2 --release input -j 4", "cargo run --release input -j 4", 2),
-            ("cargo +nightly test --jobs 2 -- -j 5", "cargo +nightly test -- -j 5", 2),
-            ("cargo build -j -1", "cargo build -j -1", 0),
-            ("cargo nextest run -j 2", "cargo nextest run -j 2", 0),
-            ("tar -j 8", "tar -j 8", 0),
-        ] {
-            let mut words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-            assert_eq!(take_jobs(&mut words), NonZeroUsize::new(jobs), "{line}");
-            assert_eq!(words.join(OsStr::new(" ")), rest);
-        }
-    }
-
-    #[test]
     fn flags_of_the_user_stay() {
         for (before, jobs, after) in [
-            ("", 0, " -- --jobserver-auth=fifo:/p"),
-            ("-j8", 8, " -j --jobserver-auth=3,4 -- --jobserver-auth=fifo:/p"),
-            (
-                "k -j 2 -- A=-j\\ 1",
-                2,
-                "k -j --jobserver-auth=3,4 -- A=-j\\ 1 --jobserver-auth=fifo:/p",
-            ),
-            (" -- --jobserver-auth=fifo:/gone", 0, " -- --jobserver-auth=fifo:/p"),
+            ("", 0, " -j2 --jobserver-auth=3,4"),
+            ("-j8", 8, "-j2 --jobserver-auth=3,4"),
+            ("kj3", 3, "-k -j2 --jobserver-auth=3,4"),
+            ("k -j 2 -- A=-j\\ 1", 2, "k -j2 --jobserver-auth=3,4 -- A=-j\\ 1"),
+            (" -- --jobserver-auth=fifo:/gone", 0, " -j2 --jobserver-auth=3,4 --"),
         ] {
             assert!(!have_jobserver(before.as_ref()));
-            let (rest, found) = without_jobs(before.as_ref());
-            assert_eq!(found, NonZeroUsize::new(jobs));
-            assert_eq!(naming(&rest, "/p".as_ref(), found.map(|_| [3, 4])), after);
+            let flags = MakeFlags::parse(before.as_ref());
+            assert_eq!(flags.jobs, NonZeroUsize::new(jobs));
+            assert_eq!(flags.with(2.try_into().unwrap(), Some("3,4")), after);
         }
-        assert_eq!(with_jobs("k -- A=1".as_ref(), NonZeroUsize::MIN), "k -j1 -- A=1");
+        assert_eq!(
+            MakeFlags::parse("k -- A=1".as_ref()).with(NonZeroUsize::MIN, None),
+            "k -j1 -- A=1"
+        );
         assert!(have_jobserver("-j2 --jobserver-auth=3,4".as_ref()));
     }
 }

@@ -28,6 +28,23 @@ fn the_command_has_the_callers_signal_mask_and_descriptors() {
 }
 
 #[test]
+fn ignored_signals_and_closed_streams_stay_so() {
+    let script = "show() { (trap '' PIPE CHLD; exec \"$@\" grep SigIgn /proc/self/status); \"$@\" ls /proc/self/fd <&- 2>&-; }";
+    let machine = Machine::new();
+    let alone = machine.shell(&format!("{script}; show"));
+    for enabled in [true, false] {
+        let shared = format!("{script}; TRIPOD_SHARE_ENABLED={enabled} show $TRIPOD-share --");
+        assert_eq!(machine.shell(&shared), alone);
+    }
+}
+
+#[test]
+fn a_pipe_that_the_command_closes_is_closed() {
+    let script = "mkfifo closed; $TRIPOD-share -- sh -c 'exec 7>&-; cat closed' 7>&1 >&2 | { cat; echo seen > closed; }";
+    assert_eq!(Machine::new().shell(script), "seen\n");
+}
+
+#[test]
 fn a_command_that_cannot_start_has_the_exit_code_of_a_shell() {
     let machine = Machine::new();
     for (program, code) in [("no-such-program", 127), ("/", 126)] {

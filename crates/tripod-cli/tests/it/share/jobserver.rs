@@ -1,18 +1,17 @@
 //! Real builds share four processors.
 //!
-//! A job says that it runs, and then waits for a lock that the test holds.
+//! A job says that it runs, and then keeps a processor busy until the test removes a file.
 
-use std::fs::{self, File};
+use std::fs;
 use std::process::Command;
 
 use super::{Caller, Machine, finish};
 use crate::harness::{stderr, stdout, within_deadline};
 
-const JOB: &str = "echo >> started; flock -s gate true";
+const JOB: &str = "echo >> started; while test -e gate; do :; done";
 
 struct Builds {
     machine: Machine,
-    gate: File,
 }
 
 impl Builds {
@@ -22,14 +21,9 @@ impl Builds {
         let targets = "a b c d e f g h";
         fs::write(folder.join("Makefile"), format!("all: {targets}\n{targets}:\n\t@{JOB}\n"))
             .unwrap();
-        let builds: String =
-            targets.split(' ').map(|name| format!("build {name}: job\n")).collect();
-        fs::write(folder.join("build.ninja"), format!("rule job\n  command = {JOB}\n{builds}"))
-            .unwrap();
         fs::write(folder.join("started"), "").unwrap();
-        let gate = File::create(folder.join("gate")).unwrap();
-        gate.lock().unwrap();
-        Self { machine, gate }
+        fs::write(folder.join("gate"), "").unwrap();
+        Self { machine }
     }
 
     fn start(&self, line: &str) -> Caller {
@@ -57,7 +51,7 @@ impl Builds {
     }
 
     fn finish(self, callers: &mut [Caller]) {
-        self.gate.unlock().unwrap();
+        fs::remove_file(self.machine.bench.path().join("gate")).unwrap();
         for caller in callers {
             assert!(caller.end().success());
             assert_eq!(caller.message(), "", "no warning");
@@ -109,9 +103,7 @@ fn four_makes_with_eight_jobs_each_run_four_jobs() {
 
 #[test]
 fn make_runs_in_parallel_only_if_somebody_has_asked_for_it() {
-    for (line, jobs) in
-        [("make -j", 4), ("-j 3 -- make", 3), ("-j 8 -- make -j2", 2), ("-j 2 -- sh -c make", 2)]
-    {
+    for (line, jobs) in [("make -j", 4), ("-j 3 -- make", 3), ("-j 8 -- make -j2", 2)] {
         if has("make", [4, 2]) {
             let builds = Builds::new();
             let mut callers = [builds.start(line)];
@@ -133,11 +125,18 @@ fn the_number_of_jobs_counts_without_a_jobserver_too() {
     let machine = Machine::new();
     let script = "unset MAKEFLAGS; $TRIPOD share -j 3 -- printenv MAKEFLAGS";
     assert_eq!(stdout(&machine.run("", script)), " -j3\n");
+    let show = "printenv MAKEFLAGS CARGO_BUILD_JOBS";
+    let script =
+        format!("share -j 3 -- {show}; MAKEFLAGS=-j2 CARGO_BUILD_JOBS=1 share -j 3 -- {show}");
+    assert_eq!(machine.shell(&script), " -j3\n3\n-j2\n1\n");
+    let script =
+        "ln -s /bin/echo ninja; for own in '' -j2 '-j 8'; do share -j 3 -- ./ninja $own all; done";
+    assert_eq!(machine.shell(script), "all -j3\n".to_owned() + "all -j2\nall -j3\n");
 }
 
 #[test]
-fn ninja_gets_the_free_processors_and_those_of_a_killed_build() {
-    if !has("ninja", [1, 13]) || !has("make", [4, 2]) {
+fn a_build_gets_the_processors_of_a_killed_one() {
+    if !has("make", [4, 2]) {
         return;
     }
     let builds = Builds::new();
@@ -146,7 +145,7 @@ fn ninja_gets_the_free_processors_and_those_of_a_killed_build() {
     drop(killed);
     builds.machine.until(|list| list.len() == 1);
     fs::write(builds.machine.bench.path().join("started"), "").unwrap();
-    let mut callers = [builds.start("ninja -j 8")];
+    let mut callers = [builds.start("make -j 8")];
     builds.assert_jobs(4);
     builds.finish(&mut callers);
 }
@@ -191,4 +190,113 @@ fn cargo_compiles_as_many_crates_at_once_as_it_gets_tokens() {
     let mut callers = [builds.start(&line)];
     builds.assert_jobs(3);
     builds.finish(&mut callers);
+}
+
+#[test]
+fn the_programs_below_a_command_see_the_flags_that_they_see_alone() {
+    if !has("make", [4, 2]) || !has("ninja", [1, 13]) {
+        return;
+    }
+    let machine = Machine::new();
+    let write = |name, text| fs::write(machine.bench.path().join(name), text).unwrap();
+    write(
+        "Makefile",
+        "all:\n\t@echo '$(MAKEFLAGS)' | sed 's/fifo:[^ ]*/fifo/; s/=[0-9]*,[0-9]*/=pipe/'",
+    );
+    write("eight.mk", "MAKEFLAGS += -j8\ninclude Makefile");
+    write(
+        "build.ninja",
+        "rule show\n  command = printenv MAKEFLAGS || echo none\nbuild all: show\n",
+    );
+    for line in [
+        "% make",
+        "% make -j2",
+        "% make -kj3 A=1",
+        "% make -j2 -f eight.mk",
+        "MAKEFLAGS='-j2 -- B=2' % make",
+        "MAKEFLAGS=-j2 % printenv MAKEFLAGS",
+        "% ninja -j 2",
+    ] {
+        let [alone, shared] =
+            ["", "share --"].map(|before| machine.shell(&line.replace('%', before)));
+        assert_eq!(shared, alone, "{line}");
+    }
+}
+
+#[test]
+fn jobs_that_sleep_do_not_keep_others_from_starting() {
+    if has("make", [4, 2]) {
+        let machine = Machine::new();
+        // The first job works, and the second sleeps, until the third has run.
+        let rules = "all: a b c\na:\n\t@until test -e done; do :; done\nb:\n\t@cat pipe\nc:\n\t@echo met > pipe; touch done";
+        fs::write(machine.bench.path().join("Makefile"), rules).unwrap();
+        assert_eq!(machine.shell("mkfifo pipe; TRIPOD_SHARE_JOBS=2 share -- make -j3"), "met\n");
+    }
+}
+
+#[test]
+fn cargo_gets_a_jobserver_only_for_a_build_that_may_run_several_jobs() {
+    let machine = Machine::new();
+    let script = r#"
+        export CARGO_HOME=$PWD/home
+        printf '#!/bin/sh\necho "$*|${CARGO_MAKEFLAGS:+jobserver}|$CARGO_BUILD_JOBS|$MAKEFLAGS"' > cargo
+        chmod +x cargo
+        for words in build 'build -j 2' 'build -j1' 'build --config build.jobs=1' test 'test --no-run' 'run -j2'; do
+            share -- ./cargo $words
+        done
+        CARGO_BUILD_JOBS=1 share -- ./cargo check
+        mkdir home; echo 'build.jobs = 1' > home/config.toml; share -j 4 -- ./cargo doc
+        mkdir .cargo; printf '[build]\njobs = 2' > .cargo/config.toml; share -j 4 -- ./cargo fix"#;
+    let expected = [
+        "build|jobserver||",
+        "build|jobserver|2|",
+        "build -j1|||",
+        "build --config build.jobs=1|||",
+        "test|||",
+        "test --no-run|jobserver||",
+        "run -j2|||",
+        "check||1|",
+        "doc||1| -j4",
+        "fix|jobserver|2|",
+    ];
+    assert_eq!(machine.shell(script).lines().collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn a_build_script_can_hand_the_jobserver_of_cargo_to_make() {
+    if !has("make", [4, 2]) {
+        return;
+    }
+    let machine = Machine::new();
+    let write = |name, text| fs::write(machine.bench.path().join(name), text).unwrap();
+    write(
+        "Cargo.toml",
+        "[package]\nname = \"one\"\nedition = \"2024\"\n[lib]\npath = \"lib.rs\"\n[workspace]",
+    );
+    write("lib.rs", "");
+    write("Makefile", "all:\n\t@echo $(NUM_JOBS) > made");
+    // As the crate `cmake` does.
+    write(
+        "build.rs",
+        r#"fn main() {
+            let flags = std::env::var("CARGO_MAKEFLAGS").unwrap();
+            let made = std::process::Command::new("make").env("MAKEFLAGS", flags).output().unwrap();
+            assert!(made.status.success() && made.stderr.is_empty(), "{made:?}");
+        }"#,
+    );
+    assert_eq!(
+        machine.shell("share -- $CARGO check -q --offline -j 3 --target-dir target; cat made"),
+        "3\n"
+    );
+}
+
+#[test]
+fn a_setting_passes_the_share_of_processors_on() {
+    let machine = Machine::new();
+    let show = "unset GOMAXPROCS; OMP_NUM_THREADS=7 share --mem 1M -- sh -c 'echo $GOMAXPROCS,$OMP_NUM_THREADS'";
+    assert_eq!(machine.shell(show), ",7\n");
+    let show = format!("export TRIPOD_SHARE_THREADS=true; {show}");
+    assert_eq!(machine.shell(&show), "4,7\n");
+    let _other = machine.hold("--mem 1M");
+    assert_eq!(machine.shell(&show), "2,7\n");
 }

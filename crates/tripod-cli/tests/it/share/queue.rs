@@ -104,10 +104,9 @@ fn memory_and_time_are_learned_by_command_and_directory() {
 fn a_waiting_caller_is_told_how_long_by_what_was_learned() {
     use tripod::scheduler::adaptive::{Learner, TaskProfile};
     let machine = Machine::new();
-    machine.hold("--mem 300M").end();
-    let folder = std::fs::read_dir(machine.bench.home().join("tripod/learned-share")).unwrap();
-    let file =
-        folder.flatten().map(|file| file.path()).find(|path| path.extension().is_none()).unwrap();
+    // As commit bb1ed0f has stored it, in one of these files.
+    let folder = machine.bench.home().join("tripod/learned-share");
+    std::fs::create_dir(&folder).unwrap();
     let kind = format!(
         "{}\0sh\0-c\0{}",
         machine.bench.path().canonicalize().unwrap().display(),
@@ -115,11 +114,19 @@ fn a_waiting_caller_is_told_how_long_by_what_was_learned() {
     );
     let learner = Learner::new();
     learner.note_duration(&TaskProfile::new(kind), std::time::Duration::from_secs(3600));
-    learner.save(file).unwrap();
-    let _first = machine.hold("--mem 300M");
+    learner.save(folder.join("00")).unwrap();
+    for number in 1..64 {
+        std::fs::hard_link(folder.join("00"), folder.join(format!("{number:02}"))).unwrap();
+    }
+    let first = machine.hold("--mem 300M");
     let said = stderr(&machine.run("--mem 300M --max-wait 0", "true"));
     assert!(said.contains("waits about 59m") || said.contains("waits about 1h 00m"), "{said}");
     assert!(machine.list()[1]["ends_in_ms"].as_u64().unwrap() > 3_400_000);
+    drop(first);
+    machine.until(|list| list.len() == 1);
+    machine.shell("share forget");
+    let _second = machine.hold("--mem 300M");
+    assert!(machine.list()[1]["ends_in_ms"].is_null());
 }
 
 #[test]
@@ -141,6 +148,23 @@ fn a_unit_of_a_resource_has_one_user_at_a_time() {
     {
         let output = machine.run(options, "true");
         assert!(output.status.code() == Some(2) && stderr(&output).contains(problem), "{output:?}");
+    }
+}
+
+#[test]
+fn a_lock_needs_no_settings_and_its_holder_can_take_it_again() {
+    let machine = Machine::new();
+    for (name, other) in [("db", "DB"), ("/var/lib/a-long-path/é1", "/var/lib/a-long-path/é2")] {
+        let mut first = machine.hold(&format!("--mem 1M --lock {name}"));
+        let mut second = machine.queue(&format!("--mem 1M --lock {name}"), "resource");
+        let again = format!("$TRIPOD share --max-wait 0 --lock {other} -- true");
+        assert!(
+            machine.run(&format!("--mem 1M --max-wait 0 --lock {other}"), &again).status.success()
+        );
+        assert!(name != "db" || machine.list()[1]["uses"] == json!({ "lock:db": 1 }));
+        first.end();
+        second.expect("started");
+        second.end();
     }
 }
 

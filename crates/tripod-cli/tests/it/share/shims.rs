@@ -1,0 +1,56 @@
+//! `tripod share install`, and what its shims run.
+
+use super::Machine;
+
+/// Runs a script with an empty directory of shims at the front of `PATH`, and a `tool` in each of the next two.
+fn with_tools(script: &str) -> String {
+    let start = r#"
+        export HOME=$PWD/"it's home"; shims=$HOME/.local/shared-bin; PATH=$shims:$PWD/new:$PWD/old:$PATH
+        mkdir new old; set +h
+        program() { printf '#!/bin/sh\n%s\n' "$2" > "$1"; chmod +x "$1"; }
+        for age in new old; do program $age/tool "echo $age \"\$@\" \${TRIPOD_SHARED:+shared}"; done"#;
+    Machine::new().shell(&format!("{start}\n{script}"))
+}
+
+#[test]
+fn a_shim_finds_its_tool_when_it_runs_and_survives_being_written_twice() {
+    let script = r#"
+        for _ in 1 2; do $TRIPOD share install --max-wait 1m tool 2> /dev/null; done
+        tool 'a  b'; rm new/tool; tool; mv old/tool kept; tool 2>&1 || echo $?
+        mv kept old/tool; program "$shims/mine" true; share uninstall 2> /dev/null; tool; ls "$shims""#;
+    let only_shim = "tripod: cannot start tool: PATH has only its shim; install it, or run `tripod share uninstall tool`";
+    assert_eq!(
+        with_tools(script),
+        format!("new a  b shared\nold shared\n{only_shim}\n127\nold\nmine\n")
+    );
+}
+
+#[test]
+fn a_shim_passes_over_a_program_that_leads_back_to_it() {
+    let script = r#"share install tool 2> /dev/null; program new/tool 'exec tool "$@"'; tool a"#;
+    assert_eq!(with_tools(script), "old a shared\n");
+}
+
+#[test]
+fn an_earlier_shim_that_calls_itself_fails_and_can_be_replaced() {
+    let script = r#"
+        mkdir -p "$shims"; ln -s $TRIPOD-share new/tripod-share
+        program "$shims/tool" "exec tripod-share --max-wait 10m -- \"$shims/tool\" \"\$@\""
+        tool 2> said || echo $?; grep -o 'calls itself' said
+        share install tool 2> /dev/null; tool"#;
+    assert_eq!(with_tools(script), "126\ncalls itself\nnew shared\n");
+}
+
+#[test]
+fn no_shim_replaces_a_program_or_pretends_that_there_is_one() {
+    let script = "share install --shims new tool 2> said || echo $?; share install absent 2>> said || echo $?
+        grep -oE 'is no shim|not in PATH' said; tool";
+    assert_eq!(with_tools(script), "1\n2\nis no shim\nnot in PATH\nnew\n");
+}
+
+#[test]
+fn lines_for_the_program_install_still_run_it() {
+    let script = "touch a; share install a b; share install -m 600 a c; share install -d d; share install new/tool d
+        share --mem 1M install a e; ls -d b c d/tool e; test ! -e \"$shims\"";
+    assert_eq!(with_tools(script), "b\nc\nd/tool\ne\n");
+}

@@ -1,0 +1,168 @@
+//! The files of earlier runs (`docs/formats/share.md`). All runs of a project are in one file, so a start reads only one.
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tripod_os::{private, user_dirs};
+use tripod_text::units::whole_ms;
+
+use super::identity::Identity;
+
+const MAGIC: &[u8; 8] = b"TRIPODR1";
+const FILES: u64 = 64;
+const FIELDS: usize = 9;
+/// How many runs are kept of one command in one directory, and how many in a file.
+const RUNS_OF_COMMAND_MAX: usize = 32;
+const RUNS_MAX: usize = 1024;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Complete = 0,
+    /// The run might have needed more.
+    Killed = 1,
+    /// No run, but the mark of `tripod share forget`. It hides what an earlier version has learned.
+    Forgotten = 2,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Run {
+    pub(super) identity: Identity,
+    pub(super) outcome: Outcome,
+    /// Since 1970.
+    pub(super) ended: Duration,
+    pub(super) ran: Duration,
+    pub(super) peak_bytes: u64,
+    /// Zero if it was not measured.
+    pub(super) processor_time: Duration,
+}
+
+impl Run {
+    pub(super) fn forgets(&self, other: &Identity) -> bool {
+        let Identity { project, verb, .. } = self.identity;
+        self.outcome == Outcome::Forgotten
+            && project == other.project
+            && [0, other.verb].contains(&verb)
+    }
+}
+
+pub(super) fn folder() -> Option<PathBuf> {
+    Some(user_dirs::data()?.join("learned-share"))
+}
+
+#[derive(Debug)]
+pub(super) struct RunFile(PathBuf);
+
+impl RunFile {
+    pub(super) fn of(identity: &Identity) -> Option<Self> {
+        Some(Self(folder()?.join(format!("{:02}.runs", identity.project % FILES))))
+    }
+
+    /// The oldest run comes first. A damaged file counts as empty.
+    pub(super) fn read(&self) -> Vec<Run> {
+        fs::read(&self.0).ok().and_then(|bytes| decode(&bytes)).unwrap_or_default()
+    }
+
+    /// Changes the runs, and drops the oldest if there are too many. Callers take turns.
+    pub(super) fn update(&self, change: impl FnOnce(&mut Vec<Run>)) -> io::Result<()> {
+        private::create_folders(self.0.parent().unwrap_or(&self.0))?;
+        let create = |extension| {
+            private::open_own(
+                &self.0.with_extension(extension),
+                File::options().write(true).create(true).truncate(true),
+            )
+        };
+        let lock = create("lock")?;
+        lock.lock()?;
+        let mut runs = self.read();
+        change(&mut runs);
+        let mut counts = HashMap::new();
+        runs.reverse();
+        runs.retain(|Run { identity, outcome, .. }| {
+            let count =
+                counts.entry((identity.words, identity.directory, *outcome as u8)).or_insert(0);
+            *count += 1;
+            *count <= RUNS_OF_COMMAND_MAX
+        });
+        runs.truncate(RUNS_MAX);
+        runs.reverse();
+        create("new")?.write_all(&encode(&runs))?;
+        fs::rename(self.0.with_extension("new"), &self.0)
+    }
+}
+
+fn encode(runs: &[Run]) -> Vec<u8> {
+    let mut bytes = MAGIC.to_vec();
+    for run in runs {
+        let Identity { project, verb, words, directory } = run.identity;
+        let fields: [u64; FIELDS] = [
+            project,
+            verb,
+            words,
+            directory,
+            run.outcome as u64,
+            whole_ms(run.ended),
+            whole_ms(run.ran),
+            run.peak_bytes,
+            whole_ms(run.processor_time),
+        ];
+        bytes.extend(fields.into_iter().flat_map(u64::to_le_bytes));
+    }
+    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    bytes
+}
+
+fn decode(bytes: &[u8]) -> Option<Vec<Run>> {
+    let (body, sum) = bytes.split_last_chunk()?;
+    let records =
+        body.strip_prefix(MAGIC).filter(|_| crc32c::crc32c(body) == u32::from_le_bytes(*sum))?;
+    let run = |fields: &[[u8; 8]; FIELDS]| {
+        let [project, verb, words, directory, outcome, ended_ms, ran_ms, peak_bytes, processor_ms] =
+            fields.map(u64::from_le_bytes);
+        let outcomes = [Outcome::Complete, Outcome::Killed, Outcome::Forgotten];
+        Some(Run {
+            identity: Identity { project, verb, words, directory },
+            outcome: outcomes.into_iter().find(|known| *known as u64 == outcome)?,
+            ended: Duration::from_millis(ended_ms),
+            ran: Duration::from_millis(ran_ms),
+            peak_bytes,
+            processor_time: Duration::from_millis(processor_ms),
+        })
+    };
+    Some(records.as_chunks().0.as_chunks().0.iter().filter_map(run).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RUN: Run = Run {
+        identity: Identity { project: 1, verb: 2, words: 3, directory: 4 },
+        outcome: Outcome::Killed,
+        ended: Duration::from_millis(6),
+        ran: Duration::from_millis(7),
+        peak_bytes: 8,
+        processor_time: Duration::from_millis(9),
+    };
+
+    #[test]
+    fn the_format_is_as_documented_and_damage_is_noticed() {
+        let mut bytes = b"TRIPODR1".to_vec();
+        bytes.extend([1_u64, 2, 3, 4, 1, 6, 7, 8, 9].into_iter().flat_map(u64::to_le_bytes));
+        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+        assert_eq!((encode(&[RUN]), decode(&bytes)), (bytes.clone(), Some(vec![RUN])));
+        bytes[70] ^= 1;
+        assert!((0..=bytes.len()).all(|len| decode(&bytes[..len]).is_none()));
+    }
+
+    #[test]
+    fn a_frequent_command_does_not_displace_the_others() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = RunFile(folder.path().join("00.runs"));
+        let rare = Run { identity: Identity { words: 9, ..RUN.identity }, ..RUN };
+        file.update(|runs| runs.extend([rare].into_iter().chain(vec![RUN; 2 * RUNS_MAX]))).unwrap();
+        assert_eq!((file.read()[0], file.read().len()), (rare, 1 + RUNS_OF_COMMAND_MAX));
+    }
+}

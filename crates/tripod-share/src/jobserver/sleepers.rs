@@ -1,0 +1,54 @@
+//! Tokens for jobs that sleep.
+//!
+//! A job such as a server holds its token and uses no processor, and it may be waiting for a job that has no token yet. So
+//! a command gets extra tokens, which the ledger does not count, while it keeps fewer processors busy than it may.
+
+use std::time::{Duration, Instant};
+
+const SAMPLE_EVERY: Duration = Duration::from_millis(90);
+/// A decision takes this many samples, and ignores the two highest.
+const SAMPLES: usize = 10;
+
+#[derive(Debug, Default)]
+pub(super) struct Sleepers {
+    /// The numbers of busy threads since the last decision.
+    samples: Vec<usize>,
+    sampled: Option<Instant>,
+}
+
+impl Sleepers {
+    /// Takes a sample if one is due. After enough of them, returns how many threads are usually busy.
+    pub(super) fn sample(&mut self, now: Instant, count: impl FnOnce() -> usize) -> Option<u16> {
+        if self.sampled.is_some_and(|sampled| now < sampled + SAMPLE_EVERY) {
+            return None;
+        }
+        self.sampled = Some(now);
+        self.samples.push(count());
+        let mut samples =
+            (self.samples.len() == SAMPLES).then(|| std::mem::take(&mut self.samples))?;
+        samples.sort_unstable();
+        Some(u16::try_from(samples[SAMPLES - 3]).unwrap_or(u16::MAX))
+    }
+}
+
+/// How many extra tokens a command should have, which has `extra` of them besides the `granted` jobs of the ledger.
+pub(super) fn extra_tokens(extra: u16, granted: u16, busy: u16) -> u16 {
+    let extra = if busy == 0 { extra.saturating_mul(2) } else { extra };
+    extra.saturating_add(granted).saturating_sub(busy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extra_tokens_come_while_jobs_sleep_and_go_when_they_work() {
+        assert_eq!([0, 1, 2, 3, 9].map(|busy| extra_tokens(3, 2, busy)), [8, 4, 3, 2, 0]);
+        let (mut sleepers, start) = (Sleepers::default(), Instant::now());
+        let counts = (0..).zip([1, 1, 7, 1, 0, 1, 5, 1, 1, 1]);
+        let found: Vec<_> = counts
+            .filter_map(|(at, count)| sleepers.sample(start + SAMPLE_EVERY * at, || count))
+            .collect();
+        assert_eq!(found, [1]);
+    }
+}

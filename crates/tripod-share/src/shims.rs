@@ -1,0 +1,241 @@
+//! `tripod share install` and `uninstall`: shims, which are scripts that have the name of a tool and run it under `share`.
+//!
+//! A shim holds no path of its tool. It looks the tool up in `PATH` at each call, so it follows upgrades and version
+//! managers.
+
+use std::env;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Args;
+use tripod_text::console::say;
+use tripod_text::failure::{Failure, VerbResult};
+use tripod_text::units::DurationError;
+
+/// The tools that get a shim unless others are named.
+const TOOLS: [&str; 9] = ["cargo", "go", "make", "ninja", "npm", "pnpm", "pytest", "tox", "yarn"];
+const HEAD: &str = "#!/bin/sh\n# Written by `tripod share install`.\n";
+/// How the shims begin that users have written by the guide of earlier versions.
+const EARLIER_HEADS: [&str; 2] = [
+    "#!/bin/sh\nexec tripod share --max-wait 10m -- \"",
+    "#!/bin/sh\nexec tripod-share --max-wait 10m -- \"",
+];
+
+/// Put scripts in a directory that run tools such as make and cargo under `tripod share`.
+#[derive(Debug, Args)]
+pub(super) struct InstallArgs {
+    /// Names of programs [default: those of cargo, go, make, ninja, npm, pnpm, pytest, tox and yarn that are installed]
+    #[arg(value_name = "TOOL", value_parser = parse_tool)]
+    tools: Vec<String>,
+
+    #[command(flatten)]
+    place: Place,
+
+    /// Let the tools give up with exit code 75 if they cannot start within TIME, such as 10m
+    #[arg(long, value_name = "TIME", value_parser = check_max_wait)]
+    max_wait: Option<String>,
+}
+
+/// Remove the scripts of `tripod share install`.
+#[derive(Debug, Args)]
+pub(super) struct UninstallArgs {
+    /// Names of programs [default: all]
+    #[arg(value_name = "TOOL", value_parser = parse_tool)]
+    tools: Vec<String>,
+
+    #[command(flatten)]
+    place: Place,
+}
+
+#[derive(Debug, Args)]
+struct Place {
+    /// The directory of the scripts [default: ~/.local/shared-bin]
+    #[arg(long, value_name = "DIR")]
+    shims: Option<PathBuf>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ShimError {
+    #[error("write the name of a program, such as make")]
+    NoName,
+    #[error("a shim for this program would call itself")]
+    OwnProgram,
+    #[error("there is no home directory; name a directory with --shims")]
+    NoHome,
+    #[error("{0} is not in PATH, and a shim would make it seem installed")]
+    NotInstalled(String),
+    #[error("{} is no shim, so it stays; choose another directory with --shims", .0.display())]
+    Foreign(PathBuf),
+    #[error("cannot change {}: {error}", path.display())]
+    Io { path: PathBuf, error: io::Error },
+}
+
+fn failed_at(path: &Path) -> impl FnOnce(io::Error) -> ShimError {
+    move |error| ShimError::Io { path: path.to_owned(), error }
+}
+
+impl Place {
+    fn directory(&self) -> Result<PathBuf, ShimError> {
+        let default = || Some(env::home_dir()?.join(".local/shared-bin"));
+        let directory = self.shims.clone().or_else(default).ok_or(ShimError::NoHome)?;
+        std::path::absolute(&directory).map_err(failed_at(&directory))
+    }
+}
+
+pub(super) fn install(args: &InstallArgs) -> VerbResult {
+    let directory = args.place.directory()?;
+    let is_installed = |tool: &&str| in_path(tool.as_ref()).any(|path| !is_shim(&path));
+    let mut tools: Vec<&str> = args.tools.iter().map(String::as_str).collect();
+    if let Some(tool) = tools.iter().find(|tool| !is_installed(tool)) {
+        return Err(Failure::usage(ShimError::NotInstalled((*tool).to_owned())));
+    }
+    if tools.is_empty() {
+        tools.extend(TOOLS.into_iter().filter(is_installed));
+    }
+    let mut paths = tools.iter().map(|tool| directory.join(tool));
+    if let Some(path) = paths.find(|path| path.symlink_metadata().is_ok() && !is_shim(path)) {
+        return Err(ShimError::Foreign(path).into());
+    }
+    fs::create_dir_all(&directory).map_err(failed_at(&directory))?;
+    let mut start = [HEAD.as_bytes(), b"exec ", &own_program()?, b" --shim"].concat();
+    if let Some(time) = &args.max_wait {
+        start.extend([&b" --max-wait "[..], &quoted(time.as_ref())].concat());
+    }
+    for tool in &tools {
+        let path = directory.join(tool);
+        let script = [&start[..], b" -- ", &quoted(tool.as_ref()), b" \"$@\"\n"].concat();
+        write_script(&path, &script).map_err(failed_at(&path))?;
+    }
+    say(format_args!("shims in {}: {}", directory.display(), list(&tools)));
+    if tools.iter().any(|tool| in_path(tool.as_ref()).next().is_none_or(|first| !is_shim(&first))) {
+        let directory = String::from_utf8_lossy(&quoted(directory.as_ref())).into_owned();
+        say(format_args!("to use them, end your profile with: export PATH={directory}:\"$PATH\""));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn uninstall(args: &UninstallArgs) -> VerbResult {
+    let directory = args.place.directory()?;
+    let entries = match fs::read_dir(&directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        entries => Some(entries.map_err(failed_at(&directory))?),
+    };
+    let mut tools: Vec<String> = entries
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .collect();
+    tools.retain(|tool| {
+        (args.tools.is_empty() || args.tools.contains(tool)) && is_shim(&directory.join(tool))
+    });
+    tools.sort_unstable();
+    for path in tools.iter().map(|tool| directory.join(tool)) {
+        fs::remove_file(&path).map_err(failed_at(&path))?;
+    }
+    say(format_args!("removed from {}: {}", directory.display(), list(&tools)));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The program that the shim of `tool` stands for: the next one in `PATH`. That may lead back to the shim, as the script of a
+/// version manager can. Since a tool may also restart itself, it gets two tries before the one after it is chosen.
+pub(super) fn find_tool(tool: &OsStr, repeats: &Repeats) -> Option<PathBuf> {
+    let mut found = in_path(tool).map(|path| (is_shim(&path), path));
+    let before: Vec<_> = found.by_ref().take_while(|(is_shim, _)| !is_shim).collect();
+    let others = found.chain(before).filter_map(|(is_shim, path)| (!is_shim).then_some(path));
+    others.take(1 + repeats.count / 2).last()
+}
+
+/// The executable files with this name, in the order of `PATH`.
+pub(super) fn in_path(name: &OsStr) -> impl Iterator<Item = PathBuf> {
+    let folders: Vec<PathBuf> =
+        env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
+    let is_program = |file: fs::Metadata| file.is_file() && file.permissions().mode() & 0o111 != 0;
+    // An empty entry is the working directory, and a path without a slash would be looked up again.
+    let paths = folders.into_iter().map(move |folder| Path::new(".").join(folder).join(name));
+    paths.filter(move |path| path.metadata().is_ok_and(is_program))
+}
+
+/// How often this process has already replaced itself with the same command, only to come back to `share`.
+#[derive(Debug)]
+pub(super) struct Repeats {
+    /// A hash of the process ID, the directory and the words.
+    key: u64,
+    pub(super) count: usize,
+}
+
+impl Repeats {
+    const VARIABLE: &str = "TRIPOD_SHARE_REPEATS";
+    /// From this count on, the command is taken to call itself for ever.
+    pub(super) const MAX: usize = 32;
+
+    pub(super) fn of(words: &[OsString]) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (std::process::id(), env::current_dir().ok(), words).hash(&mut hasher);
+        let key = hasher.finish();
+        let value = env::var(Self::VARIABLE).unwrap_or_default();
+        let count = value.strip_prefix(&format!("{key:x}:")).and_then(|count| count.parse().ok());
+        Self { key, count: count.unwrap_or(0) }
+    }
+
+    /// The variable for the program that replaces this process.
+    pub(super) fn variable(&self) -> (OsString, OsString) {
+        (Self::VARIABLE.into(), format!("{:x}:{}", self.key, self.count + 1).into())
+    }
+}
+
+fn is_shim(path: &Path) -> bool {
+    let mut head = [0; 64];
+    // Opening a named pipe would block.
+    let len =
+        path.is_file().then(|| File::open(path).and_then(|mut file| file.read(&mut head)).ok());
+    let head = &head[..len.flatten().unwrap_or(0)];
+    EARLIER_HEADS.iter().chain([&HEAD]).any(|known| head.starts_with(known.as_bytes()))
+}
+
+/// The words that start `share`, quoted. They name `tripod-share` if that is beside this program.
+fn own_program() -> Result<Vec<u8>, ShimError> {
+    let own = env::current_exe().map_err(failed_at("the shims".as_ref()))?;
+    let small = own.with_file_name("tripod-share");
+    Ok(if small.is_file() {
+        quoted(small.as_ref())
+    } else {
+        [&quoted(own.as_ref())[..], b" share"].concat()
+    })
+}
+
+/// Replaces the file as a whole, because a shell may be reading it.
+fn write_script(path: &Path, script: &[u8]) -> io::Result<()> {
+    let new = path.with_file_name(format!(".tripod-{}", std::process::id()));
+    File::options().write(true).create_new(true).mode(0o755).open(&new)?.write_all(script)?;
+    fs::rename(new, path)
+}
+
+fn quoted(word: &OsStr) -> Vec<u8> {
+    let parts: Vec<&[u8]> = word.as_bytes().split(|byte| *byte == b'\'').collect();
+    [b"'", &parts.join(&b"'\\''"[..])[..], b"'"].concat()
+}
+
+fn list(tools: &[impl std::borrow::Borrow<str>]) -> String {
+    if tools.is_empty() { "none".to_owned() } else { tools.join(", ") }
+}
+
+fn parse_tool(name: &str) -> Result<String, ShimError> {
+    match name {
+        "tripod" | "tripod-share" => Err(ShimError::OwnProgram),
+        _ if name.is_empty() || name.starts_with('.') || name.contains('/') => {
+            Err(ShimError::NoName)
+        }
+        _ => Ok(name.to_owned()),
+    }
+}
+
+fn check_max_wait(text: &str) -> Result<String, DurationError> {
+    super::parse_max_wait(text).map(|_| text.to_owned())
+}
