@@ -92,6 +92,12 @@ pub struct ShareArgs {
     #[command(subcommand)]
     verb: Option<Verb>,
 
+    #[command(flatten)]
+    command: CommandArgs,
+}
+
+#[derive(Debug, Args)]
+struct CommandArgs {
     /// The program and its arguments
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
     words: Vec<OsString>,
@@ -203,8 +209,17 @@ enum CallError {
 
 /// Parses the `arguments` as those of `program`, runs the verb, and returns its exit code.
 pub fn main(program: clap::Command, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let mut definition = ShareArgs::augment_args(program).no_binary_name(true).max_term_width(100);
+    let program = program.no_binary_name(true).max_term_width(100);
     let mut arguments = Vec::from_iter(arguments);
+    // These lines have no verb, and defining the verbs would delay their command.
+    if arguments.first().is_some_and(|first| first == "--" || first == "--shim")
+        && let Ok(matches) =
+            CommandArgs::augment_args(program.clone()).try_get_matches_from(&arguments)
+        && let Ok(command) = CommandArgs::from_arg_matches(&matches)
+    {
+        return run(ShareArgs { verb: None, command });
+    }
+    let mut definition = ShareArgs::augment_args(program);
     let mut matches = definition.try_get_matches_from_mut(&arguments);
     if names_program(&arguments, matches.as_ref().is_err_and(clap::Error::use_stderr)) {
         arguments.insert(0, "--".into());
@@ -239,12 +254,12 @@ pub fn run(args: ShareArgs) -> ExitCode {
         Some(Verb::Install(args)) => shims::install(args),
         Some(Verb::Uninstall(args)) => shims::uninstall(args),
         Some(Verb::Forget(args)) => forget::main(args),
-        None => settings().and_then(|settings| share(args, settings)),
+        None => settings().and_then(|settings| share(args.command, settings)),
     };
     done.unwrap_or_else(Failure::report)
 }
 
-fn share(mut args: ShareArgs, mut settings: Settings) -> Result<ExitCode, Failure> {
+fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Failure> {
     let uses = settings.uses(&[&args.uses[..], &args.locks].concat()).map_err(Failure::usage)?;
     let (label, repeats) = (Label::here(&args.words), Repeats::of(&args.words));
     find_program(&mut args, &repeats)?;
@@ -296,7 +311,7 @@ fn share(mut args: ShareArgs, mut settings: Settings) -> Result<ExitCode, Failur
 }
 
 /// Puts the real program in the words of a shim, and refuses a command that keeps calling itself.
-fn find_program(args: &mut ShareArgs, repeats: &Repeats) -> Result<(), Failure> {
+fn find_program(args: &mut CommandArgs, repeats: &Repeats) -> Result<(), Failure> {
     let program = &mut args.words[0];
     let name = program.display().to_string();
     if repeats.count >= Repeats::MAX {
