@@ -17,7 +17,10 @@ pub use viewer::Viewer;
 
 mod doorbell;
 pub mod label;
+#[cfg(test)]
+mod liveness;
 mod member;
+mod mirror;
 mod nesting;
 mod own_entry;
 pub mod reason;

@@ -5,7 +5,7 @@
 //!
 //! | bound | who starts | who is paused or killed |
 //! |---|---|---|
-//! | the budget of the machine, which all members share | [`queue`] | [`growth`] |
+//! | the budget of the machine, and of the control group: [`pool`] | [`queue`] | [`growth`] |
 //! | the memory that other programs leave: [`readings`] | [`queue`]; [`throttle`] for the many commands of a run | [`growth`] |
 //! | the `--mem` of a run, over its own commands | the run's scheduler, by reservation | [`cap`] |
 //!
@@ -13,9 +13,11 @@
 //! [`queue`] does not see two kinds of commands: those of a run that has the machine to itself, and those of a run that
 //! are known to be small. Only the cap and the throttle hold them back.
 //!
-//! [`tokens`] divides the processors, and [`forecast`] says when a waiting command will start.
+//! [`progress`] says which commands are worth waiting for. [`processors`] makes long commands take turns, [`tokens`]
+//! divides the processors among their jobs, and [`forecast`] says when a waiting command will start.
 
 pub use entry::{Entry, EntryId, Seniority, State};
+pub(crate) use pool::MACHINE;
 pub use queue::Obstacle;
 pub use readings::Readings;
 
@@ -25,6 +27,9 @@ mod forecast;
 mod growth;
 #[cfg(test)]
 mod model;
+mod pool;
+pub mod processors;
+mod progress;
 mod queue;
 mod readings;
 #[cfg(test)]
@@ -64,11 +69,6 @@ impl Ledger {
         self.entries.iter().filter(|entry| !entry.is_holder())
     }
 
-    /// The commands that hold memory of the budget of `group`.
-    pub fn holders_in(&self, group: u64) -> impl Iterator<Item = &Entry> {
-        self.holders().filter(move |entry| entry.group == group && !entry.is_nested)
-    }
-
     /// The entries that `member` has to write next. It must read the ledger again after each step, until none is left.
     /// Without `may_claim`, it makes no new claims, so that the steps end.
     pub fn step(&self, member: u64, may_claim: bool) -> Vec<Entry> {
@@ -106,23 +106,11 @@ impl Ledger {
         let is_doubled = others.flat_map(|other| other.uses.iter()).any(|theirs| {
             claim.uses.iter().any(|own| own.key() == theirs.key() && own.units & theirs.units != 0)
         });
-        let held_bytes: u64 = self.holders_in(claim.group).map(Entry::held_bytes).sum();
-        let has_room =
-            held_bytes <= claim.budget_bytes || claim.need_bytes == 0 || self.is_exempt(claim);
-        has_room && !is_doubled
-    }
-
-    /// Whether the machine's budget does not bind `entry`: it is a part of another command, or of a run that has the
-    /// machine to itself. The cap of such a run may be larger than the budget.
-    fn is_exempt(&self, entry: &Entry) -> bool {
-        let is_rival = |other: &Entry| {
-            other.member != entry.member && other.group == entry.group && !other.is_nested
+        let fits_in = |pool: pool::Pool| {
+            let held_bytes: u64 = self.holders_in(pool.group).map(Entry::held_bytes).sum();
+            held_bytes <= pool.budget_bytes || self.is_exempt(claim, pool)
         };
-        entry.is_nested || (entry.has_cap && !self.entries.iter().any(is_rival))
-    }
-
-    /// The memory that other programs leave to the group of `entry`.
-    fn supply(&self, entry: &Entry) -> readings::Supply {
-        self.readings.supply(entry.group, entry.budget_bytes)
+        let has_room = claim.need_bytes == 0 || claim.pools().all(fits_in);
+        has_room && !is_doubled && !self.lacks_processors(claim, &[])
     }
 }

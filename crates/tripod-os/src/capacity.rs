@@ -24,6 +24,11 @@ pub fn available_memory_bytes() -> Option<u64> {
     Memory::find().available_bytes()
 }
 
+/// The same without the limits of control groups.
+pub fn machine_available_bytes() -> Option<u64> {
+    meminfo_available_bytes(&kernel_file::read("/proc/meminfo").ok()?)
+}
+
 /// The default budget when so much memory is available.
 pub fn default_budget_of(available_bytes: u64) -> u64 {
     available_bytes / 100 * DEFAULT_BUDGET_PERCENT
@@ -65,7 +70,7 @@ impl Memory {
 
     /// As [`available_memory_bytes`].
     pub fn available_bytes(&self) -> Option<u64> {
-        let machine = meminfo_available_bytes(&kernel_file::read("/proc/meminfo").ok()?)?;
+        let machine = machine_available_bytes()?;
         Some(self.groups.iter().filter_map(free_bytes).fold(machine, u64::min))
     }
 }

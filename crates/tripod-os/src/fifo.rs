@@ -2,13 +2,13 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
+use rustix::fs::{CWD, FileType, Mode, OFlags, mkfifoat};
 use rustix::io::{FdFlags, fcntl_setfd};
 
 use crate::private;
@@ -46,6 +46,12 @@ pub fn inheritable_ends(pipe: &File) -> io::Result<[File; 2]> {
         io::Result::Ok(end)
     };
     Ok([open(true)?, open(false)?])
+}
+
+/// The inode of `end` if it is a pipe. Both ends have the same.
+pub fn inode(end: impl AsFd) -> Option<u64> {
+    let stat = rustix::fs::fstat(end).ok()?;
+    (FileType::from_raw_mode(stat.st_mode) == FileType::Fifo).then_some(stat.st_ino)
 }
 
 /// How many bytes the pipe holds; 0 if that is unknown.

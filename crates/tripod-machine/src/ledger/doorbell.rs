@@ -15,28 +15,29 @@ use super::store::{MemberFile, Store};
 /// A member that does not answer for this long keeps its place in the queue, but holds up nobody.
 const ABSENT_AFTER: Duration = Duration::from_secs(2);
 
-/// The doorbell of this member.
+/// The doorbell of this member: a pipe beside the ledger, and one beside its mirror.
 #[derive(Debug)]
-pub(super) struct Doorbell(File);
+pub(super) struct Doorbell(Vec<File>);
 
 impl Doorbell {
-    pub(super) fn install(store: &Store, member: u64) -> io::Result<Self> {
-        store.create_pipe(member, MemberFile::Doorbell).map(Self)
+    pub(super) fn install(store: &Store, mirror: Option<&Store>, member: u64) -> io::Result<Self> {
+        let create = |store: &Store| store.create_pipe(member, MemberFile::Doorbell);
+        let mut pipes = vec![create(store)?];
+        pipes.extend(mirror.and_then(|mirror| create(mirror).ok()));
+        Ok(Self(pipes))
     }
 
     /// Returns whether it has rung.
     pub(super) fn answer(&self) -> bool {
-        (&self.0).read(&mut [0; 4096]).is_ok_and(|len| len > 0)
+        let has_rung = |mut pipe: &File| pipe.read(&mut [0; 4096]).is_ok_and(|len| len > 0);
+        self.0.iter().filter(|pipe| has_rung(pipe)).count() > 0
     }
 
     /// Waits until it rings, the member `ahead` stops waiting, or `timeout` has passed.
     pub(super) fn wait(&self, ahead: Option<&RemoteDoorbell>, timeout: Duration) {
         // The writing end of a pipe reports an error once it has no reader (poll(2)).
-        let pipes = [Some(&self.0), ahead.map(|door| &door.0)];
-        fifo::wait_for_any(
-            &Vec::from_iter(pipes.into_iter().flatten().map(File::as_fd)),
-            Some(timeout),
-        );
+        let pipes = self.0.iter().chain(ahead.map(|door| &door.0));
+        fifo::wait_for_any(&Vec::from_iter(pipes.map(File::as_fd)), Some(timeout));
     }
 }
 

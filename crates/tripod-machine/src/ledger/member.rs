@@ -11,6 +11,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tripod_os::fifo;
+
 use super::doorbell::Doorbell;
 use super::label::Label;
 use super::own_entry::OwnEntry;
@@ -23,6 +25,9 @@ use crate::rules::{Entry, Ledger, Readings, State};
 const POLL_EVERY: Duration = Duration::from_millis(500);
 /// After this many steps, a member leaves further claims to its next turn.
 const CLAIMING_STEPS_MAX: usize = 6;
+/// A small command creates the mirror only after this time, so that a short one does not pay for it.
+const MIRRORED_AFTER: Duration = Duration::from_millis(100);
+const MIRRORED_BYTES_MIN: u64 = 64 << 20;
 
 /// A process with entries in the ledger.
 #[derive(Debug)]
@@ -54,7 +59,11 @@ impl Member {
     pub fn add(&mut self, entry: Entry) {
         let (user, pid) = (tripod_os::process::own_user(), std::process::id());
         let (group, is_nested) = (self.viewer.group(), !self.viewer.settings().accounts);
-        let entry = Entry { member: self.id, user, pid, group, is_nested, ..entry };
+        let mut entry = Entry { member: self.id, user, pid, group, is_nested, ..entry };
+        if !entry.has_cap {
+            let pipes = [fifo::inode(io::stdin()), fifo::inode(io::stdout())];
+            [entry.input_pipe, entry.output_pipe] = pipes.map(|inode| inode.unwrap_or(0) as u16);
+        }
         let record = self.own.remove(&entry.number).and_then(|own| own.record);
         self.own.entry(entry.number).or_insert(OwnEntry::new(entry)).record = record;
     }
@@ -94,10 +103,13 @@ impl Member {
     /// Removes a command, and wakes the members that can start now. Closes the ledger if no command is left.
     pub fn remove(&mut self, number: u64) {
         let record = self.own.remove(&number).and_then(|own| own.record);
-        let Some(store) = &mut self.viewer.store else { return };
         if self.own.is_empty() {
-            store.remove_files(self.id);
+            self.viewer.stores().for_each(|store| store.remove_files(self.id));
         }
+        if let Some(mirror) = &mut self.viewer.mirror {
+            mirror.remove(number);
+        }
+        let Some(store) = &mut self.viewer.store else { return };
         if let Some((slot, _)) = record {
             store.release(slot);
         }
@@ -117,13 +129,19 @@ impl Member {
     /// If the ledger cannot be opened, read or written. A later turn can succeed.
     pub fn turn(&mut self) -> io::Result<Ledger> {
         self.lock_records()?;
+        self.join_mirror();
         let was_woken = self.doorbell.as_ref().is_some_and(Doorbell::answer);
         let (readings, mut entries) = (self.viewer.readings(), self.read()?);
-        if readings.available_bytes < u64::MAX
+        if readings.available_bytes.max(readings.machine_available_bytes) < u64::MAX
             || self.entries().any(|entry| entry.budget_bytes == 0)
         {
             let budget_bytes = self.viewer.budget_bytes(&entries, readings);
-            self.own.values_mut().for_each(|own| own.entry.budget_bytes = budget_bytes);
+            let machine_mib =
+                self.viewer.machine_budget_bytes(&entries, readings).div_ceil(1 << 20);
+            for OwnEntry { entry, .. } in self.own.values_mut() {
+                entry.budget_bytes = budget_bytes;
+                entry.machine_budget_mib = machine_mib.try_into().unwrap_or(u32::MAX).max(1);
+            }
         }
         self.notice_damage(&entries);
         for steps in 0.. {
@@ -199,11 +217,30 @@ impl Member {
         }
     }
 
+    /// Opens the mirror, a new one if somebody has removed it.
+    fn join_mirror(&mut self) {
+        if self.viewer.mirror.as_ref().is_some_and(|mirror| !mirror.store.is_gone()) {
+            return;
+        }
+        let matters = |entry: &Entry| {
+            entry.need_bytes >= MIRRORED_BYTES_MIN
+                || !entry.uses.is_empty()
+                || now() > entry.arrived + MIRRORED_AFTER
+        };
+        let creates = self.entries().any(matters);
+        self.viewer.open_mirror(creates);
+        if let Some(mirror) = &self.viewer.mirror {
+            let _ = self.label.write(&mirror.store, self.id);
+            self.doorbell = None;
+        }
+    }
+
     /// Writes the entries that have changed. The member has a doorbell while one of its commands waits.
     fn publish(&mut self) -> io::Result<()> {
         let Some(store) = &self.viewer.store else { return Ok(()) };
         if self.doorbell.is_none() && self.entries().any(|entry| !entry.is_holder()) {
-            self.doorbell = Some(Doorbell::install(store, self.id)?);
+            let mirror = self.viewer.mirror.as_ref().map(|mirror| &mirror.store);
+            self.doorbell = Some(Doorbell::install(store, mirror, self.id)?);
         }
         for OwnEntry { entry, record, .. } in self.own.values_mut() {
             if let Some((slot, written)) =
@@ -212,6 +249,11 @@ impl Member {
                 store.write(*slot, entry)?;
                 *written = Some(*entry);
             }
+        }
+        if let Some(mirror) = &mut self.viewer.mirror
+            && self.own.values().any(|own| mirror.write(&own.entry).is_err())
+        {
+            self.viewer.close_mirror();
         }
         if !self.entries().any(|entry| matches!(entry.state, State::Waiting | State::Claiming)) {
             self.doorbell = None;

@@ -1,5 +1,6 @@
 //! Why a command waits or is paused, in words.
 
+use std::cmp::Reverse;
 use std::path::Path;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use tripod_text::printable;
 use tripod_text::units::{Elapsed, Size};
 
 use super::Viewer;
-use crate::rules::{Entry, Ledger, Obstacle};
+use crate::rules::{Entry, Ledger, MACHINE, Obstacle};
 
 /// The most characters of a command in a message.
 const COMMAND_WIDTH_MAX: usize = 40;
@@ -26,9 +27,10 @@ impl Obstacle {
     /// The name of the obstacle in JSON.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Memory { .. } => "memory",
+            Self::Memory { .. } | Self::Growth => "memory",
             Self::Machine { .. } | Self::Stalls => "machine",
             Self::Queue => "queue",
+            Self::Processors => "processors",
             Self::Resource(_) => "resource",
         }
     }
@@ -36,9 +38,10 @@ impl Obstacle {
     /// The obstacle in a word or two, which follow "waits for" in a message.
     pub fn subject(self) -> String {
         match self {
-            Self::Memory { .. } => "memory".to_owned(),
+            Self::Memory { .. } | Self::Growth => "memory".to_owned(),
             Self::Machine { .. } | Self::Stalls => "other programs".to_owned(),
             Self::Queue => "its turn".to_owned(),
+            Self::Processors => "processors".to_owned(),
             Self::Resource(name) => name.to_string(),
         }
     }
@@ -52,6 +55,13 @@ impl Reason {
         Some(Self::new(ledger, entry, obstacle, ledger.starts().get(&entry.id()).copied()))
     }
 
+    /// The reason of a paused command.
+    pub fn of_pause(ledger: &Ledger, entry: &Entry) -> Self {
+        let mut reason = Self::new(ledger, entry, Obstacle::Growth, None);
+        reason.blockers.retain(|other| other.id() != entry.id());
+        reason
+    }
+
     pub fn new(
         ledger: &Ledger,
         entry: &Entry,
@@ -60,14 +70,20 @@ impl Reason {
     ) -> Self {
         let ahead = || ledger.waiters().take_while(|other| other.id() != entry.id());
         let blockers: Vec<Entry> = match obstacle {
-            Obstacle::Memory { .. } | Obstacle::Machine { .. } | Obstacle::Stalls => {
-                let mut holders: Vec<Entry> = ledger.holders_in(entry.group).copied().collect();
-                holders.sort_by_key(|holder| std::cmp::Reverse(holder.held_bytes()));
+            Obstacle::Memory { .. }
+            | Obstacle::Machine { .. }
+            | Obstacle::Stalls
+            | Obstacle::Growth => {
+                let mut holders: Vec<Entry> = ledger.holders_in(MACHINE).copied().collect();
+                holders.sort_by_key(|holder| Reverse(weight(holder, entry)));
                 holders
             }
-            Obstacle::Queue => {
-                ahead().filter(|other| other.group == entry.group).copied().collect()
-            }
+            Obstacle::Queue => ahead().filter(|other| !other.is_nested).copied().collect(),
+            Obstacle::Processors => ledger
+                .holders()
+                .filter(|other| ledger.has_turn_before(other, entry))
+                .copied()
+                .collect(),
             Obstacle::Resource(name) => {
                 let uses_it = |other: &&Entry| {
                     other.uses.iter().any(|used| {
@@ -89,8 +105,11 @@ impl Reason {
             Obstacle::Machine { free_bytes } => {
                 format!("{need} (other programs leave {})", Size(free_bytes))
             }
+            Obstacle::Growth => "more memory".to_owned(),
             Obstacle::Stalls => "memory pressure to drop".to_owned(),
-            Obstacle::Queue | Obstacle::Resource(_) => self.obstacle.subject(),
+            Obstacle::Queue | Obstacle::Processors | Obstacle::Resource(_) => {
+                self.obstacle.subject()
+            }
         }
     }
 
@@ -110,10 +129,15 @@ impl Reason {
 
 /// The end of a message that `entry` is paused or killed, such as ``at 2.0 GiB, to leave memory to `make` in kernel``.
 pub fn describe_yield(viewer: &Viewer, ledger: &Ledger, entry: &Entry) -> String {
-    let others = ledger.holders_in(entry.group).filter(|other| other.id() != entry.id());
-    let whom = others.max_by_key(|other| other.held_bytes()).map(|other| name(viewer, other));
+    let others = ledger.holders_in(MACHINE).filter(|other| other.id() != entry.id());
+    let whom = others.max_by_key(|other| weight(other, entry)).map(|other| name(viewer, other));
     let whom = whom.map(|whom| format!(", to leave memory to {whom}")).unwrap_or_default();
     format!("at {}{whom}", Size(entry.used_bytes))
+}
+
+/// How much `holder` is in the way of `entry`. One of the same control group takes from both of its budgets.
+fn weight(holder: &Entry, entry: &Entry) -> impl Ord + use<> {
+    (holder.counts_in(entry.group), holder.held_bytes())
 }
 
 fn name(viewer: &Viewer, entry: &Entry) -> String {

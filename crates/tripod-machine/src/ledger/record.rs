@@ -11,8 +11,13 @@
 //!  75  4 × u64 bytes: budget, need, recent peak, use
 //! 107  4 × 34  resources: name (16 bytes), count (0 for none), depth, and bit sets (u64) of the units that it could
 //!              get and that it holds
+//! 243  u32     budget of the machine in MiB
+//! 247  2 × u16 pipes of standard input and output
+//! 251  u8      load
 //! 252  u32     checksum of the bytes before
 //! ```
+//!
+//! Members of `bb1ed0f` ignore the bytes from 243 to 251 and the last flag, and write 0 there.
 
 use std::time::Duration;
 
@@ -23,6 +28,7 @@ use crate::rules::{Entry, State};
 
 /// The length of a record. It divides every page size, so the kernel writes a record whole or not at all.
 pub(super) const RECORD_BYTES: usize = 256;
+const MACHINE_BUDGET_AT: usize = 243;
 const CHECKSUM_AT: usize = RECORD_BYTES - 4;
 
 /// What a record holds.
@@ -54,6 +60,7 @@ impl Entry {
             self.is_nested,
             self.has_cap,
             self.wants_tokens,
+            self.is_growing,
         ];
         let flags = flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag));
         // Nothing is rounded: a member that saw its own entry otherwise than the rest could wait for one that waits for it.
@@ -74,6 +81,10 @@ impl Entry {
             bytes.extend([used.count, used.depth]);
             bytes.extend([used.pool, used.units].map(u64::to_le_bytes).concat());
         }
+        bytes.resize(MACHINE_BUDGET_AT, 0);
+        bytes.extend(self.machine_budget_mib.to_le_bytes());
+        bytes.extend([self.input_pipe, self.output_pipe].map(u16::to_le_bytes).concat());
+        bytes.push(self.load);
         let mut record = [0; RECORD_BYTES];
         record[..bytes.len()].copy_from_slice(&bytes);
         let checksum = crc32c::crc32c(&record[..CHECKSUM_AT]);
@@ -102,6 +113,9 @@ impl Entry {
             let [pool, units] = [(); 2].map(|()| u64::from_le_bytes(fields.next()));
             Use { name, count, depth, pool, units }
         }));
+        let machine_budget_mib = u32::from_le_bytes(fields.next());
+        let [input_pipe, output_pipe] = [(); 2].map(|()| u16::from_le_bytes(fields.next()));
+        let [load] = fields.next();
         Some(Self {
             member,
             number: number_of_command,
@@ -115,6 +129,7 @@ impl Entry {
             active,
             expected: Some(expected).filter(|expected| !expected.is_zero()),
             budget_bytes,
+            machine_budget_mib,
             need_bytes,
             peak_bytes,
             used_bytes,
@@ -124,6 +139,10 @@ impl Entry {
             is_nested: flag(3),
             has_cap: flag(4),
             wants_tokens: flag(5),
+            is_growing: flag(6),
+            input_pipe,
+            output_pipe,
+            load,
             tokens,
             tokens_claimed,
             tokens_max,
@@ -206,6 +225,23 @@ mod tests {
     }
 
     #[test]
+    fn later_fields_are_where_version_1_has_zeros() {
+        let entry = Entry {
+            is_growing: true,
+            machine_budget_mib: 0x0102_0304,
+            input_pipe: 0x0506,
+            output_pipe: 0x0708,
+            load: 9,
+            ..sample()
+        };
+        let (record, mut expected) = (entry.encode(), sample().encode());
+        assert_eq!(expected[243..252], [0; 9]);
+        expected[2] |= 0x40;
+        expected[243..252].copy_from_slice(&[4, 3, 2, 1, 6, 5, 8, 7, 9]);
+        assert_eq!((&record[..252], Entry::decode(&record)), (&expected[..252], Some(entry)));
+    }
+
+    #[test]
     fn half_of_a_new_record_is_noticed() {
         let mut record = sample().encode();
         let new = Entry { state: State::Running, used_bytes: 0, ..sample() }.encode();
@@ -221,7 +257,8 @@ mod tests {
         ) {
             let entries = records.into_iter().filter_map(|(state, mut bytes)| {
                 (bytes[0], bytes[1]) = (state, 1);
-                Some(Entry { group: 0, ..Entry::decode(&bytes.try_into().ok()?)? })
+                let entry = Entry::decode(&bytes.try_into().ok()?)?;
+                Some(Entry { group: entry.group % 2, ..entry })
             });
             let ledger = Ledger::new(entries.collect(), PLENTY);
             ledger.starts();

@@ -14,11 +14,12 @@ use tripod_text::text_file::{self, Lines, TextFileError, lookalike};
 use tripod_text::units::{JobsError, SizeError, parse_jobs, parse_size};
 
 use super::nesting;
-use crate::resources::{Name, Request, ResourceError, Resources, UNITS_MAX, Uses};
+use crate::resources::{Name, Request, ResourceError, Resources, UNITS_MAX, Use, Uses};
 
 /// The name of the table.
 pub const TABLE: &str = "share";
 const MACHINE_FILE: &str = "/etc/tripod/config.toml";
+const MIRROR_PARENT: &str = "/dev/shm";
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const BUDGET_BYTES_MIN: u64 = 1 << 20;
 /// The keys with a single value. Each has a variable, such as `TRIPOD_SHARE_DIR`.
@@ -74,6 +75,12 @@ impl Directory {
         let (Self::Own(path) | Self::Given(path)) = self;
         path
     }
+
+    /// The directory of the [mirror](super::mirror), which only the user's own directory has.
+    pub(super) fn mirror(&self) -> Option<Self> {
+        let Self::Own(path) = self else { return None };
+        Some(Self::Own(Path::new(MIRROR_PARENT).join(path.file_name()?).with_extension("mirror")))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +88,11 @@ pub struct Settings {
     /// Whether the memory and the jobs of this process's commands count. They do not if sharing is switched off, or if
     /// this process is a part of another command. Resources are shared in any case.
     pub accounts: bool,
+    /// Whether memory and jobs are shared at all.
+    pub is_enabled: bool,
     is_nested: bool,
+    /// The resources of the commands around this process, if no variable tells of them.
+    enclosing: Vec<Use>,
     pub directory: Directory,
     pub budget_bytes: Option<u64>,
     pub jobs: Option<NonZeroUsize>,
@@ -97,7 +108,9 @@ impl Default for Settings {
         let (directory, resources) = (Directory::Own(own.into()), Resources::default());
         Self {
             accounts: true,
+            is_enabled: true,
             is_nested: false,
+            enclosing: Vec::new(),
             directory,
             budget_bytes: None,
             jobs: None,
@@ -133,15 +146,33 @@ impl Settings {
                 set.map_err(|error| SettingsError::InVariable { name, error })?;
             }
         }
-        settings.is_nested = nesting::is_nested();
-        settings.accounts &= !settings.is_nested;
+        settings.is_nested = nesting::is_told();
+        if !settings.is_nested {
+            let enclosing = nesting::enclosing(&settings.directory);
+            settings.is_nested = !enclosing.is_empty();
+            settings.enclosing = enclosing.iter().flat_map(|it| it.uses.iter()).copied().collect();
+        }
+        settings.accounts = settings.is_enabled && !settings.is_nested;
         Ok(settings)
     }
 
     /// Checks requests against the resources that there are. A nested command chooses among the units that its parent
     /// holds.
     pub fn uses(&self, requests: &[Request]) -> Result<Uses, ResourceError> {
-        self.resources.uses(requests, self.is_nested)
+        let mut uses = self.resources.uses(requests, self.is_nested)?;
+        for used in uses.0.iter_mut().filter(|used| used.depth == 0) {
+            let outer = || self.enclosing.iter().filter(|outer| outer.name == used.name);
+            let Some(depth) = outer().map(|outer| outer.depth).max() else { continue };
+            let nearest = outer().filter(|outer| outer.depth == depth);
+            let pool = nearest.fold(0, |pool, outer| pool | outer.units) & used.pool;
+            let (name, count, units) = (used.name, used.count, pool.count_ones());
+            if u32::from(count) > units {
+                let limited_by = "the command around this one has";
+                return Err(ResourceError::TooFew { name, count, limited_by, units });
+            }
+            (used.depth, used.pool) = (depth.saturating_add(1), pool);
+        }
+        Ok(uses)
     }
 
     /// Applies the text of a file. An error comes with its offset.
@@ -182,7 +213,7 @@ impl Settings {
                 self.directory = Directory::Given(value.into())
             }
             "dir" => return Err(InvalidSetting::RelativeDirectory(value.to_owned())),
-            "enabled" => self.accounts = boolean()?,
+            "enabled" => self.is_enabled = boolean()?,
             "threads" => self.limits_threads = boolean()?,
             "jobs" => self.jobs = Some(parse_jobs(value)?),
             "mem" => self.budget_bytes = Some(parse_memory(value)?),

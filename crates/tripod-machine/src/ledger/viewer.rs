@@ -10,9 +10,10 @@ use tripod_os::capacity::{self, Memory};
 
 use super::doorbell::RemoteDoorbell;
 use super::label::Label;
+use super::mirror::Mirror;
 use super::store::Store;
 use super::{Settings, now};
-use crate::rules::{Entry, Ledger, Readings};
+use crate::rules::{Entry, Ledger, MACHINE, Readings};
 
 /// How many waiting members a turn wakes at most. Each of them does the same for the next.
 const WOKEN_MAX: usize = 8;
@@ -26,13 +27,14 @@ pub struct Viewer {
     memory: Memory,
     jobs: u16,
     pub(super) store: Option<Store>,
+    pub(super) mirror: Option<Mirror>,
 }
 
 impl Viewer {
     pub fn new(settings: Settings) -> Self {
         let jobs = settings.jobs.unwrap_or_else(capacity::processors).get();
         let jobs = u16::try_from(jobs).unwrap_or(u16::MAX);
-        Self { settings, memory: Memory::find(), jobs, store: None }
+        Self { settings, memory: Memory::find(), jobs, store: None, mirror: None }
     }
 
     pub fn settings(&self) -> &Settings {
@@ -46,12 +48,14 @@ impl Viewer {
     /// If the ledger cannot be read.
     pub fn view<T>(mut self, show: impl FnOnce(&Self, &Ledger, &[Entry]) -> T) -> io::Result<T> {
         self.store = Store::open_existing(&self.settings.directory)?;
-        let mut entries = Vec::new();
-        if let Some(store) = &mut self.store {
+        self.open_mirror(false);
+        let entries = self.read_both(|store| {
+            let mut entries = Vec::new();
             for (slot, entry) in store.read()? {
                 entries.extend((!store.sweep(slot, Some(entry.member))?).then_some(entry));
             }
-        }
+            Ok(entries)
+        })?;
         let is_absent = |entry: &Entry| !entry.is_holder() && self.is_absent(entry.member);
         let (absent, present): (Vec<_>, _) = entries.into_iter().partition(is_absent);
         let shown = show(&self, &Ledger::new(present, self.readings()), &absent);
@@ -66,15 +70,29 @@ impl Viewer {
 
     /// What the member of `entry` runs, unless it is another user's.
     pub fn label(&self, entry: &Entry) -> Option<Label> {
-        Label::read(self.store.as_ref()?, entry.member)
+        self.stores().find_map(|store| Label::read(store, entry.member))
     }
 
-    /// The budget of this control group: the one in the settings, or else the largest that a member has found.
+    /// The budget of this control group: the largest that one of its members has found, but at most that of the machine.
     pub fn budget_bytes(&self, entries: &[Entry], readings: Readings) -> u64 {
+        let machine_bytes = self.machine_budget_bytes(entries, readings);
+        let is_given_and_fits =
+            self.settings.budget_bytes.is_some_and(|bytes| bytes <= readings.available_bytes);
+        if readings.group == MACHINE || is_given_and_fits {
+            return machine_bytes;
+        }
+        let found = entries.iter().filter(|entry| entry.group == readings.group);
+        let found = found.map(|entry| entry.budget_bytes);
+        found
+            .fold(capacity::default_budget_of(readings.available_bytes), u64::max)
+            .min(machine_bytes)
+    }
+
+    /// The budget of the machine: the one in the settings, or else the largest that a member has found.
+    pub(super) fn machine_budget_bytes(&self, entries: &[Entry], readings: Readings) -> u64 {
         self.settings.budget_bytes.unwrap_or_else(|| {
-            let found = entries.iter().filter(|entry| entry.group == readings.group);
-            let found = found.map(|entry| entry.budget_bytes);
-            found.fold(capacity::default_budget_of(readings.available_bytes), u64::max)
+            let own_bytes = capacity::default_budget_of(readings.machine_available_bytes);
+            entries.iter().map(Entry::machine_budget_bytes).fold(own_bytes, u64::max)
         })
     }
 
@@ -82,6 +100,43 @@ impl Viewer {
         if let Some(store) = self.store.take() {
             store.close();
         }
+        self.close_mirror();
+    }
+
+    pub(super) fn close_mirror(&mut self) {
+        if let Some(mirror) = self.mirror.take() {
+            mirror.store.close();
+        }
+    }
+
+    /// Opens the mirror if there is one, or if the caller `creates` it.
+    pub(super) fn open_mirror(&mut self, creates: bool) {
+        let store = self.settings.directory.mirror().and_then(|directory| {
+            if creates {
+                Store::open(&directory).ok()
+            } else {
+                Store::open_existing(&directory).ok()?
+            }
+        });
+        self.mirror = store.map(Mirror::new);
+    }
+
+    /// The ledger and its mirror, as far as they are open.
+    pub(super) fn stores(&self) -> impl Iterator<Item = &Store> {
+        self.store.iter().chain(self.mirror.as_ref().map(|mirror| &mirror.store))
+    }
+
+    /// The entries that `read` finds in the ledger, and those of other members in the mirror.
+    fn read_both(
+        &mut self,
+        read: impl Fn(&mut Store) -> io::Result<Vec<Entry>>,
+    ) -> io::Result<Vec<Entry>> {
+        let mut entries = self.store.as_mut().map(&read).transpose()?.unwrap_or_default();
+        if let Some(Ok(mirrored)) = self.mirror.as_mut().map(|mirror| read(&mut mirror.store)) {
+            let members: BTreeSet<u64> = entries.iter().map(|entry| entry.member).collect();
+            entries.extend(mirrored.iter().filter(|entry| !members.contains(&entry.member)));
+        }
+        Ok(entries)
     }
 
     pub(super) fn group(&self) -> u64 {
@@ -92,10 +147,15 @@ impl Viewer {
     pub fn readings(&self) -> Readings {
         // A failed measurement triggers no action.
         let available_bytes = self.memory.available_bytes().unwrap_or(u64::MAX);
+        let machine_available_bytes = match self.group() {
+            MACHINE => available_bytes,
+            _ => capacity::machine_available_bytes().unwrap_or(u64::MAX),
+        };
         Readings {
             now: now(),
             group: self.group(),
             available_bytes,
+            machine_available_bytes,
             stalled_percent: self.memory.stalled_percent(),
             jobs: self.jobs,
         }
@@ -103,7 +163,10 @@ impl Viewer {
 
     /// Reads the entries, and removes those of ended members that matter to the caller.
     pub(super) fn read(&mut self, last_waiting: Option<&Entry>) -> io::Result<Vec<Entry>> {
-        let Some(store) = &mut self.store else { return Ok(Vec::new()) };
+        self.read_both(|store| Self::read_living(store, last_waiting))
+    }
+
+    fn read_living(store: &mut Store, last_waiting: Option<&Entry>) -> io::Result<Vec<Entry>> {
         let mut entries = store.read()?;
         entries.sort_unstable_by_key(|(_, entry)| (!entry.is_holder(), entry.rank()));
         let (holders, waiters) =
@@ -160,7 +223,7 @@ impl Viewer {
     }
 
     pub(super) fn door(&self, member: u64) -> Option<RemoteDoorbell> {
-        RemoteDoorbell::of(self.store.as_ref()?, member)
+        self.stores().find_map(|store| RemoteDoorbell::of(store, member))
     }
 }
 

@@ -15,9 +15,6 @@ use tripod_model::Priority;
 
 use crate::resources::Uses;
 
-/// A command that has used no processor for this long is not expected to end soon.
-pub(super) const IDLE_AFTER: Duration = Duration::from_secs(30);
-
 /// Where a command stands.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum State {
@@ -40,18 +37,20 @@ pub struct Entry {
     pub number: u64,
     pub user: u32,
     pub pid: u32,
-    /// The control group that limits the member's memory; 0 for none. Each group has a budget of its own.
+    /// The control group that limits the member's memory; 0 for none.
     pub group: u64,
     pub state: State,
     pub priority: Priority,
     pub arrived: Duration,
     pub started: Duration,
-    /// When the command last used a processor; zero while the user has stopped it.
+    /// When the command last worked, or was paused; zero while the user has stopped it.
     pub active: Duration,
     /// How long the command is expected to run.
     pub expected: Option<Duration>,
-    /// The budget of its group.
+    /// The budget of its group, or of the machine if that is less.
     pub budget_bytes: u64,
+    /// The budget of the machine, rounded up; 0 from a member of `bb1ed0f`.
+    pub machine_budget_mib: u32,
     pub need_bytes: u64,
     /// The most that the command has used recently.
     pub peak_bytes: u64,
@@ -66,6 +65,13 @@ pub struct Entry {
     pub has_cap: bool,
     /// Whether the command could use more job tokens: its jobserver has none left.
     pub wants_tokens: bool,
+    /// Whether the command has just used more memory than ever before.
+    pub is_growing: bool,
+    /// The pipes that are its standard input and output, by the last bits of their inodes; 0 for none.
+    pub input_pipe: u16,
+    pub output_pipe: u16,
+    /// How many processors it keeps busy without tokens: as learned, until that is measured.
+    pub load: u8,
     /// How many jobs the command may run besides the first.
     pub tokens: u16,
     /// How many more tokens the command claims.
@@ -144,10 +150,5 @@ impl Entry {
     /// How much the command is still expected to allocate.
     pub(super) fn unallocated_bytes(&self) -> u64 {
         self.held_bytes() - self.used_bytes
-    }
-
-    pub(super) fn is_idle(&self, now: Duration) -> bool {
-        let rests = self.is_service() || self.active.is_zero() || now > self.active + IDLE_AFTER;
-        self.state == State::Running && rests
     }
 }

@@ -31,10 +31,15 @@ impl Ledger {
                 .filter_map(|(at, entry)| Some((entry.end()?, at)));
             let Some((end, at)) = ends.filter(|(end, _)| *end >= now).min() else { break };
             let ended = future.entries.remove(at);
-            future.readings.available_bytes =
-                future.readings.available_bytes.saturating_add(ended.used_bytes);
-            future.readings.now = end;
-            for entry in future.entries.iter_mut().filter(|entry| !entry.is_idle(now)) {
+            let are_idle: Vec<bool> = future.entries.iter().map(|it| future.is_idle(it)).collect();
+            let readings = &mut future.readings;
+            for bytes in [&mut readings.available_bytes, &mut readings.machine_available_bytes] {
+                *bytes = bytes.saturating_add(ended.used_bytes);
+            }
+            readings.now = end;
+            for (entry, _) in
+                future.entries.iter_mut().zip(are_idle).filter(|(_, is_idle)| !is_idle)
+            {
                 entry.active = end;
             }
         }

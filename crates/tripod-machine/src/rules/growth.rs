@@ -2,91 +2,117 @@
 //! who is killed.
 //!
 //! A pause frees no memory. It only leaves the rest to senior commands, so that these end and free theirs. So **a
-//! command is paused only while a senior one is active**: the most senior always runs, and one that waits for a paused
-//! command, such as for its lock, becomes idle and lets that command go on.
+//! command is paused for the budget only while a senior one is [expected to end](super::progress)**. While the machine
+//! itself is short of memory, a senior one that is not idle is enough.
 //!
-//! A run that has the machine to itself is not paused here. A command that polls for a paused one looks active, so the
-//! pause would never end. The run kills a command instead, which frees memory.
+//! A run that has the machine to itself is not paused here. It kills a command instead, which frees memory.
 
-use super::{Entry, Ledger, State, victim};
+use std::collections::BTreeSet;
 
-/// The part of the budget that commands beyond their share leave to the most senior one.
-fn senior_margin_bytes(entry: &Entry) -> u64 {
-    entry.budget_bytes / 8
+use super::pool::Pool;
+use super::{Entry, EntryId, Ledger, State, victim};
+
+/// The part of the budget that commands beyond their share leave to senior ones that grow.
+fn senior_margin_bytes(pool: Pool) -> u64 {
+    pool.budget_bytes / 8
 }
 
 /// What has to be free for a paused command to go on, so that it is not paused again at once.
-fn headroom_bytes(entry: &Entry) -> u64 {
-    if entry.state == State::Paused { entry.budget_bytes / 32 } else { 0 }
+fn headroom_bytes(entry: &Entry, pool: Pool) -> u64 {
+    if entry.state == State::Paused { pool.budget_bytes / 32 } else { 0 }
+}
+
+/// Whether `entry` makes way for `other`: that is senior, or cannot be paused and is growing beyond its share.
+fn yields_to(entry: &Entry, other: &Entry) -> bool {
+    let pushes = !other.may_pause && other.is_growing && other.used_bytes > other.share_bytes();
+    (pushes && !other.starts_unasked()) || other.seniority() < entry.seniority()
 }
 
 impl Ledger {
     /// The entries of `member` that have to be paused, resumed or evicted, in their new states.
     pub fn enforce(&self, member: u64) -> Vec<Entry> {
-        let Some(own) = self.holders().find(|entry| entry.member == member) else {
-            return Vec::new();
-        };
-        let (now, is_exempt) = (self.readings.now, self.is_exempt(own));
-        let mut holders: Vec<&Entry> = self.holders_in(own.group).collect();
-        let evicted = self.victim(own, &holders).map(Entry::id);
-        holders.sort_by_key(|entry| (entry.may_pause, entry.seniority()));
-        // The memory in use, plus what the commands visited so far have reserved but not yet allocated.
-        let mut taken_bytes = self.used_bytes(own.group);
-        let mut most_senior_active = None;
-        // Whether an active command that cannot be paused has outgrown its share. All others then make way.
-        let mut is_pushed = false;
-        let mut next = Vec::new();
-        for entry in holders {
-            let follows_active =
-                is_pushed || most_senior_active.is_some_and(|ahead| ahead < entry.seniority());
-            let lacks_memory = exceeds_budget(entry, taken_bytes)
-                || self.supply(entry).is_short(headroom_bytes(entry));
+        let own = || self.holders().filter(|entry| entry.member == member && !entry.is_nested);
+        let Some(first) = own().next() else { return Vec::new() };
+        let evicted = first.pools().find_map(|pool| self.victim(first, pool)).map(Entry::id);
+        let paused: BTreeSet<EntryId> =
+            first.pools().flat_map(|pool| self.paused_in(first, pool)).collect();
+        let changed = own().filter_map(|entry| {
             let state = match entry.state {
                 State::Claiming | State::Evicted => entry.state,
                 _ if evicted == Some(entry.id()) => State::Evicted,
-                _ if follows_active && lacks_memory && entry.may_pause && !is_exempt => {
-                    State::Paused
-                }
+                _ if paused.contains(&entry.id()) => State::Paused,
                 _ => State::Running,
             };
-            if entry.member == member && state != entry.state {
-                next.push(Entry { state, active: now, ..*entry });
+            (state != entry.state).then_some(Entry { state, active: self.readings.now, ..*entry })
+        });
+        changed.collect()
+    }
+
+    /// The commands of the member of `own` that are paused for `pool`.
+    fn paused_in(&self, own: &Entry, pool: Pool) -> Vec<EntryId> {
+        if self.is_exempt(own, pool) {
+            return Vec::new();
+        }
+        let mut holders: Vec<&Entry> = self.holders_in(pool.group).collect();
+        holders.sort_by_key(|entry| (entry.may_pause, entry.seniority()));
+        // The memory in use, plus what the commands visited so far have reserved but not yet allocated.
+        let mut taken_bytes = self.used_bytes(pool.group);
+        let (mut active, mut paused) = (Vec::new(), Vec::new());
+        for entry in holders {
+            let is_own = entry.member == own.member;
+            if is_own && entry.may_pause && self.makes_way(entry, &active, pool, taken_bytes) {
+                paused.push(entry.id());
             }
             taken_bytes += entry.unallocated_bytes();
-            if !entry.is_idle(now) {
-                most_senior_active =
-                    most_senior_active.into_iter().chain([entry.seniority()]).min();
-                is_pushed |= !entry.may_pause && entry.used_bytes > entry.share_bytes();
-            }
+            active.extend((!self.is_idle(entry)).then_some(entry));
         }
-        next
+        paused
     }
 
-    /// Whether the commands of the group of `entry` should start no more jobs.
+    /// Whether `entry` has to leave the memory of `pool` to one of the `active` commands.
+    fn makes_way(&self, entry: &Entry, active: &[&Entry], pool: Pool, taken_bytes: u64) -> bool {
+        // The commands of a pipeline cannot end without each other.
+        let pipeline = self.pipeline(entry);
+        let ahead = || {
+            active
+                .iter()
+                .filter(|other| yields_to(entry, other) && self.pipeline(other) != pipeline)
+        };
+        if self.supply(pool).is_short(headroom_bytes(entry, pool)) {
+            return ahead().next().is_some();
+        }
+        // Nothing has to stay free for commands that do not grow.
+        let mut kept_bytes = 0;
+        if ahead().any(|other| other.is_growing) {
+            let has_outgrown = entry.used_bytes > entry.share_bytes();
+            let margin_bytes = if has_outgrown { senior_margin_bytes(pool) } else { 0 };
+            kept_bytes = margin_bytes + headroom_bytes(entry, pool);
+        }
+        taken_bytes + kept_bytes > pool.budget_bytes && ahead().any(|other| self.is_ending(other))
+    }
+
+    /// Whether the commands that share a budget with `entry` should start no more jobs.
     pub(super) fn is_tight(&self, entry: &Entry) -> bool {
-        self.used_bytes(entry.group) > entry.budget_bytes - senior_margin_bytes(entry)
-            || self.supply(entry).is_short(0)
+        entry.pools().any(|pool| {
+            self.used_bytes(pool.group) > pool.budget_bytes - senior_margin_bytes(pool)
+                || self.supply(pool).is_short(0)
+        })
     }
 
-    pub fn used_bytes(&self, group: u64) -> u64 {
-        self.holders_in(group).map(|entry| entry.used_bytes).sum()
-    }
-
-    /// The command to kill among the `holders` of the group of `own`, if pauses have not been enough.
-    fn victim<'a>(&self, own: &Entry, holders: &[&'a Entry]) -> Option<&'a Entry> {
-        let used_bytes = self.used_bytes(own.group);
-        let is_nearly_out = self.supply(own).is_nearly_out(used_bytes);
-        let is_over_budget = used_bytes > own.budget_bytes && !self.is_exempt(own);
-        if !(is_nearly_out || is_over_budget) || victim::is_one_ending(holders) {
+    /// The command to kill in a `pool` of `own`, if pauses have not been enough.
+    fn victim(&self, own: &Entry, pool: Pool) -> Option<&Entry> {
+        let used_bytes = self.used_bytes(pool.group);
+        let is_nearly_out = self.supply(pool).is_nearly_out(used_bytes);
+        let is_over_budget = used_bytes > pool.budget_bytes && !self.is_exempt(own, pool);
+        let holders: Vec<&Entry> = self.holders_in(pool.group).collect();
+        if !(is_nearly_out || is_over_budget) || victim::is_one_ending(&holders) {
             return None;
         }
-        let active = holders.iter().filter(|entry| !entry.is_idle(self.readings.now));
-        victim::choose(holders, active.map(|entry| entry.seniority()).min()?, is_nearly_out)
+        // A command that is run again may start beside one that has not asked, and must not be killed for it again.
+        let is_worth_a_kill = |entry: &Entry| self.is_ending(entry) && !entry.starts_unasked();
+        let protected = holders.iter().filter(|entry| {
+            if is_nearly_out { !self.is_idle(entry) } else { is_worth_a_kill(entry) }
+        });
+        victim::choose(&holders, protected.map(|entry| entry.seniority()).min()?, is_nearly_out)
     }
-}
-
-fn exceeds_budget(entry: &Entry, taken_bytes: u64) -> bool {
-    let has_outgrown = entry.used_bytes > entry.share_bytes();
-    let senior_margin_bytes = if has_outgrown { senior_margin_bytes(entry) } else { 0 };
-    taken_bytes + senior_margin_bytes + headroom_bytes(entry) > entry.budget_bytes
 }

@@ -122,7 +122,8 @@ fn check(jobs: u16, entries: &[Entry]) {
 
 #[test]
 fn memory_is_neither_doubled_nor_lost() {
-    check(8, &[waits(1, 900), waits(2, 900), waits(3, 700)]);
+    // Only the budget of the machine keeps the first two apart.
+    check(8, &[Entry { group: 7, ..waits(1, 900) }, waits(2, 900), waits(3, 700)]);
 }
 
 #[test]

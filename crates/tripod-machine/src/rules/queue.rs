@@ -1,16 +1,21 @@
 //! Who starts next: by priority, then by arrival.
 //!
 //! A command may overtake the first one that waits for memory, but only with memory that the first can do without. So
-//! the first starts at the latest when all commands that were ahead of it have ended. If the first could start only
-//! after idle commands end, which may never happen, others overtake it freely. No command overtakes with a resource
-//! that an earlier one waits for.
+//! the first starts at the latest when all commands that were ahead of it, and those that have overtaken it by then, have
+//! ended or are [lasting](super::progress). Beside lasting commands it starts even beyond the budget, if the machine has
+//! the memory. Otherwise it may wait for ever, and others overtake it freely. No command overtakes with a resource that an
+//! earlier one waits for.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::entry::kept_for_small_bytes;
-use super::readings::Supply;
+use super::pool::{MACHINE, Pool};
 use super::{Entry, Ledger, State};
 use crate::resources::{Name, Use, Uses};
+
+/// Within this time, lasting commands give up the memory that they have not used.
+const RELEASED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Why a command waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,20 +30,24 @@ pub enum Obstacle {
     },
     /// Memory is free, but the programs of the machine stall for it.
     Stalls,
+    /// The command has started, and is [paused](super::growth).
+    Growth,
     /// The command would delay one that is ahead of it.
     Queue,
+    /// The commands ahead of it use all processors.
+    Processors,
     Resource(Name),
 }
 
-/// The memory of a control group, while the queue is served.
-struct GroupMemory {
+/// The memory of a pool, while the queue is served.
+struct PoolMemory {
     held_bytes: u64,
     /// How much the holders are still expected to allocate.
     unallocated_bytes: u64,
-    /// Whether some holder is not idle, and so can be expected to end and free memory.
+    /// Whether some holder is not idle.
     is_active: bool,
-    /// The memory of the idle holders.
-    idle_bytes: u64,
+    /// The holders that are expected to end and free memory.
+    ending: Vec<Entry>,
     /// How much later commands may take without delaying the first one that waits; `None` until one waits.
     spare_bytes: Option<u64>,
 }
@@ -46,7 +55,9 @@ struct GroupMemory {
 /// The state of one pass over the queue.
 struct Pass<'a> {
     ledger: &'a Ledger,
-    groups: BTreeMap<u64, GroupMemory>,
+    pools: BTreeMap<u64, PoolMemory>,
+    /// The claims so far that need processors.
+    claims: Vec<Entry>,
     taken: BTreeMap<(Name, u8), u64>,
     awaited: BTreeSet<(Name, u8)>,
 }
@@ -58,25 +69,33 @@ impl Ledger {
         for used in self.holders().flat_map(|holder| holder.uses.iter()) {
             *taken.entry(used.key()).or_default() |= used.units;
         }
-        let mut pass =
-            Pass { ledger: self, groups: BTreeMap::new(), taken, awaited: BTreeSet::new() };
+        let mut pass = Pass {
+            ledger: self,
+            pools: BTreeMap::new(),
+            claims: Vec::new(),
+            taken,
+            awaited: BTreeSet::new(),
+        };
         self.waiters().map(move |entry| (entry, pass.serve(entry)))
     }
 
-    /// If a command waits for memory and all holders are idle, they may be waiting for that command, as in a pipeline.
-    /// Returns the entries of `member` without the memory that they have not used.
+    /// If a command waits for memory and no holder is expected to end, returns the entries of `member` without the memory
+    /// that they have not used.
     pub(super) fn release_unused(&self, member: u64) -> Vec<Entry> {
-        let Some(own) = self.holders().find(|entry| entry.member == member) else {
-            return Vec::new();
+        let own = || self.holders().filter(|entry| entry.member == member && !entry.is_nested);
+        let is_wanted = |pool: Pool| {
+            let memory = PoolMemory::of(self, pool.group);
+            let lacks_memory = |entry: &Entry| {
+                entry.counts_in(pool.group)
+                    && entry.share_bytes() > memory.free_bytes(pool)
+                    && !self.is_exempt(entry, pool)
+            };
+            memory.ending.is_empty() && self.waiters().any(lacks_memory)
         };
-        let lacks_memory = |(entry, claim): (&Entry, Result<Entry, Obstacle>)| {
-            entry.group == own.group && matches!(claim, Err(Obstacle::Memory { .. }))
-        };
-        if GroupMemory::of(self, own.group).is_active || !self.queue().any(lacks_memory) {
+        if !own().next().is_some_and(|entry| entry.pools().any(is_wanted)) {
             return Vec::new();
         }
-        let own = self.holders_in(own.group).filter(|entry| entry.member == member);
-        let too_large = own.filter(|entry| entry.need_bytes > entry.observed_need_bytes());
+        let too_large = own().filter(|entry| entry.need_bytes > entry.observed_need_bytes());
         too_large.map(|entry| Entry { need_bytes: entry.observed_need_bytes(), ..*entry }).collect()
     }
 
@@ -88,20 +107,15 @@ impl Ledger {
 
 impl Pass<'_> {
     fn serve(&mut self, entry: &Entry) -> Result<Entry, Obstacle> {
-        let now = self.ledger.readings.now;
         let claim = self.choose_units(entry).and_then(|uses| {
-            let need_bytes = self.reserve(entry)?;
-            Ok(Entry {
-                state: State::Claiming,
-                uses,
-                need_bytes,
-                started: now,
-                active: now,
-                ..*entry
-            })
+            if self.ledger.lacks_processors(entry, &self.claims) {
+                return Err(Obstacle::Processors);
+            }
+            self.reserve(&Entry { uses, ..*entry })
         });
         match &claim {
             Ok(claim) => {
+                self.claims.extend((claim.load > 0).then_some(claim));
                 for used in claim.uses.iter() {
                     *self.taken.entry(used.key()).or_default() |= used.units;
                 }
@@ -122,75 +136,110 @@ impl Pass<'_> {
         Ok(uses)
     }
 
-    /// Sets the share of `entry` aside, and returns its need.
-    fn reserve(&mut self, entry: &Entry) -> Result<u64, Obstacle> {
-        let ledger = self.ledger;
-        if ledger.is_exempt(entry) {
-            return Ok(entry.need_bytes);
+    /// Sets the share of `entry` aside in each of its pools, and returns its claim.
+    fn reserve(&mut self, entry: &Entry) -> Result<Entry, Obstacle> {
+        let (ledger, now) = (self.ledger, self.ledger.readings.now);
+        let pools = || entry.pools().filter(|pool| !ledger.is_exempt(entry, *pool));
+        let (mut need_bytes, mut obstacle) = (entry.need_bytes, None);
+        for pool in pools() {
+            match self.memory(pool).admit(entry, pool, ledger) {
+                Ok(bytes) => need_bytes = need_bytes.min(bytes),
+                Err(found) => obstacle = obstacle.or(Some((found, pool.group))),
+            }
         }
-        let group =
-            self.groups.entry(entry.group).or_insert_with(|| GroupMemory::of(ledger, entry.group));
-        let entry = Entry { need_bytes: group.need_now_bytes(entry), ..*entry };
-        if let Some(obstacle) = group.obstacle(&entry, ledger.supply(&entry)) {
-            group.protect_if_first(&entry, ledger);
+        if let Some((obstacle, group)) = obstacle {
+            if pools().all(|pool| self.memory(pool).will_admit(entry, pool, ledger)) {
+                for pool in pools() {
+                    self.memory(pool).protect_if_first(entry, pool, pool.group == group, ledger);
+                }
+            }
             return Err(obstacle);
         }
-        group.add(entry.share_bytes());
-        Ok(entry.need_bytes)
+        let (state, started, active) = (State::Claiming, now, now);
+        let claim = Entry { state, need_bytes, started, active, is_growing: true, ..*entry };
+        pools().for_each(|pool| self.memory(pool).add(&claim));
+        Ok(claim)
+    }
+
+    fn memory(&mut self, pool: Pool) -> &mut PoolMemory {
+        self.pools.entry(pool.group).or_insert_with(|| PoolMemory::of(self.ledger, pool.group))
     }
 }
 
-impl GroupMemory {
-    /// Why `entry` cannot start now. A run that is alone, and the small commands of any run, never get here: a rule for
-    /// them belongs in `throttle` too.
-    ///
-    /// Idle holders may be waiting for this very command, as in a pipeline. So a rule that holds back a command which
-    /// fits must apply only while the group `is_active`.
-    fn obstacle(&self, entry: &Entry, supply: Supply) -> Option<Obstacle> {
-        let share_bytes = entry.share_bytes();
-        let free_bytes = self.free_bytes(entry);
+impl PoolMemory {
+    /// The need with which `entry` can start now, or why it cannot. A run that is alone, and the small commands of any run,
+    /// never get here: a rule for them belongs in `throttle` too.
+    fn admit(&self, entry: &Entry, pool: Pool, ledger: &Ledger) -> Result<u64, Obstacle> {
+        let (supply, free_bytes) = (ledger.supply(pool), self.free_bytes(pool));
         let machine_free_bytes = supply.room_bytes(self.unallocated_bytes);
+        let may_wait =
+            self.ending.iter().any(|other| !(other.starts_unasked() && other.has_overtaken(entry)));
+        let mut share_bytes = entry.share_bytes();
         if share_bytes > free_bytes {
-            Some(Obstacle::Memory { free_bytes })
-        } else if self.is_active && share_bytes > machine_free_bytes {
-            Some(Obstacle::Machine { free_bytes: machine_free_bytes })
-        } else if self.is_active && supply.is_stalled() {
-            Some(Obstacle::Stalls)
+            if may_wait || !self.starts_with_less(entry, pool, ledger) {
+                return Err(Obstacle::Memory { free_bytes });
+            }
+            share_bytes = free_bytes;
+        }
+        if may_wait && share_bytes > machine_free_bytes {
+            Err(Obstacle::Machine { free_bytes: machine_free_bytes })
+        } else if may_wait && supply.is_stalled() {
+            Err(Obstacle::Stalls)
+        } else if self.spare_bytes.is_some_and(|spare_bytes| share_bytes > spare_bytes) {
+            Err(Obstacle::Queue)
         } else {
-            self.spare_bytes
-                .filter(|spare_bytes| share_bytes > *spare_bytes)
-                .map(|_| Obstacle::Queue)
+            Ok(if share_bytes < entry.share_bytes() { share_bytes } else { entry.need_bytes })
         }
     }
 
-    /// If all holders are idle, none may ever free memory. A command of a run, or one whose need is a guess, then starts
-    /// with whatever is free.
-    fn need_now_bytes(&self, entry: &Entry) -> u64 {
-        let free_bytes = self.free_bytes(entry);
-        let guess_fits = entry.is_guess && free_bytes > kept_for_small_bytes(entry.budget_bytes);
-        if !self.is_active && (guess_fits || entry.has_cap) {
-            entry.need_bytes.min(free_bytes)
-        } else {
-            entry.need_bytes
-        }
+    /// Whether `entry` starts with whatever is free, since no holder may ever free more.
+    fn starts_with_less(&self, entry: &Entry, pool: Pool, ledger: &Ledger) -> bool {
+        let guess_fits =
+            entry.is_guess && self.free_bytes(pool) > kept_for_small_bytes(entry.budget_bytes);
+        let has_waited = ledger.readings.now >= entry.arrived + RELEASED_WITHIN;
+        (!self.is_active && (guess_fits || entry.has_cap))
+            || (has_waited && self.fits_machine(entry, pool, ledger, 0))
     }
 
-    /// Limits what later commands may take, if `entry` is the first that waits for memory which will become free.
-    fn protect_if_first(&mut self, entry: &Entry, ledger: &Ledger) {
-        let needs_idle_memory = entry.share_bytes() + self.idle_bytes > entry.budget_bytes;
-        if needs_idle_memory || self.spare_bytes.is_some() {
+    /// Whether the memory that is really there is enough for `entry`, once `freed_bytes` more are available.
+    fn fits_machine(&self, entry: &Entry, pool: Pool, ledger: &Ledger, freed_bytes: u64) -> bool {
+        let mut supply = ledger.supply(pool);
+        supply.available_bytes = supply.available_bytes.saturating_add(freed_bytes);
+        let room_bytes = if self.is_active {
+            supply.room_bytes(self.unallocated_bytes)
+        } else {
+            supply.available_bytes
+        };
+        let least_bytes =
+            if entry.is_guess { kept_for_small_bytes(entry.budget_bytes) } else { u64::MAX };
+        // Others must not count on a start that may never happen, and they cannot measure a foreign group.
+        let is_certain =
+            [MACHINE, ledger.readings.group].contains(&pool.group) && !entry.has_earlier_rules();
+        is_certain && entry.share_bytes().min(least_bytes) <= room_bytes
+    }
+
+    /// Whether `entry` can start once only lasting holders are left.
+    fn will_admit(&self, entry: &Entry, pool: Pool, ledger: &Ledger) -> bool {
+        let freed_bytes: u64 = self.ending.iter().map(Entry::held_bytes).sum();
+        entry.share_bytes() + self.held_bytes - freed_bytes <= pool.budget_bytes
+            || self.fits_machine(entry, pool, ledger, freed_bytes)
+    }
+
+    /// Limits what later commands may take, if `entry` is the first that waits. If it `waits_here` only for commands that
+    /// have overtaken it, no more may follow them.
+    fn protect_if_first(&mut self, entry: &Entry, pool: Pool, waits_here: bool, ledger: &Ledger) {
+        if self.spare_bytes.is_some() {
             return;
         }
-        let has_overtaken =
-            |other: &&Entry| other.rank() > entry.rank() && other.started >= entry.arrived;
-        let overtaken_bytes: u64 =
-            ledger.holders_in(entry.group).filter(has_overtaken).map(Entry::held_bytes).sum();
-        self.spare_bytes =
-            Some(entry.budget_bytes.saturating_sub(entry.share_bytes() + overtaken_bytes));
+        let overtakers = ledger.holders_in(pool.group).filter(|other| other.has_overtaken(entry));
+        let overtaken_bytes: u64 = overtakers.map(Entry::held_bytes).sum();
+        let spare_bytes = pool.budget_bytes.saturating_sub(entry.share_bytes() + overtaken_bytes);
+        let is_next = waits_here && self.ending.iter().all(|other| other.has_overtaken(entry));
+        self.spare_bytes = Some(if is_next { 0 } else { spare_bytes });
     }
 
-    fn free_bytes(&self, entry: &Entry) -> u64 {
-        entry.budget_bytes.saturating_sub(self.held_bytes)
+    fn free_bytes(&self, pool: Pool) -> u64 {
+        pool.budget_bytes.saturating_sub(self.held_bytes)
     }
 
     fn of(ledger: &Ledger, group: u64) -> Self {
@@ -198,19 +247,17 @@ impl GroupMemory {
         Self {
             held_bytes: holders().map(Entry::held_bytes).sum(),
             unallocated_bytes: holders().map(Entry::unallocated_bytes).sum(),
-            is_active: holders().any(|entry| !entry.is_idle(ledger.readings.now)),
-            idle_bytes: holders()
-                .filter(|entry| entry.is_idle(ledger.readings.now))
-                .map(Entry::held_bytes)
-                .sum(),
+            is_active: holders().any(|entry| !ledger.is_idle(entry)),
+            ending: holders().filter(|entry| ledger.is_ending(entry)).copied().collect(),
             spare_bytes: None,
         }
     }
 
-    fn add(&mut self, share_bytes: u64) {
-        self.held_bytes += share_bytes;
-        self.unallocated_bytes += share_bytes;
+    fn add(&mut self, claim: &Entry) {
+        self.held_bytes += claim.held_bytes();
+        self.unallocated_bytes += claim.unallocated_bytes();
         self.is_active = true;
-        self.spare_bytes = self.spare_bytes.map(|spare_bytes| spare_bytes - share_bytes);
+        self.ending.push(*claim);
+        self.spare_bytes = self.spare_bytes.map(|spare_bytes| spare_bytes - claim.share_bytes());
     }
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use super::pool::MACHINE;
+
 /// The machine is short of memory when all its processes stall for memory for this percentage of the time.
 pub(super) const STALLED_PERCENT: u8 = 10;
 
@@ -13,6 +15,8 @@ pub struct Readings {
     pub group: u64,
     /// The memory that is available in that group; `u64::MAX` if it could not be read, which triggers no action.
     pub available_bytes: u64,
+    /// The same for the whole machine.
+    pub machine_available_bytes: u64,
     /// The part of the last 10 seconds in which all processes were stalled on memory.
     pub stalled_percent: u8,
     /// How many jobs all commands may run together.
@@ -30,13 +34,15 @@ pub(super) struct Supply {
 
 impl Readings {
     /// The supply of the control `group` with this budget. Only its own members can measure it, so to others it seems
-    /// plentiful.
+    /// plentiful. All can measure the machine.
     pub(super) fn supply(&self, group: u64, budget_bytes: u64) -> Supply {
         // An eighth of a default budget is a tenth of the memory that was available. Less than 32 MiB would not help
         // other programs, and 4 GiB are enough to react in time.
         let floor_bytes = (budget_bytes / 8).clamp(32 << 20, 4 << 30);
         let (available_bytes, stalled_percent) = if group == self.group {
             (self.available_bytes, self.stalled_percent)
+        } else if group == MACHINE {
+            (self.machine_available_bytes, 0)
         } else {
             (u64::MAX, 0)
         };

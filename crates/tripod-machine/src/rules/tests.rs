@@ -4,20 +4,27 @@ use std::time::Duration;
 
 use tripod_model::Priority;
 
-use super::entry::IDLE_AFTER;
+use super::progress::IDLE_AFTER;
 use super::*;
 use crate::resources::{Name, Use, Uses};
 
 pub(super) const MIB: u64 = 1 << 20;
 const NOW: Duration = Duration::from_secs(1000);
 
-pub(crate) const PLENTY: Readings =
-    Readings { now: NOW, group: 0, available_bytes: 1 << 40, stalled_percent: 0, jobs: 8 };
+pub(crate) const PLENTY: Readings = Readings {
+    now: NOW,
+    group: 0,
+    available_bytes: 1 << 40,
+    machine_available_bytes: 1 << 40,
+    stalled_percent: 0,
+    jobs: 8,
+};
 
 /// A waiting command. Members with lower numbers have come earlier.
 pub(super) fn waits(member: u64, need: u64) -> Entry {
     let entry = Entry {
         budget_bytes: 1600 * MIB,
+        machine_budget_mib: 1600,
         may_pause: true,
         tokens_max: u16::MAX,
         ..Entry::default()
@@ -25,14 +32,31 @@ pub(super) fn waits(member: u64, need: u64) -> Entry {
     Entry { member, arrived: Duration::from_secs(member), need_bytes: need * MIB, ..entry }
 }
 
-/// A running command, with its need and what it uses.
+/// A running command that still grows, with its need and what it uses.
 pub(super) fn runs(member: u64, need: u64, used: u64) -> Entry {
     let (started, used_bytes) = (Duration::from_secs(900 + member), used * MIB);
-    Entry { state: State::Running, started, active: NOW, used_bytes, ..waits(member, need) }
+    Entry {
+        state: State::Running,
+        started,
+        active: NOW,
+        used_bytes,
+        is_growing: true,
+        ..waits(member, need)
+    }
 }
 
 fn idle(entry: Entry) -> Entry {
     Entry { active: NOW - 2 * IDLE_AFTER, ..entry }
+}
+
+/// A command that works, but no longer grows.
+fn steady(entry: Entry) -> Entry {
+    Entry { is_growing: false, ..entry }
+}
+
+/// A steady command that has run for longer than is expected of an unknown one.
+fn lasting(entry: Entry) -> Entry {
+    Entry { started: Duration::from_secs(100), ..steady(entry) }
 }
 
 pub(super) fn with_gpus(count: u8, units: u64, entry: Entry) -> Entry {
@@ -42,7 +66,7 @@ pub(super) fn with_gpus(count: u8, units: u64, entry: Entry) -> Entry {
 }
 
 pub(super) fn available(mib: u64) -> Readings {
-    Readings { available_bytes: mib * MIB, ..PLENTY }
+    Readings { available_bytes: mib * MIB, machine_available_bytes: mib * MIB, ..PLENTY }
 }
 
 /// What each waiting command is told.
@@ -127,10 +151,83 @@ fn when_nobody_works_holders_give_up_what_they_have_not_used() {
 fn a_command_that_waits_for_idle_ones_holds_up_nobody() {
     check_queue(PLENTY, &[runs(1, 500, 500), waits(2, 1300), waits(3, 500)], &["memory", "queue"]);
     check_queue(
-        PLENTY,
+        available(1299),
         &[idle(runs(1, 500, 500)), waits(2, 1300), waits(3, 500)],
         &["memory", "starts"],
     );
+}
+
+#[test]
+fn beside_lasting_commands_one_starts_beyond_the_budget_if_the_machine_has_the_memory() {
+    let (server, large) = (runs(1, 500, 500), waits(2, 1300));
+    check_queue(available(1300), &[idle(server), large, waits(3, 1300)], &["starts", "memory"]);
+    // The floor of 200 stays free beside a command that works.
+    check_queue(available(1500), &[lasting(server), large], &["starts"]);
+    check_queue(available(1499), &[lasting(server), large], &["memory"]);
+    check_queue(PLENTY, &[steady(server), large], &["memory"]);
+    let known_to_be_long = Entry { expected: Some(Duration::from_secs(450)), ..lasting(server) };
+    check_queue(PLENTY, &[known_to_be_long, large], &["memory"]);
+    let of_stopped_run = Entry { state: State::Paused, ..idle(server) };
+    check_queue(PLENTY, &[of_stopped_run, large], &["starts"]);
+}
+
+#[test]
+fn nobody_waits_behind_a_caller_with_earlier_rules_that_will_not_start() {
+    let old = Entry { machine_budget_mib: 0, ..waits(2, 1300) };
+    check_queue(PLENTY, &[idle(runs(1, 500, 500)), old, waits(3, 1300)], &["memory", "starts"]);
+}
+
+#[test]
+fn commands_of_a_pipeline_wait_only_briefly_for_each_other() {
+    let rested = Entry { active: NOW - Duration::from_secs(3), ..runs(1, 1000, 1000) };
+    let pipe =
+        |writer, reader| [Entry { output_pipe: 7, ..writer }, Entry { input_pipe: 7, ..reader }];
+    check_queue(PLENTY, &[rested, waits(2, 1000)], &["memory"]);
+    check_queue(PLENTY, &pipe(rested, waits(2, 1000)), &["starts"]);
+    check_queue(PLENTY, &pipe(waits(2, 1000), rested), &["starts"]);
+    check_states(PLENTY, &pipe(runs(1, 1000, 1000), runs(2, 100, 900)), &[State::Running; 2]);
+}
+
+#[test]
+fn no_memory_is_kept_free_for_a_command_that_does_not_grow() {
+    use State::{Paused, Running};
+    let (server, paused) =
+        (runs(1, 200, 200), |used| Entry { state: Paused, ..runs(2, 100, used) });
+    check_states(PLENTY, &[steady(server), paused(1400)], &[Running, Running]);
+    check_states(PLENTY, &[steady(server), paused(1401)], &[Running, Paused]);
+    check_states(PLENTY, &[lasting(server), paused(1401)], &[Running, Running]);
+    check_states(available(199), &[lasting(server), paused(1401)], &[Running, Paused]);
+}
+
+#[test]
+fn the_oldest_is_paused_for_a_command_that_cannot_be_only_while_that_grows() {
+    use State::{Paused, Running};
+    let (oldest, timed) = (runs(1, 1000, 1000), Entry { may_pause: false, ..runs(2, 100, 700) });
+    check_states(PLENTY, &[oldest, timed], &[Paused, Running]);
+    check_states(PLENTY, &[Entry { state: Paused, ..oldest }, steady(timed)], &[Running; 2]);
+}
+
+#[test]
+fn long_commands_take_turns_on_the_processors() {
+    let two = Readings { jobs: 2, ..PLENTY };
+    let takes = |seconds, load, entry| Entry {
+        expected: Some(Duration::from_secs(seconds)),
+        load,
+        ..entry
+    };
+    let suite = |member| takes(60, 1, waits(member, 1));
+    check_queue(two, &[suite(1), suite(2), suite(3)], &["starts", "starts", "processors"]);
+    let busy = Entry { load: 2, ..runs(1, 1, 1) };
+    let (short, sleeper, unknown) =
+        (takes(1, 2, waits(3, 1)), takes(60, 0, waits(4, 1)), waits(5, 1));
+    check_queue(
+        two,
+        &[busy, suite(2), short, sleeper, unknown],
+        &["processors", "starts", "starts", "starts"],
+    );
+    check_queue(two, &[lasting(busy), suite(2)], &["starts"]);
+    check_queue(two, &[busy, Entry { priority: Priority::High, ..suite(2) }], &["starts"]);
+    check_queue(two, &[Entry { load: 2, ..runs(3, 1, 1) }, suite(2)], &["starts"]);
 }
 
 #[test]
@@ -143,13 +240,28 @@ fn runs_do_not_wait_for_each_others_services() {
 }
 
 #[test]
-fn each_control_group_has_its_own_memory_and_all_share_the_resources() {
-    let elsewhere = with_gpus(2, 0b11, Entry { group: 7, ..runs(1, 1500, 0) });
+fn a_command_in_a_control_group_is_bound_by_its_budget_and_by_that_of_the_machine() {
+    use State::{Paused, Running};
+    let within = |group, entry| Entry { group, budget_bytes: 800 * MIB, ..entry };
+    let first = within(7, runs(1, 500, 500));
+    check_queue(PLENTY, &[first, within(7, waits(2, 301))], &["memory"]);
     check_queue(
         PLENTY,
-        &[elsewhere, with_gpus(1, 0, waits(2, 1)), waits(3, 1500)],
-        &["resource", "starts"],
+        &[first, within(8, waits(2, 700)), within(9, waits(3, 700))],
+        &["starts", "memory"],
     );
+    check_queue(PLENTY, &[first, waits(2, 1101)], &["memory"]);
+    check_states(PLENTY, &[first, within(7, runs(2, 400, 400))], &[Running, Paused]);
+    check_states(PLENTY, &[first, within(8, runs(2, 400, 400))], &[Running, Running]);
+    check_states(PLENTY, &[runs(1, 1300, 1300), within(8, runs(2, 400, 400))], &[Running, Paused]);
+    let with_earlier_rules = Entry { machine_budget_mib: 0, ..first };
+    check_queue(PLENTY, &[with_earlier_rules, waits(2, 1101)], &["memory"]);
+}
+
+#[test]
+fn all_control_groups_share_the_resources() {
+    let elsewhere = with_gpus(2, 0b11, Entry { group: 7, ..runs(1, 1, 0) });
+    check_queue(PLENTY, &[elsewhere, with_gpus(1, 0, waits(2, 1))], &["resource"]);
 }
 
 #[test]

@@ -16,9 +16,7 @@ impl Ledger {
     /// The commands that use processors.
     fn working(&self) -> impl Iterator<Item = &Entry> {
         let runs = |entry: &&Entry| matches!(entry.state, State::Claiming | State::Running);
-        self.holders()
-            .filter(runs)
-            .filter(|entry| !entry.is_nested && !entry.is_idle(self.readings.now))
+        self.holders().filter(runs).filter(|entry| !entry.is_nested && !self.is_idle(entry))
     }
 
     /// How many jobs run.

@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 use std::fs;
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
@@ -201,6 +202,17 @@ pub fn is_alive(pid: i32) -> bool {
 /// Whether this process descends from the process `pid`.
 pub fn is_ancestor(pid: i32) -> bool {
     ancestors().any(|ancestor| ancestor == pid)
+}
+
+/// Whether the process `pid` has `file` open. False if the kernel does not tell, as for that of another user.
+pub fn has_open(pid: i32, file: &fs::File) -> bool {
+    let identity = |file: fs::Metadata| (file.dev(), file.ino());
+    let Ok(wanted) = file.metadata().map(identity) else { return false };
+    let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    descriptors
+        .filter_map(|link| fs::metadata(link.path()).ok())
+        .map(identity)
+        .any(|it| it == wanted)
 }
 
 /// The parent of this process, its parent, and so on.

@@ -1,0 +1,226 @@
+//! Every command ends that would end alone: the real rules and measurements, on a simulated machine and clock.
+//!
+//! All sequences of up to three [programs](Program) of a list are run, with the members' turns in both orders. The machine
+//! has the memory for all of them, but the budget does not. `rules::model` covers the steps within a turn.
+
+use std::time::Duration;
+
+use super::own_entry::OwnEntry;
+use crate::rules::tests::PLENTY;
+use crate::rules::{Entry, Ledger, Readings, State};
+
+const MIB: u64 = 1 << 20;
+const BUDGET_MIB: u64 = 1600;
+/// Each of three commands may be waited for until it is lasting.
+const ENDS_WITHIN: Duration = Duration::from_secs(3600);
+/// The time between two rounds of turns: short after a change, and long while nothing happens.
+const TICK_MIN: Duration = Duration::from_secs(1);
+const TICK_MAX: Duration = Duration::from_secs(256);
+/// A program reaches its size in so many rounds, and can end after the next.
+const GROWING_ROUNDS: u64 = 2;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum End {
+    /// It ends when its work is done.
+    Itself,
+    Never,
+    /// It ends only when the next program has done its work, as the writer of a pipe or a loop that polls.
+    AfterNext,
+    /// It ends, and another like it comes at once. Two of them overlap.
+    Replaced,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Program {
+    end: End,
+    need_mib: u64,
+    size_mib: u64,
+    /// The percentage of a processor that it uses after its work.
+    resting_percent: u32,
+    /// What else its member writes in the entry.
+    options: fn(&mut Entry),
+}
+
+const fn job(need_mib: u64, size_mib: u64, options: fn(&mut Entry)) -> Program {
+    Program { end: End::Itself, need_mib, size_mib, resting_percent: 0, options }
+}
+
+const fn rests(end: End, resting_percent: u32, program: Program) -> Program {
+    Program { end, resting_percent, ..program }
+}
+
+const JOBS: [Program; 5] = [
+    job(1500, 1500, |_| {}),
+    job(100, 1400, |_| {}),
+    job(100, 1400, |entry| entry.may_rerun = true),
+    job(1500, 1400, |entry| (entry.has_cap, entry.may_rerun) = (true, true)),
+    job(100, 100, |entry| (entry.load, entry.expected) = (1, Some(Duration::from_secs(5)))),
+];
+
+const OTHERS: [Program; 8] = [
+    rests(End::Never, 0, job(300, 300, |_| {})),
+    rests(End::Never, 100, job(300, 300, |_| {})),
+    rests(End::Never, 100, job(100, 300, |entry| entry.may_pause = false)),
+    rests(End::AfterNext, 0, job(1000, 1000, |entry| entry.output_pipe = entry.input_pipe + 1)),
+    rests(End::AfterNext, 100, job(100, 1000, |_| {})),
+    rests(End::Replaced, 100, job(40, 40, |_| {})),
+    rests(End::Replaced, 100, job(0, 10, |entry| (entry.has_cap, entry.may_rerun) = (true, true))),
+    // Small commands of a run with a timeout.
+    rests(
+        End::Replaced,
+        100,
+        job(0, 10, |entry| {
+            (entry.has_cap, entry.may_rerun, entry.may_pause) = (true, true, false);
+        }),
+    ),
+];
+
+struct Command {
+    program: Program,
+    own: OwnEntry,
+    /// In how many rounds it has run.
+    rounds: u64,
+    processor_time: Duration,
+    has_ended: bool,
+}
+
+impl Command {
+    fn new(program: Program, member: u64, arrived: Duration) -> Self {
+        let mut entry = Entry {
+            member,
+            arrived,
+            budget_bytes: BUDGET_MIB * MIB,
+            machine_budget_mib: BUDGET_MIB as u32,
+            need_bytes: program.need_mib * MIB,
+            may_pause: true,
+            input_pipe: member as u16,
+            ..Entry::default()
+        };
+        (program.options)(&mut entry);
+        if program.need_mib == 0 {
+            // A small command of a run does not ask.
+            (entry.state, entry.started, entry.active) = (State::Running, arrived, arrived);
+        }
+        let (own, processor_time) = (OwnEntry::new(entry), Duration::ZERO);
+        Self { program, own, rounds: 0, processor_time, has_ended: false }
+    }
+
+    fn is_done(&self) -> bool {
+        self.rounds > GROWING_ROUNDS
+    }
+
+    /// Lets the command run for a `tick`, unless the rules have stopped it, and measures it.
+    fn run(&mut self, now: Duration, tick: Duration) {
+        let entry = self.own.entry;
+        match entry.state {
+            State::Waiting | State::Claiming => return,
+            State::Evicted => {
+                *self = Self::new(self.program, entry.member, entry.arrived);
+                self.own.entry.need_bytes = entry.share_bytes().max(2 * entry.used_bytes);
+                return;
+            }
+            State::Paused => {}
+            State::Running => {
+                let percent = if self.is_done() { self.program.resting_percent } else { 100 };
+                self.processor_time += tick * percent / 100;
+                self.rounds += 1;
+            }
+        }
+        let used_mib = self.program.size_mib * self.rounds.min(GROWING_ROUNDS) / GROWING_ROUNDS;
+        self.own.observe(now, used_mib * MIB, Some(self.processor_time));
+    }
+}
+
+struct Machine {
+    commands: Vec<Command>,
+    now: Duration,
+}
+
+impl Machine {
+    fn entries(&self) -> impl Iterator<Item = Entry> {
+        self.commands.iter().filter(|command| !command.has_ended).map(|command| command.own.entry)
+    }
+
+    fn take_turn(&mut self, at: usize) {
+        let readings = Readings { now: self.now, jobs: 1, ..PLENTY };
+        let member = self.commands[at].own.entry.member;
+        while let Some(next) =
+            Ledger::new(self.entries().collect(), readings).step(member, true).pop()
+        {
+            self.commands[at].own.entry = next;
+        }
+    }
+
+    /// Runs a command for a `tick`, and takes its turn. Returns whether that was progress of one that has to end.
+    fn advance(&mut self, at: usize, tick: Duration) -> bool {
+        let is_next_done = self
+            .commands
+            .get(at + 1)
+            .is_none_or(|next| next.is_done() || next.program.end == End::Replaced);
+        let command = &mut self.commands[at];
+        let (rounds, state, end) = (command.rounds, command.own.entry.state, command.program.end);
+        command.run(self.now, tick);
+        if command.is_done() && command.own.entry.state == State::Running {
+            match end {
+                End::Itself => command.has_ended = true,
+                End::AfterNext => command.has_ended = is_next_done,
+                End::Replaced => *command = Command::new(command.program, at as u64 + 1, self.now),
+                End::Never => {}
+            }
+        }
+        self.take_turn(at);
+        let command = &self.commands[at];
+        let has_worked = rounds <= GROWING_ROUNDS && command.rounds != rounds;
+        end != End::Replaced && (has_worked || command.own.entry.state != state)
+    }
+
+    /// Runs the `programs`, which come one after the other. Returns whether all have ended that can, and the most memory
+    /// that they have used.
+    fn run(programs: &[Program], is_reversed: bool) -> (bool, u64) {
+        let mut machine = Self { commands: Vec::new(), now: PLENTY.now };
+        let twins = programs.iter().filter(|program| program.end == End::Replaced);
+        let mut coming = programs.iter().chain(twins).peekable();
+        let (mut tick, mut peak_bytes) = (TICK_MIN, 0);
+        while machine.now < PLENTY.now + ENDS_WITHIN {
+            let member = machine.commands.len() as u64 + 1;
+            machine.commands.extend(coming.next().map(|it| Command::new(*it, member, machine.now)));
+            let (count, mut has_changed) = (machine.commands.len(), coming.peek().is_some());
+            for at in (0..count).map(|at| if is_reversed { count - 1 - at } else { at }) {
+                has_changed |= !machine.commands[at].has_ended && machine.advance(at, tick);
+            }
+            peak_bytes = peak_bytes.max(machine.entries().map(|entry| entry.used_bytes).sum());
+            let is_due = |it: &Command| {
+                matches!(it.program.end, End::Itself | End::AfterNext) && !it.has_ended
+            };
+            if coming.peek().is_none() && !machine.commands.iter().any(is_due) {
+                return (true, peak_bytes);
+            }
+            tick = if has_changed { TICK_MIN } else { TICK_MAX.min(4 * tick) };
+            machine.now += tick;
+        }
+        (false, peak_bytes)
+    }
+}
+
+#[test]
+fn every_command_ends_that_would_end_alone() {
+    let all = || JOBS.into_iter().chain(OTHERS);
+    let triples = all().flat_map(|a| all().flat_map(move |b| all().map(move |c| [a, b, c])));
+    for programs in triples {
+        for is_reversed in [false, true] {
+            let (have_ended, _) = Machine::run(&programs, is_reversed);
+            assert!(have_ended, "a command never ends: {programs:?}, reversed: {is_reversed}");
+        }
+    }
+}
+
+#[test]
+fn commands_that_end_by_themselves_and_keep_to_their_needs_stay_within_the_budget() {
+    let honest = || JOBS.into_iter().filter(|program| program.size_mib <= program.need_mib);
+    for programs in
+        honest().flat_map(|a| honest().flat_map(move |b| honest().map(move |c| [a, b, c])))
+    {
+        let (_, peak_bytes) = Machine::run(&programs, false);
+        assert!(peak_bytes <= BUDGET_MIB * MIB, "the budget is exceeded: {programs:?}");
+    }
+}

@@ -1,0 +1,73 @@
+//! The budgets that bind a command: that of the machine, and that of its control group if the group limits memory.
+
+use super::readings::Supply;
+use super::{Entry, Ledger};
+
+/// Stands for the machine where a control group is expected.
+pub(crate) const MACHINE: u64 = 0;
+
+/// A budget, and the commands that share it: those of a control `group`, or all of the [`MACHINE`].
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pool {
+    pub(super) group: u64,
+    pub(super) budget_bytes: u64,
+}
+
+impl Entry {
+    /// The pools that bind the command, the smaller one first.
+    pub(super) fn pools(&self) -> impl Iterator<Item = Pool> + use<> {
+        let machine = Pool { group: MACHINE, budget_bytes: self.machine_budget_bytes() };
+        let has_both = self.group != MACHINE && !self.has_earlier_rules();
+        let own = Pool { group: self.group, budget_bytes: self.budget_bytes };
+        [own].into_iter().chain(has_both.then_some(machine))
+    }
+
+    /// The budget of the machine; 0 if the member does not know it.
+    pub(crate) fn machine_budget_bytes(&self) -> u64 {
+        if self.group == MACHINE {
+            self.budget_bytes
+        } else {
+            u64::from(self.machine_budget_mib) << 20
+        }
+    }
+
+    /// Whether the member follows the rules of `bb1ed0f`: only the budget of its group binds it, and it waits for
+    /// holders however long they last.
+    pub(super) fn has_earlier_rules(&self) -> bool {
+        self.machine_budget_mib == 0
+    }
+
+    /// Whether the memory of the command counts for the budget of `group`.
+    pub(crate) fn counts_in(&self, group: u64) -> bool {
+        !self.is_nested && (group == MACHINE || group == self.group)
+    }
+}
+
+impl Ledger {
+    /// The commands that hold memory of the budget of a control `group`, or of the machine if that is 0.
+    pub fn holders_in(&self, group: u64) -> impl Iterator<Item = &Entry> {
+        self.holders().filter(move |entry| entry.counts_in(group))
+    }
+
+    pub fn used_bytes(&self, group: u64) -> u64 {
+        self.holders_in(group).map(|entry| entry.used_bytes).sum()
+    }
+
+    /// How much the command of `entry` can allocate before one of its budgets is used up.
+    pub fn unused_bytes(&self, entry: &Entry) -> u64 {
+        let unused = |pool: Pool| pool.budget_bytes.saturating_sub(self.used_bytes(pool.group));
+        entry.pools().map(unused).fold(u64::MAX, u64::min)
+    }
+
+    /// Whether `pool` does not bind `entry`: it is a part of another command, or of a run that has the pool to itself.
+    /// The cap of such a run may be larger than the budget.
+    pub(super) fn is_exempt(&self, entry: &Entry, pool: Pool) -> bool {
+        let is_rival = |other: &Entry| other.member != entry.member && other.counts_in(pool.group);
+        entry.is_nested || (entry.has_cap && !self.entries.iter().any(is_rival))
+    }
+
+    /// The memory that other programs leave to `pool`.
+    pub(super) fn supply(&self, pool: Pool) -> Supply {
+        self.readings.supply(pool.group, pool.budget_bytes)
+    }
+}

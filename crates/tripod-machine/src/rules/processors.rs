@@ -1,0 +1,48 @@
+//! Who waits for processors: a command that is known to need them for long, while those ahead of it use all.
+//!
+//! Commands that take turns end no later than if they all ran at once, and most of them sooner. Short and unknown
+//! commands never wait. Jobs that have a [token](super::tokens) do not count, since they are divided anyway.
+
+use std::time::Duration;
+
+use super::{Entry, Ledger};
+
+/// A command that uses less than this part of a processor has no load.
+const BUSY_MIN: f64 = 0.1;
+/// A command that is expected to end sooner does not wait.
+pub const LONG_MIN: Duration = Duration::from_secs(2);
+
+/// The [load](Entry::load) of a command that has used so much processor time within `elapsed`. A busy one
+/// counts as a whole processor, since others may have taken the rest of it.
+pub fn load_of(processor_time: Duration, elapsed: Duration) -> u8 {
+    let processors = processor_time.div_duration_f64(elapsed);
+    if processors >= BUSY_MIN { processors.round().max(1.0) as u8 } else { 0 }
+}
+
+impl Ledger {
+    /// Whether `entry` has to wait for the processors that the holders and the `claims` use.
+    pub(super) fn lacks_processors(&self, entry: &Entry, claims: &[Entry]) -> bool {
+        if !takes_turns(entry) || entry.load == 0 || entry.expected < Some(LONG_MIN) {
+            return false;
+        }
+        let others =
+            self.holders().chain(claims).filter(|other| self.has_turn_before(other, entry));
+        others.map(|other| u64::from(other.load)).sum::<u64>() >= u64::from(self.readings.jobs)
+    }
+
+    /// Whether `waiter` leaves the processors to `holder`. Later commands do not count, so the wait ends.
+    pub(crate) fn has_turn_before(&self, holder: &Entry, waiter: &Entry) -> bool {
+        takes_turns(holder)
+            && holder.load > 0
+            && holder.id() != waiter.id()
+            && holder.priority >= waiter.priority
+            && !holder.has_overtaken(waiter)
+            && self.is_ending(holder)
+            && !holder.is_joined_to(waiter)
+    }
+}
+
+/// A run has a number of jobs of its own, and replaces each command that ends.
+fn takes_turns(entry: &Entry) -> bool {
+    !entry.has_cap && !entry.is_nested
+}

@@ -1,0 +1,66 @@
+//! Which commands are worth waiting for.
+//!
+//! A server never ends, and a command may itself wait for one that is queued or paused: on a pipe, for a lock, or by
+//! polling. The rules cannot see that. So **a command waits or is paused for the budget only behind one that is expected
+//! to end**, and each command is expected to end only for a limited time. After that it is *lasting*.
+
+use std::time::Duration;
+
+use super::{Entry, EntryId, Ledger, State};
+
+/// A command that has not been active for this long is idle.
+pub(super) const IDLE_AFTER: Duration = Duration::from_secs(30);
+/// The same for a command with a pipe to another one, for which it probably waits.
+const IDLE_IN_PIPELINE_AFTER: Duration = Duration::from_secs(2);
+/// An active command is expected to end within this time, or within twice its learned duration if that is more.
+const LASTING_AFTER: Duration = Duration::from_secs(600);
+/// How many commands of a pipeline are followed. Named pipes can form a circle.
+const STAGES_MAX: usize = 16;
+
+impl Entry {
+    fn writes_to(&self, reader: &Self) -> bool {
+        self.output_pipe != 0 && self.output_pipe == reader.input_pipe && self.id() != reader.id()
+    }
+
+    /// Whether a pipe leads from one of the two commands to the other.
+    pub(super) fn is_joined_to(&self, other: &Self) -> bool {
+        self.writes_to(other) || other.writes_to(self)
+    }
+
+    /// Whether the command starts whatever others hold, as the small ones of a run do. There may always be another.
+    pub(super) fn starts_unasked(&self) -> bool {
+        self.has_cap && self.need_bytes == 0
+    }
+
+    /// Whether the command has started while `waiter`, which is ahead of it in the queue, was waiting.
+    pub(super) fn has_overtaken(&self, waiter: &Self) -> bool {
+        self.rank() > waiter.rank() && self.started >= waiter.arrived
+    }
+}
+
+impl Ledger {
+    /// Whether a holder does next to nothing. That includes a paused one whose member is stopped.
+    pub(super) fn is_idle(&self, entry: &Entry) -> bool {
+        let rested = self.readings.now.saturating_sub(entry.active);
+        let is_joined = |other: &Entry| entry.is_joined_to(other);
+        (entry.is_service() && entry.state == State::Running)
+            || entry.active.is_zero()
+            || rested > IDLE_AFTER
+            || (rested > IDLE_IN_PIPELINE_AFTER && self.entries.iter().any(is_joined))
+    }
+
+    /// Whether a holder is expected to end. One that grows has to end or to stop growing, since memory is finite.
+    pub(super) fn is_ending(&self, entry: &Entry) -> bool {
+        let patience = LASTING_AFTER.max(2 * entry.expected.unwrap_or_default());
+        !self.is_idle(entry) && (entry.is_growing || self.readings.now <= entry.started + patience)
+    }
+
+    /// The first command of the pipeline to which `entry` belongs, or else `entry` itself.
+    pub(super) fn pipeline(&self, entry: &Entry) -> EntryId {
+        let writer = |reader: &&Entry| {
+            (reader.input_pipe != 0).then_some(())?;
+            self.entries.iter().find(|other| other.writes_to(reader))
+        };
+        std::iter::successors(Some(entry), writer).take(STAGES_MAX).last().unwrap_or(entry).id()
+    }
+}
