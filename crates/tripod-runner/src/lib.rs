@@ -82,6 +82,9 @@ pub struct Limits {
     pub budget_bytes: u64,
     /// The reservation of a command without a forecast.
     pub reservation_bytes: u64,
+    /// The [default](default_budget_bytes) from which the budget comes, unless the user has given one. Commands may grow
+    /// beyond the budget by as much as the default rises.
+    pub default_bytes: Option<u64>,
 }
 
 impl Limits {
@@ -89,7 +92,7 @@ impl Limits {
     pub fn in_equal_shares(jobs: NonZeroUsize, budget_bytes: u64) -> Self {
         let commands_bytes = budget_bytes - cap::spare_bytes(budget_bytes);
         let reservation_bytes = (commands_bytes / jobs.get() as u64).max(RESERVATION_BYTES_MIN);
-        Self { jobs, budget_bytes, reservation_bytes }
+        Self { jobs, budget_bytes, reservation_bytes, default_bytes: None }
     }
 
     /// Whether only one command runs at a time, so that commands keep their order.
@@ -103,7 +106,7 @@ impl Limits {
 pub fn default_budget_bytes(settings: &ledger::Settings) -> Option<u64> {
     let own_bytes = capacity::default_budget_of(capacity::available_memory_bytes()?);
     let shared_bytes = || ledger::Viewer::new(settings.clone()).current_budget_bytes().ok();
-    Some(settings.accounts.then(shared_bytes).flatten().unwrap_or(own_bytes))
+    Some(settings.is_enabled.then(shared_bytes).flatten().unwrap_or(own_bytes))
 }
 
 /// Why a command has no result.
@@ -441,6 +444,10 @@ impl Runner {
         // A failed measurement triggers no action.
         if ledger.readings().available_bytes == u64::MAX {
             return None;
+        }
+        if let Some(first_bytes) = self.limits.default_bytes {
+            let budget_bytes = self.environment.sharing.available_budget_bytes(&ledger);
+            self.monitor().raise_cap(budget_bytes.saturating_sub(first_bytes));
         }
         let running = self.monitor().running();
         // The system memory matters only for a command that the jobs and the budget let start.

@@ -201,6 +201,12 @@ impl MemoryMonitor {
         }
     }
 
+    /// Lets the commands grow beyond the cap by `bytes` together, unless they already may by more.
+    pub(crate) fn raise_cap(&self, bytes: u64) {
+        let commands = &mut self.lock().commands;
+        commands.raised_bytes = commands.raised_bytes.max(bytes);
+    }
+
     /// Pauses or resumes all commands, for Ctrl-Z and `fg`.
     pub fn set_suspended(&self, is_suspended: bool) {
         let now = Instant::now();

@@ -130,7 +130,8 @@ mod tests {
 
     #[test]
     fn a_reservation_doubles_and_finally_becomes_the_whole_budget() {
-        let limits = Limits { jobs: NonZeroUsize::MIN, budget_bytes: 1000, reservation_bytes: 10 };
+        let limits =
+            Limits { reservation_bytes: 10, ..Limits::in_equal_shares(NonZeroUsize::MIN, 1000) };
         let mut need = Need::new("any".into(), None, None, 0, limits);
         // Before the second attempt, the reservation had grown.
         let reserved = [10, 70, 140, 280].map(|had_bytes| {

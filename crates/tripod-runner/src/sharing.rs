@@ -14,6 +14,7 @@ use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::reason::{Reason, describe_yield};
 use tripod_machine::ledger::{self, Member, Settings};
 use tripod_machine::rules::{Entry, Ledger, State};
+use tripod_os::capacity;
 
 use super::CommandError;
 use super::monitor::MemoryMonitor;
@@ -67,6 +68,13 @@ impl Sharing {
     /// The budget of the machine when the run began.
     pub(super) fn budget_bytes(&self) -> u64 {
         self.lock().budget_bytes
+    }
+
+    /// The part of the budget that a run would find available now.
+    pub(super) fn available_budget_bytes(&self, ledger: &Ledger) -> u64 {
+        let readings = ledger.readings();
+        let budget_bytes = self.lock().member.viewer().budget_bytes(ledger.entries(), readings);
+        budget_bytes.min(capacity::default_budget_of(readings.available_bytes))
     }
 
     /// Waits until the command may start. Cancel-safe.

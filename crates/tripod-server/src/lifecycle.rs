@@ -305,7 +305,9 @@ fn limits(options: &Options) -> Result<(Limits, ledger::Settings), ServeError> {
         options.command_memory_bytes.or_else(|| tripod_runner::default_budget_bytes(&ledger));
     let budget_bytes = budget_bytes.filter(|bytes| *bytes >= RESERVATION_BYTES_MIN);
     let jobs = options.jobs.unwrap_or_else(capacity::processors);
-    Ok((Limits::in_equal_shares(jobs, budget_bytes.ok_or(ServeError::BudgetTooSmall)?), ledger))
+    let limits = Limits::in_equal_shares(jobs, budget_bytes.ok_or(ServeError::BudgetTooSmall)?);
+    let default_bytes = budget_bytes.filter(|_| options.command_memory_bytes.is_none());
+    Ok((Limits { default_bytes, ..limits }, ledger))
 }
 
 /// Logs on drop whether other users had access to the tasks. So the warning follows the line with the address, which

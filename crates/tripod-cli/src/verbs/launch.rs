@@ -110,7 +110,7 @@ impl Launch {
     /// Takes memory for blocks of input out of the budget: one for each command, and one that is being read. Returns
     /// the number of blocks.
     pub(super) fn reserve_blocks(&mut self, block_bytes: usize) -> Result<NonZeroUsize, Failure> {
-        let (block_bytes, Limits { jobs, budget_bytes, reservation_bytes }) =
+        let (block_bytes, Limits { jobs, budget_bytes, reservation_bytes, default_bytes }) =
             (block_bytes as u64, self.limits);
         // Half of the budget stays for the commands.
         let fitting = usize::try_from(budget_bytes / 2 / block_bytes).unwrap_or(usize::MAX);
@@ -119,8 +119,8 @@ impl Launch {
                 .hint("lower --block or raise --mem"));
         };
         let shares = Limits::in_equal_shares(jobs, budget_bytes - count.get() as u64 * block_bytes);
-        self.limits =
-            Limits { reservation_bytes: reservation_bytes.min(shares.reservation_bytes), ..shares };
+        let reservation_bytes = reservation_bytes.min(shares.reservation_bytes);
+        self.limits = Limits { reservation_bytes, default_bytes, ..shares };
         Ok(count)
     }
 
@@ -195,7 +195,8 @@ fn limits(args: &BatchArgs, ledger: &ledger::Settings) -> Result<Limits, Failure
     if budget_bytes < RESERVATION_BYTES_MIN {
         return Err(too_small("--mem", budget_bytes, "--mem 512M or --mem 2G"));
     }
-    let limits = Limits::in_equal_shares(jobs, budget_bytes);
+    let default_bytes = args.mem.is_none().then_some(budget_bytes);
+    let limits = Limits { default_bytes, ..Limits::in_equal_shares(jobs, budget_bytes) };
     match args.task_mem {
         Some(bytes) if bytes < RESERVATION_BYTES_MIN => {
             Err(too_small("--task-mem", bytes, "--task-mem 512M"))

@@ -177,6 +177,21 @@ fn a_machine_that_is_short_of_memory_runs_one_at_a_time_until_it_is_not() {
 }
 
 #[test]
+fn a_run_that_starts_while_memory_is_taken_gets_it_back_unless_its_cap_is_given() {
+    let program = format!(
+        "case {{}} in 1) echo 'MemAvailable: 9999999 kB' > meminfo;; \
+            2) {} 60 0.3;; esac",
+        hog().display()
+    );
+    for (cap, code) in [(&[][..], 0), (&["--mem", "30M"], 1)] {
+        let arguments =
+            [cap, &["--no-learn", "-j", "1", "--delay", "0.3s", &program, ":::", "1", "2"]];
+        let Some(output) = run_on_machine(40_000, &arguments.concat()) else { return };
+        assert_eq!(output.status.code(), Some(code), "{}", stderr(&output));
+    }
+}
+
+#[test]
 fn a_machine_that_runs_out_of_memory_has_the_youngest_run_again() {
     // The second would hold its memory for long, but for a machine that is out of it.
     let program = format!(

@@ -21,6 +21,8 @@ pub(super) struct MonitoredCommand {
     pub(super) entry: Entry,
     /// Whether the rules for the machine keep the command paused, whatever the cap allows.
     pub(super) is_held: bool,
+    /// What it holds beside its reservation, of the memory by which the cap has risen.
+    pub(super) raised_bytes: u64,
     phase: Phase,
     context: TaskContext,
     first_reserved_bytes: u64,
@@ -50,6 +52,7 @@ impl MonitoredCommand {
             tree: Tree::new(group, started),
             entry: Entry { state: State::Running, started: now, active: now, ..entry },
             is_held: false,
+            raised_bytes: 0,
             phase: Phase::Starting,
             first_reserved_bytes: context
                 .memory()
@@ -86,7 +89,7 @@ impl MonitoredCommand {
     }
 
     pub(super) fn reserved_bytes(&self) -> u64 {
-        self.reservation().map_or(u64::MAX, Reservation::bytes)
+        self.reservation().map_or(u64::MAX, |own| own.bytes() + self.raised_bytes)
     }
 
     /// The command as the rules for the cap see it. An ended one needs nothing more.

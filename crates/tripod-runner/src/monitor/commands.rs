@@ -24,6 +24,8 @@ const GROWING_SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(50);
 pub(super) struct Commands {
     /// The cap of the run, against which the reservations count.
     budget: Budget,
+    /// By how much the cap has risen. The limit of `budget` cannot, so commands hold this memory beside their reservations.
+    pub(super) raised_bytes: u64,
     /// In the order in which they were started.
     pub(super) all: Vec<MonitoredCommand>,
     started: u64,
@@ -37,6 +39,7 @@ impl Commands {
     pub(super) fn new(budget: Budget) -> Self {
         Self {
             budget,
+            raised_bytes: 0,
             all: Vec::new(),
             started: 0,
             totals: Totals::default(),
@@ -157,24 +160,31 @@ impl Commands {
     }
 
     /// Asks the rules, and grows the reservations as they say.
-    fn grow_reservations(&self) -> Vec<Verdict> {
-        let decide = |room_bytes| {
-            cap::decide(
-                &Vec::from_iter(self.all.iter().map(MonitoredCommand::as_reserved)),
-                room_bytes,
-            )
+    fn grow_reservations(&mut self) -> Vec<Verdict> {
+        let decide = |all: &[MonitoredCommand], room_bytes| {
+            cap::decide(&Vec::from_iter(all.iter().map(MonitoredCommand::as_reserved)), room_bytes)
         };
-        let grows = |(command, verdict): (&MonitoredCommand, &Verdict)| {
-            verdict.more_bytes == 0
-                || command.reservation().is_none_or(|own| own.try_grow(verdict.more_bytes).is_ok())
+        let verdicts = decide(&self.all, self.room_bytes());
+        let mut raised_bytes = self.free_raised_bytes();
+        let grows = |(command, verdict): (&mut MonitoredCommand, &Verdict)| {
+            let taken_bytes = verdict.more_bytes.min(raised_bytes);
+            raised_bytes -= taken_bytes;
+            command.raised_bytes += taken_bytes;
+            let more_bytes = verdict.more_bytes - taken_bytes;
+            more_bytes == 0
+                || command.reservation().is_none_or(|own| own.try_grow(more_bytes).is_ok())
         };
-        let verdicts = decide(self.room_bytes());
         // Another thread may have taken the room meanwhile, for a new command or for output.
-        if self.all.iter().zip(&verdicts).all(grows) { verdicts } else { decide(0) }
+        if self.all.iter_mut().zip(&verdicts).all(grows) { verdicts } else { decide(&self.all, 0) }
     }
 
     fn room_bytes(&self) -> u64 {
         cap::room_bytes(self.budget.limit_bytes(), self.budget.used_bytes(), self.all.len())
+            + self.free_raised_bytes()
+    }
+
+    fn free_raised_bytes(&self) -> u64 {
+        self.raised_bytes - self.all.iter().map(|command| command.raised_bytes).sum::<u64>()
     }
 }
 

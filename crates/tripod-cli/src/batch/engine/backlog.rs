@@ -165,8 +165,10 @@ mod tests {
     use crate::batch::template::{Shell, Template, Values};
 
     fn backlog(order: Order, seconds: &[u64]) -> Backlog {
-        let limits =
-            Limits { jobs: NonZeroUsize::MIN, budget_bytes: 1 << 30, reservation_bytes: 1 << 20 };
+        let limits = Limits {
+            reservation_bytes: 1 << 20,
+            ..Limits::in_equal_shares(NonZeroUsize::MIN, 1 << 30)
+        };
         let template = Template::of_lines(Shell::default());
         let work = Work::Map { template, kind: None, options: Box::default() };
         let mut backlog = Backlog::new(order);
