@@ -8,6 +8,7 @@ use std::io;
 use std::time::{Duration, SystemTime};
 
 use tripod_machine::estimates::{self, Learning};
+use tripod_machine::rules::processors;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_text::console::say;
 use tripod_text::units::unix_ms;
@@ -86,6 +87,12 @@ impl Estimate {
 
     pub(super) fn duration(&self) -> Option<Duration> {
         self.expected.duration
+    }
+
+    /// How many processors the command keeps busy; 0 if that is unknown.
+    pub(super) fn load(&self) -> u8 {
+        let (processor_time, ran) = self.expected.work;
+        if ran.is_zero() { 0 } else { processors::load_of(processor_time, ran) }
     }
 
     /// Learns from a run. `was_signalled` says that it was asked to end.

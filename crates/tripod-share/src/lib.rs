@@ -31,7 +31,7 @@ use ended::Ended;
 use estimate::{Estimate, Usage};
 use notice::Notices;
 use shims::Repeats;
-use wait::NotAdmitted;
+use wait::{NotAdmitted, Patience};
 
 mod channel;
 mod ended;
@@ -118,7 +118,7 @@ struct CommandArgs {
     #[arg(long = "lock", value_name = "NAME", value_parser = Request::lock)]
     locks: Vec<Request>,
 
-    /// Give up with exit code 75 if the command cannot start within TIME, such as 10m; 0 does not wait
+    /// Give up with exit code 75 if the command cannot start within TIME, such as 10m; 0 does not wait. Pauses count too, and end when TIME is used up
     #[arg(long, value_name = "TIME", value_parser = parse_max_wait)]
     max_wait: Option<Duration>,
 
@@ -169,6 +169,7 @@ struct Invocation {
     jobs: Option<NonZeroUsize>,
     estimate: Estimate,
     notices: Notices,
+    patience: Patience,
     /// What is known so far for the list of ended commands.
     ended: Ended,
 }
@@ -280,6 +281,7 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
         priority: args.priority,
         arrived: ledger::now(),
         expected: estimate.duration(),
+        load: estimate.load(),
         need_bytes: need_bytes.unwrap_or(estimate::GUESS_BYTES),
         is_guess: need_bytes.is_none(),
         may_pause: !args.no_pause,
@@ -288,14 +290,22 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
         ..Entry::default()
     };
     let mut notices = Notices::new(args.json, args.quiet);
+    let mut patience = Patience::new(args.max_wait);
     member.add(entry);
-    let admitted = wait::until_admitted(&mut member, &mut notices, args.max_wait);
+    let admitted = wait::until_admitted(&mut member, &mut notices, &mut patience);
     let waited_ms = whole_ms(ledger::now().saturating_sub(entry.arrived));
     let ended = Ended { label, waited_ms, ..Ended::default() };
     Ok(match admitted {
         Ok(()) => {
-            let invocation =
-                Invocation { words: args.words, entry, jobs: args.jobs, estimate, notices, ended };
+            let invocation = Invocation {
+                words: args.words,
+                entry,
+                jobs: args.jobs,
+                estimate,
+                notices,
+                patience,
+                ended,
+            };
             proxy::run(member, invocation)
         }
         Err(NotAdmitted::TimedOut) => {

@@ -62,16 +62,13 @@ impl Notices {
         }
     }
 
-    pub(super) fn gave_up(&mut self, viewer: &Viewer, reason: Option<&Reason>) {
+    /// Says that `--max-wait` has run out, while the command waits for this `reason` or is paused.
+    pub(super) fn gave_up(&mut self, viewer: &Viewer, reason: Option<&Reason>, waited: Duration) {
         let mut fields = reason.map_or_else(|| json!({}), reason_fields);
-        fields["waited_ms"] = whole_ms(self.since.elapsed()).into();
+        fields["waited_ms"] = whole_ms(waited).into();
         let why =
             reason.map(|reason| format!("; it {}", reason.describe(viewer))).unwrap_or_default();
-        self.warn(
-            "gave_up",
-            fields,
-            format!("gave up after {}{why}", Elapsed(self.since.elapsed())),
-        );
+        self.warn("gave_up", fields, format!("gave up after {}{why}", Elapsed(waited)));
     }
 
     pub(super) fn unusable(&mut self, directory: &Path, error: &io::Error) {

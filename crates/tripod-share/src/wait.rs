@@ -1,10 +1,10 @@
-//! Waiting until the ledger admits the command.
+//! Waiting until the ledger admits the command, and how long the caller lets it wait or be paused.
 
 use std::time::{Duration, Instant};
 
 use tripod_machine::ledger::Member;
 use tripod_machine::ledger::reason::Reason;
-use tripod_machine::rules::{Entry, Ledger};
+use tripod_machine::rules::{Entry, Ledger, Obstacle};
 
 use super::COMMAND;
 use super::notice::Notices;
@@ -16,6 +16,33 @@ pub(super) enum NotAdmitted {
     LedgerUnusable,
 }
 
+/// What is left of `--max-wait`.
+#[derive(Debug)]
+pub(super) struct Patience {
+    max_wait: Duration,
+    waited: Duration,
+    /// Since when the command is held up, as far as that is not yet in `waited`.
+    since: Option<Instant>,
+}
+
+impl Patience {
+    pub(super) fn new(max_wait: Option<Duration>) -> Self {
+        Self { max_wait: max_wait.unwrap_or(Duration::MAX), waited: Duration::ZERO, since: None }
+    }
+
+    /// Records whether the command waits or is paused from `now` on. If so, returns for how long it still may.
+    pub(super) fn count(&mut self, is_held_up: bool, now: Instant) -> Option<Duration> {
+        self.waited += self.since.map_or(Duration::ZERO, |since| now - since);
+        self.since = is_held_up.then_some(now);
+        is_held_up.then(|| self.max_wait.saturating_sub(self.waited))
+    }
+
+    /// How long the command has waited and was paused, in all.
+    pub(super) fn waited(&self) -> Duration {
+        self.waited
+    }
+}
+
 /// Blocks until the command of `member` has its share. Signals have their default effect meanwhile.
 ///
 /// # Errors
@@ -23,9 +50,8 @@ pub(super) enum NotAdmitted {
 pub(super) fn until_admitted(
     member: &mut Member,
     notices: &mut Notices,
-    max_wait: Option<Duration>,
+    patience: &mut Patience,
 ) -> Result<(), NotAdmitted> {
-    let clock = Instant::now();
     let failure = loop {
         let ledger = match member.turn() {
             Ok(ledger) => ledger,
@@ -34,13 +60,16 @@ pub(super) fn until_admitted(
                 break NotAdmitted::LedgerUnusable;
             }
         };
-        if member.entry(COMMAND).is_some_and(Entry::is_holder) {
-            return Ok(());
-        }
-        let left =
-            max_wait.map_or(Duration::MAX, |max_wait| max_wait.saturating_sub(clock.elapsed()));
+        let waits = !member.entry(COMMAND).is_some_and(Entry::is_holder);
+        let Some(left) = patience.count(waits, Instant::now()) else { return Ok(()) };
         if left.is_zero() {
-            notices.gave_up(member.viewer(), Reason::of_member(&ledger, member.id()).as_ref());
+            let reason = Reason::of_member(&ledger, member.id());
+            if reason.as_ref().is_some_and(|reason| reason.obstacle == Obstacle::Processors) {
+                // Without its turn on the processors, a command is only slower.
+                member.entry_mut(COMMAND).expect("it waits").load = 0;
+                continue;
+            }
+            notices.gave_up(member.viewer(), reason.as_ref(), patience.waited());
             break NotAdmitted::TimedOut;
         }
         report_reason(member, &ledger, notices);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
+use tripod_machine::ledger::reason::Reason;
 use tripod_machine::ledger::{self, Member};
 use tripod_machine::rules::{Entry, Ledger, State};
 use tripod_os::fifo;
@@ -24,7 +25,7 @@ use super::channel::{Channel, Message};
 use super::estimate::Usage;
 use super::jobserver;
 use super::started::StartedCommand;
-use super::{COMMAND, Invocation, cannot_start};
+use super::{COMMAND, EXIT_WAIT_TIMED_OUT, Invocation, cannot_start};
 
 /// The time between two turns: shorter for a command that grows while the budget has little room.
 const TURN_EVERY_MIN: Duration = Duration::from_millis(10);
@@ -236,7 +237,9 @@ impl Watcher {
         self.report();
         let turn = self.member.turn();
         match turn {
-            Ok(ledger) => return self.apply_decisions(&ledger),
+            Ok(ledger) => {
+                return self.apply_decisions(&ledger).or_else(|| self.enforce_max_wait(&ledger));
+            }
             Err(error) => tracing::warn!(%error, "cannot use the ledger"),
         }
         // Nothing is known of the others, so nothing keeps the command paused.
@@ -275,7 +278,7 @@ impl Watcher {
         if let Some(jobserver) = &mut started.jobserver {
             jobserver.follow(ledger, &entry);
         }
-        let room_bytes = entry.budget_bytes.saturating_sub(ledger.used_bytes(entry.group));
+        let room_bytes = ledger.unused_bytes(&entry);
         started.tree.limit(entry.used_bytes + room_bytes / GROWING_PROCESSES);
         if let Some(time) = started.tree.time_to_limit() {
             self.turn_due = Instant::now() + time.clamp(TURN_EVERY_MIN, TURN_EVERY_MAX);
@@ -291,6 +294,24 @@ impl Watcher {
         None
     }
 
+    /// Counts pauses, and waits to run again, for `--max-wait`. When that is used up, a waiting command gives up. A paused
+    /// one continues and is not paused again, because ending it would lose its work.
+    fn enforce_max_wait(&mut self, ledger: &Ledger) -> Option<ExitStatus> {
+        let is_paused =
+            |started: &StartedCommand| started.is_paused() && started.suspended.is_none();
+        let Invocation { patience, notices, entry, .. } = &mut self.invocation;
+        patience
+            .count(self.started.as_ref().is_none_or(is_paused), Instant::now())
+            .filter(Duration::is_zero)?;
+        if self.started.is_some() {
+            (entry.may_pause, self.turn_due) = (false, Instant::now());
+            return None;
+        }
+        let reason = Reason::of_member(ledger, self.member.id());
+        notices.gave_up(self.member.viewer(), reason.as_ref(), patience.waited());
+        Some(ExitStatus::Code(EXIT_WAIT_TIMED_OUT))
+    }
+
     fn resume(&mut self) {
         if let Some(paused) = self.started.as_mut().and_then(StartedCommand::resume) {
             self.invocation.notices.resumed(paused);
@@ -298,13 +319,14 @@ impl Watcher {
         }
     }
 
-    /// Kills the command, and queues it again with twice the memory. It keeps its place in the queue.
+    /// Kills the command, and queues it again with twice the memory. It keeps its place in the queue, and its turn on the
+    /// processors.
     fn evict(&mut self, ledger: &Ledger, entry: &Entry) {
         procfs::kill_all_descendants();
         self.invocation.notices.evicted(self.member.viewer(), ledger, entry);
         self.started = None;
         let need_bytes = entry.share_bytes().max(2 * entry.used_bytes);
-        self.member.add(Entry { need_bytes, is_guess: false, ..self.invocation.entry });
+        self.member.add(Entry { need_bytes, is_guess: false, load: 0, ..self.invocation.entry });
         self.turn_due = Instant::now();
     }
 

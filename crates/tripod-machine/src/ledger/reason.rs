@@ -55,13 +55,6 @@ impl Reason {
         Some(Self::new(ledger, entry, obstacle, ledger.starts().get(&entry.id()).copied()))
     }
 
-    /// The reason of a paused command.
-    pub fn of_pause(ledger: &Ledger, entry: &Entry) -> Self {
-        let mut reason = Self::new(ledger, entry, Obstacle::Growth, None);
-        reason.blockers.retain(|other| other.id() != entry.id());
-        reason
-    }
-
     pub fn new(
         ledger: &Ledger,
         entry: &Entry,
