@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::{fs, io};
 
-use rustix::process::{Resource, getpriority_process, getrlimit};
+use rustix::process::{Resource, getpriority_process, getrlimit, setpriority_process};
 
 /// The length from which the kernel refuses a single argument: 32 pages with its NUL byte (`MAX_ARG_STRLEN` in
 /// execve(2)), which is 128 KiB on most machines.
@@ -27,6 +27,11 @@ pub fn is_unknown_format(error: &io::Error) -> bool {
 /// The niceness of this process, which the programs that it starts inherit.
 pub fn niceness() -> i32 {
     getpriority_process(None).unwrap_or(0)
+}
+
+/// Raises the niceness of this thread to `least`, unless it is higher or the system refuses.
+pub fn raise_niceness(least: i32) {
+    let _ = setpriority_process(None, niceness().max(least));
 }
 
 /// The name by which a process was started: its `argv[0]`.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tripod_machine::ledger::reason::Reason;
 use tripod_machine::ledger::{self, Member};
-use tripod_machine::rules::{Entry, Ledger, State};
+use tripod_machine::rules::{Entry, Ledger, State, processors};
 use tripod_os::fifo;
 use tripod_os::process::groups::{group_of, own_group};
 use tripod_os::process::reaper::{self, ChildEvent, ExitStatus};
@@ -67,6 +67,9 @@ pub(super) fn run(
     proxy: i32,
 ) {
     let _ = supervisor::become_subreaper();
+    if let Some(least) = processors::niceness(invocation.entry.priority) {
+        tripod_os::exec::raise_niceness(least);
+    }
     let mut watcher = Watcher {
         member,
         invocation,

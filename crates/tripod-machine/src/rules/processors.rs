@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use tripod_model::Priority;
+
 use super::{Entry, Ledger};
 
 /// A command that uses less than this part of a processor has no load.
@@ -17,6 +19,12 @@ pub const LONG_MIN: Duration = Duration::from_secs(2);
 pub fn load_of(processor_time: Duration, elapsed: Duration) -> u8 {
     let processors = processor_time.div_duration_f64(elapsed);
     if processors >= BUSY_MIN { processors.round().max(1.0) as u8 } else { 0 }
+}
+
+/// The least niceness of a shared command, so that the programs of the desktop come first. Beside one that is busy, it
+/// gets a quarter of a processor: with much less it would count as idle.
+pub fn niceness(priority: Priority) -> Option<i32> {
+    (priority <= Priority::Normal).then_some(5)
 }
 
 impl Ledger {

@@ -1,4 +1,4 @@
-//! Waits and pauses end.
+//! Waits and pauses end, and who gets the processors meanwhile.
 
 use std::process::Stdio;
 
@@ -91,4 +91,13 @@ fn commands_that_are_known_to_work_for_long_take_turns_on_the_processors() {
     assert_eq!(stdout(&impatient), "up\n", "{}", stderr(&impatient));
     first.end();
     second.expect("started");
+}
+
+#[test]
+fn a_command_leaves_the_processors_to_the_desktop_unless_its_priority_is_high() {
+    let machine = Machine::new();
+    let niceness = |command| stdout(&finish(command)).trim().parse::<i32>().unwrap();
+    let alone = niceness(machine.bench.program("nice"));
+    let shared = ["", "--priority high"].map(|options| niceness(machine.command(options, "nice")));
+    assert_eq!(shared, [alone.max(5), alone]);
 }
