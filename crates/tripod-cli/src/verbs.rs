@@ -26,6 +26,7 @@ mod config;
 mod dashboard;
 #[cfg(feature = "serve")]
 mod data;
+mod doctor;
 mod front_end;
 #[cfg(feature = "seal")]
 mod key;
@@ -101,6 +102,7 @@ pub(crate) enum Verb {
     #[cfg(feature = "seal")]
     Key(key::KeyArgs),
     Config(config::ConfigArgs),
+    Doctor(doctor::DoctorArgs),
     Completions(completions::CompletionsArgs),
     Man(man::ManArgs),
 }
@@ -137,6 +139,7 @@ impl Verb {
             #[cfg(feature = "serve")]
             Self::Tasks(verb) => remote::block_on(verb.run()),
             Self::Config(args) => config::run(&args, settable_options()),
+            Self::Doctor(_) => doctor::run(),
             Self::Completions(args) => completions::run(&args, definition()),
             Self::Man(args) => man::run(&args, definition()),
         }

@@ -168,7 +168,7 @@ struct ForeignSocket;
 
 /// Connects to a socket. At the default path, which the user has not chosen, the server must belong to a trusted user.
 async fn connect_socket(path: &Path) -> io::Result<UnixStream> {
-    if path != socket::default_path() {
+    if path != socket::client_path() {
         return UnixStream::connect(path).await;
     }
     let owner = socket::trusted_owner()?.ok_or_else(|| io::Error::other(ForeignSocket))?;

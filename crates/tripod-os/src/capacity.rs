@@ -26,7 +26,7 @@ pub fn available_memory_bytes() -> Option<u64> {
 
 /// The same without the limits of control groups.
 pub fn machine_available_bytes() -> Option<u64> {
-    meminfo_available_bytes(&kernel_file::read("/proc/meminfo").ok()?)
+    kernel_file::kibibytes(&kernel_file::read("/proc/meminfo").ok()?, "MemAvailable:")
 }
 
 /// The default budget when so much memory is available.
@@ -41,8 +41,8 @@ pub struct Memory {
     groups: Vec<Cgroup>,
     /// The inode of the control group with the lowest limit.
     tightest: Option<u64>,
-    /// This process's group of version 2, which reports its stalls.
-    unified: Option<Cgroup>,
+    /// The groups of version 2 whose stalls count; empty for those of the machine.
+    watched: Vec<Cgroup>,
 }
 
 impl Memory {
@@ -50,11 +50,32 @@ impl Memory {
         let mut paths = CgroupPath::own();
         paths.dedup_by_key(|path| path.version);
         let unified = paths.iter().find(|path| path.version == Version::V2);
-        let unified = unified.and_then(|path| path.levels().next());
+        // The commands of other callers are in scopes of their own, which the user's slice contains.
+        let is_of_user = |group: &Cgroup| {
+            group.directory.ends_with(format!("user-{}.slice", crate::process::own_user()))
+        };
+        let watched = unified
+            .into_iter()
+            .flat_map(|path| path.levels().take(1).chain(path.levels().find(is_of_user)));
+        let watched = watched.collect();
         let limited = paths.iter().filter_map(|path| Some((tightest(path)?, path)));
         let (limits, paths): (Vec<_>, Vec<_>) = limited.unzip();
         let groups = paths.into_iter().flat_map(CgroupPath::levels).collect();
-        Self { groups, tightest: limits.into_iter().min().map(|(_, inode)| inode), unified }
+        Self { groups, tightest: limits.into_iter().min().map(|(_, inode)| inode), watched }
+    }
+
+    /// Also counts the stalls of the group of version 2 in `directory`.
+    pub fn watch(&mut self, directory: &Path) {
+        self.watched.push(Cgroup { version: Version::V2, directory: directory.to_owned() });
+    }
+
+    /// The directory of the control group with the lowest limit, and that limit.
+    pub fn tightest_limit(&self) -> Option<(&Path, u64)> {
+        let limits = self
+            .groups
+            .iter()
+            .filter_map(|group| Some((&*group.directory, limits(group).lowest_bytes()?)));
+        limits.min_by_key(|(_, bytes)| *bytes)
     }
 
     /// Identifies the control group that limits the memory; 0 if none does.
@@ -65,7 +86,8 @@ impl Memory {
     /// The percentage of the last 10 seconds in which all processes were stalled on memory; 0 if the kernel does not
     /// report it.
     pub fn stalled_percent(&self) -> u8 {
-        Psi::read(Path::new("/"), self.unified.as_ref()).full_avg10.unwrap_or(0.0) as u8
+        let of = |group| Psi::read(Path::new("/"), group).full_avg10.unwrap_or(0.0) as u8;
+        self.watched.iter().map(Some).map(of).max().unwrap_or_else(|| of(None))
     }
 
     /// As [`available_memory_bytes`].
@@ -86,23 +108,31 @@ pub fn own_memory_bytes() -> Option<u64> {
     Some(available_memory_bytes()?.min(left.unwrap_or(u64::MAX)))
 }
 
-fn meminfo_available_bytes(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kibibytes * 1024)
+/// The swap space that is not in use; 0 if there is none.
+pub fn free_swap_bytes() -> u64 {
+    kernel_file::kibibytes(&kernel_file::read("/proc/meminfo").unwrap_or_default(), "SwapFree:")
+        .unwrap_or(0)
+}
+
+/// The limits of `group`. Those of a command of Tripod follow its use, so they say nothing about what it can get.
+fn limits(group: &Cgroup) -> Limits {
+    let parent = group.directory.parent().and_then(|parent| parent.file_name()?.to_str());
+    let is_command =
+        parent.is_some_and(|name| name.starts_with(crate::process::cgroup::RUN_PREFIX));
+    if is_command { Limits { hard_bytes: None, soft_bytes: None } } else { group.limits() }
 }
 
 /// The lowest limit of a group and its ancestors, and the inode of the outermost one that sets it.
 fn tightest(path: &CgroupPath) -> Option<(u64, u64)> {
     let limits =
-        path.levels().filter_map(|group| Some((group.limits().lowest_bytes()?, group.directory)));
+        path.levels().filter_map(|group| Some((limits(&group).lowest_bytes()?, group.directory)));
     let (limit_bytes, directory) = limits.min()?;
     Some((limit_bytes, directory.metadata().ok()?.ino()))
 }
 
 /// The memory that is left within the limits of `group`; `None` if it has none.
 fn free_bytes(group: &Cgroup) -> Option<u64> {
-    let Limits { hard_bytes, soft_bytes } = group.limits();
+    let Limits { hard_bytes, soft_bytes } = limits(group);
     hard_bytes.or(soft_bytes)?;
     let used_bytes = group.charged_bytes()?.saturating_sub(group.caches().all_bytes);
     let free = hard_bytes.map(|limit| limit.saturating_sub(used_bytes));
@@ -149,6 +179,7 @@ mod tests {
     fn available_memory_is_reported() {
         assert!(available_memory_bytes().expect("Linux tells") > 1 << 20);
         assert!(own_memory_bytes().expect("Linux tells") > 1 << 20);
+        let meminfo_available_bytes = |text| kernel_file::kibibytes(text, "MemAvailable:");
         assert_eq!(meminfo_available_bytes("MemFree: 1 kB\nMemAvailable:   2 kB\n"), Some(2048));
         assert_eq!(meminfo_available_bytes("MemFree: 1 kB\n"), None);
     }

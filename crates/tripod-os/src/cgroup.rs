@@ -34,7 +34,7 @@ pub struct CgroupPath {
 /// One control group. Its figures include the groups below it.
 #[derive(Clone, Debug)]
 pub struct Cgroup {
-    version: Version,
+    pub(crate) version: Version,
     pub directory: PathBuf,
 }
 

@@ -17,12 +17,14 @@ use rustix::fs::{Mode, OFlags};
 
 pub mod busy;
 pub mod cgroup;
+pub mod delegation;
 pub mod descriptor_table;
 pub mod ending;
 pub mod groups;
 pub mod inherited;
 pub mod job_terminal;
 pub mod launch;
+pub mod oom;
 pub mod pipes;
 pub mod procfs;
 pub mod reaper;
@@ -34,6 +36,14 @@ pub mod tree;
 
 /// How much later than a command this program may receive a signal that was sent to both.
 pub const SIGNAL_PATIENCE: Duration = Duration::from_millis(500);
+
+/// What to tell the user if commands cannot be measured without a control group.
+pub fn measuring_problem() -> Option<&'static str> {
+    (!procfs::is_own_namespace()).then_some(
+        "cannot measure memory, because /proc does not show the processes of this PID namespace; commands count with \
+         their reservations only",
+    )
+}
 
 /// The ID of this process.
 pub fn own_id() -> i32 {

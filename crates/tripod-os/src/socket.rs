@@ -43,6 +43,15 @@ pub fn default_path() -> PathBuf {
     folder.join("tripod.sock")
 }
 
+/// Where a client looks for a server: at the [default path](default_path), or, if there is none and the client has no
+/// `$XDG_RUNTIME_DIR`, as under cron, at that of the user's logins.
+pub fn client_path() -> PathBuf {
+    let (path, user) = (default_path(), rustix::process::getuid().as_raw());
+    let of_logins = PathBuf::from(format!("/run/user/{user}/tripod/tripod.sock"));
+    let is_without_login = std::env::var_os("XDG_RUNTIME_DIR").is_none();
+    if is_without_login && !path.exists() && of_logins.exists() { of_logins } else { path }
+}
+
 /// A socket that a server listens on.
 #[derive(Debug)]
 pub struct BoundSocket {
@@ -137,10 +146,10 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
     Ok(socket.into())
 }
 
-/// Returns the user whose server may listen at the [default path](default_path); `None` if a client must not trust
+/// Returns the user whose server may listen at the [client's path](client_path); `None` if a client must not trust
 /// that path.
 pub fn trusted_owner() -> io::Result<Option<u32>> {
-    let path = default_path();
+    let path = client_path();
     let folder = path.parent().unwrap_or(&path);
     Ok(private_owner(folder)?.filter(|owner| is_trusted(folder, *owner)))
 }

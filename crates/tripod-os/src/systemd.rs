@@ -1,12 +1,29 @@
-//! Notifies systemd of the server's state; see sd_notify(3).
+//! Talks to systemd: the server's state, the properties of units, and scopes of the user's manager.
+//!
+//! The calls go through `systemctl` and `busctl`, which come with systemd. They wait for those programs, so the caller
+//! must have no other thread that reaps children.
 
 use std::env;
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
 
-/// Sends `state`, such as `READY=1`, to systemd if it started the server.
+use crate::kernel_file;
+use crate::process::{own_id, own_user};
+
+/// The systemd that a unit belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Manager {
+    System,
+    /// That of this user.
+    User,
+}
+
+/// Sends `state`, such as `READY=1`, to systemd if it started the server; see sd_notify(3).
 pub fn notify(state: &str) {
     let Some(path) = env::var_os("NOTIFY_SOCKET") else { return };
     let address = match path.as_bytes().strip_prefix(b"@") {
@@ -18,5 +35,62 @@ pub fn notify(state: &str) {
     };
     if let Err(error) = address.and_then(send) {
         tracing::warn!(%error, "cannot notify systemd of {state}");
+    }
+}
+
+/// Whether systemd manages the control groups that this process sees (sd_booted(3)).
+pub(crate) fn is_running() -> bool {
+    Path::new("/run/systemd/system").exists()
+}
+
+/// Whether a process ID of ours means the same process to systemd. In a sandbox it may mean another.
+pub(crate) fn shares_process_ids() -> bool {
+    kernel_file::read("/proc/1/comm").map_or(true, |name| name == "systemd\n")
+        && crate::process::procfs::is_own_namespace()
+}
+
+/// The lines `NAME=VALUE` of those `properties` of `unit` that are not empty.
+pub(crate) fn show(manager: Manager, unit: &str, properties: &[&str]) -> io::Result<Vec<String>> {
+    let properties = format!("--property={}", properties.join(","));
+    let lines = call(manager, "systemctl", &["show", &properties, "--", unit])?;
+    Ok(lines.lines().filter(|line| !line.ends_with('=')).map(str::to_owned).collect())
+}
+
+/// Asks the user's manager to move this process into a new, delegated scope, which it does a moment after the reply.
+/// Each of the `properties` is a name, a D-Bus signature and the words of a value, as in busctl(1).
+pub(crate) fn start_scope(name: &str, properties: &[Vec<String>]) -> io::Result<()> {
+    let (count, pid) = ((properties.len() + 4).to_string(), own_id().to_string());
+    let mut words =
+        vec!["--timeout=5", "call", "--", "org.freedesktop.systemd1", "/org/freedesktop/systemd1"];
+    words.extend(["org.freedesktop.systemd1.Manager", "StartTransientUnit", "ssa(sv)a(sa(sv))"]);
+    words.extend([name, "fail", &count, "PIDs", "au", "1", &pid, "Delegate", "b", "true"]);
+    words.extend([
+        "Description",
+        "s",
+        "Commands of Tripod",
+        "CollectMode",
+        "s",
+        "inactive-or-failed",
+    ]);
+    words.extend(properties.iter().flatten().map(String::as_str).chain(["0"]));
+    call(Manager::User, "busctl", &words).map(drop)
+}
+
+fn call(manager: Manager, program: &str, words: &[&str]) -> io::Result<String> {
+    let mut command = Command::new(program);
+    // The caller's variables may name another bus, or none.
+    let runtime = format!("/run/user/{}", own_user());
+    command.env_clear().env("PATH", "/usr/bin:/bin:/run/current-system/sw/bin");
+    command
+        .env("DBUS_SESSION_BUS_ADDRESS", format!("unix:path={runtime}/bus"))
+        .env("XDG_RUNTIME_DIR", runtime);
+    command.args((manager == Manager::User).then_some("--user")).args(words);
+    // In a process group of its own, Ctrl-Z does not stop it while this process waits.
+    let output = command.stdin(Stdio::null()).process_group(0).output()?;
+    let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
+    if output.status.success() {
+        Ok(text(&output.stdout))
+    } else {
+        Err(io::Error::other(text(&output.stderr)))
     }
 }

@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::process::{Command, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::net::unix::pipe;
@@ -15,8 +15,9 @@ use tokio::sync::{Notify, oneshot};
 use tripod::{MemoryManager, Priority, StopReason, TaskContext};
 use tripod_machine::resources::Uses;
 use tripod_machine::rules::{Entry, State};
-use tripod_os::process::cgroup::{CgroupRoot, CommandGroup};
+use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::groups;
+use tripod_os::process::oom::KillCounter;
 use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
 use tripod_os::process::terminal::Terminal;
 use tripod_os::process::{is_shortage, procfs, spares_leftovers};
@@ -56,11 +57,18 @@ pub struct RunnerContext {
     pub reaper: Reaper,
     pub monitor: Arc<MemoryMonitor>,
     /// The parent of the commands' control groups, if the system permits them.
-    pub groups: Option<CgroupRoot>,
+    pub groups: Option<CommandGroups>,
+    pub(crate) kernel_kills: Mutex<KillCounter>,
     pub slots: Slots,
     pub gate: Arc<Gate>,
     pub sharing: Sharing,
     pub leftovers: Messages,
+}
+
+impl RunnerContext {
+    pub(crate) fn kernel_kills(&self) -> MutexGuard<'_, KillCounter> {
+        self.kernel_kills.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// A command to run.
@@ -133,7 +141,7 @@ pub(crate) async fn run<O: Output>(
         context.set_timeout(timeout);
     }
     finished.outcome = match start(shared, &spec, entry, context).await {
-        Ok(started) => supervise(&shared.leftovers, started, &spec, context, &mut finished).await,
+        Ok(started) => supervise(shared, started, &spec, context, &mut finished).await,
         Err(error) if is_shortage(&error) => Outcome::Starved(start_error(&spec, &error)),
         Err(error) => Outcome::Error(start_error(&spec, &error)),
     };
@@ -164,7 +172,8 @@ async fn start(
     // With joined streams, the pipe for errors is left without a writer, so its reader sees the end at once.
     let err_writer = if spec.joins_streams { out_writer.try_clone()? } else { err_writer };
     let marker = own_marker(spec.number, spec.attempt);
-    let group = shared.groups.as_ref().and_then(|groups| create_cgroup(groups, &marker));
+    let group =
+        shared.groups.as_ref().and_then(|groups| tripod_machine::cgroups::take(groups, &entry));
     let mut command = spec.program.command();
     if let Some(directory) = &spec.directory {
         command.current_dir(directory);
@@ -202,17 +211,12 @@ async fn start(
     Ok(RunningProcess { child, monitor, out, err, slot })
 }
 
-/// Creates a group for the command; it runs without one if the system refuses, for example beyond
-/// `cgroup.max.descendants`.
-fn create_cgroup(groups: &CgroupRoot, marker: &str) -> Option<CommandGroup> {
-    let group = groups.command(marker);
-    group.map_err(|error| tracing::debug!(%error, marker, "measuring by /proc")).ok()
-}
-
 fn start_error(spec: &Spec, error: &io::Error) -> CommandError {
     let cause = error.to_string();
-    // The system reports the same error for a missing program and a missing directory.
-    if let Some(directory) = spec.directory.clone().filter(|directory| !directory.is_dir()) {
+    // The system reports the same error for a program and a directory that is missing or closed.
+    if let Some(directory) =
+        spec.directory.clone().filter(|directory| !directory.join(".").is_dir())
+    {
         return CommandError::Directory { directory, cause };
     }
     match error.kind() {
@@ -224,7 +228,7 @@ fn start_error(spec: &Spec, error: &io::Error) -> CommandError {
 
 /// Collects the output of `started` until all its processes have ended.
 async fn supervise<O: Output>(
-    messages: &Messages,
+    shared: &RunnerContext,
     started: RunningProcess,
     spec: &Spec,
     context: &TaskContext,
@@ -238,7 +242,7 @@ async fn supervise<O: Output>(
         let mut ended = pin!(async {
             let mut end = wait_or_stop(&mut child, &monitor, spec, context).await?;
             monitor.reaped(child.pid, end.exit.leaves_group);
-            finish_leftovers(&mut end, &monitor, messages, spec, context).await;
+            finish_leftovers(&mut end, &monitor, &shared.leftovers, spec, context).await;
             monitor.end();
             if end.has_leftovers {
                 monitor.leftovers();
@@ -263,11 +267,19 @@ async fn supervise<O: Output>(
     finished.has_cut_work = has_cut_work;
     finished.user_time = exit.user_time;
     finished.system_time = exit.system_time;
-    finished.memory_peak_bytes = peak_bytes(&exit, &monitor);
+    let peak_bytes = monitor.peak_bytes(exit.process_peak_bytes.unwrap_or(0));
+    finished.memory_peak_bytes = Some(peak_bytes).filter(|bytes| *bytes > 0);
     finished.memory_reserved_bytes = context.memory().map_or(0, |reservation| reservation.bytes());
     // A command that has just ended by itself is not rerun.
     let was_stopped = monitor.state() == State::Evicted
         && (was_killed_with_leftovers || exit.status == ExitStatus::Signal(SIGKILL));
+    let by_kernel = || {
+        monitor
+            .was_killed_for_memory()
+            .unwrap_or_else(|| shared.kernel_kills().explains(exit.status, Instant::now()))
+    };
+    finished.was_killed_by_system =
+        !was_stopped && exit.status != ExitStatus::Code(0) && by_kernel();
     drop(monitor);
     if let Some(terminal) = &spec.terminal {
         terminal.take_back();
@@ -280,7 +292,7 @@ async fn supervise<O: Output>(
         (Some(error), _) => Outcome::Error(CommandError::Output(error.to_string())),
         (None, Some(StopReason::TimedOut)) => Outcome::TimedOut,
         (None, Some(_)) => Outcome::Killed,
-        (None, None) if was_stopped => Outcome::OutOfMemory,
+        (None, None) if was_stopped || finished.was_killed_by_system => Outcome::OutOfMemory,
         (None, None) => problem.map_or(Outcome::Exited(exit.status), Outcome::Error),
     }
 }
@@ -346,13 +358,6 @@ async fn kill_remaining(monitor: &MonitorHandle) {
     while monitor.kill_remains() && Instant::now() < deadline {
         tokio::time::sleep(GROUP_POLL_EVERY).await;
     }
-}
-
-/// The peak memory of the command: the larger of the highest sampled total of its tree and the
-/// kernel's value for its largest process.
-fn peak_bytes(exit: &Exit, monitor: &MonitorHandle) -> Option<u64> {
-    let sampled_bytes = Some(monitor.peak_bytes()).filter(|bytes| *bytes > 0);
-    sampled_bytes.max(exit.process_peak_bytes)
 }
 
 /// Waits for the child to end. Stops it if the task is cancelled or times out, gracefully if there

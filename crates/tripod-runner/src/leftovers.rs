@@ -77,7 +77,7 @@ impl Leftover {
     }
 
     fn is_ending(&self) -> bool {
-        self.usage.rss_bytes == 0
+        self.usage.used_bytes == 0
     }
 
     fn is_daemon(&self) -> bool {

@@ -37,7 +37,7 @@ use tripod_machine::ledger;
 use tripod_machine::rules::throttle::{Shortage, Throttle};
 use tripod_machine::rules::{Entry, cap};
 use tripod_os::capacity;
-use tripod_os::process::cgroup::CgroupRoot;
+use tripod_os::process::oom::KillCounter;
 use tripod_os::process::reaper::Reaper;
 
 use command::{Finished, Outcome, Output, RunnerContext, Spec};
@@ -194,7 +194,7 @@ impl Runner {
     ///
     /// # Errors
     /// If the system refuses a thread.
-    pub fn start(setup: Setup, warn: impl FnOnce(String)) -> io::Result<Self> {
+    pub fn start(setup: Setup, warn: impl Fn(String)) -> io::Result<Self> {
         let Setup { name, limits, remembers, .. } = setup;
         let permits = limits.jobs.saturating_add(setup.services);
         let tripod = Tripod::builder()
@@ -206,17 +206,24 @@ impl Runner {
         let monitor = MemoryMonitor::start(tripod.memory().root().clone())?;
         let telemetry = Telemetry::register(tripod.metrics(), name, &monitor);
         let telemetry = telemetry.map_err(io::Error::other)?;
+        let sharing = Sharing::new(setup.ledger);
         // A group cannot be removed while processes are left in it.
-        let groups = (!tripod_os::process::spares_leftovers()).then(CgroupRoot::create);
-        let log = |why| tracing::debug!(%why, "measuring by /proc");
+        let groups = (!tripod_os::process::spares_leftovers())
+            .then(|| sharing.create_cgroups(limits.budget_bytes))
+            .flatten();
+        if let Some(problem) = tripod_os::process::measuring_problem().filter(|_| groups.is_none())
+        {
+            warn(problem.to_owned());
+        }
         let environment = RunnerContext {
             memory: tripod.memory().clone(),
-            groups: groups.and_then(|root| root.map_err(log).ok()),
+            groups,
+            kernel_kills: Mutex::new(KillCounter::open()),
             reaper: Reaper::start()?,
             monitor,
             slots: Slots::default(),
             gate: Arc::new(Gate::new(setup.delay, setup.starts_in_order)),
-            sharing: Sharing::new(setup.ledger),
+            sharing,
             leftovers: leftovers::Messages::default(),
         };
         let submitted_max = limits.jobs.get().saturating_add(setup.queued_max);
@@ -440,6 +447,7 @@ impl Runner {
             return None;
         }
         self.sample_due = now + SAMPLE_EVERY;
+        self.environment.kernel_kills().update(now);
         let ledger = self.environment.sharing.take_turn(self.monitor());
         // A failed measurement triggers no action.
         if ledger.readings().available_bytes == u64::MAX {
@@ -447,7 +455,11 @@ impl Runner {
         }
         if let Some(first_bytes) = self.limits.default_bytes {
             let budget_bytes = self.environment.sharing.available_budget_bytes(&ledger);
-            self.monitor().raise_cap(budget_bytes.saturating_sub(first_bytes));
+            let raised_bytes = budget_bytes.saturating_sub(first_bytes);
+            if let Some(groups) = &self.environment.groups {
+                groups.raise_limit(raised_bytes);
+            }
+            self.monitor().raise_cap(raised_bytes);
         }
         let running = self.monitor().running();
         // The system memory matters only for a command that the jobs and the budget let start.

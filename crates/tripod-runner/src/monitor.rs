@@ -176,8 +176,8 @@ impl MemoryMonitor {
     pub(crate) fn entries(&self) -> Vec<(Entry, Option<Duration>)> {
         let measured = |command: &MonitoredCommand| {
             (
-                Entry { used_bytes: command.tree.used_bytes(), ..command.entry },
-                command.tree.processor_time(),
+                Entry { used_bytes: command.tree.confirmed_bytes(), ..command.entry },
+                Some(command.tree.processor_time()),
             )
         };
         self.lock().commands.all.iter().map(measured).collect()
@@ -294,9 +294,14 @@ impl MonitorHandle {
         self.with(|command| command.entry.state)
     }
 
-    /// The highest use that a sample has seen.
-    pub(crate) fn peak_bytes(&self) -> u64 {
-        self.with(|command| command.tree.peak_bytes())
+    /// See [`Tree::peak_bytes`](tripod_os::process::tree::Tree::peak_bytes).
+    pub(crate) fn peak_bytes(&self, largest_process_bytes: u64) -> u64 {
+        self.with(|command| command.tree.peak_bytes(largest_process_bytes))
+    }
+
+    /// Whether the system has killed a process of the command for memory; `None` without a control group.
+    pub(crate) fn was_killed_for_memory(&self) -> Option<bool> {
+        self.with(|command| command.tree.was_killed_for_memory())
     }
 
     fn with<T>(&self, use_command: impl FnOnce(&mut MonitoredCommand) -> T) -> T {

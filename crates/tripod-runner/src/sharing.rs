@@ -15,6 +15,7 @@ use tripod_machine::ledger::reason::{Reason, describe_yield};
 use tripod_machine::ledger::{self, Member, Settings};
 use tripod_machine::rules::{Entry, Ledger, State};
 use tripod_os::capacity;
+use tripod_os::process::cgroup::CommandGroups;
 
 use super::CommandError;
 use super::monitor::MemoryMonitor;
@@ -63,6 +64,11 @@ impl Sharing {
             messages: Vec::new(),
             told: BTreeSet::new(),
         }))
+    }
+
+    /// Creates the control groups of the run's commands, which can use `limit_bytes` together.
+    pub(super) fn create_cgroups(&self, limit_bytes: u64) -> Option<CommandGroups> {
+        tripod_machine::cgroups::create(&mut self.lock().member, Some(limit_bytes))
     }
 
     /// The budget of the machine when the run began.

@@ -64,6 +64,7 @@ Settings of the machine are in ~/.config/tripod/config.toml, or for all users in
   mem = \"24G\"                 # default: 80% of the available memory
   jobs = 8                    # default: the processors
   threads = true              # tell pytest-xdist, Go, OpenMP and others their share of them
+  cgroups = false             # default: commands get control groups where the system allows them
   dir = \"/run/tripod-share\"   # all who may write there share one budget
   [share.resources]
   gpu = 2

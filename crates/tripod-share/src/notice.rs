@@ -115,6 +115,24 @@ impl Notices {
         (self.since, self.has_told) = (Instant::now(), false);
     }
 
+    pub(super) fn killed_by_system(&mut self, used_bytes: u64, reruns: bool) {
+        let end = if reruns { "; it will run again" } else { "" };
+        let text = format!(
+            "the system has killed a process of the command for lack of memory, at {}{end}",
+            Size(used_bytes)
+        );
+        self.warn(
+            if reruns { "rerun" } else { "out_of_memory" },
+            json!({ "used_bytes": used_bytes }),
+            text,
+        );
+        (self.since, self.has_told) = (Instant::now(), false);
+    }
+
+    pub(super) fn unmeasured(&mut self, problem: &str) {
+        self.warn("unmeasured", json!({ "error": problem }), problem.to_owned());
+    }
+
     pub(super) fn ended(&mut self, status: ExitStatus, ran: Duration, peak_bytes: u64) {
         let (exit_code, signal) = match status {
             ExitStatus::Code(code) => (Some(code), None),

@@ -8,7 +8,7 @@ use tripod_machine::ledger::Member;
 use tripod_os::fifo;
 use tripod_os::process::reaper::{self, ExitStatus};
 use tripod_os::process::signal_queue::SignalQueue;
-use tripod_os::process::{ending, inherited, own_id, procfs, supervisor};
+use tripod_os::process::{delegation, ending, inherited, own_id, procfs, supervisor};
 use tripod_os::signal::{SIGCHLD, SIGKILL};
 use tripod_text::console::say;
 
@@ -34,6 +34,11 @@ pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
                 ExitStatus::Signal(SIGKILL)
             });
             reaper::wait_for(watcher);
+            if procfs::may_have_adopted()
+                && let Some(daemon) = procfs::own_children().unwrap_or_default().first()
+            {
+                delegation::stay_for_scope_of(*daemon);
+            }
             ending::end_with(status)
         }
         Err(error) => {

@@ -3,13 +3,14 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use tripod_machine::rules::{Entry, Ledger};
+use tripod_os::process::cgroup::CommandGroup;
 use tripod_os::process::job_terminal::JobTerminal;
-use tripod_os::process::tree::Tree;
+use tripod_os::process::oom::KillCounter;
+use tripod_os::process::reaper::ExitStatus;
+use tripod_os::process::tree::{SharedPageCounter, Tree};
 
 use super::jobserver::Jobserver;
-
-/// After a count of shared pages, the next one waits this many times as long as it took.
-const COUNT_PAUSE_FACTOR: u32 = 50;
 
 #[derive(Debug)]
 pub(super) struct StartedCommand {
@@ -26,16 +27,17 @@ pub(super) struct StartedCommand {
     stopped_for: Duration,
     /// When the command was asked to end.
     pub(super) signalled: Option<Instant>,
-    /// When shared pages may be counted again.
-    count_due: Instant,
+    shared_pages: SharedPageCounter,
+    /// For a command without a control group. It is opened at the first measurement, which a short command never has.
+    kernel_kills: Option<KillCounter>,
 }
 
 impl StartedCommand {
-    pub(super) fn new(pid: i32, jobserver: Option<Jobserver>) -> Self {
+    pub(super) fn new(pid: i32, group: Option<CommandGroup>, jobserver: Option<Jobserver>) -> Self {
         let now = Instant::now();
         Self {
             pid,
-            tree: Tree::of_all_children(now),
+            tree: Tree::of_all_children(pid, group, now),
             jobserver,
             terminal: JobTerminal::open(),
             started: now,
@@ -43,25 +45,57 @@ impl StartedCommand {
             suspended: None,
             stopped_for: Duration::ZERO,
             signalled: None,
-            count_due: now,
+            shared_pages: SharedPageCounter::default(),
+            kernel_kills: None,
         }
     }
 
-    /// Measures the command. Before it reports a new peak, it counts shared pages once.
+    /// Measures the command.
     ///
     /// # Errors
     /// If the system lacks a resource.
     pub(super) fn measure(&mut self) -> io::Result<()> {
         self.tree.measure(Instant::now())?;
-        let now = Instant::now();
-        if self.tree.is_at_new_peak() && self.tree.pids().len() > 1 && now >= self.count_due {
-            self.tree.count_shared_pages_once(now)?;
-            self.count_due = now + now.elapsed() * COUNT_PAUSE_FACTOR;
-        }
+        self.shared_pages.count_one([&mut self.tree].into_iter());
+        self.kernel_kills.get_or_insert_with(KillCounter::open).update(Instant::now());
         if self.tree.has_stopped_process() {
             self.lend_terminal();
         }
         Ok(())
+    }
+
+    /// Lets the kernel hold the command to the `room_bytes` that the budget has left, until the next turn decides. It
+    /// is held only for a senior command, and killed only if it may run again.
+    pub(super) fn limit_by_kernel(&mut self, ledger: &Ledger, entry: &Entry, room_bytes: u64) {
+        let has_senior = ledger.holders().any(|other| other.seniority() < entry.seniority());
+        let bytes = (entry.used_bytes + room_bytes).max(entry.share_bytes());
+        // With no room left, the rules have either paused the command or let it go beyond the budget.
+        let limit_if = |is_allowed: bool| {
+            if is_allowed && has_senior && room_bytes > 0 { bytes } else { u64::MAX }
+        };
+        let hard_bytes = limit_if(entry.may_rerun);
+        self.tree.limit_by_kernel(limit_if(entry.may_pause).min(hard_bytes), hard_bytes);
+    }
+
+    /// Whether the command has ended with `status` because the kernel or systemd-oomd has killed a process for memory.
+    pub(super) fn was_killed_by_system(&mut self, status: ExitStatus) -> bool {
+        let mut by_counter = || {
+            self.kernel_kills.as_mut().is_some_and(|kills| kills.explains(status, Instant::now()))
+        };
+        status != ExitStatus::Code(0)
+            && self.tree.was_killed_for_memory().unwrap_or_else(&mut by_counter)
+    }
+
+    /// Kills the command without its daemons, and waits until it has ended.
+    pub(super) fn kill(mut self) {
+        // The limit is for processes in an uninterruptible sleep.
+        for _ in 0..5000 {
+            self.tree.kill();
+            if !self.tree.has_processes_to_kill() {
+                break;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     pub(super) fn is_paused(&self) -> bool {
@@ -73,6 +107,7 @@ impl StartedCommand {
         let (now, begins) = (Instant::now(), self.paused.is_none());
         self.paused.get_or_insert(now);
         self.tree.pause(now);
+        self.tree.swap_out(now);
         begins
     }
 
@@ -109,6 +144,7 @@ impl StartedCommand {
     pub(super) fn finish(&mut self) -> Duration {
         self.resume();
         self.tree.resume(Instant::now());
+        self.tree.release();
         self.started.elapsed().saturating_sub(self.stopped_for)
     }
 }

@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
+use tripod_machine::cgroups;
 use tripod_machine::ledger::reason::Reason;
 use tripod_machine::ledger::{self, Member};
 use tripod_machine::rules::{Entry, Ledger, State, processors};
 use tripod_os::fifo;
+use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::groups::{group_of, own_group};
 use tripod_os::process::reaper::{self, ChildEvent, ExitStatus};
 use tripod_os::process::signal_queue::SignalQueue;
@@ -56,12 +58,13 @@ struct Watcher {
     /// Whether the proxy was told to stop, and has not yet reported that it runs again.
     is_proxy_stopped: bool,
     turn_due: Instant,
+    groups: Option<CommandGroups>,
 }
 
 /// Runs the command to its end, and tells the proxy its exit status.
 pub(super) fn run(
-    member: Member,
-    invocation: Invocation,
+    mut member: Member,
+    mut invocation: Invocation,
     signals: SignalQueue,
     channel: Channel,
     proxy: i32,
@@ -70,7 +73,14 @@ pub(super) fn run(
     if let Some(least) = processors::niceness(invocation.entry.priority) {
         tripod_os::exec::raise_niceness(least);
     }
+    let groups = cgroups::is_worthwhile(&invocation.entry)
+        .then(|| cgroups::create(&mut member, None))
+        .flatten();
+    if let Some(problem) = tripod_os::process::measuring_problem().filter(|_| groups.is_none()) {
+        invocation.notices.unmeasured(problem);
+    }
     let mut watcher = Watcher {
+        groups,
         member,
         invocation,
         signals,
@@ -98,13 +108,14 @@ impl Watcher {
         // Signals of the terminal that came before the start have not reached the command.
         self.receive_signals();
         self.received.clear();
-        let pid = match self.signals.spawn(&words, variables) {
+        let group = self.groups.as_ref().and_then(|groups| cgroups::take(groups, &entry));
+        let pid = match self.signals.spawn(&words, variables, group.as_ref()) {
             Ok(pid) => pid,
             Err(error) => return Some(ExitStatus::Code(cannot_start(&words, &error))),
         };
         self.invocation.notices.started(&entry, pid);
         self.invocation.ended.reserved_bytes = entry.share_bytes();
-        self.started = Some(StartedCommand::new(pid, jobserver));
+        self.started = Some(StartedCommand::new(pid, group, jobserver));
         if !entry.may_rerun {
             supervisor::detach_stdio();
             inherited::release_pipes();
@@ -117,7 +128,7 @@ impl Watcher {
         loop {
             let has_message = self.wait_for_event();
             self.receive_signals();
-            let mut ended = self.reap();
+            let mut ended = self.reap().filter(|status| !self.reruns_after(*status));
             if has_message && ended.is_none() {
                 ended = self.on_message();
             }
@@ -254,7 +265,11 @@ impl Watcher {
     fn report(&mut self) {
         let Some(started) = &mut self.started else { return };
         if started.measure().is_ok() {
-            self.member.observe(COMMAND, started.tree.used_bytes(), started.tree.processor_time());
+            self.member.observe(
+                COMMAND,
+                started.tree.confirmed_bytes(),
+                Some(started.tree.processor_time()),
+            );
         }
         let entry = self.member.entry_mut(COMMAND).expect("the command has an entry until it ends");
         let is_ending = started.signalled.is_some_and(|time| time.elapsed() < SIGNAL_GRACE);
@@ -283,6 +298,7 @@ impl Watcher {
         }
         let room_bytes = ledger.unused_bytes(&entry);
         started.tree.limit(entry.used_bytes + room_bytes / GROWING_PROCESSES);
+        started.limit_by_kernel(ledger, &entry, room_bytes);
         if let Some(time) = started.tree.time_to_limit() {
             self.turn_due = Instant::now() + time.clamp(TURN_EVERY_MIN, TURN_EVERY_MAX);
         }
@@ -322,23 +338,45 @@ impl Watcher {
         }
     }
 
-    /// Kills the command, and queues it again with twice the memory. It keeps its place in the queue, and its turn on the
-    /// processors.
     fn evict(&mut self, ledger: &Ledger, entry: &Entry) {
-        procfs::kill_all_descendants();
+        self.requeue(entry.used_bytes);
         self.invocation.notices.evicted(self.member.viewer(), ledger, entry);
-        self.started = None;
-        let need_bytes = entry.share_bytes().max(2 * entry.used_bytes);
+    }
+
+    /// Says so if the system has killed the command for memory. Returns whether the command runs again, which it does
+    /// if the caller allows that and more memory can be reserved.
+    fn reruns_after(&mut self, status: ExitStatus) -> bool {
+        let entry = *self.entry();
+        let Some(started) = &mut self.started else { return false };
+        if !started.was_killed_by_system(status) {
+            return false;
+        }
+        let peak_bytes = started.tree.peak_bytes(reaper::largest_child_bytes());
+        let reruns = entry.may_rerun && entry.share_bytes() < entry.largest_share_bytes();
+        self.invocation.notices.killed_by_system(peak_bytes, reruns);
+        if reruns {
+            self.requeue(peak_bytes.max(entry.share_bytes()));
+        }
+        reruns
+    }
+
+    /// Kills the command, and queues it again with twice the memory that it has used. It keeps its place in the queue,
+    /// and its turn on the processors.
+    fn requeue(&mut self, used_bytes: u64) {
+        if let Some(started) = self.started.take() {
+            started.kill();
+        }
+        let need_bytes = self.entry().share_bytes().max(2 * used_bytes);
         self.member.add(Entry { need_bytes, is_guess: false, load: 0, ..self.invocation.entry });
         self.turn_due = Instant::now();
     }
 
     fn finish(mut self, status: ExitStatus) {
         if let Some(mut started) = self.started.take() {
+            let peak_bytes = started.tree.peak_bytes(reaper::largest_child_bytes());
             let ran = started.finish();
-            let peak_bytes = started.tree.peak_bytes().max(reaper::largest_child_bytes());
             self.member.remove(COMMAND);
-            let processor_time = started.tree.processor_time().unwrap_or_default();
+            let processor_time = started.tree.processor_time();
             let used = Usage { ran, peak_bytes, processor_time };
             self.invocation.record_end(status, started.signalled.is_some(), used);
             self.invocation.notices.ended(status, ran, peak_bytes);
@@ -354,6 +392,8 @@ impl Watcher {
                 self.on_message();
             }
         }
+        // The caller may start its next command in the same control group as soon as the proxy ends.
+        drop(self.groups.take());
         self.channel.send(Message::Ended(status));
     }
 

@@ -138,6 +138,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         ),
         generated_client("typescript", "npm --version", "apt-get install npm"),
         on_arm(),
+        in_guest(),
         operated_clusters(),
         kubernetes(),
         Check::new("rolling-upgrade", Load::Machine, words("xtask/verify/upgrade.sh")),
@@ -429,6 +430,17 @@ fn on_arm() -> Check {
             remedy: "see the head of xtask/verify/arm.sh",
         }),
         ..Check::new("arm", Load::Machine, words("xtask/verify/arm.sh"))
+    }
+}
+
+/// Control groups under a real systemd, as an ordinary user.
+fn in_guest() -> Check {
+    Check {
+        tool: Some(Tool {
+            probe: words("xtask/verify/guest.sh --probe"),
+            remedy: "see the head of xtask/verify/guest.sh",
+        }),
+        ..Check::new("guest", Load::Machine, words("xtask/verify/guest.sh"))
     }
 }
 

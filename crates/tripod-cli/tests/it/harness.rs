@@ -86,6 +86,8 @@ impl Bench {
         // Each test has a machine of its own, even if the tests run under `tripod share`.
         command
             .env("TRIPOD_SHARE_DIR", self.ledger())
+            // Tests look for stopped processes, and a frozen one does not show as such. `xtask verify guest` has those.
+            .env("TRIPOD_SHARE_CGROUPS", "false")
             .env_remove("TRIPOD_SHARED")
             .env_remove("MAKEFLAGS")
             .env_remove("CUDA_VISIBLE_DEVICES");

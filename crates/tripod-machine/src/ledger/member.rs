@@ -55,6 +55,11 @@ impl Member {
         &self.viewer
     }
 
+    /// Counts the stalls of the control group in `directory` as those of the machine.
+    pub fn watch_stalls(&mut self, directory: &std::path::Path) {
+        self.viewer.memory.watch(directory);
+    }
+
     /// Adds a command, or replaces the one with its number. Others see it after the next turn.
     pub fn add(&mut self, entry: Entry) {
         let (user, pid) = (tripod_os::process::own_user(), std::process::id());

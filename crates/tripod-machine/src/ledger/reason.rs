@@ -27,7 +27,7 @@ impl Obstacle {
     /// The name of the obstacle in JSON.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Memory { .. } | Self::Growth => "memory",
+            Self::Memory { .. } => "memory",
             Self::Machine { .. } | Self::Stalls => "machine",
             Self::Queue => "queue",
             Self::Processors => "processors",
@@ -38,7 +38,7 @@ impl Obstacle {
     /// The obstacle in a word or two, which follow "waits for" in a message.
     pub fn subject(self) -> String {
         match self {
-            Self::Memory { .. } | Self::Growth => "memory".to_owned(),
+            Self::Memory { .. } => "memory".to_owned(),
             Self::Machine { .. } | Self::Stalls => "other programs".to_owned(),
             Self::Queue => "its turn".to_owned(),
             Self::Processors => "processors".to_owned(),
@@ -63,10 +63,7 @@ impl Reason {
     ) -> Self {
         let ahead = || ledger.waiters().take_while(|other| other.id() != entry.id());
         let blockers: Vec<Entry> = match obstacle {
-            Obstacle::Memory { .. }
-            | Obstacle::Machine { .. }
-            | Obstacle::Stalls
-            | Obstacle::Growth => {
+            Obstacle::Memory { .. } | Obstacle::Machine { .. } | Obstacle::Stalls => {
                 let mut holders: Vec<Entry> = ledger.holders_in(MACHINE).copied().collect();
                 holders.sort_by_key(|holder| Reverse(weight(holder, entry)));
                 holders
@@ -98,7 +95,6 @@ impl Reason {
             Obstacle::Machine { free_bytes } => {
                 format!("{need} (other programs leave {})", Size(free_bytes))
             }
-            Obstacle::Growth => "more memory".to_owned(),
             Obstacle::Stalls => "memory pressure to drop".to_owned(),
             Obstacle::Queue | Obstacle::Processors | Obstacle::Resource(_) => {
                 self.obstacle.subject()

@@ -23,7 +23,7 @@ const MIRROR_PARENT: &str = "/dev/shm";
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const BUDGET_BYTES_MIN: u64 = 1 << 20;
 /// The keys with a single value. Each has a variable, such as `TRIPOD_SHARE_DIR`.
-const KEYS: [&str; 5] = ["dir", "enabled", "jobs", "mem", "threads"];
+const KEYS: [&str; 6] = ["cgroups", "dir", "enabled", "jobs", "mem", "threads"];
 
 /// Why the settings cannot be used, and where.
 #[derive(Debug, thiserror::Error)]
@@ -99,6 +99,8 @@ pub struct Settings {
     /// Whether `share` tells programs such as OpenMP their share of the processors.
     pub limits_threads: bool,
     pub resources: Resources,
+    /// Whether commands get control groups where the system allows them.
+    pub uses_cgroups: bool,
 }
 
 impl Default for Settings {
@@ -115,6 +117,7 @@ impl Default for Settings {
             budget_bytes: None,
             jobs: None,
             limits_threads: false,
+            uses_cgroups: true,
             resources,
         }
     }
@@ -213,6 +216,7 @@ impl Settings {
                 self.directory = Directory::Given(value.into())
             }
             "dir" => return Err(InvalidSetting::RelativeDirectory(value.to_owned())),
+            "cgroups" => self.uses_cgroups = boolean()?,
             "enabled" => self.is_enabled = boolean()?,
             "threads" => self.limits_threads = boolean()?,
             "jobs" => self.jobs = Some(parse_jobs(value)?),

@@ -24,7 +24,7 @@ const FRONT: usize = 2;
 #[derive(Debug)]
 pub struct Viewer {
     settings: Settings,
-    memory: Memory,
+    pub(super) memory: Memory,
     jobs: u16,
     pub(super) store: Option<Store>,
     pub(super) mirror: Option<Mirror>,

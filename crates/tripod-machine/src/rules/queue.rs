@@ -30,8 +30,6 @@ pub enum Obstacle {
     },
     /// Memory is free, but the programs of the machine stall for it.
     Stalls,
-    /// The command has started, and is [paused](super::growth).
-    Growth,
     /// The command would delay one that is ahead of it.
     Queue,
     /// The commands ahead of it use all processors.

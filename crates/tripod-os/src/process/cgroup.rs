@@ -1,15 +1,16 @@
-//! Control groups (version 2), if the system permits them: the kernel then measures the memory of a
-//! command exactly, and kills all its processes in one step.
+//! The control groups (version 2) of commands: the kernel measures, limits, freezes and kills all their processes.
 //!
-//! The group of the run is created below our own group, or next to it if ours sets no limits, which
-//! would not apply there. This needs write access and the `memory` controller, as root has, and
-//! users below their `app.slice`. Elsewhere (version 1, most containers) [`CgroupRoot::create`]
-//! returns the reason, and memory is measured through /proc instead.
+//! ```text
+//! the delegated group     see `delegation`
+//! ├─ tripod-leaf          Tripod itself, and commands that are known to be short and small
+//! └─ tripod-run-PID       memory.max: the budget
+//!    └─ 1, 2, ...         a command; memory.high: its reservation and its part of the free room
+//! ```
 //!
-//! A run that is killed by SIGKILL leaves empty groups behind, which the next run in the same
-//! parent group removes. The lock on the directory of a run shows whether it is alive.
+//! The group of a command is used again for later ones, because a removed group stays in the kernel for as long as
+//! files are cached for it. A run that is killed by SIGKILL leaves empty groups, which the next run there removes.
 //!
-//! xtask/verify/cgroup.sh checks all of this on a separate kernel.
+//! `cargo xtask verify guest` checks all of this under systemd.
 #![allow(unsafe_code, reason = "entering a group before exec needs a hook in the forked child")]
 
 use std::fs::{self, File};
@@ -17,235 +18,403 @@ use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::cgroup::{CgroupPath, Version, stat};
+use super::delegation::{NoDelegation, Subtree};
+use super::procfs;
+use crate::cgroup::stat;
 use crate::kernel_file;
 
-/// The prefix of the name of a run's group, before its process ID.
-const NAME_PREFIX: &str = "tripod-";
-/// The limits that a command would escape in a group next to ours. Without `pids.max`, which
-/// systemd sets everywhere.
-const LIMITS: [&str; 6] =
-    ["memory.max", "memory.high", "memory.swap.max", "cpu.max", "cpuset.cpus", "io.max"];
-/// How long killed processes may take to leave their group. For a command this is short, since
-/// other commands wait meanwhile.
-const COMMAND_GRACE: Duration = Duration::from_millis(5);
-const RUN_GRACE: Duration = Duration::from_secs(5);
-const CHECK_EVERY: Duration = Duration::from_millis(1);
+/// The name of a run's group, before its process ID.
+pub(crate) const RUN_PREFIX: &str = "tripod-run-";
+/// How long killed processes may take to leave the groups of a run.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How much memory one write moves to swap, after which a resumed command is left alone.
+const RECLAIM_STEP_BYTES: u64 = 16 << 20;
 
-/// The parent group of all commands; removed on drop.
+/// The groups of this process's commands. They are killed and removed when this and all of them are dropped.
+#[derive(Debug, Clone)]
+pub struct CommandGroups(Arc<RunGroup>);
+
 #[derive(Debug)]
-pub struct CgroupRoot {
+struct RunGroup {
     directory: PathBuf,
     /// Locked while the run is alive.
     alive: File,
+    /// The most memory of all commands together.
+    limit_bytes: Option<u64>,
+    pool: Mutex<Pool>,
+    subtree: Subtree,
 }
 
-/// The group of one command; killed and removed when dropped.
+#[derive(Debug, Default)]
+struct Pool {
+    created: u64,
+    /// The empty groups.
+    free: Vec<PathBuf>,
+    /// Empty groups that are charged for files which their commands have left in a tmpfs. A later command could remove
+    /// those, and its own use would then seem smaller.
+    retired: Vec<PathBuf>,
+    /// By how much the limit has risen since the start.
+    raised_bytes: u64,
+    /// The value of the run's `memory.max`.
+    applied_bytes: u64,
+}
+
+/// The group of one command. Its remaining processes are killed when it is dropped.
 #[derive(Debug)]
 pub struct CommandGroup {
+    run: Arc<RunGroup>,
     directory: PathBuf,
+    /// The figures that earlier commands have left.
+    before: Counters,
+    /// The values of `memory.high` and `memory.max`.
+    limits_bytes: [u64; 2],
+    /// Exists while the group is frozen, and its memory may go to swap.
+    reclaim: Option<Arc<()>>,
 }
 
-impl CgroupRoot {
-    /// Creates a group for this run.
-    ///
-    /// # Errors
-    /// The reason for each candidate, for the debug log.
-    pub fn create() -> io::Result<Self> {
-        let unified = CgroupPath::own().into_iter().find(|path| path.version == Version::V2);
-        let Some(own) = unified else {
-            return Err(io::Error::other("no control groups of version 2 are mounted"));
-        };
-        let name = format!("{NAME_PREFIX}{}", std::process::id());
-        let mut refusals = Vec::new();
-        let own_directory = own.mount.join(&own.below);
-        for place in own.levels().take(2).map(|group| group.directory) {
-            let allowed = if place == own_directory { Ok(()) } else { may_leave(&own_directory) };
-            match allowed.and_then(|()| Self::create_in(&place, &name)) {
-                Ok(root) => return Ok(root),
-                Err(error) => refusals.push(format!("{}: {error}", place.display())),
-            }
-        }
-        Err(io::Error::other(refusals.join("; ")))
-    }
+#[derive(Debug, Default, Clone, Copy)]
+struct Counters {
+    used_bytes: u64,
+    processor_time: Duration,
+    kills: u64,
+    limit_hits: u64,
+}
 
-    fn create_in(place: &Path, name: &str) -> io::Result<Self> {
-        remove_leftovers(place);
-        // Nothing is written, but a process can enter a child group only if this is permitted.
-        File::options().write(true).open(place.join("cgroup.procs"))?;
-        // The kernel refuses this (EBUSY) if the group itself has processes; the controller may
-        // already be enabled, though.
-        let _ = fs::write(place.join("cgroup.subtree_control"), "+memory");
-        let directory = place.join(name);
+impl CommandGroups {
+    /// Creates the group of this run, whose commands can use at most `limit_bytes` together. The process may move to
+    /// another control group. No other thread may reap children meanwhile.
+    pub fn create(limit_bytes: Option<u64>) -> Result<Self, NoDelegation> {
+        let subtree = Subtree::obtain()?;
+        remove_leftovers(&subtree.directory);
+        let directory = subtree.directory.join(format!("{RUN_PREFIX}{}", std::process::id()));
         fs::create_dir(&directory)?;
-        let alive = File::open(&directory)?;
-        let root = Self { directory, alive };
-        root.alive.try_lock()?;
-        let enabled = fs::write(root.directory.join("cgroup.subtree_control"), "+memory");
-        enabled.map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => io::Error::other("no memory controller for groups below"),
-            _ => error,
-        })?;
-        Ok(root)
+        let (alive, pool) = (File::open(&directory)?, Mutex::default());
+        let run = RunGroup { directory, alive, limit_bytes, pool, subtree };
+        run.alive.try_lock().map_err(io::Error::from)?;
+        fs::write(run.directory.join("cgroup.subtree_control"), "+memory")?;
+        run.review(&mut run.lock())?;
+        Ok(Self(Arc::new(run)))
     }
 
-    /// Creates the group of a command.
+    /// Lets the commands use `bytes` more than the first limit, unless they already may use more.
+    pub fn raise_limit(&self, bytes: u64) {
+        let mut pool = self.0.lock();
+        if bytes > pool.raised_bytes {
+            pool.raised_bytes = bytes;
+            let _ = self.0.review(&mut pool);
+        }
+    }
+
+    pub fn directory(&self) -> &Path {
+        &self.0.directory
+    }
+
+    /// Whether the groups are in a scope that the user's systemd has made for them.
+    pub fn is_in_own_scope(&self) -> bool {
+        self.0.subtree.is_own_scope
+    }
+
+    /// An empty group for a command. With `dies_whole`, the kernel kills all its processes when it kills one.
     ///
     /// # Errors
     /// If the system refuses, for example beyond `cgroup.max.descendants`.
-    pub fn command(&self, name: &str) -> io::Result<CommandGroup> {
-        let directory = self.directory.join(name);
-        fs::create_dir(&directory)?;
-        Ok(CommandGroup { directory })
+    pub fn take(&self, dies_whole: bool) -> io::Result<CommandGroup> {
+        let mut pool = self.0.lock();
+        let directory = pool.free.pop().map(Ok).unwrap_or_else(|| {
+            pool.created += 1;
+            let directory = self.0.directory.join(pool.created.to_string());
+            fs::create_dir(&directory).map(|()| directory)
+        })?;
+        drop(pool);
+        let (run, before) = (Arc::clone(&self.0), Counters::read(&directory));
+        let group =
+            CommandGroup { run, directory, before, limits_bytes: [u64::MAX; 2], reclaim: None };
+        group.write("memory.oom.group", u8::from(dies_whole));
+        Ok(group)
     }
 }
 
-/// Whether a process may leave `own` for a sibling group without escaping limits.
-fn may_leave(own: &Path) -> io::Result<()> {
-    let is_of_a_run = |name: &str| name.starts_with(NAME_PREFIX);
-    let beside = own.parent().and_then(|parent| parent.file_name()?.to_str());
-    if beside.is_some_and(is_of_a_run) {
-        return Err(io::Error::other("the run is itself a command of another one"));
+impl RunGroup {
+    fn lock(&self) -> MutexGuard<'_, Pool> {
+        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
-    for name in LIMITS {
-        let limit = kernel_file::read(own.join(name)).unwrap_or_default();
-        let limit = limit.trim();
-        if !limit.is_empty() && !limit.starts_with("max") {
-            let text = format!("{name} of {} ({limit}) would not hold there", own.display());
-            return Err(io::Error::other(text));
-        }
-    }
-    Ok(())
-}
 
-/// Removes the groups of runs that were killed, unless processes are still in them.
-fn remove_leftovers(place: &Path) {
-    for directory in groups_within(place) {
-        let name = directory.file_name().and_then(|name| name.to_str());
-        let Some(id) = name.and_then(|name| name.strip_prefix(NAME_PREFIX)) else { continue };
-        let Ok(id) = id.parse::<u32>() else { continue };
-        // A run that has just created its group has no lock yet, so check its process ID as well.
-        // Runs in another PID namespace are only protected by the lock. An earlier run may have had
-        // our own ID, which is frequent in containers.
-        let is_other = id != std::process::id();
-        if is_other && Path::new("/proc").join(id.to_string()).exists() {
-            continue;
+    /// Frees the retired groups whose files are gone, and raises the limit by the files of the others: those are no
+    /// longer the memory of a command.
+    fn review(&self, pool: &mut Pool) -> io::Result<()> {
+        let mut limit_bytes = self.limit_bytes.unwrap_or(0) + pool.raised_bytes;
+        for directory in std::mem::take(&mut pool.retired) {
+            let memory = kernel_file::read(directory.join("memory.stat")).unwrap_or_default();
+            match stat(&memory, "shmem").filter(|bytes| *bytes >= 1 << 20) {
+                Some(left_bytes) => {
+                    limit_bytes += left_bytes;
+                    pool.retired.push(directory);
+                }
+                None => pool.free.push(directory),
+            }
         }
-        let Ok(file) = File::open(&directory) else { continue };
-        if file.try_lock().is_ok() {
-            remove_groups_within(&directory);
-            let _ = fs::remove_dir(&directory);
+        if self.limit_bytes.is_some()
+            && std::mem::replace(&mut pool.applied_bytes, limit_bytes) != limit_bytes
+        {
+            fs::write(self.directory.join("memory.max"), limit_bytes.to_string())?;
         }
+        Ok(())
     }
 }
 
-impl Drop for CgroupRoot {
+impl Drop for RunGroup {
     fn drop(&mut self) {
-        if let Err(error) = remove(&self.directory, RUN_GRACE) {
-            tracing::warn!(group = %self.directory.display(), %error, "control group was left");
+        let deadline = Instant::now() + REMOVAL_TIMEOUT;
+        while let Err(error) = remove_tree(&self.directory) {
+            if error.kind() != io::ErrorKind::ResourceBusy || Instant::now() >= deadline {
+                return tracing::warn!(group = %self.directory.display(), %error, "control group was left");
+            }
+            kill(&self.directory);
+            std::thread::sleep(Duration::from_millis(1));
         }
     }
 }
 
 impl CommandGroup {
     /// Makes the child of `command` enter the group before it becomes the program.
-    ///
-    /// # Errors
-    /// If the group's list of processes cannot be written.
     pub fn enter_on_exec(&self, command: &mut Command) -> io::Result<()> {
-        let processes = File::options().write(true).open(self.directory.join("cgroup.procs"))?;
-        // SAFETY: between fork and exec only `write` is called, which is async-signal-safe; "0"
-        // means the process that writes.
-        unsafe {
-            command.pre_exec(move || (&processes).write_all(b"0"));
-        }
+        let entrance = self.entrance()?;
+        // SAFETY: between fork and exec only `write` is called, which is async-signal-safe.
+        unsafe { command.pre_exec(move || enter(&entrance)) };
         Ok(())
     }
 
-    /// The memory that cannot be reclaimed without loss: everything except the page cache.
-    pub(super) fn used_bytes(&self) -> Option<u64> {
-        used_bytes(&kernel_file::read(self.directory.join("memory.stat")).ok()?)
+    /// The file with which a process can [`enter`] the group.
+    pub fn entrance(&self) -> io::Result<File> {
+        File::options().write(true).open(self.directory.join("cgroup.procs"))
     }
 
-    /// The processor time of all processes that are or were in the group.
-    pub(super) fn processor_time(&self) -> Option<Duration> {
-        let text = kernel_file::read(self.directory.join("cpu.stat")).ok()?;
-        stat(&text, "usage_usec").map(Duration::from_micros)
+    /// The memory that the command needs: all but caches, and including swap.
+    pub(super) fn used_bytes(&self) -> Option<u64> {
+        Some(used_bytes(&self.directory)?.saturating_sub(self.before.used_bytes))
+    }
+
+    /// The processor time of all processes that the command has or had.
+    pub(super) fn processor_time(&self) -> Duration {
+        processor_time(&self.directory).saturating_sub(self.before.processor_time)
+    }
+
+    /// Whether the kernel or systemd-oomd has killed a process of the command for memory.
+    pub(super) fn was_killed_for_memory(&self) -> bool {
+        Counters::read(&self.directory).kills > self.before.kills
+    }
+
+    /// The hard limit, if the command has needed more than that.
+    pub(super) fn exceeded_bytes(&self) -> Option<u64> {
+        let limit_bytes = self.limits_bytes[1].min(self.run.limit_bytes.unwrap_or(u64::MAX));
+        (Counters::read(&self.directory).limit_hits > self.before.limit_hits)
+            .then_some(limit_bytes)
+            .filter(|it| *it < u64::MAX)
+    }
+
+    /// Lets the command use `room_bytes` more before the kernel slows it down, and then before it is killed.
+    ///
+    /// The limits are counted from what the group is charged for now. So its caches stay, and the write does not block.
+    pub(super) fn allow(&mut self, room_bytes: [u64; 2]) {
+        let Some(charged_bytes) = read_number(&self.directory, "memory.current") else { return };
+        for (index, file) in ["memory.high", "memory.max"].into_iter().enumerate() {
+            let (old, new) =
+                (self.limits_bytes[index], charged_bytes.saturating_add(room_bytes[index]));
+            if old.abs_diff(new) > (room_bytes[index] / 16).min(old / 16) {
+                self.limits_bytes[index] = new;
+                self.write(file, if new == u64::MAX { "max".to_owned() } else { new.to_string() });
+            }
+        }
+    }
+
+    /// Those of `pids` that have moved to a group elsewhere, as `systemd-run --scope` does.
+    pub(super) fn outside(&self, pids: &[i32]) -> Vec<i32> {
+        let members = processes_in(&self.directory);
+        // The names of the run and of the command, which are also in the paths of groups that the command has made.
+        let own: PathBuf =
+            self.directory.iter().skip(self.run.subtree.directory.iter().count()).collect();
+        let is_elsewhere = |path: PathBuf| !path.ancestors().any(|group| group.ends_with(&own));
+        let is_outside =
+            |pid: &i32| !members.contains(pid) && procfs::cgroup_of(*pid).is_some_and(is_elsewhere);
+        pids.iter().copied().filter(is_outside).collect()
+    }
+
+    /// Moves processes out of the group, so that they are neither frozen nor killed with it.
+    pub(super) fn release(&self, pids: &[i32]) {
+        let leaf = self.run.subtree.leaf();
+        let leaf = if leaf.exists() { &leaf } else { &self.run.subtree.directory };
+        processes_in(&self.directory)
+            .into_iter()
+            .filter(|pid| pids.contains(pid))
+            .for_each(|pid| move_process(pid, leaf));
+    }
+
+    pub(super) fn pids(&self) -> Vec<i32> {
+        processes_in(&self.directory)
+    }
+
+    /// Stops or continues all processes, unseen by them and their parents. Returns false if the kernel cannot.
+    pub(super) fn set_frozen(&mut self, is_frozen: bool) -> bool {
+        if !is_frozen {
+            self.reclaim = None;
+        }
+        self.write("cgroup.freeze", u8::from(is_frozen))
+    }
+
+    pub(super) fn thaw(&self) {
+        self.write("cgroup.freeze", 0);
+    }
+
+    /// Moves the memory of the frozen group to swap, on another thread, until there is none or the group is thawed.
+    pub(super) fn swap_out(&mut self) {
+        if self.reclaim.is_some() {
+            return;
+        }
+        let (wanted, file) = (
+            Arc::downgrade(self.reclaim.insert(Arc::new(()))),
+            self.directory.join("memory.reclaim"),
+        );
+        // Without swap, the command would only lose its caches.
+        if crate::capacity::free_swap_bytes() > 0 {
+            let step = move || {
+                wanted.strong_count() > 0
+                    && fs::write(&file, RECLAIM_STEP_BYTES.to_string()).is_ok()
+            };
+            let _ = std::thread::Builder::new()
+                .name("swap-out".to_owned())
+                .spawn(move || while step() {});
+        }
     }
 
     /// Whether the group has processes that have not released their memory.
     pub(super) fn is_populated(&self) -> bool {
-        let events = kernel_file::read(self.directory.join("cgroup.events"));
-        events.is_ok_and(|events| events.lines().any(|line| line == "populated 1"))
+        is_populated(&self.directory)
     }
 
-    /// Kills every process in the group.
     pub(super) fn kill(&self) {
-        kill_group(&self.directory);
+        kill(&self.directory);
+    }
+
+    fn write(&self, file: &str, value: impl ToString) -> bool {
+        fs::write(self.directory.join(file), value.to_string()).is_ok()
     }
 }
 
 impl Drop for CommandGroup {
     fn drop(&mut self) {
-        // The rest is removed with the group of the run.
-        let _ = remove(&self.directory, COMMAND_GRACE);
-    }
-}
-
-/// Sums the relevant values of memory.stat. Reclaimable memory of the kernel is left out, such as
-/// its cache of all file names that a command has accessed.
-fn used_bytes(text: &str) -> Option<u64> {
-    let field = |key| stat(text, key);
-    // Counted since Linux 5.18.
-    let kernel = field("kernel").unwrap_or(0);
-    let kernel = kernel.saturating_sub(field("slab_reclaimable").unwrap_or(0));
-    Some(field("anon")? + field("shmem").unwrap_or(0) + kernel)
-}
-
-fn kill_group(directory: &Path) {
-    if fs::write(directory.join("cgroup.kill"), "1").is_ok() {
-        return;
-    }
-    // Before Linux 5.14.
-    let processes = kernel_file::read(directory.join("cgroup.procs")).unwrap_or_default();
-    for pid in processes.lines().filter_map(|line| line.parse().ok()) {
-        crate::signal::send(pid, crate::signal::SIGKILL);
-    }
-}
-
-/// Removes a group, and those that a command has created within it. Its processes are killed first,
-/// because a group with processes cannot be removed.
-fn remove(directory: &Path, grace: Duration) -> io::Result<()> {
-    let deadline = Instant::now() + grace;
-    loop {
-        match fs::remove_dir(directory) {
-            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                kill_group(directory);
-                remove_groups_within(directory);
-                if Instant::now() >= deadline {
-                    return Err(error);
-                }
-            }
-            result => return result,
+        if self.is_populated() {
+            // It is removed with the group of the run.
+            return self.kill();
         }
-        std::thread::sleep(CHECK_EVERY);
+        subgroups(&self.directory).for_each(|group| drop(remove_tree(&group)));
+        // The command may have changed these too.
+        let is_reset = self.write("memory.high", "max")
+            & self.write("memory.max", "max")
+            & self.set_frozen(false);
+        let mut pool = self.run.lock();
+        if is_reset {
+            pool.retired.push(self.directory.clone());
+        }
+        let _ = self.run.review(&mut pool);
     }
 }
 
-/// Removes the groups below `directory` that have no processes.
-fn remove_groups_within(directory: &Path) {
-    for group in groups_within(directory) {
-        remove_groups_within(&group);
-        let _ = fs::remove_dir(&group);
+impl Counters {
+    fn read(directory: &Path) -> Self {
+        let events = kernel_file::read(directory.join("memory.events")).unwrap_or_default();
+        let mut by_oomd = [0; 20];
+        let len = rustix::fs::getxattr(directory, "user.oomd_kill", &mut by_oomd).unwrap_or(0);
+        let by_oomd = String::from_utf8_lossy(&by_oomd[..len]).parse().unwrap_or(0);
+        Self {
+            used_bytes: used_bytes(directory).unwrap_or(0),
+            processor_time: processor_time(directory),
+            kills: stat(&events, "oom_kill").unwrap_or(0) + by_oomd,
+            limit_hits: stat(&events, "oom").unwrap_or(0),
+        }
     }
 }
 
-fn groups_within(directory: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
-    let is_group = |entry: &fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
-    entries.flatten().filter(is_group).map(|entry| entry.path()).collect()
+/// Moves the calling process into the group of this [`entrance`](CommandGroup::entrance). It allocates nothing.
+pub(super) fn enter(mut entrance: &File) -> io::Result<()> {
+    entrance.write_all(b"0")
+}
+
+pub(super) fn processes_in(directory: &Path) -> Vec<i32> {
+    let list = kernel_file::read(directory.join("cgroup.procs")).unwrap_or_default();
+    list.lines().filter_map(|line| line.parse().ok()).collect()
+}
+
+/// The process may have ended, so errors are ignored.
+pub(super) fn move_process(pid: i32, directory: &Path) {
+    let _ = fs::write(directory.join("cgroup.procs"), pid.to_string());
+}
+
+pub(super) fn is_populated(directory: &Path) -> bool {
+    kernel_file::read(directory.join("cgroup.events"))
+        .is_ok_and(|events| stat(&events, "populated") == Some(1))
+}
+
+fn read_number(directory: &Path, file: &str) -> Option<u64> {
+    kernel_file::read(directory.join(file)).ok()?.trim().parse().ok()
+}
+
+fn processor_time(directory: &Path) -> Duration {
+    let text = kernel_file::read(directory.join("cpu.stat")).unwrap_or_default();
+    Duration::from_micros(stat(&text, "usage_usec").unwrap_or(0))
+}
+
+fn used_bytes(directory: &Path) -> Option<u64> {
+    let text = kernel_file::read(directory.join("memory.stat")).ok()?;
+    sum_needed(&text, read_number(directory, "memory.swap.current").unwrap_or(0))
+}
+
+/// Sums the values of `memory.stat` that the kernel cannot drop, and the swap. Older kernels lack some of them.
+fn sum_needed(text: &str, swap_bytes: u64) -> Option<u64> {
+    let sum = |keys: &[&str]| keys.iter().filter_map(|key| stat(text, key)).sum::<u64>();
+    // The kernel's cache of file names can be dropped, and compressed pages count as swap already.
+    let kernel_bytes = sum(&["kernel"]).saturating_sub(sum(&["slab_reclaimable", "zswap"]));
+    let swap_bytes = swap_bytes.saturating_sub(sum(&["swapcached"]));
+    Some(stat(text, "anon")? + sum(&["shmem", "sock", "hugetlb"]) + kernel_bytes + swap_bytes)
+}
+
+fn kill(directory: &Path) {
+    // Linux has this file since 5.14.
+    if fs::write(directory.join("cgroup.kill"), "1").is_err() {
+        processes_in(directory)
+            .into_iter()
+            .filter(|pid| *pid > 0)
+            .for_each(|pid| crate::signal::send(pid, crate::signal::SIGKILL));
+    }
+}
+
+/// Removes the groups of runs that were killed, unless processes are still in them.
+fn remove_leftovers(parent: &Path) {
+    for directory in subgroups(parent) {
+        let name = directory.file_name().and_then(|name| name.to_str()?.strip_prefix(RUN_PREFIX));
+        let Some(id) = name.and_then(|id| id.parse::<u32>().ok()) else { continue };
+        // A run that has just created its group has no lock yet, so check its process ID as well. Runs in another PID
+        // namespace are only protected by the lock. An earlier run may have had our own ID, as is frequent in containers.
+        let may_live = id != std::process::id() && Path::new("/proc").join(id.to_string()).exists();
+        if !may_live && File::open(&directory).is_ok_and(|file| file.try_lock().is_ok()) {
+            let _ = remove_tree(&directory);
+        }
+    }
+}
+
+/// Removes a group and those below it, as far as they have no processes.
+fn remove_tree(directory: &Path) -> io::Result<()> {
+    subgroups(directory).for_each(|group| drop(remove_tree(&group)));
+    fs::remove_dir(directory)
+}
+
+fn subgroups(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+        .map(|entry| entry.path())
 }
 
 #[cfg(test)]
@@ -253,67 +422,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reclaimable_memory_is_not_counted() {
-        let stat = "anon 1000\nfile 9999\nkernel 30\nkernel_stack 20\nshmem 4\n\
-                    inactive_anon 7\nslab_reclaimable 25\nslab 28\n";
-        assert_eq!(used_bytes(stat), Some(1009));
-        assert_eq!(used_bytes("anon 1000\nslab_reclaimable 25\n"), Some(1000), "before 5.18");
-        assert_eq!(used_bytes("file 1\n"), None);
+    fn swap_counts_once_and_reclaimable_memory_not_at_all() {
+        let stat = "anon 1000\nfile 9999\nkernel 30\nkernel_stack 20\nshmem 4\ninactive_anon 7\nslab_reclaimable 25\nslab 28\n";
+        assert_eq!(sum_needed(stat, 0), Some(1009));
+        assert_eq!(sum_needed(&format!("{stat}sock 100\nswapcached 200\n"), 500), Some(1409));
+        assert_eq!(sum_needed("anon 1000\nslab_reclaimable 25\n", 0), Some(1000), "before 5.18");
+        assert_eq!(sum_needed("file 1\n", 0), None);
     }
 
     #[test]
-    fn a_missing_parent_group_is_an_error() {
-        let place = tempfile::tempdir().unwrap();
-        let missing = place.path().join("missing");
-        let error = CgroupRoot::create_in(&missing, "tripod-test").expect_err("no such group");
-        assert_eq!(error.kind(), io::ErrorKind::NotFound);
-    }
-
-    #[test]
-    fn processes_do_not_leave_groups_with_limits_or_of_other_runs() {
-        let place = tempfile::tempdir().unwrap();
-        let own = place.path().join("own");
-        fs::create_dir(&own).unwrap();
-        let set = |name: &str, limit: &str| fs::write(own.join(name), limit).unwrap();
-        set("memory.max", "max\n");
-        set("cpu.max", "max 100000\n");
-        set("cpuset.cpus", "\n");
-        assert!(may_leave(&own).is_ok());
-        set("memory.high", "1048576\n");
-        let refusal = may_leave(&own).expect_err("there is a limit").to_string();
-        assert!(refusal.contains("memory.high") && refusal.contains("1048576"), "{refusal}");
-        let refusal = may_leave(&place.path().join("tripod-1/1-1-1"));
-        assert!(refusal.expect_err("not ours").to_string().contains("another"));
-    }
-
-    #[test]
-    fn only_groups_of_dead_runs_are_removed() {
-        let place = tempfile::tempdir().unwrap();
-        let group = |name: &str| {
-            let directory = place.path().join(name);
-            fs::create_dir_all(directory.join("1-1-1")).unwrap();
+    fn only_groups_of_dead_runs_are_removed_with_their_subgroups() {
+        let parent = tempfile::tempdir().unwrap();
+        let group = |id: &str| {
+            let directory = parent.path().join(format!("{RUN_PREFIX}{id}"));
+            fs::create_dir_all(directory.join("1/inner")).unwrap();
             directory
         };
         // Process IDs are at most 2^22 (proc_sys_kernel(5)).
-        let dead = group("tripod-4294967295");
-        let earlier = group(&format!("tripod-{}", std::process::id()));
-        let living = group("tripod-1");
-        let elsewhere = group("tripod-4294967294");
+        let (dead, earlier) = (group("4294967295"), group(&std::process::id().to_string()));
+        let (living, elsewhere, other) = (group("1"), group("4294967294"), group("x"));
         let lock = File::open(&elsewhere).unwrap();
         lock.lock().unwrap();
-        let other = group("tripod-x");
-        remove_leftovers(place.path());
+        remove_leftovers(parent.path());
         assert!(!dead.exists() && !earlier.exists());
         assert!(living.exists() && elsewhere.exists() && other.exists());
-    }
-
-    #[test]
-    fn a_group_is_removed_with_its_subgroups() {
-        let place = tempfile::tempdir().unwrap();
-        fs::create_dir_all(place.path().join("group/inner/innermost")).unwrap();
-        let group = place.path().join("group");
-        remove_groups_within(&group);
-        assert!(remove(&group, Duration::ZERO).is_ok());
-        assert!(!group.exists());
     }
 }

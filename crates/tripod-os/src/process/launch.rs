@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{CString, OsString, c_char, c_int, c_void};
+use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -18,11 +19,13 @@ use super::inherited;
 use crate::signal::SignalSet;
 
 /// What the child needs, prepared by the parent because the child must not allocate.
-struct ExecRequest {
+struct ExecRequest<'a> {
     words: Vec<*const c_char>,
     environment: Vec<*const c_char>,
     mask: SignalSet,
     parent: i32,
+    /// The entrance of the control group to run in.
+    group: Option<&'a File>,
     /// Why the program could not be executed.
     error: Option<io::Error>,
 }
@@ -44,6 +47,7 @@ pub(super) fn spawn(
     words: &[OsString],
     variables: Vec<(OsString, OsString)>,
     mask: SignalSet,
+    group: Option<&File>,
 ) -> io::Result<i32> {
     let environment: BTreeMap<_, _> = env::vars_os().chain(variables).collect();
     let environment = environment
@@ -60,6 +64,7 @@ pub(super) fn spawn(
         environment: list(&environment),
         mask,
         parent,
+        group,
         error: None,
     };
     // 64 KiB, and room for the arguments, which `execvpe` copies there for a script without `#!`.
@@ -80,8 +85,10 @@ pub(super) fn spawn(
 /// Runs in the child, and returns only if the program cannot be executed.
 extern "C" fn execute(request: *mut c_void) -> c_int {
     // SAFETY: `spawn` passes its `ExecRequest`, and does not use it meanwhile.
-    let request = unsafe { &mut *request.cast::<ExecRequest>() };
+    let request = unsafe { &mut *request.cast::<ExecRequest<'_>>() };
     let _ = set_parent_process_death_signal(Some(Signal::KILL));
+    // If that fails, the command is measured as one that has left its group.
+    let _ = request.group.map(super::cgroup::enter);
     inherited::restore();
     request.mask.set_as_mask();
     // The parent may have died before the kernel knew what to do then.

@@ -7,6 +7,8 @@ use std::collections::HashSet;
 use std::fs;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
@@ -15,6 +17,9 @@ use super::groups::group_of;
 use super::{is_shortage, own_id};
 use crate::kernel_file;
 use crate::signal::{self, SIGKILL};
+
+/// A flag of a process, from the kernel's `sched.h`.
+const PF_FORKNOEXEC: u64 = 0x40;
 
 /// The relevant fields of /proc/PID/stat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,15 +33,30 @@ struct Stat {
     /// The processor time of the process and of the children that it has reaped.
     ticks: u64,
     threads: u64,
-    rss_pages: u64,
+    /// Whether it was forked and has executed no program since, so that it may share its parent's pages.
+    is_fork: bool,
+}
+
+/// The memory of one process.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+struct Usage {
+    /// Its anonymous and shared memory, resident or in swap.
+    needed_bytes: u64,
+    shared_memory_bytes: u64,
+    /// Its resident pages of mapped files, which the kernel can drop.
+    file_bytes: u64,
 }
 
 /// Some processes at one moment, and their memory.
 #[derive(Debug, Default, Clone)]
 pub struct Processes {
-    /// Sum of the resident set sizes, in bytes. Pages shared between the processes count once
-    /// for each of them, so this is an upper bound.
-    pub rss_bytes: u64,
+    /// The memory that they need: resident or in swap, without mapped files. Pages that several of them share count
+    /// for each, so this is an upper bound.
+    pub used_bytes: u64,
+    /// The part of that which may be counted several times: the memory of forks, and shared memory.
+    pub(super) maybe_shared_bytes: u64,
+    /// The most that one of them has resident of mapped files.
+    pub(super) file_bytes_max: u64,
     /// The processes, the root first.
     pub pids: Vec<i32>,
     /// Whether any of them is stopped by a signal.
@@ -82,7 +102,11 @@ impl Processes {
         let mut unvisited = vec![root];
         while let Some(pid) = unvisited.pop() {
             let Some(stat) = read_stat(pid)? else { continue };
-            self.rss_bytes += stat.rss_pages * page_bytes();
+            let usage = read_usage(pid, stat)?;
+            self.used_bytes += usage.needed_bytes;
+            self.maybe_shared_bytes +=
+                if stat.is_fork { usage.needed_bytes } else { usage.shared_memory_bytes };
+            self.file_bytes_max = self.file_bytes_max.max(usage.file_bytes);
             self.has_stopped |= stat.is_stopped;
             self.has_busy |= stat.is_busy;
             self.ticks += stat.ticks;
@@ -97,32 +121,56 @@ impl Processes {
         Duration::from_millis(self.ticks * 1000 / rustix::param::clock_ticks_per_second())
     }
 
-    /// Sum of the proportional set sizes, in bytes: shared pages count once. `None` if the kernel
-    /// does not report it.
+    /// As `used_bytes`, but shared pages count once.
     ///
     /// Costs a walk through the page tables of each process, so use it only when the cheaper upper
     /// bound would lead to a decision.
     ///
     /// # Errors
     /// If the system lacks a resource.
-    pub(super) fn pss_bytes(&self) -> io::Result<Option<u64>> {
-        let mut sum = None;
+    pub(super) fn proportional_bytes(&self) -> io::Result<u64> {
+        let mut sum = 0;
         for pid in &self.pids {
-            let parent = read_stat(*pid)?.map(|stat| stat.parent);
-            if parent
-                .is_some_and(|parent| self.pids.contains(&parent) && have_same_memory(parent, *pid))
-            {
+            let Some(stat) = read_stat(*pid)? else { continue };
+            if self.pids.contains(&stat.parent) && have_same_memory(stat.parent, *pid) {
                 continue;
             }
-            // A process of another user, as below `sudo`, tells its resident size only.
-            let rss_bytes =
-                || Ok::<_, io::Error>(read_stat(*pid)?.map(|stat| stat.rss_pages * page_bytes()));
-            if let Some(bytes) = read_pss(*pid)?.map_or_else(rss_bytes, |bytes| Ok(Some(bytes)))? {
-                sum = Some(sum.unwrap_or(0) + bytes);
-            }
+            sum += match read_proportional(*pid)? {
+                Some(bytes) => bytes,
+                // A process of another user, as below `sudo`, tells only its whole size.
+                None => read_usage(*pid, stat)?.needed_bytes,
+            };
         }
         Ok(sum)
     }
+}
+
+/// The memory that the processes `pids` need, as in [`Processes::used_bytes`].
+pub(super) fn used_bytes_of(pids: &[i32]) -> io::Result<u64> {
+    let of =
+        |pid: &i32| read_stat(*pid)?.map_or(Ok(0), |stat| Ok(read_usage(*pid, stat)?.needed_bytes));
+    pids.iter().map(of).sum()
+}
+
+/// Whether /proc shows the processes of this PID namespace. If it is that of the host, as in some sandboxes, no
+/// process can be found by its ID.
+pub fn is_own_namespace() -> bool {
+    static IS_OWN: OnceLock<bool> = OnceLock::new();
+    *IS_OWN.get_or_init(|| {
+        fs::read_link("/proc/self")
+            .is_ok_and(|link| link.as_os_str() == own_id().to_string().as_str())
+    })
+}
+
+/// The control group of version 2 that `pid` is in, below the root.
+pub(super) fn cgroup_of(pid: i32) -> Option<PathBuf> {
+    let names = kernel_file::read(format!("/proc/{pid}/cgroup")).ok()?;
+    names.lines().find_map(|line| line.strip_prefix("0::/")).map(PathBuf::from)
+}
+
+pub(super) fn own_descriptors() -> Vec<i32> {
+    let entries = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
 /// The living children of this process.
@@ -296,10 +344,6 @@ pub fn environment_variable(pid: i32, name: &str) -> Option<String> {
     String::from_utf8(value.to_vec()).ok()
 }
 
-fn page_bytes() -> u64 {
-    rustix::param::page_size() as u64
-}
-
 fn append_children(pid: i32, threads: u64, children: &mut Vec<i32>) -> io::Result<()> {
     if threads == 1 {
         return append_children_of_thread(pid, &pid.to_string(), children);
@@ -334,6 +378,9 @@ fn unless_shortage<T>(read: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 fn read_stat(pid: i32) -> io::Result<Option<Stat>> {
+    if !is_own_namespace() {
+        return Ok(None);
+    }
     let mut line = [0; 1024];
     let read = fs::File::open(format!("/proc/{pid}/stat")).and_then(|mut f| f.read(&mut line));
     Ok(unless_shortage(read)?.and_then(|len| parse_stat(&line[..len])))
@@ -347,23 +394,68 @@ fn parse_stat(line: &[u8]) -> Option<Stat> {
     let mut fields = rest.split_ascii_whitespace();
     let state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
-    let ticks = fields.by_ref().skip(9).take(4).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+    let flags: u64 = fields.nth(4)?.parse().ok()?;
+    let ticks = fields.by_ref().skip(4).take(4).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
     let threads = fields.nth(2)?.parse().ok()?;
-    let rss_pages = fields.nth(3)?.parse().unwrap_or(0);
-    let (is_zombie, is_stopped) = (matches!(state, "Z" | "X"), state == "T");
-    let is_busy = matches!(state, "R" | "D");
-    Some(Stat { parent, is_zombie, is_stopped, is_busy, ticks, threads, rss_pages })
+    // A process whose first thread has ended looks like a zombie while its other threads run.
+    let is_zombie = matches!(state, "Z" | "X") && threads <= 1;
+    let (is_stopped, is_busy) = (state == "T", matches!(state, "R" | "D"));
+    Some(Stat {
+        parent,
+        is_zombie,
+        is_stopped,
+        is_busy,
+        ticks,
+        threads,
+        is_fork: flags & PF_FORKNOEXEC != 0,
+    })
 }
 
-fn read_pss(pid: i32) -> io::Result<Option<u64>> {
+fn read_usage(pid: i32, stat: Stat) -> io::Result<Usage> {
+    let read = |file: PathBuf| {
+        Ok::<_, io::Error>(
+            unless_shortage(kernel_file::read(file))?.as_deref().and_then(parse_usage),
+        )
+    };
+    let mut usage = read(format!("/proc/{pid}/status").into())?;
+    if usage.is_none() && stat.threads > 1 {
+        // The first thread has ended, and only the others still show the memory.
+        let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        usage = threads
+            .filter_map(|thread| read(thread.path().join("status")).transpose())
+            .next()
+            .transpose()?;
+    }
+    Ok(usage.unwrap_or_default())
+}
+
+/// Parses proc_pid_status(5); `None` for a process without memory.
+fn parse_usage(status: &str) -> Option<Usage> {
+    let field = |key| kernel_file::kibibytes(status, key);
+    // gVisor and Linux before 4.5 report only the sum.
+    let anonymous_bytes = field("RssAnon:").or_else(|| field("VmRSS:"))?;
+    let [shared_memory_bytes, swap_bytes, huge_bytes, file_bytes] =
+        ["RssShmem:", "VmSwap:", "HugetlbPages:", "RssFile:"].map(|key| field(key).unwrap_or(0));
+    let needed_bytes = anonymous_bytes + shared_memory_bytes + swap_bytes + huge_bytes;
+    Some(Usage { needed_bytes, shared_memory_bytes, file_bytes })
+}
+
+fn read_proportional(pid: i32) -> io::Result<Option<u64>> {
     let rollup = unless_shortage(kernel_file::read(format!("/proc/{pid}/smaps_rollup")))?;
-    Ok(rollup.as_deref().and_then(parse_pss))
+    Ok(rollup.as_deref().and_then(parse_proportional))
 }
 
-fn parse_pss(rollup: &str) -> Option<u64> {
-    let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"))?;
-    let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kibibytes * 1024)
+fn parse_proportional(rollup: &str) -> Option<u64> {
+    let field = |key| kernel_file::kibibytes(rollup, key);
+    // Linux before 5.3 reports only the sum, with mapped files.
+    let anonymous_bytes = field("Pss_Anon:").or_else(|| field("Pss:"))?;
+    Some(
+        anonymous_bytes
+            + ["Pss_Shmem:", "SwapPss:", "Private_Hugetlb:"]
+                .into_iter()
+                .filter_map(field)
+                .sum::<u64>(),
+    )
 }
 
 #[cfg(test)]
@@ -385,7 +477,7 @@ mod tests {
                 is_busy,
                 ticks: 26,
                 threads: 3,
-                rss_pages: 555
+                is_fork: false
             }
         );
         let stopped = String::from_utf8_lossy(line).replace(" S ", " T ");
@@ -399,19 +491,28 @@ mod tests {
     }
 
     #[test]
-    fn the_proportional_size_is_converted_from_kibibytes() {
+    fn swap_and_shared_memory_count_and_mapped_files_do_not() {
         let rollup = "00400000-7fff [rollup]\nRss:  900 kB\nPss:   123 kB\nPss_Dirty: 5 kB\n";
-        assert_eq!(parse_pss(rollup), Some(123 * 1024));
-        assert_eq!(parse_pss("Rss: 1 kB\n"), None);
+        assert_eq!(parse_proportional(rollup), Some(123 * 1024), "before Linux 5.3");
+        let rollup =
+            format!("{rollup}Pss_Anon: 10 kB\nPss_File: 111 kB\nPss_Shmem: 2 kB\nSwapPss: 40 kB\n");
+        assert_eq!(parse_proportional(&rollup), Some(52 * 1024));
+        assert_eq!(parse_proportional("Rss: 1 kB\n"), None);
+        let status =
+            "VmRSS:\t123 kB\nRssAnon:\t10 kB\nRssFile:\t111 kB\nRssShmem:\t2 kB\nVmSwap:\t40 kB\n";
+        let usage =
+            Usage { needed_bytes: 52 << 10, shared_memory_bytes: 2 << 10, file_bytes: 111 << 10 };
+        assert_eq!((parse_usage(status), parse_usage("State:\tZ (zombie)\n")), (Some(usage), None));
     }
 
     #[test]
     fn memory_of_this_process_is_measured() {
+        let held = std::hint::black_box(vec![1_u8; 1 << 20]);
         let mut usage = Processes::default();
         usage.add_tree(own_id()).expect("there is no shortage");
-        assert!(usage.rss_bytes > 500_000, "{usage:?}");
-        let pss = usage.pss_bytes().expect("there is no shortage").expect("the kernel reports it");
-        assert!(pss > 100_000 && pss <= usage.rss_bytes * 2, "{pss} against {usage:?}");
+        assert!(usage.used_bytes > held.len() as u64, "{usage:?}");
+        let once = usage.proportional_bytes().expect("there is no shortage");
+        assert!(once > 100_000 && once <= usage.used_bytes * 2, "{once} against {usage:?}");
     }
 
     #[test]

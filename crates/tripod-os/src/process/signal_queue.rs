@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 
+use super::cgroup::CommandGroup;
 use crate::signal::{self, SignalSet};
 
 /// All signals of this process, which are blocked and read from a descriptor. After a fork, each process reads its own.
@@ -40,8 +41,10 @@ impl SignalQueue {
         &self,
         words: &[OsString],
         variables: Vec<(OsString, OsString)>,
+        group: Option<&CommandGroup>,
     ) -> io::Result<i32> {
-        super::launch::spawn(words, variables, self.original)
+        let entrance = group.map(CommandGroup::entrance).transpose()?;
+        super::launch::spawn(words, variables, self.original, entrance.as_ref())
     }
 }
 

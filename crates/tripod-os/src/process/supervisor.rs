@@ -162,6 +162,16 @@ pub fn detach_stdio() {
     }
 }
 
+/// Leaves the caller's session and directory, and closes all descriptors. The process must not use any of them later.
+pub(super) fn become_daemon() {
+    let _ = rustix::process::setsid();
+    let _ = std::env::set_current_dir("/");
+    for descriptor in procfs::own_descriptors() {
+        // SAFETY: the caller never uses or closes a descriptor again.
+        unsafe { libc::close(descriptor) };
+    }
+}
+
 /// Kills the processes that the runner process left behind, and returns its exit code. If it has ended by
 /// SIGINT, which it does after Ctrl-C, so does this process.
 fn finish(status: libc::c_int) -> ExitCode {

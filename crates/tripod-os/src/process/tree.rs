@@ -8,8 +8,8 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use super::cgroup::CommandGroup;
-use super::groups;
 use super::procfs::{self, Processes};
+use super::{groups, oom};
 use crate::signal::{self, SIGKILL, Signal};
 use growth::GrowthRate;
 use run_state::RunState;
@@ -20,6 +20,13 @@ mod run_state;
 /// How long a count of shared pages stays valid while the processes run.
 const SHARED_VALID_FOR: Duration = Duration::from_millis(100);
 
+/// How long a command is paused before its memory goes to swap. Most pauses end sooner, by a kill or with more room.
+const SWAP_OUT_AFTER: Duration = Duration::from_secs(1);
+/// The least room that the kernel gives a command above its use. With none, it could not run until its next measurement.
+const KERNEL_ROOM_BYTES_MIN: u64 = 8 << 20;
+/// After a count of shared pages, the next one waits this many times as long as it took.
+const COUNT_PAUSE_FACTOR: u32 = 20;
+
 /// The processes of one command. They all descend from this process, which is a child subreaper.
 #[derive(Debug)]
 pub struct Tree {
@@ -27,26 +34,41 @@ pub struct Tree {
     group: Option<CommandGroup>,
     /// The process group that has outlived the first process.
     process_group: Option<i32>,
-    /// As of the last measurement. With a control group they are read only to confirm a resumption.
+    /// As of the last measurement.
     processes: Processes,
+    /// Those of them that have left the control group.
+    escaped: Vec<i32>,
+    /// The most that one process has had resident of mapped files.
+    file_bytes_max: u64,
     shared: SharedPages,
     used_bytes: u64,
     /// The growth between the last two measurements.
     grown_bytes: u64,
-    /// The peak before the last measurement, which a count of shared pages may still lower.
-    earlier_peak_bytes: u64,
+    /// The part of `used_bytes` that is certain, however pages are shared.
+    confirmed_bytes: u64,
+    /// The highest of those.
+    peak_bytes: u64,
     limit_bytes: u64,
     growth_rate: GrowthRate,
     /// When the tree was last measured or resumed.
     measured: Instant,
+    /// When its last pause began.
+    paused: Instant,
     run_state: RunState,
 }
 
 /// The children of this process that belong to a tree, with everything below them.
 #[derive(Debug)]
-enum Roots {
-    AllChildren,
-    Chosen { first: Option<i32>, orphans: Vec<i32> },
+struct Roots {
+    first: Option<i32>,
+    /// `None` for all other children, except that daemons are only measured: see [`Tree::of_all_children`].
+    orphans: Option<Vec<i32>>,
+}
+
+/// Spaces the counts of shared pages, so that they take a small part of a processor however many trees there are.
+#[derive(Debug, Default)]
+pub struct SharedPageCounter {
+    due: Option<Instant>,
 }
 
 /// The last count of the pages that resident sizes include more than once.
@@ -63,14 +85,18 @@ impl Tree {
     /// One of several commands of this process. It is empty until it has a [first process](Self::set_first).
     pub fn new(group: Option<CommandGroup>, now: Instant) -> Self {
         Self {
-            roots: Roots::Chosen { first: None, orphans: Vec::new() },
+            roots: Roots { first: None, orphans: Some(Vec::new()) },
             group,
             process_group: None,
             processes: Processes::default(),
             shared: SharedPages::default(),
             used_bytes: 0,
             grown_bytes: 0,
-            earlier_peak_bytes: 0,
+            confirmed_bytes: 0,
+            peak_bytes: 0,
+            escaped: Vec::new(),
+            file_bytes_max: 0,
+            paused: now,
             limit_bytes: u64::MAX,
             growth_rate: GrowthRate::FRESH,
             measured: now,
@@ -78,31 +104,25 @@ impl Tree {
         }
     }
 
-    /// The only command of this process.
-    pub fn of_all_children(now: Instant) -> Self {
-        Self { roots: Roots::AllChildren, ..Self::new(None, now) }
+    /// The only command of this process, which began as `first`. Its daemons, which have left their parent and their
+    /// session, count but are neither paused nor killed: other commands may use them, as builds do with sccache.
+    pub fn of_all_children(first: i32, group: Option<CommandGroup>, now: Instant) -> Self {
+        Self { roots: Roots { first: Some(first), orphans: None }, ..Self::new(group, now) }
     }
 
     /// Names the process that was started for the command.
     pub fn set_first(&mut self, pid: i32) {
-        if let Roots::Chosen { first, .. } = &mut self.roots {
-            *first = Some(pid);
-        }
+        self.roots.first = Some(pid);
     }
 
     /// Records that the first process was reaped. Pass its `process_group` if that still has members.
     pub fn first_has_ended(&mut self, process_group: Option<i32>) {
-        if let Roots::Chosen { first, .. } = &mut self.roots {
-            *first = None;
-        }
-        self.process_group = process_group;
+        (self.roots.first, self.process_group) = (None, process_group);
     }
 
     /// Names the processes of the command that have lost their parent, and are children of this process now.
     pub fn set_orphans(&mut self, pids: Vec<i32>) {
-        if let Roots::Chosen { orphans, .. } = &mut self.roots {
-            *orphans = pids;
-        }
+        self.roots.orphans = Some(pids);
     }
 
     /// Measures the memory, and sees whether a resumption has reached all processes.
@@ -110,17 +130,33 @@ impl Tree {
     /// # Errors
     /// If the system lacks a resource. The earlier measurement stays valid.
     pub fn measure(&mut self, now: Instant) -> io::Result<()> {
-        if self.group.is_none() || self.run_state.is_resuming() {
-            self.processes = self.read_processes()?;
-            self.run_state.observe(self.processes.has_stopped);
-        }
-        let used_bytes = match &self.group {
-            Some(group) => group.used_bytes().unwrap_or(self.used_bytes),
-            None => self.processes.rss_bytes.saturating_sub(self.shared.bytes_among(self.pids())),
+        self.update_processes()?;
+        self.run_state.observe(self.processes.has_stopped);
+        let (used_bytes, confirmed_bytes) = match &self.group {
+            Some(group) => {
+                self.escaped = group.outside(self.pids());
+                let escaped_bytes = procfs::used_bytes_of(&self.escaped)?;
+                let used_bytes =
+                    group.used_bytes().map_or(self.used_bytes, |bytes| bytes + escaped_bytes);
+                (used_bytes, used_bytes)
+            }
+            None => {
+                let used_bytes =
+                    self.processes.used_bytes.saturating_sub(self.shared.bytes_among(self.pids()));
+                let is_certain = !self.has_doubt() || self.has_same_processes_as_counted();
+                let at_least_bytes = self.processes.used_bytes - self.processes.maybe_shared_bytes;
+                (
+                    used_bytes,
+                    if is_certain {
+                        used_bytes
+                    } else {
+                        used_bytes.min(at_least_bytes.max(self.confirmed_bytes))
+                    },
+                )
+            }
         };
-        self.earlier_peak_bytes = self.peak_bytes();
         self.grown_bytes = used_bytes.saturating_sub(self.used_bytes);
-        self.used_bytes = used_bytes;
+        self.record(used_bytes, confirmed_bytes);
         let since = now.saturating_duration_since(std::mem::replace(&mut self.measured, now));
         // A command that is paused, or not found yet, shows nothing of its growth.
         if used_bytes > 0 && !self.run_state.is_paused() {
@@ -129,9 +165,26 @@ impl Tree {
         Ok(())
     }
 
+    fn record(&mut self, used_bytes: u64, confirmed_bytes: u64) {
+        (self.used_bytes, self.confirmed_bytes) = (used_bytes, confirmed_bytes);
+        self.peak_bytes = self.peak_bytes.max(confirmed_bytes);
+    }
+
+    /// Whether enough of the measured memory may be shared between the processes to be worth a count.
+    fn has_doubt(&self) -> bool {
+        let Processes { pids, used_bytes, maybe_shared_bytes, .. } = &self.processes;
+        self.group.is_none()
+            && pids.len() > 1
+            && *maybe_shared_bytes > (used_bytes / 16).max(1 << 20)
+    }
+
+    fn has_same_processes_as_counted(&self) -> bool {
+        self.shared.pids == sorted(self.pids())
+    }
+
     /// Whether [`used_bytes`](Self::used_bytes) of a paused tree may count shared pages several times.
     pub fn may_count_pages_twice(&self) -> bool {
-        let is_counted = self.shared.counted.is_some() && self.shared.pids == sorted(self.pids());
+        let is_counted = self.shared.counted.is_some() && self.has_same_processes_as_counted();
         self.group.is_none() && !is_counted
     }
 
@@ -140,20 +193,37 @@ impl Tree {
     /// # Errors
     /// If the system lacks a resource.
     pub fn count_shared_pages_once(&mut self, now: Instant) -> io::Result<()> {
-        self.processes = self.read_processes()?;
-        let rss_bytes = self.processes.rss_bytes;
-        self.used_bytes = self.processes.pss_bytes()?.map_or(rss_bytes, |pss| pss.min(rss_bytes));
-        let bytes = rss_bytes - self.used_bytes;
+        self.update_processes()?;
+        let used_bytes = self.processes.proportional_bytes()?.min(self.processes.used_bytes);
+        let bytes = self.processes.used_bytes - used_bytes;
         self.shared = SharedPages { bytes, pids: sorted(self.pids()), counted: Some(now) };
+        self.record(used_bytes, used_bytes);
         Ok(())
     }
 
+    /// The memory that the command needs. Until the next count of shared pages, new forks may make it too high.
     pub fn used_bytes(&self) -> u64 {
         self.used_bytes
     }
 
-    pub fn peak_bytes(&self) -> u64 {
-        self.earlier_peak_bytes.max(self.used_bytes)
+    /// As [`used_bytes`](Self::used_bytes), but new forks make it too low instead.
+    pub fn confirmed_bytes(&self) -> u64 {
+        self.confirmed_bytes
+    }
+
+    /// The most that the ended command has needed. `largest_process_bytes` is the kernel's figure for the largest resident
+    /// set, which also shows a peak between two measurements, but includes mapped files.
+    pub fn peak_bytes(&self, largest_process_bytes: u64) -> u64 {
+        let exceeded_bytes =
+            self.group.as_ref().and_then(CommandGroup::exceeded_bytes).unwrap_or(0);
+        self.peak_bytes
+            .max(largest_process_bytes.saturating_sub(self.file_bytes_max))
+            .max(exceeded_bytes)
+    }
+
+    /// Whether the kernel or systemd-oomd has killed a process of the command; `None` without a control group.
+    pub fn was_killed_for_memory(&self) -> Option<bool> {
+        self.group.as_ref().map(CommandGroup::was_killed_for_memory)
     }
 
     /// The growth between the last two measurements.
@@ -161,20 +231,13 @@ impl Tree {
         self.grown_bytes
     }
 
-    /// Whether the last measurement is higher than all before it.
-    pub fn is_at_new_peak(&self) -> bool {
-        self.used_bytes > self.earlier_peak_bytes
+    /// The processor time so far.
+    pub fn processor_time(&self) -> Duration {
+        let of_group = self.group.as_ref().map(CommandGroup::processor_time);
+        of_group.unwrap_or_default().max(self.processes.processor_time())
     }
 
-    /// The processor time so far; `None` if it cannot be read.
-    pub fn processor_time(&self) -> Option<Duration> {
-        match &self.group {
-            Some(group) => group.processor_time(),
-            None => Some(self.processes.processor_time()),
-        }
-    }
-
-    /// The processes as of the last measurement. Those of a control group are not listed.
+    /// The processes as of the last measurement.
     pub fn pids(&self) -> &[i32] {
         &self.processes.pids
     }
@@ -187,6 +250,23 @@ impl Tree {
     /// Sets how much the command may use. The owner enforces that by measuring in [time](Self::time_to_limit).
     pub fn limit(&mut self, bytes: u64) {
         self.limit_bytes = bytes;
+    }
+
+    /// Lets the kernel slow the command down above `soft_bytes`, and kill it above `hard_bytes`, if it has a control group.
+    /// `u64::MAX` sets no limit.
+    pub fn limit_by_kernel(&mut self, soft_bytes: u64, hard_bytes: u64) {
+        let room = |bytes: u64| match bytes {
+            u64::MAX => bytes,
+            _ => bytes.saturating_sub(self.used_bytes).max(KERNEL_ROOM_BYTES_MIN),
+        };
+        // The kernel should first slow down a command that grows in steps.
+        let room_bytes = [
+            room(soft_bytes),
+            room(hard_bytes).max(room(soft_bytes).saturating_add(2 * KERNEL_ROOM_BYTES_MIN)),
+        ];
+        if let Some(group) = &mut self.group {
+            group.allow(room_bytes);
+        }
     }
 
     /// How soon after the last measurement the command may reach its limit; `None` if it does not grow.
@@ -204,9 +284,18 @@ impl Tree {
             // otherwise, with many trees, the first counts would expire before the last is made.
             let is_old = |at: &mut Instant| now.saturating_duration_since(*at) >= SHARED_VALID_FOR;
             self.shared.counted.take_if(is_old);
+            self.paused = now;
         }
         self.run_state.pause();
         self.send_due_signal();
+    }
+
+    /// Frees the memory of a tree that has been paused for a while, if there is swap and a control group.
+    pub fn swap_out(&mut self, now: Instant) {
+        let is_due = self.run_state.is_paused() && now >= self.paused + SWAP_OUT_AFTER;
+        if let Some(group) = self.group.as_mut().filter(|_| is_due) {
+            group.swap_out();
+        }
     }
 
     /// Continues the processes after a pause. Does nothing once a measurement has seen them all run.
@@ -236,29 +325,90 @@ impl Tree {
     /// # Errors
     /// If the system lacks a resource. Processes that have left the command's process group may then be missed.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
-        if signal == Signal::KILL {
-            if let Some(group) = &self.group {
-                group.kill();
-                return Ok(());
+        let roots = self.roots.without_daemons();
+        match (&self.group, self.process_group) {
+            (Some(group), _) if signal == Signal::KILL => self.without_daemons(group).kill(),
+            (Some(group), _) if signal == Signal::CONT => group.thaw(),
+            (None, Some(process_group)) if signal == Signal::KILL => {
+                signal::send(-process_group, SIGKILL)
             }
-            if let Some(process_group) = self.process_group {
-                signal::send(-process_group, SIGKILL);
-            }
+            _ => {}
         }
-        let roots = self.roots.pids()?.into_iter();
-        roots.map(|root| procfs::signal_child_tree(root, signal)).fold(Ok(()), Result::and)
+        roots?
+            .into_iter()
+            .map(|root| procfs::signal_child_tree(root, signal))
+            .fold(Ok(()), Result::and)
+    }
+
+    /// Whether a process is left that [`kill`](Self::kill) would reach.
+    pub fn has_processes_to_kill(&self) -> bool {
+        self.roots.without_daemons().is_ok_and(|roots| roots.into_iter().any(procfs::is_alive))
+    }
+
+    /// Lets the remaining processes live on, without limits, when the tree is dropped.
+    pub fn release(&mut self) {
+        if let Some(group) = &mut self.group {
+            group.set_frozen(false);
+            // They may fork meanwhile.
+            for _ in 0..100 {
+                group.release(&group.pids());
+                if !group.is_populated() {
+                    return;
+                }
+            }
+            // The group holds processes that cannot be moved, and they must not be killed with it.
+            std::mem::forget(self.group.take());
+        }
+    }
+
+    /// Moves the daemons out of the tree's `group`, and returns it.
+    fn without_daemons<'a>(&self, group: &'a CommandGroup) -> &'a CommandGroup {
+        let mut daemons = Processes::default();
+        for root in self
+            .roots
+            .all()
+            .unwrap_or_default()
+            .into_iter()
+            .filter(|pid| self.roots.is_daemon(*pid))
+        {
+            let _ = daemons.add_child_tree(root);
+        }
+        if !daemons.pids.is_empty() {
+            group.release(&daemons.pids);
+        }
+        group
     }
 
     fn send_due_signal(&mut self) {
-        if let Some(signal) = self.run_state.due() {
-            let has_reached_all = self.signal(signal).is_ok();
-            self.run_state.sent(has_reached_all);
+        let Some(signal) = self.run_state.due() else { return };
+        if let (Some(group), Signal::STOP) = (&self.group, signal) {
+            self.without_daemons(group);
         }
+        let is_frozen =
+            self.group.as_mut().is_some_and(|group| group.set_frozen(signal == Signal::STOP));
+        if is_frozen && signal == Signal::STOP && self.escaped.is_empty() {
+            return;
+        }
+        let has_reached_all = self.signal(signal).is_ok();
+        self.run_state.sent(has_reached_all);
+    }
+
+    fn update_processes(&mut self) -> io::Result<()> {
+        let processes = self.read_processes()?;
+        let known = sorted(self.pids());
+        processes
+            .pids
+            .iter()
+            .filter(|pid| known.binary_search(pid).is_err())
+            .for_each(|pid| oom::prefer(*pid));
+        self.file_bytes_max = self.file_bytes_max.max(processes.file_bytes_max);
+        self.processes = processes;
+        Ok(())
     }
 
     fn read_processes(&self) -> io::Result<Processes> {
         let mut processes = Processes::default();
-        for root in self.roots.pids()? {
+        for root in self.roots.all()? {
             processes.add_child_tree(root)?;
         }
         processes.add_missed(self.pids())?;
@@ -267,10 +417,35 @@ impl Tree {
 }
 
 impl Roots {
-    fn pids(&self) -> io::Result<Vec<i32>> {
-        match self {
-            Self::AllChildren => procfs::own_children(),
-            Self::Chosen { first, orphans } => Ok(first.iter().chain(orphans).copied().collect()),
+    fn all(&self) -> io::Result<Vec<i32>> {
+        match &self.orphans {
+            None => procfs::own_children(),
+            Some(orphans) => Ok(self.first.iter().chain(orphans).copied().collect()),
+        }
+    }
+
+    fn without_daemons(&self) -> io::Result<Vec<i32>> {
+        Ok(self.all()?.into_iter().filter(|pid| !self.is_daemon(*pid)).collect())
+    }
+
+    fn is_daemon(&self, pid: i32) -> bool {
+        self.orphans.is_none() && self.first != Some(pid) && groups::has_left_session(pid)
+    }
+}
+
+impl SharedPageCounter {
+    /// Counts the shared pages of one of the measured `trees`, if that is due: the one that has waited longest. Counts are
+    /// repeated because a write to a shared page copies it without changing the size of any process.
+    pub fn count_one<'a>(&mut self, trees: impl Iterator<Item = &'a mut Tree>) {
+        let now = Instant::now();
+        if self.due.is_some_and(|due| now < due) {
+            return;
+        }
+        let running = trees.filter(|tree| tree.has_doubt() && !tree.run_state.is_paused());
+        if let Some(tree) = running.min_by_key(|tree| tree.shared.counted) {
+            // After an error the earlier measurement stays valid.
+            let _ = tree.count_shared_pages_once(now);
+            self.due = Some(now + now.elapsed() * COUNT_PAUSE_FACTOR);
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::CommandError;
 pub enum Outcome {
     Exited(ExitStatus),
     TimedOut,
-    /// It exceeded its reservation, and the budget had no room.
+    /// It exceeded its reservation and the budget had no room, or the system has killed it for memory.
     OutOfMemory,
     /// The run was interrupted.
     Killed,
@@ -86,6 +86,8 @@ pub struct Finished<O> {
     pub memory_reserved_bytes: u64,
     /// Whether background processes of the command were stopped although they may have had work to do.
     pub has_cut_work: bool,
+    /// Whether the kernel or systemd-oomd has killed it for memory.
+    pub was_killed_by_system: bool,
 }
 
 impl<O> Finished<O> {
@@ -101,6 +103,7 @@ impl<O> Finished<O> {
             memory_peak_bytes: None,
             memory_reserved_bytes: 0,
             has_cut_work: false,
+            was_killed_by_system: false,
         }
     }
 
@@ -110,6 +113,12 @@ impl<O> Finished<O> {
             Outcome::Exited(ExitStatus::Code(code)) => format!("exit code {code}"),
             Outcome::Exited(ExitStatus::Signal(signal)) => format!("killed by signal {signal}"),
             Outcome::TimedOut => format!("timed out after {}", Elapsed(self.wall_time)),
+            Outcome::OutOfMemory
+                if self.was_killed_by_system && self.memory_peak_bytes < Some(budget_bytes) =>
+            {
+                let peak = Size(self.memory_peak_bytes.unwrap_or(0));
+                format!("killed by the system for lack of memory at {peak}, running alone")
+            }
             Outcome::OutOfMemory => format!(
                 "used {} running alone, more than the whole budget of {}",
                 Size(self.memory_peak_bytes.unwrap_or(0)),

@@ -123,7 +123,10 @@ impl MonitoredCommand {
         }
         match self.entry.state {
             State::Evicted => self.tree.kill(),
-            State::Paused => self.tree.pause(now),
+            State::Paused => {
+                self.tree.pause(now);
+                self.tree.swap_out(now);
+            }
             _ => self.tree.resume(now),
         }
     }

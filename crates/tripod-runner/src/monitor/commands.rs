@@ -9,6 +9,7 @@ use tripod::Budget;
 use tripod_machine::rules::State;
 use tripod_machine::rules::cap::{self, Verdict};
 use tripod_os::process::procfs::Processes;
+use tripod_os::process::tree::SharedPageCounter;
 
 use super::command::{MonitoredCommand, Phase};
 use super::orphans::Orphans;
@@ -31,6 +32,7 @@ pub(super) struct Commands {
     started: u64,
     pub(super) totals: Totals,
     pub(super) orphans: Orphans,
+    shared_pages: SharedPageCounter,
     /// Whether the user has suspended the run.
     is_suspended: bool,
 }
@@ -44,6 +46,7 @@ impl Commands {
             started: 0,
             totals: Totals::default(),
             orphans: Orphans::default(),
+            shared_pages: SharedPageCounter::default(),
             is_suspended: false,
         }
     }
@@ -105,8 +108,8 @@ impl Commands {
             // Only displayed, so a process that cannot be read is skipped.
             let _ = unattributed.add_child_tree(pid);
         }
-        let of_commands: u64 = self.all.iter().map(|command| command.tree.used_bytes()).sum();
-        self.totals.used_bytes = of_commands + unattributed.rss_bytes;
+        let of_commands: u64 = self.all.iter().map(|command| command.tree.confirmed_bytes()).sum();
+        self.totals.used_bytes = of_commands + unattributed.used_bytes;
         self.totals.peak_bytes = self.totals.peak_bytes.max(self.totals.used_bytes);
         if is_settled { self.next_sample() } else { Some(SAMPLE_INTERVAL_MIN) }
     }
@@ -114,8 +117,13 @@ impl Commands {
     /// How long the commands may go on before one can use up its reservation and its part of the free room.
     pub(super) fn next_sample(&mut self) -> Option<Duration> {
         let part_bytes = self.room_bytes().checked_div(self.all.len() as u64)?;
+        let free_bytes = self.budget.limit_bytes().saturating_sub(self.budget.used_bytes())
+            + self.free_raised_bytes();
         let interval = |command: &mut MonitoredCommand| {
-            command.tree.limit(command.reserved_bytes().saturating_add(part_bytes));
+            let [soft_bytes, hard_bytes] =
+                [part_bytes, free_bytes].map(|more| command.reserved_bytes().saturating_add(more));
+            command.tree.limit(soft_bytes);
+            command.tree.limit_by_kernel(soft_bytes, hard_bytes);
             let time = command.tree.time_to_limit().filter(|_| command.phase() != Phase::Ended);
             time.map_or(SAMPLE_INTERVAL_MAX, |time| {
                 time.clamp(SAMPLE_INTERVAL_MIN, GROWING_SAMPLE_INTERVAL_MAX)
@@ -131,6 +139,7 @@ impl Commands {
         if self.is_suspended {
             return true;
         }
+        self.shared_pages.count_one(self.all.iter_mut().map(|command| &mut command.tree));
         let verdicts = self.grow_reservations();
         let mut stopped = Vec::new();
         for ((command, verdict), is_measured) in

@@ -96,7 +96,9 @@ impl Orphans {
     fn note_if_stray(&mut self, pid: i32, owner: &Owner) {
         let mut tree = procfs::Processes::default();
         // A process that is ending by itself has lost its marker together with its memory.
-        if matches!(owner, Owner::UpTo(_)) && tree.add_child_tree(pid).is_ok() && tree.rss_bytes > 0
+        if matches!(owner, Owner::UpTo(_))
+            && tree.add_child_tree(pid).is_ok()
+            && tree.used_bytes > 0
         {
             self.killed_stray = procfs::name(pid);
         }

@@ -250,6 +250,7 @@ mod tests {
             memory_peak_bytes: Some(4096),
             memory_reserved_bytes: 8192,
             has_cut_work: false,
+            was_killed_by_system: false,
         };
         CommandReport {
             composed: None,

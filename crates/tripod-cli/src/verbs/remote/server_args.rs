@@ -48,7 +48,7 @@ impl ServerArgs {
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let addresses = match self.server.clone().or_else(|| variable("TRIPOD_URL")) {
             Some(text) => Address::parse_list(&text).map_err(Failure::usage)?,
-            None => vec![Address::Socket(socket::default_path())],
+            None => vec![Address::Socket(socket::client_path())],
         };
         let token = self.token().map_err(Failure::usage)?;
         Client::new(addresses, token.as_deref(), self.stale).map_err(client_failure)

@@ -63,7 +63,7 @@ fn shared_pages_are_counted_again_after_the_command_has_run_or_changed() {
     tree.pause(now);
     assert!(tree.may_count_pages_twice());
     tree.count_shared_pages_once(now).unwrap();
-    assert!(tree.peak_bytes() < tree.processes.rss_bytes, "it shares the C library with this test");
+    assert!(tree.used_bytes() < tree.processes.file_bytes_max, "the C library does not count");
     for (ran, is_outdated) in [(SHARED_VALID_FOR / 2, false), (SHARED_VALID_FOR, true)] {
         tree.resume(now);
         tree.pause(now + ran);

@@ -229,6 +229,7 @@ impl PreviousRun {
             memory_peak_bytes: ended.memory_peak_bytes,
             memory_reserved_bytes: ended.memory_reserved_bytes,
             has_cut_work: false,
+            was_killed_by_system: false,
         })
     }
 }

@@ -1,0 +1,120 @@
+//! `tripod doctor`: says what holds for the memory of commands on this machine, and how to get more.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use tripod_machine::ledger::{Settings, Viewer};
+use tripod_os::capacity::{self, Memory};
+use tripod_os::process::cgroup::CommandGroups;
+use tripod_os::process::delegation::NoDelegation;
+use tripod_text::failure::{Failure, VerbResult};
+use tripod_text::printable::one_line;
+use tripod_text::units::Size;
+
+use super::output::print;
+
+/// Show the memory budget, and how this machine enforces it.
+#[derive(Debug, Args)]
+pub(crate) struct DoctorArgs {}
+
+pub(super) fn run() -> VerbResult {
+    let settings = Settings::load().map_err(Failure::usage)?;
+    // The budget comes first, because the trial of control groups can move this process.
+    let mut lines = budget(&settings);
+    let groups = settings.uses_cgroups.then(|| CommandGroups::create(None));
+    let has_groups = matches!(groups, Some(Ok(_)));
+    lines.extend(enforcement(groups));
+    lines.push(("pauses", pauses(has_groups, capacity::free_swap_bytes())));
+    print(|out| {
+        lines
+            .iter()
+            .try_for_each(|(name, text)| writeln!(out, "{name:<10}{}", one_line(text.clone())))
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A line of the report: its subject, which is empty if it continues the one before, and its text.
+type Line = (&'static str, String);
+
+fn budget(settings: &Settings) -> Vec<Line> {
+    let memory = Memory::find();
+    let available = memory
+        .available_bytes()
+        .map_or("an unknown amount".to_owned(), |bytes| Size(bytes).to_string());
+    let limit = memory.tightest_limit().map(|(group, bytes)| {
+        format!(", within a limit of {} on {}", Size(bytes), group.display())
+    });
+    let origin = match settings.budget_bytes {
+        Some(_) => "as `mem` in [share] or TRIPOD_SHARE_MEM sets it",
+        None => "80 % of the available memory; `mem` in [share] of the settings changes it",
+    };
+    let directory = settings.directory.path().display();
+    let budget = match Viewer::new(settings.clone()).current_budget_bytes() {
+        Ok(bytes) => format!("{}, {origin}", Size(bytes)),
+        Err(error) => format!("not shared, because {directory} cannot be used: {error}"),
+    };
+    let sharing = if settings.accounts {
+        format!("shared by all callers that use {directory}")
+    } else {
+        "not shared with other callers: `enabled` is false, or this is a part of another command"
+            .to_owned()
+    };
+    vec![
+        ("memory", format!("{available} available{}", limit.unwrap_or_default())),
+        ("budget", budget),
+        ("", sharing),
+    ]
+}
+
+fn enforcement(groups: Option<Result<CommandGroups, NoDelegation>>) -> Vec<Line> {
+    let (reason, advice) = match groups {
+        Some(Ok(groups)) => {
+            let place = if groups.is_in_own_scope() {
+                "a scope of your systemd"
+            } else {
+                "the delegated group of this caller"
+            };
+            return vec![(
+                "limits",
+                format!("held by the kernel: commands get control groups in {place}"),
+            )];
+        }
+        Some(Err(reason)) => (reason.to_string(), advice(&reason)),
+        None => ("`cgroups` is false in the settings".to_owned(), Some("remove that setting")),
+    };
+    let method = tripod_os::process::measuring_problem().unwrap_or(
+        "held by measuring /proc: a command that grows fast can exceed the budget for a moment",
+    );
+    let mut lines =
+        vec![("limits", method.to_owned()), ("", format!("no control groups, because {reason}"))];
+    lines.extend(advice.map(|advice| ("", format!("to get them, {advice}"))));
+    lines
+}
+
+fn advice(reason: &NoDelegation) -> Option<&'static str> {
+    match reason {
+        NoDelegation::NoController => Some(
+            "boot with control groups of version 2, and delegate `memory` to this user or container",
+        ),
+        NoDelegation::ReadOnly(_) => {
+            Some("give the container a writable /sys/fs/cgroup of its own")
+        }
+        NoDelegation::NotDelegated(_) | NoDelegation::Rule { .. } => {
+            Some("set Delegate=yes and OOMPolicy=continue for that unit")
+        }
+        NoDelegation::NoScope(_) => Some("install dbus-user-session, and log in again"),
+        NoDelegation::Nested | NoDelegation::System(_) => None,
+    }
+}
+
+fn pauses(has_groups: bool, swap_bytes: u64) -> String {
+    match (has_groups, swap_bytes) {
+        (true, 0) => {
+            "freeze a command; they free no memory, because there is no free swap".to_owned()
+        }
+        (true, _) => {
+            format!("freeze a command, and move its memory to swap ({} free)", Size(swap_bytes))
+        }
+        (false, _) => "stop a command with SIGSTOP, and free no memory".to_owned(),
+    }
+}

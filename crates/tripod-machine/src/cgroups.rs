@@ -1,0 +1,34 @@
+//! Which commands get a control group.
+
+use std::time::Duration;
+
+use tripod_os::process::cgroup::{CommandGroup, CommandGroups};
+
+use crate::ledger::Member;
+use crate::rules::Entry;
+
+/// A command that is known to need less time and memory than this gets no group. To enter one can take 20 ms.
+const TRIVIAL: (Duration, u64) = (Duration::from_millis(250), 64 << 20);
+
+/// Creates the groups for the commands of `member`, if the settings and the system allow them. The member's budget
+/// stays that of the group in which it was started. No other thread may reap children meanwhile.
+pub fn create(member: &mut Member, limit_bytes: Option<u64>) -> Option<CommandGroups> {
+    let created =
+        member.viewer().settings().uses_cgroups.then(|| CommandGroups::create(limit_bytes))?;
+    let groups = created.inspect_err(|why| tracing::debug!(%why, "measuring by /proc")).ok()?;
+    member.watch_stalls(groups.directory());
+    Some(groups)
+}
+
+pub fn is_worthwhile(entry: &Entry) -> bool {
+    entry.is_guess
+        || entry.need_bytes >= TRIVIAL.1
+        || entry.expected.is_none_or(|expected| expected >= TRIVIAL.0)
+}
+
+/// The group for a command. It runs without one if the system refuses, for example beyond `cgroup.max.descendants`.
+pub fn take(groups: &CommandGroups, entry: &Entry) -> Option<CommandGroup> {
+    // A command that runs again has no use for its other processes once the kernel has killed one.
+    let taken = is_worthwhile(entry).then(|| groups.take(entry.may_rerun))?;
+    taken.inspect_err(|error| tracing::debug!(%error, "measuring by /proc")).ok()
+}

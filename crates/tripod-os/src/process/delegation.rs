@@ -1,0 +1,369 @@
+//! Finds a control group below which Tripod may create groups of its own.
+//!
+//! A command must stay under the rules of its caller, and systemd permits writes only in delegated units (its document
+//! "Control Group APIs and Delegation"). So there are two ways:
+//!
+//! 1. The caller's group is delegated, by `Delegate=yes` or by a container. Tripod works within it.
+//! 2. The caller is a terminal or a login. The user's systemd makes a scope beside it, with the same limits. Tripod's
+//!    first process stays behind, so the commands end if the caller's unit is killed.
+//!
+//! A service is never left, because it may have rules that a scope cannot have.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use rustix::fs::{XattrFlags, getxattr, setxattr};
+
+use super::cgroup::{RUN_PREFIX, is_populated, move_process, processes_in};
+use super::{own_id, own_user, procfs, supervisor};
+use crate::cgroup::{CgroupPath, Version};
+use crate::systemd::{self, Manager};
+use crate::{clock, kernel_file};
+
+/// The group for the processes that were in the delegated one: a group with a controller for its children can have none.
+const LEAF: &str = "tripod-leaf";
+/// How the names of Tripod's scopes begin.
+const SCOPE_PREFIX: &str = "tripod-";
+/// The limits that a scope gets from the caller's unit: the file, and the property of systemd.
+const COPIED_LIMITS: [(&str, &str); 4] = [
+    ("memory.max", "MemoryMax"),
+    ("memory.high", "MemoryHigh"),
+    ("memory.swap.max", "MemorySwapMax"),
+    ("pids.max", "TasksMax"),
+];
+/// Limits that would be multiplied if each run got a copy. The ledger prevents that only for memory.
+const BINDING_LIMITS: [&str; 3] = ["cpu.max", "cpuset.cpus", "io.max"];
+/// systemd sets `TasksMax=` everywhere, to thousands. A lower one was chosen by somebody, and binds as well.
+const DEFAULT_TASKS_MIN: u64 = 1024;
+/// Rules that the system's manager enforces by BPF programs, which no file shows.
+const BPF_RULES: [&str; 7] = [
+    "BPFProgram",
+    "DevicePolicy",
+    "IPAddressDeny",
+    "IPEgressFilterPath",
+    "IPIngressFilterPath",
+    "RestrictNetworkInterfaces",
+    "SocketBindDeny",
+];
+/// How systemd shows those of them that are not set, other than by an empty value.
+const BPF_DEFAULTS: [&str; 2] = ["DevicePolicy=auto", "RestrictNetworkInterfaces=~"];
+const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why commands get no control groups.
+#[derive(Debug, thiserror::Error)]
+pub enum NoDelegation {
+    #[error("control groups of version 2 with a memory controller are not available")]
+    NoController,
+    #[error("this is a part of another command of Tripod, whose group holds")]
+    Nested,
+    #[error("the control group {} is not writable", .0.display())]
+    ReadOnly(PathBuf),
+    #[error("{0} is not delegated")]
+    NotDelegated(String),
+    #[error("commands would escape {rule} of {unit} in a scope of their own")]
+    Rule { unit: String, rule: String },
+    #[error("your systemd gave no scope: {0}")]
+    NoScope(io::Error),
+    #[error("cannot prepare the control group: {0}")]
+    System(#[from] io::Error),
+}
+
+/// A control group whose children can have a memory controller. This process is in its [`LEAF`].
+#[derive(Debug)]
+pub struct Subtree {
+    pub(super) directory: PathBuf,
+    /// Whether it is a scope that was made for this process.
+    pub is_own_scope: bool,
+}
+
+impl Subtree {
+    /// Finds or requests the group. No other thread may reap children meanwhile.
+    pub fn obtain() -> Result<Self, NoDelegation> {
+        let own = own_path().ok_or(NoDelegation::NoController)?;
+        if !has_word(&own.mount.join("cgroup.controllers"), "memory") {
+            return Err(NoDelegation::NoController);
+        }
+        let below = if own.below.ends_with(LEAF) { own.below.parent() } else { None };
+        let below = below.unwrap_or(&own.below);
+        let directory = own.mount.join(below);
+        let subtree = match Caller::of(below, own_user()) {
+            Caller::Command => return Err(NoDelegation::Nested),
+            caller if !systemd::is_running() || caller.is_delegated(&own.mount) => {
+                Self { directory, is_own_scope: false }
+            }
+            Caller::Unit(unit) if unit.is_terminal_or_login && systemd::shares_process_ids() => {
+                Self { directory: unit.leave(&directory)?, is_own_scope: true }
+            }
+            Caller::Unit(unit) => return Err(NoDelegation::NotDelegated(unit.name)),
+            Caller::Other => {
+                return Err(NoDelegation::NotDelegated(format!("/{}", below.display())));
+            }
+        };
+        subtree.prepare()?;
+        Ok(subtree)
+    }
+
+    pub(super) fn leaf(&self) -> PathBuf {
+        self.directory.join(LEAF)
+    }
+
+    fn prepare(&self) -> Result<(), NoDelegation> {
+        let file = |name| self.directory.join(name);
+        if File::options().write(true).open(file("cgroup.procs")).is_err() {
+            return Err(NoDelegation::ReadOnly(self.directory.clone()));
+        }
+        if !has_word(&file("cgroup.controllers"), "memory") {
+            return Err(NoDelegation::NoController);
+        }
+        let mut enabled = fs::write(file("cgroup.subtree_control"), "+memory");
+        // The kernel refuses while the group has processes, and those may fork during the move.
+        for _ in 0..10 {
+            if !enabled.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ResourceBusy) {
+                break;
+            }
+            fs::create_dir_all(self.leaf())?;
+            let _ = setxattr(self.leaf(), "user.oomd_avoid", b"1", XattrFlags::empty());
+            move_all(&self.directory, &self.leaf());
+            enabled = fs::write(file("cgroup.subtree_control"), "+memory");
+        }
+        Ok(enabled?)
+    }
+}
+
+impl Drop for Subtree {
+    /// Restores the caller's group, so that its owner can start processes in it again. The kernel refuses while another
+    /// run uses the group. A scope needs nothing, because systemd removes it.
+    fn drop(&mut self) {
+        let may_restore = !self.is_own_scope && self.leaf().exists();
+        if may_restore
+            && fs::write(self.directory.join("cgroup.subtree_control"), "-memory").is_ok()
+        {
+            move_all(&self.leaf(), &self.directory);
+            let _ = fs::remove_dir(self.leaf());
+        }
+    }
+}
+
+/// Where the caller is, judged by the path of its control group.
+#[derive(Debug, PartialEq, Eq)]
+enum Caller {
+    /// In the group of a command of Tripod.
+    Command,
+    Unit(Unit),
+    /// In a slice or the root, which are systemd's own.
+    Other,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Unit {
+    name: String,
+    /// Its control group, below the mount.
+    path: PathBuf,
+    manager: Manager,
+    /// Whether it is a scope of this user, and the caller is directly in it.
+    is_terminal_or_login: bool,
+}
+
+impl Caller {
+    fn of(path: &Path, user: u32) -> Self {
+        let name_of =
+            |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let is_within =
+            |group: String| path.ancestors().skip(1).any(|above| above.ends_with(&group));
+        let is_unit =
+            |path: &&Path| [".scope", ".service"].iter().any(|end| name_of(path).ends_with(end));
+        if path.ancestors().any(|group| name_of(group).starts_with(RUN_PREFIX)) {
+            return Self::Command;
+        }
+        let unit = path.ancestors().find(is_unit).map(|unit| (name_of(unit), unit));
+        // `user@.service` is delegated too, but to the user's manager, which runs in `init.scope`.
+        let Some((name, unit)) =
+            unit.filter(|(name, _)| !name.starts_with("user@") && name != "init.scope")
+        else {
+            return Self::Other;
+        };
+        let manager =
+            if is_within(format!("user@{user}.service")) { Manager::User } else { Manager::System };
+        let is_login = name.starts_with("session-") && is_within(format!("user-{user}.slice"));
+        let is_terminal_or_login =
+            unit == path && name.ends_with(".scope") && (manager == Manager::User || is_login);
+        Self::Unit(Unit { name, path: unit.to_owned(), manager, is_terminal_or_login })
+    }
+
+    fn is_delegated(&self, mount: &Path) -> bool {
+        let Self::Unit(unit) = self else { return false };
+        let directory = mount.join(&unit.path);
+        let is_marked = |name| getxattr(&directory, name, &mut [0; 1]).is_ok();
+        // The system's manager marks a delegated group (since version 251), and hands it over to the unit's user. That
+        // of a user may do neither.
+        let is_handed_over =
+            || own_user() != 0 && directory.metadata().is_ok_and(|it| it.uid() == own_user());
+        is_marked("user.delegate")
+            || is_marked("trusted.delegate")
+            || match unit.manager {
+                Manager::System => is_handed_over(),
+                Manager::User => systemd::show(Manager::User, &unit.name, &["Delegate"])
+                    .is_ok_and(|it| it == ["Delegate=yes"]),
+            }
+    }
+}
+
+impl Unit {
+    /// Moves this process from the unit's `directory` to a new scope, and returns the directory of that.
+    fn leave(&self, directory: &Path) -> Result<PathBuf, NoDelegation> {
+        if let Some(rule) =
+            binding_limit(directory).map_or_else(|| self.bpf_rule(), |limit| Ok(Some(limit)))?
+        {
+            return Err(NoDelegation::Rule { unit: self.name.clone(), rule });
+        }
+        let words =
+            |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
+        let copied = |(file, property)| {
+            Some(words(&[property, "t", &read_number(directory, file)?.to_string()]))
+        };
+        let mut properties: Vec<_> = COPIED_LIMITS.into_iter().filter_map(copied).collect();
+        if self.manager == Manager::User {
+            // The limits of the slice go on to hold, and `systemctl stop` of the terminal stops the commands too.
+            let slice = self.path.parent().and_then(|slice| slice.file_name()?.to_str());
+            properties.push(words(&[
+                "Slice",
+                "s",
+                slice.filter(|it| it.ends_with(".slice")).unwrap_or("-.slice"),
+            ]));
+            properties.push(words(&["PartOf", "as", "1", &self.name]));
+        }
+        let name = format!("{SCOPE_PREFIX}{}-{}.scope", own_id(), clock::now().as_millis());
+        systemd::start_scope(&name, &properties).map_err(NoDelegation::NoScope)?;
+        let deadline = Instant::now() + MOVE_TIMEOUT;
+        while Instant::now() < deadline {
+            if let Some(own) = own_path().filter(|own| own.below.ends_with(&name)) {
+                return Ok(own.mount.join(own.below));
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Err(NoDelegation::NoScope(io::ErrorKind::TimedOut.into()))
+    }
+
+    fn bpf_rule(&self) -> io::Result<Option<String>> {
+        if self.manager == Manager::User {
+            return Ok(None);
+        }
+        let rules = systemd::show(Manager::System, &self.name, &BPF_RULES)?;
+        Ok(rules.into_iter().find(|rule| !BPF_DEFAULTS.contains(&rule.as_str())))
+    }
+}
+
+/// Keeps this process's unit alive for as long as `pid`, a daemon in a scope of Tripod, would have done so itself.
+///
+/// When the last login of a user has no process left, systemd stops the user's manager with all its scopes. So a forked
+/// process stays here until the scope is empty. Must be called while the process has a single thread.
+pub fn stay_for_scope_of(pid: i32) {
+    let (Some(own), Some(theirs)) = (own_path(), procfs::cgroup_of(pid)) else { return };
+    let is_scope = |path: &&Path| {
+        path.file_name().is_some_and(|name| {
+            name.to_str()
+                .is_some_and(|name| name.starts_with(SCOPE_PREFIX) && name.ends_with(".scope"))
+        })
+    };
+    let scope = theirs.ancestors().find(is_scope).filter(|scope| !own.below.starts_with(scope));
+    if let Some(scope) = scope
+        && let Ok(None) = supervisor::fork()
+    {
+        supervisor::become_daemon();
+        while is_populated(&own.mount.join(scope)) {
+            std::thread::sleep(Duration::from_secs(2));
+        }
+        std::process::exit(0);
+    }
+}
+
+/// The first limit of the group in `directory` that keeps commands from leaving it.
+fn binding_limit(directory: &Path) -> Option<String> {
+    let is_set = |file: &&str| {
+        let limit = kernel_file::read(directory.join(file)).unwrap_or_default();
+        !limit.trim().is_empty() && !limit.starts_with("max")
+    };
+    let few_tasks = read_number(directory, "pids.max").filter(|tasks| *tasks < DEFAULT_TASKS_MIN);
+    BINDING_LIMITS.into_iter().find(is_set).or(few_tasks.map(|_| "pids.max")).map(str::to_owned)
+}
+
+fn own_path() -> Option<CgroupPath> {
+    CgroupPath::own().into_iter().find(|path| path.version == Version::V2)
+}
+
+fn move_all(from: &Path, to: &Path) {
+    // A process of another PID namespace is listed as 0, which would mean this one.
+    processes_in(from).into_iter().filter(|pid| *pid != 0).for_each(|pid| move_process(pid, to));
+}
+
+fn has_word(file: &Path, word: &str) -> bool {
+    kernel_file::read(file).is_ok_and(|text| text.split_whitespace().any(|it| it == word))
+}
+
+fn read_number(directory: &Path, file: &str) -> Option<u64> {
+    kernel_file::read(directory.join(file)).ok()?.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_terminal_or_login_of_the_same_user_may_be_left() {
+        for (path, user, expected) in [
+            ("user.slice/user-7.slice/session-3.scope", 7, "session-3.scope, System, may be left"),
+            (
+                "user.slice/user-7.slice/user@7.service/app.slice/tab.scope",
+                7,
+                "tab.scope, User, may be left",
+            ),
+            // Below `sudo`.
+            ("user.slice/user-7.slice/session-3.scope", 0, "session-3.scope, System"),
+            ("user.slice/user-7.slice/user@7.service/app.slice/tab.scope", 0, "tab.scope, System"),
+            (
+                "user.slice/user-7.slice/user@7.service/app.slice/job.service",
+                7,
+                "job.service, User",
+            ),
+            (
+                "user.slice/user-7.slice/user@7.service/app.slice/box.scope/inner",
+                7,
+                "box.scope, User",
+            ),
+            ("system.slice/cron.service", 7, "cron.service, System"),
+            ("system.slice/run-1.scope", 0, "run-1.scope, System"),
+            ("user.slice/user-7.slice/user@7.service/app.slice", 7, "other"),
+            ("user.slice/user-7.slice/user@7.service/init.scope", 7, "other"),
+            ("", 0, "other"),
+            ("system.slice/tripod.service/tripod-run-12/1", 7, "command"),
+        ] {
+            let found = match Caller::of(Path::new(path), user) {
+                Caller::Command => "command".to_owned(),
+                Caller::Other => "other".to_owned(),
+                Caller::Unit(unit) => {
+                    let end = if unit.is_terminal_or_login { ", may be left" } else { "" };
+                    format!("{}, {:?}{end}", unit.name, unit.manager)
+                }
+            };
+            assert_eq!(found, expected, "{path} as user {user}");
+        }
+    }
+
+    #[test]
+    fn limits_that_a_copy_would_multiply_keep_commands_in_their_unit() {
+        let group = tempfile::tempdir().unwrap();
+        let with = |file: &str, limit: &str| {
+            fs::write(group.path().join(file), limit).unwrap();
+            binding_limit(group.path())
+        };
+        assert_eq!(with("memory.max", "1048576\n"), None);
+        assert_eq!(with("cpu.max", "max 100000\n"), None);
+        assert_eq!(with("cpuset.cpus", "\n"), None);
+        assert_eq!(with("pids.max", "4915\n"), None);
+        assert_eq!(with("pids.max", "30\n").as_deref(), Some("pids.max"));
+        assert_eq!(with("cpu.max", "50000 100000\n").as_deref(), Some("cpu.max"));
+    }
+}

@@ -1,0 +1,80 @@
+//! The kernel's OOM killer: whom it chooses, and whether it has struck.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use super::reaper::ExitStatus;
+use crate::cgroup::{CgroupPath, Version, stat};
+use crate::kernel_file;
+use crate::signal::SIGKILL;
+
+/// Makes the kernel choose a command before any ordinary process, however large that is (proc_pid_oom_score_adj(5)).
+const SCORE_ADJUSTMENT: &str = "1000";
+/// How long after a kill the end of a command is put down to it.
+const KILL_EXPLAINS_FOR: Duration = Duration::from_secs(2);
+
+/// Makes `pid` and its future children the first choice of the kernel. That needs no privilege.
+pub(super) fn prefer(pid: i32) {
+    // The process may have ended, or belong to another user.
+    let _ = std::fs::write(format!("/proc/{pid}/oom_score_adj"), SCORE_ADJUSTMENT);
+}
+
+/// Counts the kills among the processes of this control group, for commands that have no group of their own.
+#[derive(Debug)]
+pub struct KillCounter {
+    file: PathBuf,
+    kills: u64,
+    last_kill: Option<Instant>,
+}
+
+impl KillCounter {
+    pub fn open() -> Self {
+        let of_group = CgroupPath::own().into_iter().map(|path| {
+            let name =
+                if path.version == Version::V1 { "memory.oom_control" } else { "memory.events" };
+            path.mount.join(path.below).join(name)
+        });
+        let found =
+            of_group.chain(["/proc/vmstat".into()]).find_map(|file| Some((read(&file)?, file)));
+        let (kills, file) = found.unwrap_or_default();
+        Self { file, kills, last_kill: None }
+    }
+
+    /// Reads the count. Call it about once a second, so that an old kill explains no later end.
+    pub fn update(&mut self, now: Instant) {
+        if let Some(kills) = read(&self.file).filter(|kills| *kills > self.kills) {
+            (self.kills, self.last_kill) = (kills, Some(now));
+        }
+    }
+
+    /// Whether a command that has just ended with `status` was killed by the kernel. A shell reports the signal as a code.
+    pub fn explains(&mut self, status: ExitStatus, now: Instant) -> bool {
+        if ![ExitStatus::Signal(SIGKILL), ExitStatus::Code(128 + SIGKILL as u8)].contains(&status) {
+            return false;
+        }
+        self.update(now);
+        self.last_kill.is_some_and(|kill| now.saturating_duration_since(kill) < KILL_EXPLAINS_FOR)
+    }
+}
+
+fn read(file: &std::path::Path) -> Option<u64> {
+    stat(&kernel_file::read(file).ok()?, "oom_kill")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recent_kill_explains_an_end_by_sigkill() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut counter = KillCounter { file: file.path().to_owned(), kills: 3, last_kill: None };
+        let (killed, now) = (ExitStatus::Signal(SIGKILL), Instant::now());
+        std::fs::write(&file, "oom_kill_disable 0\noom_kill 3\n").unwrap();
+        assert!(!counter.explains(killed, now));
+        std::fs::write(&file, "oom_kill_disable 0\noom_kill 4\n").unwrap();
+        let ends = [killed, ExitStatus::Code(137), ExitStatus::Code(1)];
+        assert_eq!(ends.map(|status| counter.explains(status, now)), [true, true, false]);
+        assert!(!counter.explains(killed, now + KILL_EXPLAINS_FOR));
+    }
+}

@@ -1,0 +1,184 @@
+"""The checks of guest.sh. They run as root in the guest, and start Tripod as its users do."""
+
+import json
+import os
+import re
+import subprocess
+import unittest
+
+MIB = 1 << 20
+WAYS = ["steps", "call", "shared", "tmpfs", "children"]
+# Before each script. `until_true` waits for a condition, and `group` prints the control group of a process.
+PRELUDE = r"""
+until_true() { for _ in $(seq 600); do eval "$1" && return; sleep 0.1; done; echo "never true: $1"; exit 1; }
+group() { echo "/sys/fs/cgroup$(cut -d: -f3 /proc/$1/cgroup)"; }
+map="tripod map --no-log --no-learn --progress none"
+cd "$(mktemp -d)"
+"""
+
+
+def run(*words, script):
+    """The output of `script`, with its errors, when `words` start its shell."""
+    with open("/run/script", "w") as file:
+        file.write(PRELUDE + script)
+    with open("/run/output", "w+") as output:
+        # A file, because a daemon would keep a pipe open.
+        subprocess.run(words, stdout=output, stderr=output, timeout=600, check=False)
+        output.seek(0)
+        return output.read()
+
+
+def root(script):
+    return run("bash", "/run/script", script=script)
+
+
+def login(script, user="ann"):
+    return run("runuser", "-l", user, "-c", "exec bash /run/script", script=script)
+
+
+def terminal(script, *properties):
+    options = " ".join(f"-p {it}" for it in properties)
+    return run("runuser", "-l", "ann", "-c", f"exec systemd-run -q --user --scope {options} bash /run/script", script=script)
+
+
+def service(script, *properties):
+    options = [f"--property={it}" for it in properties]
+    return run("systemd-run", "-q", "--wait", "--pipe", *options, "bash", "/run/script", script=script)
+
+
+def records(output):
+    return [json.loads(line) for line in output.splitlines() if line.startswith("{")]
+
+
+def peaks_mib(output):
+    return [it["memory_peak_bytes"] // MIB for it in records(output) if it.get("memory_peak_bytes")]
+
+
+WHERE = "$map -q cat ::: /proc/self/cgroup; tripod share --no-learn -- cat /proc/self/cgroup"
+
+
+class Places(unittest.TestCase):
+    def assert_places(self, output, pattern):
+        self.assertEqual(len(re.findall(f"^0::.*{pattern}$", output, re.MULTILINE)), 2, output)
+
+    def test_a_login_and_a_terminal_get_a_scope(self):
+        for caller in login, terminal:
+            output = caller(WHERE + "; tripod doctor")
+            self.assert_places(output, r"/app.slice/tripod-[\d-]+.scope/tripod-run-\d+/1")
+            self.assertIn("held by the kernel", output)
+
+    def test_a_delegated_unit_is_used_and_restored(self):
+        script = WHERE + "; echo left: $(ls $(group $$) | grep tripod) $(cat $(group $$)/cgroup.subtree_control)."
+        for output in terminal(script, "Delegate=yes"), service(script, "Delegate=yes", "User=ben"):
+            self.assert_places(output, r"/run-[\w-]+\.(scope|service)/tripod-run-\d+/1")
+            self.assertIn("left: .", output)
+
+    def test_a_container_without_systemd_is_used(self):
+        inner = "mount -t tmpfs none /run/systemd; umount /sys/fs/cgroup; mount -t cgroup2 none /sys/fs/cgroup"
+        output = service(f"export map; exec unshare -Cm sh -c '{inner}; {WHERE}'", "Delegate=yes")
+        self.assert_places(output, r"/tripod-run-\d+/1")
+
+    def test_services_and_units_with_rules_are_not_left(self):
+        self.assert_places(service(WHERE, "IPAddressDeny=any"), r"\.service")
+        self.assert_places(terminal(WHERE, "TasksMax=200"), r"/run-[\w-]+\.scope")
+        deny = "sudo systemctl set-property --runtime $(basename $(group $$)) IPAddressDeny=any\n"
+        self.assert_places(login(deny + WHERE), r"/session-\w+\.scope")
+
+    def test_a_scope_has_the_limits_and_the_slice_of_its_terminal(self):
+        show = "d=$(group $(cat pid))/../..; echo $(cat $d/memory.max $d/pids.max) $(basename $(realpath $d/..))"
+        script = f"tripod share -- sh -c 'echo $$ >pid; exec sleep 600' & until_true '[ -s pid ]'; {show}; kill $!"
+        self.assertIn(f"{400 * MIB} 2000 work.slice", terminal(script, "MemoryMax=400M", "TasksMax=2000", "Slice=work.slice"))
+
+    def test_commands_end_with_their_terminal(self):
+        for verb in "$map 'echo $$ >pid; exec sleep {}' ::: 600", "tripod share -- sh -c 'echo $$ >pid; exec sleep 600'":
+            output = login(f"""systemd-run -q --user --scope {verb} &
+                until_true '[ -s pid ]'; echo 1 >$(group $!)/cgroup.kill
+                until_true '[ ! -e /proc/$(cat pid) ]'
+                until_true '! systemctl --user list-units --plain | grep -q ^tripod-'; echo gone""")
+            self.assertIn("gone", output)
+
+    def test_a_daemon_outlives_its_command_and_keeps_the_login_alive(self):
+        output = login("""tripod share -- setsid -f sh -c 'echo $$ >/tmp/daemon; exec sleep 600'
+            until_true '[ -s /tmp/daemon ]'; group $$; group $(cat /tmp/daemon)""", user="ben")
+        session, place = output.split()
+        self.assertRegex(place, "tripod-leaf$")
+        output = root(f"""sleep 15; kill $(cat /tmp/daemon) && echo alive; until_true '[ ! -e {session} ]'; echo closed""")
+        self.assertEqual(output.split(), ["alive", "closed"])
+
+
+class Counting(unittest.TestCase):
+    def test_every_way_to_allocate_counts(self):
+        output = login(f"$map --json -k -j 2 allocate {{}} 40 3 ::: {' '.join(WAYS)}")
+        self.assertEqual([38 <= peak <= 52 for peak in peaks_mib(output)[:5]], [True] * 5, output)
+
+    def test_a_command_that_moves_to_a_scope_of_its_own_counts(self):
+        output = terminal("$map --json systemd-run -q --user --scope allocate steps {} 3 ::: 60")
+        self.assertGreaterEqual(peaks_mib(output)[0], 60, output)
+
+    def test_processes_that_proc_hides_count(self):
+        root("mount -o remount,hidepid=2 /proc")
+        self.addCleanup(root, "mount -o remount,hidepid=0 /proc")
+        output = login("""tripod share -- sudo sh -c 'allocate steps 60 600 & echo $! >pid; wait' &
+            used() { tripod share ls --json | grep -om1 '"used_bytes":[0-9]*' | cut -d: -f2; }
+            until_true '(( $(used) >> 20 >= 60 ))'; sudo kill $(cat pid); wait; echo counted""")
+        self.assertIn("counted", output)
+
+
+class Enforcement(unittest.TestCase):
+    def test_a_paused_command_is_frozen_and_goes_to_swap(self):
+        root("modprobe zram; echo 512M >/sys/block/zram0/disksize; mkswap -q /dev/zram0; swapon /dev/zram0")
+        self.addCleanup(root, "swapoff /dev/zram0")
+        output = login("""export TRIPOD_SHARE_MEM=200M
+            tripod share --mem 130M -- sh -c 'touch up; until [ -e done ]; do :; done' &
+            until_true '[ -e up ]'
+            tripod share --mem 20M -- sh -c 'echo $$ >pid; exec allocate steps 150 0' & until_true '[ -s pid ]'
+            g=$(group $(cat pid))
+            until_true 'grep -q "frozen 1" $g/cgroup.events && (( $(cat $g/memory.swap.current) >> 20 >= 30 ))'
+            touch done; wait $!; echo ended with $?""")
+        self.assertIn("ended with 0", output)
+
+    def test_a_command_that_the_kernel_kills_is_named_and_runs_again_if_it_may(self):
+        command = "sh -c '[ -e pid ] || { echo $$ >pid; exec allocate steps 60 600; }'"
+        strike = "until_true '[ -s pid ] && (( $(cat $(group $(cat pid))/memory.current) >> 20 >= 60 ))'"
+        strike += "; echo f | sudo tee /proc/sysrq-trigger >/dev/null; wait $!; echo ended with $?"
+        for cgroups in "true", "false":
+            for verb, expected in [
+                (f"$map -j 1 {command} ::: 1", "1 killed for memory and rerun\nended with 0"),
+                (f"tripod share --no-learn --mem 100M --rerun -- {command}", "it will run again\nended with 0"),
+                (f"tripod share --no-learn -- {command}", "for lack of memory(.|\n)*ended with 137"),
+            ]:
+                self.assertRegex(login(f"TRIPOD_SHARE_CGROUPS={cgroups} {verb} &\n{strike}"), expected)
+
+    def test_three_times_the_budget_kills_only_commands_and_the_peak_stays_within_it(self):
+        peak = "cat /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/../memory.peak"
+        for number in range(int(os.environ["ROUNDS"])):
+            way = WAYS[number % len(WAYS)]
+            script = f"$map -q --mem 80M -j 6 'allocate {way} {{}} 0.2 && {peak}' ::: 40 40 40 40 40 40; echo ended with $?"
+            output = terminal(script, "MemoryMax=130M")
+            self.assertIn("ended with 0", output, way)
+            peaks = [int(line) for line in output.splitlines() if line.isdigit()]
+            self.assertEqual(len(peaks), 6, output)
+            self.assertLessEqual(max(peaks), 80 * MIB, way)
+        victims = re.findall(r"Killed process \d+ \((\S+)\)", root("dmesg"))
+        self.assertLessEqual(set(victims), {"allocate", "bash", "sh"})
+
+
+class Server(unittest.TestCase):
+    def test_the_service_survives_a_kill_by_the_kernel_and_names_a_closed_directory(self):
+        self.addCleanup(root, "systemctl stop tripod")
+        output = root("""cp /usr/local/bin/tripod.service /etc/systemd/system; systemctl daemon-reload; systemctl start tripod
+            export TRIPOD_URL=unix:/run/tripod/tripod.sock
+            cd /root; tripod add --wait -- true
+            cd /; tripod add --wait -- cat /proc/self/cgroup
+            tripod add -- allocate steps 60 600
+            until_true 'first=$(pgrep -x allocate) && (( $(ps -o rss= $first) >> 10 >= 60 ))'; echo f >/proc/sysrq-trigger
+            until_true '[ "$(pgrep -x allocate | grep -vx $first)" ]'; systemctl show -p NRestarts tripod""")
+        self.assertRegex(output, r"cannot start in /root(.|\n)*/tripod.service/tripod-run-\d+/1(.|\n)*NRestarts=0")
+
+    def test_a_client_without_a_login_finds_the_server_of_its_user(self):
+        output = login("""tripod serve tasks --listen 127.0.0.1:0 2>/dev/null & until_true 'tripod ls >/dev/null 2>&1'
+            env -i PATH=$PATH tripod add --wait -- echo found; kill $!; wait""")
+        self.assertIn("found\n", output)
+
+
+unittest.main(verbosity=2)
