@@ -4,9 +4,9 @@ use std::num::NonZeroUsize;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use rustix::process::{Resource, getrlimit};
+use rustix::process::{Resource, geteuid, getrlimit};
 
-use crate::cgroup::{Cgroup, CgroupPath, Limits, Psi, Version};
+use crate::cgroup::{Cgroup, CgroupPath, Limits, Psi, RUN_PREFIX, Version};
 use crate::kernel_file;
 
 /// The default budget, as a share of the available memory. The rest is for the page cache and for
@@ -52,7 +52,7 @@ impl Memory {
         let unified = paths.iter().find(|path| path.version == Version::V2);
         // The commands of other callers are in scopes of their own, which the user's slice contains.
         let is_of_user = |group: &Cgroup| {
-            group.directory.ends_with(format!("user-{}.slice", crate::process::own_user()))
+            group.directory.ends_with(format!("user-{}.slice", geteuid().as_raw()))
         };
         let watched = unified
             .into_iter()
@@ -117,8 +117,7 @@ pub fn free_swap_bytes() -> u64 {
 /// The limits of `group`. Those of a command of Tripod follow its use, so they say nothing about what it can get.
 fn limits(group: &Cgroup) -> Limits {
     let parent = group.directory.parent().and_then(|parent| parent.file_name()?.to_str());
-    let is_command =
-        parent.is_some_and(|name| name.starts_with(crate::process::cgroup::RUN_PREFIX));
+    let is_command = parent.is_some_and(|name| name.starts_with(RUN_PREFIX));
     if is_command { Limits { hard_bytes: None, soft_bytes: None } } else { group.limits() }
 }
 

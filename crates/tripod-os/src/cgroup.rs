@@ -14,6 +14,10 @@ pub use pressure::Psi;
 
 mod pressure;
 
+/// The name of the group of a run of Tripod, before its process ID.
+#[cfg(feature = "program")]
+pub(crate) const RUN_PREFIX: &str = "tripod-run-";
+
 /// The cgroup version, which determines the files of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {

@@ -12,8 +12,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::kernel_file;
-use crate::process::{own_id, own_user};
+use rustix::process::geteuid;
 
 /// The systemd that a unit belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,12 +42,6 @@ pub(crate) fn is_running() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 
-/// Whether a process ID of ours means the same process to systemd. In a sandbox it may mean another.
-pub(crate) fn shares_process_ids() -> bool {
-    kernel_file::read("/proc/1/comm").map_or(true, |name| name == "systemd\n")
-        && crate::process::procfs::is_own_namespace()
-}
-
 /// The lines `NAME=VALUE` of those `properties` of `unit` that are not empty.
 pub(crate) fn show(manager: Manager, unit: &str, properties: &[&str]) -> io::Result<Vec<String>> {
     let properties = format!("--property={}", properties.join(","));
@@ -59,7 +52,7 @@ pub(crate) fn show(manager: Manager, unit: &str, properties: &[&str]) -> io::Res
 /// Asks the user's manager to move this process into a new, delegated scope, which it does a moment after the reply.
 /// Each of the `properties` is a name, a D-Bus signature and the words of a value, as in busctl(1).
 pub(crate) fn start_scope(name: &str, properties: &[Vec<String>]) -> io::Result<()> {
-    let (count, pid) = ((properties.len() + 4).to_string(), own_id().to_string());
+    let (count, pid) = ((properties.len() + 4).to_string(), std::process::id().to_string());
     let mut words =
         vec!["--timeout=5", "call", "--", "org.freedesktop.systemd1", "/org/freedesktop/systemd1"];
     words.extend(["org.freedesktop.systemd1.Manager", "StartTransientUnit", "ssa(sv)a(sa(sv))"]);
@@ -79,7 +72,7 @@ pub(crate) fn start_scope(name: &str, properties: &[Vec<String>]) -> io::Result<
 fn call(manager: Manager, program: &str, words: &[&str]) -> io::Result<String> {
     let mut command = Command::new(program);
     // The caller's variables may name another bus, or none.
-    let runtime = format!("/run/user/{}", own_user());
+    let runtime = format!("/run/user/{}", geteuid().as_raw());
     command.env_clear().env("PATH", "/usr/bin:/bin:/run/current-system/sw/bin");
     command
         .env("DBUS_SESSION_BUS_ADDRESS", format!("unix:path={runtime}/bus"))

@@ -12,6 +12,7 @@ mod commands;
 mod dashboard;
 #[path = "../../../tripod-queue/tests/it/dice.rs"]
 mod dice;
+mod doctor;
 mod front_ends;
 mod guides;
 mod harness;

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::harness::{Bench, records, run_on, stderr, stdout, within_deadline};
 
+mod counting;
 mod estimates;
 mod faults;
 mod foreground;

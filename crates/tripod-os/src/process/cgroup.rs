@@ -23,11 +23,9 @@ use std::time::{Duration, Instant};
 
 use super::delegation::{NoDelegation, Subtree};
 use super::procfs;
-use crate::cgroup::stat;
+use crate::cgroup::{RUN_PREFIX, stat};
 use crate::kernel_file;
 
-/// The name of a run's group, before its process ID.
-pub(crate) const RUN_PREFIX: &str = "tripod-run-";
 /// How long killed processes may take to leave the groups of a run.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much memory one write moves to swap, after which a resumed command is left alone.

@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
-use super::cgroup::{RUN_PREFIX, is_populated, move_process, processes_in};
+use super::cgroup::{is_populated, move_process, processes_in};
 use super::{own_id, own_user, procfs, supervisor};
-use crate::cgroup::{CgroupPath, Version};
+use crate::cgroup::{CgroupPath, RUN_PREFIX, Version};
 use crate::systemd::{self, Manager};
 use crate::{clock, kernel_file};
 
@@ -94,7 +94,7 @@ impl Subtree {
             caller if !systemd::is_running() || caller.is_delegated(&own.mount) => {
                 Self { directory, is_own_scope: false }
             }
-            Caller::Unit(unit) if unit.is_terminal_or_login && systemd::shares_process_ids() => {
+            Caller::Unit(unit) if unit.is_terminal_or_login && shares_process_ids() => {
                 Self { directory: unit.leave(&directory)?, is_own_scope: true }
             }
             Caller::Unit(unit) => return Err(NoDelegation::NotDelegated(unit.name)),
@@ -288,6 +288,12 @@ fn binding_limit(directory: &Path) -> Option<String> {
     };
     let few_tasks = read_number(directory, "pids.max").filter(|tasks| *tasks < DEFAULT_TASKS_MIN);
     BINDING_LIMITS.into_iter().find(is_set).or(few_tasks.map(|_| "pids.max")).map(str::to_owned)
+}
+
+/// Whether a process ID of ours means the same process to systemd. In a sandbox it may mean another.
+fn shares_process_ids() -> bool {
+    kernel_file::read("/proc/1/comm").map_or(true, |name| name == "systemd\n")
+        && procfs::is_own_namespace()
 }
 
 fn own_path() -> Option<CgroupPath> {

@@ -24,6 +24,8 @@ const SHARED_VALID_FOR: Duration = Duration::from_millis(100);
 const SWAP_OUT_AFTER: Duration = Duration::from_secs(1);
 /// The least room that the kernel gives a command above its use. With none, it could not run until its next measurement.
 const KERNEL_ROOM_BYTES_MIN: u64 = 8 << 20;
+/// Mapped files up to this size are left in the kernel's figure for a peak, which is too inexact to subtract them.
+const LIBRARIES_BYTES_MAX: u64 = 16 << 20;
 /// After a count of shared pages, the next one waits this many times as long as it took.
 const COUNT_PAUSE_FACTOR: u32 = 20;
 
@@ -214,11 +216,11 @@ impl Tree {
     /// The most that the ended command has needed. `largest_process_bytes` is the kernel's figure for the largest resident
     /// set, which also shows a peak between two measurements, but includes mapped files.
     pub fn peak_bytes(&self, largest_process_bytes: u64) -> u64 {
+        let file_bytes =
+            if self.file_bytes_max > LIBRARIES_BYTES_MAX { self.file_bytes_max } else { 0 };
         let exceeded_bytes =
             self.group.as_ref().and_then(CommandGroup::exceeded_bytes).unwrap_or(0);
-        self.peak_bytes
-            .max(largest_process_bytes.saturating_sub(self.file_bytes_max))
-            .max(exceeded_bytes)
+        self.peak_bytes.max(largest_process_bytes.saturating_sub(file_bytes)).max(exceeded_bytes)
     }
 
     /// Whether the kernel or systemd-oomd has killed a process of the command; `None` without a control group.

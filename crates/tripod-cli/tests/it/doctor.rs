@@ -1,0 +1,20 @@
+//! `tripod doctor`. `cargo xtask verify guest` has the cases with control groups.
+
+use crate::harness::{Bench, stdout};
+
+#[test]
+fn it_names_the_budget_and_why_the_kernel_does_not_hold_it() {
+    let bench = Bench::new();
+    let output = bench.tripod("doctor").env("TRIPOD_SHARE_MEM", "300M").output().unwrap();
+    let report = stdout(&output).replace(bench.ledger().to_str().unwrap(), "[ledger]");
+    let (memory, rest) = report.split_once('\n').unwrap();
+    assert!(output.status.success() && memory.contains("iB available"), "{output:?}");
+    insta::assert_snapshot!(rest, @r"
+    budget    300 MiB, as `mem` in [share] or TRIPOD_SHARE_MEM sets it
+              shared by all callers that use [ledger]
+    limits    held by measuring /proc: a command that grows fast can exceed the budget for a moment
+              no control groups, because `cgroups` is false in the settings
+              to get them, remove that setting
+    pauses    stop a command with SIGSTOP, and free no memory
+    ");
+}

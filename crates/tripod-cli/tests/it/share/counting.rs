@@ -1,0 +1,105 @@
+//! What counts as the memory of a command, under `share` and `map` alike, without a control group.
+
+use super::{MIB, Machine, state_of, until_state};
+use crate::harness::{hog, records, send, stderr};
+
+/// The peaks in MiB that `share` and `map` report for a Python program.
+fn peaks_mib(program: &str) -> [u64; 2] {
+    let machine = Machine::new();
+    std::fs::write(machine.bench.path().join("program.py"), program).unwrap();
+    let shared = machine.run("--json", "exec python3 program.py");
+    let ended: serde_json::Value =
+        serde_json::from_str(stderr(&shared).lines().last().unwrap()).unwrap();
+    let mapped = machine.bench.run(&["--json", "python3", ":::", "program.py"], b"");
+    assert!(shared.status.success() && mapped.status.success(), "{shared:?} {mapped:?}");
+    [&ended, &records(&mapped)[0]].map(|record| record["memory_peak_bytes"].as_u64().unwrap() / MIB)
+}
+
+/// Python that waits until Tripod has measured a new child, which raises its score for the OOM killer.
+const UNTIL_MEASURED: &str = "
+import os
+def until_raised():
+    while int(open('/proc/self/oom_score_adj').read()) != 1000:
+        os.sched_yield()
+def until_measured():
+    open('/proc/self/oom_score_adj', 'w').write('999')
+    if os.fork() == 0:
+        until_raised(), os._exit(0)
+    os.wait()
+until_raised()
+";
+
+#[test]
+fn a_mapped_file_does_not_count() {
+    let program = "
+import mmap
+with open('large', 'wb') as file:
+    file.truncate(100 << 20)
+mapping = mmap.mmap(os.open('large', os.O_RDONLY), 0, prot=mmap.PROT_READ)
+mapping[::4096]
+[until_measured() for _ in range(3)]";
+    let peaks = peaks_mib(&[UNTIL_MEASURED, program].concat());
+    assert!(peaks.iter().all(|peak| *peak < 50), "{peaks:?}");
+}
+
+#[test]
+fn pages_that_forked_workers_share_count_once() {
+    let program = "
+held = b'x' * (60 << 20)
+read, write = os.pipe()
+for _ in range(4):
+    if os.fork() == 0:
+        os.close(write), os.read(read, 1), os._exit(0)
+[until_measured() for _ in range(3)]
+os.close(write), [os.wait() for _ in range(4)]";
+    let peaks = peaks_mib(&[UNTIL_MEASURED, program].concat());
+    assert!(peaks.iter().all(|peak| (60..110).contains(peak)), "{peaks:?}");
+}
+
+#[test]
+fn a_process_counts_after_its_first_thread_has_ended() {
+    let program = "
+import ctypes, sys, threading
+def work():
+    while open('/proc/self/stat').read().split()[2] != 'Z':
+        pass
+    held = b'x' * (60 << 20)
+    sys.stdin.readline(), os._exit(0)
+threading.Thread(target=work).start()
+ctypes.CDLL(None).pthread_exit(0)";
+    let machine = Machine::new();
+    std::fs::write(machine.bench.path().join("program.py"), ["import os", program].concat())
+        .unwrap();
+    let mut caller = machine.start("", "exec python3 program.py");
+    caller.expect("started");
+    machine.until(|list| list[0]["used_bytes"].as_u64().unwrap() > 60 * MIB);
+    assert!(caller.end().success());
+}
+
+#[test]
+fn a_daemon_is_not_paused_with_its_command() {
+    let machine = Machine::new();
+    let _older = machine.hold("--mem 350M");
+    let daemon = "echo $(setsid -f sh -c 'echo $$; exec sleep 1000 >&-' 2>&-)";
+    let mut younger =
+        machine.start("--mem 10M", &format!("{daemon}; exec {} 100 1000", hog().display()));
+    let command = younger.expect("started")["pid"].as_u64().unwrap();
+    let daemon: u32 = younger.line().parse().unwrap();
+    younger.expect("paused");
+    until_state(command, |state| state == Some('T'));
+    let state = state_of(daemon.into());
+    send("-KILL", daemon);
+    assert!(matches!(state, Some('S' | 'R')), "{state:?}");
+}
+
+#[test]
+fn the_proc_of_another_namespace_is_named() {
+    let machine = Machine::new();
+    if machine.shell("unshare -rpf true 2>&- && echo works || true").is_empty() {
+        return eprintln!("skipped: `unshare -rpf` is not permitted");
+    }
+    for verb in ["share -- echo ran", "map -q echo ::: ran"] {
+        let said = machine.shell(&format!("unshare -rpf \"$TRIPOD\" {verb}"));
+        assert!(said.starts_with("ran\ntripod: cannot measure memory, because /proc"), "{said}");
+    }
+}
