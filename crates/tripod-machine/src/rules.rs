@@ -18,7 +18,7 @@
 
 pub use entry::{Entry, EntryId, Seniority, State};
 pub(crate) use pool::MACHINE;
-pub use queue::Obstacle;
+pub use queue::WaitCause;
 pub use readings::Readings;
 
 pub mod cap;
@@ -40,13 +40,13 @@ mod victim;
 
 /// The contents of the ledger at one moment: the entries of all living members, as one of them has read them.
 #[derive(Debug, Clone)]
-pub struct Ledger {
+pub struct LedgerView {
     /// In the order of the queue: by priority, then by arrival.
     entries: Vec<Entry>,
     readings: Readings,
 }
 
-impl Ledger {
+impl LedgerView {
     pub fn new(mut entries: Vec<Entry>, readings: Readings) -> Self {
         entries.sort_unstable_by_key(Entry::rank);
         Self { entries, readings }

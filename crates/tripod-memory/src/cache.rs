@@ -64,12 +64,12 @@ fn limit_first(size: usize) -> usize {
     (FIRST_BYTES / size.max(1)).min(limit_max(size))
 }
 
-/// See the header.
+/// The idle buffers and prepaid budget bytes of one thread, for one manager.
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub(crate) struct Cache {
     pub(crate) guard: Guard,
-    /// A copy for this thread, to save an indirection.
+    /// A copy of the manager's table from lengths to size classes, which saves an indirection.
     sure: SureClasses,
     /// The places from which a reclaimer has taken something since the thread last opened the fast path.
     taken: [AtomicU64; FastSlot::COUNT.div_ceil(64)],

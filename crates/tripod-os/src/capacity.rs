@@ -24,7 +24,7 @@ pub fn available_memory_bytes() -> Option<u64> {
     Memory::find().available_bytes()
 }
 
-/// The same without the limits of control groups.
+/// The available memory of the machine, without the limits of control groups.
 pub fn machine_available_bytes() -> Option<u64> {
     kernel_file::kibibytes(&kernel_file::read("/proc/meminfo").ok()?, "MemAvailable:")
 }

@@ -149,7 +149,7 @@ impl DurableQueueBuilder {
         })?;
         let cluster =
             has_started.recv().map_err(|error| OpenError::Thread(io::Error::other(error)))??;
-        Ok((self.over(Arc::clone(&cluster.node.replica.engine), vec![thread]), cluster))
+        Ok((self.into_queue(Arc::clone(&cluster.node.replica.engine), vec![thread]), cluster))
     }
 }
 

@@ -44,7 +44,7 @@ const NAME_BYTES_MAX: usize = 4 * 1024;
 /// The maximum size of a stored error message.
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
-/// The same while tasks exceed the memory limit.
+/// The maximum size of a stored error message while tasks exceed the memory limit.
 const ERROR_BYTES_MAX_IF_FULL: usize = 1 << 10;
 
 /// The number of tasks to check before releasing the table's lock for others.
@@ -152,23 +152,31 @@ impl DurableQueueBuilder {
         let telemetry = telemetry.transpose()?;
         let seconds = telemetry.as_ref().map(Telemetry::sync_seconds);
         let syncs = Arc::new(syncer::SyncInbox::new());
-        let (ask, asked) = sync_channel(1);
-        let (own, inbox) = (Arc::clone(&engine), Arc::clone(&syncs));
-        let writer = Writer::new(own, log, watch, self.snapshot_after_bytes, inbox, ask);
+        let (snapshot_sender, snapshot_requests) = sync_channel(1);
+        let (after_bytes, inbox) = (self.snapshot_after_bytes, Arc::clone(&syncs));
+        let writer =
+            Writer::new(Arc::clone(&engine), log, watch, after_bytes, inbox, snapshot_sender);
         let writer = writer.reporting_to(telemetry);
-        let (seen, inbox) = (Arc::clone(&engine), Arc::clone(&syncs));
-        let syncer = spawn("queue-syncer", move || syncer::run(&seen, &inbox, seconds.as_ref()))?;
-        let writer = spawn("queue-writer", move || writer.run());
-        // Otherwise the writer would close it.
-        let writer = writer.inspect_err(|_| syncs.close())?;
-        let (seen, directory) = (Arc::clone(&engine), self.directory.clone());
-        let snapshots = spawn("queue-snapshots", move || snapshots::run(&seen, &directory, &asked));
+        let syncer = spawn("queue-syncer", {
+            let (engine, inbox) = (Arc::clone(&engine), Arc::clone(&syncs));
+            move || syncer::run(&engine, &inbox, seconds.as_ref())
+        })?;
+        // The writer closes the syncer's inbox when it ends. Without a writer, the syncer would wait for ever.
+        let writer = spawn("queue-writer", move || writer.run()).inspect_err(|_| syncs.close())?;
+        let snapshots = spawn("queue-snapshots", {
+            let (engine, directory) = (Arc::clone(&engine), self.directory.clone());
+            move || snapshots::run(&engine, &directory, &snapshot_requests)
+        });
         let snapshots = snapshots.inspect_err(|_| engine.close())?;
-        Ok(self.over(engine, vec![writer, syncer, snapshots]))
+        Ok(self.into_queue(engine, vec![writer, syncer, snapshots]))
     }
 
     /// The handle to an engine that these threads drive.
-    pub(crate) fn over(self, engine: Arc<Engine>, threads: Vec<JoinHandle<()>>) -> DurableQueue {
+    pub(crate) fn into_queue(
+        self,
+        engine: Arc<Engine>,
+        threads: Vec<JoinHandle<()>>,
+    ) -> DurableQueue {
         let Self { directory, payload_bytes_max, .. } = self;
         let inner = Inner { engine, directory, payload_bytes_max, threads: Mutex::new(threads) };
         DurableQueue { inner: Arc::new(inner), durability: Durability::default() }

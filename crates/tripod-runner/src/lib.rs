@@ -69,7 +69,7 @@ mod workload;
 pub const RESERVATION_BYTES_MIN: u64 = 1 << 20;
 /// How often to measure the machine's memory and apply the rules. A command can allocate 100 MiB in that time.
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
-/// The same while the machine is short of memory, so that a command is killed before the kernel kills anything.
+/// The interval while the machine is short of memory, so that a command is killed before the kernel kills anything.
 const SAMPLE_EVERY_WHEN_SHORT: Duration = Duration::from_millis(10);
 
 /// How long after a command's own grace period the scheduler drops its task.
@@ -177,7 +177,7 @@ pub struct Runner {
     /// The maximum number of submitted commands. A shortage, such as of file descriptors, lowers
     /// it.
     submitted_max_now: usize,
-    /// The same without a shortage.
+    /// The maximum number of submitted commands without a shortage.
     submitted_max: usize,
     throttle: Throttle,
     /// When to check the system memory again.

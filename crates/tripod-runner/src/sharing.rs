@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::reason::{Reason, describe_yield};
 use tripod_machine::ledger::{self, Member, Settings};
-use tripod_machine::rules::{Entry, Ledger, State};
+use tripod_machine::rules::{Entry, LedgerView, State};
 use tripod_os::capacity;
 use tripod_os::process::cgroup::CommandGroups;
 
@@ -77,7 +77,7 @@ impl Sharing {
     }
 
     /// The part of the budget that a run would find available now.
-    pub(super) fn available_budget_bytes(&self, ledger: &Ledger) -> u64 {
+    pub(super) fn available_budget_bytes(&self, ledger: &LedgerView) -> u64 {
         let readings = ledger.readings();
         let budget_bytes = self.lock().member.viewer().budget_bytes(ledger.entries(), readings);
         budget_bytes.min(capacity::default_budget_of(readings.available_bytes))
@@ -98,7 +98,7 @@ impl Sharing {
 
     /// Reports what the commands use, and admits, pauses, resumes and kills them as the rules for the machine say.
     /// Returns what the rules have seen.
-    pub(super) fn take_turn(&self, monitor: &MemoryMonitor) -> Ledger {
+    pub(super) fn take_turn(&self, monitor: &MemoryMonitor) -> LedgerView {
         // With the lock held, no command that the monitor lists can have left the ledger.
         let mut membership = self.lock();
         let running = monitor.entries();
@@ -180,7 +180,7 @@ impl Membership {
     }
 
     /// Applies the rules to this run's commands only. Returns the ledger that was used, and the changed entries.
-    fn decide_alone(&self, running: &[(Entry, Option<Duration>)]) -> (Ledger, Vec<Entry>) {
+    fn decide_alone(&self, running: &[(Entry, Option<Duration>)]) -> (LedgerView, Vec<Entry>) {
         let (member, readings) = (self.member.id(), self.member.viewer().readings());
         let (group, active, budget_bytes) = (readings.group, readings.now, self.budget_bytes);
         let own = running.iter().map(|(entry, _)| Entry {
@@ -190,13 +190,13 @@ impl Membership {
             budget_bytes,
             ..*entry
         });
-        let ledger = Ledger::new(own.collect(), readings);
+        let ledger = LedgerView::new(own.collect(), readings);
         let decided = ledger.enforce(member);
         (ledger, decided)
     }
 
     /// Takes a turn if there is an entry, and lets those start that may.
-    fn turn(&mut self) -> Option<Ledger> {
+    fn turn(&mut self) -> Option<LedgerView> {
         self.reason = None;
         self.member.entries().next()?;
         let turn = self.member.turn().map_err(|error| {
@@ -222,7 +222,7 @@ impl Membership {
         turn.inspect_err(|problem| tracing::warn!("{problem}")).ok()
     }
 
-    fn explain(&mut self, ledger: &Ledger) {
+    fn explain(&mut self, ledger: &LedgerView) {
         let (viewer, own) = (self.member.viewer(), self.member.id());
         let reason = Reason::of_member(ledger, own);
         self.reason = reason.as_ref().map(|reason| format!("it {}", reason.describe(viewer)));

@@ -14,7 +14,7 @@ use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use tripod_machine::ledger::{self, Member};
-use tripod_machine::rules::{Entry, Ledger, State};
+use tripod_machine::rules::{Entry, LedgerView, State};
 use tripod_os::process::busy;
 use tripod_os::{capacity, fifo};
 
@@ -148,7 +148,7 @@ impl Jobserver {
     }
 
     /// Puts in or takes out tokens, after a turn.
-    pub(super) fn follow(&mut self, ledger: &Ledger, entry: &Entry) {
+    pub(super) fn follow(&mut self, ledger: &LedgerView, entry: &Entry) {
         let now = Instant::now();
         self.allow_for_sleepers(entry, now);
         // At the limit of the command, a token of the ledger replaces an extra one.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::reason::Reason;
 use tripod_machine::ledger::{Settings, Viewer};
-use tripod_machine::rules::{Entry, Ledger, State};
+use tripod_machine::rules::{Entry, LedgerView, State};
 use tripod_text::failure::{OutputError, VerbResult};
 use tripod_text::table::{Cell, Table};
 use tripod_text::units::{Elapsed, Size, whole_ms};
@@ -85,7 +85,7 @@ fn print_records(out: &mut dyn Write, totals: &BudgetTotals, rows: &[Row]) -> io
     rows.iter().try_for_each(|row| writeln!(out, "{}", row.record()))
 }
 
-fn rows(viewer: &Viewer, ledger: &Ledger, absent: &[Entry]) -> Vec<Row> {
+fn rows(viewer: &Viewer, ledger: &LedgerView, absent: &[Entry]) -> Vec<Row> {
     let (now, starts) = (ledger.readings().now, ledger.starts());
     let row = |entry: &Entry, state, reason| Row {
         entry: *entry,
@@ -183,7 +183,7 @@ impl Row {
 }
 
 impl BudgetTotals {
-    fn of(viewer: &Viewer, ledger: &Ledger) -> Self {
+    fn of(viewer: &Viewer, ledger: &LedgerView) -> Self {
         let readings = ledger.readings();
         let uses = || ledger.holders().flat_map(|entry| entry.uses.iter());
         let resources = viewer.settings().resources.totals().map(|(name, total)| {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tripod_machine::ledger::Viewer;
 use tripod_machine::ledger::reason::{Reason, describe_yield};
-use tripod_machine::rules::{Entry, Ledger};
+use tripod_machine::rules::{Entry, LedgerView};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_text::console::say;
 use tripod_text::units::{Elapsed, Size, whole_ms};
@@ -99,7 +99,7 @@ impl Notices {
         }
     }
 
-    pub(super) fn paused(&mut self, viewer: &Viewer, ledger: &Ledger, entry: &Entry) {
+    pub(super) fn paused(&mut self, viewer: &Viewer, ledger: &LedgerView, entry: &Entry) {
         let text = format!("paused {}", describe_yield(viewer, ledger, entry));
         self.tell("paused", json!({ "used_bytes": entry.used_bytes }), Some(text));
     }
@@ -109,7 +109,7 @@ impl Notices {
         self.tell("resumed", json!({ "paused_ms": whole_ms(paused) }), Some(text));
     }
 
-    pub(super) fn evicted(&mut self, viewer: &Viewer, ledger: &Ledger, entry: &Entry) {
+    pub(super) fn evicted(&mut self, viewer: &Viewer, ledger: &LedgerView, entry: &Entry) {
         let text = format!("killed {}; it will run again", describe_yield(viewer, ledger, entry));
         self.warn("rerun", json!({ "used_bytes": entry.used_bytes }), text);
         (self.since, self.has_told) = (Instant::now(), false);

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use tripod_machine::rules::{Entry, Ledger};
+use tripod_machine::rules::{Entry, LedgerView};
 use tripod_os::process::cgroup::CommandGroup;
 use tripod_os::process::job_terminal::JobTerminal;
 use tripod_os::process::oom::KillCounter;
@@ -66,7 +66,7 @@ impl StartedCommand {
 
     /// Lets the kernel hold the command to the `room_bytes` that the budget has left, until the next turn decides. It
     /// is held only for a senior command, and killed only if it may run again.
-    pub(super) fn limit_by_kernel(&mut self, ledger: &Ledger, entry: &Entry, room_bytes: u64) {
+    pub(super) fn limit_by_kernel(&mut self, ledger: &LedgerView, entry: &Entry, room_bytes: u64) {
         let has_senior = ledger.holders().any(|other| other.seniority() < entry.seniority());
         let bytes = (entry.used_bytes + room_bytes).max(entry.share_bytes());
         // With no room left, the rules have either paused the command or let it go beyond the budget.

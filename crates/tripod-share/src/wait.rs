@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tripod_machine::ledger::Member;
 use tripod_machine::ledger::reason::Reason;
-use tripod_machine::rules::{Entry, Ledger, Obstacle};
+use tripod_machine::rules::{Entry, LedgerView, WaitCause};
 
 use super::COMMAND;
 use super::notice::Notices;
@@ -64,7 +64,7 @@ pub(super) fn until_admitted(
         let Some(left) = patience.count(waits, Instant::now()) else { return Ok(()) };
         if left.is_zero() {
             let reason = Reason::of_member(&ledger, member.id());
-            if reason.as_ref().is_some_and(|reason| reason.obstacle == Obstacle::Processors) {
+            if reason.as_ref().is_some_and(|reason| reason.obstacle == WaitCause::Processors) {
                 // Without its turn on the processors, a command is only slower.
                 member.entry_mut(COMMAND).expect("it waits").load = 0;
                 continue;
@@ -80,7 +80,7 @@ pub(super) fn until_admitted(
 }
 
 /// Says why the command waits, unless the user knows that already.
-pub(super) fn report_reason(member: &Member, ledger: &Ledger, notices: &mut Notices) {
+pub(super) fn report_reason(member: &Member, ledger: &LedgerView, notices: &mut Notices) {
     if notices.wants_reason()
         && let Some(reason) = Reason::of_member(ledger, member.id())
     {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tripod_machine::cgroups;
 use tripod_machine::ledger::reason::Reason;
 use tripod_machine::ledger::{self, Member};
-use tripod_machine::rules::{Entry, Ledger, State, processors};
+use tripod_machine::rules::{Entry, LedgerView, State, processors};
 use tripod_os::fifo;
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::groups::{group_of, own_group};
@@ -287,7 +287,7 @@ impl Watcher {
     }
 
     /// Does what the rules have decided in this turn. Returns how the command has ended if it fails to start again.
-    fn apply_decisions(&mut self, ledger: &Ledger) -> Option<ExitStatus> {
+    fn apply_decisions(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
         let entry = *self.entry();
         let Some(started) = &mut self.started else {
             super::wait::report_reason(&self.member, ledger, &mut self.invocation.notices);
@@ -315,7 +315,7 @@ impl Watcher {
 
     /// Counts pauses, and waits to run again, for `--max-wait`. When that is used up, a waiting command gives up. A paused
     /// one continues and is not paused again, because ending it would lose its work.
-    fn enforce_max_wait(&mut self, ledger: &Ledger) -> Option<ExitStatus> {
+    fn enforce_max_wait(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
         let is_paused =
             |started: &StartedCommand| started.is_paused() && started.suspended.is_none();
         let Invocation { patience, notices, entry, .. } = &mut self.invocation;
@@ -338,7 +338,7 @@ impl Watcher {
         }
     }
 
-    fn evict(&mut self, ledger: &Ledger, entry: &Entry) {
+    fn evict(&mut self, ledger: &LedgerView, entry: &Entry) {
         self.requeue(entry.used_bytes);
         self.invocation.notices.evicted(self.member.viewer(), ledger, entry);
     }

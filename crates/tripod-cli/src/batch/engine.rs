@@ -150,7 +150,7 @@ impl<'a> Engine<'a> {
             name: "map",
             limits,
             ledger,
-            // The end of each command of a front end may forbid the next start.
+            // Under `parallel` and `xargs`, the result of one command can cancel the rest, so none is submitted ahead.
             queued_max: if is_composed { 0 } else { QUEUED_MAX },
             remembers: options.learns,
             metrics: MetricsCollector::new(),

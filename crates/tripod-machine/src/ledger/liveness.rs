@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::own_entry::OwnEntry;
 use crate::rules::tests::PLENTY;
-use crate::rules::{Entry, Ledger, Readings, State};
+use crate::rules::{Entry, LedgerView, Readings, State};
 
 const MIB: u64 = 1 << 20;
 const BUDGET_MIB: u64 = 1600;
@@ -145,7 +145,7 @@ impl Machine {
         let readings = Readings { now: self.now, jobs: 1, ..PLENTY };
         let member = self.commands[at].own.entry.member;
         while let Some(next) =
-            Ledger::new(self.entries().collect(), readings).step(member, true).pop()
+            LedgerView::new(self.entries().collect(), readings).step(member, true).pop()
         {
             self.commands[at].own.entry = next;
         }

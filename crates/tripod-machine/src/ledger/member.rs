@@ -18,7 +18,7 @@ use super::label::Label;
 use super::own_entry::OwnEntry;
 use super::store::{MemberFile, Store};
 use super::{Settings, Viewer, nesting, now};
-use crate::rules::{Entry, Ledger, Readings, State};
+use crate::rules::{Entry, LedgerView, Readings, State};
 
 /// How often the first member of the queue takes a turn without being woken. For the others the interval grows with the
 /// square of their position.
@@ -132,7 +132,7 @@ impl Member {
     ///
     /// # Errors
     /// If the ledger cannot be opened, read or written. A later turn can succeed.
-    pub fn turn(&mut self) -> io::Result<Ledger> {
+    pub fn turn(&mut self) -> io::Result<LedgerView> {
         self.lock_records()?;
         self.join_mirror();
         let was_woken = self.doorbell.as_ref().is_some_and(Doorbell::answer);
@@ -191,7 +191,7 @@ impl Member {
     }
 
     /// The entries of other members as they were read, with this member's current ones.
-    fn ledger(&self, mut entries: Vec<Entry>, readings: Readings) -> Ledger {
+    fn ledger(&self, mut entries: Vec<Entry>, readings: Readings) -> LedgerView {
         entries.retain(|entry| entry.member != self.id);
         entries.extend(self.entries());
         self.viewer.without_absent(entries, readings)
@@ -267,7 +267,7 @@ impl Member {
     }
 
     /// Sleeps until this member is woken, the member ahead leaves, or its next poll is due; at most for `timeout`.
-    pub fn wait(&self, ledger: Ledger, timeout: Duration) {
+    pub fn wait(&self, ledger: LedgerView, timeout: Duration) {
         let Some(doorbell) = &self.doorbell else { return };
         let ahead: Vec<&Entry> =
             ledger.waiters().take_while(|entry| entry.member != self.id).collect();

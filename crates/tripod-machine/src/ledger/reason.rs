@@ -8,7 +8,7 @@ use tripod_text::printable;
 use tripod_text::units::{Elapsed, Size};
 
 use super::Viewer;
-use crate::rules::{Entry, Ledger, MACHINE, Obstacle};
+use crate::rules::{Entry, LedgerView, MACHINE, WaitCause};
 
 /// The most characters of a command in a message.
 const COMMAND_WIDTH_MAX: usize = 40;
@@ -16,14 +16,14 @@ const COMMAND_WIDTH_MAX: usize = 40;
 /// Why a command waits, for whom, and for how long.
 #[derive(Debug)]
 pub struct Reason {
-    pub obstacle: Obstacle,
+    pub obstacle: WaitCause,
     /// The commands in the way, the most important first.
     pub blockers: Vec<Entry>,
     pub left: Option<Duration>,
     need_bytes: u64,
 }
 
-impl Obstacle {
+impl WaitCause {
     /// The name of the obstacle in JSON.
     pub fn name(self) -> &'static str {
         match self {
@@ -49,32 +49,32 @@ impl Obstacle {
 
 impl Reason {
     /// The reason of the first waiting command of `member`.
-    pub fn of_member(ledger: &Ledger, member: u64) -> Option<Self> {
+    pub fn of_member(ledger: &LedgerView, member: u64) -> Option<Self> {
         let mut own = ledger.queue().filter(|(entry, _)| entry.member == member);
         let (entry, obstacle) = own.find_map(|(entry, claim)| Some((entry, claim.err()?)))?;
         Some(Self::new(ledger, entry, obstacle, ledger.starts().get(&entry.id()).copied()))
     }
 
     pub fn new(
-        ledger: &Ledger,
+        ledger: &LedgerView,
         entry: &Entry,
-        obstacle: Obstacle,
+        obstacle: WaitCause,
         start: Option<Duration>,
     ) -> Self {
         let ahead = || ledger.waiters().take_while(|other| other.id() != entry.id());
         let blockers: Vec<Entry> = match obstacle {
-            Obstacle::Memory { .. } | Obstacle::Machine { .. } | Obstacle::Stalls => {
+            WaitCause::Memory { .. } | WaitCause::Machine { .. } | WaitCause::Stalls => {
                 let mut holders: Vec<Entry> = ledger.holders_in(MACHINE).copied().collect();
                 holders.sort_by_key(|holder| Reverse(weight(holder, entry)));
                 holders
             }
-            Obstacle::Queue => ahead().filter(|other| !other.is_nested).copied().collect(),
-            Obstacle::Processors => ledger
+            WaitCause::Queue => ahead().filter(|other| !other.is_nested).copied().collect(),
+            WaitCause::Processors => ledger
                 .holders()
                 .filter(|other| ledger.has_turn_before(other, entry))
                 .copied()
                 .collect(),
-            Obstacle::Resource(name) => {
+            WaitCause::Resource(name) => {
                 let uses_it = |other: &&Entry| {
                     other.uses.iter().any(|used| {
                         used.name == name && entry.uses.iter().any(|own| own.key() == used.key())
@@ -91,12 +91,12 @@ impl Reason {
     fn what(&self) -> String {
         let need = Size(self.need_bytes);
         match self.obstacle {
-            Obstacle::Memory { free_bytes } => format!("{need} ({} free)", Size(free_bytes)),
-            Obstacle::Machine { free_bytes } => {
+            WaitCause::Memory { free_bytes } => format!("{need} ({} free)", Size(free_bytes)),
+            WaitCause::Machine { free_bytes } => {
                 format!("{need} (other programs leave {})", Size(free_bytes))
             }
-            Obstacle::Stalls => "memory pressure to drop".to_owned(),
-            Obstacle::Queue | Obstacle::Processors | Obstacle::Resource(_) => {
+            WaitCause::Stalls => "memory pressure to drop".to_owned(),
+            WaitCause::Queue | WaitCause::Processors | WaitCause::Resource(_) => {
                 self.obstacle.subject()
             }
         }
@@ -117,7 +117,7 @@ impl Reason {
 }
 
 /// The end of a message that `entry` is paused or killed, such as ``at 2.0 GiB, to leave memory to `make` in kernel``.
-pub fn describe_yield(viewer: &Viewer, ledger: &Ledger, entry: &Entry) -> String {
+pub fn describe_yield(viewer: &Viewer, ledger: &LedgerView, entry: &Entry) -> String {
     let others = ledger.holders_in(MACHINE).filter(|other| other.id() != entry.id());
     let whom = others.max_by_key(|other| weight(other, entry)).map(|other| name(viewer, other));
     let whom = whom.map(|whom| format!(", to leave memory to {whom}")).unwrap_or_default();

@@ -168,7 +168,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::rules::Ledger;
+    use crate::rules::LedgerView;
     use crate::rules::tests::PLENTY;
 
     fn sample() -> Entry {
@@ -260,7 +260,7 @@ mod tests {
                 let entry = Entry::decode(&bytes.try_into().ok()?)?;
                 Some(Entry { group: entry.group % 2, ..entry })
             });
-            let ledger = Ledger::new(entries.collect(), PLENTY);
+            let ledger = LedgerView::new(entries.collect(), PLENTY);
             ledger.starts();
             for entry in ledger.entries() {
                 ledger.step(entry.member, true);

@@ -13,7 +13,7 @@ use super::label::Label;
 use super::mirror::Mirror;
 use super::store::Store;
 use super::{Settings, now};
-use crate::rules::{Entry, Ledger, MACHINE, Readings};
+use crate::rules::{Entry, LedgerView, MACHINE, Readings};
 
 /// How many waiting members a turn wakes at most. Each of them does the same for the next.
 const WOKEN_MAX: usize = 8;
@@ -46,7 +46,10 @@ impl Viewer {
     ///
     /// # Errors
     /// If the ledger cannot be read.
-    pub fn view<T>(mut self, show: impl FnOnce(&Self, &Ledger, &[Entry]) -> T) -> io::Result<T> {
+    pub fn view<T>(
+        mut self,
+        show: impl FnOnce(&Self, &LedgerView, &[Entry]) -> T,
+    ) -> io::Result<T> {
         self.store = Store::open_existing(&self.settings.directory)?;
         self.open_mirror(false);
         let entries = self.read_both(|store| {
@@ -58,7 +61,7 @@ impl Viewer {
         })?;
         let is_absent = |entry: &Entry| !entry.is_holder() && self.is_absent(entry.member);
         let (absent, present): (Vec<_>, _) = entries.into_iter().partition(is_absent);
-        let shown = show(&self, &Ledger::new(present, self.readings()), &absent);
+        let shown = show(&self, &LedgerView::new(present, self.readings()), &absent);
         self.close();
         Ok(shown)
     }
@@ -197,8 +200,8 @@ impl Viewer {
     }
 
     /// The ledger without the waiting entries of members that were woken and do not answer.
-    pub(super) fn without_absent(&self, entries: Vec<Entry>, readings: Readings) -> Ledger {
-        let mut ledger = Ledger::new(entries, readings);
+    pub(super) fn without_absent(&self, entries: Vec<Entry>, readings: Readings) -> LedgerView {
+        let mut ledger = LedgerView::new(entries, readings);
         loop {
             let mut absent = woken(&ledger, true);
             absent.retain(|member| self.is_absent(*member));
@@ -206,14 +209,16 @@ impl Viewer {
                 return ledger;
             }
             let counts = |entry: &&Entry| entry.is_holder() || !absent.contains(&entry.member);
-            ledger =
-                Ledger::new(ledger.entries().iter().filter(counts).copied().collect(), readings);
+            ledger = LedgerView::new(
+                ledger.entries().iter().filter(counts).copied().collect(),
+                readings,
+            );
         }
     }
 
     /// Wakes the members other than `own` that may start. If a command has left, also wakes the front of the queue,
     /// which has to take its turns more often now.
-    pub(super) fn wake(&self, ledger: &Ledger, own: u64, has_command_left: bool) {
+    pub(super) fn wake(&self, ledger: &LedgerView, own: u64, has_command_left: bool) {
         let others = woken(ledger, has_command_left).into_iter().filter(|member| *member != own);
         others.filter_map(|member| self.door(member)).for_each(|door| door.ring());
     }
@@ -227,7 +232,7 @@ impl Viewer {
     }
 }
 
-fn woken(ledger: &Ledger, with_front: bool) -> BTreeSet<u64> {
+fn woken(ledger: &LedgerView, with_front: bool) -> BTreeSet<u64> {
     let front = ledger.waiters().take(if with_front { FRONT } else { 0 }).copied();
     ledger.ready().take(WOKEN_MAX).chain(front).map(|entry| entry.member).collect()
 }

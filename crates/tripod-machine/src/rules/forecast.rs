@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Entry, EntryId, Ledger, State};
+use super::{Entry, EntryId, LedgerView, State};
 
 /// How many waiting commands get a forecast: its cost grows with the square.
 const WAITERS_MAX: usize = 64;
 
-impl Ledger {
+impl LedgerView {
     /// The start of each waiting command that does not depend on one whose duration is unknown or exceeded.
     pub fn starts(&self) -> BTreeMap<EntryId, Duration> {
         let entries = self.holders().chain(self.waiters().take(WAITERS_MAX)).copied().collect();

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use super::pool::Pool;
-use super::{Entry, EntryId, Ledger, State, victim};
+use super::{Entry, EntryId, LedgerView, State, victim};
 
 /// The part of the budget that commands beyond their share leave to senior ones that grow.
 fn senior_margin_bytes(pool: Pool) -> u64 {
@@ -28,7 +28,7 @@ fn yields_to(entry: &Entry, other: &Entry) -> bool {
     (pushes && !other.starts_unasked()) || other.seniority() < entry.seniority()
 }
 
-impl Ledger {
+impl LedgerView {
     /// The entries of `member` that have to be paused, resumed or evicted, in their new states.
     pub fn enforce(&self, member: u64) -> Vec<Entry> {
         let own = || self.holders().filter(|entry| entry.member == member && !entry.is_nested);

@@ -6,7 +6,7 @@
 use stateright::{Checker, Model, Property};
 
 use super::tests::{PLENTY, waits, with_gpus};
-use super::{Entry, Ledger, Readings, State};
+use super::{Entry, LedgerView, Readings, State};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Participant {
@@ -43,7 +43,8 @@ impl Protocol {
             return Some(());
         }
         let entries = members[at].seen.drain(..).flatten().chain([own]).collect();
-        let next = Ledger::new(entries, self.readings).step(own.member, true).pop().unwrap_or(own);
+        let next =
+            LedgerView::new(entries, self.readings).step(own.member, true).pop().unwrap_or(own);
         (members[at].own, members[at].record) = (Some(next), Some(next));
         Some(())
     }

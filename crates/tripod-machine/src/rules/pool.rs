@@ -1,7 +1,7 @@
 //! The budgets that bind a command: that of the machine, and that of its control group if the group limits memory.
 
 use super::readings::Supply;
-use super::{Entry, Ledger};
+use super::{Entry, LedgerView};
 
 /// Stands for the machine where a control group is expected.
 pub(crate) const MACHINE: u64 = 0;
@@ -43,7 +43,7 @@ impl Entry {
     }
 }
 
-impl Ledger {
+impl LedgerView {
     /// The commands that hold memory of the budget of a control `group`, or of the machine if that is 0.
     pub fn holders_in(&self, group: u64) -> impl Iterator<Item = &Entry> {
         self.holders().filter(move |entry| entry.counts_in(group))

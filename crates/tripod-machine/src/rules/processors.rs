@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tripod_model::Priority;
 
-use super::{Entry, Ledger};
+use super::{Entry, LedgerView};
 
 /// A command that uses less than this part of a processor has no load.
 const BUSY_MIN: f64 = 0.1;
@@ -27,7 +27,7 @@ pub fn niceness(priority: Priority) -> Option<i32> {
     (priority <= Priority::Normal).then_some(5)
 }
 
-impl Ledger {
+impl LedgerView {
     /// Whether `entry` has to wait for the processors that the holders and the `claims` use.
     pub(super) fn lacks_processors(&self, entry: &Entry, claims: &[Entry]) -> bool {
         if !takes_turns(entry) || entry.load == 0 || entry.expected < Some(LONG_MIN) {

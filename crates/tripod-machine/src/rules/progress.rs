@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use super::{Entry, EntryId, Ledger, State};
+use super::{Entry, EntryId, LedgerView, State};
 
 /// A command that has not been active for this long is idle.
 pub(super) const IDLE_AFTER: Duration = Duration::from_secs(30);
-/// The same for a command with a pipe to another one, for which it probably waits.
+/// A command with a pipe to another one is idle sooner, because it probably waits for that one.
 const IDLE_IN_PIPELINE_AFTER: Duration = Duration::from_secs(2);
 /// An active command is expected to end within this time, or within twice its learned duration if that is more.
 const LASTING_AFTER: Duration = Duration::from_secs(600);
@@ -38,7 +38,7 @@ impl Entry {
     }
 }
 
-impl Ledger {
+impl LedgerView {
     /// Whether a holder does next to nothing. That includes a paused one whose member is stopped.
     pub(super) fn is_idle(&self, entry: &Entry) -> bool {
         let rested = self.readings.now.saturating_sub(entry.active);

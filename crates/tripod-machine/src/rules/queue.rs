@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::entry::kept_for_small_bytes;
 use super::pool::{MACHINE, Pool};
-use super::{Entry, Ledger, State};
+use super::{Entry, LedgerView, State};
 use crate::resources::{Name, Use, Uses};
 
 /// Within this time, lasting commands give up the memory that they have not used.
@@ -19,7 +19,7 @@ const RELEASED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Why a command waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum WaitCause {
     /// Others hold too much of the budget.
     Memory {
         free_bytes: u64,
@@ -52,7 +52,7 @@ struct PoolMemory {
 
 /// The state of one pass over the queue.
 struct Pass<'a> {
-    ledger: &'a Ledger,
+    ledger: &'a LedgerView,
     pools: BTreeMap<u64, PoolMemory>,
     /// The claims so far that need processors.
     claims: Vec<Entry>,
@@ -60,9 +60,9 @@ struct Pass<'a> {
     awaited: BTreeSet<(Name, u8)>,
 }
 
-impl Ledger {
+impl LedgerView {
     /// Each waiting command, with its claim or the reason why it has to wait.
-    pub fn queue(&self) -> impl Iterator<Item = (&Entry, Result<Entry, Obstacle>)> {
+    pub fn queue(&self) -> impl Iterator<Item = (&Entry, Result<Entry, WaitCause>)> {
         let mut taken = BTreeMap::new();
         for used in self.holders().flat_map(|holder| holder.uses.iter()) {
             *taken.entry(used.key()).or_default() |= used.units;
@@ -104,10 +104,10 @@ impl Ledger {
 }
 
 impl Pass<'_> {
-    fn serve(&mut self, entry: &Entry) -> Result<Entry, Obstacle> {
+    fn serve(&mut self, entry: &Entry) -> Result<Entry, WaitCause> {
         let claim = self.choose_units(entry).and_then(|uses| {
             if self.ledger.lacks_processors(entry, &self.claims) {
-                return Err(Obstacle::Processors);
+                return Err(WaitCause::Processors);
             }
             self.reserve(&Entry { uses, ..*entry })
         });
@@ -123,19 +123,19 @@ impl Pass<'_> {
         claim
     }
 
-    fn choose_units(&self, entry: &Entry) -> Result<Uses, Obstacle> {
+    fn choose_units(&self, entry: &Entry) -> Result<Uses, WaitCause> {
         let mut uses = entry.uses;
         for used in uses.0.iter_mut().filter(|used| used.count > 0) {
             // A nested command skips the queue: the commands ahead may be waiting for its parent, which would deadlock.
             let has_turn = entry.is_nested || !self.awaited.contains(&used.key());
             let units = used.choose(self.taken.get(&used.key()).copied().unwrap_or(0));
-            used.units = units.filter(|_| has_turn).ok_or(Obstacle::Resource(used.name))?;
+            used.units = units.filter(|_| has_turn).ok_or(WaitCause::Resource(used.name))?;
         }
         Ok(uses)
     }
 
     /// Sets the share of `entry` aside in each of its pools, and returns its claim.
-    fn reserve(&mut self, entry: &Entry) -> Result<Entry, Obstacle> {
+    fn reserve(&mut self, entry: &Entry) -> Result<Entry, WaitCause> {
         let (ledger, now) = (self.ledger, self.ledger.readings.now);
         let pools = || entry.pools().filter(|pool| !ledger.is_exempt(entry, *pool));
         let (mut need_bytes, mut obstacle) = (entry.need_bytes, None);
@@ -167,7 +167,7 @@ impl Pass<'_> {
 impl PoolMemory {
     /// The need with which `entry` can start now, or why it cannot. A run that is alone, and the small commands of any run,
     /// never get here: a rule for them belongs in `throttle` too.
-    fn admit(&self, entry: &Entry, pool: Pool, ledger: &Ledger) -> Result<u64, Obstacle> {
+    fn admit(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> Result<u64, WaitCause> {
         let (supply, free_bytes) = (ledger.supply(pool), self.free_bytes(pool));
         let machine_free_bytes = supply.room_bytes(self.unallocated_bytes);
         let may_wait =
@@ -175,23 +175,23 @@ impl PoolMemory {
         let mut share_bytes = entry.share_bytes();
         if share_bytes > free_bytes {
             if may_wait || !self.starts_with_less(entry, pool, ledger) {
-                return Err(Obstacle::Memory { free_bytes });
+                return Err(WaitCause::Memory { free_bytes });
             }
             share_bytes = free_bytes;
         }
         if may_wait && share_bytes > machine_free_bytes {
-            Err(Obstacle::Machine { free_bytes: machine_free_bytes })
+            Err(WaitCause::Machine { free_bytes: machine_free_bytes })
         } else if may_wait && supply.is_stalled() {
-            Err(Obstacle::Stalls)
+            Err(WaitCause::Stalls)
         } else if self.spare_bytes.is_some_and(|spare_bytes| share_bytes > spare_bytes) {
-            Err(Obstacle::Queue)
+            Err(WaitCause::Queue)
         } else {
             Ok(if share_bytes < entry.share_bytes() { share_bytes } else { entry.need_bytes })
         }
     }
 
     /// Whether `entry` starts with whatever is free, since no holder may ever free more.
-    fn starts_with_less(&self, entry: &Entry, pool: Pool, ledger: &Ledger) -> bool {
+    fn starts_with_less(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> bool {
         let guess_fits =
             entry.is_guess && self.free_bytes(pool) > kept_for_small_bytes(entry.budget_bytes);
         let has_waited = ledger.readings.now >= entry.arrived + RELEASED_WITHIN;
@@ -200,7 +200,13 @@ impl PoolMemory {
     }
 
     /// Whether the memory that is really there is enough for `entry`, once `freed_bytes` more are available.
-    fn fits_machine(&self, entry: &Entry, pool: Pool, ledger: &Ledger, freed_bytes: u64) -> bool {
+    fn fits_machine(
+        &self,
+        entry: &Entry,
+        pool: Pool,
+        ledger: &LedgerView,
+        freed_bytes: u64,
+    ) -> bool {
         let mut supply = ledger.supply(pool);
         supply.available_bytes = supply.available_bytes.saturating_add(freed_bytes);
         let room_bytes = if self.is_active {
@@ -217,7 +223,7 @@ impl PoolMemory {
     }
 
     /// Whether `entry` can start once only lasting holders are left.
-    fn will_admit(&self, entry: &Entry, pool: Pool, ledger: &Ledger) -> bool {
+    fn will_admit(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> bool {
         let freed_bytes: u64 = self.ending.iter().map(Entry::held_bytes).sum();
         entry.share_bytes() + self.held_bytes - freed_bytes <= pool.budget_bytes
             || self.fits_machine(entry, pool, ledger, freed_bytes)
@@ -225,7 +231,13 @@ impl PoolMemory {
 
     /// Limits what later commands may take, if `entry` is the first that waits. If it `waits_here` only for commands that
     /// have overtaken it, no more may follow them.
-    fn protect_if_first(&mut self, entry: &Entry, pool: Pool, waits_here: bool, ledger: &Ledger) {
+    fn protect_if_first(
+        &mut self,
+        entry: &Entry,
+        pool: Pool,
+        waits_here: bool,
+        ledger: &LedgerView,
+    ) {
         if self.spare_bytes.is_some() {
             return;
         }
@@ -240,7 +252,7 @@ impl PoolMemory {
         pool.budget_bytes.saturating_sub(self.held_bytes)
     }
 
-    fn of(ledger: &Ledger, group: u64) -> Self {
+    fn of(ledger: &LedgerView, group: u64) -> Self {
         let holders = || ledger.holders_in(group);
         Self {
             held_bytes: holders().map(Entry::held_bytes).sum(),

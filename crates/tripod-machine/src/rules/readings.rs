@@ -15,7 +15,7 @@ pub struct Readings {
     pub group: u64,
     /// The memory that is available in that group; `u64::MAX` if it could not be read, which triggers no action.
     pub available_bytes: u64,
-    /// The same for the whole machine.
+    /// The memory that is available on the whole machine.
     pub machine_available_bytes: u64,
     /// The part of the last 10 seconds in which all processes were stalled on memory.
     pub stalled_percent: u8,

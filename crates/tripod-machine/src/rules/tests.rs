@@ -72,9 +72,9 @@ pub(super) fn available(mib: u64) -> Readings {
 /// What each waiting command is told.
 #[track_caller]
 fn check_queue(readings: Readings, entries: &[Entry], expected: &[&str]) {
-    let ledger = Ledger::new(entries.to_vec(), readings);
+    let ledger = LedgerView::new(entries.to_vec(), readings);
     let told: Vec<_> =
-        ledger.queue().map(|(_, claim)| claim.map_or_else(Obstacle::name, |_| "starts")).collect();
+        ledger.queue().map(|(_, claim)| claim.map_or_else(WaitCause::name, |_| "starts")).collect();
     assert_eq!(told, expected);
 }
 
@@ -83,7 +83,7 @@ fn settled(readings: Readings, entries: &[Entry]) -> Vec<Entry> {
     let mut entries = entries.to_vec();
     for at in 0..entries.len() {
         while let Some(next) =
-            Ledger::new(entries.clone(), readings).step(entries[at].member, true).pop()
+            LedgerView::new(entries.clone(), readings).step(entries[at].member, true).pop()
         {
             entries[at] = next;
         }
@@ -234,9 +234,9 @@ fn long_commands_take_turns_on_the_processors() {
 fn runs_do_not_wait_for_each_others_services() {
     let service = |member| Entry { has_cap: true, ..runs(member, 900, 900) };
     let task = Entry { member: 1, number: 1, has_cap: true, may_rerun: true, ..waits(3, 600) };
-    let ledger = Ledger::new(vec![service(1), service(2), task], PLENTY);
+    let ledger = LedgerView::new(vec![service(1), service(2), task], PLENTY);
     let claim = ledger.ready().next().unwrap();
-    assert!(Ledger::new(vec![service(1), service(2), claim], PLENTY).fits(&claim));
+    assert!(LedgerView::new(vec![service(1), service(2), claim], PLENTY).fits(&claim));
 }
 
 #[test]
@@ -283,10 +283,10 @@ fn a_run_that_is_alone_keeps_to_its_own_budget() {
     let run =
         [of_run(1, runs(1, 1000, 1000)), of_run(2, runs(2, 1000, 1000)), of_run(3, waits(3, 1000))];
     check_queue(PLENTY, &run, &["starts"]);
-    assert!(Ledger::new(run.to_vec(), PLENTY).enforce(1).is_empty());
+    assert!(LedgerView::new(run.to_vec(), PLENTY).enforce(1).is_empty());
     let with_rival = [&run[..], &[runs(9, 1, 1)]].concat();
     check_queue(PLENTY, &with_rival, &["memory"]);
-    assert_eq!(Ledger::new(with_rival, PLENTY).enforce(1)[0].state, State::Paused);
+    assert_eq!(LedgerView::new(with_rival, PLENTY).enforce(1)[0].state, State::Paused);
 }
 
 #[test]
@@ -361,7 +361,7 @@ fn a_run_that_is_alone_makes_way_for_other_programs_by_priority() {
     };
     let run = [of_run(1, Priority::Low), of_run(2, Priority::Normal), of_run(3, Priority::High)];
     let changes = |mib| -> Vec<_> {
-        let next = Ledger::new(run.to_vec(), available(mib)).enforce(1);
+        let next = LedgerView::new(run.to_vec(), available(mib)).enforce(1);
         (1..=3)
             .map(|number| next.iter().find(|it| it.number == number).map_or(Running, |it| it.state))
             .collect()
@@ -387,7 +387,7 @@ fn stalls_delay_a_start_only_while_a_command_can_end() {
 fn builds_divide_the_processors() {
     let wants = |member, tokens| Entry { wants_tokens: true, tokens, ..runs(member, 1, 1) };
     let allowed = |entries: &[Entry]| {
-        let ledger = Ledger::new(entries.to_vec(), PLENTY);
+        let ledger = LedgerView::new(entries.to_vec(), PLENTY);
         entries.iter().map(|entry| ledger.tokens_allowed(entry)).collect::<Vec<_>>()
     };
     assert_eq!(settled(PLENTY, &[wants(1, 0)])[0].tokens, 7);
@@ -404,10 +404,10 @@ fn starts_are_forecast_as_far_as_durations_are_known() {
     let takes = |seconds, entry| Entry { expected: Some(Duration::from_secs(seconds)), ..entry };
     let entries =
         [takes(109, runs(1, 900, 0)), takes(50, waits(2, 900)), waits(3, 900), waits(4, 900)];
-    let starts = Ledger::new(entries.to_vec(), PLENTY).starts();
+    let starts = LedgerView::new(entries.to_vec(), PLENTY).starts();
     let left: Vec<_> =
         starts.into_iter().map(|(id, start)| (id.member, (start - NOW).as_secs())).collect();
     assert_eq!(left, [(2, 10), (3, 60)]);
     let overdue = [takes(1, runs(1, 900, 0)), waits(2, 900)];
-    assert!(Ledger::new(overdue.to_vec(), PLENTY).starts().is_empty());
+    assert!(LedgerView::new(overdue.to_vec(), PLENTY).starts().is_empty());
 }

@@ -8,7 +8,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use super::readings::{STALLED_PERCENT, Supply};
-use super::{Entry, Ledger};
+use super::{Entry, LedgerView};
 
 /// What must happen before another command starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl Throttle {
 
     /// Updates the limit for a run with so many `running` commands. `next_bytes` is the need of the next command:
     /// `Some(0)` if the need is unknown, `None` if no command is ready.
-    pub fn update(&mut self, ledger: &Ledger, running: usize, next_bytes: Option<u64>) {
+    pub fn update(&mut self, ledger: &LedgerView, running: usize, next_bytes: Option<u64>) {
         let readings = ledger.readings;
         if self.shortage.is_some() {
             self.delay += readings.now.saturating_sub(self.updated);
@@ -131,8 +131,10 @@ mod tests {
     impl Throttle {
         /// How many commands may run after an update with these running ones.
         fn see(&mut self, readings: Readings, running: &[Entry], next_mib: Option<u64>) -> usize {
-            let ledger =
-                Ledger::new(running.to_vec(), Readings { now: self.updated + TICK, ..readings });
+            let ledger = LedgerView::new(
+                running.to_vec(),
+                Readings { now: self.updated + TICK, ..readings },
+            );
             self.update(&ledger, running.len(), next_mib.map(|mib| mib * MIB));
             self.limit
         }

@@ -3,7 +3,7 @@
 //! Each working command has one job of its own, as in the jobserver protocol of GNU make. The remaining processors are
 //! tokens. A command gets all that are free, and an equal part once others want some too.
 
-use super::{Entry, Ledger, State};
+use super::{Entry, LedgerView, State};
 
 impl Entry {
     /// How many jobs a running command has.
@@ -12,7 +12,7 @@ impl Entry {
     }
 }
 
-impl Ledger {
+impl LedgerView {
     /// The commands that use processors.
     fn working(&self) -> impl Iterator<Item = &Entry> {
         let runs = |entry: &&Entry| matches!(entry.state, State::Claiming | State::Running);

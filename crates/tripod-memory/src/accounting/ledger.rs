@@ -102,7 +102,7 @@ pub(crate) struct Waits {
     pub(crate) any: bool,
 }
 
-/// The tree of budgets with its waiters and sums. See the module's header.
+/// The tree of budgets with its waiters and sums.
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 pub(crate) struct Ledger {

@@ -37,7 +37,7 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 /// How many times in a row all spillers are called while that helps.
 const ROUNDS_MAX: usize = 16;
 
-/// See the module's header.
+/// What the collector looks after besides idle memory.
 #[derive(Debug)]
 pub(crate) struct Housekeeping {
     pub(crate) leases: Leases,

@@ -27,7 +27,7 @@ pub(crate) struct BudgetUse {
     pub(crate) waiting: usize,
 }
 
-/// See the module's header.
+/// The current level of memory pressure, and the means to sample it again.
 #[derive(Debug)]
 pub(crate) struct PressureMonitor {
     publisher: Publisher,

@@ -49,7 +49,7 @@ const SEALS_MAX: u64 = 1 << 32;
 /// The time of expiry of keys that do not expire.
 pub(super) const NEVER: u64 = u64::MAX;
 
-/// See the module's header.
+/// The table of a vault's keys.
 #[derive(Debug)]
 pub(super) struct Table {
     /// The keys, followed by a reservoir of random bytes for each shard.

@@ -65,7 +65,7 @@ pub enum RoomError {
     Secret(#[from] SecretError),
 }
 
-/// See the module's header.
+/// The secret pages in which sealed buffers are opened.
 #[derive(Debug)]
 pub(super) struct Windows {
     stacks: Box<[Stack]>,

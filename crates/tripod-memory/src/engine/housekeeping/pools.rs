@@ -24,7 +24,7 @@ pub(crate) trait Collect: Send + Sync {
     fn interval(&self, wake: fn()) -> Option<Duration>;
 }
 
-/// See the module's header.
+/// The object pools whose idle objects the collector releases.
 #[derive(Debug, Default)]
 pub(crate) struct Pools {
     list: Mutex<Vec<Arc<Pool>>>,

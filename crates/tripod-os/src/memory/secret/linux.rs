@@ -24,7 +24,7 @@ fn whole(len: usize) -> usize {
 /// The marker's value in the process that mapped it; the kernel wipes it in children.
 const HERE: u32 = 1;
 
-/// See the module's header; `start` is the address of the marker.
+/// Secret pages between guard pages. `start` is the address of the marker page before them.
 #[derive(Debug)]
 pub struct Area {
     start: NonNull<u8>,
