@@ -146,6 +146,9 @@ pub(crate) async fn run<O: Output>(
         Err(error) => Outcome::Error(start_error(&spec, &error)),
     };
     finished.wall_time = clock.elapsed();
+    if finished.has_cut_work {
+        finished.output.note_cut_work();
+    }
     finished.output.ended(&finished.outcome);
     finished
 }

@@ -29,6 +29,13 @@ pub struct OutputError {
     pub error: io::Error,
 }
 
+impl OutputError {
+    /// Ignores a closed pipe, for a verb that goes on because its exit code is the result.
+    pub fn unless_closed(self) -> Result<(), Self> {
+        if self.error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(self) }
+    }
+}
+
 impl From<io::Error> for OutputError {
     fn from(error: io::Error) -> Self {
         Self { context: "cannot write to standard output", error }

@@ -20,7 +20,7 @@ use tripod_api::{
 };
 use tripod_client::{Address, Client, ClientError, path_segment};
 use tripod_text::console::say;
-use tripod_text::failure::{Failure, VerbResult};
+use tripod_text::failure::{Failure, OutputError, VerbResult};
 use tripod_text::text_file::{self, TextFileError};
 use tripod_text::units::{parse_duration, parse_size, whole_ms};
 
@@ -209,7 +209,8 @@ pub(super) async fn run(args: &AddArgs) -> VerbResult {
     }
     let AddedTasks { tasks } = submit(&client, task).await?;
     for added in &tasks {
-        print_as(args.json, added, |out| writeln!(out, "{}", added.id))?;
+        print_as(args.json, added, |out| writeln!(out, "{}", added.id))
+            .or_else(OutputError::unless_closed)?;
     }
     let ids: Vec<_> = tasks.iter().map(|Added { id, .. }| *id).collect();
     if args.wait { wait::wait(&client, &ids, args.json).await } else { Ok(ExitCode::SUCCESS) }

@@ -6,7 +6,7 @@ use clap::Args;
 use tripod_api::TaskState;
 use tripod_client::Client;
 use tripod_text::console::say;
-use tripod_text::failure::VerbResult;
+use tripod_text::failure::{OutputError, VerbResult};
 
 use super::output::print_json;
 use super::remote::display::describe_end;
@@ -42,7 +42,7 @@ pub(super) async fn wait(client: &Client, ids: &[u64], is_json: bool) -> VerbRes
     for id in ids {
         let task = client.wait(*id).await?;
         if is_json {
-            print_json(&task)?;
+            print_json(&task).or_else(OutputError::unless_closed)?;
         }
         if task.state != TaskState::Succeeded {
             exit_code = ExitCode::FAILURE;

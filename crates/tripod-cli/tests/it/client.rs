@@ -423,6 +423,41 @@ fn a_failed_command_is_not_retried_and_its_wait_fails() {
 }
 
 #[test]
+fn a_closed_pipe_does_not_end_a_wait_with_success() {
+    let server = Server::start();
+    for words in [&["add", "--wait", "false"][..], &["wait", "--json", "1"]] {
+        let (_, closed) = std::io::pipe().map(|(reader, writer)| (drop(reader), writer)).unwrap();
+        let mut command = server.command(words);
+        let output = within_deadline(move || command.stdout(closed).output().unwrap());
+        assert_eq!(output.status.code(), Some(1), "{words:?}: {}", stderr(&output));
+    }
+}
+
+#[test]
+fn following_fails_if_the_server_stops_before_the_command() {
+    let server = Server::start();
+    server.ok(&["add", "echo start; exec sleep 1000"]);
+    let mut log = server.command(&["log", "-f", "1"]);
+    let mut log = log.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(log.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "start");
+    send("-TERM", server.child.id());
+    let output = within_deadline(move || log.wait_with_output().unwrap());
+    assert_eq!(output.status.code(), Some(3), "{}", stderr(&output));
+}
+
+#[test]
+fn the_output_says_that_work_in_the_background_was_stopped() {
+    let server = Server::start();
+    server.ok(&["add", "--wait", "mkfifo up; (echo > up; sleep 1000; true) & read line < up"]);
+    let output = server.ok(&["log", "1"]);
+    assert!(
+        output.starts_with("tripod: stopped a process that the command left in the background"),
+        "{output}"
+    );
+}
+
+#[test]
 fn output_is_followed_until_the_command_ends() {
     let server = Server::start();
     let fifo = server.folder.path().join("fifo");

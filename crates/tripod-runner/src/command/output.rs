@@ -34,6 +34,9 @@ pub trait Output: Send + 'static {
         std::future::ready(())
     }
 
+    /// Is called before [`ended`](Self::ended) if work that the command left in the background was stopped.
+    fn note_cut_work(&mut self) {}
+
     /// Is called when the command has ended, before the next one can start.
     fn ended(&mut self, _outcome: &Outcome) {}
 }

@@ -98,6 +98,13 @@ impl Output for OutputLog {
         Ok(())
     }
 
+    /// The task's output is the only place where its owner looks.
+    fn note_cut_work(&mut self) {
+        let stream = if self.outputs.len() > 1 { Stream::Err } else { Stream::Out };
+        let text = "tripod: stopped a process that the command left in the background; to let it finish, end the command with `wait`\n";
+        let _ = self.append(stream, text.as_bytes());
+    }
+
     /// The pipes of the command are closed now, so descriptors are available for the unwritten output.
     fn ended(&mut self, _: &Outcome) {
         for index in 0..self.outputs.len() {

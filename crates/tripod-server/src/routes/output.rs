@@ -133,8 +133,12 @@ impl OutputReader {
             if !part.is_empty() {
                 return Ok(Some(part.into()));
             }
-            if !self.follows || !self.may_continue(task.as_ref()) || self.server.is_stopping() {
+            if !self.follows || !self.may_continue(task.as_ref()) {
                 return Ok(None);
+            }
+            // An error cuts the response off, so that the client does not take it for the whole output.
+            if self.server.is_stopping() {
+                return Err(io::Error::other("the server is stopping"));
             }
             let slept = self.server.sleep_while_connected(CHECK_EVERY).await;
             slept.map_err(|problem| io::Error::other(problem.detail))?;
