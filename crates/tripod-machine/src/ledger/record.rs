@@ -17,7 +17,8 @@
 //! 252  u32     checksum of the bytes before
 //! ```
 //!
-//! Members of `bb1ed0f` ignore the bytes from 243 to 251 and the last flag, and write 0 there.
+//! Members of `bb1ed0f` ignore the bytes from 243 to 251 and the last flag, and write 0 there. With the default
+//! directory, members also write their records to `/dev/shm/tripod-share-UID.mirror/ledger-1`, in the same format.
 
 use std::time::Duration;
 

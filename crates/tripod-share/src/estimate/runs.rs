@@ -1,4 +1,16 @@
-//! The files of earlier runs (`docs/formats/share.md`). All runs of a project are in one file, so a start reads only one.
+//! The files of earlier runs. All runs of a project are in one file, so a start reads only one.
+//!
+//! `~/.local/share/tripod/learned-share/NN.runs` has the runs of the projects whose hash is `NN` modulo 64: the bytes
+//! `TRIPODR1`, up to 1024 runs with the oldest first, and a CRC-32C of all that. A damaged file counts as empty. Numbers
+//! are little-endian, and a run is nine of 64 bits:
+//!
+//! | field | content |
+//! |---|---|
+//! | 1 to 4 | FNV-1a hashes of the project (its git directory, or else the working directory), of the place in it with program and verb, of all words, and of the working directory |
+//! | 5 | 0 for a complete run, 1 for a killed one, 2 for a mark of `forget` |
+//! | 6 to 9 | the end since 1970, the duration, the peak in bytes, and the processor time; times are in milliseconds |
+//!
+//! The files `NN` are those of `bb1ed0f`. They count for a command that has neither a run nor a mark here.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
