@@ -213,6 +213,7 @@ enum CallError {
 pub fn main(program: clap::Command, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let program = program.no_binary_name(true).max_term_width(100);
     let mut arguments = Vec::from_iter(arguments);
+    shims::expand_script_call(&mut arguments);
     // These lines have no verb, and defining the verbs would delay their command.
     if arguments.first().is_some_and(|first| first == "--" || first == "--shim")
         && let Ok(matches) =
@@ -220,6 +221,14 @@ pub fn main(program: clap::Command, arguments: impl IntoIterator<Item = OsString
         && let Ok(command) = CommandArgs::from_arg_matches(&matches)
     {
         return run(ShareArgs { verb: None, command });
+    }
+    // With options before the verb, the program `install` would copy one tool over the other.
+    let mut before_command = arguments.iter().take_while(|word| *word != "--");
+    if let Some(at) = before_command.position(|word| word == "install")
+        && matches!(&arguments[..at], [option, _] if option == "--max-wait" || option == "--shims")
+        && shims::are_tools(&arguments[at + 1..])
+    {
+        arguments[..=at].rotate_right(1);
     }
     let mut definition = ShareArgs::augment_args(program);
     let mut matches = definition.try_get_matches_from_mut(&arguments);
@@ -245,6 +254,7 @@ fn names_program(arguments: &[OsString], is_refused_by_verb: bool) -> bool {
     ["install", "uninstall", "forget"].iter().any(|verb| first == verb)
         && (is_refused_by_verb || copies_file())
         && !has_own_option()
+        && !shims::are_tools(rest)
         && shims::in_path(first).next().is_some()
 }
 
@@ -263,7 +273,7 @@ pub fn run(args: ShareArgs) -> ExitCode {
 
 fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Failure> {
     let uses = settings.uses(&[&args.uses[..], &args.locks].concat()).map_err(Failure::usage)?;
-    let (label, repeats) = (Label::here(&args.words), Repeats::of(&args.words));
+    let (label, repeats) = (Label::here(&args.words), Repeats::of(&args.words, args.shim));
     find_program(&mut args, &repeats)?;
     let has_events = args.json && settings.accounts;
     settings.accounts &= args.mem.is_some() || !estimate::is_query(&args.words);

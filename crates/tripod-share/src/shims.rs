@@ -1,7 +1,8 @@
 //! `tripod share install` and `uninstall`: shims, which are scripts that have the name of a tool and run it under `share`.
 //!
 //! A shim holds no path of its tool. It looks the tool up in `PATH` at each call, so it follows upgrades and version
-//! managers.
+//! managers. Its interpreter is `tripod-share` itself where that is possible, because a shell drops variables such as
+//! `npm_config_@scope:registry` and exported functions.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -20,7 +21,12 @@ use tripod_text::units::DurationError;
 
 /// The tools that get a shim unless others are named.
 const TOOLS: [&str; 9] = ["cargo", "go", "make", "ninja", "npm", "pnpm", "pytest", "tox", "yarn"];
-const HEAD: &str = "#!/bin/sh\n# Written by `tripod share install`.\n";
+/// The second line of every shim.
+const MARK: &str = "# Written by `tripod share install`.";
+/// The argument in the first line of a shim, which `=TIME` of `--max-wait` may follow.
+const SCRIPT_OPTION: &str = "--shim-script";
+/// Linux before 5.1 cuts the first line of a script off here.
+const FIRST_LINE_BYTES_MAX: usize = 127;
 /// How the shims begin that users have written by the guide of earlier versions.
 const EARLIER_HEADS: [&str; 2] = [
     "#!/bin/sh\nexec tripod share --max-wait 10m -- \"",
@@ -70,7 +76,7 @@ enum ShimError {
     NoHome,
     #[error("{0} is not in PATH, and a shim would make it seem installed")]
     NotInstalled(String),
-    #[error("{} is no shim, so it stays; choose another directory with --shims", .0.display())]
+    #[error("{} is no shim or was edited, so it stays; choose another directory with --shims", .0.display())]
     Foreign(PathBuf),
     #[error("cannot change {}: {error}", path.display())]
     Io { path: PathBuf, error: io::Error },
@@ -99,17 +105,15 @@ pub(super) fn install(args: &InstallArgs) -> VerbResult {
         tools.extend(TOOLS.into_iter().filter(is_installed));
     }
     let mut paths = tools.iter().map(|tool| directory.join(tool));
-    if let Some(path) = paths.find(|path| path.symlink_metadata().is_ok() && !is_shim(path)) {
+    if let Some(path) =
+        paths.find(|path| path.symlink_metadata().is_ok() && !is_unchanged_shim(path))
+    {
         return Err(ShimError::Foreign(path).into());
     }
     fs::create_dir_all(&directory).map_err(failed_at(&directory))?;
-    let mut start = [HEAD.as_bytes(), b"exec ", &own_program()?, b" --shim"].concat();
-    if let Some(time) = &args.max_wait {
-        start.extend([&b" --max-wait "[..], &quoted(time.as_ref())].concat());
-    }
+    let own = env::current_exe().map_err(failed_at(&directory))?;
     for tool in &tools {
-        let path = directory.join(tool);
-        let script = [&start[..], b" -- ", &quoted(tool.as_ref()), b" \"$@\"\n"].concat();
+        let (path, script) = (directory.join(tool), script(&own, tool, args.max_wait.as_deref()));
         write_script(&path, &script).map_err(failed_at(&path))?;
     }
     say(format_args!("shims in {}: {}", directory.display(), list(&tools)));
@@ -133,7 +137,8 @@ pub(super) fn uninstall(args: &UninstallArgs) -> VerbResult {
         .filter_map(|entry| entry.file_name().into_string().ok())
         .collect();
     tools.retain(|tool| {
-        (args.tools.is_empty() || args.tools.contains(tool)) && is_shim(&directory.join(tool))
+        (args.tools.is_empty() || args.tools.contains(tool))
+            && is_unchanged_shim(&directory.join(tool))
     });
     tools.sort_unstable();
     for path in tools.iter().map(|tool| directory.join(tool)) {
@@ -144,12 +149,37 @@ pub(super) fn uninstall(args: &UninstallArgs) -> VerbResult {
 }
 
 /// The program that the shim of `tool` stands for: the next one in `PATH`. That may lead back to the shim, as the script of a
-/// version manager can. Since a tool may also restart itself, it gets two tries before the one after it is chosen.
+/// version manager can. Since a tool may also restart itself, a script gets two tries before the program after it is chosen.
 pub(super) fn find_tool(tool: &OsStr, repeats: &Repeats) -> Option<PathBuf> {
     let mut found = in_path(tool).map(|path| (is_shim(&path), path));
     let before: Vec<_> = found.by_ref().take_while(|(is_shim, _)| !is_shim).collect();
-    let others = found.chain(before).filter_map(|(is_shim, path)| (!is_shim).then_some(path));
-    others.take(1 + repeats.count / 2).last()
+    let mut others = found.chain(before).filter_map(|(is_shim, path)| (!is_shim).then_some(path));
+    let mut chosen = others.next()?;
+    for next in others.take(repeats.count / 2) {
+        if head_of(&chosen).starts_with(b"#!") {
+            chosen = next;
+        }
+    }
+    Some(chosen)
+}
+
+/// Whether `words` are all names of programs in `PATH`, as after `tripod share install`.
+pub(super) fn are_tools(words: &[OsString]) -> bool {
+    let is_tool = |word: &OsString| {
+        word.to_str().is_some_and(|name| parse_tool(name).is_ok()) && in_path(word).next().is_some()
+    };
+    !words.is_empty() && words.iter().all(is_tool)
+}
+
+/// If the kernel has started this program as the interpreter of a shim, turns its `arguments` into the usual ones.
+pub(super) fn expand_script_call(arguments: &mut Vec<OsString>) {
+    let [option, script, ..] = &arguments[..] else { return };
+    let Some(rest) = option.to_str().and_then(|option| option.strip_prefix(SCRIPT_OPTION)) else {
+        return;
+    };
+    let max_wait = (!rest.is_empty()).then(|| format!("--max-wait{rest}").into());
+    let tool = Path::new(script).file_name().unwrap_or_default().to_owned();
+    arguments.splice(..2, ["--shim".into()].into_iter().chain(max_wait).chain(["--".into(), tool]));
 }
 
 /// The executable files with this name, in the order of `PATH`.
@@ -162,7 +192,7 @@ pub(super) fn in_path(name: &OsStr) -> impl Iterator<Item = PathBuf> {
     paths.filter(move |path| path.metadata().is_ok_and(is_program))
 }
 
-/// How often this process has already replaced itself with the same command, only to come back to `share`.
+/// How often the same command has already come back to `share`: in this process, or for a shim also in its ancestors.
 #[derive(Debug)]
 pub(super) struct Repeats {
     /// A hash of the process ID, the directory and the words.
@@ -175,9 +205,9 @@ impl Repeats {
     /// From this count on, the command is taken to call itself for ever.
     pub(super) const MAX: usize = 32;
 
-    pub(super) fn of(words: &[OsString]) -> Self {
+    pub(super) fn of(words: &[OsString], is_shim: bool) -> Self {
         let mut hasher = DefaultHasher::new();
-        (std::process::id(), env::current_dir().ok(), words).hash(&mut hasher);
+        ((!is_shim).then(std::process::id), env::current_dir().ok(), words).hash(&mut hasher);
         let key = hasher.finish();
         let value = env::var(Self::VARIABLE).unwrap_or_default();
         let count = value.strip_prefix(&format!("{key:x}:")).and_then(|count| count.parse().ok());
@@ -190,24 +220,52 @@ impl Repeats {
     }
 }
 
-fn is_shim(path: &Path) -> bool {
-    let mut head = [0; 64];
+/// The beginning of a file; empty if it cannot be read.
+fn head_of(path: &Path) -> Vec<u8> {
+    let mut head = Vec::new();
     // Opening a named pipe would block.
-    let len =
-        path.is_file().then(|| File::open(path).and_then(|mut file| file.read(&mut head)).ok());
-    let head = &head[..len.flatten().unwrap_or(0)];
-    EARLIER_HEADS.iter().chain([&HEAD]).any(|known| head.starts_with(known.as_bytes()))
+    if path.is_file() {
+        let _ = File::open(path).and_then(|file| file.take(8192).read_to_end(&mut head));
+    }
+    head
 }
 
-/// The words that start `share`, quoted. They name `tripod-share` if that is beside this program.
-fn own_program() -> Result<Vec<u8>, ShimError> {
-    let own = env::current_exe().map_err(failed_at("the shims".as_ref()))?;
+fn is_shim(path: &Path) -> bool {
+    let head = head_of(path);
+    head.split(|byte| *byte == b'\n').nth(1) == Some(MARK.as_bytes())
+        || EARLIER_HEADS.iter().any(|known| head.starts_with(known.as_bytes()))
+}
+
+/// Whether `path` is a shim without lines of the user, so that it may be replaced or removed.
+fn is_unchanged_shim(path: &Path) -> bool {
+    let head = head_of(path);
+    let is_code = |line: &&[u8]| !line.is_empty() && *line != MARK.as_bytes();
+    let lines = head.split(|byte| *byte == b'\n').filter(is_code).count();
+    is_shim(path)
+        && !path.is_symlink()
+        && lines == if head.starts_with(b"#!/bin/sh\n") { 2 } else { 1 }
+}
+
+/// The text of the shim for `tool`. It calls `tripod-share` if that is beside the program `own`.
+fn script(own: &Path, tool: &str, max_wait: Option<&str>) -> Vec<u8> {
     let small = own.with_file_name("tripod-share");
-    Ok(if small.is_file() {
+    let max_wait = max_wait.map(|time| format!("={}", time.replace(' ', ""))).unwrap_or_default();
+    let path = small.as_os_str().as_bytes();
+    let first_line = [b"#!", path, format!(" {SCRIPT_OPTION}{max_wait}").as_bytes()].concat();
+    if small.is_file()
+        && first_line.len() <= FIRST_LINE_BYTES_MAX
+        && !path.iter().any(u8::is_ascii_whitespace)
+    {
+        return [&first_line, format!("\n{MARK}\n").as_bytes()].concat();
+    }
+    let program = if small.is_file() {
         quoted(small.as_ref())
     } else {
         [&quoted(own.as_ref())[..], b" share"].concat()
-    })
+    };
+    let option = quoted(format!("{SCRIPT_OPTION}{max_wait}").as_ref());
+    let head = format!("#!/bin/sh\n{MARK}\nexec ");
+    [head.as_bytes(), &program, b" ", &option, b" ", &quoted(tool.as_ref()), b" \"$@\"\n"].concat()
 }
 
 /// Replaces the file as a whole, because a shell may be reading it.

@@ -54,3 +54,33 @@ fn lines_for_the_program_install_still_run_it() {
         share --mem 1M install a e; ls -d b c d/tool e; test ! -e \"$shims\"";
     assert_eq!(with_tools(script), "b\nc\nd/tool\ne\n");
 }
+
+#[test]
+fn a_shim_passes_on_variables_that_a_shell_would_drop() {
+    let script = r#"ln -sf "$(command -v printenv)" new/show; show() { env 'npm_config_@a:b=c' show 'npm_config_@a:b'; }
+        show; share install --max-wait 1m show 2> /dev/null; show; env show TRIPOD_SHARED > /dev/null"#;
+    assert_eq!(with_tools(script), "c\nc\n");
+}
+
+#[test]
+fn a_program_in_a_directory_with_a_blank_writes_shims_too() {
+    let script = r#"mkdir 'my bin'; cp $TRIPOD-share 'my bin'; 'my bin/tripod-share' install --max-wait 1m tool 2> /dev/null
+        tool 'a  b'; share uninstall 2> /dev/null; ls "$shims""#;
+    assert_eq!(with_tools(script), "new a  b shared\n");
+}
+
+#[test]
+fn a_wrapper_that_starts_the_shim_as_its_child_is_passed_over() {
+    let script = r#"share install tool 2> /dev/null
+        program new/tool '[ ${#DEPTH} -lt 9 ] && DEPTH=x$DEPTH tool "$@"; true'; tool a"#;
+    assert_eq!(with_tools(script), "old a shared\n");
+}
+
+#[test]
+fn files_with_the_names_of_tools_and_edited_shims_stay() {
+    let script = r#"echo A > tool; echo B > sleep
+        { share install tool sleep; share --max-wait 1m install tool sleep; } 2> /dev/null; cat sleep
+        echo '# mine' >> "$shims/tool"; ln -s tool "$shims/link"
+        { share install tool || echo $?; share uninstall; } 2> /dev/null; ls "$shims""#;
+    assert_eq!(with_tools(script), "B\n1\nlink\ntool\n");
+}
