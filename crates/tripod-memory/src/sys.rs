@@ -8,6 +8,15 @@ use std::ptr::NonNull;
 
 pub(crate) use tripod_os::memory::*;
 
+/// In a loom model, the fences of the [guard](crate::cache::guard) are the barrier.
+#[cfg(loom)]
+pub(crate) fn register_barrier() -> bool {
+    true
+}
+
+#[cfg(loom)]
+pub(crate) fn heavy_barrier() {}
+
 /// The start of a mapping, for tables that threads share.
 ///
 /// It is only an address. Code that reads or writes through it must ensure exclusive or shared access.

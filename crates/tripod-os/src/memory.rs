@@ -4,22 +4,21 @@
 //! [`REGION_ALIGN`]. They do not use huge pages by default, whatever the system's setting: touching a page makes one
 //! page resident, so committed and resident memory agree. Only [`prefer_huge`] and [`collapse`] create huge pages.
 //!
-//! Under Miri and loom the memory comes from the standard allocator, and the caller's fences are the only barriers.
+//! Under Miri the memory comes from the standard allocator, and the caller's fences are the only barriers.
 #![allow(unsafe_code, reason = "system calls on raw memory")]
 
-// Not from loom: the value is a constant that is read lazily.
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-#[cfg(not(any(miri, loom)))]
+#[cfg(not(miri))]
 pub use linux::*;
-#[cfg(any(miri, loom))]
+#[cfg(miri)]
 pub use simulated::*;
 
-#[cfg(not(any(miri, loom)))]
+#[cfg(not(miri))]
 mod linux;
 pub mod lost_pages;
 pub mod secret;
-#[cfg(any(miri, loom))]
+#[cfg(miri)]
 mod simulated;
 #[cfg(test)]
 mod tests;

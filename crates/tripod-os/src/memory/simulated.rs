@@ -1,4 +1,4 @@
-//! Mappings from the standard allocator, for Miri and loom, which have no kernel.
+//! Mappings from the standard allocator, for Miri, which has no kernel.
 
 use std::{
     alloc::{self, Layout},
@@ -73,13 +73,13 @@ pub unsafe fn sync_file(_base: NonNull<u8>, _len: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// False under Miri, which has only fences. In a loom model the guard's fences are the barrier.
+/// Miri has only fences.
 pub fn register_barrier() -> bool {
-    cfg!(loom)
+    false
 }
 
 pub fn heavy_barrier() {
-    assert!(cfg!(loom), "`register_barrier` returns false");
+    unreachable!("`register_barrier` returns false");
 }
 
 /// # Safety
@@ -89,7 +89,6 @@ pub unsafe fn retire_page(_page: NonNull<u8>) -> bool {
 }
 
 /// Miri cannot run the C library that supplies random bytes otherwise.
-#[cfg(miri)]
 pub fn fill_random(bytes: &mut [u8]) -> bool {
     // SAFETY: the range has this length.
     unsafe { libc::getrandom(bytes.as_mut_ptr().cast(), bytes.len(), 0) >= 0 }

@@ -60,7 +60,7 @@ fn discarded_pages_read_zero_and_their_neighbours_stay() {
     assert_eq!(firsts[..5], [9, 0, 0, 9, 0]);
 }
 
-#[cfg(not(any(miri, loom)))]
+#[cfg(not(miri))]
 mod with_a_kernel {
     use std::{fs::File, io::Write, os::fd::AsFd, process::Command};
 
