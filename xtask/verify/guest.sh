@@ -11,7 +11,7 @@
 #     IMAGES   where the machines are kept between runs (guests in cargo's build folder)
 #
 # Needs the Debian packages qemu-system-x86, mmdebstrap, genext2fs and e2fsprogs, and uidmap unless run as root. The
-# machines have no network, and need no KVM. A release takes about half an hour on two processors.
+# machines have no network, and need no KVM. A release takes about 20 minutes on two processors.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 PATH=$PATH:/usr/sbin:/sbin

@@ -27,7 +27,7 @@ pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
         }
         Ok((signals, Forked::Parent(watcher, channel))) => {
             supervisor::detach_stdio();
-            inherited::release_pipes();
+            inherited::release_descriptors();
             let status = relay(&signals, &channel, watcher).unwrap_or_else(|| {
                 procfs::kill_all_descendants();
                 member.remove(COMMAND);

@@ -118,7 +118,7 @@ impl Watcher {
         self.started = Some(StartedCommand::new(pid, group, jobserver));
         if !entry.may_rerun {
             supervisor::detach_stdio();
-            inherited::release_pipes();
+            inherited::release_descriptors();
         }
         self.turn_due = Instant::now() + TURN_EVERY_MIN;
         None

@@ -169,7 +169,7 @@ class Server(unittest.TestCase):
         output = root("""cp /usr/local/bin/tripod.service /etc/systemd/system; systemctl daemon-reload; systemctl start tripod
             export TRIPOD_URL=unix:/run/tripod/tripod.sock
             cd /root; tripod add --wait -- true
-            cd /; tripod add --wait -- cat /proc/self/cgroup
+            cd /; tripod add --wait -- cat /proc/self/cgroup; tripod log 2
             tripod add -- allocate steps 60 600
             until_true 'first=$(pgrep -x allocate) && (( $(ps -o rss= $first) >> 10 >= 60 ))'; echo f >/proc/sysrq-trigger
             until_true '[ "$(pgrep -x allocate | grep -vx $first)" ]'; systemctl show -p NRestarts tripod""")
@@ -177,7 +177,7 @@ class Server(unittest.TestCase):
 
     def test_a_client_without_a_login_finds_the_server_of_its_user(self):
         output = login("""tripod serve tasks --listen 127.0.0.1:0 2>/dev/null & until_true 'tripod ls >/dev/null 2>&1'
-            env -i PATH=$PATH tripod add --wait -- echo found; kill $!; wait""")
+            env -i PATH=$PATH tripod add --wait -- echo found; tripod log 1; kill $!; wait""")
         self.assertIn("found\n", output)
 
 

@@ -65,7 +65,10 @@ impl LedgerView {
     pub fn queue(&self) -> impl Iterator<Item = (&Entry, Result<Entry, WaitCause>)> {
         let mut taken = BTreeMap::new();
         for used in self.holders().flat_map(|holder| holder.uses.iter()) {
-            *taken.entry(used.key()).or_default() |= used.units;
+            // A nested command can outlive the one around it, and its units stay taken for the outer levels too.
+            for depth in 0..=used.depth {
+                *taken.entry((used.name, depth)).or_default() |= used.units;
+            }
         }
         let mut pass = Pass {
             ledger: self,

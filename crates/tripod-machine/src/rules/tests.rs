@@ -265,6 +265,13 @@ fn all_control_groups_share_the_resources() {
 }
 
 #[test]
+fn a_nested_command_keeps_its_units_after_the_outer_one_has_ended() {
+    let mut nested = with_gpus(2, 0b11, Entry { is_nested: true, ..runs(1, 1, 0) });
+    nested.uses.0[0].depth = 1;
+    check_queue(PLENTY, &[nested, with_gpus(1, 0, waits(2, 1))], &["resource"]);
+}
+
+#[test]
 fn nobody_but_a_nested_command_overtakes_with_a_resource() {
     let (holder, both, one) = (
         with_gpus(1, 0b01, runs(1, 1500, 0)),

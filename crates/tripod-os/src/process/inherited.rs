@@ -14,6 +14,7 @@ use std::sync::OnceLock;
 use rustix::fs::{FileType, fstat};
 
 use super::supervisor::is_ignored;
+use crate::kernel_file;
 
 /// The signals whose action this program changes.
 const SIGNALS: [i32; 2] = [libc::SIGPIPE, libc::SIGCHLD];
@@ -53,17 +54,27 @@ pub(super) fn restore() {
     }
 }
 
-/// Gives up the pipes and sockets above standard error that a child has inherited, so that their other ends see when the
-/// child closes them. Files stay open, because closing one would release the caller's locks on it.
-pub fn release_pipes() {
+/// Gives up the descriptors above standard error that a child has inherited, so that the other end of a pipe, and those who
+/// wait for an `flock`, see when the child closes them.
+pub fn release_descriptors() {
     let mut all: Vec<_> = OTHERS.map(|fd| libc::pollfd { fd, events: 0, revents: 0 }).collect();
     // SAFETY: the list is valid for its length. One call finds the closed descriptors, faster than `/proc` does.
     unsafe { libc::poll(all.as_mut_ptr(), all.len() as libc::nfds_t, 0) };
-    for number in all.iter().filter(|it| it.revents & libc::POLLNVAL == 0).map(|it| it.fd) {
-        if flags_of(number) == 0
-            // SAFETY: the descriptor is open, and this program does not close those that children inherit meanwhile.
-            && let Ok(file) = fstat(unsafe { BorrowedFd::borrow_raw(number) })
-            && matches!(FileType::from_raw_mode(file.st_mode), FileType::Fifo | FileType::Socket)
+    let open = all.iter().filter(|it| it.revents & libc::POLLNVAL == 0).map(|it| it.fd);
+    let inherited: Vec<RawFd> = open.filter(|number| flags_of(*number) == 0).collect();
+    // A record lock of the caller stays with this process, and ends when it closes any descriptor of that file.
+    let has_record_lock = inherited.iter().any(|number| {
+        kernel_file::read(format!("/proc/self/fdinfo/{number}"))
+            .map_or(true, |info| info.contains(" POSIX "))
+    });
+    for number in inherited {
+        // SAFETY: the descriptor is open, and this program does not close those that children inherit meanwhile.
+        if let Ok(file) = fstat(unsafe { BorrowedFd::borrow_raw(number) })
+            && (!has_record_lock
+                || matches!(
+                    FileType::from_raw_mode(file.st_mode),
+                    FileType::Fifo | FileType::Socket
+                ))
             && let Ok(null) = File::open("/dev/null")
         {
             // SAFETY: the number stays valid for whoever owns it. This program uses no descriptor that children inherit.

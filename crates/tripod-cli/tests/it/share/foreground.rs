@@ -45,6 +45,18 @@ fn a_pipe_that_the_command_closes_is_closed() {
 }
 
 #[test]
+fn locks_on_inherited_files_last_as_long_as_they_do_alone() {
+    let released =
+        "(exec 9> a; flock 9; exec $TRIPOD-share -- sh -c 'exec 9>&-; flock -w 60 a echo free')";
+    let lock = "import fcntl, os, sys; file = open('b', 'w'); fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)";
+    let kept = format!(
+        "python3 -c \"{lock}; os.set_inheritable(file.fileno(), True); os.execv(sys.argv[1], sys.argv[1:])\" \
+         $TRIPOD-share -- python3 -c \"{lock}\" 2>&1 | grep -o BlockingIOError"
+    );
+    assert_eq!(Machine::new().shell(&format!("{released}\n{kept}")), "free\nBlockingIOError\n");
+}
+
+#[test]
 fn a_command_that_cannot_start_has_the_exit_code_of_a_shell() {
     let machine = Machine::new();
     for (program, code) in [("no-such-program", 127), ("/", 126)] {
