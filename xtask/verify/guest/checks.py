@@ -163,6 +163,41 @@ class Enforcement(unittest.TestCase):
         self.assertLessEqual(set(victims), {"allocate", "bash", "sh"})
 
 
+class Signals(unittest.TestCase):
+    def test_a_suspended_run_is_frozen_and_goes_on(self):
+        output = login("""set -m; $map -q 'echo $$ >pid; until [ -e {} ]; do sleep 0.1; done' ::: done & run=$!
+            until_true '[ -s pid ]'; kill -TSTP $run; until_true 'grep -q "frozen 1" $(group $(cat pid))/cgroup.events'
+            until_true '[[ $(ps -o state= $run) = T ]]'; touch done; kill -CONT $run; set +m
+            until_true '[ ! -e /proc/$(cat pid) ]'; wait -f $run; echo ended with $?""")
+        self.assertIn("ended with 0", output)
+
+    def test_no_process_is_left_however_a_run_ends(self):
+        tree = "(env -i setsid sleep 601 &); sleep 601 | sleep 601 & echo $PPID >runner; sleep {}"
+        for option, end in [("", "kill -9 $!"), ("", "kill -9 $(cat runner)"), ("", "kill $!"), ("--timeout 3s", ":")]:
+            output = login(f"""$map -q {option} '{tree}' ::: 601 &
+                until_true '[ -s runner ]'; {end}; until_true '! pgrep -x sleep -a | grep -q 601'
+                until_true '! systemctl --user list-units --plain | grep -q ^tripod-'; echo gone""")
+            self.assertIn("gone", output, end)
+
+    def test_a_frozen_command_can_clean_up_and_its_shell_and_daemon_see_no_pause(self):
+        script = "trap 'echo cleaned; exit 9' TERM; echo $$ >pid; setsid -f sh -c 'echo $$ >daemon; exec sleep 600'"
+        output = login(f"""export TRIPOD_SHARE_MEM=200M; cat >script <<'END'
+{script}; set -m; allocate steps 150 600 & echo $! >job; wait $!; echo saw $?
+END
+            tripod share --mem 130M -- sh -c 'touch up; until [ -e done ]; do :; done' & until_true '[ -e up ]'
+            tripod share --mem 20M -- bash script & until_true '[ -s daemon ]'
+            until_true 'grep -q "frozen 1" $(group $(cat pid))/cgroup.events'; grep frozen $(group $(cat daemon))/cgroup.events
+            kill $!; wait $!; echo ended with $?; kill $(cat daemon job); touch done; wait""")
+        self.assertRegex(output, "frozen 0\n(.|\n)*cleaned\n(.|\n)*ended with 9")
+        self.assertNotIn("saw", output)
+
+    def test_a_nested_run_counts_for_its_command_and_too_few_groups_are_no_failure(self):
+        output = login("$map --json 'tripod map -q --no-log -j 2 allocate steps 40 ::: 4 4; : {}' ::: 1")
+        self.assertGreaterEqual(peaks_mib(output)[0], 80, output)
+        script = "for most in 1 2 3; do echo $most >$(group $$)/cgroup.max.descendants; $map -q -j 2 sleep ::: 1 1; echo $?; done"
+        self.assertEqual(service(script, "Delegate=yes").split(), ["0"] * 3)
+
+
 class Server(unittest.TestCase):
     def test_the_service_survives_a_kill_by_the_kernel_and_names_a_closed_directory(self):
         self.addCleanup(root, "systemctl stop tripod")
