@@ -329,7 +329,10 @@ impl Tree {
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         let roots = self.roots.without_daemons();
         match (&self.group, self.process_group) {
-            (Some(group), _) if signal == Signal::KILL => self.without_daemons(group).kill(),
+            (Some(group), _) if signal == Signal::KILL => {
+                self.release_daemons();
+                group.kill();
+            }
             (Some(group), _) if signal == Signal::CONT => group.thaw(),
             (None, Some(process_group)) if signal == Signal::KILL => {
                 signal::send(-process_group, SIGKILL)
@@ -363,9 +366,11 @@ impl Tree {
         }
     }
 
-    /// Moves the daemons out of the tree's `group`, and returns it.
-    fn without_daemons<'a>(&self, group: &'a CommandGroup) -> &'a CommandGroup {
-        let mut daemons = Processes::default();
+    /// Moves the processes of daemons out of the control group, and returns them.
+    fn release_daemons(&self) -> Vec<i32> {
+        let (Some(group), mut daemons) = (&self.group, Processes::default()) else {
+            return Vec::new();
+        };
         for root in self
             .roots
             .all()
@@ -378,17 +383,18 @@ impl Tree {
         if !daemons.pids.is_empty() {
             group.release(&daemons.pids);
         }
-        group
+        daemons.pids
     }
 
     fn send_due_signal(&mut self) {
         let Some(signal) = self.run_state.due() else { return };
-        if let (Some(group), Signal::STOP) = (&self.group, signal) {
-            self.without_daemons(group);
-        }
-        let is_frozen =
-            self.group.as_mut().is_some_and(|group| group.set_frozen(signal == Signal::STOP));
-        if is_frozen && signal == Signal::STOP && self.escaped.is_empty() {
+        let is_pause = signal == Signal::STOP;
+        let daemons = if is_pause { self.release_daemons() } else { Vec::new() };
+        if self.group.as_mut().is_some_and(|group| group.set_frozen(is_pause)) && is_pause {
+            // A shell with job control would see a signal, so only those get one that the freezer does not reach.
+            for pid in self.escaped.iter().filter(|pid| !daemons.contains(pid)) {
+                signal::send(*pid, signal.as_raw());
+            }
             return;
         }
         let has_reached_all = self.signal(signal).is_ok();
