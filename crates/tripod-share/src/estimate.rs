@@ -1,4 +1,4 @@
-//! What a command is expected to need, judged by the earlier [runs](runs) of the most similar commands.
+//! What a command is expected to need, judged by the earlier [runs] of the most similar commands.
 //!
 //! Those are, in this order: the same words in the same directory; the same words at the same place of another worktree of
 //! the repository; the same program and verb there.

@@ -4,7 +4,7 @@
 //! Each command has a pipe of its own, and the ledger says how many tokens belong to it. In one pipe for all, the tokens
 //! of a killed build would be lost for good. A client does not ask for tokens, so an empty pipe counts as a request.
 //!
-//! Only a [client](client) gets a jobserver. Other commands get fixed [limits](limits), if the user asks for them.
+//! Only a [client] gets a jobserver. Other commands get fixed [limits], if the user asks for them.
 
 use std::ffi::OsString;
 use std::fs::File;

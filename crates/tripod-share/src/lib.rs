@@ -1,6 +1,6 @@
 //! `tripod share`: runs one command in the foreground, as a member of the machine's [ledger].
 //!
-//! The process that the user has started [waits](wait) for room, and then forks. It stays as the [proxy](proxy)
+//! The process that the user has started [waits](wait) for room, and then forks. It stays as the [proxy]
 //! for the command: it passes signals on, and stops and ends as the command does. The other process, the
 //! [watcher](watch), starts and measures the command, and takes its turns in the ledger. All three are in the caller's
 //! process group, so the terminal is the command's. If the proxy or the watcher is killed, the other kills the command before the
