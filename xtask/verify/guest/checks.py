@@ -165,10 +165,10 @@ class Enforcement(unittest.TestCase):
 
 class Signals(unittest.TestCase):
     def test_a_suspended_run_is_frozen_and_goes_on(self):
-        output = login("""set -m; $map -q 'echo $$ >pid; until [ -e {} ]; do sleep 0.1; done' ::: done & run=$!
+        output = login("""$map -q 'echo $$ >pid; until [ -e {} ]; do sleep 0.1; done' ::: done & run=$!
             until_true '[ -s pid ]'; kill -TSTP $run; until_true 'grep -q "frozen 1" $(group $(cat pid))/cgroup.events'
-            until_true '[[ $(ps -o state= $run) = T ]]'; touch done; kill -CONT $run; set +m
-            until_true '[ ! -e /proc/$(cat pid) ]'; wait -f $run; echo ended with $?""")
+            until_true '[[ $(ps -o state= $run) = T ]]'; touch done; kill -CONT $run
+            until_true '[ ! -e /proc/$(cat pid) ]'; wait $run; echo ended with $?""")
         self.assertIn("ended with 0", output)
 
     def test_no_process_is_left_however_a_run_ends(self):
