@@ -147,6 +147,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_stalls_of_all_processes_count_and_the_worst_group_decides() {
+        let mut memory = Memory { groups: Vec::new(), tightest: None, watched: Vec::new() };
+        let groups = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        for (group, full) in groups.iter().zip(["3.00", "12.94"]) {
+            let pressure = format!("some avg10=55.00 avg60=1.00\nfull avg10={full} avg60=0.10\n");
+            fs::write(group.path().join("memory.pressure"), pressure).unwrap();
+            memory.watch(group.path());
+        }
+        assert_eq!(memory.stalled_percent(), 12);
+    }
+
+    #[test]
     fn the_lowest_limit_of_all_ancestors_applies() {
         let root = tempfile::tempdir().unwrap();
         let inner = root.path().join("outer/inner");

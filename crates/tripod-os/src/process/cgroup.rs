@@ -215,7 +215,7 @@ impl CommandGroup {
 
     /// Lets the command use `room_bytes` more before the kernel slows it down, and then before it is killed.
     ///
-    /// The limits are counted from what the group is charged for now. So its caches stay, and the write does not block.
+    /// The limits lie above the current charge of the group, so its caches stay and the write does not block.
     pub(super) fn allow(&mut self, room_bytes: [u64; 2]) {
         let Some(charged_bytes) = read_number(&self.directory, "memory.current") else { return };
         for (index, file) in ["memory.high", "memory.max"].into_iter().enumerate() {
@@ -355,7 +355,7 @@ pub(super) fn is_populated(directory: &Path) -> bool {
         .is_ok_and(|events| stat(&events, "populated") == Some(1))
 }
 
-fn read_number(directory: &Path, file: &str) -> Option<u64> {
+pub(super) fn read_number(directory: &Path, file: &str) -> Option<u64> {
     kernel_file::read(directory.join(file)).ok()?.trim().parse().ok()
 }
 

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
-use super::cgroup::{is_populated, move_process, processes_in};
+use super::cgroup::{is_populated, move_process, processes_in, read_number};
 use super::{own_id, own_user, procfs, supervisor};
 use crate::cgroup::{CgroupPath, RUN_PREFIX, Version};
 use crate::systemd::{self, Manager};
@@ -307,10 +307,6 @@ fn move_all(from: &Path, to: &Path) {
 
 fn has_word(file: &Path, word: &str) -> bool {
     kernel_file::read(file).is_ok_and(|text| text.split_whitespace().any(|it| it == word))
-}
-
-fn read_number(directory: &Path, file: &str) -> Option<u64> {
-    kernel_file::read(directory.join(file)).ok()?.trim().parse().ok()
 }
 
 #[cfg(test)]
