@@ -251,11 +251,12 @@ fn names_program(arguments: &[OsString], is_refused_by_verb: bool) -> bool {
             .filter_map(|word| word.to_str()?.split('=').next())
             .any(|word| ["--shims", "--max-wait"].contains(&word))
     };
-    ["install", "uninstall", "forget"].iter().any(|verb| first == verb)
-        && (is_refused_by_verb || copies_file())
-        && !has_own_option()
-        && !shims::are_tools(rest)
-        && shims::in_path(first).next().is_some()
+    // Every machine has a program `install`, so its arguments decide. A program with one of the other names always runs.
+    let is_for_program = match first.to_str() {
+        Some("install") => (is_refused_by_verb || copies_file()) && !shims::are_tools(rest),
+        name => matches!(name, Some("uninstall" | "forget")),
+    };
+    is_for_program && !has_own_option() && shims::in_path(first).next().is_some()
 }
 
 /// Runs the verb and returns its exit code.

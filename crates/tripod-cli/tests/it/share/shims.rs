@@ -84,3 +84,10 @@ fn files_with_the_names_of_tools_and_edited_shims_stay() {
         { share install tool || echo $?; share uninstall; } 2> /dev/null; ls "$shims""#;
     assert_eq!(with_tools(script), "B\n1\nlink\ntool\n");
 }
+
+#[test]
+fn programs_called_uninstall_or_forget_still_run() {
+    let script = r#"for name in uninstall forget; do program new/$name "echo own $name \"\$@\""; done
+        share uninstall; share uninstall tool; share forget tool"#;
+    assert_eq!(with_tools(script), "own uninstall\nown uninstall tool\nown forget tool\n");
+}
