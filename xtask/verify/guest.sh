@@ -48,6 +48,7 @@ run_checks() {
         -append "root=/dev/vda rootfstype=ext4 rw console=ttyS0 quiet panic=-1 mitigations=off systemd.unit=checks.service" \
         -drive "file=$image/root.img,format=raw,if=virtio,snapshot=on" -drive "file=$folder/files.tar,format=raw,if=virtio" \
         -serial "file:$image/console.log" -serial stdio </dev/null | sed -u 's,\r,,' | tee "$folder/results"
+    grep -q '^Ran [1-9]' "$folder/results" || fail "no check has run; the console is in $image/console.log"
     [[ $(tail -n 1 "$folder/results") == OK ]] || fail "checks have failed; the console is in $image/console.log"
 }
 
