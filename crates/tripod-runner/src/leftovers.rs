@@ -5,7 +5,7 @@
 //! sooner for trees that write to such a pipe, because they may never stop: `tail -f log | grep x &`.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tripod_machine::rules::State;
@@ -30,30 +30,56 @@ const WORK_WEIGHT: u32 = 10;
 
 /// The messages about leftovers: the first of each kind.
 #[derive(Debug, Default)]
-pub struct Messages(Mutex<(BTreeSet<&'static str>, Vec<String>)>);
+pub struct Messages(Mutex<Unread>);
+
+#[derive(Debug, Default)]
+struct Unread {
+    kinds: BTreeSet<&'static str>,
+    texts: Vec<String>,
+    /// Is about a command that is ending, and belongs after its output.
+    after_output: Option<String>,
+}
 
 impl Messages {
-    pub(super) fn stopped(&self, name: &str) {
-        self.add("stopped", format!(
-            "stopped `{name}`, which a command left in the background; to let it finish, end the command with `wait`"
-        ));
+    /// A process was stopped whose command is not known.
+    pub(super) fn stopped_stray(&self, name: &str) {
+        self.add("stopped", |unread| unread.texts.push(stopped_text(name)));
+    }
+
+    fn stopped(&self, name: &str) {
+        self.add("stopped", |unread| unread.after_output = Some(stopped_text(name)));
     }
 
     fn waiting(&self, name: &str) {
-        self.add(
-            "waiting",
-            format!("waiting for `{name}`, which still reads from a pipe of an ended command"),
-        );
+        let text =
+            format!("waiting for `{name}`, which still reads from a pipe of an ended command");
+        self.add("waiting", |unread| unread.texts.push(text));
     }
 
-    fn add(&self, kind: &'static str, text: String) {
-        let (kinds, unread) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        unread.extend(kinds.insert(kind).then_some(text));
+    fn add(&self, kind: &'static str, add: impl FnOnce(&mut Unread)) {
+        let mut unread = self.lock();
+        if unread.kinds.insert(kind) {
+            add(&mut unread);
+        }
     }
 
     pub(super) fn take(&self) -> Vec<String> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner).1)
+        std::mem::take(&mut self.lock().texts)
     }
+
+    pub(super) fn take_after_output(&self) -> Option<String> {
+        self.lock().after_output.take()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Unread> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn stopped_text(name: &str) -> String {
+    format!(
+        "stopped `{name}`, which a command left in the background; to let it finish, end the command with `wait`"
+    )
 }
 
 /// A tree of processes that has lost its parent.

@@ -479,8 +479,13 @@ impl Runner {
     /// behind.
     pub fn take_messages(&self) -> Vec<String> {
         let RunnerContext { sharing, leftovers, monitor, .. } = &*self.environment;
-        monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped(name));
+        monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped_stray(name));
         [sharing.take_messages(), leftovers.take()].concat()
+    }
+
+    /// The message that belongs after the output of a command that has just ended, if there is one.
+    pub fn take_message_after_output(&self) -> Option<String> {
+        self.environment.leftovers.take_after_output()
     }
 
     /// Starts no more commands, and ends the existing ones according to `drain`.

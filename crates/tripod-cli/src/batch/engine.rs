@@ -242,6 +242,9 @@ impl<'a> Engine<'a> {
                 if let Some(ended) = self.signalled.hold_if_signalled(ended, had_terminal) {
                     self.on_ended(ended);
                 }
+                if let Some(message) = self.runner.take_message_after_output() {
+                    self.reporter.printer.say(format!("tripod: {message}"));
+                }
             }
             () = self.graph.wait(), if is_graph_waiting => {}
             written = self.reporter.printer.written(), if is_printing => self.on_written(written),

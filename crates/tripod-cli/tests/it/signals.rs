@@ -297,6 +297,13 @@ fn other_leftovers_are_stopped_and_that_is_said_once() {
 }
 
 #[test]
+fn the_output_of_a_command_comes_before_the_message_about_its_leftovers() {
+    let output =
+        crate::seal::shell(&Bench::new(), "tripod map -q 'echo {}; sleep 1000 &' ::: a 2>&1");
+    assert!(output.stdout.starts_with(b"a\ntripod: stopped `"), "{output:?}");
+}
+
+#[test]
 fn a_session_and_a_group_that_are_outside_the_namespace_do_no_harm() {
     let inside = "unshare --user --map-root-user --pid --fork --mount-proc";
     let bench = Bench::new();

@@ -127,7 +127,12 @@ impl Driver {
             if let Some(shortage) = self.runner.sample_machine() {
                 tracing::warn!("system memory is low; no new commands start {shortage}");
             }
-            for message in self.runner.take_messages() {
+            for message in self
+                .runner
+                .take_messages()
+                .into_iter()
+                .chain(self.runner.take_message_after_output())
+            {
                 tracing::info!("{message}");
             }
             self.report_load();

@@ -30,6 +30,8 @@ pub(crate) struct PrintStyle {
 #[derive(Debug)]
 pub(crate) enum PrinterMessage {
     Report(JobResult),
+    /// A line of Tripod's own.
+    Note(String),
     /// Live output, and the name of its task.
     Text(Stream, Vec<u8>, Option<Arc<str>>),
 }
@@ -67,7 +69,7 @@ impl Printer {
                 if let PrinterMessage::Text(_, text, _) = &message {
                     unwritten.wrote(text.len());
                 }
-                let is_report = matches!(message, PrinterMessage::Report(_));
+                let is_report = !matches!(message, PrinterMessage::Text(..));
                 // Release the memory of the output before the run is notified.
                 drop(message);
                 if is_report || result.is_err() {
@@ -93,9 +95,18 @@ impl Printer {
         {
             return;
         }
+        self.send(PrinterMessage::Report(record));
+    }
+
+    /// Queues a line for standard error, which follows the results so far.
+    pub(crate) fn say(&mut self, line: String) {
+        self.send(PrinterMessage::Note(line));
+    }
+
+    fn send(&mut self, message: PrinterMessage) {
         self.backlog += 1;
         // The thread ends only after this sender is dropped.
-        let _ = self.queue.messages.send(PrinterMessage::Report(record));
+        let _ = self.queue.messages.send(message);
     }
 
     /// The number of results that are not yet written.
@@ -143,6 +154,10 @@ impl PrinterThread {
                     self.announce(heading, text);
                 }
                 self.style.console.write(*stream, |to| to.write_all(text))
+            }
+            PrinterMessage::Note(line) => {
+                self.style.console.write_printable(&one_line(line));
+                Ok(())
             }
             PrinterMessage::Report(result) if self.style.json => self
                 .style
