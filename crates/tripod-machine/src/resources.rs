@@ -75,7 +75,7 @@ impl Name {
         ["USING", "SHARED"].map(|word| format!("TRIPOD_{word}_{name}"))
     }
 
-    fn is_lock(self) -> bool {
+    pub(crate) fn is_lock(self) -> bool {
         self.0.starts_with(LOCK.as_bytes())
     }
 

@@ -320,7 +320,7 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
             };
             proxy::run(member, invocation)
         }
-        Err(NotAdmitted::TimedOut) => {
+        Err(NotAdmitted::GaveUp) => {
             ended.save();
             ExitCode::from(EXIT_WAIT_TIMED_OUT)
         }

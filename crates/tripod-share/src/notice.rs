@@ -64,11 +64,25 @@ impl Notices {
 
     /// Says that `--max-wait` has run out, while the command waits for this `reason` or is paused.
     pub(super) fn gave_up(&mut self, viewer: &Viewer, reason: Option<&Reason>, waited: Duration) {
+        self.give_up(&format!("gave up after {}", Elapsed(waited)), viewer, reason, waited);
+    }
+
+    pub(super) fn deadlocked(
+        &mut self,
+        viewer: &Viewer,
+        reason: Option<&Reason>,
+        waited: Duration,
+    ) {
+        let text = "gave up, because nested commands take their locks in opposite orders";
+        self.give_up(text, viewer, reason, waited);
+    }
+
+    fn give_up(&mut self, text: &str, viewer: &Viewer, reason: Option<&Reason>, waited: Duration) {
         let mut fields = reason.map_or_else(|| json!({}), reason_fields);
         fields["waited_ms"] = whole_ms(waited).into();
         let why =
             reason.map(|reason| format!("; it {}", reason.describe(viewer))).unwrap_or_default();
-        self.warn("gave_up", fields, format!("gave up after {}{why}", Elapsed(waited)));
+        self.warn("gave_up", fields, format!("{text}{why}"));
     }
 
     pub(super) fn unusable(&mut self, directory: &Path, error: &io::Error) {

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use tripod_machine::ledger::Member;
 use tripod_machine::ledger::reason::Reason;
+use tripod_machine::ledger::{self, Member};
 use tripod_machine::rules::{Entry, LedgerView, WaitCause};
 
 use super::COMMAND;
@@ -12,7 +12,7 @@ use super::notice::Notices;
 /// Why the command has no share. The user has been told.
 #[derive(Debug)]
 pub(super) enum NotAdmitted {
-    TimedOut,
+    GaveUp,
     LedgerUnusable,
 }
 
@@ -70,7 +70,12 @@ pub(super) fn until_admitted(
                 continue;
             }
             notices.gave_up(member.viewer(), reason.as_ref(), patience.waited());
-            break NotAdmitted::TimedOut;
+            break NotAdmitted::GaveUp;
+        }
+        if member.entry(COMMAND).is_some_and(|entry| ledger::is_deadlocked(&ledger, entry)) {
+            let reason = Reason::of_member(&ledger, member.id());
+            notices.deadlocked(member.viewer(), reason.as_ref(), patience.waited());
+            break NotAdmitted::GaveUp;
         }
         report_reason(member, &ledger, notices);
         member.wait(ledger, left);

@@ -5,11 +5,11 @@
 
 use std::ffi::OsString;
 
-use tripod_os::process::{own_namespace, procfs};
+use tripod_os::process::{own_id, own_namespace, procfs};
 
 use super::settings::Directory;
 use super::store::Store;
-use crate::rules::Entry;
+use crate::rules::{Entry, LedgerView};
 
 /// Holds the ID and the namespace of the process that measures the command.
 const VARIABLE: &str = "TRIPOD_SHARED";
@@ -42,6 +42,34 @@ fn enclosing_in(directory: &Directory) -> Option<Vec<Entry>> {
     let is_member = |pid: &i32| {
         holders.iter().any(|entry| entry.pid == pid.cast_unsigned()) && store.is_open_in(*pid)
     };
-    let members: Vec<u32> = procfs::ancestors().filter(is_member).map(i32::cast_unsigned).collect();
+    let members: Vec<u32> =
+        procfs::ancestors(own_id()).filter(is_member).map(i32::cast_unsigned).collect();
     Some(holders.into_iter().filter(|entry| members.contains(&entry.pid)).collect())
+}
+
+/// Whether `waiter` can never get one of its locks: the holder has a part that waits, perhaps by way of others, for a
+/// lock of a command around `waiter`.
+pub fn is_deadlocked(ledger: &LedgerView, waiter: &Entry) -> bool {
+    let is_within = |part: &Entry, whole: &Entry| {
+        part.is_nested
+            && procfs::ancestors(part.pid.cast_signed()).any(|pid| pid.cast_unsigned() == whole.pid)
+    };
+    let waits_for = |part: &Entry, holder: &Entry| {
+        let mut locks = part.uses.iter().filter(|wanted| wanted.name.is_lock());
+        locks.any(|wanted| holder.uses.iter().any(|held| held.key() == wanted.key()))
+    };
+    // The commands that cannot go on before `waiter` does.
+    let mut stuck = vec![waiter];
+    for next in 0.. {
+        let Some(&part) = stuck.get(next) else { break };
+        for whole in ledger.holders().filter(|whole| is_within(part, whole)) {
+            if waits_for(waiter, whole) {
+                return true;
+            }
+            let is_new = |other: &&Entry| waits_for(other, whole) && !stuck.contains(other);
+            let more: Vec<&Entry> = ledger.waiters().filter(is_new).collect();
+            stuck.extend(more);
+        }
+    }
+    false
 }

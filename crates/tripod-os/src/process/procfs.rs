@@ -9,7 +9,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::OnceLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 
@@ -18,6 +18,8 @@ use super::{is_shortage, own_id};
 use crate::kernel_file;
 use crate::signal::{self, SIGKILL};
 
+/// How long a process may take to obey SIGSTOP before its children get the signal anyway.
+const STOPPED_WITHIN: Duration = Duration::from_millis(100);
 /// A flag of a process, from the kernel's `sched.h`.
 const PF_FORKNOEXEC: u64 = 0x40;
 
@@ -249,7 +251,7 @@ pub fn is_alive(pid: i32) -> bool {
 
 /// Whether this process descends from the process `pid`.
 pub fn is_ancestor(pid: i32) -> bool {
-    ancestors().any(|ancestor| ancestor == pid)
+    ancestors(own_id()).any(|ancestor| ancestor == pid)
 }
 
 /// Whether the process `pid` has `file` open. False if the kernel does not tell, as for that of another user.
@@ -263,10 +265,10 @@ pub fn has_open(pid: i32, file: &fs::File) -> bool {
         .any(|it| it == wanted)
 }
 
-/// The parent of this process, its parent, and so on.
-pub fn ancestors() -> impl Iterator<Item = i32> {
+/// The parent of `pid`, the parent of that, and so on.
+pub fn ancestors(pid: i32) -> impl Iterator<Item = i32> {
     let parent = |pid: &i32| Some(read_stat(*pid).ok()??.parent);
-    std::iter::successors(Some(own_id()), parent).skip(1)
+    std::iter::successors(Some(pid), parent).skip(1)
 }
 
 /// Sends `signal` to `child`, if it is a child of this process, and to everything below it.
@@ -285,11 +287,27 @@ pub fn signal_child_tree(child: i32, signal: Signal) -> io::Result<()> {
     let read = below.add_child_tree(child);
     let is_of_group = |pid: i32| group_of(pid) == Some(child);
     below.pids.retain(|pid| *pid != child && !is_of_group(*pid));
-    signal::send(if is_of_group(child) { -child } else { child }, signal.as_raw());
+    below.pids.insert(0, if is_of_group(child) { -child } else { child });
+    // A shell with job control must not see its jobs stopped, so it stops before them and continues after them.
+    if signal == Signal::CONT {
+        below.pids.reverse();
+    }
+    let deadline = Instant::now() + STOPPED_WITHIN;
     for pid in below.pids {
+        if signal == Signal::STOP && pid != child && pid > 0 && group_of(pid) == Some(pid) {
+            wait_while_parent_runs(pid, deadline);
+        }
         signal::send(pid, signal.as_raw());
     }
     read
+}
+
+fn wait_while_parent_runs(pid: i32, deadline: Instant) {
+    let stat = |pid: i32| read_stat(pid).ok().flatten();
+    let Some(parent) = stat(pid).map(|stat| stat.parent) else { return };
+    while stat(parent).is_some_and(|parent| parent.is_busy) && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_micros(100));
+    }
 }
 
 /// Whether two processes have one address space, as from `vfork` until the child executes a program. Both then report

@@ -47,6 +47,23 @@ fn a_pause_ends_when_max_wait_is_used_up() {
 }
 
 #[test]
+fn nested_commands_that_take_locks_in_a_circle_end() {
+    for count in [2, 3] {
+        // Each takes its lock, and the next one once that is taken.
+        let script = format!(
+            r#"for n in $(seq {count}); do mkfifo taken$n; done
+            for n in $(seq {count}); do
+                next=$((n % {count} + 1))
+                inner="$TRIPOD-share -q --max-wait 100s --lock $next -- true 2>> said; echo \$? >> codes"
+                share --mem 1M --lock $n -- sh -c ": > taken$n & cat taken$next; wait; $inner" &
+            done
+            wait; sort codes | tail -n 1; grep -cv 'opposite orders' said || :"#
+        );
+        assert_eq!(Machine::new().shell(&script), "75\n0\n");
+    }
+}
+
+#[test]
 fn a_command_is_a_part_of_the_one_around_it_without_its_variables() {
     let machine = Machine::new();
     let script = "unset TRIPOD_SHARED CUDA_VISIBLE_DEVICES $(env | grep -o '^TRIPOD_[A-Z_]*GPU')

@@ -47,6 +47,30 @@ fn a_resumed_command_is_expected_to_grow_however_long_it_was_paused() {
 }
 
 #[test]
+fn a_shell_with_job_control_does_not_see_a_pause() {
+    let mut command = Command::new("bash");
+    command.args(["-c", "set -m; sh -c 'echo up; read line; exit 3'; exit $?"]);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    // SAFETY: `setsid` is async-signal-safe. In a session of its own, the shell cannot take the terminal of the tests.
+    #[allow(unsafe_code, reason = "the standard library cannot start a session yet")]
+    unsafe {
+        command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?))
+    };
+    let mut shell = command.spawn().unwrap();
+    BufReader::new(shell.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
+    let mut tree = Tree::new(None, Instant::now());
+    tree.set_first(shell.id().cast_signed());
+    for _ in 0..200 {
+        tree.pause(Instant::now());
+        tree.measure(Instant::now()).unwrap();
+        tree.resume(Instant::now());
+        tree.measure(Instant::now()).unwrap();
+    }
+    drop(shell.stdin.take());
+    assert_eq!(shell.wait().unwrap().code(), Some(3));
+}
+
+#[test]
 fn a_command_whose_process_is_not_known_yet_is_expected_to_grow() {
     let now = Instant::now();
     let mut tree = Tree::new(None, now);
