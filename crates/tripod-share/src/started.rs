@@ -64,17 +64,20 @@ impl StartedCommand {
         Ok(())
     }
 
-    /// Lets the kernel hold the command to the `room_bytes` that the budget has left, until the next turn decides. It
-    /// is held only for a senior command, and killed only if it may run again.
+    /// Lets the kernel hold the command to its part of the `room_bytes` that the budget has left, until the next turn
+    /// decides. It is held only for a senior command, and killed only if it may run again.
     pub(super) fn limit_by_kernel(&mut self, ledger: &LedgerView, entry: &Entry, room_bytes: u64) {
         let has_senior = ledger.holders().any(|other| other.seniority() < entry.seniority());
-        let bytes = (entry.used_bytes + room_bytes).max(entry.share_bytes());
+        let growing = ledger.holders().filter(|other| other.is_growing && other.id() != entry.id());
+        let part_bytes = room_bytes / (growing.count() as u64 + 1);
+        let bytes = |more_bytes: u64| (entry.used_bytes + more_bytes).max(entry.share_bytes());
         // With no room left, the rules have either paused the command or let it go beyond the budget.
-        let limit_if = |is_allowed: bool| {
-            if is_allowed && has_senior && room_bytes > 0 { bytes } else { u64::MAX }
+        let limit_if = |is_allowed: bool, more_bytes: u64| {
+            if is_allowed && has_senior && room_bytes > 0 { bytes(more_bytes) } else { u64::MAX }
         };
-        let hard_bytes = limit_if(entry.may_rerun);
-        self.tree.limit_by_kernel(limit_if(entry.may_pause).min(hard_bytes), hard_bytes);
+        let hard_bytes = limit_if(entry.may_rerun, room_bytes);
+        self.tree
+            .limit_by_kernel(limit_if(entry.may_pause, part_bytes).min(hard_bytes), hard_bytes);
     }
 
     /// Whether the command has ended with `status` because the kernel or systemd-oomd has killed a process for memory.
