@@ -4,7 +4,7 @@ use std::path::Path;
 use std::{fmt, fs};
 
 use super::turns::Load;
-use crate::ci::cargo_program;
+use crate::ci::{build_folder, cargo_program};
 use crate::claims::{self, ClaimsFile};
 use crate::error::TaskError;
 
@@ -141,6 +141,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         in_guest(),
         operated_clusters(),
         kubernetes(),
+        real_builds(root),
         Check::new("rolling-upgrade", Load::Machine, words("xtask/verify/upgrade.sh")),
         Check::new("slow-line", Load::Machine, ignored_test("crosses_a_slow_line")),
     ]);
@@ -460,6 +461,20 @@ fn kubernetes() -> Check {
             remedy: "see the head of xtask/verify/kubernetes.sh",
         }),
         ..Check::new("kubernetes", Load::Processor, words("xtask/verify/kubernetes.sh"))
+    }
+}
+
+/// Published projects, each alone and under the shims of a release build.
+fn real_builds(root: &Path) -> Check {
+    let script = r#""$0" build --release --locked -p tripod-cli && xtask/verify/builds.py "$1""#;
+    let tripod = build_folder(root).join("release/tripod").display().to_string();
+    let command = [words("sh -c"), vec![script.to_owned(), cargo_program(), tripod]].concat();
+    Check {
+        tool: Some(Tool {
+            probe: words("micromamba --version"),
+            remedy: "see the head of xtask/verify/builds.py",
+        }),
+        ..Check::new("real-builds", Load::Machine, command)
     }
 }
 
