@@ -4,15 +4,20 @@
 //! must have no other thread that reaps children.
 
 use std::env;
-use std::io;
+use std::io::{self, Read};
+use std::os::fd::AsFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use rustix::process::geteuid;
+
+/// How long systemd may take to answer. Its programs would wait for a minute and a half.
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The systemd that a unit belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,17 +49,27 @@ pub(crate) fn is_running() -> bool {
 
 /// The lines `NAME=VALUE` of those `properties` of `unit` that are not empty.
 pub(crate) fn show(manager: Manager, unit: &str, properties: &[&str]) -> io::Result<Vec<String>> {
+    let is_set = |line: &str| {
+        line.split_once('=')
+            .is_some_and(|(name, value)| properties.contains(&name) && !value.is_empty())
+    };
     let properties = format!("--property={}", properties.join(","));
     let lines = call(manager, "systemctl", &["show", &properties, "--", unit])?;
-    Ok(lines.lines().filter(|line| !line.ends_with('=')).map(str::to_owned).collect())
+    Ok(lines.lines().filter(|line| is_set(line)).map(str::to_owned).collect())
 }
 
 /// Asks the user's manager to move this process into a new, delegated scope, which it does a moment after the reply.
-/// Each of the `properties` is a name, a D-Bus signature and the words of a value, as in busctl(1).
-pub(crate) fn start_scope(name: &str, properties: &[Vec<String>]) -> io::Result<()> {
+/// A property is a name, a D-Bus signature and the words of a value, as in busctl(1).
+///
+/// With `new_slice`, that slice is created too, with these properties and for as long as it has scopes. That fails if it
+/// exists, and the name of the scope is then used up.
+pub(crate) fn start_scope(
+    name: &str,
+    properties: &[Vec<String>],
+    new_slice: Option<(&str, &[Vec<String>])>,
+) -> io::Result<()> {
     let (count, pid) = ((properties.len() + 4).to_string(), std::process::id().to_string());
-    let mut words =
-        vec!["--timeout=5", "call", "--", "org.freedesktop.systemd1", "/org/freedesktop/systemd1"];
+    let mut words = vec!["call", "--", "org.freedesktop.systemd1", "/org/freedesktop/systemd1"];
     words.extend(["org.freedesktop.systemd1.Manager", "StartTransientUnit", "ssa(sv)a(sa(sv))"]);
     words.extend([name, "fail", &count, "PIDs", "au", "1", &pid, "Delegate", "b", "true"]);
     words.extend([
@@ -65,7 +80,14 @@ pub(crate) fn start_scope(name: &str, properties: &[Vec<String>]) -> io::Result<
         "s",
         "inactive-or-failed",
     ]);
-    words.extend(properties.iter().flatten().map(String::as_str).chain(["0"]));
+    words.extend(properties.iter().flatten().map(String::as_str));
+    let count = new_slice.map_or(0, |(_, properties)| properties.len() + 1).to_string();
+    if let Some((slice, properties)) = new_slice {
+        words.extend(["1", slice, &count, "StopWhenUnneeded", "b", "true"]);
+        words.extend(properties.iter().flatten().map(String::as_str));
+    } else {
+        words.push("0");
+    }
     call(Manager::User, "busctl", &words).map(drop)
 }
 
@@ -79,11 +101,27 @@ fn call(manager: Manager, program: &str, words: &[&str]) -> io::Result<String> {
         .env("XDG_RUNTIME_DIR", runtime);
     command.args((manager == Manager::User).then_some("--user")).args(words);
     // In a process group of its own, Ctrl-Z does not stop it while this process waits.
-    let output = command.stdin(Stdio::null()).process_group(0).output()?;
-    let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
-    if output.status.success() {
-        Ok(text(&output.stdout))
-    } else {
-        Err(io::Error::other(text(&output.stderr)))
+    let (mut answers, writer) = io::pipe()?;
+    let mut child = command
+        .stdin(Stdio::null())
+        .stdout(writer.try_clone()?)
+        .stderr(writer)
+        .process_group(0)
+        .spawn()?;
+    drop(command);
+    let (deadline, mut answer, mut chunk) = (Instant::now() + TIMEOUT, Vec::new(), [0; 1024]);
+    while let Some(left) = deadline.checked_duration_since(Instant::now()) {
+        if !crate::fifo::wait_for_any(&[answers.as_fd()], Some(left))[0] {
+            continue;
+        }
+        let len = answers.read(&mut chunk)?;
+        answer.extend(&chunk[..len]);
+        if len == 0 {
+            let text = String::from_utf8_lossy(&answer).trim().to_owned();
+            return if child.wait()?.success() { Ok(text) } else { Err(io::Error::other(text)) };
+        }
     }
+    child.kill()?;
+    child.wait()?;
+    Err(io::Error::new(io::ErrorKind::TimedOut, "systemd does not answer"))
 }

@@ -37,6 +37,7 @@ use tripod_machine::ledger;
 use tripod_machine::rules::throttle::{Shortage, Throttle};
 use tripod_machine::rules::{Entry, cap};
 use tripod_os::capacity;
+use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::oom::KillCounter;
 use tripod_os::process::reaper::Reaper;
 
@@ -448,6 +449,7 @@ impl Runner {
         }
         self.sample_due = now + SAMPLE_EVERY;
         self.environment.kernel_kills().update(now);
+        self.environment.groups.iter().for_each(CommandGroups::make_room_for_mapped_files);
         let ledger = self.environment.sharing.take_turn(self.monitor());
         // A failed measurement triggers no action.
         if ledger.readings().available_bytes == u64::MAX {

@@ -85,9 +85,22 @@ class Places(unittest.TestCase):
         self.assert_places(login(deny + WHERE), r"/session-\w+\.scope")
 
     def test_a_scope_has_the_limits_and_the_slice_of_its_terminal(self):
-        show = "d=$(group $(cat pid))/../..; echo $(cat $d/memory.max $d/pids.max) $(basename $(realpath $d/..))"
+        show = "d=$(group $(cat pid))/../..; echo $(cat $d/memory.max $d/pids.max) $(basename $(realpath $d/../..))"
         script = f"tripod share -- sh -c 'echo $$ >pid; exec sleep 600' & until_true '[ -s pid ]'; {show}; kill $!"
         self.assertIn(f"{400 * MIB} 2000 work.slice", terminal(script, "MemoryMax=400M", "TasksMax=2000", "Slice=work.slice"))
+
+    def test_the_scopes_of_a_terminal_share_its_limit(self):
+        script = """for n in 1 2; do tripod share --mem 1M -- sh -c "echo \\$\\$ >pid$n; exec sleep 600" & done
+            until_true '[ -s pid1 -a -s pid2 ]'; slice=$(realpath $(group $(cat pid1))/../../..)
+            echo $(cat $slice/memory.max) $(ls $slice | grep -c scope); kill $(cat pid?)
+            until_true '[ ! -e $slice ]'; echo gone"""
+        self.assertIn(f"{200 * MIB} 2\n", output := terminal(script, "MemoryMax=200M"))
+        self.assertIn("gone", output)
+
+    def test_commands_run_while_the_manager_does_not_answer(self):
+        script = "manager=$(pgrep -u ann -x systemd); kill -STOP $manager; timeout -s KILL 60 bash -c '{}'; kill -CONT $manager"
+        for caller in login, terminal:
+            self.assert_places(caller("export map; " + script.format(WHERE)), r"/(session|run)-[\w-]+\.scope")
 
     def test_commands_end_with_their_terminal(self):
         for verb in "$map 'echo $$ >pid; exec sleep {}' ::: 600", "tripod share -- sh -c 'echo $$ >pid; exec sleep 600'":
@@ -114,6 +127,18 @@ class Counting(unittest.TestCase):
     def test_a_command_that_moves_to_a_scope_of_its_own_counts(self):
         output = terminal("$map --json systemd-run -q --user --scope allocate steps {} 3 ::: 60")
         self.assertGreaterEqual(peaks_mib(output)[0], 60, output)
+
+    def test_a_mapped_file_that_is_read_again_and_again_may_exceed_the_cap(self):
+        output = login("""dd if=/dev/zero of=~/large bs=1M count=90 oflag=direct status=none; cat >reader <<'END'
+import mmap, os, sys
+pages = mmap.mmap(os.open(sys.argv[1], os.O_RDONLY), 0, prot=mmap.PROT_READ)
+for _ in range(100):
+    pages[::4096]
+    if int(open("/proc/self/statm").read().split()[1]) >= len(pages) // 4096:
+        sys.exit(print("all resident"))
+END
+            $map -q --mem 50M python3 reader ::: ~/large; rm ~/large""")
+        self.assertIn("all resident", output)
 
     def test_processes_that_proc_hides_count(self):
         root("mount -o remount,hidepid=2 /proc")
@@ -150,15 +175,25 @@ class Enforcement(unittest.TestCase):
                 self.assertRegex(login(f"TRIPOD_SHARE_CGROUPS={cgroups} {verb} &\n{strike}"), expected)
 
     def test_three_times_the_budget_kills_only_commands_and_the_peak_stays_within_it(self):
-        peak = "cat /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/../memory.peak"
+        # The sizes are unknown to a run. `share` may not kill, so it holds its budget only by sizes that it knows.
+        starts = {
+            "map": "$map -q --mem 60M -j 6 sh job ::: $six",
+            "run": """for n in $six; do printf '[task.t%s]\\ncommand = "sh job"\\n' $n; done >tasks.toml
+                tripod run -q --no-log --no-learn --mem 60M -j 6 tasks.toml""",
+            "serve": """export TRIPOD_URL=unix:$PWD/socket; tripod serve tasks --mem 60M -j 6 --listen 127.0.0.1:0 --socket socket 2>log &
+                until_true 'tripod ls >/dev/null 2>&1'; tripod wait $(for n in $six; do tripod add -- sh job; done); kill $!; wait""",
+            "share": "for n in $six; do TRIPOD_SHARE_MEM=60M tripod share -q --mem 34M -- sh job & done; wait",
+        }
         for number in range(int(os.environ["ROUNDS"])):
-            way = WAYS[number % len(WAYS)]
-            script = f"$map -q --mem 80M -j 6 'allocate {way} {{}} 0.2 && {peak}' ::: 40 40 40 40 40 40; echo ended with $?"
-            output = terminal(script, "MemoryMax=130M")
-            self.assertIn("ended with 0", output, way)
-            peaks = [int(line) for line in output.splitlines() if line.isdigit()]
-            self.assertEqual(len(peaks), 6, output)
-            self.assertLessEqual(max(peaks), 80 * MIB, way)
+            (verb, start), way = list(starts.items())[number % len(starts)], WAYS[number % len(WAYS)]
+            # The callers of `share` have no common group below their slice, which holds Tripod's processes too.
+            above = "../../.." if verb == "share" else ".."
+            peak = f"cat /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/{above}/memory.peak >>peaks"
+            script = f"six=$(seq 6); echo 'allocate {way} 27 0.2 && {peak}' >job\n{start}\necho peaks: $(cat peaks)"
+            output = terminal(script, "MemoryMax=110M")
+            peaks = [int(it) for it in output.partition("peaks:")[2].split()]
+            self.assertEqual(len(peaks), 6, f"{verb}, {way}: {output}")
+            self.assertLessEqual(max(peaks), 60 * MIB, f"{verb}, {way}")
         victims = re.findall(r"Killed process \d+ \((\S+)\)", root("dmesg"))
         self.assertLessEqual(set(victims), {"allocate", "bash", "sh"})
 
@@ -190,6 +225,13 @@ END
             kill $!; wait $!; echo ended with $?; kill $(cat daemon job); touch done; wait""")
         self.assertRegex(output, "frozen 0\n(.|\n)*cleaned\n(.|\n)*ended with 9")
         self.assertNotIn("saw", output)
+
+    def test_the_next_caller_thaws_a_command_whose_callers_were_killed(self):
+        output = login("""tripod share -- sh -c 'echo $PPID >watcher; sleep 600 & echo $! >pid; wait' &
+            until_true '[ -s pid ]'; kill -STOP $! $(cat watcher); echo 1 >$(group $(cat pid))/cgroup.freeze
+            kill -9 $! $(cat watcher); until_true '[ ! -e /proc/$(cat watcher) ]'; tripod share --no-learn -- true
+            grep frozen $(group $(cat pid))/cgroup.events; kill $(cat pid)""")
+        self.assertIn("frozen 0", output)
 
     def test_a_nested_run_counts_for_its_command_and_too_few_groups_are_no_failure(self):
         output = login("$map --json 'tripod map -q --no-log -j 2 allocate steps 40 ::: 4 4; : {}' ::: 1")

@@ -21,7 +21,7 @@ use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::delegation::{NoDelegation, Subtree};
+use super::delegation::{NoDelegation, SCOPE_PREFIX, Subtree};
 use super::procfs;
 use crate::cgroup::{RUN_PREFIX, stat};
 use crate::kernel_file;
@@ -56,6 +56,10 @@ struct Pool {
     retired: Vec<PathBuf>,
     /// By how much the limit has risen since the start.
     raised_bytes: u64,
+    /// How much of the limit is for mapped files that the commands keep reading.
+    mapped_bytes: u64,
+    /// How many pages of files were read again after the kernel had dropped them.
+    refaults: u64,
     /// The value of the run's `memory.max`.
     applied_bytes: u64,
 }
@@ -87,6 +91,19 @@ impl CommandGroups {
     pub fn create(limit_bytes: Option<u64>) -> Result<Self, NoDelegation> {
         let subtree = Subtree::obtain()?;
         remove_leftovers(&subtree.directory);
+        let beside = subtree
+            .directory
+            .parent()
+            .filter(|_| subtree.is_own_scope)
+            .into_iter()
+            .flat_map(subgroups);
+        beside
+            .filter(|scope| {
+                scope.file_name().is_some_and(|name| {
+                    name.as_encoded_bytes().starts_with(SCOPE_PREFIX.as_bytes())
+                })
+            })
+            .for_each(|scope| remove_leftovers(&scope));
         let directory = subtree.directory.join(format!("{RUN_PREFIX}{}", std::process::id()));
         fs::create_dir(&directory)?;
         let (alive, pool) = (File::open(&directory)?, Mutex::default());
@@ -102,6 +119,24 @@ impl CommandGroups {
         let mut pool = self.0.lock();
         if bytes > pool.raised_bytes {
             pool.raised_bytes = bytes;
+            let _ = self.0.review(&mut pool);
+        }
+    }
+
+    /// Raises the limit by the mapped files of the commands if those do not fit beside them, since they are no memory
+    /// that a command needs. The kernel would otherwise drop and read their pages over and over. Call it regularly.
+    pub fn make_room_for_mapped_files(&self) {
+        let memory = kernel_file::read(self.0.directory.join("memory.stat")).unwrap_or_default();
+        let value = |key| stat(&memory, key).unwrap_or(0);
+        // Shared memory counts as mapped too.
+        let mapped_bytes = value("file_mapped").min(value("file").saturating_sub(value("shmem")));
+        let mut pool = self.0.lock();
+        let thrashes = std::mem::replace(&mut pool.refaults, value("workingset_refault_file"))
+            < pool.refaults
+            && mapped_bytes >= self.0.limit_bytes.unwrap_or(u64::MAX) / 4;
+        let allowed_bytes =
+            if thrashes { mapped_bytes } else { mapped_bytes.min(pool.mapped_bytes) };
+        if std::mem::replace(&mut pool.mapped_bytes, allowed_bytes) != allowed_bytes {
             let _ = self.0.review(&mut pool);
         }
     }
@@ -143,7 +178,7 @@ impl RunGroup {
     /// Frees the retired groups whose files are gone, and raises the limit by the files of the others: those are no
     /// longer the memory of a command.
     fn review(&self, pool: &mut Pool) -> io::Result<()> {
-        let mut limit_bytes = self.limit_bytes.unwrap_or(0) + pool.raised_bytes;
+        let mut limit_bytes = self.limit_bytes.unwrap_or(0) + pool.raised_bytes + pool.mapped_bytes;
         for directory in std::mem::take(&mut pool.retired) {
             let memory = kernel_file::read(directory.join("memory.stat")).unwrap_or_default();
             match stat(&memory, "shmem").filter(|bytes| *bytes >= 1 << 20) {
@@ -388,7 +423,7 @@ fn kill(directory: &Path) {
     }
 }
 
-/// Removes the groups of runs that were killed, unless processes are still in them.
+/// Removes the groups of runs that were killed. Processes that are still in them go on, even if they were paused.
 fn remove_leftovers(parent: &Path) {
     for directory in subgroups(parent) {
         let name = directory.file_name().and_then(|name| name.to_str()?.strip_prefix(RUN_PREFIX));
@@ -397,6 +432,12 @@ fn remove_leftovers(parent: &Path) {
         // namespace are only protected by the lock. An earlier run may have had our own ID, as is frequent in containers.
         let may_live = id != std::process::id() && Path::new("/proc").join(id.to_string()).exists();
         if !may_live && File::open(&directory).is_ok_and(|file| file.try_lock().is_ok()) {
+            for (file, value) in [("cgroup.freeze", "0"), ("memory.high", "max")] {
+                let open = |group: PathBuf| File::options().write(true).open(group.join(file));
+                subgroups(&directory)
+                    .flat_map(open)
+                    .for_each(|mut file| drop(file.write_all(value.as_bytes())));
+            }
             let _ = remove_tree(&directory);
         }
     }

@@ -4,12 +4,14 @@
 //! "Control Group APIs and Delegation"). So there are two ways:
 //!
 //! 1. The caller's group is delegated, by `Delegate=yes` or by a container. Tripod works within it.
-//! 2. The caller is a terminal or a login. The user's systemd makes a scope beside it, with the same limits. Tripod's
-//!    first process stays behind, so the commands end if the caller's unit is killed.
+//! 2. The caller is a terminal or a login. The user's systemd makes a scope beside it, with the same limits. If the
+//!    caller's memory is limited, its scopes share a slice with that limit. Tripod's first process stays behind, so the
+//!    commands end if the caller's unit is killed.
 //!
 //! A service is never left, because it may have rules that a scope cannot have.
 
 use std::fs::{self, File};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -26,7 +28,7 @@ use crate::{clock, kernel_file};
 /// The group for the processes that were in the delegated one: a group with a controller for its children can have none.
 const LEAF: &str = "tripod-leaf";
 /// How the names of Tripod's scopes begin.
-const SCOPE_PREFIX: &str = "tripod-";
+pub(super) const SCOPE_PREFIX: &str = "tripod-";
 /// The limits that a scope gets from the caller's unit: the file, and the property of systemd.
 const COPIED_LIMITS: [(&str, &str); 4] = [
     ("memory.max", "MemoryMax"),
@@ -34,7 +36,7 @@ const COPIED_LIMITS: [(&str, &str); 4] = [
     ("memory.swap.max", "MemorySwapMax"),
     ("pids.max", "TasksMax"),
 ];
-/// Limits that would be multiplied if each run got a copy. The ledger prevents that only for memory.
+/// Limits that would be multiplied if each run got a copy.
 const BINDING_LIMITS: [&str; 3] = ["cpu.max", "cpuset.cpus", "io.max"];
 /// systemd sets `TasksMax=` everywhere, to thousands. A lower one was chosen by somebody, and binds as well.
 const DEFAULT_TASKS_MIN: u64 = 1024;
@@ -91,7 +93,7 @@ impl Subtree {
         let directory = own.mount.join(below);
         let subtree = match Caller::of(below, own_user()) {
             Caller::Command => return Err(NoDelegation::Nested),
-            caller if !systemd::is_running() || caller.is_delegated(&own.mount) => {
+            caller if !systemd::is_running() || caller.is_delegated(&own.mount)? => {
                 Self { directory, is_own_scope: false }
             }
             Caller::Unit(unit) if unit.is_terminal_or_login && shares_process_ids() => {
@@ -193,21 +195,23 @@ impl Caller {
         Self::Unit(Unit { name, path: unit.to_owned(), manager, is_terminal_or_login })
     }
 
-    fn is_delegated(&self, mount: &Path) -> bool {
-        let Self::Unit(unit) = self else { return false };
+    fn is_delegated(&self, mount: &Path) -> Result<bool, NoDelegation> {
+        let Self::Unit(unit) = self else { return Ok(false) };
         let directory = mount.join(&unit.path);
         let is_marked = |name| getxattr(&directory, name, &mut [0; 1]).is_ok();
         // The system's manager marks a delegated group (since version 251), and hands it over to the unit's user. That
         // of a user may do neither.
         let is_handed_over =
             || own_user() != 0 && directory.metadata().is_ok_and(|it| it.uid() == own_user());
-        is_marked("user.delegate")
-            || is_marked("trusted.delegate")
-            || match unit.manager {
-                Manager::System => is_handed_over(),
-                Manager::User => systemd::show(Manager::User, &unit.name, &["Delegate"])
-                    .is_ok_and(|it| it == ["Delegate=yes"]),
-            }
+        if is_marked("user.delegate") || is_marked("trusted.delegate") {
+            return Ok(true);
+        }
+        match unit.manager {
+            Manager::System => Ok(is_handed_over()),
+            Manager::User => systemd::show(Manager::User, &unit.name, &["Delegate"])
+                .map(|shown| shown == ["Delegate=yes"])
+                .map_err(NoDelegation::NoScope),
+        }
     }
 }
 
@@ -224,19 +228,32 @@ impl Unit {
         let copied = |(file, property)| {
             Some(words(&[property, "t", &read_number(directory, file)?.to_string()]))
         };
-        let mut properties: Vec<_> = COPIED_LIMITS.into_iter().filter_map(copied).collect();
+        let limits: Vec<_> = COPIED_LIMITS.into_iter().filter_map(copied).collect();
+        let mut properties = limits.clone();
+        let mut slice = "app.slice".to_owned();
         if self.manager == Manager::User {
             // The limits of the slice go on to hold, and `systemctl stop` of the terminal stops the commands too.
-            let slice = self.path.parent().and_then(|slice| slice.file_name()?.to_str());
-            properties.push(words(&[
-                "Slice",
-                "s",
-                slice.filter(|it| it.ends_with(".slice")).unwrap_or("-.slice"),
-            ]));
+            let parent = self.path.parent().and_then(|slice| slice.file_name()?.to_str());
+            parent.filter(|it| it.ends_with(".slice")).unwrap_or("-.slice").clone_into(&mut slice);
             properties.push(words(&["PartOf", "as", "1", &self.name]));
         }
-        let name = format!("{SCOPE_PREFIX}{}-{}.scope", own_id(), clock::now().as_millis());
-        systemd::start_scope(&name, &properties).map_err(NoDelegation::NoScope)?;
+        let shares_limits = limits.iter().any(|limit| limit[0].starts_with("Memory"));
+        if shares_limits {
+            slice = shared_slice(&slice, (&self.name, &limits));
+        }
+        properties.push(words(&["Slice", "s", &slice]));
+        let start = |attempt: u8, new_slice| {
+            let name =
+                format!("{SCOPE_PREFIX}{}-{}{attempt}.scope", own_id(), clock::now().as_millis());
+            systemd::start_scope(&name, &properties, new_slice).map(|()| name)
+        };
+        let name = match start(0, shares_limits.then_some((&slice[..], &limits[..]))) {
+            Err(error) if shares_limits && error.kind() != io::ErrorKind::TimedOut => {
+                start(1, None)
+            }
+            started => started,
+        };
+        let name = name.map_err(NoDelegation::NoScope)?;
         let deadline = Instant::now() + MOVE_TIMEOUT;
         while Instant::now() < deadline {
             if let Some(own) = own_path().filter(|own| own.below.ends_with(&name)) {
@@ -254,6 +271,13 @@ impl Unit {
         let rules = systemd::show(Manager::System, &self.name, &BPF_RULES)?;
         Ok(rules.into_iter().find(|rule| !BPF_DEFAULTS.contains(&rule.as_str())))
     }
+}
+
+/// The name of a slice below `parent` for all scopes of one `caller`.
+fn shared_slice(parent: &str, caller: impl Hash) -> String {
+    let prefix = parent.strip_suffix(".slice").filter(|it| *it != "-").map(|it| format!("{it}-"));
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(caller);
+    format!("{}tripod{hash:x}.slice", prefix.unwrap_or_default())
 }
 
 /// Keeps this process's unit alive for as long as `pid`, a daemon in a scope of Tripod, would have done so itself.
