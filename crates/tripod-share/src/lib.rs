@@ -356,6 +356,7 @@ fn replace_with(
 ) -> ExitCode {
     let mut variables = jobserver::limits::of_jobs(&mut words, jobs);
     variables.push(repeats.variable());
+    variables.extend(shims::path_for(&words));
     ExitCode::from(cannot_start(&words, &launch::replace(&words, variables)))
 }
 

@@ -20,7 +20,8 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::DurationError;
 
 /// The tools that get a shim unless others are named.
-const TOOLS: [&str; 9] = ["cargo", "go", "make", "ninja", "npm", "pnpm", "pytest", "tox", "yarn"];
+const TOOLS: [&str; 10] =
+    ["cargo", "cmake", "go", "make", "ninja", "npm", "pnpm", "pytest", "tox", "yarn"];
 /// The second line of every shim.
 const MARK: &str = "# Written by `tripod share install`.";
 /// The argument in the first line of a shim, which `=TIME` of `--max-wait` may follow.
@@ -36,7 +37,7 @@ const EARLIER_HEADS: [&str; 2] = [
 /// Put scripts in a directory that run tools such as make and cargo under `tripod share`.
 #[derive(Debug, Args)]
 pub(super) struct InstallArgs {
-    /// Names of programs [default: those of cargo, go, make, ninja, npm, pnpm, pytest, tox and yarn that are installed]
+    /// Names of programs [default: those of cargo, cmake, go, make, ninja, npm, pnpm, pytest, tox and yarn that are installed]
     #[arg(value_name = "TOOL", value_parser = parse_tool)]
     tools: Vec<String>,
 
@@ -161,6 +162,21 @@ pub(super) fn find_tool(tool: &OsStr, repeats: &Repeats) -> Option<PathBuf> {
         }
     }
     Some(chosen)
+}
+
+/// A `PATH` without the directories of shims, if the command is CMake. That stores the path of make or ninja in the build
+/// directory, which would break when the shims are removed.
+pub(super) fn path_for(words: &[OsString]) -> Option<(OsString, OsString)> {
+    Path::new(&words[0]).file_name().filter(|name| *name == "cmake")?;
+    let has_only_shims = |folder: &PathBuf| {
+        fs::read_dir(folder).is_ok_and(|files| {
+            let mut files = files.flatten().peekable();
+            files.peek().is_some() && files.all(|file| is_shim(&file.path()))
+        })
+    };
+    let path = env::var_os("PATH")?;
+    let folders = env::split_paths(&path).filter(|folder| !has_only_shims(folder));
+    Some(("PATH".into(), env::join_paths(folders).ok()?))
 }
 
 /// Whether `words` are all names of programs in `PATH`, as after `tripod share install`.

@@ -25,9 +25,8 @@ use tripod_text::units::whole_ms;
 
 use super::channel::{Channel, Message};
 use super::estimate::Usage;
-use super::jobserver;
 use super::started::StartedCommand;
-use super::{COMMAND, EXIT_WAIT_TIMED_OUT, Invocation, cannot_start};
+use super::{COMMAND, EXIT_WAIT_TIMED_OUT, Invocation, cannot_start, jobserver, shims};
 
 /// The time between two turns: shorter for a command that grows while the budget has little room.
 const TURN_EVERY_MIN: Duration = Duration::from_millis(10);
@@ -105,6 +104,7 @@ impl Watcher {
             jobserver::share_processors(&mut self.member, &mut words, self.invocation.jobs);
         let entry = *self.entry();
         variables.extend(self.member.variables(COMMAND));
+        variables.extend(shims::path_for(&words));
         // Signals of the terminal that came before the start have not reached the command.
         self.receive_signals();
         self.received.clear();

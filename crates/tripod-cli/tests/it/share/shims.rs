@@ -91,3 +91,12 @@ fn programs_called_uninstall_or_forget_still_run() {
         share uninstall; share uninstall tool; share forget tool"#;
     assert_eq!(with_tools(script), "own uninstall\nown uninstall tool\nown forget tool\n");
 }
+
+#[test]
+fn cmake_finds_the_real_tools_and_not_their_shims() {
+    let script = r#"mkdir tools; printf '#!/bin/sh\ncommand -v make\n' > tools/cmake; chmod +x tools/cmake
+        PATH=$PWD/tools:$PATH; alone=$(cmake)
+        share install --shims shims cmake make 2> /dev/null; PATH=$PWD/shims:$PATH
+        [ "$(cmake)" = "$alone" ] && [ "$(share -- sh -c cmake)" = "$alone" ] && command -v make | grep -o shims/make"#;
+    assert_eq!(Machine::new().shell(script), "shims/make\n");
+}
