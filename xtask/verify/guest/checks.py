@@ -189,7 +189,7 @@ class Enforcement(unittest.TestCase):
             # The callers of `share` have no common group below their slice, which holds Tripod's processes too.
             above = "../../.." if verb == "share" else ".."
             peak = f"cat /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/{above}/memory.peak >>peaks"
-            script = f"six=$(seq 6); echo 'allocate {way} 27 0.2 && {peak}' >job\n{start}\necho peaks: $(cat peaks)"
+            script = f"six=$(seq 6); echo 'allocate {way} 27 0.2 && {peak}' >job\n{start}\necho peaks: $(cat peaks); rm -rf tasks"
             output = terminal(script, "MemoryMax=110M")
             peaks = [int(it) for it in output.partition("peaks:")[2].split()]
             self.assertEqual(len(peaks), 6, f"{verb}, {way}: {output}")
