@@ -109,7 +109,7 @@ node() {
 sdist() { pip download --no-deps --no-build-isolation --no-binary "$1" "$1==$2"; unpack "$1-$2.tar.gz"; }
 tox_sdist() { sdist "$@"; PIP_NO_INDEX=1 PIP_FIND_LINKS="$CACHE/tools/wheels" tox -e py --notest; }
 """
-SHIMS = ["cargo", "go", "make", "ninja", "npm", "pytest", "tox"]
+SHIMS = ["cargo", "cmake", "go", "make", "ninja", "npm", "pytest", "tox"]
 WARNING = re.compile(r"warn|jobserver|tripod:", re.IGNORECASE)
 
 
