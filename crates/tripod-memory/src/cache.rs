@@ -431,12 +431,9 @@ impl Cache {
         CacheResult { outcome: (), must_yield: self.guard.leave() }
     }
 
-    /// Removes the entry of `node`, whose budget is gone. Only while credits are revoked.
-    pub(crate) fn close_credit(&self, node: NodeId) {
-        let credit = &self.credits[node % CREDITS_MAX];
-        if credit.node.load(Ordering::Relaxed) == node as u32 {
-            credit.max.store(0, Ordering::Relaxed);
-        }
+    /// Removes all entries, because a budget is gone or has another limit. Only while credits are revoked.
+    pub(crate) fn close_credits(&self) {
+        self.credits.iter().for_each(|credit| credit.max.store(0, Ordering::Relaxed));
     }
 
     /// Undoes [`spend`](Self::spend).

@@ -49,6 +49,7 @@ pub(crate) mod header;
 pub(crate) mod housekeeping;
 pub(crate) mod large;
 pub(crate) mod leaks;
+pub(crate) mod limits;
 pub(crate) mod local;
 pub(crate) mod mapping;
 pub(crate) mod meter;
@@ -110,6 +111,10 @@ struct State {
     slots: Vec<Slot>,
     /// Every reservation that waits.
     waiters: BTreeMap<Ticket, Waiter>,
+    /// Requests that waited when their limit fell below them, with that limit, until they are polled.
+    refused: BTreeMap<Ticket, u64>,
+    /// The budgets whose standing may show an overdraft.
+    overdrawn: Vec<NodeId>,
     buffers: buffer_waiters::BufferWaiters,
     /// The budgets, indexed by node.
     records: Vec<Arc<Record>>,
@@ -184,6 +189,8 @@ impl Engine {
                 empty_reservations: 0,
                 slots: Vec::with_capacity(BATCH_MAX),
                 waiters: BTreeMap::new(),
+                refused: BTreeMap::new(),
+                overdrawn: Vec::new(),
                 buffers: buffer_waiters::BufferWaiters::default(),
                 records: vec![root],
                 children: BTreeMap::new(),
@@ -245,25 +252,39 @@ impl Engine {
         self.lock().records[node].clone()
     }
 
-    /// Finds the child of `parent` called `name`, or creates it.
+    /// Finds the child of `parent` called `name`, or creates it. Without a limit it follows its parent's.
     pub(crate) fn child(
         &self,
         parent: &Record,
         name: &str,
-        limit_bytes: u64,
+        limit_bytes: Option<u64>,
     ) -> Result<Arc<Record>, BudgetError> {
         let mut state = self.lock();
         let key = (parent.node, Arc::from(name));
-        if let Some(&node) = state.children.get(&key) {
-            let existing = state.records[node].clone();
-            existing.check_same_limit(limit_bytes)?;
-            return Ok(existing);
+        let parent_bytes = parent.limit_bytes();
+        let asked_bytes = limit_bytes.unwrap_or(parent_bytes);
+        let existing = state.children.get(&key).map(|&node| &state.records[node]);
+        if let Some(existing) = existing
+            && (asked_bytes == existing.limit_bytes()
+                || limit_bytes.is_some_and(|bytes| {
+                    bytes < u64::MAX && bytes == state.ledger.own_limit(existing.node)
+                }))
+        {
+            return Ok(existing.clone());
+        }
+        if asked_bytes > parent_bytes {
+            let (name, parent) = (name.to_owned(), parent.path.clone());
+            return Err(BudgetError::AboveParent { name, asked_bytes, parent, parent_bytes });
+        }
+        if let Some(existing) = existing {
+            let (budget, existing_bytes) = (existing.path.clone(), existing.limit_bytes());
+            return Err(BudgetError::OtherLimit { budget, asked_bytes, existing_bytes });
         }
         if state.ledger.node_count() > Record::NODE_MAX {
             return Err(BudgetError::TooMany { max: Record::NODE_MAX });
         }
-        let node = state.ledger.add_node(parent.node, limit_bytes);
-        let record = Arc::new(Record::child(parent, key.1.clone(), node, limit_bytes));
+        let node = state.ledger.add_node(parent.node, limit_bytes.unwrap_or(u64::MAX));
+        let record = Arc::new(Record::child(parent, key.1.clone(), node, asked_bytes));
         match state.records.get_mut(node) {
             // That of a budget that was removed.
             Some(place) => *place = record.clone(),
@@ -282,15 +303,11 @@ impl Engine {
             return false;
         }
         // Threads give back the credits that they keep.
-        state.holds += 1;
-        state.adjust_level();
-        while state.caches.iter().any(|registered| registered.cache.guard.is_pending()) {
-            state = self.wait(state);
-        }
+        state = self.hold_caches(state);
         let node = record.node;
         let is_removed = !state.is_needed(record) && state.ledger.remove_node(node);
         if is_removed {
-            state.caches.iter().for_each(|registered| registered.cache.close_credit(node));
+            state.caches.iter().for_each(|registered| registered.cache.close_credits());
             // Under the lock, or a new budget of this name could lose them.
             self.meter.forget_budget(record);
             state.children.remove(&(parent, record.name.clone()));
@@ -400,7 +417,8 @@ impl Engine {
         let mut is_miss = false;
         let mut state = self.lock();
         loop {
-            let mut batch = state.take(class, wanted);
+            let mut batch =
+                if state.has_slot(class) { state.take(class, wanted) } else { Batch::new() };
             if let Some(slot) = batch.pop() {
                 let must_yield = state.stash(cache, class, batch);
                 match cache {
@@ -412,10 +430,10 @@ impl Engine {
                 }
                 return Ok(slot);
             }
-            let commit = |state: &mut State| match state.arenas[class].sums().free_slots {
-                0 => state.ledger.commit(needed).map(|()| true),
+            let commit = |state: &mut State| match state.has_slot(class) {
+                false => state.ledger.commit(needed).map(|()| true),
                 // A slot was returned while room was made.
-                _ => Ok(false),
+                true => Ok(false),
             };
             let (insisted, outcome) = self.retry_after_reclaim(state, needed, reclaim, commit);
             state = insisted;
@@ -535,7 +553,7 @@ impl Engine {
     /// Like [`discharge`](Self::discharge), but the next bytes can become credit of the thread.
     fn discharge_opening(&self, cache: Option<&Cache>, charge: Charge, node: NodeId, bytes: u64) {
         let mut state = self.lock();
-        let credit_max = state.records[node].credit_max;
+        let credit_max = state.records[node].credit_max();
         state.ledger.release(charge, node, bytes);
         self.finish(state);
         if let Some(cache) = cache {
@@ -581,6 +599,11 @@ impl State {
         let has_children = below.next().is_some_and(|((above, _), _)| *above == record.node);
         // One reference is that of the handle, one of the engine.
         has_children || Arc::strong_count(record) > 2 || record.empties.load(Ordering::Relaxed) > 0
+    }
+
+    /// Whether a buffer of `class` may be handed out from committed memory.
+    fn has_slot(&self, class: usize) -> bool {
+        self.arenas[class].sums().free_slots > 0 && self.ledger.excess(ROOT) == 0
     }
 
     /// Takes up to `wanted` free slots of `class` from the arena.

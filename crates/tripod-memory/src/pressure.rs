@@ -25,9 +25,9 @@ pub use self::system::SystemMemory;
 /// lower thresholds in brackets, so that a value near a threshold does not make the level flicker. It can fall by two
 /// levels at once.
 ///
-/// | level | the budget in use, or the cgroup's memory | tasks that stall for memory |
 /// | level | used share of the budget or of the cgroup's limit | tasks that stall for memory |
-/// | `Moderate` | 80 % (70 %), or a reservation waits | some of them 10 % of the time (5 %) |
+/// |---|---|---|
+/// | `Moderate` | 80 % (70 %), a request waits, or any budget is overdrawn | some of them 10 % of the time (5 %) |
 /// | `Critical` | 95 % (90 %) | all of them 10 % of the time (5 %), or some 40 % (20 %) |
 ///
 /// Stalls are 10-second averages of [PSI], for the process's cgroup if the kernel provides them, otherwise for the
@@ -99,8 +99,10 @@ pub struct Pressure {
     pub used_bytes: u64,
     /// The budget's limit in bytes; `u64::MAX` means unlimited.
     pub limit_bytes: u64,
-    /// How many reservations wait.
+    /// How many requests wait.
     pub waiting: usize,
+    /// The highest [overdraft](crate::Budget::overdraft_bytes) of any budget, in bytes.
+    pub overdraft_bytes: u64,
     /// The values from the system.
     pub readings: Readings,
 }

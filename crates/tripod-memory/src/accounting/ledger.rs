@@ -13,8 +13,8 @@
 //! | committed: memory of the pools | has no node | counted |
 //!
 //! Buffers are part of committed memory, so the root counts committed memory instead, idle or not, until the system
-//! has it back. After every call, the bytes counted at a node are at most its limit. At the root, `reserved +
-//! committed <= limit`.
+//! has it back. The limit of a node is the lowest that was set on its path. Only [`Ledger::overdraw`] and
+//! [`Ledger::set_limit`] make the bytes counted at a node exceed it. Such a node is *overdrawn*, and has no room.
 //!
 //! # Order
 //! Only reservations wait. They are served by descending priority, then in order of arrival. A waiter that does not
@@ -39,7 +39,7 @@
 //! [`Ledger::commit`], because less room at the root opens no node.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 #[cfg(test)]
@@ -113,6 +113,7 @@ pub(crate) struct Ledger {
     heads: BTreeMap<Ticket, NodeId>,
     /// The closed nodes, each once.
     closed: Vec<NodeId>,
+    overdrawn: BTreeSet<NodeId>,
     waiting: usize,
     arrivals: u64,
     granted: Vec<Ticket>,
@@ -126,6 +127,9 @@ pub(crate) struct Ledger {
 #[cfg_attr(test, derive(Clone))]
 struct Node {
     parent: Option<NodeId>,
+    /// The limit that was set for this node.
+    own_limit: u64,
+    /// The lowest limit on its path.
     limit: u64,
     charged: u64,
     peak: u64,
@@ -135,17 +139,34 @@ struct Node {
 }
 
 impl Node {
-    fn new(parent: Option<NodeId>, limit: u64) -> Self {
-        Self { parent, limit, charged: 0, peak: 0, line: BTreeMap::new(), closed_for: None }
+    fn new(parent: Option<NodeId>, own_limit: u64, limit: u64) -> Self {
+        Self {
+            parent,
+            own_limit,
+            limit,
+            charged: 0,
+            peak: 0,
+            line: BTreeMap::new(),
+            closed_for: None,
+        }
     }
 
     /// How many more bytes can be charged.
     fn room(&self) -> u64 {
-        self.limit - self.charged
+        self.limit.saturating_sub(self.charged)
+    }
+
+    /// By how many bytes it is overdrawn.
+    fn excess(&self) -> u64 {
+        self.charged.saturating_sub(self.limit)
+    }
+
+    /// How many bytes have to be released before it has room for the waiter that closed it.
+    fn shortage(&self) -> u64 {
+        self.closed_for.map_or(0, |wanted| wanted - self.room()).saturating_add(self.excess())
     }
 
     fn add(&mut self, bytes: u64) {
-        debug_assert!(bytes <= self.room(), "no limit is exceeded");
         self.charged += bytes;
         self.peak = self.peak.max(self.charged);
     }
@@ -155,10 +176,11 @@ impl Ledger {
     /// Creates a ledger whose root has a limit of `limit` bytes.
     pub(crate) fn new(limit: u64) -> Self {
         Self {
-            nodes: vec![Node::new(None, limit)],
+            nodes: vec![Node::new(None, limit, limit)],
             vacant: Vec::new(),
             heads: BTreeMap::new(),
             closed: Vec::new(),
+            overdrawn: BTreeSet::new(),
             waiting: 0,
             arrivals: 0,
             granted: Vec::new(),
@@ -168,11 +190,9 @@ impl Ledger {
         }
     }
 
-    /// Adds a node below `parent`. Its limit must not exceed the parent's, so that a request that fits into a node
-    /// fits into all above it.
+    /// Adds a node below `parent`. With a `limit` of `u64::MAX`, it always has that of its parent.
     pub(crate) fn add_node(&mut self, parent: NodeId, limit: u64) -> NodeId {
-        assert!(limit <= self.nodes[parent].limit, "a child's limit is within its parent's");
-        let node = Node::new(Some(parent), limit);
+        let node = Node::new(Some(parent), limit, limit.min(self.nodes[parent].limit));
         match self.vacant.pop() {
             Some(place) => {
                 self.nodes[place] = node;
@@ -183,6 +203,36 @@ impl Ledger {
                 self.nodes.len() - 1
             }
         }
+    }
+
+    /// Changes the limit of `node`, which may overdraw it and those below. Removes and returns the waiters that can
+    /// never fit any more.
+    pub(crate) fn set_limit(&mut self, node: NodeId, limit: u64) -> Vec<Ticket> {
+        self.nodes[node].own_limit = limit;
+        let mut refused = Vec::new();
+        for node in 0..self.nodes.len() {
+            let limits = self.path(node).map(|step| self.nodes[step].own_limit);
+            self.nodes[node].limit = limits.fold(u64::MAX, u64::min);
+            self.overdrawn.insert(node);
+            let line = self.nodes[node].line.iter();
+            let hopeless = line.filter(|&(_, &bytes)| self.check_satisfiable(node, bytes).is_err());
+            refused.extend(hopeless.map(|(&ticket, _)| (node, ticket)));
+        }
+        for &(node, ticket) in &refused {
+            self.dequeue(node, ticket);
+        }
+        self.settle();
+        refused.into_iter().map(|(_, ticket)| ticket).collect()
+    }
+
+    /// The lowest limit on the path of `node`.
+    pub(crate) fn limit(&self, node: NodeId) -> u64 {
+        self.nodes[node].limit
+    }
+
+    /// The limit that was set for `node` itself.
+    pub(crate) fn own_limit(&self, node: NodeId) -> u64 {
+        self.nodes[node].own_limit
     }
 
     /// How many nodes there are.
@@ -250,6 +300,17 @@ impl Ledger {
         Ok(())
     }
 
+    /// Reserves `bytes` whether or not there is room. Returns how many, which is fewer only if a sum would overflow.
+    pub(crate) fn overdraw(&mut self, node: NodeId, bytes: u64) -> u64 {
+        let path: Vec<_> = self.path(node).collect();
+        let countable = path.iter().map(|&step| u64::MAX - self.nodes[step].charged);
+        let bytes = countable.fold(bytes, u64::min);
+        self.charge(Charge::Reserved, node, bytes);
+        self.overdrawn.extend(path);
+        self.settle();
+        bytes
+    }
+
     /// Releases `bytes` at `node` and every node above it.
     pub(crate) fn release(&mut self, charge: Charge, node: NodeId, bytes: u64) {
         self.discharge(charge, node, bytes);
@@ -257,7 +318,8 @@ impl Ledger {
     }
 
     /// Turns reserved bytes into those of a buffer, for which the root also commits `commit` bytes. Like
-    /// [`Ledger::take`], it goes ahead of all waiters, who get nothing in between.
+    /// [`Ledger::take`], it goes ahead of all waiters, who get nothing in between. An overdraft does not stop it
+    /// unless it would add to that.
     pub(crate) fn use_reserved(
         &mut self,
         node: NodeId,
@@ -265,7 +327,7 @@ impl Ledger {
         commit: u64,
     ) -> Result<(), Refusal> {
         self.discharge(Charge::Reserved, node, bytes);
-        if self.nodes[ROOT].room() < commit {
+        if commit > bytes && self.nodes[ROOT].room() < commit {
             let refusal = self.short(ROOT);
             self.charge(Charge::Reserved, node, bytes);
             return Err(refusal);
@@ -324,16 +386,24 @@ impl Ledger {
     /// as well.
     pub(crate) fn deficit(&self) -> u64 {
         let root = &self.nodes[ROOT];
-        root.closed_for.map_or(0, |wanted| wanted - root.room())
+        root.closed_for.map_or(0, |_| root.shortage())
     }
 
     /// Every closed node, in the order of the queue, and how many bytes it lacks for the waiter that closed it; at
-    /// the root this is [`Ledger::deficit`].
+    /// the root this is [`Ledger::deficit`]. Then the other overdrawn nodes with their excess.
     pub(crate) fn shortages(&self) -> impl Iterator<Item = (NodeId, u64)> + '_ {
-        self.closed.iter().filter_map(|&node| {
-            let at = &self.nodes[node];
-            Some((node, at.closed_for? - at.room()))
-        })
+        let others = self.overdrawn().filter(|&node| self.nodes[node].closed_for.is_none());
+        self.closed.iter().copied().chain(others).map(|node| (node, self.nodes[node].shortage()))
+    }
+
+    /// The nodes at which more bytes count than their limit allows.
+    pub(crate) fn overdrawn(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.overdrawn.iter().copied()
+    }
+
+    /// By how many bytes `node` itself is overdrawn.
+    pub(crate) fn excess(&self, node: NodeId) -> u64 {
+        self.nodes[node].excess()
     }
 
     pub(crate) fn waits(&self) -> Waits {
@@ -381,6 +451,9 @@ impl Ledger {
 
     /// Grants every waiter that is next, and marks the nodes that the others close.
     fn settle(&mut self) {
+        if !self.overdrawn.is_empty() {
+            self.overdrawn.retain(|&node| self.nodes[node].excess() > 0);
+        }
         for node in self.closed.drain(..) {
             self.nodes[node].closed_for = None;
         }
@@ -490,7 +563,6 @@ impl Ledger {
     }
 
     fn check_satisfiable(&self, node: NodeId, bytes: u64) -> Result<(), Refusal> {
-        // A child's limit is never above its parent's, so the node's own is the lowest on its path.
         if bytes > self.nodes[node].limit { Err(Refusal::Unsatisfiable) } else { Ok(()) }
     }
 

@@ -17,7 +17,7 @@ use crate::engine::{Engine, ReclaimMode, large};
 /// A hard limit in bytes on the memory that is reserved and handed out through it and the budgets below.
 ///
 /// A request succeeds only if this budget and all above it have room. A limit is not a guarantee: the limits of
-/// children may add up to more than their parent's.
+/// children may add up to more than their parent's. Only an [overdraft](Self::overdraft_bytes) exceeds a limit.
 ///
 /// Handles are cheap to clone, and all clones refer to the same budget. A budget exists as long as its manager's
 /// memory, even without handles, unless it is [removed](Self::remove).
@@ -44,7 +44,7 @@ pub struct Budget {
 }
 
 impl fmt::Debug for Budget {
-    /// Prints only immutable properties, so that no lock is needed.
+    /// Prints only properties for which no lock is needed.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Budget")
             .field("path", &self.path())
@@ -109,7 +109,7 @@ impl Budget {
         &self.record.path
     }
 
-    /// Returns the limit in bytes; `u64::MAX` means unlimited.
+    /// Returns the limit in bytes, which is the lowest on the budget's path; `u64::MAX` means unlimited.
     ///
     /// # Examples
     /// ```
@@ -120,7 +120,50 @@ impl Budget {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn limit_bytes(&self) -> u64 {
-        self.record.limit_bytes
+        self.record.limit_bytes()
+    }
+
+    /// Changes the limit in bytes, while the budget is in use; `u64::MAX` means unlimited, and 0 refuses everything.
+    ///
+    /// A lower limit of a budget above still applies, and budgets below that have no limit of their own follow this
+    /// one. Nothing is taken from its holder: use beyond the new limit is an [overdraft](Self::overdraft_bytes).
+    /// Waiting requests that now fit are served, and those above the new limit end with `Unsatisfiable`.
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_memory::MemoryManager;
+    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
+    /// let tenant = memory.budget("tenant").limit_bytes(400).create()?;
+    /// tenant.set_limit_bytes(800);
+    /// let reservation = tenant.try_reserve(700)?;
+    /// memory.root().set_limit_bytes(500);
+    /// assert_eq!((tenant.limit_bytes(), tenant.overdraft_bytes()), (500, 200));
+    /// # drop(reservation);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn set_limit_bytes(&self, bytes: u64) {
+        self.engine().set_limit(self.node(), bytes);
+    }
+
+    /// Returns the most bytes by which this budget or one above it exceeds its limit, without idle memory; usually 0.
+    ///
+    /// [`Reservation::grow`] and [`set_limit_bytes`](Self::set_limit_bytes) cause overdrafts. Until one is released,
+    /// all requests that need the overdrawn budget wait or are refused, idle memory is returned,
+    /// [spillers](crate::Spill) are called, and the [pressure](crate::Pressure) shows it. This takes no lock.
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_memory::MemoryManager;
+    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
+    /// let (a, b) = (memory.budget("a").create()?, memory.budget("b").create()?);
+    /// let reservation = a.try_reserve(1000)?;
+    /// reservation.grow(200);
+    /// assert_eq!(b.overdraft_bytes(), 200);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[inline]
+    pub fn overdraft_bytes(&self) -> u64 {
+        self.record.standing.overdraft_bytes()
     }
 
     /// Returns the bytes that are currently reserved and handed out through this budget and those below.
@@ -561,7 +604,7 @@ pub struct BudgetBuilder {
 }
 
 impl BudgetBuilder {
-    /// Sets the limit in bytes. Default: the parent's limit.
+    /// Sets the limit in bytes. Default: the parent's limit, also when that changes.
     ///
     /// # Examples
     /// ```
@@ -592,29 +635,20 @@ impl BudgetBuilder {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn create(self) -> Result<Budget, BudgetError> {
-        let limit_bytes = self.limit_bytes.unwrap_or(self.parent.limit_bytes());
-        self.check(limit_bytes)?;
+        self.check()?;
         let Budget { handle, record: parent, .. } = self.parent;
-        let record = handle.engine.child(&parent, &self.name, limit_bytes)?;
+        let record = handle.engine.child(&parent, &self.name, self.limit_bytes)?;
         handle.engine.meter.watch_budget(&handle.engine, &record)?;
         Ok(Budget::of(handle, record))
     }
 
-    fn check(&self, limit_bytes: u64) -> Result<(), BudgetError> {
+    fn check(&self) -> Result<(), BudgetError> {
         let reserved = self.parent.node() == ROOT && self.name == ROOT_NAME;
         if self.name.is_empty() || self.name.contains('/') || reserved {
             return Err(BudgetError::InvalidName { name: self.name.clone() });
         }
-        if limit_bytes == 0 {
+        if self.limit_bytes == Some(0) {
             return Err(BudgetError::ZeroLimit { name: self.name.clone() });
-        }
-        if limit_bytes > self.parent.limit_bytes() {
-            return Err(BudgetError::AboveParent {
-                name: self.name.clone(),
-                asked_bytes: limit_bytes,
-                parent: self.parent.record.path.clone(),
-                parent_bytes: self.parent.limit_bytes(),
-            });
         }
         Ok(())
     }

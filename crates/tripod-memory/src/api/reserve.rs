@@ -34,8 +34,8 @@ use crate::sync::{AtomicU64, Ordering};
 /// the next request.
 ///
 /// # Output
-/// [`ReserveError::Unsatisfiable`] if a budget on the path is smaller than the request, at once and without waiting.
-/// There is no other error.
+/// [`ReserveError::Unsatisfiable`] if a budget on the path is smaller than the request: at once, or when its
+/// [limit is lowered](Budget::set_limit_bytes). There is no other error.
 ///
 /// # Panics
 /// If it is polled after completion.
@@ -125,7 +125,13 @@ impl Reserve {
                 }
                 Err(error) => Some(Err(error)),
             },
-            Stage::Queued(ticket) => (!engine.still_waits(node, ticket, waker)).then_some(Ok(())),
+            Stage::Queued(ticket) => match engine.poll_ticket(node, ticket, waker) {
+                Poll::Ready(answer) => Some(answer.map_err(|budget_bytes| {
+                    let (needed_bytes, budget) = (self.bytes, self.budget.record().path.clone());
+                    ReserveError::Unsatisfiable { needed_bytes, budget_bytes, budget }
+                })),
+                Poll::Pending => None,
+            },
             Stage::Done => panic!("`Reserve` polled after it was ready"),
         }
     }
@@ -262,6 +268,28 @@ impl Reservation {
         let grown = self.record.engine.try_grow(self.record.node, &self.bytes, bytes);
         self.update_leaks();
         grown
+    }
+
+    /// Adds `bytes` even if they are not free, for memory that is already allocated.
+    ///
+    /// It never fails, and never waits for room. Bytes beyond a limit are an [overdraft](Budget::overdraft_bytes),
+    /// which holds back all other requests. Sums stop at `u64::MAX`.
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_memory::MemoryManager;
+    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
+    /// let reservation = memory.try_reserve(600)?;
+    /// reservation.grow(700);
+    /// assert_eq!((reservation.bytes(), memory.root().overdraft_bytes()), (1300, 300));
+    /// assert!(memory.try_reserve(1).is_err());
+    /// reservation.shrink(400);
+    /// assert!(memory.try_reserve(100).is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn grow(&self, bytes: u64) {
+        self.record.engine.grow(self.record.node, &self.bytes, bytes);
+        self.update_leaks();
     }
 
     /// Hands out a buffer of `len` bytes, whose capacity is taken out of the reservation.

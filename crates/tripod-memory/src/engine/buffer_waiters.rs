@@ -121,12 +121,16 @@ impl State {
 
     /// Whether a buffer can be handed out, perhaps after idle memory was returned to the system.
     fn has_room_for_buffer(&self, node: NodeId, size: Size) -> bool {
+        if size.capacity_bytes > self.ledger.limit(node) {
+            // The attempt reports it.
+            return true;
+        }
         if !self.ledger.has_room_below_root(node, size.capacity_bytes) {
             return false;
         }
         let needed_bytes = match self.arenas.get(size.class) {
             Some(arena) if size.class != NO_CLASS => {
-                if arena.sums().free_slots > 0 {
+                if self.has_slot(size.class) {
                     return true;
                 }
                 arena.layout().span_bytes as u64

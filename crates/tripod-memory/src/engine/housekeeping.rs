@@ -8,7 +8,7 @@
 //! | leases | when the next one ends | [`leases`] |
 //! | object pools | eight times per time to live, unless nothing is idle or in use | [`pools`] |
 //! | accounts, memory pressure | once a second, if there are accounts, subscriptions or recent queries | `api/counting/charge.rs`, `pressure/monitor.rs` |
-//! | waiting requests | when one is queued, then ten times a second while spillers are registered | [`spillers`] |
+//! | waiting requests, overdrafts | when one begins, then ten times a second while spillers are registered | [`spillers`] |
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -157,7 +157,7 @@ impl Engine {
         spilled
     }
 
-    /// How many requests wait, and how many bytes each blocked budget lacks beyond idle memory.
+    /// How many requests wait, and how many bytes each blocked or overdrawn budget lacks beyond idle memory.
     fn waiters(&self) -> (usize, Vec<(usize, u64)>) {
         let state = self.lock();
         let idle = state.reclaimable_bytes();
@@ -189,7 +189,8 @@ impl Engine {
         let sums = self.sums();
         BudgetUse {
             used_bytes: sums.reserved + sums.used,
-            limit_bytes: self.root().limit_bytes,
+            limit_bytes: self.root().limit_bytes(),
+            overdraft_bytes: self.overdraft_bytes(),
             waiting: sums.waiting,
         }
     }
@@ -212,7 +213,7 @@ impl Engine {
             let mut state = self.lock();
             // The next commit then wakes the collector.
             state.collection.is_at_rest = state.ledger.committed() == 0;
-            (state.collection.is_at_rest, state.ledger.waits().any)
+            (state.collection.is_at_rest, state.ledger.shortages().next().is_some())
         };
         let housekeeping = &self.housekeeping;
         let idle = (!is_idle).then(|| self.ttl.tick().min(sleep_max));

@@ -266,7 +266,7 @@ impl Meter {
         record: &Arc<Record>,
     ) -> Result<(), LabelError> {
         let (engine, budget) = (Arc::downgrade(engine), Arc::downgrade(record));
-        let (node, limit_bytes) = (record.node, record.limit_bytes);
+        let (node, standing) = (record.node, record.standing.clone());
         let watch = |family: &Family<Gauge>, read: fn(&Engine, NodeId) -> u64| {
             let (engine, budget) = (engine.clone(), budget.clone());
             family.observe(&[&record.path], move || {
@@ -278,6 +278,7 @@ impl Meter {
         watch(&self.budgets.peak_bytes, |engine, node| engine.node_bytes(node).1)?;
         watch(&self.budgets.used_bytes, |engine, node| engine.node_bytes(node).0)?;
         self.budgets.limit_bytes.observe(&[&record.path], move || {
+            let limit_bytes = standing.limit_bytes();
             (budget.strong_count() > 0 && limit_bytes < u64::MAX).then_some(limit_bytes as f64)
         })
     }

@@ -64,17 +64,26 @@ impl Engine {
         }
     }
 
-    fn retry_after_revocation<'a, T>(
-        &'a self,
+    /// Revokes all caches and waits until their threads have yielded them. The caller lowers `holds` afterwards.
+    pub(super) fn hold_caches<'a>(
+        &self,
         mut state: MutexGuard<'a, State>,
-        needed: u64,
-        mut attempt: impl FnMut(&mut State) -> Result<T, Refusal>,
-    ) -> (MutexGuard<'a, State>, Result<T, Refusal>) {
+    ) -> MutexGuard<'a, State> {
         state.holds += 1;
         state.adjust_level();
         while state.caches.iter().any(|registered| registered.cache.guard.is_pending()) {
             state = self.wait(state);
         }
+        state
+    }
+
+    fn retry_after_revocation<'a, T>(
+        &'a self,
+        state: MutexGuard<'a, State>,
+        needed: u64,
+        mut attempt: impl FnMut(&mut State) -> Result<T, Refusal>,
+    ) -> (MutexGuard<'a, State>, Result<T, Refusal>) {
+        let mut state = self.hold_caches(state);
         self.empty_depots(&mut state);
         let outcome = loop {
             match attempt(&mut state) {
@@ -164,19 +173,29 @@ impl Engine {
                 continue;
             }
             let deficit = state.ledger.deficit();
-            // Returning less than the deficit would grant no request, and would be missed later.
             let reclaimable = state.reclaimable_bytes();
-            // A closed engine keeps no idle memory.
-            let wanted = if state.is_closed { reclaimable } else { deficit };
-            if wanted == 0 || reclaimable < wanted {
+            let wanted = if state.is_closed {
+                // A closed engine keeps no idle memory.
+                reclaimable
+            } else if (1..=reclaimable).contains(&deficit) {
+                deficit
+            } else {
+                // Returning less than the deficit would grant no request, and would be missed later.
+                state.ledger.excess(ROOT).min(reclaimable)
+            };
+            if wanted == 0 {
                 break;
             }
             state = self.evict(state, wanted);
         }
         let mut wakers = Vec::new();
         state.take_served_buffers(&mut wakers);
+        let is_newly_overdrawn = state.publish_overdrafts();
         let last = state.kept_if_done();
         drop(state);
+        if is_newly_overdrawn {
+            self.report_shortage();
+        }
         if !granted.is_empty() {
             self.serve(granted);
         }
@@ -197,7 +216,7 @@ impl Engine {
         granted.into_iter().for_each(|(waiter, _)| self.wake(waiter.waker));
     }
 
-    fn wake(&self, waker: Waker) {
+    pub(super) fn wake(&self, waker: Waker) {
         if catch_unwind(AssertUnwindSafe(|| waker.wake())).is_err() {
             self.housekeeping.waker_panics.fetch_add(1, Ordering::Relaxed);
         }
@@ -214,7 +233,7 @@ impl Engine {
 }
 
 impl State {
-    /// Revokes or restores caches as required by waiters and running operations; returns whether magazines are
+    /// Revokes or restores caches as required by waiters, overdrafts and running operations; returns whether magazines are
     /// revoked.
     pub(super) fn adjust_level(&mut self) -> bool {
         let level = self.wanted_level();
@@ -234,9 +253,10 @@ impl State {
 
     fn wanted_level(&self) -> u32 {
         let waits = self.ledger.waits();
-        if self.holds > 0 || self.is_closed || waits.at_root || !self.buffers.is_empty() {
+        let is_root_short = waits.at_root || self.ledger.excess(ROOT) > 0;
+        if self.holds > 0 || self.is_closed || is_root_short || !self.buffers.is_empty() {
             MAGAZINES | CREDITS
-        } else if waits.any {
+        } else if waits.any || self.ledger.overdrawn().next().is_some() {
             CREDITS
         } else {
             0

@@ -1,4 +1,4 @@
-//! The immutable properties of a budget.
+//! The properties of a budget that are read without the engine's lock.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use tripod_metrics::Histogram;
 
 use crate::accounting::ledger::{NodeId, ROOT, Refusal};
-use crate::api::budget::BudgetError;
 use crate::api::buffer::AcquireError;
 use crate::api::buffer::Buffer;
+use crate::engine::limits::Standing;
 use crate::engine::pointers::EnginePtr;
 use crate::engine::{Denied, Engine, Shortage};
 use crate::sync::{AtomicU64, Ordering};
@@ -16,7 +16,7 @@ use crate::sync::{AtomicU64, Ordering};
 /// The name of the topmost budget.
 pub(crate) const ROOT_NAME: &str = "root";
 
-/// The immutable properties of a budget, and its waits.
+/// The properties of a budget, and its waits.
 #[derive(Debug)]
 pub(crate) struct Record {
     /// The engine of the budget, and its index in the tables of threads.
@@ -28,9 +28,7 @@ pub(crate) struct Record {
     pub(crate) parent: Option<NodeId>,
     pub(crate) name: Arc<str>,
     pub(crate) path: Arc<str>,
-    pub(crate) limit_bytes: u64,
-    /// The most credit that a thread may have.
-    pub(crate) credit_max: u32,
+    pub(crate) standing: Arc<Standing>,
     /// How many reservations without bytes refer to it. Changed only under the engine's lock.
     pub(crate) empties: AtomicU64,
     pub(crate) waits: Arc<Waits>,
@@ -73,8 +71,7 @@ impl Record {
             waits: Waits::of(&name),
             path: name.clone(),
             name,
-            limit_bytes,
-            credit_max: credit_max(limit_bytes),
+            standing: Standing::new(limit_bytes, None),
             empties: AtomicU64::new(0),
         }
     }
@@ -92,8 +89,7 @@ impl Record {
             name,
             waits: Waits::of(&path),
             path,
-            limit_bytes,
-            credit_max: credit_max(limit_bytes),
+            standing: Standing::new(limit_bytes, Some(parent.standing.clone())),
             empties: AtomicU64::new(0),
             engine: parent.engine,
             entry: parent.entry,
@@ -111,7 +107,7 @@ impl Record {
     pub(crate) fn unsatisfiable(&self, needed_bytes: u64) -> AcquireError {
         AcquireError::Unsatisfiable {
             needed_bytes,
-            budget_bytes: self.limit_bytes,
+            budget_bytes: self.limit_bytes(),
             budget: self.path.clone(),
         }
     }
@@ -123,7 +119,7 @@ impl Record {
             Shortage::Refused(Refusal::Unsatisfiable) => self.unsatisfiable(needed_bytes),
             Shortage::Refused(Refusal::Short { node, free }) => {
                 let short = self.engine.record(node);
-                if needed_bytes > short.limit_bytes {
+                if needed_bytes > short.limit_bytes() {
                     return short.unsatisfiable(needed_bytes);
                 }
                 AcquireError::OverBudget {
@@ -135,19 +131,13 @@ impl Record {
         }
     }
 
-    pub(crate) fn check_same_limit(&self, asked_bytes: u64) -> Result<(), BudgetError> {
-        if asked_bytes == self.limit_bytes {
-            return Ok(());
-        }
-        Err(BudgetError::OtherLimit {
-            budget: self.path.clone(),
-            asked_bytes,
-            existing_bytes: self.limit_bytes,
-        })
+    pub(crate) fn limit_bytes(&self) -> u64 {
+        self.standing.limit_bytes()
     }
-}
 
-/// A small share of a budget, so that credits of many threads leave most of it free.
-fn credit_max(limit_bytes: u64) -> u32 {
-    (limit_bytes / 32).min(16 << 20) as u32
+    /// The most credit that a thread may have: a small share, so that credits of many threads leave most of the
+    /// budget free.
+    pub(crate) fn credit_max(&self) -> u32 {
+        (self.limit_bytes() / 32).min(16 << 20) as u32
+    }
 }

@@ -1,6 +1,6 @@
 //! Reservations: granting, queueing, growing, shrinking, moving and releasing them.
 
-use std::task::Waker;
+use std::task::{Poll, Waker};
 use std::time::Instant;
 
 use super::{Engine, ReclaimMode, State, Waiter};
@@ -44,7 +44,7 @@ impl Engine {
         let now = Instant::now();
         let mut state = self.lock();
         if !state.ledger.is_waiting(node, ticket) {
-            return false;
+            return state.refused.contains_key(&ticket);
         }
         if let Some(waiter) = state.waiters.get_mut(&ticket) {
             waiter.since = Some(now);
@@ -53,23 +53,32 @@ impl Engine {
         true
     }
 
-    /// Whether `ticket` still waits; if so, `waker` replaces the previous one.
-    pub(crate) fn still_waits(&self, node: NodeId, ticket: Ticket, waker: Waker) -> bool {
+    /// Whether `ticket` was granted, or the limit that refused it. If it still waits, `waker` replaces the previous
+    /// one.
+    pub(crate) fn poll_ticket(
+        &self,
+        node: NodeId,
+        ticket: Ticket,
+        waker: Waker,
+    ) -> Poll<Result<(), u64>> {
         let mut state = self.lock();
         if !state.ledger.is_waiting(node, ticket) {
-            return false;
+            return Poll::Ready(state.refused.remove(&ticket).map_or(Ok(()), Err));
         }
         let place = state.waiters.get_mut(&ticket);
         let replaced = place.map(|waiter| std::mem::replace(&mut waiter.waker, waker));
         drop(state);
         drop(replaced);
-        true
+        Poll::Pending
     }
 
     /// Removes a request from the queue, or releases what it was granted but has not taken.
     pub(crate) fn cancel(&self, node: NodeId, ticket: Ticket, bytes: u64) {
         let mut state = self.lock();
         let waiter = state.waiters.remove(&ticket);
+        if state.refused.remove(&ticket).is_some() {
+            return;
+        }
         if !state.ledger.cancel(node, ticket) {
             state.ledger.release(Charge::Reserved, node, bytes);
         }
@@ -103,7 +112,7 @@ impl Engine {
             // Relaxed, here and wherever `held` is used: it is only written under the lock.
             let before = held.load(Ordering::Relaxed);
             let sum = before.saturating_add(more);
-            if sum > state.records[node].limit_bytes {
+            if more > 0 && sum > state.ledger.limit(node) {
                 needed = sum;
                 return Err(Refusal::Unsatisfiable);
             }
@@ -113,6 +122,18 @@ impl Engine {
         };
         let insisted = self.retry_after_reclaim(self.lock(), more, ReclaimMode::Everything, grow);
         self.conclude(insisted, node, needed)
+    }
+
+    /// Adds `more` bytes to a reservation that holds `held`, as an overdraft if they are not free.
+    pub(crate) fn grow(&self, node: NodeId, held: &AtomicU64, more: u64) {
+        // Cached and idle memory goes first, so that it causes no overdraft and no peak.
+        let take = |state: &mut State| state.ledger.take(Charge::Reserved, node, more);
+        let (mut state, taken) =
+            self.retry_after_reclaim(self.lock(), more, ReclaimMode::Everything, take);
+        let added = if taken.is_ok() { more } else { state.ledger.overdraw(node, more) };
+        let before = held.load(Ordering::Relaxed);
+        state.set_held(node, held, before, before + added);
+        self.finish(state);
     }
 
     fn conclude(
@@ -185,6 +206,13 @@ impl State {
         }
     }
 
+    /// Records that the ledger has refused a waiting request; returns its waker.
+    pub(super) fn refuse(&mut self, ticket: Ticket) -> Option<Waker> {
+        let waiter = self.waiters.remove(&ticket)?;
+        self.refused.insert(ticket, self.ledger.limit(waiter.node));
+        Some(waiter.waker)
+    }
+
     fn begin_empty(&mut self, node: NodeId) {
         self.empty_reservations += 1;
         self.records[node].empties.fetch_add(1, Ordering::Relaxed);
@@ -199,7 +227,7 @@ impl State {
         match refusal {
             Refusal::Unsatisfiable => ReserveError::Unsatisfiable {
                 needed_bytes,
-                budget_bytes: self.records[node].limit_bytes,
+                budget_bytes: self.ledger.limit(node),
                 budget: self.records[node].path.clone(),
             },
             Refusal::Short { node, free } => ReserveError::WouldWait {

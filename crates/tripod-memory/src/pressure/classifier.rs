@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Pressure, PressureLevel, Readings};
+use super::{BudgetUse, Pressure, PressureLevel, Readings};
 
 /// How long values must be lower before the level falls.
 const CALM: Duration = Duration::from_secs(2);
@@ -52,17 +52,24 @@ impl PressureClassifier {
     pub(crate) fn classify(
         &mut self,
         now: Instant,
-        used_bytes: u64,
-        limit_bytes: u64,
-        waiting: usize,
+        budget: BudgetUse,
         readings: &Readings,
     ) -> Pressure {
+        let BudgetUse { used_bytes, limit_bytes, waiting, overdraft_bytes } = budget;
+        let is_short = waiting > 0 || overdraft_bytes > 0;
         let budget_limit = Some(limit_bytes).filter(|&limit| limit != u64::MAX);
         let budget = share(used_bytes, budget_limit);
         let group = share(readings.cgroup_used_bytes.unwrap_or(0), readings.cgroup_limit_bytes);
-        let level_by = |bounds: &Bounds| bounds.level(budget.max(group), waiting, readings);
+        let level_by = |bounds: &Bounds| bounds.level(budget.max(group), is_short, readings);
         self.move_to(now, level_by(&ENTER), level_by(&STAY));
-        Pressure { level: self.level, used_bytes, limit_bytes, waiting, readings: *readings }
+        Pressure {
+            level: self.level,
+            used_bytes,
+            limit_bytes,
+            waiting,
+            overdraft_bytes,
+            readings: *readings,
+        }
     }
 
     /// Rises to `enter` at once; falls to `stay` once that has been lower for long enough.
@@ -81,13 +88,13 @@ impl PressureClassifier {
 }
 
 impl Bounds {
-    fn level(&self, share: f64, waiting: usize, readings: &Readings) -> PressureLevel {
+    fn level(&self, share: f64, is_short: bool, readings: &Readings) -> PressureLevel {
         let some = readings.psi_some_avg10.unwrap_or(0.0);
         let full = readings.psi_full_avg10.unwrap_or(0.0);
         let is_critical = share >= self.critical_share
             || some >= self.critical_some
             || full >= self.critical_full;
-        let is_moderate = share >= self.moderate_share || some >= self.moderate_some || waiting > 0;
+        let is_moderate = share >= self.moderate_share || some >= self.moderate_some || is_short;
         match (is_critical, is_moderate) {
             (true, _) => PressureLevel::Critical,
             (false, true) => PressureLevel::Moderate,
@@ -125,7 +132,7 @@ mod tests {
         #[track_caller]
         fn check(&mut self, used: u64, waiting: usize, readings: Readings, level: PressureLevel) {
             self.now += Duration::from_secs(1);
-            let pressure = self.classify.classify(self.now, used, 1000, waiting, &readings);
+            let pressure = self.classify.classify(self.now, budget(used, 1000, waiting), &readings);
             assert_eq!(pressure.level, level);
         }
 
@@ -135,9 +142,13 @@ mod tests {
         }
     }
 
+    fn budget(used_bytes: u64, limit_bytes: u64, waiting: usize) -> BudgetUse {
+        BudgetUse { used_bytes, limit_bytes, waiting, overdraft_bytes: 0 }
+    }
+
     fn first(used: u64, limit: u64, waiting: usize, readings: Readings) -> PressureLevel {
         PressureClassifier::default()
-            .classify(Instant::now(), used, limit, waiting, &readings)
+            .classify(Instant::now(), budget(used, limit, waiting), &readings)
             .level
     }
 
@@ -223,7 +234,7 @@ mod tests {
         let mut classify = PressureClassifier::default();
         let start = Instant::now() + Duration::from_secs(100);
         let mut level_at =
-            |now, used| classify.classify(now, used, 1000, 0, &Readings::default()).level;
+            |now, used| classify.classify(now, budget(used, 1000, 0), &Readings::default()).level;
         assert_eq!(level_at(start, 1000), Critical);
         assert_eq!(level_at(start, 0), Critical);
         assert_eq!(level_at(start - Duration::from_secs(50), 0), Critical);

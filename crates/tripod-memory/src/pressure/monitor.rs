@@ -25,6 +25,7 @@ pub(crate) struct BudgetUse {
     pub(crate) used_bytes: u64,
     pub(crate) limit_bytes: u64,
     pub(crate) waiting: usize,
+    pub(crate) overdraft_bytes: u64,
 }
 
 /// The current level of memory pressure, and the means to sample it again.
@@ -103,6 +104,11 @@ impl PressureMonitor {
         self.publisher.current()
     }
 
+    /// Makes the next query sample the budget.
+    pub(crate) fn outdate(&self) {
+        self.state().sampled_at = None;
+    }
+
     /// Returns the latest pressure. This counts as a query.
     pub(crate) fn latest(&self) -> Pressure {
         self.note_interest();
@@ -164,7 +170,6 @@ impl MonitorState {
             self.read_at = Some(now);
         }
         self.sampled_at = Some(now);
-        let BudgetUse { used_bytes, limit_bytes, waiting } = budget;
-        self.classifier.classify(now, used_bytes, limit_bytes, waiting, &self.readings)
+        self.classifier.classify(now, budget, &self.readings)
     }
 }

@@ -25,6 +25,7 @@ mod many;
 mod metrics;
 mod model;
 mod object_pool;
+mod overdrafts;
 mod own_process;
 mod page_sizes;
 mod pitfalls;

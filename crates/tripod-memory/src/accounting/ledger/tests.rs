@@ -229,9 +229,12 @@ fn nothing_is_released_that_was_not_charged() {
 }
 
 #[test]
-#[should_panic(expected = "a child's limit is within its parent's")]
-fn a_child_above_its_parent_is_refused() {
-    ledger().add_node(A, 61);
+fn a_child_has_the_lowest_limit_on_its_path() {
+    let mut ledger = ledger();
+    let child = ledger.add_node(A, 80);
+    assert_eq!(ledger.limit(child), 60);
+    ledger.set_limit(A, 500);
+    assert_eq!([A, AA, child].map(|node| ledger.limit(node)), [100, 30, 80]);
 }
 
 proptest! {

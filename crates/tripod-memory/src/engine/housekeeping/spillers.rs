@@ -21,10 +21,10 @@ use crate::sync::try_lock::TryLock;
 ///
 /// It is registered with [`MemoryManager::register_spiller`](crate::MemoryManager::register_spiller) or
 /// [`Budget::register_spiller`](crate::Budget::register_spiller). It is called while a
-/// [`reserve`](crate::MemoryManager::reserve) waits, in the background, or by
+/// request waits or a budget is [overdrawn](crate::Budget::overdraft_bytes), in the background, or by
 /// [`collect`](crate::MemoryManager::collect) if background collection is off. No lock is held. The spillers that
-/// hold the most are called first, one at a time, until no request waits or all have been called. While a request
-/// still waits, they are called again ten times a second. Requests that do not wait (`acquire`, `try_reserve`) do not
+/// hold the most are called first, one at a time, until nothing is missing or all have been called. While something
+/// is missing, they are called again ten times a second. Requests that do not wait (`acquire`, `try_reserve`) do not
 /// call spillers.
 ///
 /// One thread collects for all managers of the process, so nothing else is collected while a spiller runs. A spiller

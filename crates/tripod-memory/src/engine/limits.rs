@@ -1,0 +1,99 @@
+//! Limits that change, and overdrafts: what the ledger says about them is copied to where it can be read without the
+//! lock.
+
+use std::sync::Arc;
+
+use super::{Engine, State};
+use crate::accounting::ledger::{NodeId, ROOT};
+use crate::sync::{AtomicU64, Ordering};
+
+/// The limit and the overdraft of a budget. They are written under the engine's lock, and Relaxed because nothing
+/// else is published through them.
+#[derive(Debug)]
+pub(crate) struct Standing {
+    limit_bytes: AtomicU64,
+    /// By how much this budget itself exceeds its limit, without idle memory.
+    excess_bytes: AtomicU64,
+    above: Option<Arc<Standing>>,
+}
+
+impl Standing {
+    pub(super) fn new(limit_bytes: u64, above: Option<Arc<Self>>) -> Arc<Self> {
+        let (limit_bytes, excess_bytes) = (AtomicU64::new(limit_bytes), AtomicU64::new(0));
+        Arc::new(Self { limit_bytes, excess_bytes, above })
+    }
+
+    /// The lowest limit on the budget's path.
+    pub(crate) fn limit_bytes(&self) -> u64 {
+        self.limit_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The highest excess on the budget's path.
+    #[inline]
+    pub(crate) fn overdraft_bytes(&self) -> u64 {
+        let path = std::iter::successors(Some(self), |step| step.above.as_deref());
+        path.fold(0, |most, step| most.max(step.excess_bytes.load(Ordering::Relaxed)))
+    }
+}
+
+impl Engine {
+    /// Changes the limit of `node`, and refuses the waiters that can never fit any more.
+    pub(crate) fn set_limit(&self, node: NodeId, bytes: u64) {
+        // Credits are sized by the limit, and would count as use.
+        let mut state = self.hold_caches(self.lock());
+        let refused = state.ledger.set_limit(node, bytes);
+        for record in &state.records {
+            record.standing.limit_bytes.store(state.ledger.limit(record.node), Ordering::Relaxed);
+        }
+        state.caches.iter().for_each(|registered| registered.cache.close_credits());
+        let wakers: Vec<_> =
+            refused.into_iter().filter_map(|ticket| state.refuse(ticket)).collect();
+        state.holds -= 1;
+        self.finish(state);
+        wakers.into_iter().for_each(|waker| self.wake(waker));
+        self.report_shortage();
+    }
+
+    /// Tells the pressure monitor and the spillers that a limit or an overdraft is new.
+    pub(super) fn report_shortage(&self) {
+        self.housekeeping.pressure.outdate();
+        self.wake_for_waiters();
+    }
+
+    /// The highest overdraft of any budget.
+    pub(super) fn overdraft_bytes(&self) -> u64 {
+        let state = self.lock();
+        state.ledger.overdrawn().map(|node| state.excess_in_use(node)).max().unwrap_or(0)
+    }
+}
+
+impl State {
+    /// Updates the standing of budgets that are or were overdrawn; returns whether an overdraft has begun.
+    pub(super) fn publish_overdrafts(&mut self) -> bool {
+        if self.overdrawn.is_empty() && self.ledger.overdrawn().next().is_none() {
+            return false;
+        }
+        let before = std::mem::take(&mut self.overdrawn);
+        self.overdrawn.extend(self.ledger.overdrawn());
+        let mut has_begun = false;
+        for &node in before.iter().chain(&self.overdrawn) {
+            // The record is the root's if the budget was removed.
+            let record = &self.records[node];
+            let bytes = self.excess_in_use(record.node);
+            let earlier = record.standing.excess_bytes.swap(bytes, Ordering::Relaxed);
+            has_begun |= earlier == 0 && bytes > 0;
+        }
+        has_begun
+    }
+
+    /// The excess of `node` without idle memory. Threads cache none while the root is overdrawn.
+    fn excess_in_use(&self, node: NodeId) -> u64 {
+        let arenas = if node == ROOT { &self.arenas[..] } else { &[] };
+        let idle = arenas.iter().map(|arena| {
+            let sums = arena.sums();
+            let used = sums.taken_slots * arena.layout().size_bytes as u64;
+            sums.committed_bytes + sums.leaving_bytes - used
+        });
+        self.ledger.excess(node).saturating_sub(idle.sum())
+    }
+}
