@@ -13,3 +13,4 @@ pub(crate) mod object_pool;
 pub(crate) mod reserve;
 pub(crate) mod spill;
 pub(crate) mod stats;
+mod wait;

@@ -20,19 +20,16 @@
 use std::collections::BTreeMap;
 use std::ptr::NonNull;
 use std::sync::{Arc, OnceLock, PoisonError, Weak};
-use std::task::Waker;
-use std::time::Instant;
 
 use crate::accounting::arena::{RegionId, SizeClassArena, Slot};
 use crate::accounting::classes::{LEN_MAX, NO_CLASS, SizeClasses};
 use crate::accounting::layout::ClassLayout;
-use crate::accounting::ledger::{Charge, Ledger, NodeId, ROOT, Refusal, Ticket};
+use crate::accounting::ledger::{Charge, Ledger, NodeId, ROOT, Refusal, Ticket, Waits};
 use crate::api::budget::BudgetError;
 use crate::api::buffer::AcquireError;
 use crate::cache::depot::{BATCH_MAX, Batch, Depot};
 use crate::cache::guard::MAGAZINES;
 use crate::cache::{Cache, Counts};
-use crate::engine::buffer_waiters::Size;
 use crate::engine::header::Header;
 use crate::engine::leaks::{Leaks, OnLeak};
 use crate::engine::meter::Meter;
@@ -41,7 +38,6 @@ use crate::pressure::SystemMemory;
 use crate::sync::{Condvar, Mutex, MutexGuard, Ordering};
 use crate::sys::heap;
 
-pub(crate) mod buffer_waiters;
 mod close;
 mod collect;
 pub(crate) mod collector;
@@ -66,6 +62,7 @@ mod sums;
 #[cfg(test)]
 #[cfg(not(loom))]
 mod tests;
+pub(crate) mod waiters;
 
 pub use collect::CollectStats;
 pub(crate) use collect::Ttl;
@@ -88,16 +85,15 @@ pub(crate) struct Engine {
     pub(crate) housekeeping: housekeeping::Housekeeping,
     pub(crate) leaks: Leaks,
     on_leak: Option<OnLeak>,
-    buffer_waiters: buffer_waiters::Count,
+    wait_flags: waiters::WaitFlags,
 }
 
-/// A queued request.
-#[derive(Debug)]
-struct Waiter {
-    waker: Waker,
-    node: NodeId,
-    /// When the wait began; `None` while the request may still be granted at once.
-    since: Option<Instant>,
+/// The size of a buffer, as the engine sees it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Size {
+    /// Its size class, or [`NO_CLASS`].
+    pub(crate) class: usize,
+    pub(crate) capacity_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -109,13 +105,13 @@ struct State {
     empty_reservations: u64,
     /// Scratch space for refills, kept to avoid allocations.
     slots: Vec<Slot>,
-    /// Every reservation that waits.
-    waiters: BTreeMap<Ticket, Waiter>,
-    /// Requests that waited when their limit fell below them, with that limit, until they are polled.
-    refused: BTreeMap<Ticket, u64>,
+    /// Every request that waits.
+    waiters: BTreeMap<Ticket, waiters::Waiter>,
+    /// How requests have ended that are not polled yet, unless all that they want was charged.
+    outcomes: BTreeMap<Ticket, waiters::Outcome>,
+    published_waits: Waits,
     /// The budgets whose standing may show an overdraft.
     overdrawn: Vec<NodeId>,
-    buffers: buffer_waiters::BufferWaiters,
     /// The budgets, indexed by node.
     records: Vec<Arc<Record>>,
     children: BTreeMap<(NodeId, Arc<str>), NodeId>,
@@ -189,9 +185,9 @@ impl Engine {
                 empty_reservations: 0,
                 slots: Vec::with_capacity(BATCH_MAX),
                 waiters: BTreeMap::new(),
-                refused: BTreeMap::new(),
+                outcomes: BTreeMap::new(),
+                published_waits: Waits::default(),
                 overdrawn: Vec::new(),
-                buffers: buffer_waiters::BufferWaiters::default(),
                 records: vec![root],
                 children: BTreeMap::new(),
                 caches: Vec::new(),
@@ -218,7 +214,7 @@ impl Engine {
                 housekeeping: housekeeping::Housekeeping::new(system, budget_bytes),
                 leaks: Leaks::default(),
                 on_leak,
-                buffer_waiters: buffer_waiters::Count::default(),
+                wait_flags: waiters::WaitFlags::default(),
             }
         })
     }
@@ -363,13 +359,8 @@ impl Engine {
         len: usize,
         reclaim: ReclaimMode,
     ) -> Result<NonNull<u8>, Denied> {
-        if let Some(cache) = cache {
-            self.refill_from_depot(cache, class);
-            let attempt = cache.acquire_charged(class, len);
-            self.yield_revoked(cache, attempt.must_yield);
-            if let Some(slot) = attempt.outcome {
-                return Ok(slot);
-            }
+        if let Some(slot) = cache.and_then(|cache| self.cached_slot(cache, class, len)) {
+            return Ok(slot);
         }
         let cached = cache.filter(|cache| cache.guard.revoked() & MAGAZINES == 0);
         let wanted = cached.map_or(1, |cache| cache.batch(class).max(1));
@@ -379,6 +370,14 @@ impl Engine {
             None => self.count_uncached(class, len),
         }
         Ok(slot)
+    }
+
+    /// Takes a slot from the magazine or the depot.
+    fn cached_slot(&self, cache: &Cache, class: usize, len: usize) -> Option<NonNull<u8>> {
+        self.refill_from_depot(cache, class);
+        let attempt = cache.acquire_charged(class, len);
+        self.yield_revoked(cache, attempt.must_yield);
+        attempt.outcome
     }
 
     fn refill_from_depot(&self, cache: &Cache, class: usize) {
@@ -608,14 +607,16 @@ impl State {
 
     /// Takes up to `wanted` free slots of `class` from the arena.
     fn take(&mut self, class: usize, wanted: usize) -> Batch {
-        let arena = &mut self.arenas[class];
-        arena.take(wanted, &mut self.slots);
+        self.arenas[class].take(wanted, &mut self.slots);
         let mut batch = Batch::new();
-        for slot in self.slots.drain(..) {
-            let offset = arena.layout().slot_offset(slot.index);
-            batch.push(mapping::slot(arena.base(slot.region), offset));
-        }
+        self.slots.iter().for_each(|&slot| batch.push(self.address(class, slot)));
+        self.slots.clear();
         batch
+    }
+
+    fn address(&self, class: usize, slot: Slot) -> NonNull<u8> {
+        let arena = &self.arenas[class];
+        mapping::slot(arena.base(slot.region), arena.layout().slot_offset(slot.index))
     }
 
     /// Stores a batch in the cache, and returns the rest to the arena. Returns whether the thread has to yield cached

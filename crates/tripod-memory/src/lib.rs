@@ -2,8 +2,9 @@
 //!
 //! A [`MemoryManager`] counts three kinds of memory against one budget: *reserved* bytes ([`Reservation`]), which the
 //! caller allocates elsewhere; *used* bytes, in [`Buffer`]s that are handed out; and *idle* bytes, in pools. Their
-//! sum never exceeds the limit. Idle memory blocks no request: it is returned to the system before a request is
-//! refused or has to wait. Below the root, [`Budget`]s form a tree, and every limit on the path applies.
+//! sum exceeds the limit only by an [overdraft](Budget::overdraft_bytes). Idle memory blocks no request: it is
+//! returned to the system before a request is refused or has to wait. Below the root, [`Budget`]s form a tree, and
+//! every limit on the path applies.
 //!
 //! ```
 //! # use tripod_memory::MemoryManager;
@@ -37,9 +38,10 @@
 //! - Metadata is not counted: a page for each region, and some tens of KiB for each thread and manager.
 //! - A small buffer holds its page until its neighbours are free, so a request can be refused although few bytes are in
 //!   use. Even with pages of 16 or 64 KiB, no buffer in use shares a page with memory that is returned.
-//! - A refusal empties all caches of the manager. While a request waits at the root, or any waits for a buffer, every
+//! - A refusal empties all caches of the manager. While a request waits for the root, or that is overdrawn, every
 //!   acquire and release takes a lock.
-//! - A steady stream of requests of a higher priority can starve those of a lower one.
+//! - A steady stream of requests of a higher priority can starve those of a lower one. So can one of calls that do not
+//!   queue: `acquire`, `lease`, `try_grow` and `grow`, and the pools and allocators that use them.
 //! - A manager has at most 127 size classes and 4095 budgets below the root, and a buffer has less than 128 GiB.
 //!   Managers beyond the first 255 of a process are slower.
 //! - If the heap is exhausted, `acquire` returns an error, but a wait, a lease, a new budget or an object pool ends the

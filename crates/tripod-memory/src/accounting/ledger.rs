@@ -17,7 +17,7 @@
 //! [`Ledger::set_limit`] make the bytes counted at a node exceed it. Such a node is *overdrawn*, and has no room.
 //!
 //! # Order
-//! Only reservations wait. They are served by descending priority, then in order of arrival. A waiter that does not
+//! Reservations and buffers wait in one queue, by descending priority, then in order of arrival. A waiter that does not
 //! fit *closes* the lowest node on its path that lacks room. Later requests that need a closed node wait too. Only
 //! the lowest node is closed: while a child is full, more room at its parent would not help the waiter, so siblings
 //! continue. Once the child has room, the waiter closes the parent in turn, so later requests cannot overtake it
@@ -35,7 +35,7 @@
 //! their depth, not to the number of waiters.
 //!
 //! Closed nodes stay marked until the next call of `settle`, with which each call that can change them ends. Two
-//! calls cannot change them: a reservation that finds no closed node on its path, for the same reason as a grant; and
+//! calls cannot change them: a request that finds no closed node on its path, for the same reason as a grant; and
 //! [`Ledger::commit`], because less room at the root opens no node.
 
 use std::cmp::Reverse;
@@ -75,6 +75,30 @@ impl Charge {
     }
 }
 
+/// What a request that may wait is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Want {
+    /// So many reserved bytes.
+    Reservation(u64),
+    /// A buffer of `bytes`, which are charged as used unless its node is the root, and `commit` bytes to hold it.
+    Buffer { bytes: u64, commit: u64 },
+}
+
+impl Want {
+    pub(crate) fn bytes(self) -> u64 {
+        let (Self::Reservation(bytes) | Self::Buffer { bytes, .. }) = self;
+        bytes
+    }
+
+    /// The room that it needs at a node of its path.
+    pub(crate) fn at(self, node: NodeId) -> u64 {
+        match self {
+            Self::Buffer { commit, .. } if node == ROOT => commit,
+            _ => self.bytes(),
+        }
+    }
+}
+
 /// The result of a request that may wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
@@ -94,7 +118,7 @@ pub(crate) enum Refusal {
 }
 
 /// Whether requests wait, and for what.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Waits {
     /// A request lacks room only at the root, so returning committed bytes would help.
     pub(crate) at_root: bool,
@@ -113,6 +137,8 @@ pub(crate) struct Ledger {
     heads: BTreeMap<Ticket, NodeId>,
     /// The closed nodes, each once.
     closed: Vec<NodeId>,
+    /// The waiter that closed the root.
+    first_at_root: Option<Ticket>,
     overdrawn: BTreeSet<NodeId>,
     waiting: usize,
     arrivals: u64,
@@ -133,7 +159,7 @@ struct Node {
     limit: u64,
     charged: u64,
     peak: u64,
-    line: BTreeMap<Ticket, u64>,
+    line: BTreeMap<Ticket, Want>,
     /// The bytes wanted by the waiter that closed it.
     closed_for: Option<u64>,
 }
@@ -180,6 +206,7 @@ impl Ledger {
             vacant: Vec::new(),
             heads: BTreeMap::new(),
             closed: Vec::new(),
+            first_at_root: None,
             overdrawn: BTreeSet::new(),
             waiting: 0,
             arrivals: 0,
@@ -215,7 +242,7 @@ impl Ledger {
             self.nodes[node].limit = limits.fold(u64::MAX, u64::min);
             self.overdrawn.insert(node);
             let line = self.nodes[node].line.iter();
-            let hopeless = line.filter(|&(_, &bytes)| self.check_satisfiable(node, bytes).is_err());
+            let hopeless = line.filter(|&(_, &want)| self.check_want(node, want).is_err());
             refused.extend(hopeless.map(|(&ticket, _)| (node, ticket)));
         }
         for &(node, ticket) in &refused {
@@ -249,7 +276,7 @@ impl Ledger {
         is_idle
     }
 
-    /// Reserves `bytes`, or queues the request after those of the same `priority` and before all of a lower one. Zero
+    /// Charges `want`, or queues the request after those of the same `priority` and before all of a lower one. Zero
     /// bytes are always granted.
     ///
     /// This can also grant other requests: a new request that closes a node blocks later ones that need it, which
@@ -257,18 +284,18 @@ impl Ledger {
     pub(crate) fn request(
         &mut self,
         node: NodeId,
-        bytes: u64,
+        want: Want,
         priority: u8,
     ) -> Result<Answer, Refusal> {
-        self.check_satisfiable(node, bytes)?;
-        if self.stop(node, bytes).is_none() {
+        self.check_want(node, want)?;
+        if self.stop(node, want).is_none() {
             // Nothing on the path is closed, so this affects no waiter.
-            self.charge(Charge::Reserved, node, bytes);
+            self.grant(node, want);
             return Ok(Answer::Granted);
         }
         let ticket = Ticket { priority: Reverse(priority), arrival: self.arrivals };
         self.arrivals += 1;
-        self.enqueue(node, ticket, bytes);
+        self.enqueue(node, ticket, want);
         self.settle();
         if self.is_waiting(node, ticket) {
             return Ok(Answer::Waiting(ticket));
@@ -280,7 +307,7 @@ impl Ledger {
     /// Reserves `bytes` if a request of priority 0 would not have to wait.
     pub(crate) fn try_request(&mut self, node: NodeId, bytes: u64) -> Result<(), Refusal> {
         self.check_satisfiable(node, bytes)?;
-        if let Some(at) = self.stop(node, bytes) {
+        if let Some(at) = self.stop(node, Want::Reservation(bytes)) {
             return Err(self.short(at));
         }
         self.charge(Charge::Reserved, node, bytes);
@@ -290,7 +317,11 @@ impl Ledger {
     /// Charges `bytes` if there is room, ahead of all waiters.
     pub(crate) fn take(&mut self, charge: Charge, node: NodeId, bytes: u64) -> Result<(), Refusal> {
         self.check_satisfiable(node, bytes)?;
-        if let Some(full) = self.lacking(charge, node, bytes) {
+        let want = match charge {
+            Charge::Reserved => Want::Reservation(bytes),
+            Charge::Used => Want::Buffer { bytes, commit: 0 },
+        };
+        if let Some(full) = self.lacking(node, want) {
             return Err(self.short(full));
         }
         self.charge(charge, node, bytes);
@@ -332,11 +363,7 @@ impl Ledger {
             self.charge(Charge::Reserved, node, bytes);
             return Err(refusal);
         }
-        if node != ROOT {
-            self.charge(Charge::Used, node, bytes);
-        }
-        self.committed += commit;
-        self.nodes[ROOT].add(commit);
+        self.grant(node, Want::Buffer { bytes, commit });
         self.settle();
         Ok(())
     }
@@ -358,6 +385,23 @@ impl Ledger {
         assert!(bytes <= self.committed, "only committed bytes are returned");
         self.committed -= bytes;
         self.nodes[ROOT].charged -= bytes;
+        self.settle();
+    }
+
+    /// The first waiter that only the root blocks.
+    pub(crate) fn first_at_root(&self) -> Option<Ticket> {
+        self.first_at_root
+    }
+
+    /// Grants [that waiter](Self::first_at_root) its buffer, for which the caller has found committed memory.
+    pub(crate) fn grant_without_commit(&mut self) {
+        let ticket = self.first_at_root.expect("a request waits at the root");
+        let node = self.heads[&ticket];
+        let Some(Want::Buffer { bytes, .. }) = self.dequeue(node, ticket) else {
+            unreachable!("only a buffer fits into committed memory");
+        };
+        self.grant(node, Want::Buffer { bytes, commit: 0 });
+        self.granted.push(ticket);
         self.settle();
     }
 
@@ -416,16 +460,6 @@ impl Ledger {
         self.nodes[node].charged
     }
 
-    /// How many more bytes can be charged at `node`.
-    pub(crate) fn room(&self, node: NodeId) -> u64 {
-        self.nodes[node].room()
-    }
-
-    /// Whether a buffer of `bytes` fits into `node` and all above it, apart from the root.
-    pub(crate) fn has_room_below_root(&self, node: NodeId, bytes: u64) -> bool {
-        self.lacking(Charge::Used, node, bytes).is_none()
-    }
-
     /// The highest value of [`Ledger::charged`] so far.
     pub(crate) fn node_peak(&self, node: NodeId) -> u64 {
         self.nodes[node].peak
@@ -457,31 +491,33 @@ impl Ledger {
         for node in self.closed.drain(..) {
             self.nodes[node].closed_for = None;
         }
+        self.first_at_root = None;
         let mut from = Bound::Unbounded;
         while let Some((&ticket, &node)) = self.heads.range((from, Bound::Unbounded)).next() {
             from = Bound::Excluded(ticket);
             if self.closed_on_path(node).is_some() {
                 continue;
             }
-            let bytes = self.nodes[node].line[&ticket];
-            if let Some(full) = self.lacking(Charge::Reserved, node, bytes) {
-                self.nodes[full].closed_for = Some(bytes);
+            let want = self.nodes[node].line[&ticket];
+            if let Some(full) = self.lacking(node, want) {
+                self.nodes[full].closed_for = Some(want.at(full));
                 self.closed.push(full);
                 if full == ROOT {
+                    self.first_at_root = Some(ticket);
                     break; // all later waiters need it
                 }
             } else {
                 self.dequeue(node, ticket);
-                self.charge(Charge::Reserved, node, bytes);
+                self.grant(node, want);
                 self.granted.push(ticket);
             }
         }
     }
 
-    fn enqueue(&mut self, node: NodeId, ticket: Ticket, bytes: u64) {
+    fn enqueue(&mut self, node: NodeId, ticket: Ticket, want: Want) {
         let line = &mut self.nodes[node].line;
         let head = line.first_key_value().map(|(&head, _)| head);
-        line.insert(ticket, bytes);
+        line.insert(ticket, want);
         self.waiting += 1;
         if head.is_none_or(|head| ticket < head) {
             if let Some(overtaken) = head {
@@ -491,16 +527,29 @@ impl Ledger {
         }
     }
 
-    fn dequeue(&mut self, node: NodeId, ticket: Ticket) -> Option<u64> {
+    fn dequeue(&mut self, node: NodeId, ticket: Ticket) -> Option<Want> {
         let line = &mut self.nodes[node].line;
-        let bytes = line.remove(&ticket)?;
+        let want = line.remove(&ticket)?;
         self.waiting -= 1;
         if self.heads.remove(&ticket).is_some()
             && let Some((&next, _)) = line.first_key_value()
         {
             self.heads.insert(next, node);
         }
-        Some(bytes)
+        Some(want)
+    }
+
+    fn grant(&mut self, node: NodeId, want: Want) {
+        match want {
+            Want::Reservation(bytes) => self.charge(Charge::Reserved, node, bytes),
+            Want::Buffer { bytes, commit } => {
+                if node != ROOT {
+                    self.charge(Charge::Used, node, bytes);
+                }
+                self.committed += commit;
+                self.nodes[ROOT].add(commit);
+            }
+        }
     }
 
     fn charge(&mut self, charge: Charge, node: NodeId, bytes: u64) {
@@ -545,21 +594,26 @@ impl Ledger {
         std::iter::successors(Some(node), |&step| self.nodes[step].parent)
     }
 
-    /// The lowest node on the path that counts `charge` and lacks room for `bytes`.
-    fn lacking(&self, charge: Charge, node: NodeId, bytes: u64) -> Option<NodeId> {
-        self.path(node).find(|&step| charge.counts_at(step) && self.nodes[step].room() < bytes)
+    /// The lowest node on the path that lacks room for `want`.
+    fn lacking(&self, node: NodeId, want: Want) -> Option<NodeId> {
+        self.path(node).find(|&step| self.nodes[step].room() < want.at(step))
     }
 
     fn closed_on_path(&self, node: NodeId) -> Option<NodeId> {
         self.path(node).find(|&step| self.nodes[step].closed_for.is_some())
     }
 
-    /// The node that blocks a reservation at the end of the queue.
-    fn stop(&self, node: NodeId, bytes: u64) -> Option<NodeId> {
-        if bytes == 0 {
+    /// The node that blocks a request at the end of the queue.
+    fn stop(&self, node: NodeId, want: Want) -> Option<NodeId> {
+        if want.bytes() == 0 {
             return None;
         }
-        self.lacking(Charge::Reserved, node, bytes).or_else(|| self.closed_on_path(node))
+        self.lacking(node, want).or_else(|| self.closed_on_path(node))
+    }
+
+    fn check_want(&self, node: NodeId, want: Want) -> Result<(), Refusal> {
+        self.check_satisfiable(node, want.at(node))?;
+        self.check_satisfiable(ROOT, want.at(ROOT))
     }
 
     fn check_satisfiable(&self, node: NodeId, bytes: u64) -> Result<(), Refusal> {

@@ -2,21 +2,23 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
+use crate::accounting::classes::NO_CLASS;
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
-use crate::engine::buffer_waiters::Turn;
+use crate::api::wait::{Stage, Wait};
+use crate::engine::waiters::TooLarge;
 
 /// A future that waits for a [`Buffer`]; comes from [`Budget::acquire_when_free`] and
 /// [`MemoryManager::acquire_when_free`](crate::MemoryManager::acquire_when_free).
 ///
 /// # Order
-/// The requests of one budget are served by priority, then in the order of their first poll. A large one that does not
-/// fit blocks smaller ones behind it. [`acquire`](Budget::acquire) does not queue, and overtakes all of them.
+/// It waits in the same queue as [`Reserve`](crate::Reserve), by the same rules. When its turn has come, a free slot
+/// among buffers in use is enough.
 ///
 /// # Cancel-safety
-/// It can be dropped at any time; the next request then has its turn.
+/// It can be dropped at any time; what it was granted but has not taken goes to the next request.
 ///
 /// # Output
 /// An error only if waiting would not help: [`AcquireError::Unsatisfiable`], [`AcquireError::TooLong`] or
@@ -39,22 +41,13 @@ use crate::engine::buffer_waiters::Turn;
 /// ```
 #[must_use = "a buffer is requested when the future is polled"]
 pub struct AcquireWhenFree {
-    budget: Budget,
+    wait: Wait,
     len: usize,
-    priority: u8,
-    stage: Stage,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    Idle,
-    Queued(Turn),
-    Done,
 }
 
 impl AcquireWhenFree {
     pub(crate) fn new(budget: Budget, len: usize) -> Self {
-        Self { budget, len, priority: 0, stage: Stage::Idle }
+        Self { wait: Wait::new(budget), len }
     }
 
     /// Sets the priority. Requests with a higher one are served first. Default: 0, the lowest.
@@ -70,22 +63,39 @@ impl AcquireWhenFree {
     /// # }
     /// ```
     pub fn priority(mut self, priority: u8) -> Self {
-        self.priority = priority;
+        self.wait.priority = priority;
         self
     }
 
-    /// Acquires the buffer now; `None` if that has to wait.
+    /// Acquires the buffer without the queue; `None` if there is no room or others may come first.
     fn try_now(&self) -> Option<Result<Buffer, AcquireError>> {
-        match self.budget.acquire(self.len) {
+        let budget = &self.wait.budget;
+        if self.len > 0 && budget.engine().may_have_queue(budget.node()) {
+            return None;
+        }
+        match budget.acquire(self.len) {
             Err(AcquireError::OverBudget { .. }) => None,
             acquired => Some(acquired),
         }
     }
 
-    fn leave(&mut self) {
-        if let Stage::Queued(turn) = std::mem::replace(&mut self.stage, Stage::Done) {
-            self.budget.engine().leave_buffer_queue(self.budget.node(), turn);
-        }
+    fn poll_queue(&mut self, cx: &Context<'_>) -> Poll<Result<Buffer, AcquireError>> {
+        let size = self.wait.budget.engine().buffer_size(self.len)?;
+        let request = self.wait.budget.engine().buffer_request(self.wait.budget.node(), size);
+        let grant = ready!(self.wait.poll(request, cx)).map_err(
+            |TooLarge { needed_bytes, budget_bytes, budget }| AcquireError::Unsatisfiable {
+                needed_bytes,
+                budget_bytes,
+                budget,
+            },
+        )?;
+        let budget = &self.wait.budget;
+        let slot = budget.engine().redeem(request, grant, self.len);
+        let slot = slot.ok_or(AcquireError::OutOfMemory { needed_bytes: size.capacity_bytes })?;
+        Poll::Ready(Ok(match size.class {
+            NO_CLASS => Buffer::of_mapping(slot, self.len, budget.tag()),
+            class => Buffer::new(slot, self.len, class, budget.tag()),
+        }))
     }
 }
 
@@ -93,41 +103,15 @@ impl Future for AcquireWhenFree {
     type Output = Result<Buffer, AcquireError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        assert!(self.stage != Stage::Done, "`AcquireWhenFree` polled after it was ready");
-        if self.stage == Stage::Idle {
-            if !self.budget.engine().do_buffers_wait()
-                && let Some(acquired) = self.try_now()
-            {
-                self.stage = Stage::Done;
-                return Poll::Ready(acquired);
-            }
-            let size = match self.budget.engine().buffer_size(self.len) {
-                Ok(size) if size.capacity_bytes <= self.budget.limit_bytes() => size,
-                // Says what is wrong.
-                _ => {
-                    self.stage = Stage::Done;
-                    return Poll::Ready(self.budget.acquire(self.len));
-                }
-            };
-            let turn = self.budget.engine().queue_buffer(self.budget.node(), size, self.priority);
-            self.stage = Stage::Queued(turn);
-        }
-        let Stage::Queued(turn) = self.stage else { return Poll::Pending };
-        let (engine, node) = (self.budget.engine(), self.budget.node());
-        // The waker stays registered during the attempt, so no release is missed.
-        if engine.is_buffer_free(node, turn, cx.waker().clone())
-            && let Some(acquired) = self.try_now()
-        {
-            self.leave();
-            return Poll::Ready(acquired);
-        }
-        Poll::Pending
-    }
-}
-
-impl Drop for AcquireWhenFree {
-    fn drop(&mut self) {
-        self.leave();
+        assert!(self.wait.stage != Stage::Done, "`AcquireWhenFree` polled after it was ready");
+        let at_once = if self.wait.stage == Stage::Idle { self.try_now() } else { None };
+        let acquired = match at_once {
+            Some(acquired) => acquired,
+            None => ready!(self.poll_queue(cx))
+                .inspect_err(|_| self.wait.budget.engine().meter.refused()),
+        };
+        self.wait.stage = Stage::Done;
+        Poll::Ready(acquired)
     }
 }
 
@@ -135,8 +119,8 @@ impl fmt::Debug for AcquireWhenFree {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AcquireWhenFree")
             .field("len", &self.len)
-            .field("budget", &self.budget.path())
-            .field("stage", &self.stage)
+            .field("budget", &self.wait.budget.path())
+            .field("stage", &self.wait.stage)
             .finish()
     }
 }

@@ -3,25 +3,27 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use crate::accounting::classes::NO_CLASS;
-use crate::accounting::ledger::{Answer, Ticket};
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
+use crate::api::wait::{Stage, Wait};
 use crate::engine::leaks::{self, Note, Site};
 use crate::engine::local;
 use crate::engine::pointers::RecordPtr;
 use crate::engine::record::Record;
 use crate::engine::reserved_buffers::Payer;
+use crate::engine::waiters::{Request, TooLarge};
 use crate::sync::{AtomicU64, Ordering};
 
 /// A future that waits for a [`Reservation`]; comes from [`Budget::reserve`] and
 /// [`MemoryManager::reserve`](crate::MemoryManager::reserve).
 ///
 /// # Order
-/// Requests are served in the order of their first poll. A request that does not fit blocks later ones that need the
-/// same full budget, however small they are, so large requests are not starved. Requests that do not need that budget
+/// All waiting requests of a manager, for reservations and for [buffers](crate::AcquireWhenFree), are served by
+/// priority, then in the order of their first poll. A request that does not fit blocks later ones that need the same
+/// full budget, however small they are, so large requests are not starved. Requests that do not need that budget
 /// continue: a full child does not block its siblings.
 ///
 /// [`acquire`](Budget::acquire) and [`Reservation::try_grow`] do not queue. Their callers already run, and waiting
@@ -59,25 +61,15 @@ use crate::sync::{AtomicU64, Ordering};
 /// ```
 #[must_use = "a reservation is requested when the future is polled"]
 pub struct Reserve {
-    budget: Budget,
+    wait: Wait,
     bytes: u64,
-    priority: u8,
-    stage: Stage,
     site: Site,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    Idle,
-    /// Queued, or granted but not taken; the ledger knows which.
-    Queued(Ticket),
-    Done,
 }
 
 impl Reserve {
     #[cfg_attr(debug_assertions, track_caller)]
     pub(crate) fn new(budget: Budget, bytes: u64) -> Self {
-        Self { budget, bytes, priority: 0, stage: Stage::Idle, site: leaks::site() }
+        Self { wait: Wait::new(budget), bytes, site: leaks::site() }
     }
 
     /// Sets the priority. Requests with a higher one are served first. Default: 0, the lowest.
@@ -106,34 +98,8 @@ impl Reserve {
     /// # }
     /// ```
     pub fn priority(mut self, priority: u8) -> Self {
-        self.priority = priority;
+        self.wait.priority = priority;
         self
-    }
-
-    /// Queries or submits the request; `None` while it waits.
-    fn advance(&mut self, cx: &Context<'_>) -> Option<Result<(), ReserveError>> {
-        // Cloned before the lock is taken, because a waker is user code.
-        let waker = cx.waker().clone();
-        let engine = self.budget.engine();
-        let node = self.budget.node();
-        match self.stage {
-            Stage::Idle => match engine.request(node, self.bytes, self.priority, waker) {
-                Ok(Answer::Granted) => Some(Ok(())),
-                Ok(Answer::Waiting(ticket)) => {
-                    self.stage = Stage::Queued(ticket);
-                    None
-                }
-                Err(error) => Some(Err(error)),
-            },
-            Stage::Queued(ticket) => match engine.poll_ticket(node, ticket, waker) {
-                Poll::Ready(answer) => Some(answer.map_err(|budget_bytes| {
-                    let (needed_bytes, budget) = (self.bytes, self.budget.record().path.clone());
-                    ReserveError::Unsatisfiable { needed_bytes, budget_bytes, budget }
-                })),
-                Poll::Pending => None,
-            },
-            Stage::Done => panic!("`Reserve` polled after it was ready"),
-        }
     }
 }
 
@@ -141,21 +107,14 @@ impl Future for Reserve {
     type Output = Result<Reservation, ReserveError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Some(answer) = self.advance(cx) else {
-            return Poll::Pending;
-        };
-        self.stage = Stage::Done;
-        Poll::Ready(
-            answer.map(|()| Reservation::granted(self.budget.record(), self.bytes, self.site)),
-        )
-    }
-}
-
-impl Drop for Reserve {
-    fn drop(&mut self) {
-        if let Stage::Queued(ticket) = self.stage {
-            self.budget.engine().cancel(self.budget.node(), ticket, self.bytes);
-        }
+        assert!(self.wait.stage != Stage::Done, "`Reserve` polled after it was ready");
+        let request = Request::reservation(self.wait.budget.node(), self.bytes);
+        Poll::Ready(match ready!(self.wait.poll(request, cx)) {
+            Ok(_) => Ok(Reservation::granted(self.wait.budget.record(), self.bytes, self.site)),
+            Err(TooLarge { needed_bytes, budget_bytes, budget }) => {
+                Err(ReserveError::Unsatisfiable { needed_bytes, budget_bytes, budget })
+            }
+        })
     }
 }
 
@@ -163,8 +122,8 @@ impl fmt::Debug for Reserve {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reserve")
             .field("bytes", &self.bytes)
-            .field("budget", &self.budget.path())
-            .field("stage", &self.stage)
+            .field("budget", &self.wait.budget.path())
+            .field("stage", &self.wait.stage)
             .finish()
     }
 }

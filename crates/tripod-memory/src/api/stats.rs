@@ -37,15 +37,15 @@ pub struct MemoryStats {
     /// Committed bytes that are not in use: idle buffers in threads and pools, memory that is being returned to the
     /// system, and unused parts of pages.
     pub idle_bytes: u64,
-    /// The sum of reserved, used and idle bytes; never above `budget_bytes`.
+    /// The sum of reserved, used and idle bytes; above `budget_bytes` only by an overdraft.
     pub committed_bytes: u64,
     /// The highest value of `committed_bytes` so far.
     pub peak_bytes: u64,
     /// The root's limit in bytes; `u64::MAX` means unlimited.
     pub budget_bytes: u64,
-    /// Requests for reservations that had to wait.
+    /// Requests for reservations and buffers that had to wait.
     pub waits: u64,
-    /// Requests for reservations that are waiting now.
+    /// Requests for reservations and buffers that are waiting now.
     pub waiting: usize,
     /// The total time that granted requests have waited.
     pub waited: Duration,
@@ -83,7 +83,7 @@ pub struct BudgetStats {
     pub peak_bytes: u64,
     /// The limit in bytes; `u64::MAX` means unlimited.
     pub limit_bytes: u64,
-    /// Granted requests for reservations that had to wait for this budget.
+    /// Granted requests that had to wait for this budget.
     pub waits: u64,
     /// The total time that they waited.
     pub waited: Duration,

@@ -73,7 +73,7 @@ impl Engine {
         outcome.map_err(|refusal| Denied { shortage: refusal.into(), needed_bytes: bytes })
     }
 
-    fn uncommit(&self, bytes: u64) {
+    pub(super) fn uncommit(&self, bytes: u64) {
         let mut state = self.lock();
         state.ledger.uncommit(bytes);
         self.finish(state);
@@ -87,9 +87,7 @@ impl Engine {
         state.large.bytes -= bytes;
         state.large.count -= 1;
         state.ledger.uncommit(bytes);
-        if node != ROOT {
-            state.ledger.release(Charge::Used, node, bytes);
-        }
+        state.release_buffer(node, bytes);
         self.finish(state);
     }
 }

@@ -104,7 +104,7 @@ impl Meter {
             waited_ns: AtomicU64::new(0),
             waits: families.count(
                 "tripod_memory_reservation_waits_total",
-                "Requests for reservations that had to wait.",
+                "Requests for reservations and buffers that had to wait.",
             )?,
             expired_leases: families.count(
                 "tripod_memory_expired_leases_total",

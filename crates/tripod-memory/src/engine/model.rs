@@ -266,6 +266,68 @@ fn credit_that_a_busy_thread_was_asked_for_comes_back_when_more_is_asked_for() {
     });
 }
 
+/// A buffer and a reservation wait for the page that another thread returns to its cache.
+#[test]
+fn waits_for_a_buffer_and_a_reservation_both_end() {
+    model(|| {
+        let memory = manager(1);
+        attach(&memory);
+        let held = memory.acquire(PAGE).unwrap();
+        let (flag, waker) = Flag::new();
+        let waiter = thread::spawn({
+            let (memory, waker) = (memory.clone(), waker.clone());
+            move || {
+                let mut request = Box::pin(memory.acquire_when_free(PAGE));
+                let first = request.as_mut().poll(&mut Context::from_waker(&waker));
+                (request, first)
+            }
+        });
+        drop(held);
+        let (mut request, mut buffer) = waiter.join().unwrap();
+        let (next_flag, next_waker) = Flag::new();
+        let mut next = pending(&memory, 1, &next_waker);
+        if buffer.is_pending() {
+            assert!(flag.is_set(), "no wakeup is lost");
+            buffer = request.as_mut().poll(&mut Context::from_waker(&waker));
+        }
+        assert!(matches!(buffer, Poll::Ready(Ok(_))));
+        drop(buffer);
+        assert!(next_flag.is_set(), "the next waiter is woken");
+        assert_eq!(poll(&mut next, &next_waker), Poll::Ready(1));
+        check_all_is_back(&memory);
+    });
+}
+
+#[test]
+fn a_wait_for_a_buffer_that_is_dropped_while_it_is_granted_loses_nothing() {
+    model(|| {
+        let memory = manager(1);
+        let held = memory.acquire(PAGE).unwrap();
+        let releaser = thread::spawn(move || drop(held));
+        let mut request = Box::pin(memory.acquire_when_free(PAGE));
+        drop(request.as_mut().poll(&mut Context::from_waker(Waker::noop())));
+        drop(request);
+        releaser.join().unwrap();
+        check_all_is_back(&memory);
+    });
+}
+
+#[test]
+fn a_buffer_that_comes_back_to_a_cache_ends_an_overdraft() {
+    model(|| {
+        let memory = manager(2);
+        attach(&memory);
+        let (buffer, grown) = (memory.acquire(PAGE).unwrap(), memory.try_reserve(1).unwrap());
+        let grower = thread::spawn(move || {
+            grown.grow(2 * PAGE as u64 - 1);
+            grown
+        });
+        drop(buffer);
+        let _grown = grower.join().unwrap();
+        assert_eq!((memory.root().overdraft_bytes(), memory.stats().committed_bytes), (0, 0));
+    });
+}
+
 #[test]
 fn a_thread_that_ends_gives_up_what_is_waited_for() {
     model(|| {

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Instant;
 
-use super::{Engine, ReclaimMode, State, Waiter, mapping};
+use super::waiters::Waiter;
+use super::{Engine, ReclaimMode, State, mapping};
 use crate::accounting::arena::Leaving;
 use crate::accounting::classes::CLASSES_MAX;
 use crate::accounting::ledger::{Charge, ROOT, Refusal};
@@ -168,6 +169,7 @@ impl Engine {
             if state.adjust_level() {
                 self.empty_depots(&mut state);
             }
+            state.grant_free_slot();
             if state.take_granted(&mut granted) {
                 // The queue is shorter now, so caches may be restored.
                 continue;
@@ -188,8 +190,7 @@ impl Engine {
             }
             state = self.evict(state, wanted);
         }
-        let mut wakers = Vec::new();
-        state.take_served_buffers(&mut wakers);
+        self.publish_waits(&mut state);
         let is_newly_overdrawn = state.publish_overdrafts();
         let last = state.kept_if_done();
         drop(state);
@@ -199,7 +200,6 @@ impl Engine {
         if !granted.is_empty() {
             self.serve(granted);
         }
-        wakers.into_iter().for_each(|waker| self.wake(waker));
         drop(last);
     }
 
@@ -254,7 +254,7 @@ impl State {
     fn wanted_level(&self) -> u32 {
         let waits = self.ledger.waits();
         let is_root_short = waits.at_root || self.ledger.excess(ROOT) > 0;
-        if self.holds > 0 || self.is_closed || is_root_short || !self.buffers.is_empty() {
+        if self.holds > 0 || self.is_closed || is_root_short {
             MAGAZINES | CREDITS
         } else if waits.any || self.ledger.overdrawn().next().is_some() {
             CREDITS
@@ -368,7 +368,7 @@ impl State {
         let granted = self.ledger.drain_granted();
         waiters.extend(granted.iter().filter_map(|ticket| {
             let waiter = self.waiters.remove(ticket)?;
-            let waits = Arc::clone(&self.records[waiter.node].waits);
+            let waits = Arc::clone(&self.records[waiter.node()].waits);
             Some((waiter, waits))
         }));
         !granted.is_empty()

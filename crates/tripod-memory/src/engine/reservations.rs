@@ -1,91 +1,11 @@
-//! Reservations: granting, queueing, growing, shrinking, moving and releasing them.
+//! Reservations: granting them at once, growing, shrinking, moving and releasing them.
 
-use std::task::{Poll, Waker};
-use std::time::Instant;
-
-use super::{Engine, ReclaimMode, State, Waiter};
-use crate::accounting::ledger::{Answer, Charge, NodeId, Refusal, Ticket};
+use super::{Engine, ReclaimMode, State};
+use crate::accounting::ledger::{Charge, NodeId, Refusal};
 use crate::api::reserve::ReserveError;
 use crate::sync::{AtomicU64, MutexGuard, Ordering};
 
 impl Engine {
-    /// Reserves bytes, or queues the request with `waker`.
-    pub(crate) fn request(
-        &self,
-        node: NodeId,
-        bytes: u64,
-        priority: u8,
-        waker: Waker,
-    ) -> Result<Answer, ReserveError> {
-        let mut state = self.lock();
-        let answer = match state.ledger.request(node, bytes, priority) {
-            Ok(answer) => answer,
-            Err(refusal) => return Err(state.reserve_error(refusal, node, bytes)),
-        };
-        let Answer::Waiting(ticket) = answer else {
-            if bytes == 0 {
-                state.begin_empty(node);
-            }
-            self.finish(state);
-            return Ok(answer);
-        };
-        state.waiters.insert(ticket, Waiter { waker, node, since: None });
-        // Reclaims cached and idle memory, which may already be enough.
-        self.finish(state);
-        if !self.begin_wait(node, ticket) {
-            return Ok(Answer::Granted);
-        }
-        self.wake_for_waiters();
-        Ok(answer)
-    }
-
-    /// Records that a request waits, unless it has been granted.
-    fn begin_wait(&self, node: NodeId, ticket: Ticket) -> bool {
-        let now = Instant::now();
-        let mut state = self.lock();
-        if !state.ledger.is_waiting(node, ticket) {
-            return state.refused.contains_key(&ticket);
-        }
-        if let Some(waiter) = state.waiters.get_mut(&ticket) {
-            waiter.since = Some(now);
-        }
-        self.meter.waits.inc();
-        true
-    }
-
-    /// Whether `ticket` was granted, or the limit that refused it. If it still waits, `waker` replaces the previous
-    /// one.
-    pub(crate) fn poll_ticket(
-        &self,
-        node: NodeId,
-        ticket: Ticket,
-        waker: Waker,
-    ) -> Poll<Result<(), u64>> {
-        let mut state = self.lock();
-        if !state.ledger.is_waiting(node, ticket) {
-            return Poll::Ready(state.refused.remove(&ticket).map_or(Ok(()), Err));
-        }
-        let place = state.waiters.get_mut(&ticket);
-        let replaced = place.map(|waiter| std::mem::replace(&mut waiter.waker, waker));
-        drop(state);
-        drop(replaced);
-        Poll::Pending
-    }
-
-    /// Removes a request from the queue, or releases what it was granted but has not taken.
-    pub(crate) fn cancel(&self, node: NodeId, ticket: Ticket, bytes: u64) {
-        let mut state = self.lock();
-        let waiter = state.waiters.remove(&ticket);
-        if state.refused.remove(&ticket).is_some() {
-            return;
-        }
-        if !state.ledger.cancel(node, ticket) {
-            state.ledger.release(Charge::Reserved, node, bytes);
-        }
-        self.finish(state);
-        drop(waiter);
-    }
-
     #[cold]
     pub(crate) fn try_reserve(&self, node: NodeId, bytes: u64) -> Result<(), ReserveError> {
         let request = |state: &mut State| {
@@ -206,14 +126,7 @@ impl State {
         }
     }
 
-    /// Records that the ledger has refused a waiting request; returns its waker.
-    pub(super) fn refuse(&mut self, ticket: Ticket) -> Option<Waker> {
-        let waiter = self.waiters.remove(&ticket)?;
-        self.refused.insert(ticket, self.ledger.limit(waiter.node));
-        Some(waiter.waker)
-    }
-
-    fn begin_empty(&mut self, node: NodeId) {
+    pub(super) fn begin_empty(&mut self, node: NodeId) {
         self.empty_reservations += 1;
         self.records[node].empties.fetch_add(1, Ordering::Relaxed);
     }

@@ -2,10 +2,9 @@
 
 use std::ptr::NonNull;
 
-use super::buffer_waiters::Size;
-use super::{Denied, Engine, ReclaimMode, Shortage, State};
+use super::{Denied, Engine, ReclaimMode, Shortage, Size, State};
 use crate::accounting::classes::NO_CLASS;
-use crate::accounting::ledger::{Charge, NodeId, ROOT, Refusal};
+use crate::accounting::ledger::{Charge, NodeId, Refusal};
 use crate::sync::{AtomicU64, Ordering};
 
 /// The budget of a reservation, and its bytes.
@@ -58,6 +57,7 @@ impl Engine {
         match (slot, denied) {
             (Some(slot), _) => {
                 self.count_uncached(class, len);
+                self.meter.watch_class(&self.own, class);
                 Ok(slot)
             }
             (None, denied) => Err(denied.expect("there is a slot unless the request was denied")),
@@ -104,9 +104,7 @@ impl State {
     /// were faster.
     fn refund(&mut self, payer: Payer<'_>, bytes: u64) {
         let Payer { node, held } = payer;
-        if node != ROOT {
-            self.ledger.release(Charge::Used, node, bytes);
-        }
+        self.release_buffer(node, bytes);
         if self.ledger.take(Charge::Reserved, node, bytes).is_ok() {
             let before = held.load(Ordering::Relaxed);
             self.set_held(node, held, before, before + bytes);

@@ -1,12 +1,13 @@
 //! Interactions between a thread that is busy in its cache and one that holds the lock, step by step.
 
 use std::sync::mpsc::channel;
-use std::task::Wake;
+use std::task::{Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
 use super::*;
-use crate::accounting::ledger::Answer;
+use crate::accounting::ledger::{Answer, Want};
+use crate::engine::waiters::{Request, Waiter};
 use crate::{MemoryManager, Reservation};
 
 /// A magazine of this class holds only the newest buffer.
@@ -51,11 +52,13 @@ fn try_with_a_thread_at_work() -> bool {
         thread::yield_now();
     }
     let mut wait = |bytes, waker| {
-        let Ok(Answer::Waiting(ticket)) = state.ledger.request(ROOT, bytes, 0) else {
+        let Ok(Answer::Waiting(ticket)) = state.ledger.request(ROOT, Want::Reservation(bytes), 0)
+        else {
             panic!("nothing is free");
         };
-        state.waiters.insert(ticket, Waiter { waker, node: ROOT, since: None });
-        ticket
+        let request = Request::reservation(ROOT, bytes);
+        state.waiters.insert(ticket, Waiter { waker, request, since: None });
+        (request, ticket)
     };
     let tickets =
         [wait(SIZE as u64, Waker::from(grows)), wait(2 * SIZE as u64, Waker::noop().clone())];
@@ -64,9 +67,7 @@ fn try_with_a_thread_at_work() -> bool {
     drop(state);
     let ended = is_done.recv_timeout(Duration::from_secs(20));
     assert_eq!(ended, Ok(()), "the thread waits for itself");
-    let [first, second] = tickets;
-    engine.cancel(ROOT, first, SIZE as u64);
-    engine.cancel(ROOT, second, 2 * SIZE as u64);
+    tickets.into_iter().for_each(|(request, ticket)| engine.cancel(request, ticket));
     assert_eq!(memory.stats().reserved_bytes, 0);
     was_at_work
 }

@@ -141,7 +141,7 @@ fn a_new_limit_serves_the_waiters_that_fit_and_ends_those_that_never_will() {
     memory.root().set_limit_bytes(MIB / 2);
     assert_eq!(wakes.count(), 3);
     drop(dropped);
-    let refused = buffer.poll(&mut Context::from_waker(Waker::noop()));
+    let refused = buffer.poll(&mut cx);
     assert!(matches!(refused, Poll::Ready(Err(AcquireError::Unsatisfiable { .. }))));
     memory.root().set_limit_bytes(2 * MIB);
     assert_eq!(wakes.count(), 4);

@@ -7,9 +7,9 @@ use std::task::{Context, Poll, Waker};
 use std::thread;
 
 use tokio::runtime::Builder;
-use tripod_memory::{AcquireError, AcquireWhenFree, Buffer, MemoryManager};
+use tripod_memory::{AcquireError, AcquireWhenFree, Budget, Buffer, MemoryManager};
 
-use crate::{Wakes, manager};
+use crate::{Wakes, granted, in_line, manager};
 
 const PAGE: usize = 4096;
 
@@ -119,6 +119,99 @@ fn a_request_that_is_dropped_passes_its_turn_on() {
     drop(requests.remove(0));
     drop(requests.remove(0));
     assert_eq!(requests[0].served().len(), PAGE);
+}
+
+#[test]
+fn a_free_slot_serves_a_buffer_only_in_its_turn() {
+    let memory = manager(64 << 10);
+    let child = memory.budget("child").create().unwrap();
+    let mut buffers: Vec<_> = std::iter::from_fn(|| memory.acquire(1024).ok()).collect();
+    let large = in_line(memory.reserve(32 << 10));
+    let mut small = Waiting::new(child.acquire_when_free(1024));
+    buffers.swap_remove(3).fill(0);
+    assert!(!small.is_woken());
+    assert_eq!(memory.stats().waiting, 2);
+    drop(large);
+    assert_eq!((small.served().len(), child.peak_bytes(), child.stats().waits), (1024, 1024, 1));
+}
+
+#[test]
+fn a_try_does_not_overtake_a_buffer_that_waits() {
+    let (memory, mut buffers) = full(4);
+    let mut large = Waiting::new(memory.acquire_when_free(4 * PAGE));
+    buffers.pop();
+    assert!(memory.try_reserve(1).is_err());
+    let mut behind = in_line(memory.reserve(1));
+    buffers.clear();
+    drop(large.served());
+    drop(granted(&mut behind));
+}
+
+#[test]
+fn a_grant_that_is_not_taken_is_given_back() {
+    let builder = MemoryManager::builder().budget_bytes(4 * PAGE as u64);
+    let memory = builder.size_classes([PAGE]).unwrap().build().unwrap();
+    let child = memory.budget("child").create().unwrap();
+    // A free slot, a span to commit, and a mapping.
+    for (len, is_slot_free) in [(PAGE, true), (PAGE, false), (2 * PAGE, false)] {
+        for is_taken in [false, true] {
+            let held: Box<dyn Send> = match is_slot_free {
+                true => Box::new(memory.acquire_many(PAGE, 4).unwrap()),
+                false => Box::new(memory.try_reserve(4 * PAGE as u64).unwrap()),
+            };
+            let mut request = Waiting::new(child.acquire_when_free(len));
+            drop(held);
+            assert_eq!(child.used_bytes(), len as u64);
+            if is_taken {
+                request.served().fill(1);
+            }
+            drop(request);
+            memory.trim();
+            assert_eq!((child.used_bytes(), memory.stats().committed_bytes), (0, 0));
+        }
+    }
+}
+
+/// A request of either sort; what it gives is dropped to release it.
+type Request = Pin<Box<dyn Future<Output = Box<dyn Send>>>>;
+
+fn request(budget: &Budget, is_buffer: bool, len: usize) -> Request {
+    let budget = budget.clone();
+    Box::pin(async move {
+        match is_buffer {
+            true => Box::new(budget.acquire_when_free(len).await.unwrap()) as Box<dyn Send>,
+            false => Box::new(budget.reserve(len as u64).await.unwrap()),
+        }
+    })
+}
+
+/// Eight clients in turn release a sixteenth of the budget and ask for it again, while one waits for three quarters.
+#[test]
+fn a_large_request_is_served_beside_small_ones_of_any_sort_and_budget() {
+    const PART: usize = 16 * PAGE;
+    let memory = manager(16 * PART as u64);
+    let [a, b] = ["a", "b"].map(|name| memory.budget(name).create().unwrap());
+    let budgets = [memory.root(), &a, &a.budget("below").create().unwrap(), &b];
+    let sorts = || budgets.iter().flat_map(|&budget| [(budget, false), (budget, true)]);
+    let mut cx = Context::from_waker(Waker::noop());
+    for (large, small) in sorts().flat_map(|large| sorts().map(move |small| (large, small))) {
+        let mut ask = |(budget, is_buffer), len| {
+            let mut request = request(budget, is_buffer, len);
+            let held = request.as_mut().poll(&mut cx);
+            (request, held)
+        };
+        let mut clients: Vec<_> = (0..8).map(|_| ask(small, PART)).collect();
+        let (mut waiting, first) = ask(large, 12 * PART);
+        assert!(first.is_pending());
+        for client in &mut clients {
+            client.1 = Poll::Pending;
+            *client = ask(small, PART);
+        }
+        assert!(waiting.as_mut().poll(&mut cx).is_ready(), "{large:?} starves beside {small:?}");
+        for (request, held) in &mut clients {
+            assert!(held.is_ready() || request.as_mut().poll(&mut cx).is_ready());
+        }
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 
+mod liveness;
 mod model;
 
 use model::{LIMITS, PARENTS};
@@ -23,14 +24,14 @@ const B: NodeId = 3;
 const AB: NodeId = 4;
 
 fn waiting(ledger: &mut Ledger, node: NodeId, bytes: u64, priority: u8) -> Ticket {
-    match ledger.request(node, bytes, priority) {
+    match ledger.request(node, Want::Reservation(bytes), priority) {
         Ok(Answer::Waiting(ticket)) => ticket,
         answer => panic!("expected a wait, got {answer:?}"),
     }
 }
 
 fn granted(ledger: &mut Ledger, node: NodeId, bytes: u64) {
-    assert_eq!(ledger.request(node, bytes, 0), Ok(Answer::Granted));
+    assert_eq!(ledger.request(node, Want::Reservation(bytes), 0), Ok(Answer::Granted));
 }
 
 #[test]
@@ -83,7 +84,11 @@ fn a_higher_priority_overtakes_a_waiter_at_the_node_that_it_closed() {
     let mut ledger = ledger();
     granted(&mut ledger, A, 40);
     let low = waiting(&mut ledger, A, 30, 0);
-    assert_eq!(ledger.request(AA, 20, 1), Ok(Answer::Granted), "it fits, and stands before");
+    assert_eq!(
+        ledger.request(AA, Want::Reservation(20), 1),
+        Ok(Answer::Granted),
+        "it fits, and stands before"
+    );
     let high = waiting(&mut ledger, A, 30, 1);
     let highest = waiting(&mut ledger, A, 30, 255);
     let low_too = waiting(&mut ledger, A, 30, 0);
@@ -258,5 +263,5 @@ fn a_node_is_removed_when_nothing_needs_it_and_used_again() {
     assert!(ledger.remove_node(AB));
     assert_eq!(ledger.node_count(), count - 1);
     assert_eq!(ledger.add_node(A, 5), AB);
-    assert_eq!((ledger.node_peak(AB), ledger.room(AB), ledger.node_count()), (0, 5, count));
+    assert_eq!((ledger.node_peak(AB), ledger.limit(AB), ledger.node_count()), (0, 5, count));
 }

@@ -11,9 +11,16 @@ use super::super::*;
 pub(super) const PARENTS: [Option<NodeId>; 5] = [None, Some(ROOT), Some(1), Some(ROOT), Some(1)];
 pub(super) const LIMITS: [u64; 5] = [100, 60, 30, 70, 60];
 
+/// More room at the root than any request lacks.
+const AMPLE: u64 = 1 << 20;
+
 #[derive(Clone, Debug)]
 pub(super) enum Step {
-    Request(NodeId, u64, u8),
+    Request(NodeId, Want, u8),
+    /// A free slot for the buffer that waits at the root.
+    Slot,
+    Overdraw(NodeId, u64),
+    SetLimit(NodeId, u64),
     TryRequest(NodeId, u64),
     Cancel(usize),
     Release(usize),
@@ -30,9 +37,18 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
     let bytes = || prop_oneof![4 => 0..25u64, 1 => 25..110u64];
     let which = || 0..64usize;
     let priority = || prop_oneof![3 => Just(0), 3 => 1..4u8, 1 => Just(u8::MAX)];
+    let buffer = (bytes(), 0..8u64)
+        .prop_map(|(bytes, waste)| Want::Buffer { bytes: bytes + 1, commit: bytes + 1 + waste });
+    let want = prop_oneof![bytes().prop_map(Want::Reservation), buffer];
+    let rare = prop_oneof![
+        (node(), bytes()).prop_map(|(node, bytes)| Step::Overdraw(node, bytes)),
+        (node(), 0..150u64).prop_map(|(node, limit)| Step::SetLimit(node, limit)),
+    ];
     prop_oneof![
-        5 => (node(), bytes(), priority())
-            .prop_map(|(node, bytes, priority)| Step::Request(node, bytes, priority)),
+        6 => (node(), want, priority())
+            .prop_map(|(node, want, priority)| Step::Request(node, want, priority)),
+        1 => Just(Step::Slot),
+        1 => rare,
         1 => (node(), bytes()).prop_map(|(node, bytes)| Step::TryRequest(node, bytes)),
         1 => which().prop_map(Step::Cancel),
         3 => which().prop_map(Step::Release),
@@ -47,10 +63,14 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
 
 /// Performs all steps in both and compares after each. Then releases everything, which must grant all waiters.
 pub(super) fn run(mut ledger: Ledger, steps: &[Step]) {
-    let mut model = Model::default();
+    let mut model = Model { limits: LIMITS, ..Model::default() };
     for step in steps {
+        let excess = |ledger: &Ledger| (0..LIMITS.len()).map(|node| ledger.excess(node)).collect();
+        let before: Vec<_> = excess(&ledger);
         model.take_step(&mut ledger, step);
         model.check(&mut ledger);
+        let has_grown = excess(&ledger).iter().zip(&before).any(|(after, before)| after > before);
+        assert!(!has_grown || matches!(step, Step::Overdraw(..) | Step::SetLimit(..)));
     }
     while model.holds_anything() || !model.line.is_empty() {
         assert!(model.holds_anything(), "a request for 0 bytes does not wait");
@@ -70,7 +90,7 @@ struct Waiter {
     /// Known once the ledger has returned it.
     ticket: Option<Ticket>,
     node: NodeId,
-    bytes: u64,
+    want: Want,
     priority: u8,
 }
 
@@ -81,6 +101,8 @@ struct Model {
     reserved: Vec<(NodeId, u64)>,
     used: Vec<(NodeId, u64)>,
     committed: u64,
+    /// As they were set.
+    limits: [u64; LIMITS.len()],
     peaks: [u64; LIMITS.len()],
     /// Granted since the last comparison.
     granted: Vec<Ticket>,
@@ -106,16 +128,25 @@ impl Model {
         reserved + if node == ROOT { self.committed } else { used }
     }
 
-    /// The lowest node on the path that lacks room for `bytes`.
-    fn full(&self, charge: Charge, node: NodeId, bytes: u64) -> Option<NodeId> {
-        // A parent's number is below its children's.
-        (0..PARENTS.len()).rev().filter(|&step| Self::on_path(node, step)).find(
-            |&step| match step {
-                ROOT if charge == Charge::Used => false,
-                ROOT => self.charged(ROOT) + bytes > LIMITS[ROOT] + self.spare,
-                _ => self.charged(step) + bytes > LIMITS[step],
-            },
-        )
+    /// The nodes on the path, the lowest first: a parent's number is below its children's.
+    fn path(node: NodeId) -> impl Iterator<Item = NodeId> {
+        (0..PARENTS.len()).rev().filter(move |&step| Self::on_path(node, step))
+    }
+
+    fn limit(&self, node: NodeId) -> u64 {
+        Self::path(node).map(|step| self.limits[step]).min().unwrap()
+    }
+
+    fn can_fit(&self, node: NodeId, want: Want) -> bool {
+        Self::path(node).all(|step| want.at(step) <= self.limit(step))
+    }
+
+    /// The lowest node on the path that lacks room for `want`.
+    fn full(&self, node: NodeId, want: Want) -> Option<NodeId> {
+        Self::path(node).find(|&step| {
+            let spare = if step == ROOT { self.spare } else { 0 };
+            want.at(step) > 0 && self.charged(step) + want.at(step) > self.limit(step) + spare
+        })
     }
 
     /// The next waiter to be granted: it fits, and no earlier one waits for a node that it needs.
@@ -125,7 +156,7 @@ impl Model {
             if closed.iter().any(|&full| Self::on_path(waiter.node, full)) {
                 return false;
             }
-            let full = self.full(Charge::Reserved, waiter.node, waiter.bytes);
+            let full = self.full(waiter.node, waiter.want);
             closed.extend(full);
             full.is_none()
         })
@@ -135,8 +166,14 @@ impl Model {
         Self { spare, ..self.clone() }.next()
     }
 
-    fn reserve(&mut self, node: NodeId, bytes: u64) {
-        self.reserved.push((node, bytes));
+    fn grant(&mut self, node: NodeId, want: Want) {
+        match want {
+            Want::Reservation(bytes) => self.reserved.push((node, bytes)),
+            Want::Buffer { bytes, commit } => {
+                self.used.extend((node != ROOT).then_some((node, bytes)));
+                self.committed += commit;
+            }
+        }
         self.note_peaks();
     }
 
@@ -151,7 +188,7 @@ impl Model {
         let mut newcomer_granted = false;
         while let Some(index) = self.next() {
             let waiter = self.line.remove(index);
-            self.reserve(waiter.node, waiter.bytes);
+            self.grant(waiter.node, waiter.want);
             match waiter.ticket {
                 Some(ticket) => self.granted.push(ticket),
                 None => newcomer_granted = true,
@@ -161,11 +198,11 @@ impl Model {
     }
 
     /// Queues a request and grants what is possible; returns whether it was granted at once.
-    fn request(&mut self, node: NodeId, bytes: u64, priority: u8) -> bool {
-        if bytes == 0 {
+    fn request(&mut self, node: NodeId, want: Want, priority: u8) -> bool {
+        if want.bytes() == 0 {
             return true;
         }
-        self.line.push(Waiter { ticket: None, node, bytes, priority });
+        self.line.push(Waiter { ticket: None, node, want, priority });
         self.line.sort_by_key(|waiter| u8::MAX - waiter.priority); // a stable sort
         self.settle()
     }
@@ -177,15 +214,15 @@ impl Model {
     /// Performs one step in both, and compares the results.
     fn take_step(&mut self, ledger: &mut Ledger, step: &Step) {
         match *step {
-            Step::Request(node, bytes, _) | Step::TryRequest(node, bytes)
-                if bytes > LIMITS[node] =>
-            {
-                assert_eq!(ledger.request(node, bytes, 0), Err(Refusal::Unsatisfiable));
+            Step::Request(node, want, _) if !self.can_fit(node, want) => {
+                assert_eq!(ledger.request(node, want, 0), Err(Refusal::Unsatisfiable));
+            }
+            Step::TryRequest(node, bytes) if bytes > self.limit(node) => {
                 assert_eq!(ledger.try_request(node, bytes), Err(Refusal::Unsatisfiable));
             }
-            Step::Request(node, bytes, priority) => {
-                let expected = self.request(node, bytes, priority);
-                match ledger.request(node, bytes, priority).unwrap() {
+            Step::Request(node, want, priority) => {
+                let expected = self.request(node, want, priority);
+                match ledger.request(node, want, priority).unwrap() {
                     Answer::Granted => assert!(expected),
                     Answer::Waiting(ticket) => {
                         assert!(!expected);
@@ -197,7 +234,7 @@ impl Model {
             }
             Step::TryRequest(node, bytes) => {
                 let mut tried = self.clone();
-                let expected = tried.request(node, bytes, 0);
+                let expected = tried.request(node, Want::Reservation(bytes), 0);
                 assert_eq!(ledger.try_request(node, bytes).is_ok(), expected);
                 if expected {
                     *self = tried;
@@ -225,7 +262,7 @@ impl Model {
             }
             Step::Grow(which, bytes) => {
                 let node = self.reserved[which % count].0;
-                let expected = self.full(Charge::Reserved, node, bytes).is_none();
+                let expected = self.full(node, Want::Reservation(bytes)).is_none();
                 assert_eq!(ledger.take(Charge::Reserved, node, bytes).is_ok(), expected);
                 if expected {
                     self.reserved[which % count].1 += bytes;
@@ -244,8 +281,8 @@ impl Model {
     fn take_memory_step(&mut self, ledger: &mut Ledger, step: &Step) {
         match *step {
             Step::Acquire(node, bytes) => {
-                let fits = self.full(Charge::Used, node, bytes).is_none();
-                let expected = fits && bytes <= LIMITS[node];
+                let fits = self.full(node, Want::Buffer { bytes, commit: 0 }).is_none();
+                let expected = fits && bytes <= self.limit(node);
                 let taken = ledger.take(Charge::Used, node, bytes);
                 assert_eq!(taken.is_ok(), expected, "a buffer passes those in line");
                 if expected {
@@ -257,7 +294,7 @@ impl Model {
                 ledger.release(Charge::Used, node, bytes);
             }
             Step::Commit(bytes) => {
-                let expected = self.charged(ROOT) + bytes <= LIMITS[ROOT];
+                let expected = self.full(ROOT, Want::Reservation(bytes)).is_none();
                 assert_eq!(ledger.commit(bytes).is_ok(), expected, "so does a commit");
                 self.committed += if expected { bytes } else { 0 };
             }
@@ -265,6 +302,32 @@ impl Model {
                 let bytes = bytes.min(self.committed);
                 self.committed -= bytes;
                 ledger.uncommit(bytes);
+            }
+            Step::Slot => {
+                let first = self.next_with_spare(AMPLE);
+                assert_eq!(ledger.first_at_root(), first.and_then(|at| self.line[at].ticket));
+                if let Some(first) = first
+                    && let Want::Buffer { bytes, .. } = self.line[first].want
+                {
+                    let waiter = self.line.remove(first);
+                    self.grant(waiter.node, Want::Buffer { bytes, commit: 0 });
+                    self.granted.extend(waiter.ticket);
+                    ledger.grant_without_commit();
+                }
+            }
+            Step::Overdraw(node, bytes) => {
+                self.grant(node, Want::Reservation(bytes));
+                assert_eq!(ledger.overdraw(node, bytes), bytes);
+            }
+            Step::SetLimit(node, limit) => {
+                self.limits[node] = limit;
+                let line = std::mem::take(&mut self.line).into_iter();
+                let (kept, refused): (_, Vec<_>) =
+                    line.partition(|waiter| self.can_fit(waiter.node, waiter.want));
+                self.line = kept;
+                let mut tickets = ledger.set_limit(node, limit);
+                tickets.sort();
+                assert!(tickets.into_iter().eq(refused.iter().filter_map(|waiter| waiter.ticket)));
             }
             _ => {}
         }
@@ -276,10 +339,12 @@ impl Model {
         self.settle();
         let granted = std::mem::take(&mut self.granted);
         assert_eq!(ledger.drain_granted(), granted, "who is granted, and in which order");
-        for (node, limit) in LIMITS.into_iter().enumerate() {
+        let excess = |node| self.charged(node).saturating_sub(self.limit(node));
+        assert!(ledger.overdrawn().eq((0..LIMITS.len()).filter(|&node| excess(node) > 0)));
+        for node in 0..LIMITS.len() {
             assert_eq!(ledger.charged(node), self.charged(node));
             assert_eq!(ledger.node_peak(node), self.peaks[node]);
-            assert!(ledger.node_peak(node) <= limit);
+            assert_eq!((ledger.limit(node), ledger.excess(node)), (self.limit(node), excess(node)));
         }
         let reserved: u64 = self.reserved.iter().map(|held| held.1).sum();
         assert_eq!((ledger.reserved(), ledger.committed()), (reserved, self.committed));
@@ -301,7 +366,7 @@ impl Model {
         let any = !self.line.is_empty();
         assert_eq!(ledger.waits(), Waits { at_root: deficit > 0, any });
         if deficit == 0 {
-            assert_eq!(self.next_with_spare(2 * LIMITS[ROOT]), None, "no room at the root helps");
+            assert_eq!(self.next_with_spare(AMPLE), None, "no room at the root helps");
             return;
         }
         assert_eq!(self.next_with_spare(deficit - 1), None, "less grants nobody");
