@@ -374,7 +374,7 @@ impl MetricsCollector {
         let time = self.inner.shared.now();
         let constant = &self.inner.constant_labels;
         let families =
-            self.sets().iter().filter_map(|set| snapshot::family(set, constant)).collect();
+            self.live_sets().iter().filter_map(|set| snapshot::family(set, constant)).collect();
         Snapshot { time, families }
     }
 
@@ -403,12 +403,25 @@ impl MetricsCollector {
     /// Advances the windows of summaries to the current time and removes idle series. Returns the
     /// number of series removed.
     ///
-    /// A [`Sampler`](crate::Sampler) does this at every tick.
+    /// A [`Sampler`](crate::Sampler) does this at every tick, and so does each page or snapshot.
     pub fn maintain(&self) -> usize {
         let now_ms = self.inner.shared.now_ms();
-        self.inner.shared.maintenances.fetch_add(1, Ordering::Relaxed);
         let sets = self.sets();
         sets.iter().for_each(|set| set.advance(now_ms));
+        self.expire(&sets, now_ms)
+    }
+
+    /// The families, sorted by name, after their idle series are removed.
+    fn live_sets(&self) -> Vec<Arc<SeriesSet>> {
+        let sets = self.sets();
+        if sets.iter().any(|set| set.definition.idle_timeout.is_some()) {
+            self.expire(&sets, self.inner.shared.now_ms());
+        }
+        sets
+    }
+
+    fn expire(&self, sets: &[Arc<SeriesSet>], now_ms: u64) -> usize {
+        self.inner.shared.maintenances.fetch_add(1, Ordering::Relaxed);
         sets.iter().map(|set| set.expire(now_ms)).sum()
     }
 
@@ -446,7 +459,7 @@ impl MetricsCollector {
     fn encode<F: Format>(&self) -> String {
         let mut page = String::new();
         let keep = &mut |_: &mut String| Ok::<(), Infallible>(());
-        for set in self.sets() {
+        for set in self.live_sets() {
             let Ok(()) = page::write_family::<F, _>(&mut page, &set, &self.inner.constant, keep);
         }
         page
@@ -459,7 +472,7 @@ impl MetricsCollector {
             piece.clear();
             Ok(())
         };
-        for set in self.sets() {
+        for set in self.live_sets() {
             page::write_family::<F, _>(&mut piece, &set, &self.inner.constant, &mut flush)?;
         }
         Ok(())

@@ -172,8 +172,8 @@ impl FacadeRecorderBuilder {
     /// [`FamilyBuilder::idle_timeout`](crate::FamilyBuilder::idle_timeout).
     ///
     /// A series stays while a handle to it exists. Threads also cache handles. A thread drops
-    /// handles that it has not used for a tick of the [`Sampler`](crate::Sampler), but only when it
-    /// next records something: a sleeping thread keeps the series that it used last.
+    /// handles that it has not used between two scrapes or ticks of a [`Sampler`](crate::Sampler), but
+    /// only when it next records something: a sleeping thread keeps the series that it used last.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
         self.options.idle_timeout = Some(timeout);
         self

@@ -88,8 +88,9 @@ impl<M: Metric> FamilyBuilder<M> {
     /// Removes series that have not changed for this long; default: never.
     ///
     /// A series is not removed while a handle to it exists, nor if it is observed. A removed series
-    /// that is used again starts at 0, with a new creation time. Series are removed by a
-    /// [`Sampler`](crate::Sampler) or [`MetricsCollector::maintain`]. Look-ups by values take a few
+    /// that is used again starts at 0, with a new creation time. Each page, snapshot, tick of a
+    /// [`Sampler`](crate::Sampler) and [`MetricsCollector::maintain`] removes idle series; the time
+    /// counts from the first of them that saw the last change. Look-ups by values take a few
     /// nanoseconds longer in such a family. The timeout is not part of a family's identity: the
     /// first registration sets it.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {

@@ -42,8 +42,11 @@ impl SeriesSet {
     /// Marks idle series; returns whether there are any.
     fn mark_idle(&self, now_ms: u64, timeout_ms: u64) -> bool {
         let mut is_any_marked = false;
+        let mut buckets = Vec::new();
         self.for_each_position(|table, position| {
-            let Some((idle, fingerprint)) = self.state(table, position) else { return };
+            let Some((idle, fingerprint)) = self.state(table, position, &mut buckets) else {
+                return;
+            };
             let is_changed = fingerprint != idle.fingerprint;
             // If the clock went back, the wait restarts, since the idle time is unknown.
             let since_ms = if is_changed { now_ms } else { idle.since_ms.min(now_ms) };
@@ -62,8 +65,11 @@ impl SeriesSet {
     }
 
     fn remove_marked(&self, now_ms: u64, mut removed: impl FnMut(u64)) {
+        let mut buckets = Vec::new();
         self.for_each_position(|table, position| {
-            let Some((idle, fingerprint)) = self.state(table, position) else { return };
+            let Some((idle, fingerprint)) = self.state(table, position, &mut buckets) else {
+                return;
+            };
             if !idle.is_retiring {
                 return;
             }
@@ -93,21 +99,23 @@ impl SeriesSet {
     }
 
     /// The idle state and current fingerprint of a series; `None` if it cannot be removed.
-    fn state(&self, table: &Table, position: u32) -> Option<(Idle, u64)> {
+    fn state(&self, table: &Table, position: u32, buckets: &mut Vec<u64>) -> Option<(Idle, u64)> {
         let cell = table.row(position)?.cell?;
-        let fingerprint = fingerprint(&self.shared.cells, &self.definition.shape, cell);
+        let fingerprint = fingerprint(&self.shared.cells, &self.definition.shape, cell, buckets);
         Some((table.idle(position)?, fingerprint))
     }
 }
 
 /// A number that changes when something is recorded: the value, or the number of values.
-fn fingerprint(cells: &Cells, shape: &Shape, cell: Cell<'_>) -> u64 {
+/// `buckets` is scratch space, so that a scrape does not allocate for each series.
+fn fingerprint(cells: &Cells, shape: &Shape, cell: Cell<'_>, buckets: &mut Vec<u64>) -> u64 {
     let bits: fn(&AtomicU64) -> u64 = |bits| bits.load(Ordering::Relaxed);
     match (cell, shape) {
         (Cell::Slot(slot), Shape::Classic(bounds)) => {
-            let mut buckets = vec![0; bounds.buckets()];
-            cells.read_block(slot, &mut buckets);
-            buckets.into_iter().fold(0, u64::wrapping_add)
+            buckets.clear();
+            buckets.resize(bounds.buckets(), 0);
+            cells.read_block(slot, buckets);
+            buckets.iter().copied().fold(0, u64::wrapping_add)
         }
         (Cell::Slot(slot), Shape::FloatCounter) => cells.sum_float(slot).to_bits(),
         (Cell::Slot(slot), _) => cells.sum(slot),

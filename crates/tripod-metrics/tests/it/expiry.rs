@@ -57,6 +57,36 @@ fn a_held_handle_is_never_orphaned() {
 }
 
 #[test]
+fn every_way_of_reading_removes_idle_series_without_a_sampler() {
+    let ways: [fn(&MetricsCollector) -> String; 5] = [
+        MetricsCollector::encode_text,
+        MetricsCollector::encode_openmetrics,
+        |metrics| {
+            let mut page = String::new();
+            metrics.write_text(&mut page).map(|()| page).unwrap()
+        },
+        |metrics| {
+            let mut page = String::new();
+            metrics.write_openmetrics(&mut page).map(|()| page).unwrap()
+        },
+        |metrics| format!("{:?}", metrics.snapshot()),
+    ];
+    for read in ways {
+        let (clock, metrics) = Clock::with_collector();
+        let sizes = metrics.histogram("size", "Size.").labels(["by"]).idle_timeout(TIMEOUT);
+        sizes.register().unwrap().observe(&["gone"], 1.0).unwrap();
+        expiring(&metrics).inc(&["gone"]).unwrap();
+        clock.advance(10 * TIMEOUT);
+        assert!(read(&metrics).contains("gone"), "the last value is shown once");
+        clock.advance(TIMEOUT / 2);
+        assert!(read(&metrics).contains("gone"));
+        clock.advance(TIMEOUT / 2);
+        // A look-up by another test can put the removal off.
+        assert!((0..100_000).any(|_| !read(&metrics).contains("gone")), "idle series stay");
+    }
+}
+
+#[test]
 fn a_series_is_removed_after_the_timeout_and_not_before() {
     let (clock, metrics) = Clock::with_collector();
     let family = expiring(&metrics);
@@ -113,8 +143,8 @@ fn a_series_in_the_place_of_a_removed_one_is_not_shown_with_its_value() {
     // Series in the middle are removed and others are added while a page is written.
     drop(held.drain(1000..2100));
     metrics.maintain();
-    clock.advance(TIMEOUT);
     let between = || {
+        clock.advance(TIMEOUT);
         remove(&metrics, 1100);
         (0..1100).for_each(|n| drop(family.with(&[&format!("new{n}")]).unwrap()));
     };
