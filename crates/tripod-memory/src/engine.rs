@@ -166,7 +166,7 @@ pub(crate) struct Denied {
 
 impl Engine {
     pub(crate) fn new(
-        budget_bytes: u64,
+        (budget_bytes, wipes): (u64, bool),
         classes: SizeClasses,
         layouts: Box<[ClassLayout]>,
         ttl: collect::Ttl,
@@ -176,8 +176,12 @@ impl Engine {
         let count = classes.count();
         Arc::new_cyclic(|own| {
             let number = numbers::Number::take();
-            let root =
-                Arc::new(Record::root(own.as_ptr(), local::entry(number.get()), budget_bytes));
+            let root = Arc::new(Record::root(
+                own.as_ptr(),
+                local::entry(number.get()),
+                budget_bytes,
+                wipes,
+            ));
             let state = State {
                 ledger: Ledger::new(budget_bytes),
                 arenas: layouts.iter().map(|layout| SizeClassArena::new(*layout)).collect(),
@@ -254,6 +258,7 @@ impl Engine {
         parent: &Record,
         name: &str,
         limit_bytes: Option<u64>,
+        wipes: bool,
     ) -> Result<Arc<Record>, BudgetError> {
         let mut state = self.lock();
         let key = (parent.node, Arc::from(name));
@@ -266,6 +271,9 @@ impl Engine {
                     bytes < u64::MAX && bytes == state.ledger.own_limit(existing.node)
                 }))
         {
+            if wipes && !existing.wipes() {
+                return Err(BudgetError::NotWiping { budget: existing.path.clone() });
+            }
             return Ok(existing.clone());
         }
         if asked_bytes > parent_bytes {
@@ -280,7 +288,7 @@ impl Engine {
             return Err(BudgetError::TooMany { max: Record::NODE_MAX });
         }
         let node = state.ledger.add_node(parent.node, limit_bytes.unwrap_or(u64::MAX));
-        let record = Arc::new(Record::child(parent, key.1.clone(), node, asked_bytes));
+        let record = Arc::new(Record::child(parent, key.1.clone(), node, asked_bytes, wipes));
         match state.records.get_mut(node) {
             // That of a budget that was removed.
             Some(place) => *place = record.clone(),

@@ -43,7 +43,7 @@
 //! - A steady stream of requests of a higher priority can starve those of a lower one. So can one of calls that do not
 //!   queue: `acquire`, `lease`, `try_grow` and `grow`, and the pools and allocators that use them.
 //! - A manager has at most 127 size classes and 4095 budgets below the root, and a buffer has less than 128 GiB.
-//!   Managers beyond the first 255 of a process are slower.
+//!   Managers beyond the first 254 of a process are slower.
 //! - If the heap is exhausted, `acquire` returns an error, but a wait, a lease, a new budget or an object pool ends the
 //!   process.
 //!

@@ -235,7 +235,12 @@ impl Budget {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn budget(&self, name: &str) -> BudgetBuilder {
-        BudgetBuilder { parent: self.clone(), name: name.to_owned(), limit_bytes: None }
+        BudgetBuilder {
+            parent: self.clone(),
+            name: name.to_owned(),
+            limit_bytes: None,
+            wipes: false,
+        }
     }
 
     /// Removes the budget, so that another can take its place; a manager has room for 4,095.
@@ -601,6 +606,7 @@ pub struct BudgetBuilder {
     parent: Budget,
     name: String,
     limit_bytes: Option<u64>,
+    wipes: bool,
 }
 
 impl BudgetBuilder {
@@ -616,6 +622,27 @@ impl BudgetBuilder {
     /// ```
     pub fn limit_bytes(mut self, bytes: u64) -> Self {
         self.limit_bytes = Some(bytes);
+        self
+    }
+
+    /// Sets whether buffers are zeroed when they are released, so that no later user can read them. Default: no, unless
+    /// a budget above wipes; then this one always does.
+    ///
+    /// It covers the whole capacity of all pooled memory of the budget: buffers, also those that reservations pay for,
+    /// leases, and collections in its allocator. Each release then writes that capacity; other budgets pay nothing. A
+    /// pool of objects or protected blocks still reuses its own items as they are, so give each tenant its own.
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_memory::MemoryManager;
+    /// let memory = MemoryManager::builder().build()?;
+    /// let tenant = memory.budget("tenant").wipe_on_release(true).create()?;
+    /// tenant.acquire(6)?.copy_from_slice(b"secret");
+    /// assert_eq!(&memory.acquire(6)?[..], [0; 6]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn wipe_on_release(mut self, is_wanted: bool) -> Self {
+        self.wipes = is_wanted;
         self
     }
 
@@ -637,7 +664,7 @@ impl BudgetBuilder {
     pub fn create(self) -> Result<Budget, BudgetError> {
         self.check()?;
         let Budget { handle, record: parent, .. } = self.parent;
-        let record = handle.engine.child(&parent, &self.name, self.limit_bytes)?;
+        let record = handle.engine.child(&parent, &self.name, self.limit_bytes, self.wipes)?;
         handle.engine.meter.watch_budget(&handle.engine, &record)?;
         Ok(Budget::of(handle, record))
     }
@@ -725,4 +752,10 @@ pub enum BudgetError {
     /// The collector refused the budget's metrics; the budget itself was created.
     #[error("cannot register the metrics of the budget: {0}")]
     Metrics(#[from] tripod_metrics::LabelError),
+    /// A budget with this name exists, and does not [wipe](BudgetBuilder::wipe_on_release).
+    #[error("budget `{budget}` exists, and does not wipe its buffers")]
+    NotWiping {
+        /// The budget's path.
+        budget: Arc<str>,
+    },
 }

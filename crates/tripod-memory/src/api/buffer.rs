@@ -19,8 +19,9 @@ mod io;
 /// A buffer from a pool.
 ///
 /// It derefs to its *visible* bytes, at first exactly as many as were requested. They are initialised but
-/// unspecified: zeroes, or data of an earlier owner. Dropping the buffer returns its memory to the pool, on any
-/// thread. It may outlive the manager.
+/// unspecified: zeroes, or data of an earlier owner whose budget does not
+/// [wipe](crate::BudgetBuilder::wipe_on_release). Dropping the buffer returns its memory to the pool, on any thread. It
+/// may outlive the manager.
 ///
 /// # Filling it
 /// Appending ([`Write`](std::io::Write), [`BufMut`](::bytes::BufMut), [`read_from`](Self::read_from)) starts after
@@ -51,7 +52,8 @@ pub struct Buffer {
     slot: NonNull<u8>,
     /// The visible length (37 bits), the size class (7), the budget (12), and the manager's index in the tables of
     /// threads (8), so that a buffer returns to its thread's cache without another lookup. Buffers that cannot use
-    /// the fast path have an index that is always empty: those without a class, and those that add credit. A handle
+    /// the fast path have an index that is always empty: those without a class, and those that add credit or are
+    /// wiped. A handle
     /// of three words would be passed through memory: 15 ns instead of 2.
     packed: u64,
 }
@@ -89,13 +91,19 @@ impl Buffer {
     /// Like [`new`](Self::new), for a buffer with its own mapping.
     #[cfg_attr(debug_assertions, track_caller)]
     pub(crate) fn of_mapping(slot: NonNull<u8>, len: usize, tag: u64) -> Self {
-        Self::new(slot, len, NO_CLASS, tag | u64::from(local::NO_ENTRY) << ENTRY_SHIFT)
+        // It needs no wiping: its pages go back to the system.
+        let node = tag & !(u64::MAX << ENTRY_SHIFT);
+        Self::new(slot, len, NO_CLASS, node | u64::from(local::NO_ENTRY) << ENTRY_SHIFT)
     }
 
     /// The packed bits that all buffers of a budget have in common.
-    pub(crate) fn tag(entry: u8, node: NodeId) -> u64 {
+    pub(crate) fn tag(entry: u8, node: NodeId, wipes: bool) -> u64 {
         debug_assert!(node <= Record::NODE_MAX);
-        let entry = if node == ROOT { entry } else { local::NO_ENTRY };
+        let entry = match node {
+            _ if wipes => local::WIPING_ENTRY,
+            ROOT => entry,
+            _ => local::NO_ENTRY,
+        };
         u64::from(entry) << ENTRY_SHIFT | (node as u64) << NODE_SHIFT
     }
 
@@ -368,7 +376,11 @@ fn release_to_engine(slot: NonNull<u8>, packed: u64) {
     if slot == NOWHERE {
         return;
     }
-    let parts = ManuallyDrop::new(Buffer { slot, packed });
+    let mut parts = ManuallyDrop::new(Buffer { slot, packed });
+    if Buffer::entry(packed) == local::WIPING_ENTRY {
+        parts.clear();
+        parts.spare_capacity().fill(0);
+    }
     let engine = mapping::header(slot).engine();
     let (class, node) = (parts.class(), parts.node());
     let entry = local::entry(engine.number());

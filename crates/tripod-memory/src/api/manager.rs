@@ -39,6 +39,8 @@ use crate::pressure::{Pressure, PressureSubscription, SystemMemory};
 #[derive(Clone, Debug)]
 pub struct MemoryManager {
     root: Budget,
+    /// A collector from the caller is not kept: its observers may hold this manager.
+    own_metrics: Option<MetricsCollector>,
 }
 
 impl MemoryManager {
@@ -61,7 +63,23 @@ impl MemoryManager {
             is_collected_in_background: true,
             system: SystemMemory::new(),
             on_leak: None,
+            wipes: false,
         }
+    }
+
+    /// Returns the collector that the manager made for its metrics; `None` if it was
+    /// [given one](MemoryManagerBuilder::metrics).
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_memory::MemoryManager;
+    /// let memory = MemoryManager::builder().build()?;
+    /// let page = memory.own_metrics().expect("none was given").encode_text();
+    /// assert!(page.contains("tripod_memory_peak_bytes 0\n"));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn own_metrics(&self) -> Option<&MetricsCollector> {
+        self.own_metrics.as_ref()
     }
 
     /// Hands out a buffer of `len` bytes, charged to the root.
@@ -483,6 +501,7 @@ pub struct MemoryManagerBuilder {
     is_collected_in_background: bool,
     system: SystemMemory,
     on_leak: Option<OnLeak>,
+    wipes: bool,
 }
 
 impl MemoryManagerBuilder {
@@ -522,7 +541,7 @@ impl MemoryManagerBuilder {
         Ok(self)
     }
 
-    /// Sets the collector for the manager's metrics. Default: its own collector.
+    /// Sets the collector for the manager's metrics. Default: [its own](MemoryManager::own_metrics).
     ///
     /// Give each manager its own collector: two managers in one would add up in its counters, and so in their
     /// [`stats`](MemoryManager::stats), while its gauges would show the newer manager.
@@ -539,6 +558,21 @@ impl MemoryManagerBuilder {
     /// ```
     pub fn metrics(mut self, metrics: &MetricsCollector) -> Self {
         self.metrics = Some(metrics.clone());
+        self
+    }
+
+    /// Sets whether all budgets [wipe their buffers](crate::BudgetBuilder::wipe_on_release) on release. Default: no.
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_memory::MemoryManager;
+    /// let memory = MemoryManager::builder().wipe_on_release(true).build()?;
+    /// memory.acquire(6)?.copy_from_slice(b"secret");
+    /// assert_eq!(&memory.acquire(6)?[..], [0; 6]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn wipe_on_release(mut self, is_wanted: bool) -> Self {
+        self.wipes = is_wanted;
         self
     }
 
@@ -663,17 +697,27 @@ impl MemoryManagerBuilder {
             return Err(BuildError::ZeroBudget);
         }
         let ttl = Ttl::new(Instant::now(), &self.ttls()?);
-        let meter = Meter::new(&self.metrics.unwrap_or_default())?;
+        let metrics = self.metrics.clone().unwrap_or_default();
+        let meter = Meter::new(&metrics)?;
         let layouts = self.classes.sizes().iter().map(|&size| ClassLayout::of(size)).collect();
         let housekeeping = (self.system, self.on_leak);
-        let engine =
-            Engine::new(self.budget_bytes, self.classes, layouts, ttl, meter, housekeeping);
+        let engine = Engine::new(
+            (self.budget_bytes, self.wipes),
+            self.classes,
+            layouts,
+            ttl,
+            meter,
+            housekeeping,
+        );
         engine.meter.watch_sums(&engine).map_err(MeterError::from)?;
         engine.meter.watch_budget(&engine, &engine.root()).map_err(MeterError::from)?;
         if self.is_collected_in_background && !cfg!(loom) {
             collector::enlist(&engine).map_err(|error| BuildError::Thread(error.kind()))?;
         }
-        Ok(MemoryManager { root: Budget::root(engine) })
+        Ok(MemoryManager {
+            root: Budget::root(engine),
+            own_metrics: self.metrics.is_none().then_some(metrics),
+        })
     }
 
     /// The time to live of each class.

@@ -20,15 +20,15 @@ use crate::sys::heap::Shared;
 
 /// The highest engine number with an entry in the table. A buffer handle has 8 bits for it. Under Miri the limit is
 /// low, so that tests cover engines above it.
-pub(crate) const NUMBER_MAX: u32 = if cfg!(miri) { 2 } else { 254 };
+pub(crate) const NUMBER_MAX: u32 = if cfg!(miri) { 2 } else { 253 };
 
-/// The index for all higher numbers; its entry stays empty.
-const UNLISTED: usize = NUMBER_MAX as usize + 1;
+/// An entry that is always empty; the index for all higher numbers.
+pub(crate) const NO_ENTRY: u8 = NUMBER_MAX as u8 + 1;
 
-const ENTRIES: usize = UNLISTED + 1;
+/// Another entry that is always empty, which marks buffers that are wiped on release.
+pub(crate) const WIPING_ENTRY: u8 = NO_ENTRY + 1;
 
-/// An entry that is always empty.
-pub(crate) const NO_ENTRY: u8 = UNLISTED as u8;
+const ENTRIES: usize = WIPING_ENTRY as usize + 1;
 
 /// Thread-local storage for loom's threads, which are not threads of the system.
 #[cfg(loom)]

@@ -10,7 +10,7 @@ use crate::api::buffer::AcquireError;
 use crate::api::buffer::Buffer;
 use crate::engine::limits::Standing;
 use crate::engine::pointers::EnginePtr;
-use crate::engine::{Denied, Engine, Shortage};
+use crate::engine::{Denied, Engine, Shortage, local};
 use crate::sync::{AtomicU64, Ordering};
 
 /// The name of the topmost budget.
@@ -60,12 +60,12 @@ impl Record {
     /// The highest node number: a buffer has 12 bits for its budget.
     pub(crate) const NODE_MAX: usize = (1 << 12) - 1;
 
-    pub(crate) fn root(engine: *const Engine, entry: u8, limit_bytes: u64) -> Self {
+    pub(crate) fn root(engine: *const Engine, entry: u8, limit_bytes: u64, wipes: bool) -> Self {
         let name: Arc<str> = ROOT_NAME.into();
         Self {
             engine: EnginePtr::new(engine),
             entry,
-            tag: Buffer::tag(entry, ROOT),
+            tag: Buffer::tag(entry, ROOT, wipes),
             node: ROOT,
             parent: None,
             waits: Waits::of(&name),
@@ -76,14 +76,20 @@ impl Record {
         }
     }
 
-    pub(crate) fn child(parent: &Self, name: Arc<str>, node: NodeId, limit_bytes: u64) -> Self {
+    pub(crate) fn child(
+        parent: &Self,
+        name: Arc<str>,
+        node: NodeId,
+        limit_bytes: u64,
+        wipes: bool,
+    ) -> Self {
         let path = if parent.node == ROOT {
             name.clone()
         } else {
             format!("{}/{name}", parent.path).into()
         };
         Self {
-            tag: Buffer::tag(parent.entry, node),
+            tag: Buffer::tag(parent.entry, node, wipes || parent.wipes()),
             node,
             parent: Some(parent.node),
             name,
@@ -129,6 +135,11 @@ impl Record {
                 }
             }
         }
+    }
+
+    /// Whether its buffers are wiped on release.
+    pub(crate) fn wipes(&self) -> bool {
+        Buffer::entry(self.tag) == local::WIPING_ENTRY
     }
 
     pub(crate) fn limit_bytes(&self) -> u64 {

@@ -44,6 +44,7 @@ mod stress;
 mod symmetric;
 mod threads;
 mod when_free;
+mod wiping;
 mod zeroed;
 
 use std::pin::Pin;
