@@ -134,6 +134,7 @@ use queue::{DurableQueue, TaskQueue};
 #[derive(Clone, Debug, Default)]
 #[must_use = "a builder does nothing before build()"]
 pub struct TripodBuilder {
+    memory: Option<MemoryManager>,
     memory_budget_bytes: Option<u64>,
     scheduler: TaskSchedulerBuilder,
     metrics: Option<MetricsCollector>,
@@ -144,6 +145,29 @@ impl TripodBuilder {
     /// Sets how many bytes buffers and tasks may hold in total; default: unlimited.
     pub fn memory_budget_bytes(mut self, bytes: u64) -> Self {
         self.memory_budget_bytes = Some(bytes);
+        self
+    }
+
+    /// Sets the memory manager; default: a new one. [`memory_budget_bytes`](Self::memory_budget_bytes)
+    /// changes its limit.
+    ///
+    /// The `Tripod` reports to the manager's own collector, so one page shows all components. To use
+    /// another collector, give it to both builders.
+    ///
+    /// # Examples
+    /// ```
+    /// use tripod::{MemoryManager, Tripod};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), tripod::Error> {
+    /// let memory = MemoryManager::builder().budget_bytes(64 << 20).wipe_on_release(true).build()?;
+    /// let tripod = Tripod::builder().memory(memory).build()?;
+    /// assert!(tripod.metrics().encode_text().contains("tripod_memory_budget_bytes"));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn memory(mut self, memory: MemoryManager) -> Self {
+        self.memory = Some(memory);
         self
     }
 
@@ -215,12 +239,21 @@ impl TripodBuilder {
     /// [`Error::OpenQueue`] if the directory cannot be used, for example because another process
     /// uses it.
     pub fn build(self) -> Result<Tripod, Error> {
-        let metrics = self.metrics.unwrap_or_default();
-        let mut memory = MemoryManager::builder().metrics(&metrics);
-        if let Some(bytes) = self.memory_budget_bytes {
-            memory = memory.budget_bytes(bytes);
-        }
-        let memory = memory.build()?;
+        let of_memory = || self.memory.as_ref()?.own_metrics().cloned();
+        let metrics = self.metrics.or_else(of_memory).unwrap_or_default();
+        let memory = match (self.memory, self.memory_budget_bytes) {
+            (_, Some(0)) => return Err(memory::BuildError::ZeroBudget.into()),
+            (Some(memory), bytes) => {
+                if let Some(bytes) = bytes {
+                    memory.root().set_limit_bytes(bytes);
+                }
+                memory
+            }
+            (None, bytes) => {
+                let memory = MemoryManager::builder().budget_bytes(bytes.unwrap_or(u64::MAX));
+                memory.metrics(&metrics).build()?
+            }
+        };
         let scheduler = self.scheduler.memory(&memory).metrics(&metrics).build()?;
         let queue = match self.durable {
             Some(directory) => {

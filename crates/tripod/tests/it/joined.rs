@@ -53,3 +53,22 @@ fn without_a_runtime_the_error_says_so() {
     assert!(matches!(error, Error::BuildScheduler(scheduler::BuildError::NoRuntime)));
     assert!(error.to_string().contains("tokio runtime"), "{error}");
 }
+
+#[tokio::test(flavor = "current_thread")]
+async fn a_configured_manager_serves_the_tasks_and_shares_their_page() {
+    for metrics in [None, Some(MetricsCollector::new())] {
+        let mut memory = tripod::MemoryManager::builder().size_classes([8192]).unwrap();
+        let mut builder = Tripod::builder().memory_budget_bytes(1 << 20);
+        if let Some(metrics) = metrics {
+            (memory, builder) = (memory.metrics(&metrics), builder.metrics(metrics));
+        }
+        let memory = memory.build().unwrap();
+        let tripod = builder.memory(memory.clone()).build().unwrap();
+        assert_eq!(tripod.memory().acquire(1).unwrap().capacity(), 8192);
+        let task = Task::new(async move { memory.stats().reserved_bytes });
+        assert_eq!(tripod.submit(task.memory_bytes(1000)).unwrap().await, Ok(1000));
+        let page = tripod.metrics().encode_text();
+        assert!(page.contains("tripod_memory_budget_bytes{budget=\"root\"} 1048576\n"), "{page}");
+        assert!(page.contains("tripod_scheduler_"), "{page}");
+    }
+}
