@@ -324,7 +324,7 @@ fn a_buffer_that_comes_back_to_a_cache_ends_an_overdraft() {
         });
         drop(buffer);
         let _grown = grower.join().unwrap();
-        assert_eq!((memory.root().overdraft_bytes(), memory.stats().committed_bytes), (0, 0));
+        assert_eq!((memory.root().overdraft_bytes(), memory.stats().idle_bytes), (0, 0));
     });
 }
 

@@ -233,8 +233,8 @@ impl Engine {
 }
 
 impl State {
-    /// Revokes or restores caches as required by waiters, overdrafts and running operations; returns whether magazines are
-    /// revoked.
+    /// Revokes or restores caches as required by waiters, overdrafts and running operations; returns whether
+    /// magazines are revoked.
     pub(super) fn adjust_level(&mut self) -> bool {
         let level = self.wanted_level();
         let more = level & !self.level;

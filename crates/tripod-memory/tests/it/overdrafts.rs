@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tripod_memory::{AcquireError, BudgetError, PressureLevel, Reservation, ReserveError, Spill};
 
-use crate::{Wakes, collected_by_hand, manager};
+use crate::{Wakes, collected_by_hand, is_filled_with, manager};
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -24,7 +24,9 @@ fn an_overdraft_stops_what_threads_have_cached() {
             .map(|budget| [budget.acquire(64).is_ok(), budget.try_reserve(64).is_ok()])
     };
     assert_eq!([outcomes(), outcomes()], [[[true; 2]; 2]; 2]);
+    let released_later = (memory.acquire(64).unwrap(), memory.try_reserve(64).unwrap());
     grown.grow(MIB);
+    drop(released_later);
     assert_eq!(outcomes(), [[false; 2]; 2]);
     assert_eq!([memory.root(), &child].map(|budget| budget.overdraft_bytes()), [4 * KIB + 64; 2]);
     drop(paid.acquire(4096).expect("reserved bytes are no new request"));
@@ -40,7 +42,9 @@ fn an_overdrawn_child_stops_its_own_requests_and_not_its_siblings() {
     let below = a.budget("below").create().unwrap();
     let grown = a.try_reserve(0).unwrap();
     (0..2).for_each(|_| drop((below.acquire(64).unwrap(), below.try_reserve(64).unwrap())));
+    let released_later = (below.acquire(64).unwrap(), below.try_reserve(64).unwrap());
     grown.grow(65 * KIB);
+    drop(released_later);
     assert_eq!([memory.root(), &a, &below, &b].map(|of| of.overdraft_bytes()), [0, KIB, KIB, 0]);
     assert!(below.acquire(64).is_err() && below.try_reserve(64).is_err());
     assert!(b.acquire(64).is_ok() && b.try_reserve(64).is_ok());
@@ -160,4 +164,48 @@ fn credit_from_a_higher_limit_grants_nothing_above_a_lower_one() {
     memory.root().set_limit_bytes(MIB - 1);
     assert!(matches!(memory.try_reserve(MIB), Err(ReserveError::Unsatisfiable { .. })));
     assert_eq!(memory.root().overdraft_bytes(), 0);
+}
+
+#[test]
+fn every_wait_ends_while_threads_overdraw_and_change_limits() {
+    const ROUNDS: u64 = 1_000;
+    let memory = manager(256 * KIB);
+    let [a, b] = ["a", "b"].map(|name| memory.budget(name).create().unwrap());
+    let budgets = [memory.root(), &a, &b];
+    let work = async |number: u64| {
+        for round in 0..ROUNDS {
+            let budget = budgets[(number + round) as usize % 3];
+            let bytes = [64, 1000, 4 * KIB, 60 * KIB, 200 * KIB][(number + round / 3) as usize % 5];
+            match (number + round) % 7 {
+                0 => budget.set_limit_bytes([128, 256, 512][(round / 7) as usize % 3] * KIB),
+                1 => budget.try_reserve(0).unwrap().grow(2 * bytes),
+                2 => {
+                    let request = pin!(budget.acquire_when_free(bytes as usize));
+                    drop(request.poll(&mut Context::from_waker(Waker::noop())));
+                }
+                3 => {
+                    let ended = budget.reserve(bytes).await;
+                    assert!(ended.is_ok() || bytes > 128 * KIB, "{ended:?}");
+                }
+                _ => match budget.acquire_when_free(bytes as usize).await {
+                    Ok(mut buffer) => {
+                        buffer.fill(number as u8);
+                        std::thread::yield_now();
+                        assert!(is_filled_with(&buffer, number as u8));
+                    }
+                    Err(error) => assert!(bytes > 128 * KIB, "{error:?}"),
+                },
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for number in 0..4 {
+            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+            let work = &work;
+            scope.spawn(move || runtime.block_on(work(number)));
+        }
+    });
+    memory.trim();
+    assert_eq!((memory.stats().committed_bytes, memory.stats().waiting), (0, 0));
+    assert_eq!(budgets.map(|budget| (budget.used_bytes(), budget.overdraft_bytes())), [(0, 0); 3]);
 }
