@@ -127,6 +127,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         optimised("tripod-memory"),
         of_bench("lints", &["clippy", "--all-targets"], &["--", "-D", "warnings"]),
         of_bench("tests", &["test"], &[]),
+        datafusion(),
         Check::new("models", Load::Machine, cargo(&["xtask", "models"])),
         rustdoc(),
         packages(),
@@ -349,6 +350,12 @@ fn optimised(package: &str) -> Check {
 fn of_bench(what: &str, command: &[&str], last: &[&str]) -> Check {
     let command = [command, &["--manifest-path=bench/Cargo.toml", "--locked"], last].concat();
     Check::new(&format!("bench-{what}"), Load::Machine, cargo(&command))
+}
+
+/// A sort of DataFusion spills within a budget; a workspace of its own as well.
+fn datafusion() -> Check {
+    let command = ["run", "--manifest-path=examples/datafusion/Cargo.toml", "--locked"];
+    Check::new("datafusion", Load::Machine, cargo(&command))
 }
 
 /// The documentation of all items builds, and its links lead somewhere.
