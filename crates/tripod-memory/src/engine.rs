@@ -20,19 +20,16 @@
 use std::collections::BTreeMap;
 use std::ptr::NonNull;
 use std::sync::{Arc, OnceLock, PoisonError, Weak};
-use std::task::Waker;
-use std::time::Instant;
 
 use crate::accounting::arena::{RegionId, SizeClassArena, Slot};
 use crate::accounting::classes::{LEN_MAX, NO_CLASS, SizeClasses};
 use crate::accounting::layout::ClassLayout;
-use crate::accounting::ledger::{Charge, Ledger, NodeId, ROOT, Refusal, Ticket};
+use crate::accounting::ledger::{Charge, Ledger, NodeId, ROOT, Refusal, Ticket, Waits};
 use crate::api::budget::BudgetError;
 use crate::api::buffer::AcquireError;
 use crate::cache::depot::{BATCH_MAX, Batch, Depot};
 use crate::cache::guard::MAGAZINES;
 use crate::cache::{Cache, Counts};
-use crate::engine::buffer_waiters::Size;
 use crate::engine::header::Header;
 use crate::engine::leaks::{Leaks, OnLeak};
 use crate::engine::meter::Meter;
@@ -41,7 +38,6 @@ use crate::pressure::SystemMemory;
 use crate::sync::{Condvar, Mutex, MutexGuard, Ordering};
 use crate::sys::heap;
 
-pub(crate) mod buffer_waiters;
 mod close;
 mod collect;
 pub(crate) mod collector;
@@ -49,6 +45,7 @@ pub(crate) mod header;
 pub(crate) mod housekeeping;
 pub(crate) mod large;
 pub(crate) mod leaks;
+pub(crate) mod limits;
 pub(crate) mod local;
 pub(crate) mod mapping;
 pub(crate) mod meter;
@@ -65,6 +62,7 @@ mod sums;
 #[cfg(test)]
 #[cfg(not(loom))]
 mod tests;
+pub(crate) mod waiters;
 
 pub use collect::CollectStats;
 pub(crate) use collect::Ttl;
@@ -87,16 +85,15 @@ pub(crate) struct Engine {
     pub(crate) housekeeping: housekeeping::Housekeeping,
     pub(crate) leaks: Leaks,
     on_leak: Option<OnLeak>,
-    buffer_waiters: buffer_waiters::Count,
+    wait_flags: waiters::WaitFlags,
 }
 
-/// A queued request.
-#[derive(Debug)]
-struct Waiter {
-    waker: Waker,
-    node: NodeId,
-    /// When the wait began; `None` while the request may still be granted at once.
-    since: Option<Instant>,
+/// The size of a buffer, as the engine sees it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Size {
+    /// Its size class, or [`NO_CLASS`].
+    pub(crate) class: usize,
+    pub(crate) capacity_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -108,9 +105,13 @@ struct State {
     empty_reservations: u64,
     /// Scratch space for refills, kept to avoid allocations.
     slots: Vec<Slot>,
-    /// Every reservation that waits.
-    waiters: BTreeMap<Ticket, Waiter>,
-    buffers: buffer_waiters::BufferWaiters,
+    /// Every request that waits.
+    waiters: BTreeMap<Ticket, waiters::Waiter>,
+    /// How requests have ended that are not polled yet, unless all that they want was charged.
+    outcomes: BTreeMap<Ticket, waiters::Outcome>,
+    published_waits: Waits,
+    /// The budgets whose standing may show an overdraft.
+    overdrawn: Vec<NodeId>,
     /// The budgets, indexed by node.
     records: Vec<Arc<Record>>,
     children: BTreeMap<(NodeId, Arc<str>), NodeId>,
@@ -165,7 +166,7 @@ pub(crate) struct Denied {
 
 impl Engine {
     pub(crate) fn new(
-        budget_bytes: u64,
+        (budget_bytes, wipes): (u64, bool),
         classes: SizeClasses,
         layouts: Box<[ClassLayout]>,
         ttl: collect::Ttl,
@@ -175,8 +176,12 @@ impl Engine {
         let count = classes.count();
         Arc::new_cyclic(|own| {
             let number = numbers::Number::take();
-            let root =
-                Arc::new(Record::root(own.as_ptr(), local::entry(number.get()), budget_bytes));
+            let root = Arc::new(Record::root(
+                own.as_ptr(),
+                local::entry(number.get()),
+                budget_bytes,
+                wipes,
+            ));
             let state = State {
                 ledger: Ledger::new(budget_bytes),
                 arenas: layouts.iter().map(|layout| SizeClassArena::new(*layout)).collect(),
@@ -184,7 +189,9 @@ impl Engine {
                 empty_reservations: 0,
                 slots: Vec::with_capacity(BATCH_MAX),
                 waiters: BTreeMap::new(),
-                buffers: buffer_waiters::BufferWaiters::default(),
+                outcomes: BTreeMap::new(),
+                published_waits: Waits::default(),
+                overdrawn: Vec::new(),
                 records: vec![root],
                 children: BTreeMap::new(),
                 caches: Vec::new(),
@@ -211,7 +218,7 @@ impl Engine {
                 housekeeping: housekeeping::Housekeeping::new(system, budget_bytes),
                 leaks: Leaks::default(),
                 on_leak,
-                buffer_waiters: buffer_waiters::Count::default(),
+                wait_flags: waiters::WaitFlags::default(),
             }
         })
     }
@@ -245,25 +252,43 @@ impl Engine {
         self.lock().records[node].clone()
     }
 
-    /// Finds the child of `parent` called `name`, or creates it.
+    /// Finds the child of `parent` called `name`, or creates it. Without a limit it follows its parent's.
     pub(crate) fn child(
         &self,
         parent: &Record,
         name: &str,
-        limit_bytes: u64,
+        limit_bytes: Option<u64>,
+        wipes: bool,
     ) -> Result<Arc<Record>, BudgetError> {
         let mut state = self.lock();
         let key = (parent.node, Arc::from(name));
-        if let Some(&node) = state.children.get(&key) {
-            let existing = state.records[node].clone();
-            existing.check_same_limit(limit_bytes)?;
-            return Ok(existing);
+        let parent_bytes = parent.limit_bytes();
+        let asked_bytes = limit_bytes.unwrap_or(parent_bytes);
+        let existing = state.children.get(&key).map(|&node| &state.records[node]);
+        if let Some(existing) = existing
+            && (asked_bytes == existing.limit_bytes()
+                || limit_bytes.is_some_and(|bytes| {
+                    bytes < u64::MAX && bytes == state.ledger.own_limit(existing.node)
+                }))
+        {
+            if wipes && !existing.wipes() {
+                return Err(BudgetError::NotWiping { budget: existing.path.clone() });
+            }
+            return Ok(existing.clone());
+        }
+        if asked_bytes > parent_bytes {
+            let (name, parent) = (name.to_owned(), parent.path.clone());
+            return Err(BudgetError::AboveParent { name, asked_bytes, parent, parent_bytes });
+        }
+        if let Some(existing) = existing {
+            let (budget, existing_bytes) = (existing.path.clone(), existing.limit_bytes());
+            return Err(BudgetError::OtherLimit { budget, asked_bytes, existing_bytes });
         }
         if state.ledger.node_count() > Record::NODE_MAX {
             return Err(BudgetError::TooMany { max: Record::NODE_MAX });
         }
-        let node = state.ledger.add_node(parent.node, limit_bytes);
-        let record = Arc::new(Record::child(parent, key.1.clone(), node, limit_bytes));
+        let node = state.ledger.add_node(parent.node, limit_bytes.unwrap_or(u64::MAX));
+        let record = Arc::new(Record::child(parent, key.1.clone(), node, asked_bytes, wipes));
         match state.records.get_mut(node) {
             // That of a budget that was removed.
             Some(place) => *place = record.clone(),
@@ -282,15 +307,11 @@ impl Engine {
             return false;
         }
         // Threads give back the credits that they keep.
-        state.holds += 1;
-        state.adjust_level();
-        while state.caches.iter().any(|registered| registered.cache.guard.is_pending()) {
-            state = self.wait(state);
-        }
+        state = self.hold_caches(state);
         let node = record.node;
         let is_removed = !state.is_needed(record) && state.ledger.remove_node(node);
         if is_removed {
-            state.caches.iter().for_each(|registered| registered.cache.close_credit(node));
+            state.caches.iter().for_each(|registered| registered.cache.close_credits());
             // Under the lock, or a new budget of this name could lose them.
             self.meter.forget_budget(record);
             state.children.remove(&(parent, record.name.clone()));
@@ -346,13 +367,8 @@ impl Engine {
         len: usize,
         reclaim: ReclaimMode,
     ) -> Result<NonNull<u8>, Denied> {
-        if let Some(cache) = cache {
-            self.refill_from_depot(cache, class);
-            let attempt = cache.acquire_charged(class, len);
-            self.yield_revoked(cache, attempt.must_yield);
-            if let Some(slot) = attempt.outcome {
-                return Ok(slot);
-            }
+        if let Some(slot) = cache.and_then(|cache| self.cached_slot(cache, class, len)) {
+            return Ok(slot);
         }
         let cached = cache.filter(|cache| cache.guard.revoked() & MAGAZINES == 0);
         let wanted = cached.map_or(1, |cache| cache.batch(class).max(1));
@@ -362,6 +378,14 @@ impl Engine {
             None => self.count_uncached(class, len),
         }
         Ok(slot)
+    }
+
+    /// Takes a slot from the magazine or the depot.
+    fn cached_slot(&self, cache: &Cache, class: usize, len: usize) -> Option<NonNull<u8>> {
+        self.refill_from_depot(cache, class);
+        let attempt = cache.acquire_charged(class, len);
+        self.yield_revoked(cache, attempt.must_yield);
+        attempt.outcome
     }
 
     fn refill_from_depot(&self, cache: &Cache, class: usize) {
@@ -400,7 +424,8 @@ impl Engine {
         let mut is_miss = false;
         let mut state = self.lock();
         loop {
-            let mut batch = state.take(class, wanted);
+            let mut batch =
+                if state.has_slot(class) { state.take(class, wanted) } else { Batch::new() };
             if let Some(slot) = batch.pop() {
                 let must_yield = state.stash(cache, class, batch);
                 match cache {
@@ -412,10 +437,10 @@ impl Engine {
                 }
                 return Ok(slot);
             }
-            let commit = |state: &mut State| match state.arenas[class].sums().free_slots {
-                0 => state.ledger.commit(needed).map(|()| true),
+            let commit = |state: &mut State| match state.has_slot(class) {
+                false => state.ledger.commit(needed).map(|()| true),
                 // A slot was returned while room was made.
-                _ => Ok(false),
+                true => Ok(false),
             };
             let (insisted, outcome) = self.retry_after_reclaim(state, needed, reclaim, commit);
             state = insisted;
@@ -535,7 +560,7 @@ impl Engine {
     /// Like [`discharge`](Self::discharge), but the next bytes can become credit of the thread.
     fn discharge_opening(&self, cache: Option<&Cache>, charge: Charge, node: NodeId, bytes: u64) {
         let mut state = self.lock();
-        let credit_max = state.records[node].credit_max;
+        let credit_max = state.records[node].credit_max();
         state.ledger.release(charge, node, bytes);
         self.finish(state);
         if let Some(cache) = cache {
@@ -583,16 +608,23 @@ impl State {
         has_children || Arc::strong_count(record) > 2 || record.empties.load(Ordering::Relaxed) > 0
     }
 
+    /// Whether a buffer of `class` may be handed out from committed memory.
+    fn has_slot(&self, class: usize) -> bool {
+        self.arenas[class].sums().free_slots > 0 && self.ledger.excess(ROOT) == 0
+    }
+
     /// Takes up to `wanted` free slots of `class` from the arena.
     fn take(&mut self, class: usize, wanted: usize) -> Batch {
-        let arena = &mut self.arenas[class];
-        arena.take(wanted, &mut self.slots);
+        self.arenas[class].take(wanted, &mut self.slots);
         let mut batch = Batch::new();
-        for slot in self.slots.drain(..) {
-            let offset = arena.layout().slot_offset(slot.index);
-            batch.push(mapping::slot(arena.base(slot.region), offset));
-        }
+        self.slots.iter().for_each(|&slot| batch.push(self.address(class, slot)));
+        self.slots.clear();
         batch
+    }
+
+    fn address(&self, class: usize, slot: Slot) -> NonNull<u8> {
+        let arena = &self.arenas[class];
+        mapping::slot(arena.base(slot.region), arena.layout().slot_offset(slot.index))
     }
 
     /// Stores a batch in the cache, and returns the rest to the arena. Returns whether the thread has to yield cached

@@ -13,11 +13,11 @@
 //! | committed: memory of the pools | has no node | counted |
 //!
 //! Buffers are part of committed memory, so the root counts committed memory instead, idle or not, until the system
-//! has it back. After every call, the bytes counted at a node are at most its limit. At the root, `reserved +
-//! committed <= limit`.
+//! has it back. The limit of a node is the lowest that was set on its path. Only [`Ledger::overdraw`] and
+//! [`Ledger::set_limit`] make the bytes counted at a node exceed it. Such a node is *overdrawn*, and has no room.
 //!
 //! # Order
-//! Only reservations wait. They are served by descending priority, then in order of arrival. A waiter that does not
+//! Reservations and buffers wait in one queue, by descending priority, then in order of arrival. A waiter that does not
 //! fit *closes* the lowest node on its path that lacks room. Later requests that need a closed node wait too. Only
 //! the lowest node is closed: while a child is full, more room at its parent would not help the waiter, so siblings
 //! continue. Once the child has room, the waiter closes the parent in turn, so later requests cannot overtake it
@@ -35,11 +35,11 @@
 //! their depth, not to the number of waiters.
 //!
 //! Closed nodes stay marked until the next call of `settle`, with which each call that can change them ends. Two
-//! calls cannot change them: a reservation that finds no closed node on its path, for the same reason as a grant; and
+//! calls cannot change them: a request that finds no closed node on its path, for the same reason as a grant; and
 //! [`Ledger::commit`], because less room at the root opens no node.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 #[cfg(test)]
@@ -75,6 +75,30 @@ impl Charge {
     }
 }
 
+/// What a request that may wait is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Want {
+    /// So many reserved bytes.
+    Reservation(u64),
+    /// A buffer of `bytes`, which are charged as used unless its node is the root, and `commit` bytes to hold it.
+    Buffer { bytes: u64, commit: u64 },
+}
+
+impl Want {
+    pub(crate) fn bytes(self) -> u64 {
+        let (Self::Reservation(bytes) | Self::Buffer { bytes, .. }) = self;
+        bytes
+    }
+
+    /// The room that it needs at a node of its path.
+    pub(crate) fn at(self, node: NodeId) -> u64 {
+        match self {
+            Self::Buffer { commit, .. } if node == ROOT => commit,
+            _ => self.bytes(),
+        }
+    }
+}
+
 /// The result of a request that may wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
@@ -94,7 +118,7 @@ pub(crate) enum Refusal {
 }
 
 /// Whether requests wait, and for what.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Waits {
     /// A request lacks room only at the root, so returning committed bytes would help.
     pub(crate) at_root: bool,
@@ -113,6 +137,9 @@ pub(crate) struct Ledger {
     heads: BTreeMap<Ticket, NodeId>,
     /// The closed nodes, each once.
     closed: Vec<NodeId>,
+    /// The waiter that closed the root.
+    first_at_root: Option<Ticket>,
+    overdrawn: BTreeSet<NodeId>,
     waiting: usize,
     arrivals: u64,
     granted: Vec<Ticket>,
@@ -126,26 +153,46 @@ pub(crate) struct Ledger {
 #[cfg_attr(test, derive(Clone))]
 struct Node {
     parent: Option<NodeId>,
+    /// The limit that was set for this node.
+    own_limit: u64,
+    /// The lowest limit on its path.
     limit: u64,
     charged: u64,
     peak: u64,
-    line: BTreeMap<Ticket, u64>,
+    line: BTreeMap<Ticket, Want>,
     /// The bytes wanted by the waiter that closed it.
     closed_for: Option<u64>,
 }
 
 impl Node {
-    fn new(parent: Option<NodeId>, limit: u64) -> Self {
-        Self { parent, limit, charged: 0, peak: 0, line: BTreeMap::new(), closed_for: None }
+    fn new(parent: Option<NodeId>, own_limit: u64, limit: u64) -> Self {
+        Self {
+            parent,
+            own_limit,
+            limit,
+            charged: 0,
+            peak: 0,
+            line: BTreeMap::new(),
+            closed_for: None,
+        }
     }
 
     /// How many more bytes can be charged.
     fn room(&self) -> u64 {
-        self.limit - self.charged
+        self.limit.saturating_sub(self.charged)
+    }
+
+    /// By how many bytes it is overdrawn.
+    fn excess(&self) -> u64 {
+        self.charged.saturating_sub(self.limit)
+    }
+
+    /// How many bytes have to be released before it has room for the waiter that closed it.
+    fn shortage(&self) -> u64 {
+        self.closed_for.map_or(0, |wanted| wanted - self.room()).saturating_add(self.excess())
     }
 
     fn add(&mut self, bytes: u64) {
-        debug_assert!(bytes <= self.room(), "no limit is exceeded");
         self.charged += bytes;
         self.peak = self.peak.max(self.charged);
     }
@@ -155,10 +202,12 @@ impl Ledger {
     /// Creates a ledger whose root has a limit of `limit` bytes.
     pub(crate) fn new(limit: u64) -> Self {
         Self {
-            nodes: vec![Node::new(None, limit)],
+            nodes: vec![Node::new(None, limit, limit)],
             vacant: Vec::new(),
             heads: BTreeMap::new(),
             closed: Vec::new(),
+            first_at_root: None,
+            overdrawn: BTreeSet::new(),
             waiting: 0,
             arrivals: 0,
             granted: Vec::new(),
@@ -168,11 +217,9 @@ impl Ledger {
         }
     }
 
-    /// Adds a node below `parent`. Its limit must not exceed the parent's, so that a request that fits into a node
-    /// fits into all above it.
+    /// Adds a node below `parent`. With a `limit` of `u64::MAX`, it always has that of its parent.
     pub(crate) fn add_node(&mut self, parent: NodeId, limit: u64) -> NodeId {
-        assert!(limit <= self.nodes[parent].limit, "a child's limit is within its parent's");
-        let node = Node::new(Some(parent), limit);
+        let node = Node::new(Some(parent), limit, limit.min(self.nodes[parent].limit));
         match self.vacant.pop() {
             Some(place) => {
                 self.nodes[place] = node;
@@ -183,6 +230,36 @@ impl Ledger {
                 self.nodes.len() - 1
             }
         }
+    }
+
+    /// Changes the limit of `node`, which may overdraw it and those below. Removes and returns the waiters that can
+    /// never fit any more.
+    pub(crate) fn set_limit(&mut self, node: NodeId, limit: u64) -> Vec<Ticket> {
+        self.nodes[node].own_limit = limit;
+        let mut refused = Vec::new();
+        for node in 0..self.nodes.len() {
+            let limits = self.path(node).map(|step| self.nodes[step].own_limit);
+            self.nodes[node].limit = limits.fold(u64::MAX, u64::min);
+            self.overdrawn.insert(node);
+            let line = self.nodes[node].line.iter();
+            let hopeless = line.filter(|&(_, &want)| self.check_want(node, want).is_err());
+            refused.extend(hopeless.map(|(&ticket, _)| (node, ticket)));
+        }
+        for &(node, ticket) in &refused {
+            self.dequeue(node, ticket);
+        }
+        self.settle();
+        refused.into_iter().map(|(_, ticket)| ticket).collect()
+    }
+
+    /// The lowest limit on the path of `node`.
+    pub(crate) fn limit(&self, node: NodeId) -> u64 {
+        self.nodes[node].limit
+    }
+
+    /// The limit that was set for `node` itself.
+    pub(crate) fn own_limit(&self, node: NodeId) -> u64 {
+        self.nodes[node].own_limit
     }
 
     /// How many nodes there are.
@@ -199,7 +276,7 @@ impl Ledger {
         is_idle
     }
 
-    /// Reserves `bytes`, or queues the request after those of the same `priority` and before all of a lower one. Zero
+    /// Charges `want`, or queues the request after those of the same `priority` and before all of a lower one. Zero
     /// bytes are always granted.
     ///
     /// This can also grant other requests: a new request that closes a node blocks later ones that need it, which
@@ -207,18 +284,18 @@ impl Ledger {
     pub(crate) fn request(
         &mut self,
         node: NodeId,
-        bytes: u64,
+        want: Want,
         priority: u8,
     ) -> Result<Answer, Refusal> {
-        self.check_satisfiable(node, bytes)?;
-        if self.stop(node, bytes).is_none() {
+        self.check_want(node, want)?;
+        if self.stop(node, want).is_none() {
             // Nothing on the path is closed, so this affects no waiter.
-            self.charge(Charge::Reserved, node, bytes);
+            self.grant(node, want);
             return Ok(Answer::Granted);
         }
         let ticket = Ticket { priority: Reverse(priority), arrival: self.arrivals };
         self.arrivals += 1;
-        self.enqueue(node, ticket, bytes);
+        self.enqueue(node, ticket, want);
         self.settle();
         if self.is_waiting(node, ticket) {
             return Ok(Answer::Waiting(ticket));
@@ -230,7 +307,7 @@ impl Ledger {
     /// Reserves `bytes` if a request of priority 0 would not have to wait.
     pub(crate) fn try_request(&mut self, node: NodeId, bytes: u64) -> Result<(), Refusal> {
         self.check_satisfiable(node, bytes)?;
-        if let Some(at) = self.stop(node, bytes) {
+        if let Some(at) = self.stop(node, Want::Reservation(bytes)) {
             return Err(self.short(at));
         }
         self.charge(Charge::Reserved, node, bytes);
@@ -240,7 +317,11 @@ impl Ledger {
     /// Charges `bytes` if there is room, ahead of all waiters.
     pub(crate) fn take(&mut self, charge: Charge, node: NodeId, bytes: u64) -> Result<(), Refusal> {
         self.check_satisfiable(node, bytes)?;
-        if let Some(full) = self.lacking(charge, node, bytes) {
+        let want = match charge {
+            Charge::Reserved => Want::Reservation(bytes),
+            Charge::Used => Want::Buffer { bytes, commit: 0 },
+        };
+        if let Some(full) = self.lacking(node, want) {
             return Err(self.short(full));
         }
         self.charge(charge, node, bytes);
@@ -250,6 +331,17 @@ impl Ledger {
         Ok(())
     }
 
+    /// Reserves `bytes` whether or not there is room. Returns how many, which is fewer only if a sum would overflow.
+    pub(crate) fn overdraw(&mut self, node: NodeId, bytes: u64) -> u64 {
+        let path: Vec<_> = self.path(node).collect();
+        let countable = path.iter().map(|&step| u64::MAX - self.nodes[step].charged);
+        let bytes = countable.fold(bytes, u64::min);
+        self.charge(Charge::Reserved, node, bytes);
+        self.overdrawn.extend(path);
+        self.settle();
+        bytes
+    }
+
     /// Releases `bytes` at `node` and every node above it.
     pub(crate) fn release(&mut self, charge: Charge, node: NodeId, bytes: u64) {
         self.discharge(charge, node, bytes);
@@ -257,7 +349,8 @@ impl Ledger {
     }
 
     /// Turns reserved bytes into those of a buffer, for which the root also commits `commit` bytes. Like
-    /// [`Ledger::take`], it goes ahead of all waiters, who get nothing in between.
+    /// [`Ledger::take`], it goes ahead of all waiters, who get nothing in between. An overdraft does not stop it
+    /// unless it would add to that.
     pub(crate) fn use_reserved(
         &mut self,
         node: NodeId,
@@ -265,16 +358,12 @@ impl Ledger {
         commit: u64,
     ) -> Result<(), Refusal> {
         self.discharge(Charge::Reserved, node, bytes);
-        if self.nodes[ROOT].room() < commit {
+        if commit > bytes && self.nodes[ROOT].room() < commit {
             let refusal = self.short(ROOT);
             self.charge(Charge::Reserved, node, bytes);
             return Err(refusal);
         }
-        if node != ROOT {
-            self.charge(Charge::Used, node, bytes);
-        }
-        self.committed += commit;
-        self.nodes[ROOT].add(commit);
+        self.grant(node, Want::Buffer { bytes, commit });
         self.settle();
         Ok(())
     }
@@ -296,6 +385,23 @@ impl Ledger {
         assert!(bytes <= self.committed, "only committed bytes are returned");
         self.committed -= bytes;
         self.nodes[ROOT].charged -= bytes;
+        self.settle();
+    }
+
+    /// The first waiter that only the root blocks.
+    pub(crate) fn first_at_root(&self) -> Option<Ticket> {
+        self.first_at_root
+    }
+
+    /// Grants [that waiter](Self::first_at_root) its buffer, for which the caller has found committed memory.
+    pub(crate) fn grant_without_commit(&mut self) {
+        let ticket = self.first_at_root.expect("a request waits at the root");
+        let node = self.heads[&ticket];
+        let Some(Want::Buffer { bytes, .. }) = self.dequeue(node, ticket) else {
+            unreachable!("only a buffer fits into committed memory");
+        };
+        self.grant(node, Want::Buffer { bytes, commit: 0 });
+        self.granted.push(ticket);
         self.settle();
     }
 
@@ -324,16 +430,24 @@ impl Ledger {
     /// as well.
     pub(crate) fn deficit(&self) -> u64 {
         let root = &self.nodes[ROOT];
-        root.closed_for.map_or(0, |wanted| wanted - root.room())
+        root.closed_for.map_or(0, |_| root.shortage())
     }
 
     /// Every closed node, in the order of the queue, and how many bytes it lacks for the waiter that closed it; at
-    /// the root this is [`Ledger::deficit`].
+    /// the root this is [`Ledger::deficit`]. Then the other overdrawn nodes with their excess.
     pub(crate) fn shortages(&self) -> impl Iterator<Item = (NodeId, u64)> + '_ {
-        self.closed.iter().filter_map(|&node| {
-            let at = &self.nodes[node];
-            Some((node, at.closed_for? - at.room()))
-        })
+        let others = self.overdrawn().filter(|&node| self.nodes[node].closed_for.is_none());
+        self.closed.iter().copied().chain(others).map(|node| (node, self.nodes[node].shortage()))
+    }
+
+    /// The nodes at which more bytes count than their limit allows.
+    pub(crate) fn overdrawn(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.overdrawn.iter().copied()
+    }
+
+    /// By how many bytes `node` itself is overdrawn.
+    pub(crate) fn excess(&self, node: NodeId) -> u64 {
+        self.nodes[node].excess()
     }
 
     pub(crate) fn waits(&self) -> Waits {
@@ -344,16 +458,6 @@ impl Ledger {
     /// there and below.
     pub(crate) fn charged(&self, node: NodeId) -> u64 {
         self.nodes[node].charged
-    }
-
-    /// How many more bytes can be charged at `node`.
-    pub(crate) fn room(&self, node: NodeId) -> u64 {
-        self.nodes[node].room()
-    }
-
-    /// Whether a buffer of `bytes` fits into `node` and all above it, apart from the root.
-    pub(crate) fn has_room_below_root(&self, node: NodeId, bytes: u64) -> bool {
-        self.lacking(Charge::Used, node, bytes).is_none()
     }
 
     /// The highest value of [`Ledger::charged`] so far.
@@ -381,34 +485,39 @@ impl Ledger {
 
     /// Grants every waiter that is next, and marks the nodes that the others close.
     fn settle(&mut self) {
+        if !self.overdrawn.is_empty() {
+            self.overdrawn.retain(|&node| self.nodes[node].excess() > 0);
+        }
         for node in self.closed.drain(..) {
             self.nodes[node].closed_for = None;
         }
+        self.first_at_root = None;
         let mut from = Bound::Unbounded;
         while let Some((&ticket, &node)) = self.heads.range((from, Bound::Unbounded)).next() {
             from = Bound::Excluded(ticket);
             if self.closed_on_path(node).is_some() {
                 continue;
             }
-            let bytes = self.nodes[node].line[&ticket];
-            if let Some(full) = self.lacking(Charge::Reserved, node, bytes) {
-                self.nodes[full].closed_for = Some(bytes);
+            let want = self.nodes[node].line[&ticket];
+            if let Some(full) = self.lacking(node, want) {
+                self.nodes[full].closed_for = Some(want.at(full));
                 self.closed.push(full);
                 if full == ROOT {
+                    self.first_at_root = Some(ticket);
                     break; // all later waiters need it
                 }
             } else {
                 self.dequeue(node, ticket);
-                self.charge(Charge::Reserved, node, bytes);
+                self.grant(node, want);
                 self.granted.push(ticket);
             }
         }
     }
 
-    fn enqueue(&mut self, node: NodeId, ticket: Ticket, bytes: u64) {
+    fn enqueue(&mut self, node: NodeId, ticket: Ticket, want: Want) {
         let line = &mut self.nodes[node].line;
         let head = line.first_key_value().map(|(&head, _)| head);
-        line.insert(ticket, bytes);
+        line.insert(ticket, want);
         self.waiting += 1;
         if head.is_none_or(|head| ticket < head) {
             if let Some(overtaken) = head {
@@ -418,16 +527,29 @@ impl Ledger {
         }
     }
 
-    fn dequeue(&mut self, node: NodeId, ticket: Ticket) -> Option<u64> {
+    fn dequeue(&mut self, node: NodeId, ticket: Ticket) -> Option<Want> {
         let line = &mut self.nodes[node].line;
-        let bytes = line.remove(&ticket)?;
+        let want = line.remove(&ticket)?;
         self.waiting -= 1;
         if self.heads.remove(&ticket).is_some()
             && let Some((&next, _)) = line.first_key_value()
         {
             self.heads.insert(next, node);
         }
-        Some(bytes)
+        Some(want)
+    }
+
+    fn grant(&mut self, node: NodeId, want: Want) {
+        match want {
+            Want::Reservation(bytes) => self.charge(Charge::Reserved, node, bytes),
+            Want::Buffer { bytes, commit } => {
+                if node != ROOT {
+                    self.charge(Charge::Used, node, bytes);
+                }
+                self.committed += commit;
+                self.nodes[ROOT].add(commit);
+            }
+        }
     }
 
     fn charge(&mut self, charge: Charge, node: NodeId, bytes: u64) {
@@ -472,25 +594,29 @@ impl Ledger {
         std::iter::successors(Some(node), |&step| self.nodes[step].parent)
     }
 
-    /// The lowest node on the path that counts `charge` and lacks room for `bytes`.
-    fn lacking(&self, charge: Charge, node: NodeId, bytes: u64) -> Option<NodeId> {
-        self.path(node).find(|&step| charge.counts_at(step) && self.nodes[step].room() < bytes)
+    /// The lowest node on the path that lacks room for `want`.
+    fn lacking(&self, node: NodeId, want: Want) -> Option<NodeId> {
+        self.path(node).find(|&step| self.nodes[step].room() < want.at(step))
     }
 
     fn closed_on_path(&self, node: NodeId) -> Option<NodeId> {
         self.path(node).find(|&step| self.nodes[step].closed_for.is_some())
     }
 
-    /// The node that blocks a reservation at the end of the queue.
-    fn stop(&self, node: NodeId, bytes: u64) -> Option<NodeId> {
-        if bytes == 0 {
+    /// The node that blocks a request at the end of the queue.
+    fn stop(&self, node: NodeId, want: Want) -> Option<NodeId> {
+        if want.bytes() == 0 {
             return None;
         }
-        self.lacking(Charge::Reserved, node, bytes).or_else(|| self.closed_on_path(node))
+        self.lacking(node, want).or_else(|| self.closed_on_path(node))
+    }
+
+    fn check_want(&self, node: NodeId, want: Want) -> Result<(), Refusal> {
+        self.check_satisfiable(node, want.at(node))?;
+        self.check_satisfiable(ROOT, want.at(ROOT))
     }
 
     fn check_satisfiable(&self, node: NodeId, bytes: u64) -> Result<(), Refusal> {
-        // A child's limit is never above its parent's, so the node's own is the lowest on its path.
         if bytes > self.nodes[node].limit { Err(Refusal::Unsatisfiable) } else { Ok(()) }
     }
 

@@ -3,25 +3,27 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use crate::accounting::classes::NO_CLASS;
-use crate::accounting::ledger::{Answer, Ticket};
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
+use crate::api::wait::{Stage, Wait};
 use crate::engine::leaks::{self, Note, Site};
 use crate::engine::local;
 use crate::engine::pointers::RecordPtr;
 use crate::engine::record::Record;
 use crate::engine::reserved_buffers::Payer;
+use crate::engine::waiters::{Request, TooLarge};
 use crate::sync::{AtomicU64, Ordering};
 
 /// A future that waits for a [`Reservation`]; comes from [`Budget::reserve`] and
 /// [`MemoryManager::reserve`](crate::MemoryManager::reserve).
 ///
 /// # Order
-/// Requests are served in the order of their first poll. A request that does not fit blocks later ones that need the
-/// same full budget, however small they are, so large requests are not starved. Requests that do not need that budget
+/// All waiting requests of a manager, for reservations and for [buffers](crate::AcquireWhenFree), are served by
+/// priority, then in the order of their first poll. A request that does not fit blocks later ones that need the same
+/// full budget, however small they are, so large requests are not starved. Requests that do not need that budget
 /// continue: a full child does not block its siblings.
 ///
 /// [`acquire`](Budget::acquire) and [`Reservation::try_grow`] do not queue. Their callers already run, and waiting
@@ -34,8 +36,8 @@ use crate::sync::{AtomicU64, Ordering};
 /// the next request.
 ///
 /// # Output
-/// [`ReserveError::Unsatisfiable`] if a budget on the path is smaller than the request, at once and without waiting.
-/// There is no other error.
+/// [`ReserveError::Unsatisfiable`] if a budget on the path is smaller than the request: at once, or when its
+/// [limit is lowered](Budget::set_limit_bytes). There is no other error.
 ///
 /// # Panics
 /// If it is polled after completion.
@@ -59,25 +61,15 @@ use crate::sync::{AtomicU64, Ordering};
 /// ```
 #[must_use = "a reservation is requested when the future is polled"]
 pub struct Reserve {
-    budget: Budget,
+    wait: Wait,
     bytes: u64,
-    priority: u8,
-    stage: Stage,
     site: Site,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    Idle,
-    /// Queued, or granted but not taken; the ledger knows which.
-    Queued(Ticket),
-    Done,
 }
 
 impl Reserve {
     #[cfg_attr(debug_assertions, track_caller)]
     pub(crate) fn new(budget: Budget, bytes: u64) -> Self {
-        Self { budget, bytes, priority: 0, stage: Stage::Idle, site: leaks::site() }
+        Self { wait: Wait::new(budget), bytes, site: leaks::site() }
     }
 
     /// Sets the priority. Requests with a higher one are served first. Default: 0, the lowest.
@@ -106,28 +98,8 @@ impl Reserve {
     /// # }
     /// ```
     pub fn priority(mut self, priority: u8) -> Self {
-        self.priority = priority;
+        self.wait.priority = priority;
         self
-    }
-
-    /// Queries or submits the request; `None` while it waits.
-    fn advance(&mut self, cx: &Context<'_>) -> Option<Result<(), ReserveError>> {
-        // Cloned before the lock is taken, because a waker is user code.
-        let waker = cx.waker().clone();
-        let engine = self.budget.engine();
-        let node = self.budget.node();
-        match self.stage {
-            Stage::Idle => match engine.request(node, self.bytes, self.priority, waker) {
-                Ok(Answer::Granted) => Some(Ok(())),
-                Ok(Answer::Waiting(ticket)) => {
-                    self.stage = Stage::Queued(ticket);
-                    None
-                }
-                Err(error) => Some(Err(error)),
-            },
-            Stage::Queued(ticket) => (!engine.still_waits(node, ticket, waker)).then_some(Ok(())),
-            Stage::Done => panic!("`Reserve` polled after it was ready"),
-        }
     }
 }
 
@@ -135,21 +107,14 @@ impl Future for Reserve {
     type Output = Result<Reservation, ReserveError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Some(answer) = self.advance(cx) else {
-            return Poll::Pending;
-        };
-        self.stage = Stage::Done;
-        Poll::Ready(
-            answer.map(|()| Reservation::granted(self.budget.record(), self.bytes, self.site)),
-        )
-    }
-}
-
-impl Drop for Reserve {
-    fn drop(&mut self) {
-        if let Stage::Queued(ticket) = self.stage {
-            self.budget.engine().cancel(self.budget.node(), ticket, self.bytes);
-        }
+        assert!(self.wait.stage != Stage::Done, "`Reserve` polled after it was ready");
+        let request = Request::reservation(self.wait.budget.node(), self.bytes);
+        Poll::Ready(match ready!(self.wait.poll(request, cx)) {
+            Ok(_) => Ok(Reservation::granted(self.wait.budget.record(), self.bytes, self.site)),
+            Err(TooLarge { needed_bytes, budget_bytes, budget }) => {
+                Err(ReserveError::Unsatisfiable { needed_bytes, budget_bytes, budget })
+            }
+        })
     }
 }
 
@@ -157,8 +122,8 @@ impl fmt::Debug for Reserve {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reserve")
             .field("bytes", &self.bytes)
-            .field("budget", &self.budget.path())
-            .field("stage", &self.stage)
+            .field("budget", &self.wait.budget.path())
+            .field("stage", &self.wait.stage)
             .finish()
     }
 }
@@ -262,6 +227,28 @@ impl Reservation {
         let grown = self.record.engine.try_grow(self.record.node, &self.bytes, bytes);
         self.update_leaks();
         grown
+    }
+
+    /// Adds `bytes` even if they are not free, for memory that is already allocated.
+    ///
+    /// It never fails, and never waits for room. Bytes beyond a limit are an [overdraft](Budget::overdraft_bytes),
+    /// which holds back all other requests. Sums stop at `u64::MAX`.
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_memory::MemoryManager;
+    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
+    /// let reservation = memory.try_reserve(600)?;
+    /// reservation.grow(700);
+    /// assert_eq!((reservation.bytes(), memory.root().overdraft_bytes()), (1300, 300));
+    /// assert!(memory.try_reserve(1).is_err());
+    /// reservation.shrink(400);
+    /// assert!(memory.try_reserve(100).is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn grow(&self, bytes: u64) {
+        self.record.engine.grow(self.record.node, &self.bytes, bytes);
+        self.update_leaks();
     }
 
     /// Hands out a buffer of `len` bytes, whose capacity is taken out of the reservation.

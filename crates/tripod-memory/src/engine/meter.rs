@@ -104,7 +104,7 @@ impl Meter {
             waited_ns: AtomicU64::new(0),
             waits: families.count(
                 "tripod_memory_reservation_waits_total",
-                "Requests for reservations that had to wait.",
+                "Requests for reservations and buffers that had to wait.",
             )?,
             expired_leases: families.count(
                 "tripod_memory_expired_leases_total",
@@ -266,7 +266,7 @@ impl Meter {
         record: &Arc<Record>,
     ) -> Result<(), LabelError> {
         let (engine, budget) = (Arc::downgrade(engine), Arc::downgrade(record));
-        let (node, limit_bytes) = (record.node, record.limit_bytes);
+        let (node, standing) = (record.node, record.standing.clone());
         let watch = |family: &Family<Gauge>, read: fn(&Engine, NodeId) -> u64| {
             let (engine, budget) = (engine.clone(), budget.clone());
             family.observe(&[&record.path], move || {
@@ -278,6 +278,7 @@ impl Meter {
         watch(&self.budgets.peak_bytes, |engine, node| engine.node_bytes(node).1)?;
         watch(&self.budgets.used_bytes, |engine, node| engine.node_bytes(node).0)?;
         self.budgets.limit_bytes.observe(&[&record.path], move || {
+            let limit_bytes = standing.limit_bytes();
             (budget.strong_count() > 0 && limit_bytes < u64::MAX).then_some(limit_bytes as f64)
         })
     }

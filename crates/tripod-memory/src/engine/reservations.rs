@@ -1,82 +1,11 @@
-//! Reservations: granting, queueing, growing, shrinking, moving and releasing them.
+//! Reservations: granting them at once, growing, shrinking, moving and releasing them.
 
-use std::task::Waker;
-use std::time::Instant;
-
-use super::{Engine, ReclaimMode, State, Waiter};
-use crate::accounting::ledger::{Answer, Charge, NodeId, Refusal, Ticket};
+use super::{Engine, ReclaimMode, State};
+use crate::accounting::ledger::{Charge, NodeId, Refusal};
 use crate::api::reserve::ReserveError;
 use crate::sync::{AtomicU64, MutexGuard, Ordering};
 
 impl Engine {
-    /// Reserves bytes, or queues the request with `waker`.
-    pub(crate) fn request(
-        &self,
-        node: NodeId,
-        bytes: u64,
-        priority: u8,
-        waker: Waker,
-    ) -> Result<Answer, ReserveError> {
-        let mut state = self.lock();
-        let answer = match state.ledger.request(node, bytes, priority) {
-            Ok(answer) => answer,
-            Err(refusal) => return Err(state.reserve_error(refusal, node, bytes)),
-        };
-        let Answer::Waiting(ticket) = answer else {
-            if bytes == 0 {
-                state.begin_empty(node);
-            }
-            self.finish(state);
-            return Ok(answer);
-        };
-        state.waiters.insert(ticket, Waiter { waker, node, since: None });
-        // Reclaims cached and idle memory, which may already be enough.
-        self.finish(state);
-        if !self.begin_wait(node, ticket) {
-            return Ok(Answer::Granted);
-        }
-        self.wake_for_waiters();
-        Ok(answer)
-    }
-
-    /// Records that a request waits, unless it has been granted.
-    fn begin_wait(&self, node: NodeId, ticket: Ticket) -> bool {
-        let now = Instant::now();
-        let mut state = self.lock();
-        if !state.ledger.is_waiting(node, ticket) {
-            return false;
-        }
-        if let Some(waiter) = state.waiters.get_mut(&ticket) {
-            waiter.since = Some(now);
-        }
-        self.meter.waits.inc();
-        true
-    }
-
-    /// Whether `ticket` still waits; if so, `waker` replaces the previous one.
-    pub(crate) fn still_waits(&self, node: NodeId, ticket: Ticket, waker: Waker) -> bool {
-        let mut state = self.lock();
-        if !state.ledger.is_waiting(node, ticket) {
-            return false;
-        }
-        let place = state.waiters.get_mut(&ticket);
-        let replaced = place.map(|waiter| std::mem::replace(&mut waiter.waker, waker));
-        drop(state);
-        drop(replaced);
-        true
-    }
-
-    /// Removes a request from the queue, or releases what it was granted but has not taken.
-    pub(crate) fn cancel(&self, node: NodeId, ticket: Ticket, bytes: u64) {
-        let mut state = self.lock();
-        let waiter = state.waiters.remove(&ticket);
-        if !state.ledger.cancel(node, ticket) {
-            state.ledger.release(Charge::Reserved, node, bytes);
-        }
-        self.finish(state);
-        drop(waiter);
-    }
-
     #[cold]
     pub(crate) fn try_reserve(&self, node: NodeId, bytes: u64) -> Result<(), ReserveError> {
         let request = |state: &mut State| {
@@ -103,7 +32,7 @@ impl Engine {
             // Relaxed, here and wherever `held` is used: it is only written under the lock.
             let before = held.load(Ordering::Relaxed);
             let sum = before.saturating_add(more);
-            if sum > state.records[node].limit_bytes {
+            if more > 0 && sum > state.ledger.limit(node) {
                 needed = sum;
                 return Err(Refusal::Unsatisfiable);
             }
@@ -113,6 +42,18 @@ impl Engine {
         };
         let insisted = self.retry_after_reclaim(self.lock(), more, ReclaimMode::Everything, grow);
         self.conclude(insisted, node, needed)
+    }
+
+    /// Adds `more` bytes to a reservation that holds `held`, as an overdraft if they are not free.
+    pub(crate) fn grow(&self, node: NodeId, held: &AtomicU64, more: u64) {
+        // Cached and idle memory goes first, so that it causes no overdraft and no peak.
+        let take = |state: &mut State| state.ledger.take(Charge::Reserved, node, more);
+        let (mut state, taken) =
+            self.retry_after_reclaim(self.lock(), more, ReclaimMode::Everything, take);
+        let added = if taken.is_ok() { more } else { state.ledger.overdraw(node, more) };
+        let before = held.load(Ordering::Relaxed);
+        state.set_held(node, held, before, before + added);
+        self.finish(state);
     }
 
     fn conclude(
@@ -185,7 +126,7 @@ impl State {
         }
     }
 
-    fn begin_empty(&mut self, node: NodeId) {
+    pub(super) fn begin_empty(&mut self, node: NodeId) {
         self.empty_reservations += 1;
         self.records[node].empties.fetch_add(1, Ordering::Relaxed);
     }
@@ -199,7 +140,7 @@ impl State {
         match refusal {
             Refusal::Unsatisfiable => ReserveError::Unsatisfiable {
                 needed_bytes,
-                budget_bytes: self.records[node].limit_bytes,
+                budget_bytes: self.ledger.limit(node),
                 budget: self.records[node].path.clone(),
             },
             Refusal::Short { node, free } => ReserveError::WouldWait {

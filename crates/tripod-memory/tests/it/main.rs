@@ -25,6 +25,7 @@ mod many;
 mod metrics;
 mod model;
 mod object_pool;
+mod overdrafts;
 mod own_process;
 mod page_sizes;
 mod pitfalls;
@@ -43,6 +44,7 @@ mod stress;
 mod symmetric;
 mod threads;
 mod when_free;
+mod wiping;
 mod zeroed;
 
 use std::pin::Pin;
