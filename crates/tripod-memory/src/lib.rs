@@ -34,7 +34,7 @@
 //!
 //! # Limits
 //! - It counts the memory that is requested from it, not what the process allocates, unless a budget
-//!   [follows](Budget::follow) an allocation account. Budgets exist as long as their manager's memory.
+//!   [follows](Budget::follow) an allocation account, or a scheduler counts the heap of its tasks. Budgets exist as long as their manager's memory.
 //! - Metadata is not counted: a page for each region, and some tens of KiB for each thread and manager.
 //! - A small buffer holds its page until its neighbours are free, so a request can be refused although few bytes are in
 //!   use. Even with pages of 16 or 64 KiB, no buffer in use shares a page with memory that is returned.
@@ -83,6 +83,8 @@ pub use api::acquire_when_free::AcquireWhenFree;
 pub use api::allocator::PoolAllocator;
 pub use api::budget::{Budget, BudgetBuilder, BudgetError};
 pub use api::buffer::{AcquireError, Buffer, ResizeError};
+#[doc(hidden)]
+pub use api::counting::heap;
 pub use api::counting::{AccountCharge, AllocationAccount, AllocationScope, CountingAllocator};
 pub use api::file::{MapError, Sharing};
 pub use api::lease::LeaseError;

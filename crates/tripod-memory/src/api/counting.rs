@@ -1,53 +1,52 @@
-//! An allocator that counts memory by account, for programs that want to know which of their parts uses how much.
+//! Counts the heap by account, for programs that want to know which of their tasks or parts uses how much.
 //!
-//! [`CountingAllocator`] wraps another allocator. It puts a header before each allocation, 16 bytes or as many as the
-//! alignment. The last 16 bytes of it hold the account that was active when the memory was allocated, so freeing it
-//! on any thread credits the right account.
+//! [`CountingAllocator`] wraps another allocator, and puts a tag of four bytes behind each allocation. It names the
+//! account that was active then, so freeing the memory on any thread credits the right one. There are two kinds:
 //!
-//! # Access rules
-//! - The header of an allocation is written when it is created. It is read when the allocation is freed or resized,
-//!   which only its owner does. A resize moves it with the contents.
-//! - The account that a thread has entered is in thread-local storage with a constant initialiser and no destructor.
-//!   So reading it does not allocate, and works while a thread ends.
-//! - The counters are sums that order no other memory, so all accesses are Relaxed ([`tally`]).
+//! - an [`AllocationAccount`] is a static that the program enters by hand. Each change is an atomic addition ([`tally`]);
+//! - a [`HeapAccount`](heap::HeapAccount) is that of a task. Each thread sums up its changes without atomics
+//!   ([`thread`]), and passes them on in batches.
 //!
 //! # Limits
-//! It counts the requested bytes, without headers and without the rounding of the inner allocator. Memory that is
+//! It counts the requested bytes, without tags and without the rounding of the inner allocator. Memory that is
 //! allocated outside of any account is not counted. A thread does not inherit the account of the thread that spawned
-//! it. The atomics come from the standard library even under loom, because loom's cannot be used in statics.
+//! it. Atomics and locks come from the standard library even under loom, because loom's cannot be used in statics.
 
-#![allow(unsafe_code, reason = "an allocator hands out raw memory and keeps a header before it")]
-
+mod allocator;
 mod charge;
+pub mod heap;
+mod table;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod thread;
 
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU32, Ordering};
 
+pub use self::allocator::CountingAllocator;
 pub use self::charge::AccountCharge;
+use self::table::Table;
 use self::tally::Tally;
 
-/// The content of a header; `None` if no account was entered.
-type Owner = Option<&'static AllocationAccount>;
+/// Set in the tag of an [`AllocationAccount`]. The other bits are its index in [`STATIC_ACCOUNTS`].
+const STATIC: u32 = 1 << 31;
+/// The tag of memory that is not counted.
+const UNCOUNTED: u32 = 0;
 
-/// The smallest header, and its distance from the contents, in bytes.
-const HEADER_BYTES: usize = 16;
+static STATIC_ACCOUNTS: Table<OnceLock<&'static AllocationAccount>> = Table::new();
 
-const _: () = assert!(size_of::<Owner>() <= HEADER_BYTES && align_of::<Owner>() <= HEADER_BYTES);
-
-thread_local! {
-    /// The account to which this thread's allocations count.
-    static ENTERED: Cell<Owner> = const { Cell::new(None) };
+/// The sums of the static account with this tag.
+fn tally_of(tag: u32) -> Option<&'static Tally> {
+    Some(&STATIC_ACCOUNTS.get(tag & !STATIC)?.get()?.tally)
 }
 
 /// An account for allocations, for instance those of a parser or a cache.
 ///
 /// It counts memory from its allocation, on threads that have [entered](Self::enter) the account, until it is freed.
-/// This requires an installed [`CountingAllocator`].
+/// This requires an installed [`CountingAllocator`]. Within a task, such memory does not count as that of the task.
 ///
 /// An account must be a static, because memory that was allocated under it may be freed at any later time. It takes 2
 /// KiB, since threads count in separate cache lines.
@@ -61,6 +60,8 @@ thread_local! {
 /// ```
 pub struct AllocationAccount {
     name: &'static str,
+    /// Given when the account is first entered.
+    tag: OnceLock<u32>,
     tally: Tally,
 }
 
@@ -74,7 +75,7 @@ impl AllocationAccount {
     /// assert_eq!((PARSER.allocations(), PARSER.peak_bytes()), (0, 0));
     /// ```
     pub const fn new(name: &'static str) -> Self {
-        Self { name, tally: Tally::new() }
+        Self { name, tag: OnceLock::new(), tally: Tally::new() }
     }
 
     /// Returns the account's name.
@@ -112,7 +113,13 @@ impl AllocationAccount {
     /// # drop(more);
     /// ```
     pub fn enter(&'static self) -> AllocationScope {
-        AllocationScope { before: ENTERED.replace(Some(self)), on_this_thread: PhantomData }
+        static ENTERED_ACCOUNTS: AtomicU32 = AtomicU32::new(0);
+        let tag = self.tag.get_or_init(|| {
+            let index = ENTERED_ACCOUNTS.fetch_add(1, Ordering::Relaxed);
+            thread::outside_of_accounts(|| STATIC_ACCOUNTS.get_or_add(index).get_or_init(|| self));
+            STATIC | index
+        });
+        AllocationScope { before: thread::enter_static(*tag), on_this_thread: PhantomData }
     }
 
     /// Returns the bytes that are currently allocated, as requested.
@@ -215,223 +222,13 @@ impl fmt::Debug for AllocationAccount {
 #[derive(Debug)]
 #[must_use = "allocations count to the account only while the scope lives"]
 pub struct AllocationScope {
-    before: Owner,
+    before: u32,
     /// The scope changes thread-local state, so it is not [`Send`].
     on_this_thread: PhantomData<*const ()>,
 }
 
 impl Drop for AllocationScope {
     fn drop(&mut self) {
-        ENTERED.set(self.before);
-    }
-}
-
-/// A global allocator that counts allocations to the [`AllocationAccount`] that the thread has entered. It wraps
-/// another allocator, by default [`System`].
-///
-/// Each allocation costs 16 more bytes (or its alignment, if that is larger) and a read of thread-local storage.
-/// Within an account it also costs two additions on a cache line that few threads share.
-///
-/// # Examples
-/// ```standalone_crate
-/// use tripod_memory::{AllocationAccount, CountingAllocator};
-///
-/// #[global_allocator]
-/// static ALLOCATOR: CountingAllocator = CountingAllocator::new();
-///
-/// static PARSER: AllocationAccount = AllocationAccount::new("parser");
-///
-/// fn main() {
-///     let words = {
-///         let _scope = PARSER.enter();
-///         vec![0_u64; 1000]
-///     };
-///     let others = vec![0_u64; 5000];
-///     assert_eq!((PARSER.bytes(), PARSER.allocations()), (8000, 1));
-///
-///     // Freeing it later, on any thread, still counts for the account.
-///     std::thread::spawn(move || drop(words)).join().unwrap();
-///     assert_eq!((PARSER.bytes(), PARSER.peak_bytes()), (0, 8000));
-///     # drop(others);
-/// }
-/// ```
-#[derive(Clone, Copy, Debug, Default)]
-pub struct CountingAllocator<A = System> {
-    below: A,
-}
-
-impl CountingAllocator {
-    /// Wraps the system's allocator.
-    ///
-    /// # Examples
-    /// ```standalone_crate
-    /// use tripod_memory::CountingAllocator;
-    ///
-    /// #[global_allocator]
-    /// static ALLOCATOR: CountingAllocator = CountingAllocator::new();
-    ///
-    /// fn main() {
-    ///     // No account was entered, so this allocation is not counted.
-    ///     assert_eq!(vec![7_u8; 1000].len(), 1000);
-    /// }
-    /// ```
-    pub const fn new() -> Self {
-        Self::over(System)
-    }
-}
-
-impl<A> CountingAllocator<A> {
-    /// Wraps `below`.
-    ///
-    /// # Examples
-    /// ```standalone_crate
-    /// # use std::alloc::System;
-    /// # use tripod_memory::CountingAllocator;
-    /// // Instead of `System`, any other allocator can be used.
-    /// #[global_allocator]
-    /// static ALLOCATOR: CountingAllocator<System> = CountingAllocator::over(System);
-    /// # fn main() {}
-    /// ```
-    pub const fn over(below: A) -> Self {
-        Self { below }
-    }
-}
-
-/// The position of an allocation within the larger one that holds it.
-struct Frame {
-    /// The layout of the larger allocation: room for the header, then the contents.
-    outer: Layout,
-    /// The offset of the contents: a multiple of the alignment, and at least [`HEADER_BYTES`].
-    offset: usize,
-}
-
-impl Frame {
-    /// `None` if that is more than an allocation can be.
-    #[inline]
-    fn around(contents: Layout) -> Option<Self> {
-        let offset = contents.align().max(HEADER_BYTES);
-        let size = contents.size().checked_add(offset)?;
-        let outer = Layout::from_size_align(size, offset).ok()?;
-        Some(Self { outer, offset })
-    }
-
-    /// The frame of contents that are already allocated.
-    ///
-    /// # Safety
-    /// [`Frame::around`] has returned a frame for `contents`.
-    #[inline]
-    unsafe fn around_allocated(contents: Layout) -> Self {
-        let offset = contents.align().max(HEADER_BYTES);
-        let size = contents.size() + offset;
-        // SAFETY: the caller ensures that this size and alignment were a valid layout before.
-        let outer = unsafe { Layout::from_size_align_unchecked(size, offset) };
-        Self { outer, offset }
-    }
-}
-
-/// Writes the header of new memory and counts it; returns the address of its contents.
-///
-/// # Safety
-/// `start` is null, or memory of `frame.outer` that nothing else uses.
-#[inline]
-unsafe fn open(start: *mut u8, frame: &Frame, size: usize) -> *mut u8 {
-    if start.is_null() {
-        return start;
-    }
-    let owner = ENTERED.get();
-    // SAFETY: `offset` is at most the size of the memory at `start`.
-    let contents = unsafe { start.add(frame.offset) };
-    // SAFETY: `HEADER_BYTES` of the same memory are before the contents, at a multiple of 16.
-    unsafe { header(contents).write(owner) };
-    if let Some(account) = owner {
-        account.tally.count(size);
-    }
-    contents
-}
-
-/// The same address, with provenance for the whole allocation of `below`.
-///
-/// The compiler assumes that a pointer from the global allocator is valid only for the requested bytes. If it sees an
-/// allocation and its release in one function, as with link-time optimisation, it treats reading the header as
-/// impossible, and removes all code that follows. A pointer that has passed a black box has no such restriction.
-#[inline]
-fn beyond_contents(contents: *mut u8) -> *mut u8 {
-    std::hint::black_box(contents)
-}
-
-/// The address of the header of `contents`.
-///
-/// # Safety
-/// `contents` came from [`open`].
-#[inline]
-unsafe fn header(contents: *mut u8) -> *mut Owner {
-    // SAFETY: at least `HEADER_BYTES` of the same memory are before the contents. The address is a multiple of 16,
-    // like that of the contents.
-    unsafe { contents.sub(HEADER_BYTES) }.cast()
-}
-
-// SAFETY: memory comes from `below` with a layout that holds the contents at an offset which preserves their
-// alignment. It is returned to `below` with the same pointer and layout. Nothing here panics or allocates: the
-// thread-local variable has neither a lazy initialiser nor a destructor, and the counters are atomics.
-unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
-    #[inline]
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let Some(frame) = Frame::around(layout) else { return std::ptr::null_mut() };
-        // SAFETY: the size includes the header, so it is not zero.
-        let start = unsafe { self.below.alloc(frame.outer) };
-        // SAFETY: `below` has just returned this memory.
-        unsafe { open(start, &frame, layout.size()) }
-    }
-
-    #[inline]
-    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        let Some(frame) = Frame::around(layout) else { return std::ptr::null_mut() };
-        // SAFETY: the size includes the header, so it is not zero.
-        let start = unsafe { self.below.alloc_zeroed(frame.outer) };
-        // SAFETY: `below` has just returned this memory. Only the header is written, not the contents.
-        unsafe { open(start, &frame, layout.size()) }
-    }
-
-    #[inline]
-    unsafe fn dealloc(&self, contents: *mut u8, layout: Layout) {
-        // SAFETY: the caller passes the layout of the allocation.
-        let frame = unsafe { Frame::around_allocated(layout) };
-        let contents = beyond_contents(contents);
-        // SAFETY: the caller owns the memory, and `open` wrote its header.
-        let owner = unsafe { header(contents).read() };
-        if let Some(account) = owner {
-            account.tally.uncount(layout.size());
-        }
-        // SAFETY: the contents are at that offset in the memory of `below`.
-        let start = unsafe { contents.sub(frame.offset) };
-        // SAFETY: `below` returned `start` for this layout.
-        unsafe { self.below.dealloc(start, frame.outer) };
-    }
-
-    #[inline]
-    unsafe fn realloc(&self, contents: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        let new_contents = Layout::from_size_align(new_size, layout.align()).ok();
-        let Some(new_frame) = new_contents.and_then(Frame::around) else {
-            return std::ptr::null_mut();
-        };
-        // SAFETY: the caller passes the layout of the allocation.
-        let frame = unsafe { Frame::around_allocated(layout) };
-        let contents = beyond_contents(contents);
-        // SAFETY: the contents are at that offset in the memory of `below`.
-        let start = unsafe { contents.sub(frame.offset) };
-        // SAFETY: `below` returned `start` for this layout. The new size includes the header, so it is not zero, and
-        // is a valid layout with the same alignment.
-        let moved = unsafe { self.below.realloc(start, frame.outer, new_frame.outer.size()) };
-        if moved.is_null() {
-            return moved;
-        }
-        // SAFETY: the offset depends only on the alignment, so it has not changed.
-        let contents = unsafe { moved.add(new_frame.offset) };
-        // SAFETY: the header was moved together with the contents.
-        let owner = unsafe { header(contents).read() };
-        if let Some(account) = owner {
-            account.tally.recount(layout.size(), new_size);
-        }
-        contents
+        thread::enter_static(self.before);
     }
 }

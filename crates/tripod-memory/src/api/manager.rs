@@ -403,6 +403,7 @@ impl MemoryManager {
     /// ```
     pub fn stats(&self) -> MemoryStats {
         let engine = self.root.engine();
+        engine.housekeeping.update_heaps();
         let sums = engine.sums();
         MemoryStats {
             hits: sums.acquires.saturating_sub(sums.misses),

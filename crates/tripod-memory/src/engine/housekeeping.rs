@@ -11,7 +11,7 @@
 //! | waiting requests, overdrafts | when one begins, then ten times a second while spillers are registered | [`spillers`] |
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use super::Engine;
@@ -43,6 +43,8 @@ pub(crate) struct Housekeeping {
     pub(crate) leases: Leases,
     pub(crate) pools: Pools,
     pub(crate) accounts: Accounts,
+    /// Those of them that are the heap of tasks. They can always grow, so they are cheap to update.
+    pub(crate) heaps: OnceLock<Accounts>,
     pub(crate) spillers: Spillers,
     pub(crate) pressure: PressureMonitor,
     /// Statistics only, so Relaxed.
@@ -55,10 +57,16 @@ impl Housekeeping {
             leases: Leases::new(),
             pools: Pools::default(),
             accounts: Accounts::default(),
+            heaps: OnceLock::new(),
             spillers: Spillers::default(),
             pressure: PressureMonitor::new(system, limit_bytes, collector::wake),
             waker_panics: AtomicU64::new(0),
         }
+    }
+
+    /// Updates the charges for the heap of tasks, so that an answer is true.
+    pub(crate) fn update_heaps(&self) {
+        self.heaps.get().into_iter().flat_map(Accounts::all).for_each(|heap| heap.catch_up());
     }
 
     /// How often user code has panicked.

@@ -8,6 +8,7 @@ use crate::sync::{AtomicU64, MutexGuard, Ordering};
 impl Engine {
     #[cold]
     pub(crate) fn try_reserve(&self, node: NodeId, bytes: u64) -> Result<(), ReserveError> {
+        self.housekeeping.update_heaps();
         let request = |state: &mut State| {
             state.ledger.try_request(node, bytes)?;
             if bytes == 0 {

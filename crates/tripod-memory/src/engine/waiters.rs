@@ -103,6 +103,7 @@ impl Engine {
 
     /// Grants a request, or queues it with `waker`.
     pub(crate) fn request(&self, request: Request, priority: u8, waker: Waker) -> Progress {
+        self.housekeeping.update_heaps();
         let mut state = self.lock();
         let ticket = match state.ledger.request(request.node, request.want, priority) {
             Ok(Answer::Waiting(ticket)) => ticket,

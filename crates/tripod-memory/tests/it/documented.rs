@@ -22,9 +22,11 @@ fn public_item(line: &str) -> Option<&str> {
 #[test]
 fn every_public_item_has_an_example_that_runs() {
     let (mut items, mut without) = (0, Vec::new());
-    for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src")) {
+    let paths = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    // That module is hidden from the documentation.
+    for path in paths.iter().filter(|path| !path.ends_with("counting/heap.rs")) {
         let mut has_example = false;
-        for (index, line) in fs::read_to_string(&path).unwrap().lines().enumerate() {
+        for (index, line) in fs::read_to_string(path).unwrap().lines().enumerate() {
             let line = line.trim();
             if let Some(text) = line.strip_prefix("///") {
                 has_example |= ["```", "```standalone_crate"].contains(&text.trim());

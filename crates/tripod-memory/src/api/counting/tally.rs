@@ -123,7 +123,7 @@ impl Tally {
 }
 
 /// Bytes of a sum that can be negative only during an update.
-fn not_negative(bytes: i64) -> u64 {
+pub(super) fn not_negative(bytes: i64) -> u64 {
     u64::try_from(bytes).unwrap_or(0)
 }
 

@@ -1,7 +1,11 @@
 //! The allocator itself, called as collections would; these tests run under Miri.
+#![allow(unsafe_code, reason = "the allocator is called directly")]
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
+use super::heap::{HeapAccount, HeapTotal, HeapUsage};
 use super::*;
 
 const ALLOCATOR: CountingAllocator = CountingAllocator::new();
@@ -242,4 +246,71 @@ fn failures_of_the_inner_allocator_are_not_counted() {
     // SAFETY: the memory still has this layout.
     unsafe { scarce.dealloc(contents, small) };
     check(&ACCOUNT, 0, 24, 1);
+}
+
+#[test]
+fn the_memory_of_a_task_counts_until_any_thread_frees_it() {
+    let total = Arc::new(HeapTotal::default());
+    let account = HeapAccount::open(&total);
+    let mut pieces = account.count(|| {
+        drop(Piece::new(layout(5000, 8)));
+        Vec::from_iter((0..3).map(|_| Piece::new(layout(100, 1))))
+    });
+    assert_eq!(account.usage(), HeapUsage { bytes: 300, peak_bytes: 5000 });
+    drop(account);
+    // Its slot must not go to another task meanwhile.
+    let other_total = total.sibling();
+    let other = HeapAccount::open(&other_total);
+    pieces[0].resize(150);
+    assert_eq!(total.bytes(), 350);
+    other.count(|| pieces[1].resize(1000));
+    assert_eq!((total.bytes(), other_total.bytes()), (250, 1000));
+    // The thread reports so few bytes only when it ends.
+    std::thread::spawn(move || drop(pieces)).join().unwrap();
+    assert_eq!((total.bytes(), other_total.bytes(), Arc::strong_count(&total)), (0, 0, 1));
+}
+
+#[test]
+fn a_static_account_within_a_task_takes_the_memory_and_the_task_comes_back_after_a_panic() {
+    static ACCOUNT: AllocationAccount = AllocationAccount::new("within");
+    let total = Arc::new(HeapTotal::default());
+    let (outer, inner) = (HeapAccount::open(&total), HeapAccount::open(&total));
+    let _pieces = outer.count(|| {
+        let scope = ACCOUNT.enter();
+        let mut first = Piece::new(layout(10, 1));
+        drop(scope);
+        first.resize(20);
+        assert!(std::panic::catch_unwind(|| inner.count(|| panic!("within both"))).is_err());
+        [first, Piece::new(layout(300, 1)), heap::uncounted(|| Piece::new(layout(4000, 1)))]
+    });
+    assert_eq!((ACCOUNT.bytes(), outer.usage().bytes, inner.usage().bytes), (20, 300, 0));
+}
+
+#[test]
+fn tasks_that_pass_memory_to_each_other_leave_nothing_behind() {
+    const STEPS: usize = if cfg!(miri) { 8 } else { 2000 };
+    let (total, passed) = (Arc::new(HeapTotal::default()), std::sync::Mutex::new(None::<Piece>));
+    std::thread::scope(|threads| {
+        let pass = || {
+            for step in 0..STEPS {
+                let account = HeapAccount::open(&total);
+                let mut piece = account.count(|| Piece::new(layout(1 + step % 50, 1)));
+                account.cover(10);
+                if let Some(earlier) = passed.lock().unwrap().as_mut() {
+                    std::mem::swap(earlier, &mut piece);
+                }
+                match step % 3 {
+                    0 => account.count(|| piece.resize(70)),
+                    1 => piece.resize(90),
+                    _ => drop(passed.lock().unwrap().replace(Piece::new(layout(1, 1)))),
+                }
+            }
+        };
+        // Unlike the end of the scope, a join waits for the destructors of thread-locals.
+        for thread in [(); 3].map(|()| threads.spawn(pass)) {
+            thread.join().unwrap();
+        }
+    });
+    drop(passed);
+    assert_eq!((total.bytes(), Arc::strong_count(&total)), (0, 1));
 }

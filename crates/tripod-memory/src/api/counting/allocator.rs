@@ -1,0 +1,183 @@
+//! The allocator, and the tag behind each allocation.
+//!
+//! A tag is written when memory is allocated or resized. It is read when that is resized or freed, which only its owner
+//! does. Behind the contents, a tag needs no padding, and mostly fits into what the inner allocator rounds up.
+#![allow(unsafe_code, reason = "an allocator hands out raw memory and keeps a tag behind it")]
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::ptr::{null_mut, with_exposed_provenance_mut};
+
+use super::thread;
+
+const TAG_BYTES: usize = size_of::<u32>();
+
+/// A global allocator that counts the heap of each task of a scheduler, and of each
+/// [`AllocationAccount`](crate::AllocationAccount). It wraps another allocator, by default [`System`].
+///
+/// Each allocation costs 4 more bytes and a few instructions. Within an `AllocationAccount` it also costs two atomic
+/// additions. No allocation fails or waits because of a budget.
+///
+/// # Examples
+/// ```standalone_crate
+/// use tripod_memory::{AllocationAccount, CountingAllocator};
+///
+/// #[global_allocator]
+/// static ALLOCATOR: CountingAllocator = CountingAllocator::new();
+///
+/// static PARSER: AllocationAccount = AllocationAccount::new("parser");
+///
+/// fn main() {
+///     let words = {
+///         let _scope = PARSER.enter();
+///         vec![0_u64; 1000]
+///     };
+///     let others = vec![0_u64; 5000];
+///     assert_eq!((PARSER.bytes(), PARSER.allocations()), (8000, 1));
+///
+///     // Freeing it later, on any thread, still counts for the account.
+///     std::thread::spawn(move || drop(words)).join().unwrap();
+///     assert_eq!((PARSER.bytes(), PARSER.peak_bytes()), (0, 8000));
+///     # drop(others);
+/// }
+/// ```
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CountingAllocator<A = System> {
+    below: A,
+}
+
+impl CountingAllocator {
+    /// Wraps the system's allocator.
+    ///
+    /// # Examples
+    /// ```standalone_crate
+    /// use tripod_memory::CountingAllocator;
+    ///
+    /// #[global_allocator]
+    /// static ALLOCATOR: CountingAllocator = CountingAllocator::new();
+    ///
+    /// fn main() {
+    ///     // No account was entered, so this allocation is not counted.
+    ///     assert_eq!(vec![7_u8; 1000].len(), 1000);
+    /// }
+    /// ```
+    pub const fn new() -> Self {
+        Self::over(System)
+    }
+}
+
+impl<A> CountingAllocator<A> {
+    /// Wraps `below`.
+    ///
+    /// # Examples
+    /// ```standalone_crate
+    /// # use std::alloc::System;
+    /// # use tripod_memory::CountingAllocator;
+    /// // Instead of `System`, any other allocator can be used.
+    /// #[global_allocator]
+    /// static ALLOCATOR: CountingAllocator<System> = CountingAllocator::over(System);
+    /// # fn main() {}
+    /// ```
+    pub const fn over(below: A) -> Self {
+        Self { below }
+    }
+}
+
+/// The layout of `size` bytes with a tag, and the alignment of `layout`; `None` if that is more than an allocation can be.
+#[inline]
+fn with_tag(size: usize, layout: Layout) -> Option<Layout> {
+    let (size, align) = (size + TAG_BYTES, layout.align());
+    // SAFETY: the alignment is that of a layout, and the size rounded up to it is at most `isize::MAX`.
+    (size <= isize::MAX as usize + 1 - align)
+        .then(|| unsafe { Layout::from_size_align_unchecked(size, align) })
+}
+
+/// The layout with which memory of `layout` was allocated from the inner allocator.
+///
+/// # Safety
+/// [`with_tag`] has returned a layout for it.
+#[inline]
+unsafe fn allocated(layout: Layout) -> Layout {
+    // SAFETY: the caller ensures that this size and alignment were a valid layout before.
+    unsafe { Layout::from_size_align_unchecked(layout.size() + TAG_BYTES, layout.align()) }
+}
+
+/// Writes the tag that `count` returns, unless the allocation has failed.
+///
+/// # Safety
+/// `memory` is null, or has room for `size` bytes and a tag, and nothing else uses it.
+#[inline]
+unsafe fn tagged(memory: *mut u8, size: usize, count: impl FnOnce() -> u32) -> *mut u8 {
+    if !memory.is_null() {
+        // For `whole`.
+        memory.expose_provenance();
+        // SAFETY: the caller ensures that these bytes belong to the memory.
+        unsafe { memory.wrapping_add(size).cast::<u32>().write_unaligned(count()) };
+    }
+    memory
+}
+
+/// The same address, with provenance for the whole allocation of the inner allocator.
+///
+/// The caller's pointer may be valid only for the requested bytes, as that of a `Box` is. The compiler assumes so too:
+/// if it sees an allocation and its release in one function, it treats reading the tag as impossible, and removes all
+/// code that follows. The black box prevents that.
+#[inline]
+fn whole(contents: *mut u8) -> *mut u8 {
+    with_exposed_provenance_mut(std::hint::black_box(contents.addr()))
+}
+
+/// # Safety
+/// `memory` came from [`tagged`] with this `size`, by way of [`whole`], and the caller owns it.
+#[inline]
+unsafe fn read_tag(memory: *mut u8, size: usize) -> u32 {
+    // SAFETY: `tagged` has written these bytes.
+    unsafe { memory.wrapping_add(size).cast::<u32>().read_unaligned() }
+}
+
+// SAFETY: memory comes from `below` with the same alignment and a larger size, and is returned to it with that layout.
+// Counting does not panic, and allocates and frees nothing while it holds a lock.
+unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        let Some(outer) = with_tag(layout.size(), layout) else { return null_mut() };
+        // SAFETY: the size includes the tag, so it is not zero.
+        let memory = unsafe { self.below.alloc(outer) };
+        // SAFETY: `below` has just returned this memory.
+        unsafe { tagged(memory, layout.size(), || thread::allocate(layout.size())) }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        let Some(outer) = with_tag(layout.size(), layout) else { return null_mut() };
+        // SAFETY: the size includes the tag, so it is not zero.
+        let memory = unsafe { self.below.alloc_zeroed(outer) };
+        // SAFETY: `below` has just returned this memory. Only the tag is written, not the contents.
+        unsafe { tagged(memory, layout.size(), || thread::allocate(layout.size())) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, contents: *mut u8, layout: Layout) {
+        let memory = whole(contents);
+        // SAFETY: the caller owns the memory, and passes its layout.
+        thread::free(unsafe { read_tag(memory, layout.size()) }, layout.size());
+        // SAFETY: the caller passes the layout of the allocation.
+        let outer = unsafe { allocated(layout) };
+        // SAFETY: `below` returned this memory for this layout.
+        unsafe { self.below.dealloc(memory, outer) };
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, contents: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        let Some(new_outer) = with_tag(new_size, layout) else { return null_mut() };
+        let memory = whole(contents);
+        // SAFETY: the caller owns the memory, and passes its layout.
+        let tag = unsafe { read_tag(memory, layout.size()) };
+        // SAFETY: the caller passes the layout of the allocation.
+        let outer = unsafe { allocated(layout) };
+        // SAFETY: `below` returned this memory for this layout. The new size includes the tag, so it is not zero, and is
+        // a valid layout with the same alignment.
+        let moved = unsafe { self.below.realloc(memory, outer, new_outer.size()) };
+        // SAFETY: `below` has just returned this memory.
+        unsafe { tagged(moved, new_size, || thread::resize(tag, layout.size(), new_size)) }
+    }
+}

@@ -1,0 +1,219 @@
+//! What a thread has allocated and freed, until it passes that on to the accounts.
+//!
+//! A thread keeps two sums: one for the task that it runs, and one for the account of whose memory it has last freed
+//! some. Each is passed on when it reaches [`BATCH_BYTES`], and when the thread begins or ends a poll. The second sum is
+//! never positive, so an account that has ended cannot reach zero while it still has memory.
+
+use std::cell::Cell;
+
+use super::heap::{self, STEP_BYTES};
+use super::{STATIC, UNCOUNTED, tally_of};
+
+const BATCH_BYTES: i64 = STEP_BYTES as i64;
+
+struct Sums {
+    /// The tag of new memory: that of the static account if there is one, or else that of the task.
+    tag: Cell<u32>,
+    static_tag: Cell<u32>,
+    task_tag: Cell<u32>,
+    task_bytes: Cell<i64>,
+    /// The highest value of `task_bytes` since it was passed on.
+    task_high_bytes: Cell<i64>,
+    other_tag: Cell<u32>,
+    other_freed_bytes: Cell<i64>,
+}
+
+/// Passes the sums on when the thread ends.
+struct AtExit;
+
+impl Drop for AtExit {
+    fn drop(&mut self) {
+        flush();
+    }
+}
+
+thread_local! {
+    /// It has no destructor, so it can be used while the thread ends.
+    static SUMS: Sums = const {
+        Sums {
+            tag: Cell::new(UNCOUNTED),
+            static_tag: Cell::new(UNCOUNTED),
+            task_tag: Cell::new(UNCOUNTED),
+            task_bytes: Cell::new(0),
+            task_high_bytes: Cell::new(0),
+            other_tag: Cell::new(UNCOUNTED),
+            other_freed_bytes: Cell::new(0),
+        }
+    };
+    static AT_EXIT: AtExit = const { AtExit };
+}
+
+/// Counts new memory, and returns its tag. Sizes are at most `isize::MAX`, so they fit into an `i64`.
+#[inline]
+pub(super) fn allocate(size: usize) -> u32 {
+    SUMS.with(|sums| {
+        let tag = sums.tag.get();
+        if tag & STATIC == 0 {
+            sums.add(size as i64);
+        } else {
+            count_static(tag, size);
+        }
+        tag
+    })
+}
+
+#[inline]
+pub(super) fn free(tag: u32, size: usize) {
+    SUMS.with(|sums| {
+        if tag == sums.task_tag.get() {
+            sums.subtract(size as i64);
+        } else if tag != UNCOUNTED {
+            sums.free_other(tag, size);
+        }
+    });
+}
+
+/// Counts resized memory, and returns its tag. A task takes over what it resizes, except from a static account.
+#[inline]
+pub(super) fn resize(tag: u32, old_size: usize, new_size: usize) -> u32 {
+    let current = SUMS.with(|sums| sums.tag.get());
+    if tag & STATIC == 0 && current & STATIC == 0 && (current != UNCOUNTED || tag == UNCOUNTED) {
+        free(tag, old_size);
+        return allocate(new_size);
+    }
+    resize_other(tag, old_size, new_size);
+    tag
+}
+
+#[inline(never)]
+fn count_static(tag: u32, size: usize) {
+    tally_of(tag).inspect(|tally| tally.count(size));
+}
+
+#[inline(never)]
+fn resize_other(tag: u32, old_size: usize, new_size: usize) {
+    if tag & STATIC == 0 {
+        heap::add(tag, new_size as i64 - old_size as i64, 0);
+    } else {
+        tally_of(tag).inspect(|tally| tally.recount(old_size, new_size));
+    }
+}
+
+/// Counts to the static account `tag` from now on, and returns the previous one.
+pub(super) fn enter_static(tag: u32) -> u32 {
+    SUMS.with(|sums| {
+        let before = sums.static_tag.replace(tag);
+        sums.choose_tag();
+        before
+    })
+}
+
+/// Counts to the task `tag` while `code` runs.
+pub(super) fn within_task<R>(tag: u32, code: impl FnOnce() -> R) -> R {
+    /// Restores the previous task, even after a panic.
+    struct Back(u32);
+    impl Drop for Back {
+        fn drop(&mut self) {
+            enter_task(self.0);
+        }
+    }
+    let _back = Back(enter_task(tag));
+    code()
+}
+
+/// Counts nothing that `code` allocates. It must not panic.
+pub(super) fn outside_of_accounts<R>(code: impl FnOnce() -> R) -> R {
+    let before = enter_static(UNCOUNTED);
+    let result = within_task(UNCOUNTED, code);
+    enter_static(before);
+    result
+}
+
+/// Whether the global allocator counts.
+pub(super) fn is_counting() -> bool {
+    outside_of_accounts(|| {
+        let _probe = std::hint::black_box(Box::new(0_u8));
+        SUMS.with(|sums| sums.task_bytes.get() != 0)
+    })
+}
+
+fn enter_task(tag: u32) -> u32 {
+    SUMS.with(|sums| {
+        sums.flush_other();
+        sums.flush_task();
+        let before = sums.task_tag.replace(tag);
+        sums.choose_tag();
+        before
+    })
+}
+
+/// Passes on all that this thread has summed up.
+pub(super) fn flush() {
+    SUMS.with(|sums| {
+        sums.flush_other();
+        sums.flush_task();
+    });
+}
+
+impl Sums {
+    fn choose_tag(&self) {
+        let of_static = self.static_tag.get();
+        self.tag.set(if of_static == UNCOUNTED { self.task_tag.get() } else { of_static });
+    }
+
+    #[inline]
+    fn add(&self, bytes: i64) {
+        let sum = self.task_bytes.get().wrapping_add(bytes);
+        self.task_bytes.set(sum);
+        if sum > self.task_high_bytes.get() {
+            self.task_high_bytes.set(sum);
+            if sum >= BATCH_BYTES {
+                self.flush_task();
+            }
+        }
+    }
+
+    #[inline]
+    fn subtract(&self, bytes: i64) {
+        let sum = self.task_bytes.get().wrapping_sub(bytes);
+        self.task_bytes.set(sum);
+        if sum <= -BATCH_BYTES {
+            self.flush_task();
+        }
+    }
+
+    #[cold]
+    fn flush_task(&self) {
+        let (bytes, high_bytes) = (self.task_bytes.take(), self.task_high_bytes.take());
+        if (bytes, high_bytes) != (0, 0) {
+            heap::add(self.task_tag.get(), bytes, high_bytes);
+        }
+    }
+
+    #[inline(never)]
+    fn free_other(&self, tag: u32, size: usize) {
+        if tag & STATIC != 0 {
+            tally_of(tag).inspect(|tally| tally.uncount(size));
+            return;
+        }
+        if tag != self.other_tag.get() {
+            // A thread that is ending has no later chance.
+            if AT_EXIT.try_with(|_| ()).is_err() {
+                return heap::add(tag, -(size as i64), 0);
+            }
+            self.flush_other();
+            self.other_tag.set(tag);
+        }
+        self.other_freed_bytes.set(self.other_freed_bytes.get() + size as i64);
+        if self.other_freed_bytes.get() >= BATCH_BYTES {
+            self.flush_other();
+        }
+    }
+
+    fn flush_other(&self) {
+        // Closing an account can free memory, which begins another sum.
+        while self.other_tag.get() != UNCOUNTED {
+            heap::add(self.other_tag.replace(UNCOUNTED), -self.other_freed_bytes.take(), 0);
+        }
+    }
+}
