@@ -200,7 +200,12 @@ impl Runner {
         let permits = limits.jobs.saturating_add(setup.services);
         let tripod = Tripod::builder()
             .memory_budget_bytes(limits.budget_bytes)
-            .scheduler(TaskScheduler::builder().concurrency(permits).emergency_slots(0))
+            .scheduler(
+                TaskScheduler::builder()
+                    .concurrency(permits)
+                    .emergency_slots(0)
+                    .report_blocking_after(Duration::MAX),
+            )
             .metrics(setup.metrics)
             .build()
             .map_err(io::Error::other)?;

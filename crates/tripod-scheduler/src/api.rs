@@ -12,6 +12,7 @@ pub(crate) mod group;
 pub(crate) mod handle;
 pub(crate) mod kind_limits;
 pub(crate) mod local;
+mod placeholder;
 pub(crate) mod recurrence;
 pub(crate) mod recurring;
 pub(crate) mod retry;

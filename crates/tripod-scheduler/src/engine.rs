@@ -5,7 +5,9 @@
 //!   ones into its [`completion_ring`]. The [`driver_pool`] wakes drivers.
 //! - A [`cell`] is a task in memory. While it waits for its first poll it is in the queue, later in [`woken_tasks`].
 //! - Submitted tasks go through the [`inbox`] if they have only a priority.
-//! - `blocking_pool` and `compute_pool` run code that would block a driver.
+//! - `blocking_pool` and `compute_pool` run code that would block a driver. If a task blocks one anyway, the
+//!   [`watchdog`] names it, and a [`stand_in`] may take over.
+//! - [`heap`] counts what tasks allocate.
 //!
 //! Of the [`api`](crate::api) it uses only errors and reports, which are plain values.
 
@@ -25,6 +27,7 @@ pub(crate) mod events;
 pub(crate) mod extra;
 #[cfg(test)]
 pub(crate) mod fixture;
+pub(crate) mod heap;
 pub(crate) mod inbox;
 pub(crate) mod kind;
 pub(crate) mod memory_requester;
@@ -34,8 +37,10 @@ pub(crate) mod panics;
 pub(crate) mod retry_budget;
 pub(crate) mod run_queue;
 pub(crate) mod shared;
+pub(crate) mod stand_in;
 pub(crate) mod telemetry;
 pub(crate) mod termination;
 pub(crate) mod times;
 pub(crate) mod user_values;
+pub(crate) mod watchdog;
 pub(crate) mod woken_tasks;

@@ -13,7 +13,8 @@
 //! - a panic in a future, a destructor or a callback affects only its own task;
 //! - every accepted task is in exactly one count of the [`ShutdownReport`].
 //!
-//! A future that blocks its thread cannot be interrupted, and no task survives the process. [`TaskStatus`] shows the
+//! It can also [count the heap](TaskSchedulerBuilder::count_heap) of each task against the budget. A future that blocks
+//! its thread is [named](TaskSchedulerBuilder::report_blocking_after) but cannot be interrupted, and no task survives the process. [`TaskStatus`] shows the
 //! life of a task, and `docs/design/library.md` explains the design.
 //!
 //! # Features
@@ -65,11 +66,13 @@ pub use api::recurring::RecurringTask;
 pub use api::retry::Retry;
 pub use api::scheduler::{TaskFilter, TaskScheduler};
 pub use api::shutdown::{Shutdown, ShutdownReport, UnstartedTask};
-pub use api::stats::SchedulerStats;
+pub use api::stats::{HeapStats, KindHeapStats, LongPoll, SchedulerStats, TaskHeapStats};
 pub use api::status::{Progress, TaskEnd, TaskEvent, TaskInfo, TaskStatus};
 pub use api::task::Task;
 #[cfg(feature = "tower")]
-pub use api::tower::{Scheduled, SchedulerLayer};
+pub use api::tower::{
+    CountedBody, HttpSchedulerLayer, Scheduled, ScheduledBody, ScheduledHttp, SchedulerLayer,
+};
 pub use api::why::Why;
 pub use queue::discipline::Discipline;
 pub use queue::drain::Drain;

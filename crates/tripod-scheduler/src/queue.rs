@@ -31,6 +31,7 @@ mod level;
 pub(crate) mod lifecycle;
 mod limiter;
 mod loans;
+pub(crate) mod overdraft;
 pub(crate) mod policy;
 pub(crate) mod prefetch;
 mod priority_queue;
@@ -42,6 +43,7 @@ mod stopping;
 mod view;
 mod wheel;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +65,7 @@ use adaptive::Adaptive;
 use level::QueuePosition;
 use limiter::Limiters;
 use loans::Loans;
-use priority_queue::{PriorityQueue, bit};
+use priority_queue::PriorityQueue;
 use slots::{List, Slots};
 use wheel::Wheel;
 
@@ -85,6 +87,8 @@ pub(crate) struct Rules {
     pub(crate) permits: [u32; Executor::COUNT],
     /// How many more emergencies may run on each.
     pub(crate) emergency_slots: u32,
+    /// Whether any number of async tasks above `Normal` may run beyond the permits.
+    pub(crate) is_urgent_unlimited: bool,
     /// How many tasks may wait.
     pub(crate) waiting_max: usize,
     /// Whether a new task replaces the oldest one when the queue is full, instead of being refused.
@@ -117,6 +121,8 @@ pub(crate) struct Start<P> {
     pub(crate) memory_bytes: u64,
     /// Whether it may take that memory before tasks that already wait for memory.
     pub(crate) may_overtake: bool,
+    /// Whether a task with a learned need, of its priority or a higher one, waits for memory.
+    pub(crate) is_behind_learned: bool,
     /// It is overdue, so it goes before all others.
     pub(crate) is_overdue: bool,
 }
@@ -128,6 +134,8 @@ pub(crate) enum Cause {
     Dependency(TaskId),
     /// The tasks that await it hold memory without which it cannot start. It needs this many bytes.
     Memory(u64),
+    /// The budget has become smaller than what it needs.
+    Budget { needed_bytes: u64, budget_bytes: u64 },
 }
 
 /// Something that the caller has to do for a task.
@@ -168,10 +176,13 @@ struct ExecutorQueue {
     /// Tasks that could start now.
     ready: PriorityQueue,
     permits: u32,
-    /// How many more emergencies may run.
+    /// How many more urgent tasks may run.
     reserve: u32,
+    /// The lowest priority that is urgent.
+    urgent_from: Priority,
     running: u32,
-    /// How many of the running tasks are emergencies.
+    /// How many of the running tasks are urgent, and how many are emergencies.
+    urgent: u32,
     emergencies: u32,
     /// How many more tasks have started and lent their permit.
     lent: u32,
@@ -180,11 +191,13 @@ struct ExecutorQueue {
 impl ExecutorQueue {
     fn enter(&mut self, priority: Priority) {
         self.running += 1;
+        self.urgent += u32::from(priority >= self.urgent_from);
         self.emergencies += u32::from(priority == Priority::Emergency);
     }
 
     fn leave(&mut self, priority: Priority) {
         self.running -= 1;
+        self.urgent -= u32::from(priority >= self.urgent_from);
         self.emergencies -= u32::from(priority == Priority::Emergency);
     }
 
@@ -199,11 +212,11 @@ impl ExecutorQueue {
         self.enter(priority);
     }
 
-    /// Whether a permit is free for any task. Emergencies use the reserved permits first, so that many of them leave
+    /// Whether a permit is free for any task. Urgent tasks use the reserved permits first, so that many of them leave
     /// the others to normal tasks.
     #[inline]
     fn has_permit(&self) -> bool {
-        self.running - self.emergencies.min(self.reserve) < self.permits
+        self.running - self.urgent.min(self.reserve) < self.permits
     }
 }
 
@@ -218,6 +231,8 @@ pub(crate) struct Queue<P> {
     wheel: Wheel,
     /// Tasks that wait for memory.
     memory_waiters: [List; Priority::COUNT],
+    /// Those of them whose need is learned, by priority and age.
+    learned_waiters: BTreeSet<(Reverse<Priority>, (u64, u32), u32)>,
     /// Whether other tasks wait for memory than when the caller last asked.
     have_memory_waiters_changed: bool,
     /// How many tasks have overtaken the first of them.
@@ -251,12 +266,20 @@ impl<P: Copy> Queue<P> {
             ready: PriorityQueue::new(rules.discipline, permits),
             permits,
             reserve,
+            urgent_from: Priority::Emergency,
             running: 0,
+            urgent: 0,
             emergencies: 0,
             lent: 0,
         };
+        let mut executors = rules.permits.map(executor_queue);
+        if rules.is_urgent_unlimited {
+            let drivers = &mut executors[Executor::Driver as usize];
+            (drivers.reserve, drivers.urgent_from) = (u32::MAX, Priority::High);
+        }
         Self {
-            executors: rules.permits.map(executor_queue),
+            executors,
+            learned_waiters: BTreeSet::new(),
             slots: Slots::new(rules.max_wait_ns),
             rules,
             limiters: Limiters::default(),
@@ -368,15 +391,24 @@ impl<P: Copy> Queue<P> {
     #[inline]
     pub(crate) fn startable(&self, executor: Executor) -> u8 {
         let executor_queue = &self.executors[executor as usize];
-        let emergency = bit(Priority::Emergency);
         if executor_queue.has_permit() {
             executor_queue.ready.occupied()
         } else if executor_queue.running
             < executor_queue.permits.saturating_add(executor_queue.reserve)
         {
-            executor_queue.ready.occupied() & emergency
+            executor_queue.ready.occupied() & priority_queue::from(executor_queue.urgent_from)
         } else {
             0
+        }
+    }
+
+    /// Sets how many async tasks may run, of any priority. Those that run already go on.
+    pub(crate) fn set_concurrency(&mut self, permits: u32) {
+        let drivers = &mut self.executors[Executor::Driver as usize];
+        (drivers.permits, drivers.reserve) = (permits, self.rules.emergency_slots);
+        (drivers.urgent_from, drivers.urgent) = (Priority::Emergency, drivers.emergencies);
+        if let Some(adaptive) = drivers.ready.adaptive() {
+            adaptive.set_permits(permits);
         }
     }
 
@@ -478,7 +510,18 @@ impl<P: Copy> Queue<P> {
         }
         let (memory_bytes, may_overtake) =
             if is_plain { (0, false) } else { self.apply_start(now, slot) };
-        Start { id, payload, priority, waited_ns, memory_bytes, may_overtake, is_overdue }
+        let is_behind_learned = !is_plain
+            && self.learned_waiters.first().is_some_and(|(Reverse(first), ..)| *first >= priority);
+        Start {
+            id,
+            payload,
+            priority,
+            waited_ns,
+            memory_bytes,
+            may_overtake,
+            is_behind_learned,
+            is_overdue,
+        }
     }
 
     /// Updates limiters, timer and memory for a task that starts.
@@ -499,7 +542,7 @@ impl<P: Copy> Queue<P> {
             adaptive.start(now, cold.record);
         }
         cold.position = QueuePosition::Arrival;
-        if !cold.lacks_memory() {
+        if !cold.lacks_memory() || cold.is_memory_learned {
             return (0, false);
         }
         cold.has_overtaken = is_behind;

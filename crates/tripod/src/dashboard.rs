@@ -1,6 +1,7 @@
 //! A page that shows what goes on in this process, live in a browser.
 //!
-//! It has the memory budget, the tasks of the scheduler, and every metric of the collector. With the feature `promql`
+//! It has the memory budget, the tasks of the scheduler, and every metric of the collector. It names tasks while they
+//! block their threads. If the heap is counted, it shows that by kind, and the largest tasks. With the feature `promql`
 //! it also has queries over the last hours. It needs no other server, and its browser no connection to any other site.
 //!
 //! There is no authentication and no TLS. Bind it to an address that only you can reach, or add layers to the router.

@@ -4,5 +4,6 @@
 #[doc = include_str!("../../../docs/guide/library.md")]
 mod library {}
 
+#[cfg(feature = "tower")]
 #[doc = include_str!("../../../README.md")]
 mod readme {}

@@ -331,6 +331,7 @@ impl Tripod {
     /// # Errors
     /// As there: if the task needs more memory than the budget has, the queue is full, or shutdown
     /// has begun.
+    #[track_caller]
     pub fn submit<T: Send + 'static>(&self, task: Task<T>) -> Result<TaskHandle<T>, SubmitError> {
         self.scheduler.submit(task)
     }

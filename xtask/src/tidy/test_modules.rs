@@ -21,7 +21,8 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
 /// Checks the file at `path`; `below` is where it lies below `tests/`, without its ending.
 fn check_file(tree: &Tree, path: &str, below: &str) -> Option<Finding> {
     let is_binary = match below.split('/').collect::<Vec<_>>()[..] {
-        [_] => true,
+        // It cannot share a binary with tests that need another allocator.
+        [_] => !tree.text(path).is_some_and(|text| text.contains("#[global_allocator]")),
         [folder, "main"] => folder != "it",
         _ => false,
     };

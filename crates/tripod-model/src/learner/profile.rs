@@ -89,6 +89,12 @@ impl TaskProfile {
     }
 
     /// Returns the size in MiB, the unit of regressions.
+    /// Returns the [size](Self::size_bytes) of the input, if it is set.
+    #[must_use]
+    pub fn input_bytes(&self) -> Option<u64> {
+        self.size_bytes
+    }
+
     pub(super) fn size_mib(&self) -> Option<f64> {
         self.size_bytes.map(|bytes| bytes as f64 / f64::from(1 << 20))
     }

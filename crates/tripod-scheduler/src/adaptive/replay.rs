@@ -216,6 +216,7 @@ fn rules(workers: u32, discipline: Discipline) -> Rules {
     Rules {
         permits: [workers, 0, 0],
         emergency_slots: 0,
+        is_urgent_unlimited: false,
         waiting_max: usize::MAX,
         drops_oldest: false,
         max_wait_ns: [if discipline == Discipline::Fifo { 0 } else { NEVER }; Priority::COUNT],

@@ -18,11 +18,13 @@ use crate::engine::alarm;
 use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::callback::Callback;
 use crate::engine::driver::Driver;
+use crate::engine::heap::Heap;
 use crate::engine::memory_requester::request_memory;
 use crate::engine::panics;
 use crate::engine::shared::{Parts, Shared};
 use crate::engine::telemetry::{self, Telemetry};
 use crate::engine::user_values::UserValues;
+use crate::engine::watchdog::Watchdog;
 use crate::queue::discipline::Discipline;
 use crate::queue::nanos;
 use crate::queue::policy::{Policy, Turns};
@@ -30,6 +32,7 @@ use crate::queue::{Queue, Rules};
 
 /// The default limit of waiting tasks.
 const QUEUE_LIMIT: usize = 1_000_000;
+const REPORT_BLOCKING_AFTER: Duration = Duration::from_millis(100);
 const HISTORY_MAX: u32 = 10_000;
 const HISTORY: Duration = Duration::from_secs(3600);
 /// After how long tasks of each priority are overdue by default.
@@ -132,7 +135,7 @@ pub enum Overflow {
 ///
 /// | option | default |
 /// |---|---|
-/// | [`concurrency`](Self::concurrency) | the available parallelism |
+/// | [`concurrency`](Self::concurrency) | the available parallelism, and no limit above [`Priority::Normal`] |
 /// | [`emergency_slots`](Self::emergency_slots) | 1 |
 /// | [`blocking_threads`](Self::blocking_threads) | 4 for each processor |
 /// | [`queue_limit`](Self::queue_limit) | 1 000 000 |
@@ -143,6 +146,8 @@ pub enum Overflow {
 /// | [`max_wait`](Self::max_wait) | 60, 20, 10, 5 and 1 s from `Low` to `Emergency` |
 /// | [`history`](Self::history) | 10 000 tasks, 1 h |
 /// | [`memory`](Self::memory) | none |
+/// | [`count_heap`](Self::count_heap) | if the allocator counts |
+/// | [`report_blocking_after`](Self::report_blocking_after) | 100 ms |
 /// | [`metrics`](Self::metrics) | a collector of its own |
 /// | [`runtime`](Self::runtime) | the one that `build` is called in |
 ///
@@ -174,6 +179,8 @@ pub struct TaskSchedulerBuilder {
     max_wait: Option<[Duration; Priority::COUNT]>,
     history: Option<(u32, Duration)>,
     memory: Option<TaskMemory>,
+    ignores_heap: bool,
+    report_blocking_after: Option<Duration>,
     metrics: Option<MetricsCollector>,
     runtime: Option<Handle>,
     user_values: UserValues,
@@ -183,11 +190,13 @@ pub struct TaskSchedulerBuilder {
 }
 
 impl TaskSchedulerBuilder {
-    /// Sets how many async tasks may run at the same time; default: the available parallelism.
+    /// Sets how many async tasks may run at the same time; default: the available parallelism, and any number of tasks
+    /// above [`Priority::Normal`] besides.
     ///
     /// Tasks that wait for a socket or a timer count, too. Use the number of processors for CPU-bound tasks, and
-    /// hundreds for I/O-bound ones. An urgent task waits for a permit like any other, even if all running tasks sleep,
-    /// since the limit may stand for connections or memory.
+    /// hundreds for I/O-bound ones. A limit that is set here or by [`emergency_slots`](Self::emergency_slots) is exact: an
+    /// urgent task waits for a permit like any other, even if all running tasks sleep, since the limit may stand for
+    /// connections or memory.
     pub fn concurrency(mut self, tasks: NonZeroUsize) -> Self {
         self.concurrency = Some(tasks);
         self
@@ -326,6 +335,66 @@ impl TaskSchedulerBuilder {
         self
     }
 
+    /// Sets whether the heap of each task is counted; default: true. That needs a
+    /// [`CountingAllocator`](tripod_memory::CountingAllocator) as the global allocator, and costs nothing without one.
+    ///
+    /// All that a task allocates while it is polled counts for it, until any thread frees it. Code that it passes to
+    /// `tokio::spawn`, `spawn_blocking` or another thread does not count. With a [budget](Self::memory):
+    ///
+    /// - What exceeds the task's reservation, or outlives the task, is charged too. No allocation fails or waits, so that
+    ///   can overdraw the budget by what the current polls allocate.
+    /// - A task without [`memory_bytes`](crate::Task::memory_bytes) reserves the recent peak of its
+    ///   [kind](crate::Task::kind), by the [size of its input](crate::Task::profile) if it has one. While the kind is
+    ///   unknown, it reserves 16 times that size. It gives up what it does not use if others wait, and it has not grown
+    ///   for a second.
+    /// - While the budget is overdrawn, new tasks wait. Emergencies of unknown size do not, nor tasks that need less than
+    ///   64 KiB while their kind has less than a sixteenth of the budget. A task that grows beyond its reservation and its
+    ///   earlier size is paused while an older or more urgent one with memory is at work.
+    /// - Tasks may wait for each other unseen, so all of that ends. A pause ends when those ahead have not been polled for
+    ///   a second, or when the overdraft has grown by half the budget in spite of it; one pause ends every ten seconds
+    ///   anyway. The next task starts beyond the budget after a second if
+    ///   no task with memory runs. Otherwise it does after its [longest wait](Self::max_wait), times four for each task
+    ///   that runs beyond the budget already. Whenever it ends, another follows, until there is room again.
+    ///
+    /// Turn it off if the tasks reserve their heap themselves, or that would count twice.
+    ///
+    /// # Examples
+    /// ```standalone_crate
+    /// use tripod_memory::CountingAllocator;
+    /// use tripod_scheduler::{Task, TaskError, TaskScheduler};
+    ///
+    /// #[global_allocator]
+    /// static ALLOCATOR: CountingAllocator = CountingAllocator::new();
+    ///
+    /// #[tokio::main(flavor = "current_thread")]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let scheduler = TaskScheduler::builder().build()?;
+    ///     let greedy = Task::new(async {
+    ///         let rows = vec![1_u8; 5 << 20];
+    ///         tokio::task::yield_now().await;
+    ///         rows.len()
+    ///     });
+    ///     let error = scheduler.submit(greedy.heap_limit_bytes(1 << 20))?.await;
+    ///     assert!(matches!(error, Err(TaskError::HeapLimit { used_bytes: 5_242_880.., .. })));
+    ///     Ok(())
+    /// }
+    /// ```
+    pub fn count_heap(mut self, counts: bool) -> Self {
+        self.ignores_heap = !counts;
+        self
+    }
+
+    /// Sets after how long a single poll counts as blocking its thread; default: 100 ms, and [`Duration::MAX`] is never.
+    ///
+    /// While it blocks, the task is named with its kind and the place where it was submitted: in an
+    /// [event](TaskScheduler::events), a warning in the log, [`why`](TaskScheduler::why), [`stats`](TaskScheduler::stats)
+    /// and the metrics. A thread looks every 10 ms while tasks are polled. It cannot tell `block_in_place` from other
+    /// blocking, although that holds up no other task; use [`Task::blocking`](crate::Task::blocking) instead.
+    pub fn report_blocking_after(mut self, time: Duration) -> Self {
+        self.report_blocking_after = Some(time);
+        self
+    }
+
     /// Sets where the metrics are registered; default: a collector of its own.
     ///
     /// Use a separate collector for each scheduler. If two share one, their counters add up, also in
@@ -402,6 +471,7 @@ impl TaskSchedulerBuilder {
         Rules {
             permits: [count(concurrency), count(blocking), count(self.compute_threads())],
             emergency_slots: count(self.emergency_slots.unwrap_or(1)),
+            is_urgent_unlimited: self.concurrency.is_none() && self.emergency_slots.is_none(),
             waiting_max: self.queue_limit.unwrap_or(QUEUE_LIMIT),
             discipline: self.discipline,
             drops_oldest: self.overflow == Overflow::DropOldest,
@@ -445,6 +515,8 @@ impl TaskSchedulerBuilder {
         let workers = runtime.metrics().num_workers().max(1);
         let max_wait = self.max_wait.unwrap_or(MAX_WAIT);
         let emergencies = rules.emergency_slots as usize;
+        let memory = self.memory.clone().map(|memory| memory.0);
+        let report_after = self.report_blocking_after.unwrap_or(REPORT_BLOCKING_AFTER);
         // Without this, the clock could not follow the runtime's clock; see `Clock::new`.
         let _runtime = runtime.enter();
         let shared = Arc::new(Shared::new(Parts {
@@ -453,7 +525,9 @@ impl TaskSchedulerBuilder {
             drivers: workers,
             blocking_pool: BlockingPool::new(self.threads(processors) + emergencies),
             telemetry: Telemetry::register(&metrics)?,
-            memory: self.memory.map(|memory| memory.0),
+            heap: if self.ignores_heap { None } else { Heap::new(memory.as_ref()) },
+            memory,
+            watchdog: Watchdog::new(report_after),
             user_values: self.user_values,
             learner: self.discipline.learns().then(|| self.learner.unwrap_or_default()),
             callbacks: self.callbacks,
@@ -466,8 +540,17 @@ impl TaskSchedulerBuilder {
         shared.blocking_pool.serve(&shared);
         #[cfg(feature = "rayon")]
         shared.compute_pool.serve(&shared);
+        let has_threads = runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
+        if has_threads {
+            shared.drivers.stand_ins.serve(&shared);
+        }
+        let needs_watchdog = has_threads || shared.heap.is_some() || report_after < Duration::MAX;
+        // Miri takes a thread that outlives the program for an error.
+        if needs_watchdog && (cfg!(miri) || !shared.watchdog.start(&shared)) {
+            shared.drivers.stand_ins.arm();
+        }
         // With a single worker, a search would block the tasks that could create work.
-        let may_search = runtime.runtime_flavor() == RuntimeFlavor::MultiThread && workers > 1;
+        let may_search = has_threads && workers > 1;
         for number in 0..workers {
             let turns = Turns::new(self.policy, max_wait);
             runtime.spawn(Driver::new(Arc::clone(&shared), number, turns, may_search).drive());

@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::fmt;
+use std::panic::Location;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -327,8 +328,11 @@ impl TaskContext {
     /// # Ok(())
     /// # }
     /// ```
+    #[track_caller]
     pub fn submit<T: Send + 'static>(&self, task: Task<T>) -> Result<TaskHandle<T>, SubmitError> {
-        task.in_family(Family::Of(self.id())).submit_to(self.task.shared())
+        task.submitted_at(Location::caller())
+            .in_family(Family::Of(self.id()))
+            .submit_to(self.task.shared())
     }
 
     /// Returns how long to wait before the next attempt; `None` if there is none.

@@ -69,6 +69,11 @@ pub enum SubmitError {
         "the scheduler accepts no tasks any more: it is shutting down, or its runtime has ended"
     )]
     ShuttingDown,
+    /// The task has a [limit for its heap](crate::Task::heap_limit_bytes), which nothing would enforce.
+    #[error(
+        "the task has a limit for its heap, but that is not counted; install `CountingAllocator` as the global allocator"
+    )]
+    HeapNotCounted,
 }
 
 /// Why a task has no result.
@@ -121,6 +126,22 @@ pub enum TaskError {
     MemoryHeld {
         /// How many bytes the task needs.
         needed_bytes: u64,
+    },
+    /// The task was cancelled because it exceeded its [limit](crate::Task::heap_limit_bytes).
+    #[error("the task has {used_bytes} bytes on the heap, more than its limit of {limit_bytes}")]
+    HeapLimit {
+        /// What it had allocated then.
+        used_bytes: u64,
+        /// Its limit in bytes.
+        limit_bytes: u64,
+    },
+    /// The limit of the budget was lowered while the task waited, so it could never have started.
+    #[error("the task needs {needed_bytes} bytes, more than the whole budget of {budget_bytes}")]
+    Unsatisfiable {
+        /// How many bytes the task needs.
+        needed_bytes: u64,
+        /// The new limit of the scheduler's memory budget.
+        budget_bytes: u64,
     },
 }
 

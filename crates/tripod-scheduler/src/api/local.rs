@@ -7,17 +7,16 @@ use std::fmt;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
-use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::api::error::SubmitError;
 use crate::api::error::TaskError;
-use crate::api::handle::{Awaiter, TaskHandle};
+use crate::api::handle::Awaiter;
+use crate::api::placeholder::{self, Placeholder};
 use crate::api::scheduler::TaskScheduler;
 use crate::api::task::Task;
-use crate::engine::cell::TaskRef;
 use crate::engine::current;
-use crate::engine::panics::Panic;
+use crate::engine::panics::catch;
 use crate::queue::TaskId;
 
 /// A task on the thread that submitted it; awaiting it gives the result.
@@ -106,6 +105,7 @@ impl TaskScheduler {
     /// # Ok(())
     /// # }
     /// ```
+    #[track_caller]
     pub fn submit_local<F>(
         &self,
         options: impl FnOnce(Task<()>) -> Task<()>,
@@ -114,18 +114,10 @@ impl TaskScheduler {
     where
         F: Future + 'static,
     {
-        let (start, started) = oneshot::channel();
-        let (end, ended) = oneshot::channel::<Option<Panic>>();
-        let place = Task::with_context(|context| async move {
-            if start.send(context.task().clone()).is_ok()
-                && let Ok(Some(panic)) = ended.await
-            {
-                context.fail(panic.message, None).await;
-            }
-        });
-        let handle = self.submit(options(place))?;
+        let (task, queued) = placeholder::task();
+        let handle = self.submit(options(task))?;
         let id = handle.id();
-        let result = tokio::task::spawn_local(run(future, handle, started, end));
+        let result = tokio::task::spawn_local(run(future, queued.start(handle)));
         let scheduler = std::sync::Arc::downgrade(self.shared());
         Ok(LocalTaskHandle { id, scheduler, result, awaiter: Awaiter::default() })
     }
@@ -134,34 +126,19 @@ impl TaskScheduler {
 /// Runs the future while the ordinary task holds its permits.
 async fn run<F: Future>(
     future: F,
-    place: TaskHandle<()>,
-    started: oneshot::Receiver<TaskRef>,
-    mut end: oneshot::Sender<Option<Panic>>,
+    started: impl Future<Output = Result<Placeholder, TaskError>>,
 ) -> Result<F::Output, TaskError> {
-    let Ok(task) = started.await else {
-        return Err(place.await.err().unwrap_or(TaskError::Cancelled));
-    };
+    let mut placeholder = started.await?;
     let outcome = {
         let mut future = pin!(future);
-        let caught = std::future::poll_fn(|cx| {
-            let poll = || current::within(&task, || future.as_mut().poll(cx));
-            match crate::engine::panics::catch(poll) {
-                Ok(poll) => poll.map(Ok),
-                Err(panic) => Poll::Ready(Err(panic)),
-            }
+        let caught = std::future::poll_fn(|cx| match catch(|| future.as_mut().poll(cx)) {
+            Ok(poll) => poll.map(Ok),
+            Err(panic) => Poll::Ready(Err(panic)),
         });
-        tokio::select! {
-            biased;
-            // The ordinary task was cancelled, or took too long.
-            () = end.closed() => None,
-            outcome = caught => Some(outcome),
-        }
+        placeholder.run(caught).await
     };
-    let Some(outcome) = outcome else {
-        return Err(place.await.err().unwrap_or(TaskError::Cancelled));
-    };
-    // Fails if that task ends at this moment. Its handle then returns the reason.
-    let _ = end.send(outcome.as_ref().err().cloned());
-    place.await?;
-    outcome.map_err(TaskError::from)
+    placeholder
+        .finish(outcome.as_ref().and_then(|outcome| outcome.as_ref().err().cloned()))
+        .await?;
+    outcome.ok_or(TaskError::Cancelled)?.map_err(TaskError::from)
 }

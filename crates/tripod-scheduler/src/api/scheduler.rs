@@ -1,6 +1,8 @@
 //! The scheduler and its public methods.
 
 use std::fmt;
+use std::num::NonZeroUsize;
+use std::panic::Location;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -123,8 +125,9 @@ impl TaskScheduler {
     /// # Ok(())
     /// # }
     /// ```
+    #[track_caller]
     pub fn submit<T: Send + 'static>(&self, task: Task<T>) -> Result<TaskHandle<T>, SubmitError> {
-        task.submit_to(self.shared())
+        task.submitted_at(Location::caller()).submit_to(self.shared())
     }
 
     /// Like [`submit`](Self::submit), but waits while the queue is full.
@@ -170,6 +173,14 @@ impl TaskScheduler {
             }
             shared.capacity_waiters.wait(|| shared.has_room(&shared.state())).await;
         }
+    }
+
+    /// Changes how many async tasks may run at the same time, as [the builder](TaskSchedulerBuilder::concurrency) sets it.
+    ///
+    /// If more are running, they go on, and no other starts until they are fewer.
+    pub fn set_concurrency(&self, tasks: NonZeroUsize) {
+        let permits = u32::try_from(tasks.get()).unwrap_or(u32::MAX);
+        self.shared().change(|state, _| state.queue.set_concurrency(permits));
     }
 
     /// Sets the limits of a kind of task, replacing earlier ones.

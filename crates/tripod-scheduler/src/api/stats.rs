@@ -1,9 +1,12 @@
 //! The statistics of a scheduler.
 
+use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tripod_model::Priority;
+
+use crate::queue::TaskId;
 
 /// The state of a scheduler at one moment, and what it has done so far.
 ///
@@ -56,4 +59,68 @@ pub struct SchedulerStats {
     pub long_polls: u64,
     /// The same for each kind that has any, the highest first.
     pub long_polls_by_kind: Vec<(Arc<str>, u64)>,
+    /// The longest of those polls.
+    pub longest_poll: Option<LongPoll>,
+    /// The tasks that [block their threads](crate::TaskSchedulerBuilder::report_blocking_after) now.
+    pub blocking: Vec<LongPoll>,
+    /// What tasks have allocated; `None` unless the heap is [counted](crate::TaskSchedulerBuilder::count_heap).
+    pub heap: Option<HeapStats>,
+}
+
+/// A poll in which a task has kept its thread for long.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LongPoll {
+    /// The task.
+    pub id: TaskId,
+    /// Its kind.
+    pub kind: Option<Arc<str>>,
+    /// Where it was submitted.
+    pub location: &'static Location<'static>,
+    /// How long the poll has taken, so far if it has not ended.
+    pub duration: Duration,
+}
+
+/// The heap of a scheduler's tasks. Each other thread that is at work may have up to 128 KiB more or less.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HeapStats {
+    /// What tasks have allocated and nobody has freed, also tasks that have ended.
+    pub bytes: u64,
+    /// How much of that is charged to the budget in addition to the reservations of the tasks.
+    pub charged_bytes: u64,
+    /// Tasks that are not polled, because they have outgrown their reservation and the budget is overdrawn.
+    pub paused: usize,
+    /// The heap of each kind, the largest first.
+    pub by_kind: Vec<KindHeapStats>,
+    /// Up to ten running tasks, the largest first. A task with neither a reservation nor 64 KiB may be missing.
+    pub largest: Vec<TaskHeapStats>,
+}
+
+/// The heap of the tasks of one kind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KindHeapStats {
+    /// The kind.
+    pub kind: Arc<str>,
+    /// What its tasks have allocated and nobody has freed.
+    pub bytes: u64,
+    /// What its next task is expected to need, unless that has a [size](crate::Task::profile).
+    pub learned_bytes: Option<u64>,
+}
+
+/// The heap of one running task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TaskHeapStats {
+    /// The task.
+    pub id: TaskId,
+    /// Its kind.
+    pub kind: Option<Arc<str>>,
+    /// Where it was submitted.
+    pub location: &'static Location<'static>,
+    /// What this attempt has allocated and nobody has freed.
+    pub bytes: u64,
+    /// The most that it has had at once.
+    pub peak_bytes: u64,
 }

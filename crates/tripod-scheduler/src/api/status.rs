@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use tripod_model::Priority;
 
+use crate::api::stats::LongPoll;
 use crate::queue::lifecycle::{Outcome, State};
 use crate::queue::{Seen, TaskId, WaitReason};
 
@@ -184,6 +185,8 @@ pub struct TaskInfo {
     pub status: TaskStatus,
     /// When it was submitted, or last became due.
     pub queued_at: Instant,
+    /// What it has allocated and nobody has freed, if it runs and the heap is counted.
+    pub heap_bytes: Option<u64>,
 }
 
 /// The progress that a task reports.
@@ -228,12 +231,14 @@ pub struct TaskEvent {
     pub priority: Priority,
     /// Its new status.
     pub status: TaskStatus,
+    /// Set if the event says that the task [blocks its thread](crate::TaskSchedulerBuilder::report_blocking_after).
+    pub blocking: Option<LongPoll>,
 }
 
 impl From<TaskInfo> for TaskEvent {
     fn from(info: TaskInfo) -> Self {
         let TaskInfo { id, kind, priority, status, .. } = info;
-        Self { id, kind, priority, status }
+        Self { id, kind, priority, status, blocking: None }
     }
 }
 
@@ -267,4 +272,6 @@ pub struct TaskEnd {
     pub priority: Priority,
     /// How it ended; always [final](TaskStatus::is_final).
     pub status: TaskStatus,
+    /// The most that its last attempt had allocated at once, if the heap is counted.
+    pub heap_peak_bytes: Option<u64>,
 }

@@ -1,6 +1,7 @@
 //! Tasks and their options.
 
 use std::fmt;
+use std::panic::Location;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -59,6 +60,7 @@ impl<T> Task<T> {
     /// # Ok(())
     /// # }
     /// ```
+    #[track_caller]
     pub fn new<F>(future: F) -> Self
     where
         F: Future<Output = T> + Send + 'static,
@@ -89,6 +91,7 @@ impl<T> Task<T> {
     /// # Ok(())
     /// # }
     /// ```
+    #[track_caller]
     pub fn with_context<S, F>(start: S) -> Self
     where
         S: FnOnce(TaskContext) -> F + Send + 'static,
@@ -117,6 +120,7 @@ impl<T> Task<T> {
     /// # Ok(())
     /// # }
     /// ```
+    #[track_caller]
     pub fn blocking<C>(code: C) -> Self
     where
         C: FnOnce(TaskContext) -> T + Send + 'static,
@@ -142,6 +146,7 @@ impl<T> Task<T> {
     /// # }
     /// ```
     #[cfg(feature = "rayon")]
+    #[track_caller]
     pub fn compute<C>(code: C) -> Self
     where
         C: FnOnce(TaskContext) -> T + Send + 'static,
@@ -149,6 +154,7 @@ impl<T> Task<T> {
         Self::called_at(Executor::Compute, code)
     }
 
+    #[track_caller]
     fn called_at<C>(executor: Executor, code: C) -> Self
     where
         C: FnOnce(TaskContext) -> T + Send + 'static,
@@ -206,7 +212,8 @@ impl<T> Task<T> {
     }
 
     /// Sets how many bytes of memory are reserved before the task starts, and released when it has ended; default: 0,
-    /// which needs no memory budget.
+    /// which needs no memory budget. If the heap is [counted](crate::TaskSchedulerBuilder::count_heap), 0 reserves what
+    /// earlier tasks of its [kind](Self::kind) have needed.
     ///
     /// # Examples
     /// ```
@@ -215,6 +222,16 @@ impl<T> Task<T> {
     /// ```
     pub fn memory_bytes(mut self, bytes: u64) -> Self {
         self.cold_fields().memory_bytes = bytes;
+        self
+    }
+
+    /// Limits how many bytes an attempt may have on the heap; default: no limit.
+    ///
+    /// No allocation fails. A task that has more at an `await` where it yields is cancelled, and ends as
+    /// [`HeapLimit`](crate::TaskError::HeapLimit). A [blocking](Self::blocking) one is told so within some milliseconds.
+    /// The task is refused unless the heap is [counted](crate::TaskSchedulerBuilder::count_heap).
+    pub fn heap_limit_bytes(mut self, bytes: u64) -> Self {
+        self.new_task.extra_mut().heap.get_or_insert_default().limit_bytes = Some(bytes);
         self
     }
 
@@ -414,7 +431,8 @@ impl<T> Task<T> {
     /// Sets features that help to forecast the duration of the task; default: its kind and tenant. The kind and
     /// tenant of `profile` are ignored.
     ///
-    /// Only used by a scheduler that [learns](crate::Discipline).
+    /// Only used by a scheduler that [learns](crate::Discipline). The size of the input also helps to forecast the
+    /// [heap](crate::TaskSchedulerBuilder::count_heap).
     ///
     /// # Examples
     /// ```
@@ -550,6 +568,18 @@ impl<T> Task<T> {
         self
     }
 
+    /// Marks it as a task that only holds permits and memory for a future that is polled elsewhere.
+    pub(crate) fn into_placeholder(mut self) -> Self {
+        self.new_task.extra_mut().is_placeholder = true;
+        self
+    }
+
+    #[inline]
+    pub(crate) fn submitted_at(mut self, location: &'static Location<'static>) -> Self {
+        self.new_task.set_location(location);
+        self
+    }
+
     fn times(&mut self) -> &mut Times {
         self.cold_fields();
         &mut self.new_task.extra_mut().times
@@ -573,6 +603,18 @@ impl<T> Task<T> {
         mut self,
         shared: &Arc<Shared>,
     ) -> Result<TaskHandle<T>, (SubmitError, Self)> {
+        if shared.heap.is_none() {
+            return self.enqueue(shared);
+        }
+        // The scheduler's tables outlive the task that submits, and are not its memory.
+        tripod_memory::heap::uncounted(|| {
+            shared.count_heap_of(self.new_task.extra_mut(), self.executor);
+            self.enqueue(shared)
+        })
+    }
+
+    #[inline]
+    fn enqueue(mut self, shared: &Arc<Shared>) -> Result<TaskHandle<T>, (SubmitError, Self)> {
         if let Err(error) = self.prepare(shared) {
             return Err((error, self));
         }
@@ -602,6 +644,9 @@ impl<T> Task<T> {
     fn prepare_extra(&mut self, shared: &Arc<Shared>) -> Result<(), SubmitError> {
         shared.check_memory(self.needed_bytes())?;
         let extra = self.new_task.extra_mut();
+        if extra.heap.is_some() && shared.heap.is_none() {
+            return Err(SubmitError::HeapNotCounted);
+        }
         let Some(cold) = extra.cold.as_deref_mut() else { return Ok(()) };
         check_names(cold)?;
         extra.times.write_to(cold, &shared.clock);
@@ -648,6 +693,7 @@ where
     /// # Ok(())
     /// # }
     /// ```
+    #[track_caller]
     pub fn retrying<A, F>(retry: Retry, attempt: A) -> Self
     where
         A: FnMut(TaskContext) -> F + Send + 'static,
@@ -675,6 +721,7 @@ where
     /// # Ok(())
     /// # }
     /// ```
+    #[track_caller]
     pub fn retrying_blocking<A>(retry: Retry, mut attempt: A) -> Self
     where
         A: FnMut(TaskContext) -> Result<T, E> + Send + 'static,
@@ -702,6 +749,7 @@ where
     /// # Ok(())
     /// # }
     /// ```
+    #[track_caller]
     pub fn retrying_if<W, A, F>(retry: Retry, is_worth_it: W, mut attempt: A) -> Self
     where
         W: Fn(&E) -> bool + Send + 'static,

@@ -1,6 +1,9 @@
 //! Runs the requests of `tower` services as tasks.
 
+mod http;
+
 use std::fmt;
+use std::panic::Location;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -11,9 +14,12 @@ use tripod_model::Priority;
 use tower_layer::Layer;
 use tower_service::Service;
 
+use crate::api::error::SubmitError;
 use crate::api::handle::TaskHandle;
 use crate::api::scheduler::TaskScheduler;
 use crate::api::task::Task;
+
+pub use self::http::{CountedBody, HttpSchedulerLayer, ScheduledBody, ScheduledHttp};
 
 /// Sets the options of a request's task.
 type Options<R> = Arc<dyn Fn(&R, Task<()>) -> Task<()> + Send + Sync>;
@@ -26,6 +32,9 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// A request that cannot be queued fails with its [`SubmitError`](crate::SubmitError); one that was cancelled or took
 /// too long fails with its [`TaskError`](crate::TaskError). If the caller drops a request, its task is cancelled. The
 /// inner service must be `Clone`: each request gets a clone, and its task waits until that is ready.
+///
+/// The task ends when the response is there, and does not see the task-locals of its caller. For axum, tonic and hyper,
+/// use [`http`](Self::http), which holds permit and memory until the body is sent.
 ///
 /// # Examples
 /// ```
@@ -51,15 +60,25 @@ pub struct SchedulerLayer<R> {
     timeout: Option<Duration>,
     priority: Arc<dyn Fn(&R) -> Priority + Send + Sync>,
     options: Option<Options<R>>,
+    /// Where it was created, which counts as the place where its tasks are submitted.
+    location: &'static Location<'static>,
 }
 
 impl<R> SchedulerLayer<R> {
     /// Creates a layer that runs requests on `scheduler`, with [`Priority::Normal`] and without a timeout.
     #[must_use]
+    #[track_caller]
     pub fn new(scheduler: &TaskScheduler) -> Self {
         let (kind, timeout) = (None, None);
         let priority = Arc::new(|_: &R| Priority::default());
-        Self { scheduler: scheduler.clone(), kind, timeout, priority, options: None }
+        Self {
+            scheduler: scheduler.clone(),
+            kind,
+            timeout,
+            priority,
+            options: None,
+            location: Location::caller(),
+        }
     }
 
     /// Sets the [kind](Task::kind) of the tasks; default: none.
@@ -136,6 +155,10 @@ impl<R> SchedulerLayer<R> {
         Task::new(serve(request)).with_options_of(options)
     }
 
+    fn submit<T>(&self, task: Task<T>) -> Result<TaskHandle<T>, SubmitError> {
+        task.submitted_at(self.location).submit_to(self.scheduler.shared())
+    }
+
     /// Sets the options that all requests have.
     fn with_own<T>(&self, mut task: Task<T>, priority: Priority) -> Task<T> {
         if let Some(kind) = &self.kind {
@@ -150,9 +173,9 @@ impl<R> SchedulerLayer<R> {
 
 impl<R> Clone for SchedulerLayer<R> {
     fn clone(&self) -> Self {
-        let Self { scheduler, kind, timeout, priority, options } = self;
+        let Self { scheduler, kind, timeout, priority, options, location } = self;
         let (scheduler, kind, priority) = (scheduler.clone(), kind.clone(), Arc::clone(priority));
-        Self { scheduler, kind, timeout: *timeout, priority, options: options.clone() }
+        Self { scheduler, kind, timeout: *timeout, priority, options: options.clone(), location }
     }
 }
 
@@ -211,7 +234,7 @@ where
             service.call(request).await.map_err(Into::into)
         });
         // Also if the caller never polls it.
-        let submitted = self.layer.scheduler.submit(task).map(TaskHandle::cancel_on_drop);
+        let submitted = self.layer.submit(task).map(TaskHandle::cancel_on_drop);
         Box::pin(async move { submitted?.await? })
     }
 }

@@ -1,13 +1,14 @@
 //! Why a task has not started, as data and as a sentence.
 
 use std::fmt;
+use std::panic::Location;
 use std::time::{Duration, Instant};
 
 use tripod_model::Priority;
 
 use crate::adaptive::Forecast;
 use crate::api::status::TaskStatus;
-use crate::queue::TaskId;
+use crate::queue::{TaskId, WaitReason};
 
 /// Why a task has not started; see [`TaskScheduler::why`](crate::TaskScheduler::why).
 ///
@@ -57,11 +58,48 @@ pub struct Why {
     /// When it would have started in order of arrival; `None` if it would still wait, has ended, or the scheduler
     /// does not learn.
     pub fifo_start: Option<Instant>,
+    /// Where it was submitted; `None` once it has ended.
+    pub location: Option<&'static Location<'static>>,
+    /// For how long it has been [blocking its thread](crate::TaskSchedulerBuilder::report_blocking_after), if it does.
+    pub blocking_for: Option<Duration>,
+    /// What it has allocated and nobody has freed, if it runs and the heap is counted.
+    pub heap_bytes: Option<u64>,
+    /// Whether it is not polled, because it has outgrown its reservation and the budget is overdrawn.
+    pub is_paused: bool,
+    /// How much of the budget the heap of all tasks takes beyond their reservations.
+    pub charged_heap_bytes: u64,
     /// The time of the query.
     pub(crate) asked: Instant,
 }
 
 impl Why {
+    /// Describes what it does to its thread and to the heap.
+    fn describe_resources(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
+        if let Some((time, location)) = self.blocking_for.zip(self.location) {
+            write!(
+                f,
+                "; it has blocked its thread for {}, and was submitted at {location}",
+                Span(time)
+            )?;
+        }
+        if let Some(bytes) = self.heap_bytes {
+            write!(f, "; it has {:.1} MiB on the heap", mib(bytes))?;
+        }
+        if self.is_paused {
+            write!(f, ", and is paused until the budget has room")?;
+        }
+        if self.status == TaskStatus::WaitingFor(WaitReason::Memory) && self.charged_heap_bytes > 0
+        {
+            write!(
+                f,
+                "; tasks have {:.1} MiB on the heap beyond their reservations",
+                mib(self.charged_heap_bytes)
+            )?;
+        }
+        Ok(())
+    }
+
     /// Describes the forecast, and its effect on the order.
     fn describe_learned(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(Forecast { duration, p95, runs, .. }) = self.forecast {
@@ -104,6 +142,7 @@ impl fmt::Display for Why {
             let Self { running, concurrency, started_since, .. } = self;
             write!(f, "; {running} of {concurrency} run, {started_since} have started since")?;
         }
+        self.describe_resources(f)?;
         if self.forecast.is_some() || self.fifo_start.is_some() {
             self.describe_learned(f)?;
         }
@@ -151,6 +190,11 @@ impl serde::Serialize for Why {
         map.serialize_entry("expected_from_runs", &forecast.map(|f| f.runs))?;
         let fifo_start = self.fifo_start.map(|start| (self.asked - start).as_secs_f64());
         map.serialize_entry("fifo_start_s_ago", &fifo_start)?;
+        map.serialize_entry("location", &self.location.map(ToString::to_string))?;
+        map.serialize_entry("blocking_s", &self.blocking_for.map(|time| time.as_secs_f64()))?;
+        map.serialize_entry("heap_bytes", &self.heap_bytes)?;
+        map.serialize_entry("is_paused", &self.is_paused)?;
+        map.serialize_entry("charged_heap_bytes", &self.charged_heap_bytes)?;
         map.serialize_entry("text", &self.to_string())?;
         map.end()
     }

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `stage` | before submission, the [`NewTask`]; then the thread that has set `RUNNING`; from `ENDED` on, the thread that finalizes the task; from `FINALIZED` on, the handle, or the finalizing thread if there is none |
 //! | `waiter` | the handle while `WAITER` is not set, otherwise the thread that finalizes the task |
-//! | `id`, `shared`, `extra`, `timeout` | written by the [`NewTask`] before others see the cell; read-only afterwards |
+//! | `id`, `shared`, `extra`, `location`, `timeout` | written by the [`NewTask`] before others see the cell; read-only afterwards |
 //!
 //! A *token* is a reference with the right to poll once. It exists while `SCHEDULED` or `RUNNING` is set, and is in
 //! exactly one place: with the queue (for a task that waits to start), among the woken tasks, in a run queue, or with
@@ -37,6 +37,7 @@ mod waker;
 
 use std::marker::PhantomData;
 use std::mem::{ManuallyDrop, MaybeUninit, offset_of};
+use std::panic::Location;
 use std::pin::Pin;
 use std::ptr::NonNull;
 use std::sync::Arc;
@@ -46,11 +47,11 @@ use std::time::Duration;
 use tripod_model::Priority;
 
 use crate::api::error::TaskError;
-use crate::engine::current;
 use crate::engine::extra::Extra;
 use crate::engine::kind::Kind;
 use crate::engine::panics::{Panic, catch};
 use crate::engine::shared::Shared;
+use crate::engine::{current, heap};
 use crate::queue::TaskId;
 use crate::queue::lifecycle::{Event, Outcome};
 use crate::queue::prefetch::prefetch;
@@ -97,6 +98,8 @@ pub(crate) struct Header {
     id: UnsafeCell<TaskId>,
     shared: UnsafeCell<Option<Arc<Shared>>>,
     extra: UnsafeCell<Option<Box<Extra>>>,
+    /// Where the task was submitted.
+    location: UnsafeCell<&'static Location<'static>>,
     /// The time limit of one attempt.
     timeout: UnsafeCell<Timeout>,
     /// Whether the timeout has started. Only for the thread that has set `RUNNING`.
@@ -396,6 +399,11 @@ impl TaskRef {
         self.extra()?.kind.as_ref()
     }
 
+    pub(crate) fn location(&self) -> &'static Location<'static> {
+        // SAFETY: written before the cell was shared.
+        unsafe { *self.header().location.read() }
+    }
+
     pub(crate) fn timeout_ns(&self) -> u64 {
         // SAFETY: written before the cell was shared.
         unsafe { *self.header().timeout.read() }.ns()
@@ -576,9 +584,18 @@ impl Token {
         let waker = unsafe { waker::borrowed(task) };
         let mut cx = Context::from_waker(&waker);
         // SAFETY: this token has set `RUNNING`, so it owns the stage.
-        let poll = || unsafe { (task.header().vtable.poll)(task.0, &mut cx) };
-        match current::within(task, poll) {
-            Ok(Poll::Pending) => {
+        let poll = |cx: &mut Context<'_>| match unsafe { (task.header().vtable.poll)(task.0, cx) } {
+            Ok(poll) => poll.map(Ok),
+            Err(panic) => Poll::Ready(Err(panic)),
+        };
+        let polled = match task.extra() {
+            Some(extra) if extra.heap.is_some() && !extra.is_placeholder => {
+                heap::poll_within(task, &mut cx, poll)
+            }
+            _ => current::within(task, || poll(&mut cx)),
+        };
+        match polled {
+            Poll::Pending => {
                 // SAFETY: this token still has `RUNNING`.
                 let is_timed = unsafe { &mut *task.header().is_timed.get() };
                 if let Some(delay_ns) = task.extra().and_then(Extra::take_postponement) {
@@ -588,11 +605,11 @@ impl Token {
                 on_pending(task, is_timed);
                 self.pause()
             }
-            Ok(Poll::Ready(())) => {
+            Poll::Ready(Ok(())) => {
                 let is_failed = task.extra().is_some_and(Extra::has_failed);
                 self.end(if is_failed { FAILED } else { 0 })
             }
-            Err(panic) => {
+            Poll::Ready(Err(panic)) => {
                 self.fail(TaskError::from(panic));
                 self.end(FAILED)
             }
@@ -710,7 +727,10 @@ impl Token {
         if flags & FAILED == 0
             && let Some(outcome) = stop_of(now)
         {
-            self.fail(TaskError::of_outcome(outcome, self.0.timeout_ns()));
+            let of_heap = self.0.extra().and_then(|extra| extra.heap.as_ref()?.error());
+            self.fail(
+                of_heap.unwrap_or_else(|| TaskError::of_outcome(outcome, self.0.timeout_ns())),
+            );
         }
         let watch = (now & HANDLE != 0).then(|| TaskRef(self.0.0));
         PollOutcome::Ended(Ended(self.0), watch)

@@ -16,6 +16,7 @@ use crate::engine::cell::{Ended, PollOutcome, TaskPtr, TaskRef, Token, storage};
 use crate::engine::driver_pool::Remote;
 use crate::engine::run_queue::{BATCH_MAX, OVERDUE, RunQueueCursor};
 use crate::engine::shared::{DeferredActions, SchedulerState, Shared};
+use crate::engine::watchdog::CurrentPoll;
 use crate::queue::policy::Turns;
 use crate::queue::{Executor, NEVER, Start};
 use crate::sync::{Ordering, fence};
@@ -43,6 +44,7 @@ pub(crate) struct Driver {
     shared: Arc<Shared>,
     number: usize,
     cursor: RunQueueCursor,
+    current: Arc<CurrentPoll>,
     turns: Turns,
     now: u64,
     /// The average duration of a poll.
@@ -97,6 +99,7 @@ impl Driver {
     pub(crate) fn new(shared: Arc<Shared>, number: usize, turns: Turns, may_search: bool) -> Self {
         let now = shared.clock.now_ns();
         Self {
+            current: shared.watchdog.add(),
             shared,
             number,
             cursor: RunQueueCursor::default(),
@@ -118,6 +121,7 @@ impl Driver {
     pub(crate) async fn drive(mut self) {
         loop {
             self.shared.drivers.start_work();
+            self.shared.watchdog.wake();
             let pause = self.poll_slice();
             self.shared.drivers.stop_work();
             match pause {
@@ -167,7 +171,8 @@ impl Driver {
                 if self.shared.work(Ordering::SeqCst) != 0 {
                     continue;
                 }
-                return self.steal();
+                // The poll may take long, and the other driver may have left more.
+                return self.steal().inspect(|_| self.shared.drivers.stand_ins.call());
             }
             let row = self.turns.pick(own | shared);
             if own & (1 << row) == 0 {
@@ -208,14 +213,19 @@ impl Driver {
     fn start_new(&mut self, priority: Priority, fair: usize) {
         let Self { shared, cursor, starts, deferred, .. } = self;
         let remote = &shared.drivers.remotes()[self.number];
-        let room = fair.min(remote.run_queue.room(cursor, OVERDUE));
+        // The first poll of a task shows how much heap it needs, and so whether the next one may start.
+        let is_one_by_one = shared.limits_heap();
+        let room = if is_one_by_one { 1 } else { fair }.min(remote.run_queue.room(cursor, OVERDUE));
         if room == 0 || remote.run_queue.room(cursor, priority.index()) == 0 {
             return;
         }
         // Another thread submits one task after the other. Taking each at once would move the lock and the state
         // between two processors every time.
-        let gathered_ns =
-            if self.last_started < GATHER_MIN { self.last_visit_ns + GATHER_NS } else { 0 };
+        let gathered_ns = if self.last_started < GATHER_MIN && !is_one_by_one {
+            self.last_visit_ns + GATHER_NS
+        } else {
+            0
+        };
         let mut begin = shared.clock.now_ns();
         while begin < gathered_ns && shared.drivers.remotes().len() > 1 {
             std::hint::spin_loop();
@@ -297,23 +307,11 @@ impl Driver {
     fn run(&mut self, token: Token) {
         let (shared, begin) = (&self.shared, self.now);
         let level = token.task().priority();
-        let kind = token.task().kind().cloned();
-        let mut end = None;
-        let ran = token.run(|task, is_timed| {
-            let now = *end.insert(shared.clock.now_ns());
-            task.set_long(now.saturating_sub(begin) > LONG_POLL_NS);
-            if !*is_timed && task.timeout_ns() != NEVER {
-                *is_timed = true;
-                shared.limit_run(task.id(), begin.saturating_add(task.timeout_ns()));
-            }
-        });
-        self.now = end.unwrap_or_else(|| shared.clock.now_ns());
+        let ran;
+        (ran, self.now) = poll(shared, &self.current, token, begin);
         let took = self.now.saturating_sub(begin);
         self.poll_ns = (self.poll_ns * 7 + took) / 8;
         self.turns.charge(level.index(), took);
-        if took > LONG_POLL_NS {
-            shared.note_long_poll(kind);
-        }
         match ran {
             PollOutcome::Pending => {}
             PollOutcome::Woken(token) => _ = shared.woken.push(token),
@@ -328,11 +326,7 @@ impl Driver {
 
     /// Puts an ended task into the ring, or finalizes it now if its result or permits are awaited.
     fn end(&mut self, ended: Ended, watch: Option<TaskRef>) {
-        if let Some(extra) = ended.task().extra() {
-            extra.release_memory();
-            self.must_report = true;
-        }
-        self.must_report |= self.shared.reports_all();
+        self.must_report |= ended.task().extra().is_some() || self.shared.reports_all();
         if self.remote().completed.is_full() {
             self.finalize();
         }
@@ -367,8 +361,8 @@ impl Driver {
             }
         }
         self.shared.drivers.add_sleeper(self.number);
-        while !self.has_work() && storage::tidy_up() {}
-        if self.has_work() || self.shared.termination.is_over() {
+        while !self.shared.has_work() && storage::tidy_up() {}
+        if self.shared.has_work() || self.shared.termination.is_over() {
             self.shared.drivers.remove_sleeper(self.number);
             return;
         }
@@ -385,18 +379,45 @@ impl Driver {
                 }
                 std::hint::spin_loop();
             }
-            if self.has_work() {
+            if self.shared.has_work() {
                 return true;
             }
         }
         false
     }
+}
 
-    fn has_work(&self) -> bool {
-        let remotes = self.shared.drivers.remotes();
-        self.shared.work(Ordering::SeqCst) != 0
-            || remotes.iter().any(|remote| !remote.run_queue.is_empty())
+/// Polls a task from `begin_ns` on, and returns the time after that. A task that has ended has released its memory.
+#[inline]
+pub(crate) fn poll(
+    shared: &Shared,
+    current: &CurrentPoll,
+    token: Token,
+    begin_ns: u64,
+) -> (PollOutcome, u64) {
+    let (id, location, kind) =
+        (token.task().id(), token.task().location(), token.task().kind().cloned());
+    let mut end_ns = None;
+    current.begin(id);
+    let ran = token.run(|task, is_timed| {
+        let now = *end_ns.insert(shared.clock.now_ns());
+        task.set_long(now.saturating_sub(begin_ns) > LONG_POLL_NS);
+        if !*is_timed && task.timeout_ns() != NEVER {
+            *is_timed = true;
+            shared.limit_run(id, begin_ns.saturating_add(task.timeout_ns()));
+        }
+    });
+    current.end();
+    let end_ns = end_ns.unwrap_or_else(|| shared.clock.now_ns());
+    if end_ns.saturating_sub(begin_ns) > LONG_POLL_NS {
+        shared.note_long_poll(id, kind.as_deref(), location, end_ns - begin_ns);
     }
+    if let PollOutcome::Ended(ended, _) = &ran
+        && let Some(extra) = ended.task().extra()
+    {
+        shared.end_attempt(extra);
+    }
+    (ran, end_ns)
 }
 
 impl Drop for Driver {

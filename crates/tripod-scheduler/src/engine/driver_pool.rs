@@ -17,6 +17,7 @@ use tokio::task::yield_now;
 use crate::engine::completion_ring::CompletionRing;
 use crate::engine::run_queue::RunQueue;
 use crate::engine::shared::CachePadded;
+use crate::engine::stand_in::StandIns;
 use crate::sync::{AtomicBool, AtomicUsize, Mutex, Ordering, fence, lock};
 
 /// The part of a driver that other threads access.
@@ -37,6 +38,7 @@ pub(crate) struct DriverPool {
     working: CachePadded<AtomicUsize>,
     /// A driver searches for work, so none has to be woken.
     is_searching: AtomicBool,
+    pub(crate) stand_ins: StandIns,
     runtime: Handle,
     workers: RuntimeMetrics,
 }
@@ -49,6 +51,7 @@ impl DriverPool {
             sleeping: AtomicUsize::new(0),
             working: CachePadded(AtomicUsize::new(0)),
             is_searching: AtomicBool::new(false),
+            stand_ins: StandIns::default(),
             workers: runtime.metrics(),
             runtime,
         }
@@ -58,21 +61,21 @@ impl DriverPool {
         &self.remotes
     }
 
-    /// Wakes a driver, unless none sleeps or one is already searching.
+    /// Wakes a driver, unless one is already searching. If none sleeps, all may be blocked, so it calls a stand-in.
     #[inline]
     pub(crate) fn wake_one(&self) {
         // Pairs with those of `add_sleeper` and `stop_search`.
         fence(Ordering::SeqCst);
-        if self.sleeping.load(Ordering::Relaxed) > 0 && !self.is_searching.load(Ordering::Relaxed) {
-            self.wake_sleeper();
-        }
+        self.wake_helper();
     }
 
     /// Like [`wake_one`](Self::wake_one), for a driver that is about to poll one task and leaves others. It must have
     /// run a fence after it took them.
     #[inline]
     pub(crate) fn wake_helper(&self) {
-        if self.sleeping.load(Ordering::Relaxed) > 0 && !self.is_searching.load(Ordering::Relaxed) {
+        if self.sleeping.load(Ordering::Relaxed) == 0 {
+            self.stand_ins.call();
+        } else if !self.is_searching.load(Ordering::Relaxed) {
             self.wake_sleeper();
         }
     }
@@ -104,7 +107,7 @@ impl DriverPool {
 
     /// Notes that a driver is about to poll tasks.
     pub(crate) fn start_work(&self) {
-        let working = self.working.0.fetch_add(1, Ordering::Relaxed) + 1;
+        let working = self.working.0.fetch_add(1, Ordering::SeqCst) + 1;
         let is_awaited = working + self.sleeping.load(Ordering::Relaxed) < self.remotes.len();
         if is_awaited && self.has_parked_worker() {
             // Another driver is awake but does not poll yet. It may wait for this very worker while other workers
@@ -120,6 +123,14 @@ impl DriverPool {
 
     pub(crate) fn stop_work(&self) {
         self.working.0.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_any_working(&self) -> bool {
+        self.working.0.load(Ordering::SeqCst) > 0
+    }
+
+    pub(crate) fn are_all_working(&self) -> bool {
+        self.working.0.load(Ordering::SeqCst) == self.remotes.len()
     }
 
     pub(crate) fn wake_all(&self) {

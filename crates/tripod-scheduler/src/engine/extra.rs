@@ -10,6 +10,7 @@ use tripod_model::Priority;
 use crate::adaptive::TaskProfile;
 use crate::api::status::Progress;
 use crate::engine::callback::Callback;
+use crate::engine::heap::TaskHeap;
 use crate::engine::kind::Kind;
 use crate::engine::panics::catch;
 use crate::engine::times::Times;
@@ -32,6 +33,10 @@ pub(crate) struct Extra {
     pub(crate) profile: Option<Box<TaskProfile>>,
     pub(crate) callbacks: Vec<Callback>,
     pub(crate) times: Times,
+    /// `None` if its heap is not counted.
+    pub(crate) heap: Option<Box<TaskHeap>>,
+    /// Whether it only holds permits and memory for a future that is polled elsewhere.
+    pub(crate) is_placeholder: bool,
     /// The span in which the task was submitted, if tracing is on.
     parent_span: Option<tracing::Span>,
     /// The span of the current attempt.
@@ -58,6 +63,8 @@ impl Default for Extra {
             profile: None,
             callbacks: Vec::new(),
             times: Times::default(),
+            heap: None,
+            is_placeholder: false,
             parent_span: None,
             span: Mutex::new(None),
             has_begun: AtomicBool::new(false),
@@ -76,6 +83,11 @@ impl Extra {
     /// Whether the task continues for a while after it was told to stop.
     pub(crate) fn has_grace(&self) -> bool {
         !self.grace.is_zero() && self.has_begun.load(Ordering::Relaxed)
+    }
+
+    /// The size of its input, if its profile has one.
+    pub(crate) fn input_bytes(&self) -> Option<u64> {
+        self.profile.as_ref()?.input_bytes()
     }
 
     /// Remembers the current span as the parent of the task's spans.

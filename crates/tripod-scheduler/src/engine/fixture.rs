@@ -1,6 +1,7 @@
 //! A scheduler without a runtime, for tests that poll tasks themselves.
 
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tripod_metrics::MetricsCollector;
@@ -11,6 +12,7 @@ use crate::engine::cell::{HandleRef, NewTask, Token};
 use crate::engine::shared::{Parts, Shared};
 use crate::engine::telemetry::Telemetry;
 use crate::engine::user_values::UserValues;
+use crate::engine::watchdog::Watchdog;
 use crate::queue::discipline::Discipline;
 use crate::queue::{Executor, NEVER, Queue, Rules};
 
@@ -28,6 +30,7 @@ pub(crate) fn shared(drivers: usize, permits: u32) -> Arc<Shared> {
     let rules = Rules {
         permits: [permits, 0, 0],
         emergency_slots: 0,
+        is_urgent_unlimited: false,
         waiting_max: 10,
         drops_oldest: false,
         max_wait_ns: [NEVER; Priority::COUNT],
@@ -40,7 +43,9 @@ pub(crate) fn shared(drivers: usize, permits: u32) -> Arc<Shared> {
         drivers,
         blocking_pool: BlockingPool::new(0),
         telemetry: Telemetry::register(&METRICS).unwrap(),
+        heap: None,
         memory: None,
+        watchdog: Watchdog::new(Duration::MAX),
         user_values: UserValues::default(),
         learner: None,
         callbacks: Vec::new(),

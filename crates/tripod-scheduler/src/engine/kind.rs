@@ -4,10 +4,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use tripod_memory::heap::STEP_BYTES;
 use tripod_metrics::{Counter, Histogram};
 
 use crate::adaptive::{ConcurrencyLimit, Sample};
 use crate::engine::callback::Callback;
+use crate::engine::heap::{Heap, KindHeap};
 use crate::engine::retry_budget::RetryBudget;
 use crate::engine::shared::Shared;
 use crate::engine::telemetry::seconds;
@@ -55,6 +57,8 @@ pub(crate) struct Kind {
     is_adaptive: AtomicBool,
     limit: Mutex<Option<ConcurrencyLimit>>,
     pub(crate) numbers: KindNumbers,
+    /// `None` if the heap is not counted.
+    pub(crate) heap: Option<Box<KindHeap>>,
 }
 
 impl Kind {
@@ -148,7 +152,9 @@ impl Kinds {
             is_adaptive: AtomicBool::new(false),
             limit: Mutex::new(None),
             numbers: shared.telemetry.of_kind(name),
+            heap: shared.heap.as_ref().map(Heap::of_kind),
         });
+        shared.telemetry.observe_heap(&kind);
         kinds.insert(Arc::clone(name), Arc::clone(&kind));
         kind
     }
@@ -180,12 +186,15 @@ impl Kinds {
     }
 }
 
-/// Removes kinds without tasks and limits, so that a program can use a new name for each task.
+/// Removes kinds without tasks, limits and memory, so that a program can use a new name for each task.
 fn forget_unused(kinds: &mut HashMap<Arc<str>, Arc<Kind>>, shared: &Shared) {
     let mut state = shared.state();
     kinds.retain(|_, kind| {
-        let is_used = Arc::strong_count(kind) > 1 || kind.is_limited.load(Ordering::Relaxed);
+        let is_used = Arc::strong_count(kind) > 1
+            || kind.is_limited.load(Ordering::Relaxed)
+            || kind.heap.as_ref().is_some_and(|heap| heap.total.bytes() >= STEP_BYTES);
         if !is_used {
+            shared.telemetry.forget_heap(kind);
             state.queue.remove_kind(kind.limiter);
         }
         is_used

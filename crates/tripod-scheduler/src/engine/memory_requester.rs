@@ -88,12 +88,14 @@ impl MemoryRequester {
             // Memory that was granted goes to others, whose wakers are user code.
             self.with_request(level, |_| None);
             let new = wanted.zip(shared.memory.as_ref()).map(|((task, bytes), budget)| {
-                let reserve = budget.reserve(bytes).priority(level as u8);
+                let reserve =
+                    budget.reserve(shared.relearn(task).unwrap_or(bytes)).priority(level as u8);
                 Request { task, reserve }
             });
             self.lock().of_priority[level] = new;
         }
         shared.resolve_memory_waits();
+        shared.review_heap();
     }
 
     /// Passes granted memory to its tasks; ready if there was any.
@@ -103,7 +105,10 @@ impl MemoryRequester {
             self.with_request(level, |mut request| match Pin::new(&mut request.reserve).poll(cx) {
                 Poll::Pending => Some(request),
                 Poll::Ready(granted) => {
-                    shared.grant_memory(request.task, granted);
+                    match granted {
+                        Ok(reservation) => shared.grant_memory(request.task, reservation, false),
+                        Err(_) => shared.refuse_memory(request.task),
+                    }
                     answer = Poll::Ready(());
                     None
                 }

@@ -93,9 +93,14 @@ impl RunQueue {
         }
     }
 
+    /// Returns a bit for each row that may hold a token.
+    pub(crate) fn rows(&self) -> u8 {
+        self.used.load(Ordering::SeqCst)
+    }
+
     /// Returns the rows that may hold a token, with their numbers.
     fn used_rows(&self) -> impl DoubleEndedIterator<Item = (usize, &Row)> {
-        let used = self.used.load(Ordering::SeqCst);
+        let used = self.rows();
         self.rows.iter().enumerate().filter(move |(number, _)| used & 1 << number != 0)
     }
 

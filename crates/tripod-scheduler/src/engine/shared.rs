@@ -34,12 +34,14 @@ use crate::engine::clock::Clock;
 use crate::engine::completion_ring::CompletionRing;
 use crate::engine::driver_pool::DriverPool;
 use crate::engine::events::Events;
+use crate::engine::heap::{Heap, HeapState};
 use crate::engine::inbox::{Inbox, Submission};
 use crate::engine::kind::{Kind, Kinds};
 use crate::engine::memory_requester::MemoryRequester;
 use crate::engine::telemetry::Telemetry;
 use crate::engine::termination::{Tally, Termination};
 use crate::engine::user_values::UserValues;
+use crate::engine::watchdog::Watchdog;
 use crate::engine::woken_tasks::WokenTasks;
 use crate::queue::lifecycle::{Event, Outcome};
 use crate::queue::{Cause, Effect, EndedAttempt, Executor, Finished, NEVER, Queue, Start, TaskId};
@@ -59,6 +61,14 @@ pub(crate) struct SchedulerState {
     pub(crate) alarm_ns: u64,
     /// Whether a task that ends without having run is given back by the shutdown.
     pub(crate) gives_back: bool,
+    pub(crate) heap: HeapState,
+}
+
+impl SchedulerState {
+    /// When the alarm has to go off next.
+    fn next_tick_ns(&self) -> u64 {
+        self.queue.next_tick_ns().unwrap_or(NEVER).min(self.heap.review_ns)
+    }
 }
 
 /// A value with cache lines of its own, so that writing it does not slow down readers of its neighbours.
@@ -89,7 +99,10 @@ pub(crate) struct Shared {
     pub(crate) blocking_pool: BlockingPool,
     pub(crate) clock: Clock,
     pub(crate) telemetry: Telemetry,
+    /// `None` if the heap is not counted.
+    pub(crate) heap: Option<Heap>,
     pub(crate) memory: Option<Budget>,
+    pub(crate) watchdog: Watchdog,
     pub(crate) user_values: UserValues,
     pub(crate) kinds: Kinds,
     /// Learns the duration of tasks, if the order depends on it.
@@ -151,7 +164,9 @@ pub(crate) struct Parts {
     pub(crate) drivers: usize,
     pub(crate) blocking_pool: BlockingPool,
     pub(crate) telemetry: Telemetry,
+    pub(crate) heap: Option<Heap>,
     pub(crate) memory: Option<Budget>,
+    pub(crate) watchdog: Watchdog,
     pub(crate) user_values: UserValues,
     pub(crate) learner: Option<Learner>,
     pub(crate) callbacks: Vec<Callback>,
@@ -179,6 +194,7 @@ impl Shared {
             submissions: Vec::new(),
             alarm_ns: NEVER,
             gives_back: false,
+            heap: HeapState::default(),
         };
         Self {
             state: CachePadded(Mutex::new(state)),
@@ -192,7 +208,9 @@ impl Shared {
             blocking_pool: parts.blocking_pool,
             clock: Clock::new(),
             telemetry: parts.telemetry,
+            heap: parts.heap,
             memory: parts.memory,
+            watchdog: parts.watchdog,
             user_values: parts.user_values,
             kinds: Kinds::default(),
             learner: parts.learner,
@@ -230,6 +248,12 @@ impl Shared {
     pub(crate) fn work(&self, order: Ordering) -> u8 {
         // Tasks move from the inbox to the queue, so the inbox is read first.
         self.inbox.arrived(order) | self.pending.load(order) | self.woken.occupied(order)
+    }
+
+    /// Whether any task could be polled now, also one that a driver has taken.
+    pub(crate) fn has_work(&self) -> bool {
+        self.work(Ordering::SeqCst) != 0
+            || self.drivers.remotes().iter().any(|remote| !remote.run_queue.is_empty())
     }
 
     /// Returns a bit for each priority of which a queued task can probably start now.
@@ -313,9 +337,8 @@ impl Shared {
         }
         deferred.wakes_pools |= state.queue.startable(Executor::Blocking) != 0
             || state.queue.startable(Executor::Compute) != 0;
-        if let Some(next) = state.queue.next_tick_ns()
-            && next < state.alarm_ns
-        {
+        let next = state.next_tick_ns();
+        if next < state.alarm_ns {
             state.alarm_ns = next;
             deferred.sets_alarm = true;
         }
@@ -409,6 +432,8 @@ impl Shared {
         let SchedulerState { queue, effects, tally, .. } = state;
         let Finished { priority, outcome, attempt } = queue.finish(at, id, event, effects);
         tally.add_started(outcome);
+        // The next task may have waited only for this end, whether or not that frees memory.
+        deferred.refreshes_memory_requests |= self.heap.is_some() && queue.has_memory_waiters();
         self.telemetry.ended(priority, outcome);
         deferred.finalized.push(End { finalized: ended.finalize(), attempt, priority, outcome });
     }
@@ -528,6 +553,7 @@ impl Shared {
             self.memory_requester.refresh_soon();
             self.capacity_waiters.notify_all();
             self.blocking_pool.end();
+            self.watchdog.end_sleep();
             self.callback_threads.end();
         }
     }
@@ -546,6 +572,9 @@ impl Shared {
         let error = match cause {
             Some(Cause::Dependency(task)) => TaskError::DependencyFailed { task },
             Some(Cause::Memory(needed_bytes)) => TaskError::MemoryHeld { needed_bytes },
+            Some(Cause::Budget { needed_bytes, budget_bytes }) => {
+                TaskError::Unsatisfiable { needed_bytes, budget_bytes }
+            }
             None => TaskError::of_outcome(outcome, task.timeout_ns()),
         };
         let finalized = token.discard(error, outcome).finalize();
@@ -584,6 +613,7 @@ impl Shared {
             kind: kind.map(|kind| Arc::clone(kind.shared_name())),
             priority: task.priority(),
             status: TaskStatus::ended(outcome, Some(error), attempt),
+            heap_peak_bytes: extra.and_then(|extra| Some(extra.heap.as_ref()?.peak_bytes())),
         };
         self.callback_threads.call(own.iter().chain(of_kind).chain(&self.callbacks), end);
     }
@@ -648,6 +678,12 @@ impl Shared {
             let held_bytes = holders.into_iter().map(bytes_of).sum();
             let free_bytes = budget.limit_bytes().saturating_sub(held_bytes);
             state.queue.resolve_memory_waits(now, free_bytes, &waiting, &mut state.effects);
+            // The heap may keep the next task waiting in the same way. No task fails for that.
+            if let Some((first, _)) = waiting.first()
+                && self.heap.as_ref().is_some_and(|heap| heap.charged_bytes() > 0)
+            {
+                state.queue.serve_awaited_first(*first);
+            }
         });
     }
 

@@ -1,7 +1,9 @@
 //! The scheduler's metrics. Its statistics are read from the same cells.
 
+use std::collections::HashMap;
+use std::panic::Location;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tripod_metrics::{
     Counter, Family, FloatCounter, Gauge, Histogram, LabelError, MetricsCollector,
@@ -10,8 +12,9 @@ use tripod_model::Priority;
 
 use crate::api::error::TelemetryError;
 use crate::api::stats::SchedulerStats;
-use crate::engine::kind::KindNumbers;
+use crate::engine::kind::{Kind, KindNumbers};
 use crate::engine::shared::Shared;
+use crate::queue::TaskId;
 use crate::queue::lifecycle::Outcome;
 
 /// Upper bounds in seconds, from 10 microseconds to an hour: tasks can be shorter than a request and as long as a
@@ -20,6 +23,11 @@ const SECONDS: [f64; 16] = [
     0.00001, 0.00005, 0.0001, 0.0005, 0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 10.0, 60.0,
     600.0, 3600.0,
 ];
+
+/// A task gets a series for its heap only once it has been this large for this long, since each series costs a history
+/// memory.
+const NAMED_HEAP_BYTES_MIN: u64 = 1 << 20;
+const NAMED_AFTER: Duration = Duration::from_secs(1);
 
 /// The handles of all series, each looked up once.
 #[derive(Debug)]
@@ -37,6 +45,28 @@ pub(crate) struct Telemetry {
     kind_run_seconds: Family<Histogram>,
     kind_long_polls: Family<Counter>,
     kind_limits: Family<Gauge>,
+    kind_heap_bytes: Family<Gauge>,
+    task_heap_bytes: Family<Gauge>,
+    task_blocking_seconds: Family<Gauge>,
+}
+
+/// The tasks that have a series in a family, with its label values.
+type TaskSeries = HashMap<TaskId, [String; 3]>;
+
+/// The tasks that the metrics name.
+#[derive(Debug, Default)]
+pub(crate) struct NamedTasks {
+    blocking: TaskSeries,
+    largest: TaskSeries,
+    /// Since when each of the largest tasks has been one.
+    large_since: HashMap<TaskId, Instant>,
+}
+
+impl NamedTasks {
+    /// Whether a large task is yet to be named.
+    pub(crate) fn has_pending(&self) -> bool {
+        self.large_since.len() > self.largest.len()
+    }
 }
 
 impl Telemetry {
@@ -58,6 +88,9 @@ impl Telemetry {
             .counter("tripod_scheduler_tasks_finished_total", "Tasks ended, by how.")
             .labels(["priority", "outcome"])
             .register()?;
+        let by_task = |name: &str, help: &str| {
+            metrics.gauge(name, help).labels(["task", "kind", "location"]).register()
+        };
         let long_polls = "tripod_scheduler_kind_long_polls_total";
         Ok(Self {
             submitted: each(|priority| submitted.with(&[priority.as_str()]))?,
@@ -108,7 +141,48 @@ impl Telemetry {
                 .gauge("tripod_scheduler_kind_concurrency_limit", "Tasks that may run at once.")
                 .labels(["kind"])
                 .register()?,
+            kind_heap_bytes: metrics
+                .gauge("tripod_scheduler_kind_heap_bytes", "As heap_bytes.")
+                .labels(["kind"])
+                .register()?,
+            task_heap_bytes: by_task("tripod_scheduler_task_heap_bytes", "The heap of the largest running tasks.")?,
+            task_blocking_seconds: by_task(
+                "tripod_scheduler_task_blocking_seconds",
+                "How long a task has been blocking its thread.",
+            )?,
         })
+    }
+
+    /// Exports the heap of a kind, if that is counted.
+    pub(crate) fn observe_heap(&self, kind: &Kind) {
+        if let Some(total) = kind.heap.as_ref().map(|heap| Arc::downgrade(&heap.total)) {
+            // Fails only for a wrong number of labels, as the other calls of `observe` here.
+            let _ = self
+                .kind_heap_bytes
+                .observe(&[kind.name()], move || Some(total.upgrade()?.bytes() as f64));
+        }
+    }
+
+    pub(crate) fn forget_heap(&self, kind: &Kind) {
+        self.kind_heap_bytes.remove_observed(&[kind.name()]);
+    }
+
+    /// Gives a series to each task that blocks its thread or is among the largest, and takes it from all others.
+    pub(crate) fn name_tasks(&self, shared: &Arc<Shared>, named: &mut NamedTasks) {
+        let tasks = shared.blocking_tasks().into_iter().map(|it| (it.id, it.kind, it.location));
+        renew(&self.task_blocking_seconds, &mut named.blocking, tasks, shared, |shared, id| {
+            let mut polls = shared.watchdog.blocking().into_iter();
+            polls.find_map(|(task, time)| (task == id).then_some(time.as_secs_f64()))
+        });
+        let mut large = shared.largest_tasks();
+        large.retain(|task| task.bytes >= NAMED_HEAP_BYTES_MIN);
+        let since = |id| named.large_since.get(&id).copied().unwrap_or_else(Instant::now);
+        named.large_since = large.iter().map(|task| (task.id, since(task.id))).collect();
+        large.retain(|task| named.large_since[&task.id].elapsed() >= NAMED_AFTER);
+        let tasks = large.into_iter().map(|it| (it.id, it.kind, it.location));
+        renew(&self.task_heap_bytes, &mut named.largest, tasks, shared, |shared, id| {
+            Some(shared.live_task(id)?.extra()?.heap.as_ref()?.bytes()? as f64)
+        });
     }
 
     /// Exports how many tasks of a kind may run at once, while that is limited.
@@ -118,7 +192,6 @@ impl Telemetry {
             let shared = shared.upgrade()?;
             shared.kinds.concurrency(&name, &shared).map(f64::from)
         };
-        // Fails beyond the collector's limit of series. The limit of the kind holds all the same.
         let _ = self.kind_limits.observe(&[kind], read);
     }
 
@@ -191,8 +264,6 @@ impl Telemetry {
             queued: queued_by_priority.iter().sum(),
             queued_by_priority,
             running,
-            cancelling: 0,
-            saturation: 0.0,
             dispatch_overhead: Duration::from_secs_f64(
                 self.dispatch_seconds.get() / self.dispatches.get().max(1) as f64,
             ),
@@ -204,8 +275,37 @@ impl Telemetry {
             retries: self.retries.get(),
             memory_waits: self.memory_waits.get(),
             long_polls: self.long_polls.get(),
-            long_polls_by_kind: Vec::new(),
+            ..SchedulerStats::default()
         }
+    }
+}
+
+/// Makes `tasks` the only ones that have a series in `family`.
+fn renew(
+    family: &Family<Gauge>,
+    known: &mut TaskSeries,
+    tasks: impl Iterator<Item = (TaskId, Option<Arc<str>>, &'static Location<'static>)>,
+    shared: &Arc<Shared>,
+    read: fn(&Shared, TaskId) -> Option<f64>,
+) {
+    let mut before = std::mem::take(known);
+    for (id, kind, location) in tasks {
+        let labels = before.remove(&id).unwrap_or_else(|| {
+            let labels = [
+                id.to_string(),
+                kind.as_deref().unwrap_or_default().to_owned(),
+                location.to_string(),
+            ];
+            let shared = Arc::downgrade(shared);
+            let _ = family.observe(&labels.each_ref().map(String::as_str), move || {
+                read(&*shared.upgrade()?, id)
+            });
+            labels
+        });
+        known.insert(id, labels);
+    }
+    for labels in before.values() {
+        family.remove_observed(&labels.each_ref().map(String::as_str));
     }
 }
 
@@ -249,6 +349,16 @@ pub(crate) fn observe(
         let shared = Arc::downgrade(shared);
         let read = move |shared: Arc<Shared>| shared.oldest_wait(priority).as_secs_f64();
         oldest.observe(&[priority.as_str()], move || reading(&shared, read))?;
+    }
+    if shared.heap.is_some() {
+        let help = "What tasks have allocated and not freed, also tasks that have ended.";
+        let counted = Arc::downgrade(shared);
+        let read = move || Some(counted.upgrade()?.heap_bytes()? as f64);
+        metrics.gauge("tripod_scheduler_heap_bytes", help).register()?.observe(&[], read)?;
+        let help = "Tasks that are not polled, because their heap has overdrawn the budget.";
+        let counted = Arc::downgrade(shared);
+        let read = move || Some(counted.upgrade()?.paused_tasks() as f64);
+        metrics.gauge("tripod_scheduler_paused", help).register()?.observe(&[], read)?;
     }
     Ok(())
 }

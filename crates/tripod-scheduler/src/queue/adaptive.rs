@@ -176,6 +176,10 @@ impl Adaptive {
         }
     }
 
+    pub(super) fn set_permits(&mut self, permits: u32) {
+        self.simulations.iter_mut().for_each(|simulation| simulation.servers = permits as usize);
+    }
+
     /// Tasks that were queued before this time go first; [`NEVER`] if all go in order of arrival.
     pub(super) fn late_ns(&mut self, now: u64, priority: Priority) -> u64 {
         self.advance(now);

@@ -1,5 +1,6 @@
 //! Queues tasks, and throttles them by kind, key and memory.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use tripod_model::Priority;
@@ -10,7 +11,7 @@ use super::level::QueuePosition;
 use super::limiter::{BlockedBy, Candidate, Limit, LimiterIds, Rate};
 use super::slots::{List, TaskId};
 use super::wheel::Timer;
-use super::{Effect, Queue};
+use super::{Cause, Effect, Queue};
 use crate::queue::lifecycle::{Event, State};
 
 /// Marks timers of limiters. The others belong to slots.
@@ -109,6 +110,7 @@ impl<P: Copy> Queue<P> {
                 self.list_oldest(slot);
                 self.memory_waiters[self.slots[slot].priority.index()]
                     .push_back(&mut self.slots, slot);
+                self.learned_waiters.extend(self.learned_waiter(slot));
                 self.have_memory_waiters_changed = true;
             }
         }
@@ -128,6 +130,7 @@ impl<P: Copy> Queue<P> {
                 }
                 self.memory_waiters[self.slots[slot].priority.index()]
                     .remove(&mut self.slots, slot);
+                self.learned_waiter(slot).map(|waiter| self.learned_waiters.remove(&waiter));
                 self.have_memory_waiters_changed = true;
             }
         }
@@ -337,10 +340,80 @@ impl<P: Copy> Queue<P> {
         {
             self.overtakes = self.overtakes.saturating_sub(1);
         }
+        let has_waited = self.slots[slot]
+            .cold
+            .as_deref_mut()
+            .is_some_and(|cold| std::mem::take(&mut cold.has_memory));
         self.throttle(now, slot, Hold::Memory);
+        if has_waited {
+            self.serve_first(slot);
+        }
         self.set_timer(slot, self.waiting_ns(slot));
         self.end_if_closing(now, slot, effects);
         true
+    }
+
+    /// Moves a task that waits for memory before the others of its priority.
+    pub(super) fn serve_first(&mut self, slot: u32) {
+        let waiters = &mut self.memory_waiters[self.slots[slot].priority.index()];
+        waiters.remove(&mut self.slots, slot);
+        waiters.push_front(&mut self.slots, slot);
+        self.have_memory_waiters_changed = true;
+    }
+
+    /// Sets for how many bytes a task with a learned need waits.
+    pub(crate) fn set_learned_bytes(&mut self, id: TaskId, bytes: u64) {
+        if let Some(cold) =
+            self.slots.find(id).and_then(|slot| self.slots[slot].cold.as_deref_mut())
+        {
+            cold.memory_bytes = bytes;
+        }
+    }
+
+    /// The key of a task among the waiters with a learned need, if it is such a task.
+    fn learned_waiter(&self, slot: u32) -> Option<(Reverse<Priority>, (u64, u32), u32)> {
+        let entry = &self.slots[slot];
+        entry
+            .cold
+            .as_deref()?
+            .is_memory_learned
+            .then(|| (Reverse(entry.priority), entry.queued(), slot))
+    }
+
+    pub(crate) fn has_memory_waiters(&self) -> bool {
+        self.first_memory_waiter().is_some()
+    }
+
+    /// Returns the waiting task that may start beyond the budget, its need, and its longest wait. That is the next one,
+    /// unless its need was given and is more than `given_bytes_max`; then it is the first whose need is learned.
+    pub(crate) fn next_beyond_budget(&self, given_bytes_max: u64) -> Option<(TaskId, u64, u64)> {
+        let learned = self.learned_waiters.first().map(|(.., slot)| *slot);
+        self.first_memory_waiter().into_iter().chain(learned).find_map(|slot| {
+            let (cold, priority) = (self.slots[slot].cold.as_deref()?, self.slots[slot].priority);
+            (cold.is_memory_learned || cold.memory_bytes <= given_bytes_max)
+                .then(|| (self.slots.id(slot), cold.memory_bytes, self.slots.max_wait_ns(priority)))
+        })
+    }
+
+    /// Handles a waiting task that needs more than the budget, which has become smaller. One with a given need ends.
+    pub(crate) fn shrink_budget(
+        &mut self,
+        now: u64,
+        id: TaskId,
+        budget_bytes: u64,
+        effects: &mut Vec<Effect<P>>,
+    ) {
+        let Some(slot) = self.slots.find(id) else { return };
+        let waiting =
+            self.slots[slot].cold.as_deref_mut().filter(|cold| cold.hold == Some(Hold::Memory));
+        let Some(cold) = waiting.filter(|cold| cold.memory_bytes > budget_bytes) else { return };
+        if cold.is_memory_learned && budget_bytes > 0 {
+            cold.memory_bytes = budget_bytes;
+        } else {
+            let cause = Cause::Budget { needed_bytes: cold.memory_bytes, budget_bytes };
+            self.end_waiting(now, slot, Event::Expired, Some(cause), effects);
+            self.stop_children(now, id, effects);
+        }
     }
 
     /// Returns the task that waits for memory at each priority, and how many bytes it needs.

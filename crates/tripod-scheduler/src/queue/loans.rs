@@ -347,7 +347,8 @@ impl<P: Copy> Queue<P> {
             (cold.hold == Some(Hold::Memory)).then_some((
                 self.slots[slot].queued(),
                 *id,
-                cold.memory_bytes,
+                // A learned need is a guess, for which no task fails.
+                if cold.is_memory_learned { 0 } else { cold.memory_bytes },
             ))
         };
         let mut waiting: Vec<_> = self.loans.awaiters.keys().filter_map(lacks_memory).collect();
@@ -387,10 +388,28 @@ impl<P: Copy> Queue<P> {
         // The next one waits for it, so it gets that priority.
         self.raise(now, *fits, self.slots[next].priority, effects);
         if let Some(slot) = self.slots.find(*fits) {
-            let waiters = &mut self.memory_waiters[self.slots[slot].priority.index()];
-            waiters.remove(&mut self.slots, slot);
-            waiters.push_front(&mut self.slots, slot);
-            self.have_memory_waiters_changed = true;
+            self.serve_first(slot);
         }
+    }
+
+    /// Lets an awaited task that waits for memory go before the others of its priority.
+    pub(crate) fn serve_awaited_first(&mut self, id: TaskId) {
+        let Some(slot) = self.slots.find(id) else { return };
+        let first = self.memory_waiters[self.slots[slot].priority.index()].first();
+        let waits =
+            self.slots[slot].cold.as_deref().is_some_and(|cold| cold.hold == Some(Hold::Memory));
+        if waits && first.is_some_and(|first| !self.is_awaited(self.slots.id(first))) {
+            self.serve_first(slot);
+        }
+    }
+
+    /// Whether a task awaits another one.
+    pub(crate) fn is_awaiting(&self, id: TaskId) -> bool {
+        self.loans.awaited.contains_key(&id)
+    }
+
+    /// Whether another task awaits this one.
+    pub(crate) fn is_awaited(&self, id: TaskId) -> bool {
+        self.loans.is_awaited(id)
     }
 }

@@ -27,6 +27,11 @@ impl TaskId {
     /// The ID of no task.
     pub(crate) const NONE: Self = Self(0);
 
+    /// The inverse of [`get`](Self::get).
+    pub(crate) const fn from_number(number: u64) -> Self {
+        Self(number)
+    }
+
     fn new(slot: u32, user: u32) -> Self {
         Self(u64::from(user) << 32 | u64::from(slot))
     }

@@ -141,6 +141,11 @@ impl<P: Copy> Queue<P> {
                 Cause::Memory(bytes) => {
                     format!("the tasks that await it leave less than the {bytes} bytes it needs")
                 }
+                Cause::Budget { needed_bytes, budget_bytes } => {
+                    format!(
+                        "it needs {needed_bytes} bytes, more than the whole budget of {budget_bytes}"
+                    )
+                }
             };
             entry.cold.get_or_insert_default().error = Some(error.into());
         }

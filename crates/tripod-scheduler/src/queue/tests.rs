@@ -124,6 +124,7 @@ fn rules(permits: u32) -> Rules {
     Rules {
         permits: [permits; Executor::COUNT],
         emergency_slots: 0,
+        is_urgent_unlimited: false,
         waiting_max: usize::MAX,
         drops_oldest: false,
         max_wait_ns: [NEVER; Priority::COUNT],
@@ -218,6 +219,9 @@ impl Bench {
             Effect::Stop { payload, outcome } => format!("stop {payload}: {}", outcome.as_str()),
             Effect::Abort { payload } => format!("abort {payload}"),
             Effect::Raise { payload, priority } => format!("{payload} is {priority}"),
+            Effect::Discard { payload, outcome, cause: Some(Cause::Budget { .. }), .. } => {
+                format!("{payload} {} for the budget", outcome.as_str())
+            }
             Effect::Start { start, .. } => format!("start {}", start.payload),
         }
     }

@@ -274,3 +274,19 @@ async fn a_task_that_got_its_memory_and_ends_in_line_gives_it_back_at_once() {
     assert_eq!(ends, [TaskStatus::Cancelled, TaskStatus::Expired]);
     assert_eq!(memory.root().used_bytes(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_task_follows_the_limit_of_its_budget() {
+    let memory = memory(100);
+    let (scheduler, _held) = (scheduler_with_memory(10, &memory), memory.try_reserve(60).unwrap());
+    let submit = |bytes| scheduler.submit(Task::new(async {}).memory_bytes(bytes)).unwrap();
+    let (large, small) = (submit(90), submit(50));
+    settle().await;
+    memory.root().set_limit_bytes(80);
+    assert_eq!(
+        soon(large).await,
+        Err(TaskError::Unsatisfiable { needed_bytes: 90, budget_bytes: 80 })
+    );
+    memory.root().set_limit_bytes(110);
+    assert_eq!(soon(small).await, Ok(()));
+}

@@ -240,6 +240,8 @@ async fn what_the_builder_does_not_say_is_as_its_table_has_it() {
     let later = Duration::from_secs(1);
     let blocks = scheduler.submit(Task::blocking(|_| ()).run_after(later)).unwrap();
     assert_eq!(scheduler.why(blocks.id()).unwrap().concurrency as usize, 4 * processors);
+    // The slot for emergencies is beside a concurrency that is set.
+    scheduler.set_concurrency(processors.try_into().unwrap());
     let emergencies =
         [(); 2].map(|()| scheduler.submit(gate.task().priority(Priority::Emergency)).unwrap());
     settle().await;

@@ -415,3 +415,37 @@ fn a_full_queue_holds_exactly_as_many_tasks_as_it_may_whoever_submits_them() {
         assert_eq!((accepted, scheduler.stats().queued), (LIMIT, LIMIT));
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn without_a_limit_of_the_user_urgent_tasks_start_beside_sleepers_and_take_no_permit() {
+    let processors = std::thread::available_parallelism().unwrap().get();
+    let (scheduler, urgent) = (TaskScheduler::builder().build().unwrap(), Gate::new());
+    let (sleepers, _handles) = occupy(&scheduler, processors).await;
+    for priority in [Priority::High, Priority::Critical, Priority::Emergency].repeat(10) {
+        drop(scheduler.submit(urgent.task().priority(priority)).unwrap());
+    }
+    let normal = scheduler.submit(Task::new(async {})).unwrap();
+    soon(urgent.until_arrivals(30)).await;
+    settle().await;
+    assert!(!normal.is_finished());
+    sleepers.open(1);
+    soon(normal).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_concurrency_can_change_and_is_exact_from_then_on() {
+    let (scheduler, gate) = (TaskScheduler::builder().build().unwrap(), Gate::new());
+    let submit = |count| {
+        (0..count).for_each(|_| drop(scheduler.submit(gate.task().priority(Priority::Critical))))
+    };
+    submit(3);
+    settle().await;
+    scheduler.set_concurrency(tasks(2));
+    submit(10);
+    for (ends, limit, arrivals) in [(1, 2, 3), (1, 2, 4), (0, 5, 7)] {
+        scheduler.set_concurrency(tasks(limit));
+        gate.open(ends);
+        settle().await;
+        assert_eq!(gate.arrivals(), arrivals);
+    }
+}

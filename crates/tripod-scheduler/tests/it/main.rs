@@ -9,8 +9,11 @@ mod blocking;
 mod callbacks;
 mod dependencies;
 mod events;
+#[cfg(feature = "tower")]
+mod http;
 mod input;
 mod lifetime;
+mod like_tokio;
 mod limits;
 mod local;
 mod observability;

@@ -266,3 +266,43 @@ async fn a_scheduler_that_is_dropped_with_tasks_in_it_says_so_in_the_log() {
     drop(loud);
     assert_eq!(recorder.log.entries(), ["WARN "]);
 }
+
+#[test]
+fn a_task_that_blocks_its_thread_is_named_while_it_does() {
+    crate::support::on_threads(2, async {
+        let metrics = MetricsCollector::new();
+        let builder = TaskScheduler::builder()
+            .metrics(&metrics)
+            .report_blocking_after(Duration::from_millis(20));
+        let scheduler = builder.build().unwrap();
+        let (mut events, (end, ended)) = (scheduler.events(), std::sync::mpsc::channel::<()>());
+        let blocker = Task::new(async move { ended.recv() }).kind("bad");
+        let (blocker, line) = (scheduler.submit(blocker).unwrap(), line!());
+        let poll = loop {
+            if let Some(poll) = events.next().await.unwrap().blocking {
+                break poll;
+            }
+        };
+        assert_eq!(
+            (poll.id, poll.kind.as_deref(), poll.location.line()),
+            (blocker.id(), Some("bad"), line)
+        );
+        assert!(poll.duration >= Duration::from_millis(20));
+        let why = scheduler.why(poll.id).unwrap().to_string();
+        assert!(
+            why.contains("has blocked its thread for") && why.ends_with(&poll.location.to_string()),
+            "{why}"
+        );
+        assert_eq!(scheduler.stats().blocking[0].id, poll.id);
+        let series =
+            format!("tripod_scheduler_task_blocking_seconds{{task=\"{}\",kind=\"bad\",", poll.id);
+        while !metrics.encode_text().contains(&series) {
+            std::thread::yield_now();
+        }
+        drop(end);
+        blocker.await.unwrap().unwrap_err();
+        let stats = scheduler.stats();
+        assert_eq!((stats.blocking, stats.longest_poll.unwrap().id), (vec![], poll.id));
+        assert!(!metrics.encode_text().contains(&series));
+    });
+}

@@ -2,6 +2,7 @@
 
 use std::marker::PhantomData;
 use std::mem::MaybeUninit;
+use std::panic::Location;
 use std::sync::Arc;
 
 use tripod_model::Priority;
@@ -23,16 +24,19 @@ pub(crate) struct NewTask<T> {
 
 impl<T> NewTask<T> {
     #[inline]
+    #[track_caller]
     pub(crate) fn new<F>(future: F) -> Self
     where
         F: Future<Output = T> + Send + 'static,
     {
+        let location = Location::caller();
         let header = || Header {
             state: AtomicU64::new(REFERENCE),
             vtable: &Cell::<F>::VTABLE,
             id: UnsafeCell::new(TaskId::NONE),
             shared: UnsafeCell::new(None),
             extra: UnsafeCell::new(None),
+            location: UnsafeCell::new(location),
             timeout: UnsafeCell::new(Timeout::NONE),
             is_timed: UnsafeCell::new(false),
             priority: AtomicU8::new(Priority::default().index() as u8),
@@ -58,6 +62,12 @@ impl<T> NewTask<T> {
     pub(crate) fn set_timeout_ns(&mut self, timeout_ns: u64) {
         // SAFETY: no other thread has the cell.
         unsafe { *self.task.header().timeout.get() = Timeout::new(timeout_ns) };
+    }
+
+    #[inline]
+    pub(crate) fn set_location(&mut self, location: &'static Location<'static>) {
+        // SAFETY: no other thread has the cell.
+        unsafe { *self.task.header().location.get() = location };
     }
 
     pub(crate) fn extra(&self) -> Option<&Extra> {

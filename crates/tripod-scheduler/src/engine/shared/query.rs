@@ -5,10 +5,10 @@ use std::time::Duration;
 use tripod_model::Priority;
 
 use super::{SchedulerState, Shared};
-use crate::api::stats::SchedulerStats;
-use crate::api::status::{TaskInfo, TaskStatus};
+use crate::api::stats::{LongPoll, SchedulerStats};
+use crate::api::status::{TaskEvent, TaskInfo, TaskStatus};
 use crate::api::why::Why;
-use crate::engine::cell::TaskPtr;
+use crate::engine::cell::{TaskPtr, TaskRef};
 use crate::engine::extra::Extra;
 use crate::queue::{Executor, Search, Seen, TaskId};
 use crate::sync::{MutexGuard, Ordering};
@@ -32,7 +32,37 @@ impl Shared {
         let long = long.filter(|(_, polls)| *polls > 0).map(|(name, polls)| (name.clone(), polls));
         stats.long_polls_by_kind.extend(long);
         stats.long_polls_by_kind.sort_by_key(|(_, polls)| std::cmp::Reverse(*polls));
+        (stats.blocking, stats.longest_poll) = (self.blocking_tasks(), self.watchdog.longest());
+        stats.heap = self.heap_stats();
         stats
+    }
+
+    /// The tasks that block their threads now.
+    pub(crate) fn blocking_tasks(&self) -> Vec<LongPoll> {
+        let polls = self.watchdog.blocking().into_iter();
+        polls.filter_map(|(id, duration)| self.long_poll(id, duration)).collect()
+    }
+
+    /// Describes a poll; `None` if its task has ended.
+    pub(crate) fn long_poll(&self, id: TaskId, duration: Duration) -> Option<LongPoll> {
+        let task = self.live_task(id)?;
+        let kind = task.kind().map(|kind| kind.shared_name().clone());
+        Some(LongPoll { id, kind, location: task.location(), duration })
+    }
+
+    /// Returns a task unless it has ended.
+    pub(crate) fn live_task(&self, id: TaskId) -> Option<TaskRef> {
+        let state = self.state();
+        let payload = state.queue.see(self.clock.now_ns(), id)?.payload?;
+        // SAFETY: the lock is held, and a task with a payload has not ended.
+        Some(unsafe { payload.share() })
+    }
+
+    /// Tells listeners that a task blocks its thread.
+    pub(crate) fn send_long_poll(&self, poll: LongPoll) {
+        if let Some(info) = self.look_up(poll.id).filter(|_| self.events.has_listeners()) {
+            self.events.send(TaskEvent { blocking: Some(poll), ..info.into() });
+        }
     }
 
     /// Locks the state, after adding all tasks that arrived and recording all that ended. For reading only.
@@ -87,20 +117,21 @@ impl Shared {
             labels: seen.labels,
             priority: seen.priority,
             queued_at: self.clock.instant(seen.queued_ns),
+            heap_bytes: extra.and_then(|extra| extra.heap.as_ref()?.bytes()),
         }
     }
 
     pub(crate) fn why(&self, id: TaskId) -> Option<Why> {
         self.finalize_all();
+        let (task, blocking) = (self.live_task(id), self.watchdog.blocking());
+        let extra = task.as_ref().and_then(TaskRef::extra);
+        let forecast =
+            self.learner.as_ref().and_then(|learner| learner.forecast(extra?.profile.as_ref()?));
+        let heap = extra.and_then(|extra| extra.heap.as_ref());
         let now = self.clock.now_ns();
         let state = self.state();
         let seen = state.queue.see(now, id)?;
-        let forecast = self.learner.as_ref().and_then(|learner| {
-            // SAFETY: the lock is held, and a task with a payload has not ended.
-            let task = seen.payload.map(|payload| unsafe { payload.share() })?;
-            learner.forecast(task.extra()?.profile.as_ref()?)
-        });
-        let TaskInfo { priority, status, .. } = self.describe(&state, seen);
+        let TaskInfo { priority, status, heap_bytes, .. } = self.describe(&state, seen);
         let standing = state.queue.position(id);
         Some(Why {
             id,
@@ -115,6 +146,13 @@ impl Shared {
             forecast,
             passed: standing.passed,
             fifo_start: standing.fifo_start_ns.map(|start_ns| self.clock.instant(start_ns)),
+            location: task.as_ref().map(TaskRef::location),
+            blocking_for: blocking
+                .into_iter()
+                .find_map(|(task, time)| (task == id).then_some(time)),
+            heap_bytes,
+            is_paused: heap.is_some_and(|heap| heap.is_paused(&state.heap)),
+            charged_heap_bytes: self.heap.as_ref().map_or(0, |heap| heap.charged_bytes()),
             asked: self.clock.instant(self.clock.now_ns()),
         })
     }

@@ -1,14 +1,18 @@
 //! Starts tasks, postpones them, and ends them with their runtime.
 
 use std::hash::BuildHasher;
+use std::panic::Location;
 use std::sync::Arc;
+use std::time::Duration;
 
-use tripod_memory::{Reservation, ReserveError};
+use tripod_memory::{Budget, Reservation};
 use tripod_model::Priority;
 
 use super::Shared;
 use crate::api::error::SubmitError;
+use crate::api::stats::LongPoll;
 use crate::engine::cell::{PollOutcome, TaskPtr, TaskRef, Token};
+use crate::engine::heap::Heap;
 use crate::engine::kind::Kind;
 use crate::engine::termination::Tally;
 use crate::queue::drain::Drain;
@@ -21,9 +25,10 @@ impl Shared {
     pub(crate) fn begin(&self, start: &Start<TaskPtr>) -> Option<Token> {
         // SAFETY: this is the only token of this start.
         let token = unsafe { start.payload.token() };
-        if start.memory_bytes > 0 && !self.reserve(start, token.task()) {
+        if let Err(learned_bytes) = self.admit(start, token.task()) {
             let is_back = self.change(|state, now| {
                 let super::SchedulerState { queue, effects, .. } = state;
+                learned_bytes.inspect(|bytes| queue.set_learned_bytes(start.id, *bytes));
                 queue.return_for_memory(now, start.id, effects)
             });
             if is_back {
@@ -36,12 +41,34 @@ impl Shared {
         self.telemetry.started(start.priority, start.waited_ns);
         if let Some(extra) = token.task().extra() {
             extra.begin_attempt(start.id, start.priority);
+            if let Some(heap) = &extra.heap {
+                self.open_heap(token.task(), heap);
+            }
             if let Some(kind) = &extra.kind {
                 kind.note_start(self.clock.now_ns(), extra.attempt(), start.waited_ns);
             }
         }
         self.notify_listeners(start.id);
         Some(token)
+    }
+
+    /// Reserves the memory of a task that starts.
+    ///
+    /// # Errors
+    /// If that is not free. The error has the bytes to wait for, if they are learned.
+    #[inline]
+    fn admit(&self, start: &Start<TaskPtr>, task: &TaskRef) -> Result<(), Option<u64>> {
+        let Some(extra) = task.extra() else { return Ok(()) };
+        self.heap.iter().for_each(Heap::update_charge);
+        match &extra.heap {
+            Some(heap) if heap.is_learned => self.reserve_learned(start, extra, heap).map_err(Some),
+            _ if start.memory_bytes == 0 => Ok(()),
+            _ if self.reserve(start, task) => {
+                self.heap.iter().for_each(Heap::note_room);
+                Ok(())
+            }
+            _ => Err(None),
+        }
     }
 
     /// Reserves the memory that a task needs to start; false if it is not free.
@@ -65,20 +92,21 @@ impl Shared {
         }
     }
 
-    /// Gives a task the memory that it waited for.
-    pub(crate) fn grant_memory(&self, id: TaskId, granted: Result<Reservation, ReserveError>) {
-        // A budget refuses if it became smaller than the request. The task continues to wait, because the budget may
-        // grow again.
-        let Ok(reservation) = granted else { return };
-        let task = {
-            let state = self.state();
-            let seen = state.queue.see(self.clock.now_ns(), id);
-            // SAFETY: the lock is held, and the task has not ended.
-            seen.and_then(|seen| seen.payload).map(|payload| unsafe { payload.share() })
-        };
-        let Some(task) = task else { return };
+    /// Handles a waiting task whose request the budget has refused, because it has become smaller.
+    pub(crate) fn refuse_memory(&self, id: TaskId) {
+        let budget_bytes = self.memory.as_ref().map_or(0, Budget::limit_bytes);
+        self.change(|state, now| {
+            state.queue.shrink_budget(now, id, budget_bytes, &mut state.effects)
+        });
+    }
+
+    /// Gives a task the memory that it waited for, within the budget or beyond it.
+    pub(crate) fn grant_memory(&self, id: TaskId, reservation: Reservation, is_forced: bool) {
+        self.heap.iter().filter(|_| !is_forced).for_each(Heap::note_room);
+        let Some(task) = self.live_task(id) else { return };
         if let Some(extra) = task.extra() {
             extra.set_memory(reservation);
+            extra.heap.iter().for_each(|heap| heap.set_forced(is_forced));
             let is_taken = self.change(|state, now| state.queue.got_memory(now, id));
             if !is_taken {
                 extra.release_memory();
@@ -88,11 +116,23 @@ impl Shared {
 
     /// Counts a poll that blocked a worker of the runtime for long.
     #[cold]
-    pub(crate) fn note_long_poll(&self, kind: Option<Arc<Kind>>) {
+    pub(crate) fn note_long_poll(
+        &self,
+        id: TaskId,
+        kind: Option<&Kind>,
+        location: &'static Location<'static>,
+        took_ns: u64,
+    ) {
         self.telemetry.polled_long();
-        if let Some(kind) = kind {
-            kind.numbers.long_polls.inc();
-        }
+        kind.inspect(|kind| kind.numbers.long_polls.inc());
+        self.drivers.stand_ins.arm();
+        let kind = kind.map(|kind| Arc::clone(kind.shared_name()));
+        self.watchdog.note(LongPoll {
+            id,
+            kind,
+            location,
+            duration: Duration::from_nanos(took_ns),
+        });
     }
 
     /// Puts a task back until its next attempt. Returns it if it was told to stop in the meantime: it must then be polled.
@@ -100,7 +140,7 @@ impl Shared {
     pub(crate) fn postpone(&self, token: Token, now: u64, delay_ns: u64) -> Option<Token> {
         let task = token.task().clone();
         if let Some(extra) = task.extra() {
-            extra.release_memory();
+            self.end_attempt(extra);
         }
         let due_ns = now.saturating_add(delay_ns);
         let attempt = self.change(|state, _| state.queue.retry(now, task.id(), due_ns));
@@ -148,7 +188,7 @@ impl Shared {
             next = match token.run(|_, _| {}) {
                 PollOutcome::Ended(ended, _) => {
                     if let Some(extra) = ended.task().extra() {
-                        extra.release_memory();
+                        self.end_attempt(extra);
                     }
                     self.finalize_one(ended);
                     None
@@ -165,17 +205,25 @@ impl Shared {
 
     /// Fires the timers that are due.
     pub(crate) fn tick(&self) {
-        self.change(|state, now| {
+        let is_review_due = self.change(|state, now| {
             state.alarm_ns = NEVER;
-            let super::SchedulerState { queue, effects, .. } = state;
+            let super::SchedulerState { queue, effects, heap, .. } = state;
             queue.tick(now, effects);
+            let is_due = heap.review_ns <= now;
+            if is_due {
+                heap.review_ns = NEVER;
+            }
+            is_due
         });
+        if is_review_due {
+            self.memory_requester.refresh_soon();
+        }
     }
 
     /// Turns the alarm off if no timer is left, so that it does not wake up for nothing.
     pub(crate) fn clear_alarm(&self) {
         let mut state = self.state();
-        if state.alarm_ns != NEVER && state.queue.next_tick_ns().is_none() {
+        if state.alarm_ns != NEVER && state.next_tick_ns() == NEVER {
             state.alarm_ns = NEVER;
             drop(state);
             self.alarm.notify_one();
@@ -272,7 +320,7 @@ impl Shared {
         token.task().abort();
         if let PollOutcome::Ended(ended, _) = token.run(|_, _| {}) {
             if let Some(extra) = ended.task().extra() {
-                extra.release_memory();
+                self.end_attempt(extra);
             }
             self.finalize_one(ended);
         }

@@ -29,7 +29,7 @@ impl SimulatedTask {
 pub(super) struct SimulatedSchedule {
     /// The index of this simulation in a record's `places`.
     number: usize,
-    servers: usize,
+    pub(super) servers: usize,
     is_by_length: bool,
     /// Waiting tasks by priority, by length if that counts, and by arrival.
     queues: BTreeMap<(u8, u8), VecDeque<u32>>,

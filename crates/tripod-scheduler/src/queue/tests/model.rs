@@ -147,10 +147,19 @@ fn step() -> impl Strategy<Value = Step> {
 
 fn any_rules() -> impl Strategy<Value = Rules> {
     let waits = prop::collection::vec(prop_oneof![Just(NEVER), 0..50_u64], Priority::COUNT);
-    (1..4_u32, 0..2_u32, 1..30_usize, any::<bool>(), waits, 0..20_u32).prop_map(
-        |(permits, emergency_slots, waiting_max, drops_oldest, waits, history_max)| Rules {
+    (1..4_u32, 0..2_u32, 1..30_usize, any::<bool>(), waits, 0..20_u32, any::<bool>()).prop_map(
+        |(
+            permits,
+            emergency_slots,
+            waiting_max,
+            drops_oldest,
+            waits,
+            history_max,
+            is_urgent_unlimited,
+        )| Rules {
             permits: [permits, 1, 1],
             emergency_slots,
+            is_urgent_unlimited,
             waiting_max,
             drops_oldest,
             max_wait_ns: waits.try_into().unwrap(),
@@ -484,14 +493,21 @@ impl Model {
             Life::Ended(outcome) => outcome == Outcome::Succeeded || task.draft.runs_anyway,
             _ => false,
         };
-        let is_emergency = |task: &Task| task.priority == Priority::Emergency;
+        let (lowest, slots) = match task.executor() {
+            Executor::Driver if self.rules.is_urgent_unlimited => (Priority::High, 1000),
+            _ => (Priority::Emergency, self.rules.emergency_slots),
+        };
+        let is_emergency = |task: &Task| task.priority >= lowest;
         let emergencies =
             running(&|other| other.executor() == task.executor() && is_emergency(other));
-        let slots = self.rules.emergency_slots;
-        // Emergencies first use the slots reserved for them, and may lend them.
-        let has_slot = is_emergency(task) || self.lenders(number).any(is_emergency);
-        let cold = if has_slot { slots } else { slots.min(emergencies) };
+        // Emergencies first use the slots reserved for them.
+        let cold = if is_emergency(task) { slots } else { slots.min(emergencies) };
         let permits = self.rules.permits[task.executor() as usize] + cold;
+        // A loan replaces one running task by another. There may be too many already, if a borrower has outlived its lender.
+        let has_permit = self.lenders(number).next().map_or_else(
+            || running(&|other| other.executor() == task.executor()) < permits,
+            |lender| lender.executor() == task.executor(),
+        );
         let kind = task.draft.kind.map(|kind| (kind, self.kinds[kind].1));
         let key = task.draft.key.map(|(key, _)| (key, self.key_limits[key]));
         let has_kind = |kind| count(Permit::Kind, &|other| other.draft.kind == Some(kind));
@@ -502,7 +518,7 @@ impl Model {
             (task.after.iter().all(is_done), "it comes after others"),
             (task.run_at <= self.now, "its time has not come"),
             (task.expires_at.min(task.ends_at) > self.now, "its time has passed"),
-            (running(&|other| other.executor() == task.executor()) < permits, "there is no permit"),
+            (has_permit, "there is no permit"),
             (kind.is_none_or(|(kind, max)| has_kind(kind) < max), "its kind is full"),
             (key.is_none_or(|(key, max)| has_key(key) < max), "its key is full"),
         ]

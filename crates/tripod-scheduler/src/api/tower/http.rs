@@ -1,0 +1,299 @@
+//! Runs HTTP requests as tasks that last until the body of the response is sent.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http::{Request, Response, StatusCode};
+use http_body::{Body, Frame, SizeHint};
+use tower_layer::Layer;
+use tower_service::Service;
+
+use super::{BoxError, SchedulerLayer};
+use crate::adaptive::TaskProfile;
+use crate::api::error::{SubmitError, TaskError};
+use crate::api::handle::TaskHandle;
+use crate::api::placeholder::{self, Placeholder};
+
+/// The largest frame. A server takes the next one only when it has sent most of the last, so the task outlasts its data.
+const FRAME_BYTES_MAX: usize = 256 << 10;
+
+impl<B> SchedulerLayer<Request<B>> {
+    /// Turns it into a layer for HTTP, which axum and tonic take as it is.
+    ///
+    /// - A request holds its permit and its memory until the body of its response has ended or is dropped. A
+    ///   [timeout](Self::timeout) includes that time.
+    /// - The handler is polled by the caller, so it sees task-locals and spans, and a panic reaches outer layers. Priorities
+    ///   decide which request starts next, but not which is polled next.
+    /// - The [kind](Self::kind) is `request` by default, and the length of the request's body is its
+    ///   [size](crate::Task::profile). If the heap is [counted](crate::TaskSchedulerBuilder::count_heap), its memory is
+    ///   learned from both. Give routes of very different needs kinds of their own, by [`options`](Self::options). Slow
+    ///   clients hold memory, so set a timeout.
+    /// - A request that is refused or stopped gets the status 503, or 500 if it needs more memory than it can ever have.
+    ///   The [`SubmitError`] or [`TaskError`] is in the extensions of the response.
+    ///
+    /// # Examples
+    /// ```
+    /// use axum::{Router, routing::get};
+    /// use tripod_scheduler::{SchedulerLayer, TaskScheduler};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let scheduler = TaskScheduler::builder().concurrency(1000.try_into()?).build()?;
+    /// let service: Router = Router::new().route("/", get("hello")).layer(SchedulerLayer::new(&scheduler).http());
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn http(mut self) -> HttpSchedulerLayer<B> {
+        self.kind.get_or_insert_with(|| "request".into());
+        HttpSchedulerLayer(self)
+    }
+}
+
+/// A layer for HTTP; made by [`SchedulerLayer::http`].
+pub struct HttpSchedulerLayer<B>(SchedulerLayer<Request<B>>);
+
+impl<B> Clone for HttpSchedulerLayer<B> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<B> fmt::Debug for HttpSchedulerLayer<B> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("HttpSchedulerLayer").field(&self.0).finish()
+    }
+}
+
+impl<S, B> Layer<S> for HttpSchedulerLayer<B> {
+    type Service = ScheduledHttp<S, B>;
+
+    fn layer(&self, service: S) -> ScheduledHttp<S, B> {
+        ScheduledHttp { service, layer: self.0.clone() }
+    }
+}
+
+/// A service whose HTTP requests run as tasks; made by an [`HttpSchedulerLayer`].
+#[derive(Debug)]
+pub struct ScheduledHttp<S, B> {
+    service: S,
+    layer: SchedulerLayer<Request<B>>,
+}
+
+impl<S: Clone, B> Clone for ScheduledHttp<S, B> {
+    fn clone(&self) -> Self {
+        Self { service: self.service.clone(), layer: self.layer.clone() }
+    }
+}
+
+impl<S, B, R> Service<Request<B>> for ScheduledHttp<S, B>
+where
+    S: Service<Request<CountedBody<B>>, Response = Response<R>> + Clone + Send + 'static,
+    S::Future: Send,
+    S::Error: Send,
+    B: Body + Send + 'static,
+    R: Send + 'static,
+{
+    type Response = Response<ScheduledBody<R>>;
+    type Error = S::Error;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, S::Error>> + Send>>;
+
+    /// Always ready, because requests wait as tasks.
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        let (layer, mut service) = (&self.layer, self.service.clone());
+        let (task, queued) = placeholder::task();
+        let mut task = layer.with_own(task, (layer.priority)(&request));
+        if let Some(bytes) = request.body().size_hint().exact() {
+            task = task.profile(TaskProfile::default().size_bytes(bytes));
+        }
+        if let Some(set) = &layer.options {
+            task = set(&request, task);
+        }
+        let is_counted = layer.scheduler.shared().heap.is_some();
+        let request = request.map(|body| CountedBody { body: Box::pin(body), is_counted });
+        let started = layer.submit(task).map(|handle| queued.start(handle));
+        Box::pin(async move {
+            let mut placeholder = match started {
+                Ok(started) => match started.await {
+                    Ok(placeholder) => placeholder,
+                    Err(error) => return Ok(stopped(error)),
+                },
+                Err(error) => return Ok(refused(error)),
+            };
+            let serve = async move {
+                poll_fn(|cx| service.poll_ready(cx)).await?;
+                service.call(request).await
+            };
+            let Some(response) = placeholder.run(serve).await else {
+                return Ok(stopped(
+                    placeholder.finish(None).await.err().unwrap_or(TaskError::Cancelled),
+                ));
+            };
+            placeholder.release_unused();
+            let stage =
+                |body| Stage::Sending { rest: Bytes::new(), body: Box::pin(body), placeholder };
+            Ok(response?.map(|body| ScheduledBody(stage(body))))
+        })
+    }
+}
+
+fn refused<R>(error: SubmitError) -> Response<ScheduledBody<R>> {
+    failure(matches!(error, SubmitError::QueueFull { .. } | SubmitError::ShuttingDown), error)
+}
+
+fn stopped<R>(error: TaskError) -> Response<ScheduledBody<R>> {
+    failure(!matches!(error, TaskError::HeapLimit { .. } | TaskError::Unsatisfiable { .. }), error)
+}
+
+fn failure<R>(
+    is_transient: bool,
+    error: impl Clone + Send + Sync + 'static,
+) -> Response<ScheduledBody<R>> {
+    let mut response = Response::new(ScheduledBody(Stage::Ended));
+    *response.status_mut() = if is_transient {
+        StatusCode::SERVICE_UNAVAILABLE
+    } else {
+        StatusCode::INTERNAL_SERVER_ERROR
+    };
+    response.extensions_mut().insert(error);
+    response
+}
+
+/// The body of a request. The server allocates its data outside of any task, so if the heap is counted, the task that reads
+/// it gets a copy.
+#[derive(Debug)]
+pub struct CountedBody<B> {
+    body: Pin<Box<B>>,
+    is_counted: bool,
+}
+
+impl<B: Body<Data = Bytes>> Body for CountedBody<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        let is_counted = self.is_counted;
+        let own = |data: Bytes| if is_counted { Bytes::copy_from_slice(&data) } else { data };
+        self.body.as_mut().poll_frame(cx).map_ok(|frame| frame.map_data(own))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// The body of a response, which holds the permit and the memory of its request. It fails if that task is stopped.
+pub struct ScheduledBody<R>(Stage<R>);
+
+enum Stage<R> {
+    /// `rest` is what is left of a large frame.
+    Sending {
+        rest: Bytes,
+        body: Pin<Box<R>>,
+        placeholder: Placeholder,
+    },
+    /// The task is about to end. If it was stopped, its error ends the body.
+    Ending {
+        handle: TaskHandle<()>,
+        was_stopped: bool,
+    },
+    Ended,
+}
+
+impl<R> ScheduledBody<R> {
+    /// Drops the body, and then lets the task end.
+    fn finish(&mut self, was_stopped: bool) {
+        if let Stage::Sending { rest, body, placeholder } =
+            std::mem::replace(&mut self.0, Stage::Ended)
+        {
+            drop((rest, body));
+            self.0 = Stage::Ending { handle: placeholder.finish(None), was_stopped };
+        }
+    }
+}
+
+impl<R> Drop for ScheduledBody<R> {
+    /// A server need not poll a body to its end, so this is no cancellation.
+    fn drop(&mut self) {
+        self.finish(false);
+    }
+}
+
+impl<R: Body<Data = Bytes, Error: Into<BoxError>>> Body for ScheduledBody<R> {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        if let Stage::Sending { rest, body, placeholder } = &mut self.0 {
+            match ready!(placeholder.poll(cx, |cx| next_frame(rest, body.as_mut(), cx))) {
+                Some(Some(frame)) => return Poll::Ready(Some(frame)),
+                end => self.finish(end.is_none()),
+            }
+        }
+        let Stage::Ending { handle, was_stopped } = &mut self.0 else { return Poll::Ready(None) };
+        let error = ready!(Pin::new(handle).poll(cx)).err().unwrap_or(TaskError::Cancelled);
+        let last = was_stopped.then(|| Err(error.into()));
+        self.0 = Stage::Ended;
+        Poll::Ready(last)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.0 {
+            Stage::Sending { rest, body, .. } => rest.is_empty() && body.is_end_stream(),
+            Stage::Ending { was_stopped, .. } => !was_stopped,
+            Stage::Ended => true,
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let Stage::Sending { rest, body, .. } = &self.0 else { return SizeHint::with_exact(0) };
+        let (of_body, mut hint) = (body.size_hint(), SizeHint::new());
+        hint.set_lower(of_body.lower().saturating_add(rest.len() as u64));
+        of_body.upper().inspect(|upper| hint.set_upper(upper.saturating_add(rest.len() as u64)));
+        hint
+    }
+}
+
+fn next_frame<R: Body<Data = Bytes, Error: Into<BoxError>>>(
+    rest: &mut Bytes,
+    body: Pin<&mut R>,
+    cx: &mut Context<'_>,
+) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+    if rest.is_empty() {
+        match ready!(body.poll_frame(cx)).map(|frame| frame.map(Frame::into_data)) {
+            Some(Ok(Ok(data))) => *rest = data,
+            Some(Ok(Err(trailers))) => return Poll::Ready(Some(Ok(trailers))),
+            Some(Err(error)) => return Poll::Ready(Some(Err(error.into()))),
+            None => return Poll::Ready(None),
+        }
+    }
+    let data = if rest.len() > FRAME_BYTES_MAX {
+        rest.split_to(FRAME_BYTES_MAX)
+    } else {
+        std::mem::take(rest)
+    };
+    Poll::Ready(Some(Ok(Frame::data(data))))
+}
+
+impl<R> fmt::Debug for ScheduledBody<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ScheduledBody").finish_non_exhaustive()
+    }
+}

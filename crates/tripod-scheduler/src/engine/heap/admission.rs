@@ -1,0 +1,180 @@
+//! Which task starts while the heap is counted: learned needs, and starts beyond the budget.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use tripod_memory::Budget;
+use tripod_memory::heap::STEP_BYTES;
+use tripod_model::Priority;
+
+use super::{Attempt, Heap, TaskHeap, activity, lock};
+use crate::engine::cell::TaskPtr;
+use crate::engine::extra::Extra;
+use crate::engine::shared::{SchedulerState, Shared};
+use crate::queue::lifecycle::State;
+use crate::queue::overdraft::{IDLE_NS, REVIEW_NS, Wait};
+use crate::queue::{NEVER, Start, TaskId};
+
+/// A task with an unknown need waits for this part of the budget, so that few of them are let in at once. A learned need
+/// leaves as much to others.
+const PARTS: u64 = 16;
+/// Until a similar task has ended, one is expected to need this many times its input. A tree of parsed JSON takes about
+/// ten times its text.
+const GUESS_FACTOR: u64 = 16;
+
+impl Shared {
+    /// Reserves what a task is expected to need.
+    ///
+    /// # Errors
+    /// The bytes that it has to wait for.
+    pub(crate) fn reserve_learned(
+        &self,
+        start: &Start<TaskPtr>,
+        extra: &Extra,
+        of_task: &TaskHeap,
+    ) -> Result<(), u64> {
+        let (Some(heap), Some(budget)) = (&self.heap, &self.memory) else { return Ok(()) };
+        if of_task.is_forced.load(Relaxed) {
+            return Ok(());
+        }
+        let forecast = forecast_bytes(extra, budget);
+        let (granted, need_bytes) = (extra.memory(), forecast.unwrap_or(0));
+        // Tasks without a reservation are in the way of nobody while their heap is too small to be charged.
+        let is_next = granted.is_some()
+            || !start.is_behind_learned
+            || (need_bytes == 0 && heap.charged_bytes() == 0);
+        let is_small_kind = || {
+            let of_kind = extra.kind.as_ref().and_then(|kind| kind.heap.as_ref());
+            of_kind.is_some_and(|kind| kind.total.bytes() < budget.limit_bytes() / PARTS)
+        };
+        let starts = match granted {
+            _ if (forecast == Some(0) && is_small_kind())
+                || (forecast.is_none() && start.priority == Priority::Emergency) =>
+            {
+                extra.release_memory();
+                return Ok(());
+            }
+            _ if !is_next || budget.overdraft_bytes() > 0 => false,
+            // It has waited for another amount, if more has been learned since.
+            Some(granted) => {
+                granted.shrink(granted.bytes().saturating_sub(need_bytes));
+                granted.try_grow(need_bytes - granted.bytes()).is_ok()
+            }
+            None => {
+                need_bytes == 0
+                    || budget.try_reserve(need_bytes).map(|it| extra.set_memory(it)).is_ok()
+            }
+        };
+        if starts {
+            heap.note_room();
+            return Ok(());
+        }
+        extra.release_memory();
+        Err(awaited_bytes(forecast, budget))
+    }
+
+    /// Updates what a task waits for, if its need is learned: more may be known than when it began to wait.
+    pub(crate) fn relearn(&self, id: TaskId) -> Option<u64> {
+        let (_, budget, task) = (self.heap.as_ref()?, self.memory.as_ref()?, self.live_task(id)?);
+        let extra =
+            task.extra().filter(|extra| extra.heap.as_ref().is_some_and(|heap| heap.is_learned))?;
+        let bytes = awaited_bytes(forecast_bytes(extra, budget), budget);
+        self.state().queue.set_learned_bytes(id, bytes);
+        Some(bytes)
+    }
+
+    /// While tasks wait, takes the unused part of learned reservations from those that have stopped growing. A forecast
+    /// may be that of another route, or for a length that a client only claims.
+    fn release_unused(&self) {
+        let (now, mut state) = (self.clock.now_ns(), self.state());
+        if !state.queue.has_memory_waiters() || now < state.heap.searched_ns + REVIEW_NS {
+            return;
+        }
+        state.heap.searched_ns = now;
+        let has_stopped = |attempt: &&Arc<Attempt>| {
+            attempt.polled_ns.load(Relaxed) != NEVER
+                && now >= attempt.grown_ns.load(Relaxed) + IDLE_NS
+                && attempt.covered_bytes.load(Relaxed) >= STEP_BYTES
+        };
+        let attempts = Vec::from_iter(state.heap.rules.holders().filter(has_stopped).cloned());
+        drop(state);
+        for attempt in attempts.iter().filter(|attempt| attempt.release_unused()) {
+            attempt.is_unreserved.store(true, Relaxed);
+        }
+    }
+
+    /// Applies the rules to paused and waiting tasks, and plans when to do that again. Only for the memory requester.
+    pub(crate) fn review_heap(&self) {
+        let (Some(heap), Some(budget)) = (&self.heap, &self.memory) else { return };
+        self.settle_heap();
+        self.release_unused();
+        // A given need waits for as long as reservations and buffers are in its way.
+        let others_bytes = budget.used_bytes().saturating_sub(heap.charged_bytes());
+        let given_bytes_max = match heap.charged_bytes() {
+            0 => 0,
+            _ => budget.limit_bytes().saturating_sub(others_bytes),
+        };
+        let forced = self.change(|state, now| {
+            let forced = heap.choose_forced(state, now, given_bytes_max);
+            let is_held = state.heap.rules.paused() > 0 || state.queue.has_memory_waiters();
+            state.heap.review_ns = if is_held { state.heap.rules.review_ns(now) } else { NEVER };
+            forced
+        });
+        let Some((id, bytes)) = forced else { return };
+        self.memory_requester.cancel(id);
+        if let Ok(reservation) = budget.try_reserve(0) {
+            reservation.grow(bytes);
+            self.grant_memory(id, reservation, true);
+        }
+    }
+}
+
+impl Heap {
+    /// Notes that a task has got its memory within the budget.
+    pub(crate) fn note_room(&self) {
+        self.is_stuck.store(false, Relaxed);
+    }
+
+    /// Returns a task that starts beyond the budget now, and its need.
+    fn choose_forced(
+        &self,
+        state: &mut SchedulerState,
+        now: u64,
+        given_bytes_max: u64,
+    ) -> Option<(TaskId, u64)> {
+        let SchedulerState { queue, heap, .. } = state;
+        let (task, bytes, max_wait_ns) = queue.next_beyond_budget(given_bytes_max)?;
+        let previous = queue.see(now, heap.forced).map(|seen| seen.state);
+        let runs = matches!(previous, Some(State::Running | State::Stopping(_)));
+        let follows_another = self.is_stuck.load(Relaxed) && !runs;
+        let wait = Wait { task, max_wait_ns, is_awaited: queue.is_awaited(task), follows_another };
+        if previous == Some(State::Queued)
+            || !heap.rules.starts_beyond_budget(now, wait, activity(queue))
+        {
+            return None;
+        }
+        heap.forced = task;
+        self.is_stuck.store(true, Relaxed);
+        Some((task, bytes))
+    }
+}
+
+impl TaskHeap {
+    pub(crate) fn set_forced(&self, is_forced: bool) {
+        self.is_forced.store(is_forced, Relaxed);
+    }
+}
+
+fn awaited_bytes(forecast: Option<u64>, budget: &Budget) -> u64 {
+    forecast.filter(|bytes| *bytes > 0).unwrap_or(budget.limit_bytes() / PARTS).max(1)
+}
+
+/// What to reserve for a task; `None` if that is not known.
+fn forecast_bytes(extra: &Extra, budget: &Budget) -> Option<u64> {
+    let learned = lock(&extra.kind.as_ref()?.heap.as_ref()?.forecast).bytes(extra.input_bytes());
+    let guessed = || {
+        Some(extra.input_bytes()?.saturating_mul(GUESS_FACTOR)).filter(|bytes| *bytes >= STEP_BYTES)
+    };
+    let most_bytes = budget.limit_bytes() - budget.limit_bytes() / PARTS;
+    Some((learned.or_else(guessed)? / STEP_BYTES * STEP_BYTES).min(most_bytes.max(1)))
+}

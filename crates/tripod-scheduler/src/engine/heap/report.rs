@@ -1,0 +1,76 @@
+//! The heap by kind and by task, for statistics and metrics.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use super::{KindHeap, lock};
+use crate::api::stats::{HeapStats, KindHeapStats, TaskHeapStats};
+use crate::engine::shared::Shared;
+
+/// How many of the largest tasks are named.
+const LARGEST: usize = 10;
+
+impl Shared {
+    /// `None` if the heap is not counted.
+    pub(crate) fn heap_stats(&self) -> Option<HeapStats> {
+        let heap = self.heap.as_ref()?;
+        self.settle_heap();
+        let mut by_kind = Vec::new();
+        for kind in self.kinds.all() {
+            let Some(of_kind) = &kind.heap else { continue };
+            let (bytes, learned_bytes) = (of_kind.total.bytes(), of_kind.learned_bytes());
+            by_kind.push(KindHeapStats {
+                kind: Arc::clone(kind.shared_name()),
+                bytes,
+                learned_bytes,
+            });
+        }
+        by_kind.sort_by_key(|kind| Reverse(kind.bytes));
+        Some(HeapStats {
+            bytes: self.heap_bytes()?,
+            charged_bytes: heap.charged_bytes(),
+            paused: self.paused_tasks(),
+            by_kind,
+            largest: self.largest_tasks(),
+        })
+    }
+
+    /// The bytes of all tasks.
+    pub(crate) fn heap_bytes(&self) -> Option<u64> {
+        let of_kinds = self
+            .kinds
+            .all()
+            .iter()
+            .filter_map(|kind| Some(kind.heap.as_ref()?.total.bytes()))
+            .sum::<u64>();
+        Some(self.heap.as_ref()?.unnamed.bytes() + of_kinds)
+    }
+
+    pub(crate) fn paused_tasks(&self) -> usize {
+        self.state().heap.rules.paused()
+    }
+
+    pub(crate) fn largest_tasks(&self) -> Vec<TaskHeapStats> {
+        let attempts = Vec::from_iter(self.state().heap.rules.holders().cloned());
+        let mut largest = Vec::from_iter(attempts.iter().map(|attempt| {
+            let (task, usage) = (&attempt.task, attempt.account.usage());
+            TaskHeapStats {
+                id: task.id(),
+                kind: task.kind().map(|kind| Arc::clone(kind.shared_name())),
+                location: task.location(),
+                bytes: usage.bytes,
+                peak_bytes: usage.peak_bytes,
+            }
+        }));
+        largest.sort_by_key(|task| Reverse(task.bytes));
+        largest.truncate(LARGEST);
+        largest
+    }
+}
+
+impl KindHeap {
+    /// The forecast for a task without a size.
+    pub(crate) fn learned_bytes(&self) -> Option<u64> {
+        lock(&self.forecast).bytes(None)
+    }
+}

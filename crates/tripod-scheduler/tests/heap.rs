@@ -1,0 +1,501 @@
+//! Tests of the heap of tasks. They need an allocator that counts, which the tests in `it` must not have.
+
+#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+
+#[expect(dead_code, reason = "these tests use a part of it")]
+#[path = "it/support.rs"]
+mod support;
+
+use std::hint::black_box;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use proptest::prelude::*;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep};
+use tripod_memory::{CountingAllocator, MemoryManager};
+use tripod_metrics::MetricsCollector;
+use tripod_scheduler::adaptive::TaskProfile;
+use tripod_scheduler::{
+    Drain, Priority, Retry, SubmitError, Task, TaskError, TaskScheduler, TaskStatus, WaitReason,
+};
+
+use support::{Gate, Log, on_threads, scheduler_with_memory, settle, soon};
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator::new();
+
+const MIB: u64 = 1 << 20;
+const MS: Duration = Duration::from_millis(1);
+const WAITS: TaskStatus = TaskStatus::WaitingFor(WaitReason::Memory);
+
+/// Memory that is counted, but never touched.
+fn rows(mib: u64) -> Vec<u8> {
+    black_box(Vec::with_capacity((mib * MIB) as usize))
+}
+
+fn within(budget_mib: u64) -> (TaskScheduler, MemoryManager) {
+    let memory = support::memory(budget_mib * MIB);
+    (scheduler_with_memory(1000, &memory), memory)
+}
+
+fn heap_mib(scheduler: &TaskScheduler) -> u64 {
+    scheduler.stats().heap.unwrap().bytes / MIB
+}
+
+/// A task that holds its memory until it has passed the gate.
+fn holding(mib: u64, gate: &Gate) -> Task<()> {
+    let gate = gate.clone();
+    Task::new(async move {
+        let _rows = rows(mib);
+        gate.pass().await;
+    })
+}
+
+/// Notes the most that tasks have held at once.
+#[derive(Clone, Default)]
+struct Peak(Arc<(AtomicUsize, AtomicUsize)>);
+
+impl Peak {
+    fn task(&self, mib: u64) -> Task<()> {
+        let peak = Arc::clone(&self.0);
+        Task::new(async move {
+            let _rows = rows(mib);
+            let held = peak.0.fetch_add(mib as usize, Ordering::SeqCst) + mib as usize;
+            peak.1.fetch_max(held, Ordering::SeqCst);
+            sleep(100 * MS).await;
+            peak.0.fetch_sub(mib as usize, Ordering::SeqCst);
+        })
+    }
+
+    async fn of(&self, scheduler: &TaskScheduler, tasks: impl Iterator<Item = Task<()>>) -> usize {
+        let ended = soon(join_all(tasks.map(|task| scheduler.submit(task).unwrap()))).await;
+        assert!(ended.iter().all(Result::is_ok));
+        self.0.1.swap(0, Ordering::SeqCst)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_heap_beyond_a_reservation_is_charged_shown_and_holds_new_tasks_back() {
+    let ((scheduler, memory), gate) = (within(16), Gate::new());
+    let (greedy, line) =
+        (scheduler.submit(holding(100, &gate).kind("greedy").memory_bytes(MIB)).unwrap(), line!());
+    gate.until_arrivals(1).await;
+    assert_eq!(memory.stats().reserved_bytes, 100 * MIB);
+    let heap = scheduler.stats().heap.unwrap();
+    assert_eq!(
+        (heap.charged_bytes, &*heap.by_kind[0].kind, heap.by_kind[0].bytes / MIB),
+        (99 * MIB, "greedy", 100)
+    );
+    assert_eq!((heap.largest[0].id, heap.largest[0].location.line()), (greedy.id(), line));
+    assert!(
+        scheduler.why(greedy.id()).unwrap().to_string().ends_with("it has 100.0 MiB on the heap")
+    );
+
+    let later =
+        [0, 1].map(|bytes| scheduler.submit(Task::new(async {}).memory_bytes(bytes)).unwrap());
+    let alarm = scheduler.submit(Task::new(async {}).priority(Priority::Emergency)).unwrap();
+    sleep(Duration::from_secs(15)).await;
+    assert_eq!(
+        (later.each_ref().map(|it| it.status()), alarm.is_finished()),
+        ([WAITS, WAITS], true)
+    );
+    assert!(
+        scheduler
+            .why(later[0].id())
+            .unwrap()
+            .to_string()
+            .ends_with("99.0 MiB on the heap beyond their reservations")
+    );
+    let opened = Instant::now();
+    gate.open(1);
+    soon(join_all(later)).await;
+    assert_eq!((opened.elapsed(), memory.stats().reserved_bytes), (Duration::ZERO, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn memory_that_outlives_its_task_counts_until_it_is_freed() {
+    let (scheduler, memory) = within(16);
+    let result = scheduler
+        .submit(Task::new(async { rows(8) }).memory_bytes(8 * MIB))
+        .unwrap()
+        .await
+        .unwrap();
+    assert_eq!((heap_mib(&scheduler), memory.stats().reserved_bytes), (8, 8 * MIB));
+    let large = scheduler.submit(Task::new(async {}).memory_bytes(12 * MIB)).unwrap();
+    sleep(100 * MS).await;
+    assert_eq!(large.status(), WAITS);
+    std::thread::spawn(move || drop(result)).join().unwrap();
+    tokio::time::timeout(50 * MS, large).await.unwrap().unwrap();
+
+    let result = scheduler.submit(Task::new(async { rows(8) })).unwrap().await.unwrap();
+    drop(result);
+    assert!(memory.try_reserve(16 * MIB).is_ok(), "a refusal must be true");
+}
+
+#[tokio::test(start_paused = true)]
+async fn results_that_fill_the_budget_let_the_other_tasks_run_one_by_one() {
+    for bytes in [0, 2 * MIB] {
+        let ((scheduler, _memory), begun) = (within(16), Instant::now());
+        let tasks = (0..40)
+            .map(|_| scheduler.submit(Task::new(async { rows(2) }).memory_bytes(bytes)).unwrap());
+        let results = soon(join_all(tasks)).await;
+        assert!((1000..1300).contains(&begun.elapsed().as_millis()), "{:?}", begun.elapsed());
+        assert_eq!((results.len(), heap_mib(&scheduler)), (40, 80));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_younger_of_two_tasks_that_overdraw_the_budget_is_paused_until_there_is_room() {
+    let ((scheduler, _memory), gate, log) = (within(16), Gate::new(), Log::default());
+    let _older = scheduler.submit(holding(10, &gate)).unwrap();
+    let steps = log.clone();
+    let younger = Task::new(async move {
+        let mut all = Vec::new();
+        for _ in 0..3 {
+            all.push(rows(4));
+            steps.write("step");
+            tokio::task::yield_now().await;
+        }
+    });
+    let younger = scheduler.submit(younger).unwrap();
+    sleep(900 * MS).await;
+    assert_eq!((log.entries().len(), scheduler.stats().heap.unwrap().paused), (2, 1));
+    assert!(
+        scheduler
+            .why(younger.id())
+            .unwrap()
+            .to_string()
+            .ends_with("is paused until the budget has room")
+    );
+    let opened = Instant::now();
+    gate.open(1);
+    soon(younger).await.unwrap();
+    assert_eq!(opened.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_task_can_be_cancelled_and_a_shutdown_ends_it() {
+    let ((scheduler, memory), gate) = (within(16), Gate::new());
+    let _older = scheduler.submit(holding(10, &gate)).unwrap();
+    let growing = || async {
+        let _rows = (tokio::task::yield_now().await, rows(10));
+        tokio::task::yield_now().await;
+    };
+    let [first, second] = [(); 2].map(|()| scheduler.submit(Task::new(growing())).unwrap());
+    sleep(MS).await;
+    assert_eq!(scheduler.stats().heap.unwrap().paused, 2);
+    assert!(first.cancel());
+    assert_eq!(first.await, Err(TaskError::Cancelled));
+    scheduler.shutdown(Drain::Now).await;
+    assert_eq!((second.await, memory.stats().reserved_bytes), (Err(TaskError::Cancelled), 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn children_do_not_wait_for_the_parent_that_awaits_them() {
+    let ((scheduler, _memory), begun) = (within(16), Instant::now());
+    for parent_mib in [10, 20] {
+        let parent = Task::with_context(move |context| async move {
+            let _rows = rows(parent_mib);
+            for _ in 0..20 {
+                let child = Task::new(async {
+                    let _rows = rows(8);
+                    tokio::task::yield_now().await;
+                });
+                context.submit(child.kind("child")).unwrap().await.unwrap();
+            }
+        });
+        soon(scheduler.submit(parent).unwrap()).await.unwrap();
+    }
+    assert_eq!(begun.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_unknown_tasks_overdraws_by_one_and_known_ones_fit() {
+    let ((scheduler, _memory), peak) = (within(16), Peak::default());
+    assert_eq!(peak.of(&scheduler, (0..100).map(|_| peak.task(5))).await, 20);
+    assert_eq!(peak.of(&scheduler, (0..4).map(|_| peak.task(5).kind("resize"))).await, 20);
+    let begun = Instant::now();
+    assert_eq!(peak.of(&scheduler, (0..99).map(|_| peak.task(5).kind("resize"))).await, 15);
+    assert_eq!(begun.elapsed(), 3300 * MS);
+    assert_eq!(scheduler.stats().heap.unwrap().by_kind[0].learned_bytes.unwrap() / MIB, 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_size_of_the_input_lets_more_small_tasks_run_and_a_tiny_kind_never_waits() {
+    let ((scheduler, _memory), peak, gate) = (within(16), Peak::default(), Gate::new());
+    let sized =
+        |mib| peak.task(mib).kind("parse").profile(TaskProfile::default().size_bytes(mib * 100));
+    let unknown = |_| peak.task(4).kind("new").profile(TaskProfile::default().size_bytes(MIB / 2));
+    let begun = Instant::now();
+    // Two at once by the guess, then four.
+    assert_eq!((peak.of(&scheduler, (0..10).map(unknown)).await, begun.elapsed()), (16, 300 * MS));
+    peak.of(&scheduler, [sized(12)].into_iter()).await;
+    assert_eq!(peak.of(&scheduler, (0..50).map(|_| sized(1))).await, 16);
+    assert_eq!(peak.of(&scheduler, (0..5).map(|_| sized(12))).await, 12);
+
+    let health = || scheduler.submit(Task::new(async {}).kind("health")).unwrap();
+    health().await.unwrap();
+    let _greedy = scheduler.submit(holding(100, &gate)).unwrap();
+    gate.until_arrivals(1).await;
+    tokio::time::timeout(MS, health()).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_beyond_its_limit_is_cancelled_at_its_next_await() {
+    let (scheduler, gate) = (TaskScheduler::builder().build().unwrap(), Gate::new());
+    let error =
+        scheduler.submit(holding(5, &gate).heap_limit_bytes(MIB)).unwrap().await.unwrap_err();
+    assert!(
+        matches!(error, TaskError::HeapLimit { used_bytes, limit_bytes: MIB } if used_bytes / MIB == 5),
+        "{error}"
+    );
+    assert_eq!(heap_mib(&scheduler), 0);
+    let brief = Task::new(async {
+        drop(rows(5));
+        sleep(MS).await;
+    });
+    assert_eq!(scheduler.submit(brief.heap_limit_bytes(MIB)).unwrap().await, Ok(()));
+
+    let blind = TaskScheduler::builder().count_heap(false).build().unwrap();
+    let refused = blind.submit(Task::new(async {}).heap_limit_bytes(MIB)).unwrap_err();
+    assert_eq!((refused, blind.stats().heap), (SubmitError::HeapNotCounted, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_attempt_and_each_local_task_has_its_own_heap() {
+    let ((scheduler, _memory), (peaks, mut peak)) = (within(16), mpsc::unbounded_channel());
+    let retried = Task::retrying(Retry::attempts(3), |context| async move {
+        let _rows = rows(u64::from(6 / context.attempt()));
+        sleep(MS).await;
+        Err::<(), _>("again")
+    });
+    let retried = retried.on_complete(move |end| peaks.send(end.heap_peak_bytes).unwrap());
+    scheduler.submit(retried).unwrap().await.unwrap().unwrap_err();
+    assert_eq!(peak.recv().await.flatten().unwrap() / MIB, 2);
+
+    let local = async {
+        let future = async {
+            let _rows = std::rc::Rc::new(rows(3));
+            sleep(MS).await;
+        };
+        scheduler.submit_local(|task| task.heap_limit_bytes(MIB), future).unwrap().await
+    };
+    assert!(matches!(
+        tokio::task::LocalSet::new().run_until(local).await,
+        Err(TaskError::HeapLimit { .. })
+    ));
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_that_a_task_submits_are_not_its_heap() {
+    let (scheduler, _memory) = within(16);
+    let parent = Task::with_context(|context| async move {
+        let mut children = Vec::new();
+        children.extend((0..2000).map(|_| context.submit(Task::new(async {})).unwrap()));
+        settle().await;
+    });
+    assert_eq!(scheduler.submit(parent.heap_limit_bytes(2 * MIB)).unwrap().await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_tasks_that_fill_the_budget_let_few_others_beyond_it() {
+    let ((scheduler, _memory), gate) = (within(16), Gate::new());
+    gate.open(1);
+    scheduler.submit(holding(7, &gate).kind("job")).unwrap().await.unwrap();
+    let _jobs =
+        Vec::from_iter((0..50).map(|_| scheduler.submit(holding(7, &gate).kind("job")).unwrap()));
+    sleep(Duration::from_secs(300)).await;
+    assert_eq!(scheduler.stats().running, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kind_is_small_only_until_one_of_its_tasks_grows_or_its_memory_adds_up() {
+    let ((scheduler, _memory), gate) = (within(16), Gate::new());
+    let submit = |task: Task<()>| scheduler.submit(task.kind("mixed")).unwrap();
+    for _ in 0..10 {
+        let small = (0..200).map(|_| submit(Task::new(async {})));
+        let _ = tokio::time::timeout(MS, join_all(small)).await;
+        drop(submit(holding(10, &gate)));
+        sleep(MS).await;
+    }
+    assert!(heap_mib(&scheduler) <= 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_learned_reservation_that_is_not_used_goes_to_those_that_wait() {
+    let ((scheduler, _memory), gate) = (within(16), Gate::new());
+    let claims =
+        || holding(0, &gate).kind("upload").profile(TaskProfile::default().size_bytes(1 << 40));
+    let _idle = [(); 3].map(|()| scheduler.submit(claims()).unwrap());
+    tokio::time::timeout(MS, scheduler.submit(Task::new(async {})).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
+    tokio::time::timeout(2500 * MS, gate.until_arrivals(3)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_is_not_paused_for_long_for_its_producer() {
+    for late in [Duration::ZERO, 18 * MS] {
+        let ((scheduler, _memory), (sender, mut items), begun) =
+            (within(16), mpsc::channel(30), Instant::now());
+        let producer = Task::new(async move {
+            for _ in 0..200 {
+                sender.send(rows(1)).await.unwrap();
+                sleep(MS).await;
+            }
+        });
+        let consumer = Task::new(async move {
+            sleep(late).await;
+            while let Some(_item) = items.recv().await {
+                let copy = rows(1);
+                sleep(2 * MS).await;
+                drop(copy);
+                sleep(MS).await;
+            }
+        });
+        soon(join_all([producer, consumer].map(|task| scheduler.submit(task).unwrap()))).await;
+        assert!(begun.elapsed() < 700 * MS, "{:?}", begun.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_budget_of_nothing_starts_no_task_that_is_known_to_need_memory() {
+    let ((scheduler, memory), peak) = (within(16), Peak::default());
+    peak.of(&scheduler, [peak.task(8).kind("a")].into_iter()).await;
+    memory.root().set_limit_bytes(0);
+    let refused = soon(scheduler.submit(peak.task(8).kind("a")).unwrap()).await;
+    assert!(
+        matches!(refused, Err(TaskError::Unsatisfiable { budget_bytes: 0, .. })),
+        "{refused:?}"
+    );
+}
+
+#[cfg(feature = "tower")]
+#[tokio::test(start_paused = true)]
+async fn an_upload_counts_for_its_request_and_a_stream_keeps_no_learned_reservation() {
+    use axum::body::{Body, Bytes};
+    use futures_util::{StreamExt, stream};
+    use tower::ServiceExt;
+
+    let (scheduler, memory) = within(64);
+    let endless = |first: Vec<u8>| {
+        Body::from_stream(stream::iter([Ok::<_, std::io::Error>(first)]).chain(stream::pending()))
+    };
+    let routes = axum::Router::new()
+        .route("/upload", axum::routing::get(async |_: Bytes| {}))
+        .route("/report", axum::routing::get(async || drop(rows(40))))
+        .route("/events", axum::routing::get(async move || endless(Vec::new())));
+    let service = routes.layer(tripod_scheduler::SchedulerLayer::new(&scheduler).http());
+    let call =
+        |path, body| service.clone().oneshot(axum::extract::Request::get(path).body(body).unwrap());
+
+    let upload = tokio::spawn(call("/upload", endless(vec![0; MIB as usize])));
+    sleep(MS).await;
+    assert_eq!(heap_mib(&scheduler), 1);
+    upload.abort();
+    drop(call("/report", Body::empty()).await);
+    let streams =
+        tokio::time::timeout(MS, join_all((0..5).map(|_| call("/events", Body::empty()))))
+            .await
+            .unwrap();
+    assert!(memory.stats().reserved_bytes < MIB && streams.len() == 5);
+}
+
+#[test]
+fn blocking_tasks_count_while_they_run_and_are_told_of_their_limit() {
+    on_threads(2, async {
+        let (memory, metrics) = (support::memory(16 * MIB), MetricsCollector::new());
+        let scheduler = TaskScheduler::builder().memory(&memory).metrics(&metrics).build().unwrap();
+        let ((grown, has_grown), (grow, may_grow)) =
+            (oneshot::channel(), std::sync::mpsc::channel());
+        let blocking = Task::blocking(move |context| {
+            let _rows = rows(10);
+            grown.send(()).unwrap();
+            may_grow.recv().unwrap();
+            let _more = rows(10);
+            while !context.is_cancelled() {
+                std::thread::yield_now();
+            }
+        });
+        let blocking = scheduler.submit(blocking.kind("sort").heap_limit_bytes(15 * MIB)).unwrap();
+        has_grown.await.unwrap();
+        assert!(memory.try_reserve(10 * MIB).is_err());
+        let named = format!(
+            "tripod_scheduler_task_heap_bytes{{task=\"{}\",kind=\"sort\",location=",
+            blocking.id()
+        );
+        while !metrics.encode_text().contains(&named) {
+            sleep(10 * MS).await;
+        }
+        assert!(
+            metrics.encode_text().contains("tripod_scheduler_kind_heap_bytes{kind=\"sort\"} 1048")
+        );
+        grow.send(()).unwrap();
+        assert!(matches!(blocking.await, Err(TaskError::HeapLimit { .. })));
+        assert!(!metrics.encode_text().contains(&named));
+    });
+}
+
+#[test]
+fn tasks_that_move_between_threads_and_free_for_each_other_leave_nothing() {
+    on_threads(3, async {
+        let (scheduler, memory) = within(8);
+        let passed = Arc::new(std::sync::Mutex::new(Vec::new()));
+        let tasks = (0..300).map(|number| {
+            let passed = Arc::clone(&passed);
+            let task = Task::new(async move {
+                for step in 0..4 {
+                    let strings =
+                        Vec::from_iter((0..50).map(|_| String::with_capacity(1000 * step)));
+                    let _theirs = (
+                        std::mem::replace(&mut *passed.lock().unwrap(), strings),
+                        rows(number % 3),
+                    );
+                    tokio::task::yield_now().await;
+                }
+            });
+            scheduler.submit(task.kind(["a", "b"][number as usize % 2])).unwrap()
+        });
+        assert!(join_all(tasks).await.iter().all(Result::is_ok));
+        drop(passed);
+        assert_eq!(heap_mib(&scheduler), 0);
+        assert!(memory.stats().reserved_bytes < MIB / 2);
+    });
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
+
+    /// Each task may wait unseen for one with a higher `rank`, whether that has started or not.
+    #[test]
+    fn tasks_that_wait_for_each_other_all_end(
+        tasks in prop::collection::vec((0..12_u64, 0..3_u64, 0..5_usize, 0..8_usize, any::<[bool; 3]>()), 1..8),
+    ) {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        runtime.block_on(async {
+            let (scheduler, _memory) = within(16);
+            let ended = Arc::new(watch::Sender::new(0_u8));
+            let ranks = tasks.iter().fold(0, |all, task| all | 1 << task.3);
+            let handles = tasks.iter().map(|&(mib, given, priority, rank, [waits, keeps, has_kind])| {
+                let ended = Arc::clone(&ended);
+                let higher: u8 = if waits { ranks & !(u8::MAX >> (7 - rank)) } else { 0 };
+                let task = Task::new(async move {
+                    let first = rows(mib);
+                    sleep(MS).await;
+                    let _second = rows(mib);
+                    ended.subscribe().wait_for(|ended| ended & higher == higher).await.unwrap();
+                    ended.send_modify(|ended| *ended |= 1 << rank);
+                    keeps.then_some(first)
+                });
+                let task = task.priority(Priority::ALL[priority]).memory_bytes(given * MIB);
+                scheduler.submit(if has_kind { task.kind("a") } else { task }).unwrap()
+            });
+            let all = tokio::time::timeout(Duration::from_secs(1_000_000), join_all(handles)).await;
+            assert!(all.expect("a task never ends").iter().all(Result::is_ok));
+        });
+    }
+}

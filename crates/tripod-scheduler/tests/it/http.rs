@@ -1,0 +1,87 @@
+//! The layer for HTTP, in front of axum.
+
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::{Router, routing::get};
+use futures_util::{FutureExt, StreamExt, stream};
+use tower::ServiceExt;
+use tripod_scheduler::{SchedulerLayer, SubmitError, TaskError, TaskScheduler};
+
+use crate::support::{memory, scheduler, scheduler_with_memory, settle, soon};
+
+const MIB: usize = 1 << 20;
+
+tokio::task_local! { static REQUEST_ID: u32; }
+
+fn routes() -> Router {
+    let endless =
+        || stream::once(async { Ok::<_, std::io::Error>("first") }).chain(stream::pending());
+    Router::new()
+        .route("/large", get(async || vec![7_u8; MIB + 1]))
+        .route("/endless", get(async move || Body::from_stream(endless())))
+        .route("/never", get(std::future::pending::<()>))
+        .route("/id", get(async || REQUEST_ID.get().to_string()))
+}
+
+async fn call(service: &Router, path: &str) -> axum::response::Response {
+    service.clone().oneshot(Request::get(path).body(Body::empty()).unwrap()).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn permit_and_memory_are_held_until_the_body_has_ended_or_is_dropped() {
+    let memory = memory(16 << 20);
+    for (scheduler, bytes) in [(scheduler(2), 0), (scheduler_with_memory(100, &memory), 8 << 20)] {
+        let layer =
+            SchedulerLayer::new(&scheduler).options(move |_, task| task.memory_bytes(bytes));
+        let service = routes().layer(layer.http());
+        let (large, endless) = (call(&service, "/large").await, call(&service, "/endless").await);
+        assert_eq!(large.headers()["content-length"], (MIB + 1).to_string());
+        let mut frames = large.into_body().into_data_stream();
+        let first = frames.next().await.unwrap().unwrap();
+        let mut third = Box::pin(call(&service, "/large"));
+        assert!(tokio::time::timeout(Duration::from_secs(60), &mut third).await.is_err());
+
+        let rest = to_bytes(Body::from_stream(frames), usize::MAX).await.unwrap();
+        assert_eq!([first, rest].concat(), [7; MIB + 1]);
+        drop((soon(third).await, endless));
+        settle().await;
+        let stats = scheduler.stats();
+        assert_eq!((stats.succeeded, stats.running, memory.stats().reserved_bytes), (3, 0, 0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_sees_the_task_locals_of_outer_layers() {
+    let service = routes().layer(SchedulerLayer::new(&scheduler(1)).http());
+    let response = REQUEST_ID.scope(7, call(&service, "/id")).await;
+    assert_eq!(to_bytes(response.into_body(), 10).await.unwrap(), "7");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_answers_503_or_breaks_the_body_off() {
+    let timeout = Duration::from_secs(5);
+    let service = routes().layer(SchedulerLayer::new(&scheduler(1)).timeout(timeout).http());
+    let never = soon(call(&service, "/never")).await;
+    assert_eq!(never.status(), StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(never.extensions().get(), Some(&TaskError::TimedOut { timeout: Some(timeout) }));
+    let broken = soon(to_bytes(call(&service, "/endless").await.into_body(), MIB)).await;
+    assert!(broken.unwrap_err().to_string().contains("time limit"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_request_is_answered_and_a_dropped_one_is_cancelled() {
+    let full = TaskScheduler::builder().queue_limit(0).build().unwrap();
+    let refused = call(&routes().layer(SchedulerLayer::new(&full).http()), "/large").await;
+    assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(refused.extensions().get(), Some(&SubmitError::QueueFull { limit: 0 }));
+
+    let scheduler = scheduler(1);
+    let service = routes().layer(SchedulerLayer::new(&scheduler).http());
+    assert!(call(&service, "/never").now_or_never().is_none());
+    assert!(tokio::time::timeout(Duration::from_secs(1), call(&service, "/never")).await.is_err());
+    settle().await;
+    assert_eq!((scheduler.stats().cancelled, scheduler.stats().running), (2, 0));
+}
