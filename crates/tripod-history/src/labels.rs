@@ -54,6 +54,14 @@ impl Labels {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    /// Estimates their memory, when they are shared.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        const ALLOCATION_BYTES: usize = 32;
+        let text = |text: &str| size_of::<Box<str>>() + ALLOCATION_BYTES + text.len();
+        let pairs: usize = self.iter().map(|(name, value)| text(name) + text(value)).sum();
+        size_of::<Self>() + 2 * ALLOCATION_BYTES + pairs
+    }
 }
 
 /// In PromQL syntax: `name{label="value"}`, with escaped values.

@@ -31,6 +31,8 @@ pub(super) struct Block {
     body: Mutex<Body>,
     /// The length of its file.
     pub(super) bytes: u64,
+    /// The memory of the labels of series that end in it, which only blocks keep alive.
+    ended_bytes: usize,
     /// Set by a reader that detects damage; the next `maintain` sets the file aside. No other data
     /// depends on it, so `Relaxed` is enough.
     damaged: AtomicBool,
@@ -61,7 +63,7 @@ impl Block {
     ) -> Option<Self> {
         let times: Box<[i64]> = rows.iter().map(|row| row.time_ms).collect();
         let mut writer = BlockWriter::new();
-        let mut series = Vec::new();
+        let (mut series, mut ended_bytes) = (Vec::new(), 0);
         let mut encoder = ColumnEncoder::default();
         let mut tile: [(Presence, Vec<f64>); TILE] = Default::default();
         let mut places = vec![0; rows.len()];
@@ -72,13 +74,14 @@ impl Block {
                 let fill = |out: &mut Vec<u8>| encoder.encode(values, out);
                 writer.push(&column.labels, column.kind, presence, fill);
                 series.push(column.clone());
+                ended_bytes += column.ended_bytes(values);
             }
         }
         if series.is_empty() {
             return None;
         }
         let (bytes, extents) = writer.finish(&descriptor, &times);
-        Some(Self::in_memory(descriptor, times, series.into(), extents, bytes))
+        Some(Self::in_memory(descriptor, times, series.into(), extents, bytes, ended_bytes))
     }
 
     pub(super) fn in_memory(
@@ -87,9 +90,11 @@ impl Block {
         series: Arc<[Column]>,
         extents: Box<[Extent]>,
         bytes: Vec<u8>,
+        ended_bytes: usize,
     ) -> Self {
         let len = bytes.len() as u64;
-        Self::new(descriptor, times, series, extents, Body::Memory(bytes.into()), len)
+        let body = Body::Memory(bytes.into());
+        Self { ended_bytes, ..Self::new(descriptor, times, series, extents, body, len) }
     }
 
     pub(super) fn in_file(
@@ -127,6 +132,7 @@ impl Block {
             extents,
             body: Mutex::new(body),
             bytes,
+            ended_bytes: 0,
             damaged: AtomicBool::new(false),
         }
     }
@@ -192,9 +198,9 @@ impl Block {
         }
     }
 
-    /// The memory for its bytes while they are not in a file.
+    /// The memory for its bytes and ended series, while it is not in a file.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.memory().map_or(0, |bytes| bytes.len())
+        self.memory().map_or(0, |bytes| bytes.len() + self.ended_bytes)
     }
 
     /// Switches the block to reading from a file.

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::labels::Labels;
+use crate::source::is_stale;
 
 /// The kind of a series, which decides which points lower resolutions keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -54,6 +55,11 @@ impl Column {
     pub(super) fn key(&self) -> usize {
         Arc::as_ptr(&self.labels) as usize
     }
+
+    /// The memory of its labels if `values` end the series, and otherwise 0.
+    pub(super) fn ended_bytes(&self, values: &[f64]) -> usize {
+        if values.last().copied().is_some_and(is_stale) { self.labels.memory_bytes() } else { 0 }
+    }
 }
 
 /// The series of each slot in a row.
@@ -73,6 +79,11 @@ impl Catalog {
         let labels = Arc::new(labels);
         self.labels.insert(Arc::clone(&labels));
         labels
+    }
+
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.labels.len()
     }
 
     /// Removes labels that are no longer used elsewhere.

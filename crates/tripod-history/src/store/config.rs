@@ -36,8 +36,8 @@ pub struct StoreConfig {
     pub merge_rows: usize,
     /// The maximum size of all files; the oldest are removed first. Default: 256 MiB.
     pub disk_bytes_max: u64,
-    /// The maximum memory of points that are not in a file. The oldest blocks are removed first; if
-    /// the points are not in a block yet, new ticks are refused. Default: 64 MiB.
+    /// The maximum memory of points that are not in a file, with the labels of their ended series. The oldest
+    /// blocks are removed first; if the points are not in a block yet, new ticks are refused. Default: 64 MiB.
     pub memory_bytes_max: usize,
     /// The maximum number of points that one query may read. Default: 20,000,000.
     pub select_points_max: usize,

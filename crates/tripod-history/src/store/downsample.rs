@@ -8,7 +8,7 @@
 //!
 //! The rows of an interval are complete when a row of another interval arrives.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::column::{Column, ColumnKind, Table};
@@ -228,14 +228,15 @@ impl Downsampler {
         let gone = |state: &State| {
             state.drains + 2 < self.drains && state.last_kept && state.marker_ms.is_none()
         };
+        // Kept points that are not in a row yet still refer to their slots.
+        let in_use: HashSet<u32> = self.kept.iter().map(|(_, slot, _)| *slot).collect();
         let slots: Vec<_> = self
             .slots
             .iter()
-            .filter(|(_, slot)| gone(&self.states[**slot as usize]))
+            .filter(|(_, slot)| gone(&self.states[**slot as usize]) && !in_use.contains(*slot))
             .map(|(key, slot)| (*key, *slot))
             .collect();
-        // Kept points that are not in a row yet still refer to their slots.
-        if slots.is_empty() || !self.kept.is_empty() {
+        if slots.is_empty() {
             return;
         }
         let table = Arc::make_mut(&mut self.table);

@@ -55,6 +55,7 @@ pub(super) fn merge(disk: &dyn Disk, group: &[Arc<Block>]) -> Result<Block, Read
     let mut writer = BlockWriter::new();
     let mut encoder = ColumnEncoder::default();
     let (mut points, mut presence, mut values) = (Vec::new(), Presence::default(), Vec::new());
+    let mut ended_bytes = 0;
     for (column, places) in &series {
         points.clear();
         for &(block, number) in places {
@@ -64,10 +65,11 @@ pub(super) fn merge(disk: &dyn Disk, group: &[Arc<Block>]) -> Result<Block, Read
         }
         fill(&mut points, times.len(), &mut presence, &mut values);
         writer.push(&column.labels, column.kind, &presence, |out| encoder.encode(&values, out));
+        ended_bytes += column.ended_bytes(&values);
     }
     let (bytes, extents) = writer.finish(&descriptor, &times);
     let columns: Arc<[Column]> = series.into_iter().map(|(column, _)| column).collect();
-    Ok(Block::in_memory(descriptor, times, columns, extents, bytes))
+    Ok(Block::in_memory(descriptor, times, columns, extents, bytes, ended_bytes))
 }
 
 /// Each series with its positions: the index of a block in the group, and of a column in it.

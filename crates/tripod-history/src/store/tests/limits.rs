@@ -119,3 +119,38 @@ fn a_query_goes_on_while_files_are_merged_and_removed() {
     });
     assert_eq!(store.stats().blocks_damaged, 0);
 }
+
+/// Appends ten new series each second, which end in the next. Returns how many labels the store holds then.
+fn churn(config: StoreConfig, kind: ColumnKind, seconds: i64) -> usize {
+    let store = Store::in_memory(config).expect("a valid configuration");
+    for second in 1..=seconds {
+        let column = |n| store.column(&named(&format!("task_{second}_{n}")), kind);
+        let points: Vec<_> = (0..10).map(|n| (column(n), 1.0)).collect();
+        store.append(second * 1000, &points).expect("a later tick");
+        store.maintain(second * 1000).expect("no files");
+        points.iter().for_each(|(column, _)| store.retire(*column, (second + 1) * 1000));
+    }
+    lock(&store.catalog).len()
+}
+
+#[test]
+fn series_that_come_and_go_are_forgotten_with_their_points() {
+    let mut config = small();
+    config.tiers.truncate(2);
+    config.tiers[1].keep = Duration::from_secs(80);
+    for kind in [ColumnKind::Gauge, ColumnKind::Cumulative] {
+        let labels = churn(config.clone(), kind, 600);
+        assert!(labels < 2_000, "{labels} of {kind:?}");
+    }
+}
+
+#[test]
+fn the_labels_of_ended_series_count_against_the_memory_limit() {
+    let mut config = small();
+    config.tiers.truncate(1);
+    config.tiers[0].keep = Duration::from_secs(1 << 20);
+    config.memory_bytes_max = 100_000;
+    let labels = churn(config, ColumnKind::Gauge, 600);
+    // One label takes four allocations of at least 32 bytes.
+    assert!((1..100_000 / 128).contains(&labels), "{labels}");
+}
