@@ -16,6 +16,9 @@ const SPAN_MIN_MS: i64 = 900;
 /// How many series of the page of metrics keep a past.
 pub(crate) const FOLLOWED_MAX: usize = 40;
 
+/// The heap of all tasks, in a program that counts it.
+pub(crate) const HEAP: &str = "tripod_scheduler_heap_bytes";
+
 /// The series, and the past of those that are shown.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
@@ -155,46 +158,55 @@ impl Live {
         self.followed.iter().find(|(own, _)| *own == id).map(|(_, values)| values)
     }
 
+    /// The series of one of Tripod's own names.
+    pub(crate) fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = SeriesView<'a>> {
+        let own = self.own.iter().filter_map(|id| self.decoder.get(*id));
+        own.filter(move |series| series.family.name == name)
+    }
+
     /// The sum of all series of a name whose labels fit; `None` if there is none.
     fn sum(&self, name: &str, fits: &dyn Fn(&str, &str) -> bool) -> Option<f64> {
-        let series = self
-            .own
-            .iter()
-            .filter_map(|id| self.decoder.get(*id))
-            .filter(|series| series.family.name == name);
-        let fitting =
-            series.filter(|series| series.labels().all(|(name, value)| fits(name, value)));
+        let fitting = self
+            .named(name)
+            .filter(|series| series.labels().all(|(name, value)| fits(name, value)));
         fitting.map(|series| series.value.as_f64()).reduce(|sum, value| sum + value)
     }
 
-    fn all(&self, name: &str) -> f64 {
-        self.sum(name, &|_, _| true).unwrap_or_default()
+    /// The sum of all series of a name; `None` if there is none.
+    pub(crate) fn total(&self, name: &str) -> Option<f64> {
+        self.sum(name, &|_, _| true)
+    }
+
+    pub(crate) fn all(&self, name: &str) -> f64 {
+        self.total(name).unwrap_or_default()
     }
 
     /// Tasks of the queues that have ended, or those of the scheduler where there are no queues.
     fn finished(&self) -> f64 {
-        self.sum("tripod_queue_tasks_finished_total", &|_, _| true)
+        self.total("tripod_queue_tasks_finished_total")
             .unwrap_or_else(|| self.all("tripod_scheduler_tasks_finished_total"))
     }
 
     fn failed(&self) -> f64 {
-        self.sum("tripod_queue_attempts_failed_total", &|_, _| true).unwrap_or_else(|| {
+        self.total("tripod_queue_attempts_failed_total").unwrap_or_else(|| {
             let is_failure = |name: &str, value: &str| name != "outcome" || value == "failed";
             self.sum("tripod_scheduler_tasks_finished_total", &is_failure).unwrap_or_default()
         })
     }
 
     pub(crate) fn memory(&self) -> Memory {
-        let of = |name, state: &'static str| {
-            self.sum(name, &|_, value| value == state).unwrap_or_default()
+        // A collector may add constant labels to all series.
+        let of = |name, label: &'static str, wanted: &'static str| {
+            self.sum(name, &|own, value| own != label || value == wanted).unwrap_or_default()
         };
-        // Commands use memory within their reservations.
-        let commands = ["tripod_serve_memory_used_bytes", "tripod_map_memory_used_bytes"];
-        let commands_bytes: f64 = commands.map(|name| self.all(name)).into_iter().sum();
+        // Commands and the heap of tasks use memory that is reserved for them.
+        let within = ["tripod_serve_memory_used_bytes", "tripod_map_memory_used_bytes", HEAP];
+        let within_bytes: f64 = within.map(|name| self.all(name)).into_iter().sum();
         Memory {
-            used_bytes: of("tripod_memory_bytes", "used") + commands_bytes,
-            reserved_bytes: (of("tripod_memory_bytes", "reserved") - commands_bytes).max(0.0),
-            budget_bytes: of("tripod_memory_budget_bytes", "root"),
+            used_bytes: of("tripod_memory_bytes", "state", "used") + within_bytes,
+            reserved_bytes: (of("tripod_memory_bytes", "state", "reserved") - within_bytes)
+                .max(0.0),
+            budget_bytes: of("tripod_memory_budget_bytes", "budget", "root"),
         }
     }
 
@@ -215,6 +227,11 @@ pub(crate) struct Memory {
     /// Besides what is used.
     pub(crate) reserved_bytes: f64,
     pub(crate) budget_bytes: f64,
+}
+
+/// The value of a label.
+pub(crate) fn label<'a>(series: &SeriesView<'a>, name: &str) -> Option<&'a str> {
+    series.labels().find_map(|(own, value)| (own == name).then_some(value))
 }
 
 fn push<T>(past: &mut VecDeque<T>, value: T) {
@@ -272,6 +289,26 @@ mod tests {
             assert_eq!(live.sum(name, &|_, value| value == "a"), Some(5.0));
             assert_eq!(rates(live.past(), |moment| moment.finished), [(3_000, 2.0)]);
         }
+    }
+
+    #[test]
+    fn the_heap_is_a_used_part_of_what_is_reserved_whatever_the_constant_labels() {
+        let mut encoder = Encoder::new(1);
+        for (name, label, bytes) in [
+            ("tripod_memory_bytes", Some(("state", "used")), 1),
+            ("tripod_memory_bytes", Some(("state", "reserved")), 30),
+            ("tripod_memory_budget_bytes", Some(("budget", "root")), 16),
+            ("tripod_memory_budget_bytes", Some(("budget", "uploads")), 8),
+            (HEAP, None, 20),
+        ] {
+            let labels = [("zone", "b")].into_iter().chain(label);
+            encoder.add(family(name), labels, Number::Whole(bytes)).unwrap();
+        }
+        encoder.tick(1_000, &[]);
+        let mut live = Live::default();
+        live.take(&with_length(&encoder.key_frame().bytes)).unwrap();
+        let expected = Memory { used_bytes: 21.0, reserved_bytes: 10.0, budget_bytes: 16.0 };
+        assert_eq!(live.memory(), expected);
     }
 
     #[test]

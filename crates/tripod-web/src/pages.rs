@@ -5,6 +5,7 @@ mod members;
 mod metrics;
 mod overview;
 mod parts;
+mod program;
 mod queue;
 mod queues;
 mod run;

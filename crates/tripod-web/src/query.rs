@@ -12,7 +12,8 @@ const STEPS: f64 = 300.0;
 /// The totals before the page was opened, as [`Moment`] has them. Only memory has a label `state`.
 const EARLIER: &str = "sum by (__name__, outcome) ({__name__=~\"tripod_queue_tasks_finished_total|\
                        tripod_queue_attempts_failed_total|tripod_scheduler_tasks_finished_total|\
-                       tripod_memory_bytes|tripod_(serve|map)_memory_used_bytes\", state=~\"used|\"})";
+                       tripod_memory_bytes|tripod_(serve|map)_memory_used_bytes|\
+                       tripod_scheduler_heap_bytes\", state=~\"used|\"})";
 const EARLIER_MINUTES: u32 = 15;
 
 /// The answer to a query over a range.

@@ -5,6 +5,7 @@ mod connection;
 mod incidents;
 mod looks;
 mod metrics;
+mod program;
 mod run;
 mod tasks;
 

@@ -3,7 +3,7 @@
 use tripod_api::{Queue, TaskQuery, TaskState, is_command_queue};
 
 use super::parts::{button, command, figure, link, loading, problem};
-use super::{incidents, members, queues, run, tasks, workload};
+use super::{incidents, members, program, queues, run, tasks, workload};
 use crate::action::{Action, Change, Target};
 use crate::app::App;
 use crate::format::{bytes, count, distance, many, number, roughly};
@@ -25,6 +25,8 @@ pub(super) fn page(app: &App) -> Vec<Node> {
     let mut page = vec![text("h1", "Overview").into()];
     if app.has_tasks() {
         page.extend(attention(app).into_iter().chain(paused(app)).map(Into::into));
+    } else {
+        page.extend(program::attention(&app.live).map(Into::into));
     }
     if app.live.is_empty() && app.live.time_ms() == 0 {
         page.push(loading().into());
@@ -33,6 +35,7 @@ pub(super) fn page(app: &App) -> Vec<Node> {
     page.push(figures(app).into());
     page.push(memory(app.live.memory()).into());
     page.push(curves(app).into());
+    page.extend(program::heap(&app.live).map(Into::into));
     if app.data.queues.value().is_some() {
         page.push(text("h2", "Queues").into());
         page.push(queues::table(app, QUEUES_MAX).into());
@@ -166,19 +169,22 @@ fn figures(app: &App) -> Element {
         .all(left)
 }
 
-/// The budget as a bar: what is used, what is reserved besides, and the rest.
+/// The budget as a bar: what is used, what is reserved besides, and the rest. An overdraft extends the bar.
 pub(super) fn memory(memory: Memory) -> Element {
     let Memory { used_bytes, reserved_bytes, budget_bytes } = memory;
     let taken = used_bytes + reserved_bytes;
+    let has_limit = budget_bytes > 0.0 && budget_bytes < 1e18;
+    let is_overdrawn = has_limit && taken > budget_bytes;
+    let whole = if is_overdrawn { taken } else { budget_bytes.max(1.0) };
     let part = |class, from: f64, to: f64| {
-        let place = |bytes: f64| (bytes / budget_bytes.max(1.0)).clamp(0.0, 1.0) * 1000.0;
+        let place = |bytes: f64| (bytes / whole).clamp(0.0, 1.0) * 1000.0;
         element("svg:rect")
             .set("class", class)
             .set("x", format!("{:.1}", place(from)))
             .set("width", format!("{:.1}", place(to) - place(from)))
             .set("height", "10")
     };
-    let says = match budget_bytes.is_finite() && budget_bytes > 0.0 && budget_bytes < 1e18 {
+    let says = match has_limit {
         true => format!(
             "{} used, {} more reserved, of {}",
             bytes(used_bytes),
@@ -191,14 +197,19 @@ pub(super) fn memory(memory: Memory) -> Element {
             bytes(reserved_bytes)
         ),
     };
-    block("section", "memory").with(element("p").with(text("b", "Memory budget ")).text(says)).with(
+    let overdraft = is_overdrawn.then(|| {
+        block("span", "problem").text(format!(", overdrawn by {}", bytes(taken - budget_bytes)))
+    });
+    let says = element("p").with(text("b", "Memory budget ")).text(says).all(overdraft);
+    block("section", "memory").with(says).with(
         element("svg:svg")
             .set("viewBox", "0 0 1000 10")
             .set("preserveAspectRatio", "none")
             .set("aria-hidden", "true")
-            .with(part("rest", 0.0, budget_bytes.max(1.0)))
+            .with(part("rest", 0.0, whole))
             .with(part("used", 0.0, used_bytes))
-            .with(part("reserved", used_bytes, taken)),
+            .with(part("reserved", used_bytes, taken))
+            .all(is_overdrawn.then(|| part("over", budget_bytes, taken))),
     )
 }
 
