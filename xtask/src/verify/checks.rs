@@ -128,6 +128,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         of_bench("lints", &["clippy", "--all-targets"], &["--", "-D", "warnings"]),
         of_bench("tests", &["test"], &[]),
         datafusion(),
+        heap_bench(),
         Check::new("models", Load::Machine, cargo(&["xtask", "models"])),
         rustdoc(),
         packages(),
@@ -357,6 +358,12 @@ fn of_bench(what: &str, command: &[&str], last: &[&str]) -> Check {
 fn datafusion() -> Check {
     let command = ["run", "--manifest-path=examples/datafusion/Cargo.toml", "--locked"];
     Check::new("datafusion", Load::Machine, cargo(&command))
+}
+
+/// The comparison of allocators is a workspace of its own.
+fn heap_bench() -> Check {
+    let command = "clippy --manifest-path=bench/heap/Cargo.toml --locked -- -D warnings";
+    Check::new("heap-bench", Load::Machine, cargo(&Vec::from_iter(command.split(' '))))
 }
 
 /// The documentation of all items builds, and its links lead somewhere.

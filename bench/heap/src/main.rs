@@ -1,0 +1,61 @@
+//! `tripod-bench-heap cost` measures `CountingAllocator` beside the allocators that it wraps, and `service` a web service
+//! with more load than memory. Each competitor runs in a process of its own, and they take turns.
+
+mod allocator;
+mod cost;
+mod server;
+mod service;
+
+use std::error::Error;
+
+type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+
+fn main() -> Result<()> {
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
+        ["cost"] => cost::compare(),
+        ["service"] => service::compare(1),
+        ["service", allocator] => service::compare(
+            allocator::NAMES
+                .iter()
+                .position(|name| *name == allocator)
+                .ok_or("no such allocator")?,
+        ),
+        ["work", work] => cost::work(work),
+        ["serve", limit, number] => server::serve(limit, number.parse()?),
+        _ => Err("usage: tripod-bench-heap cost | service [malloc | mimalloc | jemalloc]".into()),
+    }
+}
+
+/// A JSON array of orders, of at least this length.
+fn orders(bytes: usize) -> String {
+    let mut text = String::from("[");
+    for id in 0.. {
+        let (name, price) = ("abcdefghijklmnopqrstuvwxyz".split_at(3 + id % 23).0, id * 37 % 9973);
+        text += &format!(
+            r#"{{"id":{id},"customer":"{name}","email":"{name}{id}@example.org","price":{price}.5,"tags":["new","{}"],"paid":true}}"#,
+            &name[..3]
+        );
+        if text.len() >= bytes {
+            break;
+        }
+        text.push(',');
+    }
+    text + "]"
+}
+
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values = Vec::from_iter(values);
+    values.sort_by(f64::total_cmp);
+    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+}
+
+/// The most memory that a process has had resident.
+fn peak_mib(pid: u32) -> Result<f64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))
+        .ok_or("the process has ended")?;
+    Ok(line.trim_end_matches("kB").trim().parse::<f64>()? / 1024.0)
+}

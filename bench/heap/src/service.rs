@@ -1,0 +1,160 @@
+//! Loads the [server](crate::server) in a control group that has a fifth of the memory that the load wants.
+//!
+//! It needs root. With version 2 of control groups, `TRIPOD_GROUP` must name a group that can have children with the memory
+//! controller.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use crate::{Result, allocator, median, orders, peak_mib};
+
+const CLIENTS: usize = 256;
+const REQUESTS: usize = 512;
+/// The sizes of the uploads in KiB, and how many of a hundred have each.
+const UPLOADS: [(usize, usize); 4] = [(4, 45), (64, 30), (512, 20), (4096, 5)];
+const ROUNDS: usize = 3;
+/// The part of the control group that Tripod gets as its budget without tuning. The rest is for the allocator and the connections.
+const BUDGET_PERCENT: f64 = 40.0;
+
+struct Lab {
+    inner: usize,
+    group: PathBuf,
+    /// Requests, each with its answer.
+    uploads: Vec<(Vec<u8>, String)>,
+}
+
+/// The requests per second and the peak in MiB; `None` if the kernel has killed the server.
+type Outcome = Option<(f64, f64)>;
+
+pub fn compare(inner: usize) -> Result<()> {
+    let own = fs::read_to_string("/proc/self/cgroup")?;
+    let own = own.lines().find_map(|line| Some(line.split_once(":memory:")?.1)).unwrap_or_default();
+    let parent = std::env::var("TRIPOD_GROUP").unwrap_or(format!("/sys/fs/cgroup/memory{own}"));
+    let group = Path::new(&parent).join(format!("tripod-bench-{}", std::process::id()));
+    fs::create_dir(&group)?;
+    let lab =
+        Lab { inner, group, uploads: UPLOADS.iter().map(|(kib, _)| upload(kib << 10)).collect() };
+    let compared = lab.compare();
+    fs::remove_dir(&lab.group)?;
+    compared
+}
+
+fn upload(bytes: usize) -> (Vec<u8>, String) {
+    let body = orders(bytes);
+    let head = format!(
+        "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
+        body.len()
+    );
+    ((head + &body).into_bytes(), format!("\r\n{}", body.matches("\"id\"").count()))
+}
+
+impl Lab {
+    fn compare(&self) -> Result<()> {
+        let wanted = (0..ROUNDS).map(|_| Ok(self.run("none", 0)?.ok_or("the load does not fit into the machine")?.1));
+        let limit_mib = median(wanted.collect::<Result<Vec<_>>>()?.into_iter()) / 5.0;
+        println!("{}, in a control group of {limit_mib:.0} MiB", allocator::NAMES[self.inner]);
+        let bytes = ((limit_mib as u64) << 20).to_string();
+        for (file, value) in [
+            ("memory.max", &*bytes),
+            ("memory.swap.max", "0"),
+            ("memory.limit_in_bytes", &bytes),
+            ("memory.memsw.limit_in_bytes", &bytes),
+        ] {
+            if self.group.join(file).exists() {
+                fs::write(self.group.join(file), value)?;
+            }
+        }
+        self.run("none", 0)?;
+        let budget_mib = (limit_mib * BUDGET_PERCENT / 100.0) as u32;
+        let competitors = [
+            ("semaphore", self.largest("semaphore", 4)?),
+            ("weighted", self.largest("weighted", 5120)?),
+            ("tripod", budget_mib),
+            ("tripod", self.largest("tripod", budget_mib)?),
+        ];
+        let round =
+            |_| competitors.iter().map(|(limit, number)| self.run(limit, *number)).collect();
+        let rounds: Vec<Vec<Outcome>> = (0..ROUNDS).map(round).collect::<Result<_>>()?;
+        for (index, (limit, number)) in competitors.into_iter().enumerate() {
+            let ended = Vec::from_iter(rounds.iter().filter_map(|round| round[index]));
+            let (rate, killed) = (median(ended.iter().map(|it| it.0)), ROUNDS - ended.len());
+            let peak = ended.iter().map(|it| it.1).fold(0.0, f64::max);
+            println!(
+                "median of {limit} {number}: {rate:.0} requests/s, peak {peak:.0} MiB, killed in {killed} of {ROUNDS}"
+            );
+        }
+        Ok(())
+    }
+
+    /// The largest limit from `number` on with which the server survives, in steps of a quarter.
+    fn largest(&self, limit: &str, mut number: u32) -> Result<u32> {
+        while self.run(limit, number + number / 4)?.is_some() {
+            number += number / 4;
+        }
+        Ok(number)
+    }
+
+    fn run(&self, limit: &str, number: u32) -> Result<Outcome> {
+        let mut command = allocator::command(self.inner, limit == "tripod")?;
+        command
+            .args(["serve", limit, &number.to_string()])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let (mut server, mut port) = (command.spawn()?, String::new());
+        fs::write(self.group.join("cgroup.procs"), server.id().to_string())?;
+        drop(server.stdin.take());
+        BufReader::new(server.stdout.take().ok_or("no output")?).read_line(&mut port)?;
+        let (address, next, begun) =
+            (format!("127.0.0.1:{}", port.trim()), AtomicUsize::new(0), Instant::now());
+        let loaded: Result<()> = std::thread::scope(|threads| {
+            let clients = Vec::from_iter(
+                (0..CLIENTS).map(|_| threads.spawn(|| self.client(&address, &next))),
+            );
+            clients
+                .into_iter()
+                .try_for_each(|client| client.join().map_err(|_| "a client has panicked")?)
+        });
+        let outcome = peak_mib(server.id())
+            .ok()
+            .map(|peak| (REQUESTS as f64 / begun.elapsed().as_secs_f64(), peak));
+        server.kill()?;
+        server.wait()?;
+        match outcome {
+            Some((rate, peak)) => loaded.map(|()| {
+                println!("  {limit} {number}: {rate:.0} requests/s, peak {peak:.0} MiB")
+            })?,
+            None => println!("  {limit} {number}: killed"),
+        }
+        Ok(outcome)
+    }
+
+    fn client(&self, address: &str, next: &AtomicUsize) -> Result<()> {
+        while let number @ ..REQUESTS = next.fetch_add(1, Ordering::Relaxed) {
+            // The same irregular order in every run.
+            let percent = ((number as u64)
+                .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+                .swap_bytes()
+                .wrapping_mul(0xbf58_476d_1ce4_e5b9)
+                >> 32)
+                % 100;
+            let mut sizes = UPLOADS
+                .iter()
+                .zip(&self.uploads)
+                .flat_map(|((_, count), upload)| std::iter::repeat_n(upload, *count));
+            let (request, expected) =
+                sizes.nth(percent as usize).ok_or("the shares are less than a hundred")?;
+            let (mut stream, mut answer) = (TcpStream::connect(address)?, String::new());
+            stream.write_all(request)?;
+            stream.read_to_string(&mut answer)?;
+            if !answer.starts_with("HTTP/1.1 200") || !answer.ends_with(expected) {
+                return Err(format!("a wrong answer: {answer}").into());
+            }
+        }
+        Ok(())
+    }
+}
