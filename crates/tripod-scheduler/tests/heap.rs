@@ -321,7 +321,7 @@ async fn a_kind_is_small_only_until_one_of_its_tasks_grows_or_its_memory_adds_up
         drop(submit(holding(10, &gate)));
         sleep(MS).await;
     }
-    assert!(heap_mib(&scheduler) <= 20);
+    assert_eq!(heap_mib(&scheduler), 10, "a second one does not fit");
 }
 
 #[tokio::test(start_paused = true)]

@@ -181,16 +181,18 @@ class Enforcement(unittest.TestCase):
             "run": """for n in $six; do printf '[task.t%s]\\ncommand = "sh job"\\n' $n; done >tasks.toml
                 tripod run -q --no-log --no-learn --mem 60M -j 6 tasks.toml""",
             "serve": """export TRIPOD_URL=unix:$PWD/socket; tripod serve tasks --mem 60M -j 6 --listen 127.0.0.1:0 --socket socket 2>log &
-                until_true 'tripod ls >/dev/null 2>&1'; tripod wait $(for n in $six; do tripod add -- sh job; done); kill $!; wait""",
-            "share": "for n in $six; do TRIPOD_SHARE_MEM=60M tripod share -q --mem 34M -- sh job & done; wait",
+                until_true 'tripod ls >/dev/null 2>&1'; tripod wait $(for n in $six; do tripod add -- sh job; done)
+                code=$?; kill $!; wait; (exit $code)""",
+            "share": "for n in $six; do TRIPOD_SHARE_MEM=60M tripod share -q --mem 34M -- sh job || touch failed & done; wait; [ ! -e failed ]",
         }
         for number in range(int(os.environ["ROUNDS"])):
             (verb, start), way = list(starts.items())[number % len(starts)], WAYS[number % len(WAYS)]
             # The callers of `share` have no common group below their slice, which holds Tripod's processes too.
             above = "../../.." if verb == "share" else ".."
             peak = f"cat /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/{above}/memory.peak >>peaks"
-            script = f"six=$(seq 6); echo 'allocate {way} 27 0.2 && {peak}' >job\n{start}\necho peaks: $(cat peaks); rm -rf tasks"
+            script = f"six=$(seq 6); echo 'allocate {way} 27 0.2 && {peak}' >job\n{start}\necho ended with $?; echo peaks: $(cat peaks); rm -rf tasks"
             output = terminal(script, "MemoryMax=110M")
+            self.assertIn("ended with 0", output, f"{verb}, {way}")
             peaks = [int(it) for it in output.partition("peaks:")[2].split()]
             self.assertEqual(len(peaks), 6, f"{verb}, {way}: {output}")
             self.assertLessEqual(max(peaks), 60 * MIB, f"{verb}, {way}")

@@ -194,6 +194,8 @@ struct Task {
     run_until: u64,
     parent: Option<usize>,
     has_memory: bool,
+    /// Whether its last start was with a loan.
+    has_borrowed: bool,
     life: Life,
 }
 
@@ -423,6 +425,7 @@ impl Model {
                     ends_at,
                     run_until: NEVER,
                     parent,
+                    has_borrowed: false,
                     has_memory: draft.memory_bytes == 0,
                     life: Life::Waits,
                     draft,
@@ -457,6 +460,7 @@ impl Model {
                 (task.id, task.priority, task.executor())
             );
             assert_eq!(start.memory_bytes > 0, !task.has_memory);
+            task.has_borrowed = false;
             (task.life, task.run_until) = (Life::Runs { is_told: false }, NEVER);
             self.note_pace(number);
         }
@@ -474,6 +478,20 @@ impl Model {
                 }
             }
         }
+    }
+
+    /// If a task starts with a loan: how many others run without a permit of their own, and so do not stand in its way.
+    /// Those have borrowed from a task of priority `urgent` or above, or from one that has stopped running since.
+    fn beyond_limit(&self, number: usize, urgent: Priority) -> u32 {
+        let is_beyond = |(other, task): &(usize, &Task)| {
+            let lender = self.lenders(*other).next();
+            task.runs()
+                && task.executor() == self.tasks[number].executor()
+                && task.has_borrowed
+                && lender.is_none_or(|lender| lender.priority >= urgent)
+        };
+        let is_loan = self.lenders(number).next().is_some();
+        if is_loan { self.tasks.iter().enumerate().filter(is_beyond).count() as u32 } else { 0 }
     }
 
     /// The reason why a task may not start.
@@ -500,14 +518,11 @@ impl Model {
         let is_emergency = |task: &Task| task.priority >= lowest;
         let emergencies =
             running(&|other| other.executor() == task.executor() && is_emergency(other));
-        // Emergencies first use the slots reserved for them.
-        let cold = if is_emergency(task) { slots } else { slots.min(emergencies) };
-        let permits = self.rules.permits[task.executor() as usize] + cold;
-        // A loan replaces one running task by another. There may be too many already, if a borrower has outlived its lender.
-        let has_permit = self.lenders(number).next().map_or_else(
-            || running(&|other| other.executor() == task.executor()) < permits,
-            |lender| lender.executor() == task.executor(),
-        );
+        // Emergencies first use the slots reserved for them, and may lend them.
+        let has_slot = is_emergency(task) || self.lenders(number).any(is_emergency);
+        let cold = if has_slot { slots } else { slots.min(emergencies) };
+        let permits =
+            self.rules.permits[task.executor() as usize] + cold + self.beyond_limit(number, lowest);
         let kind = task.draft.kind.map(|kind| (kind, self.kinds[kind].1));
         let key = task.draft.key.map(|(key, _)| (key, self.key_limits[key]));
         let has_kind = |kind| count(Permit::Kind, &|other| other.draft.kind == Some(kind));
@@ -518,7 +533,7 @@ impl Model {
             (task.after.iter().all(is_done), "it comes after others"),
             (task.run_at <= self.now, "its time has not come"),
             (task.expires_at.min(task.ends_at) > self.now, "its time has passed"),
-            (has_permit, "there is no permit"),
+            (running(&|other| other.executor() == task.executor()) < permits, "there is no permit"),
             (kind.is_none_or(|(kind, max)| has_kind(kind) < max), "its kind is full"),
             (key.is_none_or(|(key, max)| has_key(key) < max), "its key is full"),
         ]
@@ -652,7 +667,7 @@ impl Model {
                 let task = &mut self.tasks[number];
                 assert_eq!((start.id, executor), (task.id, task.executor()));
                 assert_eq!(start.memory_bytes > 0, !task.has_memory);
-                task.has_memory = true;
+                (task.has_memory, task.has_borrowed) = (true, true);
                 (task.life, task.run_until) = (Life::Runs { is_told: false }, NEVER);
                 self.note_pace(number);
             }
