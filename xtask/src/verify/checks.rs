@@ -128,6 +128,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         of_bench("lints", &["clippy", "--all-targets"], &["--", "-D", "warnings"]),
         of_bench("tests", &["test"], &[]),
         datafusion(),
+        miri_of_allocator(),
         heap_bench(),
         Check::new("models", Load::Machine, cargo(&["xtask", "models"])),
         rustdoc(),
@@ -358,6 +359,24 @@ fn of_bench(what: &str, command: &[&str], last: &[&str]) -> Check {
 fn datafusion() -> Check {
     let command = ["run", "--manifest-path=examples/datafusion/Cargo.toml", "--locked"];
     Check::new("datafusion", Load::Machine, cargo(&command))
+}
+
+/// Only the examples install the allocator as the global one, which needs Tree Borrows.
+fn miri_of_allocator() -> Check {
+    let command = [
+        "miri",
+        "test",
+        "--package=tripod-memory",
+        "--doc",
+        "--locked",
+        MIRI_FOLDER,
+        "CountingAllocator",
+    ];
+    Check {
+        tool: miri("tripod-memory", &[], &[]).tool,
+        variables: vec![("MIRIFLAGS", "-Zmiri-disable-isolation -Zmiri-tree-borrows")],
+        ..Check::new("miri-allocator", Load::Processor, nightly(&command))
+    }
 }
 
 /// The comparison of allocators is a workspace of its own.

@@ -5,7 +5,7 @@
 #![allow(unsafe_code, reason = "an allocator hands out raw memory and keeps a tag behind it")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
-use std::ptr::{null_mut, with_exposed_provenance_mut};
+use std::ptr::null_mut;
 
 use super::thread;
 
@@ -16,6 +16,9 @@ const TAG_BYTES: usize = size_of::<u32>();
 ///
 /// Each allocation costs 4 more bytes and a few instructions. Within an `AllocationAccount` it also costs two atomic
 /// additions. No allocation fails or waits because of a budget.
+///
+/// Under Miri it needs Tree Borrows (`-Zmiri-tree-borrows`). It reads those 4 bytes through the pointer of a `Box`, which
+/// Stacked Borrows forbids.
 ///
 /// # Examples
 /// ```standalone_crate
@@ -58,6 +61,7 @@ impl CountingAllocator {
     /// fn main() {
     ///     // No account was entered, so this allocation is not counted.
     ///     assert_eq!(vec![7_u8; 1000].len(), 1000);
+    ///     drop(Box::new(7_u64));
     /// }
     /// ```
     pub const fn new() -> Self {
@@ -108,22 +112,20 @@ unsafe fn allocated(layout: Layout) -> Layout {
 #[inline]
 unsafe fn tagged(memory: *mut u8, size: usize, count: impl FnOnce() -> u32) -> *mut u8 {
     if !memory.is_null() {
-        // For `whole`.
-        memory.expose_provenance();
         // SAFETY: the caller ensures that these bytes belong to the memory.
         unsafe { memory.wrapping_add(size).cast::<u32>().write_unaligned(count()) };
     }
     memory
 }
 
-/// The same address, with provenance for the whole allocation of the inner allocator.
+/// The same pointer, for the whole allocation of the inner allocator.
 ///
-/// The caller's pointer may be valid only for the requested bytes, as that of a `Box` is. The compiler assumes so too:
-/// if it sees an allocation and its release in one function, it treats reading the tag as impossible, and removes all
-/// code that follows. The black box prevents that.
+/// The compiler assumes that a pointer from the global allocator is valid only for the requested bytes. If it sees an
+/// allocation and its release in one function, it treats reading the tag as impossible, and removes all code that
+/// follows. The black box prevents that.
 #[inline]
 fn whole(contents: *mut u8) -> *mut u8 {
-    with_exposed_provenance_mut(std::hint::black_box(contents.addr()))
+    std::hint::black_box(contents)
 }
 
 /// # Safety
