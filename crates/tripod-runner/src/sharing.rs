@@ -3,6 +3,8 @@
 //! A command that the run's cap lets start asks the ledger for what it is expected to need. One that is known to be
 //! small does not ask, which would cost as much as its start; it gets an entry if it is still there at the next turn.
 //! Where nothing is shared, the same rules are applied to the run's own entries in memory.
+//!
+//! A run within another command asks the machine's ledger only for resources, and the ledger of that command for memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -13,6 +15,7 @@ use tokio::sync::oneshot;
 use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::reason::{Reason, describe_yield};
 use tripod_machine::ledger::{self, Member, Settings};
+use tripod_machine::resources::Uses;
 use tripod_machine::rules::{Entry, LedgerView, State};
 use tripod_os::capacity;
 use tripod_os::process::cgroup::CommandGroups;
@@ -22,7 +25,14 @@ use super::monitor::MemoryMonitor;
 
 /// The run's membership in the ledger, for the runner and the tasks of its commands.
 #[derive(Debug)]
-pub struct Sharing(Mutex<Membership>);
+pub struct Sharing(Mutex<Memberships>);
+
+#[derive(Debug)]
+struct Memberships {
+    memory: Membership,
+    /// That for resources, if they come from another ledger.
+    resources: Option<Membership>,
+}
 
 #[derive(Debug)]
 struct Membership {
@@ -50,36 +60,29 @@ pub(super) struct Admission<'a> {
 
 impl Sharing {
     pub(super) fn new(settings: Settings) -> Self {
-        let words = std::env::args_os().skip(1);
-        let label = Label::here(["tripod".into()].into_iter().chain(words));
-        let (accounts, member) = (settings.accounts, Member::new(settings, label));
-        let budget_bytes = member.viewer().budget_bytes(&[], member.viewer().readings());
-        Self(Mutex::new(Membership {
-            accounts,
-            budget_bytes,
-            member,
-            waiting: BTreeMap::new(),
-            evicted: BTreeMap::new(),
-            reason: None,
-            messages: Vec::new(),
-            told: BTreeSet::new(),
-        }))
+        let (memory, resources) = match settings.of_nested_runs() {
+            Some(nested) => (nested, Some(settings)),
+            None => (settings, None),
+        };
+        let (memory, resources) = (Membership::new(memory), resources.map(Membership::new));
+        Self(Mutex::new(Memberships { memory, resources }))
     }
 
     /// Creates the control groups of the run's commands, which can use `limit_bytes` together.
     pub(super) fn create_cgroups(&self, limit_bytes: u64) -> Option<CommandGroups> {
-        tripod_machine::cgroups::create(&mut self.lock().member, Some(limit_bytes))
+        tripod_machine::cgroups::create(&mut self.lock().memory.member, Some(limit_bytes))
     }
 
     /// The budget of the machine when the run began.
     pub(super) fn budget_bytes(&self) -> u64 {
-        self.lock().budget_bytes
+        self.lock().memory.budget_bytes
     }
 
     /// The part of the budget that a run would find available now.
     pub(super) fn available_budget_bytes(&self, ledger: &LedgerView) -> u64 {
         let readings = ledger.readings();
-        let budget_bytes = self.lock().member.viewer().budget_bytes(ledger.entries(), readings);
+        let budget_bytes =
+            self.lock().memory.member.viewer().budget_bytes(ledger.entries(), readings);
         budget_bytes.min(capacity::default_budget_of(readings.available_bytes))
     }
 
@@ -89,7 +92,12 @@ impl Sharing {
     /// If the command needs resources, and the ledger cannot be used.
     pub(super) async fn enter(&self, entry: &Entry) -> Result<Admission<'_>, CommandError> {
         let admission = Admission { sharing: self, number: entry.number };
-        let admitted = self.lock().ask(entry);
+        let for_resources = self.lock().resources.as_mut().map(|resources| resources.ask(entry));
+        let uses = if for_resources.is_some() { Uses::default() } else { entry.uses };
+        if let Some(admitted) = for_resources.flatten() {
+            admitted.await.unwrap_or(Ok(()))?;
+        }
+        let admitted = self.lock().memory.ask(&Entry { uses, ..*entry });
         if let Some(admitted) = admitted {
             admitted.await.unwrap_or(Ok(()))?;
         }
@@ -100,14 +108,12 @@ impl Sharing {
     /// Returns what the rules have seen.
     pub(super) fn take_turn(&self, monitor: &MemoryMonitor) -> LedgerView {
         // With the lock held, no command that the monitor lists can have left the ledger.
-        let mut membership = self.lock();
+        let Memberships { memory: membership, resources } = &mut *self.lock();
         let running = monitor.entries();
-        membership.report(&running);
-        let ledger = membership.turn();
-        if let Some(ledger) = &ledger {
-            membership.explain(ledger);
+        if let Some(resources) = resources {
+            resources.report(&running);
         }
-        let (ledger, decided) = match ledger {
+        let (ledger, decided) = match membership.report(&running) {
             Some(ledger) if membership.accounts => {
                 (ledger, membership.member.entries().copied().collect())
             }
@@ -124,24 +130,46 @@ impl Sharing {
 
     /// How much a command used when it was evicted, if its last attempt was.
     pub(super) fn take_evicted(&self, number: u64) -> Option<u64> {
-        self.lock().evicted.remove(&number)
+        self.lock().memory.evicted.remove(&number)
     }
 
     pub(super) fn reason(&self) -> Option<String> {
-        self.lock().reason.clone()
+        self.lock().each().find_map(|membership| membership.reason.clone())
     }
 
     /// Messages for the user: the first of each kind.
     pub fn take_messages(&self) -> Vec<String> {
-        std::mem::take(&mut self.lock().messages)
+        self.lock().each().flat_map(|membership| std::mem::take(&mut membership.messages)).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Membership> {
+    fn lock(&self) -> MutexGuard<'_, Memberships> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
+impl Memberships {
+    fn each(&mut self) -> impl Iterator<Item = &mut Membership> {
+        self.resources.iter_mut().chain([&mut self.memory])
+    }
+}
+
 impl Membership {
+    fn new(settings: Settings) -> Self {
+        let words = std::env::args_os().skip(1);
+        let label = Label::here(["tripod".into()].into_iter().chain(words));
+        let (accounts, member) = (settings.accounts, Member::new(settings, label));
+        Self {
+            accounts,
+            budget_bytes: member.viewer().budget_bytes(&[], member.viewer().readings()),
+            member,
+            waiting: BTreeMap::new(),
+            evicted: BTreeMap::new(),
+            reason: None,
+            messages: Vec::new(),
+            told: BTreeSet::new(),
+        }
+    }
+
     /// Returns what to wait for, unless the command may start without asking.
     fn ask(&mut self, entry: &Entry) -> Option<oneshot::Receiver<Result<(), CommandError>>> {
         if entry.uses.is_empty() && (!self.accounts || entry.need_bytes == 0) {
@@ -164,7 +192,8 @@ impl Membership {
         largest_bytes.saturating_sub(services().map(Entry::held_bytes).sum())
     }
 
-    fn report(&mut self, running: &[(Entry, Option<Duration>)]) {
+    /// Takes a turn with what the commands use.
+    fn report(&mut self, running: &[(Entry, Option<Duration>)]) -> Option<LedgerView> {
         for (entry, processor_time) in running {
             if self.accounts && self.member.entry(entry.number).is_none() {
                 let now = ledger::now();
@@ -177,6 +206,7 @@ impl Membership {
             }
             self.member.observe(entry.number, entry.used_bytes, *processor_time);
         }
+        self.turn().inspect(|ledger| self.explain(ledger))
     }
 
     /// Applies the rules to this run's commands only. Returns the ledger that was used, and the changed entries.
@@ -255,18 +285,23 @@ impl Membership {
 impl Admission<'_> {
     /// The variables that tell the command its resources, and that it is accounted for.
     pub(super) fn variables(&self) -> Vec<(OsString, OsString)> {
-        self.sharing.lock().member.variables(self.number)
+        self.sharing
+            .lock()
+            .each()
+            .flat_map(|membership| membership.member.variables(self.number))
+            .collect()
     }
 }
 
 impl Drop for Admission<'_> {
     fn drop(&mut self) {
-        let mut membership = self.sharing.lock();
-        membership.waiting.remove(&self.number);
-        if membership.member.entry(self.number).is_some() {
-            membership.member.remove(self.number);
-            if !membership.waiting.is_empty() {
-                membership.turn();
+        for membership in self.sharing.lock().each() {
+            membership.waiting.remove(&self.number);
+            if membership.member.entry(self.number).is_some() {
+                membership.member.remove(self.number);
+                if !membership.waiting.is_empty() {
+                    membership.turn();
+                }
             }
         }
     }

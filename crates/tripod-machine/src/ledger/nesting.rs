@@ -2,13 +2,15 @@
 //!
 //! Such a process must not ask for memory: it would be counted twice, and could wait for the command that waits for it.
 //! A variable tells it so. Programs such as tox drop variables, so it also looks for its ancestors in the ledger.
+//!
+//! Runs of many commands would each take the whole budget then. So those within one command have a ledger of their own.
 
 use std::ffi::OsString;
 
 use tripod_os::process::{own_id, own_namespace, procfs};
 
 use super::settings::Directory;
-use super::store::Store;
+use super::store::{self, MemberFile, Store};
 use crate::rules::{Entry, LedgerView};
 
 /// Holds the ID and the namespace of the process that measures the command.
@@ -21,10 +23,31 @@ pub(super) fn variable() -> (OsString, OsString) {
 
 /// Whether the variable names a command around this process.
 pub(super) fn is_told() -> bool {
-    let value = std::env::var(VARIABLE).unwrap_or_default();
-    let Some((pid, of_pid)) = value.split_once(':') else { return false };
     // A daemon, such as tmux, keeps the variable after the command has ended. A sandbox hides its ancestors.
-    of_pid != own_namespace().to_string() || pid.parse().is_ok_and(procfs::is_ancestor)
+    told().is_some_and(|(pid, is_visible)| !is_visible || procfs::is_ancestor(pid))
+}
+
+/// The process in the variable, and whether it is of this namespace.
+fn told() -> Option<(i32, bool)> {
+    let value = std::env::var(VARIABLE).ok()?;
+    let (pid, namespace) = value.split_once(':')?;
+    Some((pid.parse().ok()?, namespace == own_namespace().to_string()))
+}
+
+/// Where the runs within the nearest command around this process meet; `None` if that command has no entry.
+pub(super) fn directory_of_runs(outermost: &Directory) -> Option<Directory> {
+    let (mut directory, mut nearest) = (outermost.clone(), None);
+    while let Some(outer) =
+        enclosing_in(&directory).into_iter().flatten().find(|entry| !entry.is_nested)
+    {
+        let name = store::name(outer.member, MemberFile::Nested);
+        (directory, nearest) =
+            (Directory::Nested(directory.path().join(name)), Some(outer.pid.cast_signed()));
+    }
+    // A member may leave the measuring to its child. A run that is nearer has yet to enter the command.
+    let nearest = nearest?;
+    let is_nearest = |(pid, _)| pid == nearest || procfs::ancestors(pid).next() == Some(nearest);
+    told().is_none_or(is_nearest).then_some(directory)
 }
 
 /// The running commands of the members from which this process descends.

@@ -68,11 +68,13 @@ pub enum Directory {
     Own(PathBuf),
     /// A directory from the settings. Whoever may write in it can be a member.
     Given(PathBuf),
+    /// That of the runs within one command. It is private, and lies in the directory of that command's ledger.
+    Nested(PathBuf),
 }
 
 impl Directory {
     pub fn path(&self) -> &Path {
-        let (Self::Own(path) | Self::Given(path)) = self;
+        let (Self::Own(path) | Self::Given(path) | Self::Nested(path)) = self;
         path
     }
 
@@ -157,6 +159,13 @@ impl Settings {
         }
         settings.accounts = settings.is_enabled && !settings.is_nested;
         Ok(settings)
+    }
+
+    /// The settings by which the runs within one command share its budget; `None` if there is no such command.
+    pub fn of_nested_runs(&self) -> Option<Self> {
+        let directory = (self.is_enabled && self.is_nested)
+            .then(|| nesting::directory_of_runs(&self.directory))??;
+        Some(Self { accounts: true, directory, ..self.clone() })
     }
 
     /// Checks requests against the resources that there are. A nested command chooses among the units that its parent

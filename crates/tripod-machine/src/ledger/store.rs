@@ -1,7 +1,8 @@
 //! The file of the ledger, its locks, and the directory with the files of its members.
 //!
 //! The file is `ledger-1`, where 1 is the version. A member has the files `member-ID.json` with its command and
-//! directory, `member-ID.bell` while it waits, and `member-ID.jobs`, the named pipe of its jobserver; ID is 16
+//! directory, `member-ID.bell` while it waits, `member-ID.jobs`, the named pipe of its jobserver, and the directory
+//! `member-ID.nested` with the ledger of the runs within its commands; ID is 16
 //! hexadecimal digits. Users who may write in the directory can use the ledger and the doorbells, and the rest is
 //! private.
 //!
@@ -42,6 +43,8 @@ pub(crate) enum MemberFile {
     Label,
     Doorbell,
     Jobserver,
+    /// A directory, which the runs within the member's commands create.
+    Nested,
 }
 
 #[derive(Debug)]
@@ -69,7 +72,9 @@ impl Store {
 
     fn create(directory: &Directory) -> io::Result<Self> {
         let folder = match directory {
-            Directory::Own(path) => own_folder(PrivateFolder::open(path))?,
+            Directory::Own(path) | Directory::Nested(path) => {
+                own_folder(PrivateFolder::open(path))?
+            }
             Directory::Given(path) => {
                 private::create_folders(path).and_then(|()| File::open(path))?
             }
@@ -95,7 +100,9 @@ impl Store {
     /// Opens the ledger if there is one.
     pub(super) fn open_existing(directory: &Directory) -> io::Result<Option<Self>> {
         let folder = match directory {
-            Directory::Own(path) => own_folder(PrivateFolder::open_existing(path)),
+            Directory::Own(path) | Directory::Nested(path) => {
+                own_folder(PrivateFolder::open_existing(path))
+            }
             Directory::Given(path) => File::open(path),
         };
         let store = folder.and_then(|folder| {
@@ -208,6 +215,7 @@ impl Store {
         for kind in [MemberFile::Label, MemberFile::Doorbell, MemberFile::Jobserver] {
             let _ = fs::remove_file(self.path(member, kind));
         }
+        let _ = fs::remove_dir_all(self.path(member, MemberFile::Nested));
     }
 
     /// A path that only this process can use, and that nobody can redirect.
@@ -244,10 +252,10 @@ impl Store {
             let files = fs::read_dir(&within).into_iter().flatten().flatten();
             for file in files.filter(|file| file.file_name().to_string_lossy().starts_with(PREFIX))
             {
-                let _ = fs::remove_file(file.path());
+                let _ = fs::remove_file(file.path()).or_else(|_| fs::remove_dir_all(file.path()));
             }
             let _ = fs::remove_file(within.join(FILE));
-            if let Directory::Own(path) = &self.directory {
+            if let Directory::Own(path) | Directory::Nested(path) = &self.directory {
                 let _ = fs::remove_dir(path);
             }
         }
@@ -256,11 +264,12 @@ impl Store {
     }
 }
 
-fn name(member: u64, kind: MemberFile) -> String {
+pub(super) fn name(member: u64, kind: MemberFile) -> String {
     let extension = match kind {
         MemberFile::Label => "json",
         MemberFile::Doorbell => "bell",
         MemberFile::Jobserver => "jobs",
+        MemberFile::Nested => "nested",
     };
     format!("{PREFIX}{member:016x}.{extension}")
 }

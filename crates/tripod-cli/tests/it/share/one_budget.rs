@@ -100,3 +100,28 @@ fn a_run_within_a_shared_command_has_the_budget_of_the_machine_as_its_cap() {
     let output = machine.run("", "$TRIPOD map --json true ::: 1");
     assert_eq!(records(&output).last().unwrap()["memory_budget_bytes"], 400 * MIB, "{output:?}");
 }
+
+#[test]
+fn runs_within_one_shared_command_have_one_budget() {
+    // The second run says that it waits, or else that it has ended. Then the first one may end.
+    let script = r#"mkfifo up go
+        $TRIPOD map -q --task-mem 300M 'echo >up; cat go; echo {} >>order' ::: first >/dev/null &
+        cat up >/dev/null
+        DROP $TRIPOD map --task-mem 300M 'echo {} >>order' ::: second 2>&1 | { read line; echo >go; cat >/dev/null; }
+        wait; cat order"#;
+    for drops_variable in ["", "env -u TRIPOD_SHARED"] {
+        let machine = Machine::new();
+        let output = machine.run("", &script.replace("DROP", drops_variable));
+        assert_eq!(output.stdout, b"first\nsecond\n", "{output:?}");
+    }
+}
+
+#[test]
+fn a_run_does_not_wait_for_the_run_around_it() {
+    let machine = Machine::new();
+    let script =
+        "$TRIPOD map -q --task-mem 300M '$TRIPOD map --task-mem 300M echo ::: {}' ::: inner";
+    let output = machine.run("", script);
+    assert_eq!(output.stdout, b"inner\n", "{output:?}");
+    assert!(!stderr(&output).contains("waits"), "{output:?}");
+}
