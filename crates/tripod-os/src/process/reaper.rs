@@ -22,7 +22,7 @@ pub struct Exit {
     pub status: ExitStatus,
     pub user_time: Duration,
     pub system_time: Duration,
-    /// The largest resident set of a single process in the tree, in bytes. `None` if it is smaller
+    /// The largest resident set of a single process in the tree, in bytes. `None` unless it is larger
     /// than that of this process: the kernel includes the time before exec, when the child was a
     /// copy of this process.
     pub process_peak_bytes: Option<u64>,
@@ -280,11 +280,18 @@ fn wait4(pid: i32) -> Option<Exit> {
         status: ExitStatus::from_raw(status),
         user_time: duration(usage.ru_utime),
         system_time: duration(usage.ru_stime),
-        process_peak_bytes: (usage.ru_maxrss > peak_kibibytes(libc::RUSAGE_SELF))
-            .then(|| u64::try_from(usage.ru_maxrss).unwrap_or(0) * 1024),
+        process_peak_bytes: program_peak_bytes(usage.ru_maxrss, peak_kibibytes(libc::RUSAGE_SELF)),
         leaves_group: false,
         wanted_terminal: false,
     })
+}
+
+/// The peak of a child, unless it may be that of this process. The kernel sums both up in batches for each processor, so
+/// its figures for the same memory differ a little.
+fn program_peak_bytes(child_kibibytes: libc::c_long, own_kibibytes: libc::c_long) -> Option<u64> {
+    const ERROR_KIBIBYTES: libc::c_long = 4 << 10;
+    (child_kibibytes > own_kibibytes + ERROR_KIBIBYTES)
+        .then(|| u64::try_from(child_kibibytes).unwrap_or(0) * 1024)
 }
 
 /// The largest resident set of a single process among the reaped descendants of this one.
@@ -313,4 +320,15 @@ impl ExitStatus {
 fn duration(time: libc::timeval) -> Duration {
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Duration::from_secs(seconds) + Duration::from_micros(u64::try_from(time.tv_usec).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_peak_of_the_copy_before_exec_is_not_that_of_the_program() {
+        let peaks = [13_000, 13_520, 20_000].map(|child| program_peak_bytes(child, 13_400));
+        assert_eq!(peaks, [None, None, Some(20_000 << 10)]);
+    }
 }
