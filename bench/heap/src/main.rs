@@ -14,7 +14,7 @@ fn main() -> Result<()> {
     let arguments = Vec::from_iter(std::env::args().skip(1));
     match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
         ["cost"] => cost::compare(),
-        ["service"] => service::compare(1),
+        ["service"] => service::compare(0),
         ["service", allocator] => service::compare(
             allocator::NAMES
                 .iter()

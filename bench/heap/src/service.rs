@@ -18,8 +18,8 @@ const REQUESTS: usize = 512;
 /// The sizes of the uploads in KiB, and how many of a hundred have each.
 const UPLOADS: [(usize, usize); 4] = [(4, 45), (64, 30), (512, 20), (4096, 5)];
 const ROUNDS: usize = 3;
-/// The part of the control group that Tripod gets as its budget without tuning. The rest is for the allocator and the connections.
-const BUDGET_PERCENT: f64 = 40.0;
+/// The part of the control group that Tripod gets as its budget, whatever the load and the allocator.
+const BUDGET_PERCENT: f64 = 80.0;
 
 struct Lab {
     inner: usize,
@@ -75,7 +75,6 @@ impl Lab {
             ("semaphore", self.largest("semaphore", 4)?),
             ("weighted", self.largest("weighted", 5120)?),
             ("tripod", budget_mib),
-            ("tripod", self.largest("tripod", budget_mib)?),
         ];
         let round =
             |_| competitors.iter().map(|(limit, number)| self.run(limit, *number)).collect();

@@ -7,6 +7,7 @@
 //! Under Miri the memory comes from the standard allocator, and the caller's fences are the only barriers.
 #![allow(unsafe_code, reason = "system calls on raw memory")]
 
+use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 #[cfg(not(miri))]
@@ -41,6 +42,14 @@ pub fn page_bytes() -> usize {
         }
         bytes => bytes,
     }
+}
+
+/// The resident memory of this process without files and shared memory, from `proc` below `root` (proc_pid_statm(5)).
+pub fn own_anonymous_bytes(root: &Path) -> Option<u64> {
+    let text = crate::kernel_file::read(root.join("proc/self/statm")).ok()?;
+    let mut pages = text.split(' ').skip(1).map(str::parse::<u64>);
+    let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);
+    Some(resident.saturating_sub(shared).saturating_mul(page_bytes() as u64))
 }
 
 /// The alignment of mappings: the size of a huge page.

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use proptest::prelude::*;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
-use tripod_memory::{CountingAllocator, MemoryManager};
+use tripod_memory::{CountingAllocator, MemoryManager, SystemMemory};
 use tripod_metrics::MetricsCollector;
 use tripod_scheduler::adaptive::TaskProfile;
 use tripod_scheduler::{
@@ -360,6 +360,69 @@ async fn a_consumer_is_not_paused_for_long_for_its_producer() {
         soon(join_all([producer, consumer].map(|task| scheduler.submit(task).unwrap()))).await;
         assert!(begun.elapsed() < 700 * MS, "{:?}", begun.elapsed());
     }
+}
+
+/// The files of a process in a control group of 160 MiB, of which tasks may fill 150.
+struct Container(tempfile::TempDir);
+
+impl Container {
+    fn new() -> (Self, TaskScheduler) {
+        let container = Self(tempfile::tempdir().unwrap());
+        container.write("proc/self/cgroup", "0::/\n");
+        container.write("proc/self/mountinfo", "1 0 0:1 / /sys/fs/cgroup rw - cgroup2 none rw\n");
+        container.write("sys/fs/cgroup/memory.max", &(160 * MIB).to_string());
+        container.write("sys/fs/cgroup/memory.current", "0");
+        container.set_resident_mib(0);
+        let memory = MemoryManager::builder()
+            .budget_bytes(1000 * MIB)
+            .system_memory(SystemMemory::at(container.0.path()));
+        (container, scheduler_with_memory(1000, &memory.build().unwrap()))
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        let path = self.0.path().join(file);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    }
+
+    /// Mapped files come on top, and do not count.
+    fn set_resident_mib(&self, mib: u64) {
+        let page = std::process::Command::new("getconf").arg("PAGESIZE").output().unwrap().stdout;
+        let pages = |mib| mib * MIB / String::from_utf8_lossy(&page).trim().parse::<u64>().unwrap();
+        self.write("proc/self/statm", &format!("0 {} {} 0 0 0 0\n", pages(mib + 500), pages(500)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_learned_need_waits_until_the_control_group_has_room() {
+    let ((container, scheduler), gate) = (Container::new(), Gate::new());
+    scheduler.submit(Task::new(async { drop(rows(40)) }).kind("parse")).unwrap().await.unwrap();
+    // These have not allocated yet, and each may come to take 60 MiB.
+    let submit = |_| scheduler.submit(holding(0, &gate).kind("parse")).unwrap();
+    let tasks = [0, 1, 2].map(submit);
+    sleep(100 * MS).await;
+    assert_eq!(tasks.each_ref().map(|task| task.status() == WAITS), [false, false, true]);
+    let why = scheduler.why(tasks[2].id()).unwrap().to_string();
+    assert!(why.ends_with("near the memory limit of its control group"), "{why}");
+
+    // One of them ends, but the allocator keeps its pages for a while.
+    container.set_resident_mib(60);
+    gate.open(1);
+    sleep(300 * MS).await;
+    assert_eq!(tasks[2].status(), WAITS);
+    container.set_resident_mib(20);
+    sleep(100 * MS).await;
+    assert_ne!(tasks[2].status(), WAITS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_run_one_by_one_in_a_control_group_that_stays_full() {
+    let ((container, scheduler), peak) = (Container::new(), Peak::default());
+    scheduler.submit(peak.task(4).kind("parse")).unwrap().await.unwrap();
+    container.set_resident_mib(159);
+    let begun = Instant::now();
+    assert_eq!(peak.of(&scheduler, (0..10).map(|_| peak.task(4).kind("parse"))).await, 4);
+    assert!(begun.elapsed() < 1200 * MS, "{:?}", begun.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

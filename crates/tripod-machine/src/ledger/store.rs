@@ -2,9 +2,8 @@
 //!
 //! The file is `ledger-1`, where 1 is the version. A member has the files `member-ID.json` with its command and
 //! directory, `member-ID.bell` while it waits, `member-ID.jobs`, the named pipe of its jobserver, and the directory
-//! `member-ID.nested` with the ledger of the runs within its commands; ID is 16
-//! hexadecimal digits. Users who may write in the directory can use the ledger and the doorbells, and the rest is
-//! private.
+//! `member-ID.nested` with the ledger of the runs within its commands; ID is 16 hexadecimal digits. Users who may write
+//! in the directory can use the ledger and the doorbells, and the rest is private.
 //!
 //! Record `n` belongs to whoever has a lock on byte `n` of the file. The locks are those of an open file description
 //! (fcntl(2)): a forked process shares them, and the kernel releases them when the last one has ended. The last member

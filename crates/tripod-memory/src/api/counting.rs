@@ -15,6 +15,7 @@
 mod allocator;
 mod charge;
 pub mod heap;
+mod room;
 mod table;
 mod tally;
 #[cfg(test)]

@@ -79,6 +79,10 @@ impl PressureMonitor {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn system(&self) -> SystemMemory {
+        self.state().system.clone()
+    }
+
     /// Takes a full sample if samples are needed. Only for the collector.
     pub(crate) fn sample(&self, now: Instant, budget: impl FnOnce() -> BudgetUse) {
         let Some(_guard) = self.lock.try_lock() else { return };

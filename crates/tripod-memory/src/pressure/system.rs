@@ -88,6 +88,11 @@ impl SystemMemory {
         }
     }
 
+    /// The memory of this process that the kernel cannot drop.
+    pub(crate) fn own_bytes(&self) -> Option<u64> {
+        tripod_os::memory::own_anonymous_bytes(&self.root)
+    }
+
     /// The current location of the process's group.
     fn locate(&mut self) -> Option<CgroupPath> {
         let names = cgroup::own_names(&self.root)?;

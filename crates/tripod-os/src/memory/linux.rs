@@ -278,3 +278,12 @@ fn membarrier(command: c_int) -> c_long {
     // moves no access to shared memory across it.
     unsafe { libc::syscall(libc::SYS_membarrier, command, NO_FLAGS, 0) }
 }
+
+/// Asks the allocator of the C library to return its free pages to the system. Only glibc keeps them otherwise.
+pub fn trim_heap() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: it takes the allocator's locks, and touches only free memory.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}

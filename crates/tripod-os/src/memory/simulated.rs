@@ -93,3 +93,5 @@ pub fn fill_random(bytes: &mut [u8]) -> bool {
     // SAFETY: the range has this length.
     unsafe { libc::getrandom(bytes.as_mut_ptr().cast(), bytes.len(), 0) >= 0 }
 }
+
+pub fn trim_heap() {}

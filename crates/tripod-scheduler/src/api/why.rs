@@ -68,6 +68,8 @@ pub struct Why {
     pub is_paused: bool,
     /// How much of the budget the heap of all tasks takes beyond their reservations.
     pub charged_heap_bytes: u64,
+    /// Whether the process is so near the limit of its control group that tasks with a learned need wait.
+    pub is_group_full: bool,
     /// The time of the query.
     pub(crate) asked: Instant,
 }
@@ -96,6 +98,9 @@ impl Why {
                 "; tasks have {:.1} MiB on the heap beyond their reservations",
                 mib(self.charged_heap_bytes)
             )?;
+        }
+        if self.status == TaskStatus::WaitingFor(WaitReason::Memory) && self.is_group_full {
+            write!(f, "; the process is near the memory limit of its control group")?;
         }
         Ok(())
     }
@@ -195,6 +200,7 @@ impl serde::Serialize for Why {
         map.serialize_entry("heap_bytes", &self.heap_bytes)?;
         map.serialize_entry("is_paused", &self.is_paused)?;
         map.serialize_entry("charged_heap_bytes", &self.charged_heap_bytes)?;
+        map.serialize_entry("is_group_full", &self.is_group_full)?;
         map.serialize_entry("text", &self.to_string())?;
         map.end()
     }

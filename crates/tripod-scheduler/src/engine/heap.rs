@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use tripod_memory::Budget;
-use tripod_memory::heap::{HeapAccount, HeapCharge, HeapTotal, STEP_BYTES};
+use tripod_memory::heap::{GroupRoom, HeapAccount, HeapCharge, HeapTotal, STEP_BYTES};
 
 use crate::adaptive::HeapForecast;
 use crate::api::error::TaskError;
@@ -37,6 +37,9 @@ pub(crate) struct Heap {
     unnamed: Arc<HeapTotal>,
     /// `None` without a budget.
     charge: Option<Arc<HeapCharge>>,
+    room: Option<Mutex<GroupRoom>>,
+    /// Whether the task that was last checked has found too little of that.
+    lacks_room: AtomicBool,
     starts: AtomicU64,
     has_paused: AtomicBool,
     /// Whether a task has started beyond the budget, and none has found room since.
@@ -141,6 +144,8 @@ impl Heap {
         Some(Self {
             charge: budget.map(|budget| HeapCharge::new(&unnamed, budget)),
             unnamed,
+            room: budget.map(|budget| Mutex::new(GroupRoom::new(budget))),
+            lacks_room: AtomicBool::new(false),
             starts: AtomicU64::new(0),
             has_paused: AtomicBool::new(false),
             is_stuck: AtomicBool::new(false),
@@ -161,6 +166,10 @@ impl Heap {
 
     pub(crate) fn charged_bytes(&self) -> u64 {
         self.charge.as_ref().map_or(0, |charge| charge.bytes())
+    }
+
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.lacks_room.load(Relaxed)
     }
 
     /// Whether tasks run that only another thread can watch.
@@ -386,6 +395,9 @@ impl Shared {
             self.publish_pauses(&state.heap);
             drop(state);
             drop(kept);
+            if heap.lacks_room() {
+                self.memory_requester.refresh_soon();
+            }
         }
         self.settle_heap();
     }

@@ -79,7 +79,10 @@ impl MemoryRequester {
     /// Keeps the requests of tasks that still wait, and creates missing ones.
     fn refresh(&self, shared: &Shared) {
         let wanted = shared.state().queue.wanted_memory();
-        for (priority, wanted) in Priority::ALL.into_iter().zip(wanted) {
+        // A task that lacks room in the control group has no request, so it has to hold back lower priorities here.
+        let mut is_held = false;
+        for (priority, wanted) in Priority::ALL.into_iter().zip(wanted).rev() {
+            let wanted = wanted.filter(|_| !is_held);
             let level = priority.index();
             let has = self.lock().of_priority[level].as_ref().map(|request| request.task);
             if has == wanted.map(|wanted| wanted.0) {
@@ -87,11 +90,12 @@ impl MemoryRequester {
             }
             // Memory that was granted goes to others, whose wakers are user code.
             self.with_request(level, |_| None);
-            let new = wanted.zip(shared.memory.as_ref()).map(|((task, bytes), budget)| {
+            let new = wanted.zip(shared.memory.as_ref()).and_then(|((task, bytes), budget)| {
                 let reserve =
-                    budget.reserve(shared.relearn(task).unwrap_or(bytes)).priority(level as u8);
-                Request { task, reserve }
+                    budget.reserve(shared.bytes_to_request(task, bytes)?).priority(level as u8);
+                Some(Request { task, reserve })
             });
+            is_held |= wanted.is_some() && new.is_none();
             self.lock().of_priority[level] = new;
         }
         shared.resolve_memory_waits();

@@ -680,7 +680,10 @@ impl Shared {
             state.queue.resolve_memory_waits(now, free_bytes, &waiting, &mut state.effects);
             // The heap may keep the next task waiting in the same way. No task fails for that.
             if let Some((first, _)) = waiting.first()
-                && self.heap.as_ref().is_some_and(|heap| heap.charged_bytes() > 0)
+                && self
+                    .heap
+                    .as_ref()
+                    .is_some_and(|heap| heap.charged_bytes() > 0 || heap.lacks_room())
             {
                 state.queue.serve_awaited_first(*first);
             }

@@ -72,8 +72,9 @@ pub(crate) struct Wait {
     pub(crate) task: TaskId,
     pub(crate) max_wait_ns: u64,
     pub(crate) is_awaited: bool,
-    /// Whether a task has started beyond the budget and has ended, and none has found room since.
-    pub(crate) follows_another: bool,
+    /// Whether waiting is known not to help, as when a task has started beyond the budget and has ended, and none has found
+    /// room since.
+    pub(crate) is_futile: bool,
 }
 
 impl<T, W> Default for Overdraft<T, W> {
@@ -207,7 +208,7 @@ impl<T, W> Overdraft<T, W> {
             (self.waiter, self.held_ns) = (Some((wait.task, now)), now);
         }
         let patience_ns = match self.holders().any(|task| activity(task).is_some()) {
-            _ if wait.follows_another => 0,
+            _ if wait.is_futile => 0,
             true => wait.max_wait_ns.max(IDLE_NS).saturating_mul(self.backoff()),
             false if wait.is_awaited && !self.holders.is_empty() => 0,
             false => IDLE_NS,

@@ -10,6 +10,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+pub use super::room::GroupRoom;
 use super::table::Table;
 use super::tally::not_negative;
 use super::{STATIC, UNCOUNTED, thread};
@@ -55,10 +56,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 fn change(tag: u32, edit: impl FnOnce(&mut Account)) {
     let Some(slot) = ACCOUNTS.get(tag).filter(|_| tag != UNCOUNTED) else { return };
     let mut account = lock(&slot.0);
-    let (bytes, excess_bytes) = (account.bytes, account.excess_bytes());
+    let before = account.figures();
     edit(&mut account);
     if let Some(total) = &account.total {
-        total.add(account.bytes - bytes, account.excess_bytes() - excess_bytes);
+        total.replace(before, account.figures());
     }
     let is_over = !account.is_open && account.bytes == 0;
     let Some(total) = account.total.take_if(|_| is_over) else { return };
@@ -77,8 +78,10 @@ pub(super) fn add(tag: u32, bytes: i64, high_bytes: i64) {
 }
 
 impl Account {
-    fn excess_bytes(&self) -> i64 {
-        self.bytes.saturating_sub(self.covered_bytes).max(0)
+    /// Its bytes, its excess, and the covered bytes that it has not allocated.
+    fn figures(&self) -> [i64; 3] {
+        let beyond_bytes = self.bytes.max(0) - self.covered_bytes;
+        [self.bytes, beyond_bytes.max(0), (-beyond_bytes).max(0)]
     }
 }
 
@@ -164,14 +167,20 @@ impl Drop for HeapAccount {
 #[derive(Debug, Default)]
 pub struct HeapTotal {
     bytes: AtomicI64,
-    /// Shared by all totals of a [`HeapCharge`].
-    excess_bytes: Arc<AtomicI64>,
+    common: Arc<CommonSums>,
+}
+
+/// What a total shares with its siblings.
+#[derive(Debug, Default)]
+struct CommonSums {
+    excess_bytes: AtomicI64,
+    unallocated_bytes: AtomicI64,
 }
 
 impl HeapTotal {
     /// Creates another total, whose excess is charged together with that of this one.
     pub fn sibling(&self) -> Arc<Self> {
-        Arc::new(Self { bytes: AtomicI64::new(0), excess_bytes: Arc::clone(&self.excess_bytes) })
+        Arc::new(Self { bytes: AtomicI64::new(0), common: Arc::clone(&self.common) })
     }
 
     /// What is allocated, also by accounts that have ended.
@@ -180,10 +189,16 @@ impl HeapTotal {
         not_negative(self.bytes.load(Ordering::Relaxed))
     }
 
-    fn add(&self, bytes: i64, excess_bytes: i64) {
-        for (sum, more) in [(&self.bytes, bytes), (&*self.excess_bytes, excess_bytes)] {
-            if more != 0 {
-                sum.fetch_add(more, Ordering::Relaxed);
+    /// What the reservations of all accounts, also those of its siblings, cover beyond their bytes.
+    pub fn unallocated_bytes(&self) -> u64 {
+        not_negative(self.common.unallocated_bytes.load(Ordering::Relaxed))
+    }
+
+    fn replace(&self, old: [i64; 3], new: [i64; 3]) {
+        let sums = [&self.bytes, &self.common.excess_bytes, &self.common.unallocated_bytes];
+        for (sum, (old, new)) in sums.into_iter().zip(old.into_iter().zip(new)) {
+            if new != old {
+                sum.fetch_add(new - old, Ordering::Relaxed);
             }
         }
     }
@@ -191,7 +206,7 @@ impl HeapTotal {
 
 /// Keeps the excess of a [`HeapTotal`] and its siblings reserved, rounded down to [`STEP_BYTES`].
 pub struct HeapCharge {
-    excess_bytes: Arc<AtomicI64>,
+    sums: Arc<CommonSums>,
     reservation: Reservation,
     /// How many calls of `update` the thread that runs it has yet to serve.
     calls: AtomicUsize,
@@ -200,9 +215,8 @@ pub struct HeapCharge {
 impl HeapCharge {
     /// Charges `total` to `budget`, at each [`update`](Self::update), each collection, and each request that takes the lock.
     pub fn new(total: &HeapTotal, budget: &Budget) -> Arc<Self> {
-        let (excess_bytes, reservation) =
-            (Arc::clone(&total.excess_bytes), Reservation::empty(budget));
-        let charge = Arc::new(Self { excess_bytes, reservation, calls: AtomicUsize::new(0) });
+        let (sums, reservation) = (Arc::clone(&total.common), Reservation::empty(budget));
+        let charge = Arc::new(Self { sums, reservation, calls: AtomicUsize::new(0) });
         let housekeeping = &budget.engine().housekeeping;
         housekeeping.accounts.add(&charge);
         housekeeping.heaps.get_or_init(Default::default).add(&charge);
@@ -235,7 +249,7 @@ impl HeapCharge {
     }
 
     fn wanted_bytes(&self) -> u64 {
-        not_negative(self.excess_bytes.load(Ordering::Relaxed)) / STEP_BYTES * STEP_BYTES
+        not_negative(self.sums.excess_bytes.load(Ordering::Relaxed)) / STEP_BYTES * STEP_BYTES
     }
 }
 

@@ -55,6 +55,7 @@ impl Shared {
                 return Ok(());
             }
             _ if !is_next || budget.overdraft_bytes() > 0 => false,
+            _ if !self.fits_group(need_bytes) => false,
             // It has waited for another amount, if more has been learned since.
             Some(granted) => {
                 granted.shrink(granted.bytes().saturating_sub(need_bytes));
@@ -73,14 +74,26 @@ impl Shared {
         Err(awaited_bytes(forecast, budget))
     }
 
-    /// Updates what a task waits for, if its need is learned: more may be known than when it began to wait.
-    pub(crate) fn relearn(&self, id: TaskId) -> Option<u64> {
-        let (_, budget, task) = (self.heap.as_ref()?, self.memory.as_ref()?, self.live_task(id)?);
-        let extra =
-            task.extra().filter(|extra| extra.heap.as_ref().is_some_and(|heap| heap.is_learned))?;
-        let bytes = awaited_bytes(forecast_bytes(extra, budget), budget);
+    /// What to ask of the budget for a task that waits for `bytes`; `None` while the control group has no room for it. If its
+    /// need is learned, more may be known than when it began to wait.
+    pub(crate) fn bytes_to_request(&self, id: TaskId, bytes: u64) -> Option<u64> {
+        let task = self.heap.as_ref().and_then(|_| self.live_task(id));
+        let is_learned = |extra: &&Extra| extra.heap.as_ref().is_some_and(|heap| heap.is_learned);
+        let extra = task.as_ref().and_then(|task| task.extra()).filter(is_learned);
+        let Some((extra, budget)) = extra.zip(self.memory.as_ref()) else { return Some(bytes) };
+        let forecast = forecast_bytes(extra, budget);
+        let bytes = awaited_bytes(forecast, budget);
         self.state().queue.set_learned_bytes(id, bytes);
-        Some(bytes)
+        self.fits_group(forecast.unwrap_or(0)).then_some(bytes)
+    }
+
+    /// Whether the control group of the process has room for a learned need.
+    fn fits_group(&self, need_bytes: u64) -> bool {
+        let Some(heap) = self.heap.as_ref().filter(|_| need_bytes > 0) else { return true };
+        let (now, promised) = (self.clock.now_ns(), || heap.unnamed.unallocated_bytes());
+        let fits = heap.room.as_ref().is_none_or(|room| lock(room).fits(now, need_bytes, promised));
+        heap.lacks_room.store(!fits, Relaxed);
+        fits
     }
 
     /// While tasks wait, takes the unused part of learned reservations from those that have stopped growing. A forecast
@@ -114,8 +127,10 @@ impl Shared {
             0 => 0,
             _ => budget.limit_bytes().saturating_sub(others_bytes),
         };
+        // Allocators return pages only while they are used, so an empty budget is all that the control group can get.
+        let is_futile = heap.lacks_room() && budget.used_bytes() == 0;
         let forced = self.change(|state, now| {
-            let forced = heap.choose_forced(state, now, given_bytes_max);
+            let forced = heap.choose_forced(state, now, given_bytes_max, is_futile);
             let is_held = state.heap.rules.paused() > 0 || state.queue.has_memory_waiters();
             state.heap.review_ns = if is_held { state.heap.rules.review_ns(now) } else { NEVER };
             forced
@@ -141,13 +156,14 @@ impl Heap {
         state: &mut SchedulerState,
         now: u64,
         given_bytes_max: u64,
+        is_futile: bool,
     ) -> Option<(TaskId, u64)> {
         let SchedulerState { queue, heap, .. } = state;
         let (task, bytes, max_wait_ns) = queue.next_beyond_budget(given_bytes_max)?;
         let previous = queue.see(now, heap.forced).map(|seen| seen.state);
         let runs = matches!(previous, Some(State::Running | State::Stopping(_)));
-        let follows_another = self.is_stuck.load(Relaxed) && !runs;
-        let wait = Wait { task, max_wait_ns, is_awaited: queue.is_awaited(task), follows_another };
+        let is_futile = is_futile || (self.is_stuck.load(Relaxed) && !runs);
+        let wait = Wait { task, max_wait_ns, is_awaited: queue.is_awaited(task), is_futile };
         if previous == Some(State::Queued)
             || !heap.rules.starts_beyond_budget(now, wait, activity(queue))
         {

@@ -152,6 +152,7 @@ impl Shared {
                 .find_map(|(task, time)| (task == id).then_some(time)),
             heap_bytes,
             is_paused: heap.is_some_and(|heap| heap.is_paused(&state.heap)),
+            is_group_full: self.heap.as_ref().is_some_and(|heap| heap.lacks_room()),
             charged_heap_bytes: self.heap.as_ref().map_or(0, |heap| heap.charged_bytes()),
             asked: self.clock.instant(self.clock.now_ns()),
         })

@@ -71,7 +71,7 @@ impl World {
             task: TaskId::from_number(task as u64 + 1),
             max_wait_ns: 20 * IDLE_NS,
             is_awaited: self.programs.contains(&Awaits(task)),
-            follows_another: self.forced.is_some_and(|forced| self.lives[forced] == Life::Ended),
+            is_futile: self.forced.is_some_and(|forced| self.lives[forced] == Life::Ended),
         };
         let fits = self.used() <= BUDGET;
         if fits || self.rules.starts_beyond_budget(now, wait, self.activity()) {
