@@ -3,6 +3,7 @@
 use std::alloc::System;
 use std::error::Error;
 use std::fmt::Display;
+#[cfg(feature = "sealed")]
 use std::fs::File;
 use std::hash::Hash;
 use std::io::{self, Write};

@@ -7,8 +7,11 @@ use std::io;
 use std::panic::Location;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+#[cfg(any(feature = "otlp", feature = "remote-write"))]
+use std::time::Instant;
+use std::time::{Duration, SystemTime};
 
+#[cfg(any(feature = "otlp", feature = "remote-write"))]
 use tripod::metrics::push::{HttpTransport, QueueLimits, RetryQueue, Step};
 use tripod::metrics::snapshot::{
     ExponentialSnapshot, HistogramSnapshot, Kind, Snapshot, SummarySnapshot,
