@@ -353,7 +353,7 @@ impl Model {
                 self.queue.close(now, drain, &mut effects);
             }
         }
-        self.queue.lend(now, &mut effects);
+        self.queue.lend(self.now, &mut effects);
         effects.into_iter().for_each(|effect| self.note(effect));
         for orphan in std::mem::take(&mut self.orphans) {
             assert!(self.has_lost_parent(orphan), "{:?}", self.tasks[orphan]);
