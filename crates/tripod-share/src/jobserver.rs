@@ -50,6 +50,8 @@ pub(super) struct Jobserver {
     extra_issued: u16,
     extra_allowed: u16,
     sleepers: Sleepers,
+    /// Make puts a token back after each job, but cargo keeps it for the next.
+    is_make: bool,
     /// When tokens were last put in.
     offered: Instant,
     /// Until when the command asks for no tokens.
@@ -117,6 +119,7 @@ impl Jobserver {
             extra_issued: 0,
             extra_allowed: 0,
             sleepers: Sleepers::default(),
+            is_make: client.form != Form::Cargo,
             offered: now,
             resting_until: now,
             next_rest: REST_MIN,
@@ -182,6 +185,11 @@ impl Jobserver {
             self.sleepers = Sleepers::default();
         } else if let Some(busy) = self.sleepers.sample(now, busy::descendant_threads) {
             self.extra_allowed = sleepers::extra_tokens(self.extra_issued, 1 + entry.tokens, busy);
+            let written = self.pipe.metadata().and_then(|pipe| pipe.modified());
+            if self.is_make && written.is_ok_and(|written| self.sleepers.are_stalled(now, written))
+            {
+                self.extra_allowed = self.extra_allowed.max(self.extra_issued + 1);
+            }
         }
     }
 

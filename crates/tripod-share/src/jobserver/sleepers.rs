@@ -2,9 +2,13 @@
 //!
 //! A job such as a server holds its token and uses no processor, and it may be waiting for a job that has no token yet. So
 //! a command gets extra tokens, which the ledger does not count, while it keeps fewer processors busy than it may.
+//!
+//! A job can also wait by spinning, as the ranks of MPI do. So make gets another token whenever no job has ended for long.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
+/// After this time without a token coming back, the jobs may be waiting for one that has not started.
+const STALLED_AFTER: Duration = Duration::from_secs(20);
 const SAMPLE_EVERY: Duration = Duration::from_millis(90);
 /// A decision takes this many samples, and ignores the two highest.
 const SAMPLES: usize = 10;
@@ -14,9 +18,17 @@ pub(super) struct Sleepers {
     /// The numbers of busy threads since the last decision.
     samples: Vec<usize>,
     sampled: Option<Instant>,
+    /// When the pipe was last written, and when that was first seen.
+    written: Option<(SystemTime, Instant)>,
 }
 
 impl Sleepers {
+    /// Whether the jobs stand still, given when the pipe was last `written`.
+    pub(super) fn are_stalled(&mut self, now: Instant, written: SystemTime) -> bool {
+        self.written.take_if(|(known, _)| *known != written);
+        now >= self.written.get_or_insert((written, now)).1 + STALLED_AFTER
+    }
+
     /// Takes a sample if one is due. After enough of them, returns how many threads are usually busy.
     pub(super) fn sample(&mut self, now: Instant, count: impl FnOnce() -> usize) -> Option<u16> {
         if self.sampled.is_some_and(|sampled| now < sampled + SAMPLE_EVERY) {
@@ -50,5 +62,18 @@ mod tests {
             .filter_map(|(at, count)| sleepers.sample(start + SAMPLE_EVERY * at, || count))
             .collect();
         assert_eq!(found, [1]);
+    }
+
+    #[test]
+    fn jobs_stand_still_when_no_token_has_come_back_for_long() {
+        let (mut sleepers, start) = (Sleepers::default(), Instant::now());
+        let stalled =
+            [(0, 1), (19, 1), (20, 1), (21, 2), (40, 2), (41, 2)].map(|(now, written)| {
+                sleepers.are_stalled(
+                    start + Duration::from_secs(now),
+                    SystemTime::UNIX_EPOCH + Duration::from_secs(written),
+                )
+            });
+        assert_eq!(stalled, [false, false, true, false, false, true]);
     }
 }
