@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tripod_machine::rules::{Entry, LedgerView};
 use tripod_os::process::cgroup::CommandGroup;
 use tripod_os::process::job_terminal::JobTerminal;
-use tripod_os::process::oom::KillCounter;
+use tripod_os::process::oom::{self, KillCounter};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::tree::{SharedPageCounter, Tree};
 
@@ -148,6 +148,7 @@ impl StartedCommand {
         self.resume();
         self.tree.resume(Instant::now());
         self.tree.release();
+        oom::spare_descendants();
         self.started.elapsed().saturating_sub(self.stopped_for)
     }
 }

@@ -333,7 +333,7 @@ fn all_pids() -> impl Iterator<Item = i32> {
 
 /// The living processes below `ancestor`, found by one pass over /proc. That is slower than
 /// following children, but needs no kernel option and misses no stopped process.
-fn descendants_of(ancestor: i32) -> Vec<i32> {
+pub(super) fn descendants_of(ancestor: i32) -> Vec<i32> {
     let processes: Vec<(i32, Stat)> =
         all_pids().filter_map(|pid| Some((pid, read_stat(pid).ok()??))).collect();
     let mut family = HashSet::from([ancestor]);

@@ -179,6 +179,9 @@ fn finish(status: libc::c_int) -> ExitCode {
     let are_spared = is_orderly && super::spares_leftovers();
     let stopped = if are_spared { 0 } else { procfs::kill_all_descendants() };
     while reap_any().is_some() {}
+    if are_spared {
+        super::oom::spare_descendants();
+    }
     match ExitStatus::from_raw(status) {
         ExitStatus::Signal(signal) if signal != libc::SIGINT => {
             let _ = writeln!(

@@ -30,6 +30,31 @@ until_raised()
 ";
 
 #[test]
+fn a_daemon_is_no_first_choice_of_the_kernel_once_its_command_has_ended() {
+    let machine = Machine::new();
+    let program = "
+if (daemon := os.fork()) == 0:
+    os.setsid(), os.close(1), os.close(2), os.execlp('sleep', 'sleep', '60')
+print(daemon)
+";
+    std::fs::write(machine.bench.path().join("program.py"), [UNTIL_MEASURED, program].concat())
+        .unwrap();
+    let script = "pid=$($TRIPOD $0 python3 program.py); cat /proc/$pid/oom_score_adj; kill $pid";
+    for verb in ["share --", "xargs"] {
+        let mut command = std::process::Command::new("sh");
+        let shared = machine.command("", "");
+        command.envs(shared.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        command.args(["-c", script, verb]).current_dir(machine.bench.path());
+        let output = command.stdin(std::process::Stdio::null()).output().unwrap();
+        assert_eq!(
+            output.stdout,
+            std::fs::read("/proc/self/oom_score_adj").unwrap(),
+            "{verb}: {output:?}"
+        );
+    }
+}
+
+#[test]
 fn a_mapped_file_does_not_count() {
     let program = "
 import mmap
