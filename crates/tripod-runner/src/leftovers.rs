@@ -13,6 +13,7 @@ use tripod_os::process::pipes::{Ends, Pipe};
 use tripod_os::process::procfs::{self, Processes};
 use tripod_os::process::{groups, own_id, supervisor};
 use tripod_os::signal::{SIGINT, Signal};
+use tripod_text::units::Size;
 
 use super::CommandError;
 use super::monitor::MonitorHandle;
@@ -44,6 +45,16 @@ impl Messages {
     /// A process was stopped whose command is not known.
     pub(super) fn stopped_stray(&self, name: &str) {
         self.add("stopped", |unread| unread.texts.push(stopped_text(name)));
+    }
+
+    pub(super) fn left_files(&self, bytes: u64) {
+        let text = || {
+            format!(
+                "ended commands have left {} of files in a tmpfs, such as /dev/shm; that memory comes on top of the budget",
+                Size(bytes)
+            )
+        };
+        self.add("files", |unread| unread.texts.push(text()));
     }
 
     fn stopped(&self, name: &str) {

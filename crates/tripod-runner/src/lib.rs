@@ -485,7 +485,11 @@ impl Runner {
     /// The new messages for the user: about other members of the ledger, and about processes that commands have left
     /// behind.
     pub fn take_messages(&self) -> Vec<String> {
-        let RunnerContext { sharing, leftovers, monitor, .. } = &*self.environment;
+        let RunnerContext { sharing, leftovers, monitor, groups, .. } = &*self.environment;
+        let left_bytes = groups.as_ref().map_or(0, CommandGroups::left_bytes);
+        if left_bytes > self.limits.budget_bytes / 4 {
+            leftovers.left_files(left_bytes);
+        }
         monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped_stray(name));
         [sharing.take_messages(), leftovers.take()].concat()
     }

@@ -78,6 +78,23 @@ class Places(unittest.TestCase):
         output = service(f"export map; exec unshare -Cm sh -c '{inner}; {WHERE}'", "Delegate=yes")
         self.assert_places(output, r"/tripod-run-\d+/1")
 
+    def test_a_service_that_groups_would_harm_gets_none(self):
+        for setting in "OOMPolicy=stop", "KillMode=process":
+            output = service(WHERE + "; tripod doctor", "Delegate=yes", "User=ben", setting)
+            self.assert_places(output, r"\.service")
+            self.assertIn(setting, output)
+
+    def test_commands_and_bystanders_see_the_limits_of_their_container(self):
+        script = """limits='cd /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup); echo $(basename $PWD) $(cat memory.max cpu.max)'
+            tripod share --no-learn -- sh -c "$limits; until [ -e $PWD/done ]; do sleep 0.1; done" >out &
+            until_true '[ -s out ]'; cat out; sh -c "$limits"; touch done; wait
+            echo left: $(cat $(group $$)/cgroup.subtree_control)."""
+        output = service(script, "Delegate=yes", "MemoryMax=300M", "CPUQuota=150%")
+        self.assertEqual(output.splitlines(), [f"{it} {300 * MIB} 150000 100000" for it in ("1", "tripod-leaf")] + ["left: ."])
+
+    def test_a_login_gets_no_limit_for_tasks_that_it_did_not_have(self):
+        self.assertEqual(login("""tripod share --no-learn -- sh -c 'cat /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/../../pids.max'"""), "max\n")
+
     def test_services_and_units_with_rules_are_not_left(self):
         self.assert_places(service(WHERE, "IPAddressDeny=any"), r"\.service")
         self.assert_places(terminal(WHERE, "TasksMax=200"), r"/run-[\w-]+\.scope")
@@ -139,6 +156,10 @@ for _ in range(100):
 END
             $map -q --mem 50M python3 reader ::: ~/large; rm ~/large""")
         self.assertIn("all resident", output)
+
+    def test_files_that_are_left_in_a_tmpfs_are_named(self):
+        output = login("$map -j 1 --mem 60M 'head -c 30M /dev/zero >/dev/shm/left{}' ::: 1 2 3; rm /dev/shm/left?")
+        self.assertRegex(output, "have left .* of files in a tmpfs(.|\n)*3 succeeded")
 
     def test_processes_that_proc_hides_count(self):
         root("mount -o remount,hidepid=2 /proc")

@@ -102,6 +102,9 @@ fn advice(reason: &NoDelegation) -> Option<&'static str> {
         NoDelegation::NotDelegated(_) | NoDelegation::Rule { .. } => {
             Some("set Delegate=yes and OOMPolicy=continue for that unit")
         }
+        NoDelegation::Harm { .. } => {
+            Some("set OOMPolicy=continue and KillMode=mixed for that unit")
+        }
         NoDelegation::NoScope(_) => Some("install dbus-user-session, and log in again"),
         NoDelegation::Nested | NoDelegation::System(_) => None,
     }

@@ -54,6 +54,8 @@ struct Pool {
     /// Empty groups that are charged for files which their commands have left in a tmpfs. A later command could remove
     /// those, and its own use would then seem smaller.
     retired: Vec<PathBuf>,
+    /// The size of those files.
+    left_bytes: u64,
     /// By how much the limit has risen since the start.
     raised_bytes: u64,
     /// How much of the limit is for mapped files that the commands keep reading.
@@ -109,7 +111,7 @@ impl CommandGroups {
         let (alive, pool) = (File::open(&directory)?, Mutex::default());
         let run = RunGroup { directory, alive, limit_bytes, pool, subtree };
         run.alive.try_lock().map_err(io::Error::from)?;
-        fs::write(run.directory.join("cgroup.subtree_control"), "+memory")?;
+        fs::write(run.directory.join("cgroup.subtree_control"), run.subtree.controllers('+'))?;
         run.review(&mut run.lock())?;
         Ok(Self(Arc::new(run)))
     }
@@ -141,6 +143,11 @@ impl CommandGroups {
         }
     }
 
+    /// The size of the files that ended commands have left in a tmpfs.
+    pub fn left_bytes(&self) -> u64 {
+        self.0.lock().left_bytes
+    }
+
     pub fn directory(&self) -> &Path {
         &self.0.directory
     }
@@ -166,6 +173,7 @@ impl CommandGroups {
         let group =
             CommandGroup { run, directory, before, limits_bytes: [u64::MAX; 2], reclaim: None };
         group.write("memory.oom.group", u8::from(dies_whole));
+        self.0.subtree.show_limits(&group.directory);
         Ok(group)
     }
 }
@@ -178,17 +186,19 @@ impl RunGroup {
     /// Frees the retired groups whose files are gone, and raises the limit by the files of the others: those are no
     /// longer the memory of a command.
     fn review(&self, pool: &mut Pool) -> io::Result<()> {
-        let mut limit_bytes = self.limit_bytes.unwrap_or(0) + pool.raised_bytes + pool.mapped_bytes;
+        pool.left_bytes = 0;
         for directory in std::mem::take(&mut pool.retired) {
             let memory = kernel_file::read(directory.join("memory.stat")).unwrap_or_default();
             match stat(&memory, "shmem").filter(|bytes| *bytes >= 1 << 20) {
                 Some(left_bytes) => {
-                    limit_bytes += left_bytes;
+                    pool.left_bytes += left_bytes;
                     pool.retired.push(directory);
                 }
                 None => pool.free.push(directory),
             }
         }
+        let limit_bytes =
+            self.limit_bytes.unwrap_or(0) + pool.raised_bytes + pool.mapped_bytes + pool.left_bytes;
         if self.limit_bytes.is_some()
             && std::mem::replace(&mut pool.applied_bytes, limit_bytes) != limit_bytes
         {
@@ -258,6 +268,8 @@ impl CommandGroup {
                 (self.limits_bytes[index], charged_bytes.saturating_add(room_bytes[index]));
             if old.abs_diff(new) > (room_bytes[index] / 16).min(old / 16) {
                 self.limits_bytes[index] = new;
+                let of_caller = self.run.subtree.limit_bytes.filter(|_| file == "memory.max");
+                let new = new.min(of_caller.unwrap_or(u64::MAX));
                 self.write(file, if new == u64::MAX { "max".to_owned() } else { new.to_string() });
             }
         }

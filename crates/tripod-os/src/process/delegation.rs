@@ -3,7 +3,8 @@
 //! A command must stay under the rules of its caller, and systemd permits writes only in delegated units (its document
 //! "Control Group APIs and Delegation"). So there are two ways:
 //!
-//! 1. The caller's group is delegated, by `Delegate=yes` or by a container. Tripod works within it.
+//! 1. The caller's group is delegated, by `Delegate=yes` or by a container. Tripod works within it, unless
+//!    groups would harm the unit.
 //! 2. The caller is a terminal or a login. The user's systemd makes a scope beside it, with the same limits. If the
 //!    caller's memory is limited, its scopes share a slice with that limit. Tripod's first process stays behind, so the
 //!    commands end if the caller's unit is killed.
@@ -36,6 +37,12 @@ const COPIED_LIMITS: [(&str, &str); 4] = [
     ("memory.swap.max", "MemorySwapMax"),
     ("pids.max", "TasksMax"),
 ];
+/// The limits that runtimes such as the JVM and Go's look for in their own group only: the controller, and its file.
+const SHOWN_LIMITS: [(&str, &str); 2] = [("memory", "memory.max"), ("cpu", "cpu.max")];
+/// With these, systemd ends a whole unit when the kernel kills one command at its cap.
+const ENDS_WHOLE: [&str; 2] = ["OOMPolicy=stop", "OOMPolicy=kill"];
+/// With these, Tripod's groups can outlive a restart, and the kernel then refuses the unit's new process.
+const LEAVES_PROCESSES: [&str; 2] = ["KillMode=process", "KillMode=none"];
 /// Limits that would be multiplied if each run got a copy.
 const BINDING_LIMITS: [&str; 3] = ["cpu.max", "cpuset.cpus", "io.max"];
 /// systemd sets `TasksMax=` everywhere, to thousands. A lower one was chosen by somebody, and binds as well.
@@ -67,6 +74,8 @@ pub enum NoDelegation {
     NotDelegated(String),
     #[error("commands would escape {rule} of {unit} in a scope of their own")]
     Rule { unit: String, rule: String },
+    #[error("control groups could make {unit} fail, because of its {setting}")]
+    Harm { unit: String, setting: String },
     #[error("your systemd gave no scope: {0}")]
     NoScope(io::Error),
     #[error("cannot prepare the control group: {0}")]
@@ -79,6 +88,10 @@ pub struct Subtree {
     pub(super) directory: PathBuf,
     /// Whether it is a scope that was made for this process.
     pub is_own_scope: bool,
+    /// Its limit for memory, if it has one.
+    pub(super) limit_bytes: Option<u64>,
+    /// Those of [`SHOWN_LIMITS`] that it has: the controller, the file and its value.
+    shown: Vec<(&'static str, &'static str, String)>,
 }
 
 impl Subtree {
@@ -93,11 +106,12 @@ impl Subtree {
         let directory = own.mount.join(below);
         let subtree = match Caller::of(below, own_user()) {
             Caller::Command => return Err(NoDelegation::Nested),
-            caller if !systemd::is_running() || caller.is_delegated(&own.mount)? => {
-                Self { directory, is_own_scope: false }
+            _ if !systemd::is_running() => Self::at(directory, false),
+            Caller::Unit(unit) if unit.may_have_groups(&own.mount, below)? => {
+                Self::at(directory, false)
             }
             Caller::Unit(unit) if unit.is_terminal_or_login && shares_process_ids() => {
-                Self { directory: unit.leave(&directory)?, is_own_scope: true }
+                Self::at(unit.leave(&directory)?, true)
             }
             Caller::Unit(unit) => return Err(NoDelegation::NotDelegated(unit.name)),
             Caller::Other => {
@@ -106,6 +120,28 @@ impl Subtree {
         };
         subtree.prepare()?;
         Ok(subtree)
+    }
+
+    fn at(directory: PathBuf, is_own_scope: bool) -> Self {
+        let set = |(controller, file)| {
+            let value = kernel_file::read(directory.join(file)).ok()?;
+            (!value.starts_with("max")).then_some((controller, file, value))
+        };
+        let shown = SHOWN_LIMITS.into_iter().filter_map(set).collect();
+        Self { limit_bytes: read_number(&directory, "memory.max"), shown, directory, is_own_scope }
+    }
+
+    /// The line of `cgroup.subtree_control` that turns the controllers of Tripod's groups on with `+`, or off with `-`.
+    pub(super) fn controllers(&self, sign: char) -> String {
+        let others = self.shown.iter().map(|(name, ..)| *name).filter(|name| *name != "memory");
+        others.chain(["memory"]).map(|name| format!("{sign}{name} ")).collect()
+    }
+
+    /// Repeats the caller's limits in a `group` below it.
+    pub(super) fn show_limits(&self, group: &Path) {
+        for (_, file, value) in &self.shown {
+            let _ = fs::write(group.join(file), value);
+        }
     }
 
     pub(super) fn leaf(&self) -> PathBuf {
@@ -120,7 +156,7 @@ impl Subtree {
         if !has_word(&file("cgroup.controllers"), "memory") {
             return Err(NoDelegation::NoController);
         }
-        let mut enabled = fs::write(file("cgroup.subtree_control"), "+memory");
+        let mut enabled = fs::write(file("cgroup.subtree_control"), self.controllers('+'));
         // The kernel refuses while the group has processes, and those may fork during the move.
         for _ in 0..10 {
             if !enabled.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ResourceBusy) {
@@ -129,8 +165,9 @@ impl Subtree {
             fs::create_dir_all(self.leaf())?;
             let _ = setxattr(self.leaf(), "user.oomd_avoid", b"1", XattrFlags::empty());
             move_all(&self.directory, &self.leaf());
-            enabled = fs::write(file("cgroup.subtree_control"), "+memory");
+            enabled = fs::write(file("cgroup.subtree_control"), self.controllers('+'));
         }
+        self.show_limits(&self.leaf());
         Ok(enabled?)
     }
 }
@@ -141,7 +178,8 @@ impl Drop for Subtree {
     fn drop(&mut self) {
         let may_restore = !self.is_own_scope && self.leaf().exists();
         if may_restore
-            && fs::write(self.directory.join("cgroup.subtree_control"), "-memory").is_ok()
+            && fs::write(self.directory.join("cgroup.subtree_control"), self.controllers('-'))
+                .is_ok()
         {
             move_all(&self.leaf(), &self.directory);
             let _ = fs::remove_dir(self.leaf());
@@ -194,28 +232,48 @@ impl Caller {
             unit == path && name.ends_with(".scope") && (manager == Manager::User || is_login);
         Self::Unit(Unit { name, path: unit.to_owned(), manager, is_terminal_or_login })
     }
-
-    fn is_delegated(&self, mount: &Path) -> Result<bool, NoDelegation> {
-        let Self::Unit(unit) = self else { return Ok(false) };
-        let directory = mount.join(&unit.path);
-        let is_marked = |name| getxattr(&directory, name, &mut [0; 1]).is_ok();
-        // The system's manager marks a delegated group (since version 251), and hands it over to the unit's user. That
-        // of a user may do neither.
-        let is_handed_over =
-            || own_user() != 0 && directory.metadata().is_ok_and(|it| it.uid() == own_user());
-        if is_marked("user.delegate") || is_marked("trusted.delegate") {
-            return Ok(true);
-        }
-        match unit.manager {
-            Manager::System => Ok(is_handed_over()),
-            Manager::User => systemd::show(Manager::User, &unit.name, &["Delegate"])
-                .map(|shown| shown == ["Delegate=yes"])
-                .map_err(NoDelegation::NoScope),
-        }
-    }
 }
 
 impl Unit {
+    /// Whether the unit is delegated. `caller` is the path of the caller's group, below the `mount`.
+    ///
+    /// # Errors
+    /// If groups would harm it, and commands cannot leave it either.
+    fn may_have_groups(&self, mount: &Path, caller: &Path) -> Result<bool, NoDelegation> {
+        let directory = mount.join(&self.path);
+        let is_marked = |name| getxattr(&directory, name, &mut [0; 1]).is_ok();
+        // The system's manager marks a delegated group (since version 251), and hands it over to the unit's user. That
+        // of a user may do neither.
+        let is_handed_over = self.manager == Manager::System
+            && own_user() != 0
+            && directory.metadata().is_ok_and(|it| it.uid() == own_user());
+        let is_known =
+            is_marked("user.delegate") || is_marked("trusted.delegate") || is_handed_over;
+        if !is_known && self.manager == Manager::System {
+            return Ok(false);
+        }
+        let shown =
+            match systemd::show(self.manager, &self.name, &["Delegate", "KillMode", "OOMPolicy"]) {
+                Ok(shown) => shown,
+                // A sandbox may hide systemd.
+                Err(_) if is_known => return Ok(true),
+                Err(error) => return Err(NoDelegation::NoScope(error)),
+            };
+        if !is_known && !shown.iter().any(|setting| setting == "Delegate=yes") {
+            return Ok(false);
+        }
+        let is_restarted = self.name.ends_with(".service") && self.path == caller;
+        let is_harmful = |setting: &String| {
+            ENDS_WHOLE.contains(&&**setting)
+                || (is_restarted && LEAVES_PROCESSES.contains(&&**setting))
+        };
+        match shown.into_iter().find(is_harmful) {
+            None => Ok(true),
+            Some(_) if self.is_terminal_or_login => Ok(false),
+            Some(setting) => Err(NoDelegation::Harm { unit: self.name.clone(), setting }),
+        }
+    }
+
     /// Moves this process from the unit's `directory` to a new scope, and returns the directory of that.
     fn leave(&self, directory: &Path) -> Result<PathBuf, NoDelegation> {
         if let Some(rule) =
@@ -226,7 +284,9 @@ impl Unit {
         let words =
             |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
         let copied = |(file, property)| {
-            Some(words(&[property, "t", &read_number(directory, file)?.to_string()]))
+            // Without a value, a scope would get systemd's default for tasks.
+            let value = read_number(directory, file).or((file == "pids.max").then_some(u64::MAX))?;
+            Some(words(&[property, "t", &value.to_string()]))
         };
         let limits: Vec<_> = COPIED_LIMITS.into_iter().filter_map(copied).collect();
         let mut properties = limits.clone();
