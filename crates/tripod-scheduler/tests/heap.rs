@@ -228,7 +228,7 @@ async fn the_size_of_the_input_lets_more_small_tasks_run_and_a_tiny_kind_never_w
     let ((scheduler, _memory), peak, gate) = (within(16), Peak::default(), Gate::new());
     let sized =
         |mib| peak.task(mib).kind("parse").profile(TaskProfile::default().size_bytes(mib * 100));
-    let unknown = |_| peak.task(4).kind("new").profile(TaskProfile::default().size_bytes(MIB / 2));
+    let unknown = |_| peak.task(4).kind("new").profile(TaskProfile::default().size_bytes(MIB / 16));
     let begun = Instant::now();
     // Two at once by the guess, then four.
     assert_eq!((peak.of(&scheduler, (0..10).map(unknown)).await, begun.elapsed()), (16, 300 * MS));
@@ -466,6 +466,69 @@ async fn an_upload_counts_for_its_request_and_a_stream_keeps_no_learned_reservat
             .await
             .unwrap();
     assert!(memory.stats().reserved_bytes < MIB && streams.len() == 5);
+}
+
+/// The most requests that are past the end of their upload at once. Each then allocates 40 of the 64 MiB in one poll.
+#[cfg(feature = "tower")]
+async fn most_at_once(has_length: bool, stall: Duration, is_warm: bool) -> usize {
+    use axum::body::{Body, Bytes};
+    use futures_util::{StreamExt, stream};
+    use tower::ServiceExt;
+
+    let ((scheduler, _memory), peak) = (within(64), Peak::default());
+    let counts = Arc::clone(&peak.0);
+    let handler = async move |upload: Bytes| {
+        if !upload.is_empty() {
+            counts.1.fetch_max(counts.0.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+            // Other threads would do the same meanwhile.
+            sleep(MS).await;
+            let _rows = rows(40);
+            sleep(100 * MS).await;
+            counts.0.fetch_sub(1, Ordering::SeqCst);
+        }
+    };
+    let layer = tripod_scheduler::SchedulerLayer::new(&scheduler).options(
+        move |request: &axum::extract::Request, task| {
+            let is_sized = has_length && request.method() == "POST";
+            if is_sized { task.profile(TaskProfile::default().size_bytes(MIB / 2)) } else { task }
+        },
+    );
+    let service = axum::Router::new().route("/", axum::routing::any(handler)).layer(layer.http());
+    let call = async |method: &str, body| {
+        let request = axum::extract::Request::builder().method(method).body(body).unwrap();
+        assert_eq!(service.clone().oneshot(request).await.unwrap().status(), 200);
+    };
+    let upload = |at: Instant| {
+        let data = stream::once(tokio::time::sleep_until(at))
+            .map(|()| Ok::<_, std::io::Error>(vec![0; MIB as usize / 2]));
+        call("POST", Body::from_stream(data))
+    };
+    if is_warm {
+        upload(Instant::now()).await;
+        for _ in 0..200 {
+            call("GET", Body::empty()).await;
+        }
+    }
+    // The last to start is the first to arrive.
+    let at = Instant::now() + stall;
+    soon(join_all((0..8).map(|number| upload(at - number * MS)))).await;
+    peak.0.1.load(Ordering::SeqCst)
+}
+
+#[cfg(feature = "tower")]
+#[tokio::test(start_paused = true)]
+async fn uploads_are_parsed_within_the_budget_if_they_stall_or_have_no_length() {
+    for has_length in [true, false] {
+        for stall in [10 * MS, 15_000 * MS] {
+            for is_warm in [true, false] {
+                assert_eq!(
+                    most_at_once(has_length, stall, is_warm).await,
+                    1,
+                    "{has_length} {stall:?} {is_warm}"
+                );
+            }
+        }
+    }
 }
 
 #[test]

@@ -345,7 +345,7 @@ impl TaskSchedulerBuilder {
     ///   can overdraw the budget by what the current polls allocate.
     /// - A task without [`memory_bytes`](crate::Task::memory_bytes) reserves the recent peak of its
     ///   [kind](crate::Task::kind), by the [size of its input](crate::Task::profile) if it has one. While the kind is
-    ///   unknown, it reserves 16 times that size. It gives up what it does not use if others wait, and it has not grown
+    ///   unknown, it reserves 128 times that size. It gives up what it does not use if others wait, and it has not grown
     ///   for a second.
     /// - Allocators keep freed pages, so such a task also waits until one and a half times its need fits between what the
     ///   process has resident and 15/16 of the memory limit of its control group. Meanwhile glibc is asked to return free

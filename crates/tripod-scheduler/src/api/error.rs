@@ -74,6 +74,12 @@ pub enum SubmitError {
         "the task has a limit for its heap, but that is not counted; install `CountingAllocator` as the global allocator"
     )]
     HeapNotCounted,
+    /// The bodies of waiting HTTP/2 requests take all the memory that they may. Only the layer for HTTP reports this.
+    #[error("the bodies of waiting requests exceed {limit_bytes} bytes")]
+    BodiesFull {
+        /// How much they may take.
+        limit_bytes: u64,
+    },
 }
 
 /// Why a task has no result.

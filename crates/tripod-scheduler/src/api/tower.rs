@@ -1,6 +1,7 @@
 //! Runs the requests of `tower` services as tasks.
 
 mod http;
+mod request_body;
 
 use std::fmt;
 use std::panic::Location;
@@ -19,7 +20,8 @@ use crate::api::handle::TaskHandle;
 use crate::api::scheduler::TaskScheduler;
 use crate::api::task::Task;
 
-pub use self::http::{CountedBody, HttpSchedulerLayer, ScheduledBody, ScheduledHttp};
+pub use self::http::{HttpSchedulerLayer, ScheduledBody, ScheduledHttp};
+pub use self::request_body::CountedBody;
 
 /// Sets the options of a request's task.
 type Options<R> = Arc<dyn Fn(&R, Task<()>) -> Task<()> + Send + Sync>;

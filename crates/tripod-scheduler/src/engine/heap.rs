@@ -7,7 +7,12 @@
 //! No model of loom has such an allocator, so the atomics are those of the standard library.
 
 mod admission;
+#[cfg(feature = "tower")]
+mod input;
 mod report;
+
+#[cfg(feature = "tower")]
+pub(crate) use input::reserve_for_input;
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,6 +22,7 @@ use std::task::{Context, Poll, Waker};
 
 use tripod_memory::Budget;
 use tripod_memory::heap::{GroupRoom, HeapAccount, HeapCharge, HeapTotal, STEP_BYTES};
+use tripod_model::Priority;
 
 use crate::adaptive::HeapForecast;
 use crate::api::error::TaskError;
@@ -28,7 +34,7 @@ use crate::engine::shared::{SchedulerState, Shared};
 use crate::queue::overdraft::{Activity, Debt, Overdraft, Seniority};
 use crate::queue::{Executor, NEVER, Queue, TaskId};
 
-const NO_DEBT: Debt = Debt { bytes: 0, limit_bytes: 0 };
+const NO_DEBT: Debt = Debt { bytes: 0, limit_bytes: 0, unallocated_bytes: 0 };
 
 /// The heap of all tasks of a scheduler.
 #[derive(Debug)]
@@ -44,6 +50,8 @@ pub(crate) struct Heap {
     has_paused: AtomicBool,
     /// Whether a task has started beyond the budget, and none has found room since.
     is_stuck: AtomicBool,
+    /// Whether the log has said that the control group is full.
+    has_warned: AtomicBool,
     /// How many attempts run on threads that they may block.
     blocking: AtomicUsize,
 }
@@ -89,7 +97,13 @@ pub(crate) struct TaskHeap {
 struct Attempt {
     task: TaskRef,
     account: HeapAccount,
-    seniority: Seniority,
+    priority: Priority,
+    /// Its number among the starts. It gets a new one if it reserves more for its input.
+    arrival: AtomicU64,
+    /// The size of the input that it has collected; 0 before that.
+    input_bytes: AtomicU64,
+    /// Whether it has overdrawn the budget for that input, and has not been polled since.
+    has_overdrawn: AtomicBool,
     /// Whether it has started beyond the budget.
     is_forced: bool,
     /// [`NEVER`] during a poll.
@@ -121,10 +135,13 @@ pub(crate) fn poll_within<R>(
     let Some(attempt) = task.extra().and_then(|extra| extra.heap.as_ref()?.attempt()) else {
         return current::within(task, || poll(cx));
     };
-    let may_grow = attempt.has_grown.load(Relaxed) || attempt.is_unreserved.load(Relaxed);
+    let may_grow = [&attempt.has_grown, &attempt.is_unreserved, &attempt.has_overdrawn]
+        .into_iter()
+        .any(|flag| flag.load(Relaxed));
     if may_grow && attempt.is_paused(cx.waker()) {
         return Poll::Pending;
     }
+    attempt.has_overdrawn.store(false, Relaxed);
     attempt.polled_ns.store(NEVER, Relaxed);
     let result = attempt.account.count(|| current::within(task, || poll(cx)));
     attempt.after_poll(result.is_pending());
@@ -149,6 +166,7 @@ impl Heap {
             starts: AtomicU64::new(0),
             has_paused: AtomicBool::new(false),
             is_stuck: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
             blocking: AtomicUsize::new(0),
         })
     }
@@ -208,13 +226,29 @@ impl TaskHeap {
     }
 
     pub(crate) fn is_paused(&self, state: &HeapState) -> bool {
-        self.attempt().is_some_and(|attempt| state.rules.is_paused(attempt.seniority))
+        self.attempt().is_some_and(|attempt| state.rules.is_paused(attempt.seniority()))
     }
 }
 
 impl Attempt {
     fn shared(&self) -> &Shared {
         self.task.shared()
+    }
+
+    fn seniority(&self) -> Seniority {
+        (Reverse(self.priority), self.arrival.load(Relaxed))
+    }
+
+    /// Teaches its kind a peak, for the size that the task was given and for that of the input that it has collected.
+    fn learn(&self, peak_bytes: u64, is_lower_bound: bool) {
+        let Some(extra) = self.task.extra() else { return };
+        let Some(of_kind) = extra.kind.as_ref().and_then(|kind| kind.heap.as_ref()) else { return };
+        let given = extra.input_bytes();
+        let collected =
+            Some(self.input_bytes.load(Relaxed)).filter(|bytes| *bytes > 0 && given.is_none());
+        for size_bytes in [given].into_iter().chain(collected.map(Some)) {
+            lock(&of_kind.forecast).note(size_bytes, peak_bytes, is_lower_bound);
+        }
     }
 
     #[cold]
@@ -227,7 +261,7 @@ impl Attempt {
         let debt = if self.task.stop().is_none() { shared.debt() } else { NO_DEBT };
         let SchedulerState { queue, heap, .. } = &mut *state;
         let (is_paused, wakers) =
-            heap.rules.pause(now, (self.seniority, waker), debt, activity(queue));
+            heap.rules.pause(now, (self.seniority(), waker), debt, activity(queue));
         shared.publish_pauses(heap);
         drop(state);
         drop(wakers);
@@ -247,7 +281,7 @@ impl Attempt {
             self.high_bytes.store(bytes, Relaxed);
             self.grown_ns.store(now, Relaxed);
             // Others of its kind should not have to wait for its end to learn that.
-            self.task.extra().inspect(|extra| learn(extra, usage.peak_bytes, true));
+            self.learn(usage.peak_bytes, true);
         }
         let is_beyond = bytes.saturating_sub(covered_bytes) >= STEP_BYTES;
         self.has_grown.store(has_grown && is_beyond && is_pending, Relaxed);
@@ -291,7 +325,7 @@ impl Attempt {
         if !self.is_known.load(Relaxed) {
             let mut state = self.shared().state();
             if !self.is_known.swap(true, Relaxed) {
-                state.heap.rules.add(self.seniority, Arc::clone(self), self.is_forced);
+                state.heap.rules.add(self.seniority(), Arc::clone(self), self.is_forced);
             }
         }
     }
@@ -302,12 +336,6 @@ impl Attempt {
         if is_over && self.task.stop().is_none() && heap.exceeded_bytes.set(bytes).is_ok() {
             self.shared().cancel(self.task.id());
         }
-    }
-}
-
-fn learn(extra: &Extra, peak_bytes: u64, is_lower_bound: bool) {
-    if let Some(of_kind) = extra.kind.as_ref().and_then(|kind| kind.heap.as_ref()) {
-        lock(&of_kind.forecast).note(extra.input_bytes(), peak_bytes, is_lower_bound);
     }
 }
 
@@ -322,6 +350,10 @@ impl Shared {
         self.memory.as_ref().map_or(NO_DEBT, |budget| Debt {
             bytes: budget.overdraft_bytes(),
             limit_bytes: budget.limit_bytes(),
+            unallocated_bytes: self
+                .heap
+                .as_ref()
+                .map_or(0, |heap| heap.unnamed.unallocated_bytes()),
         })
     }
 
@@ -351,7 +383,10 @@ impl Shared {
         let attempt = Arc::new(Attempt {
             task: task.clone(),
             account: HeapAccount::open(of_kind.map_or(&heap.unnamed, |kind| &kind.total)),
-            seniority: (Reverse(task.priority()), heap.starts.fetch_add(1, Relaxed)),
+            priority: task.priority(),
+            arrival: AtomicU64::new(heap.starts.fetch_add(1, Relaxed)),
+            input_bytes: AtomicU64::new(0),
+            has_overdrawn: AtomicBool::new(false),
             is_forced,
             polled_ns: AtomicU64::new(now),
             high_bytes: AtomicU64::new(0),
@@ -384,14 +419,14 @@ impl Shared {
         let Some(attempt) = lock(&of_task.attempt).take() else { return extra.release_memory() };
         let peak_bytes = attempt.account.usage().peak_bytes;
         of_task.peak_bytes.store(peak_bytes, Relaxed);
-        learn(extra, peak_bytes, attempt.task.stop().is_some());
+        attempt.learn(peak_bytes, attempt.task.stop().is_some());
         heap.blocking.fetch_sub(usize::from(of_task.is_blocking), Relaxed);
         attempt.account.cover(0);
         heap.update_charge();
         extra.release_memory();
         if attempt.is_known.swap(true, Relaxed) {
             let mut state = self.state();
-            let kept = state.heap.rules.remove(attempt.seniority);
+            let kept = state.heap.rules.remove(attempt.seniority());
             self.publish_pauses(&state.heap);
             drop(state);
             drop(kept);

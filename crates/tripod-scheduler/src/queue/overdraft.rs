@@ -36,6 +36,14 @@ impl<T, F: Fn(&T) -> Option<u64>> Activity<T> for F {}
 pub(crate) struct Debt {
     pub(crate) bytes: u64,
     pub(crate) limit_bytes: u64,
+    /// What tasks have reserved, but not allocated. A pause does keep that from being used.
+    pub(crate) unallocated_bytes: u64,
+}
+
+impl Debt {
+    fn allocated_bytes(self) -> u64 {
+        self.bytes.saturating_sub(self.unallocated_bytes)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -104,6 +112,13 @@ impl<T, W> Overdraft<T, W> {
         );
     }
 
+    /// Gives a task that is not paused another place in the order.
+    #[cfg(feature = "tower")]
+    pub(crate) fn reorder(&mut self, old: Seniority, new: Seniority) {
+        let holder = self.holders.remove(&old);
+        self.holders.extend(holder.map(|holder| (new, holder)));
+    }
+
     /// Returns what was kept of the task.
     pub(crate) fn remove(&mut self, seniority: Seniority) -> (Option<T>, Option<W>) {
         (self.holders.remove(&seniority).map(|holder| holder.task), self.paused.remove(&seniority))
@@ -136,7 +151,7 @@ impl<T, W> Overdraft<T, W> {
         let previous = self.paused.remove(&seniority);
         let paused_ns = self.holders.get_mut(&seniority).and_then(|holder| {
             if holder.paused_ns.is_none() {
-                holder.futile_bytes = debt.bytes.saturating_add(debt.limit_bytes / 2);
+                holder.futile_bytes = debt.allocated_bytes().saturating_add(debt.limit_bytes / 2);
             }
             holder.paused_ns = holder.paused_ns.or(Some(now)).filter(|_| makes_way);
             holder.paused_ns
@@ -167,7 +182,7 @@ impl<T, W> Overdraft<T, W> {
     fn is_futile(&self, seniority: Seniority, debt: Debt) -> bool {
         self.holders
             .get(&seniority)
-            .is_some_and(|it| it.paused_ns.is_some() && debt.bytes > it.futile_bytes)
+            .is_some_and(|it| it.paused_ns.is_some() && debt.allocated_bytes() > it.futile_bytes)
     }
 
     fn end_longest_pause(&mut self, now: u64) -> Option<W> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Version};
 use axum::{Router, routing::get};
 use futures_util::{FutureExt, StreamExt, stream};
 use tower::ServiceExt;
@@ -51,6 +51,35 @@ async fn permit_and_memory_are_held_until_the_body_has_ended_or_is_dropped() {
         let stats = scheduler.stats();
         assert_eq!((stats.succeeded, stats.running, memory.stats().reserved_bytes), (3, 0, 0));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_body_of_a_waiting_http2_request_is_read_ahead_up_to_a_limit() {
+    let layer = SchedulerLayer::new(&scheduler(1)).http().read_ahead_bytes(3 << 20);
+    let service = routes().route("/echo", get(async |body: axum::body::Bytes| body)).layer(layer);
+    let running = call(&service, "/endless").await;
+    // The receiver ends when the whole body was taken, which frees the window of a connection.
+    let upload = |version, bytes| {
+        let (read, was_read) = tokio::sync::oneshot::channel();
+        let end = stream::once(async { read.send(()).map(|()| vec![2]).map_err(|()| "unwanted") });
+        let body = Body::from_stream(stream::iter([Ok(vec![1; bytes])]).chain(end));
+        let request = Request::get("/echo").version(version).body(body).unwrap();
+        (tokio::spawn(service.clone().oneshot(request)), was_read)
+    };
+    let (old, mut of_old) = upload(Version::HTTP_11, 1);
+    let (first, of_first) = upload(Version::HTTP_2, MIB + MIB / 2);
+    soon(of_first).await.unwrap();
+    assert!(of_old.try_recv().is_err());
+    let (second, _) = upload(Version::HTTP_2, MIB + MIB / 2);
+    let refused = soon(second).await.unwrap().unwrap();
+    assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(refused.extensions().get(), Some(&SubmitError::BodiesFull { limit_bytes: 3 << 20 }));
+    let (_third, of_third) = upload(Version::HTTP_2, MIB);
+    soon(of_third).await.unwrap();
+
+    drop((running, old));
+    let echo = to_bytes(soon(first).await.unwrap().unwrap().into_body(), usize::MAX).await;
+    assert_eq!(echo.unwrap(), [vec![1; MIB + MIB / 2], vec![2]].concat());
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,11 +6,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::{Request, Response, StatusCode};
+use http::{Request, Response, StatusCode, Version};
 use http_body::{Body, Frame, SizeHint};
 use tower_layer::Layer;
 use tower_service::Service;
 
+use super::request_body::{CountedBody, ReadAhead};
 use super::{BoxError, SchedulerLayer};
 use crate::adaptive::TaskProfile;
 use crate::api::error::{SubmitError, TaskError};
@@ -19,6 +20,8 @@ use crate::api::placeholder::{self, Placeholder};
 
 /// The largest frame. A server takes the next one only when it has sent most of the last, so the task outlasts its data.
 const FRAME_BYTES_MAX: usize = 256 << 10;
+/// The default of [`HttpSchedulerLayer::read_ahead_bytes`] without a budget.
+const READ_AHEAD_BYTES: u64 = 64 << 20;
 
 impl<B> SchedulerLayer<Request<B>> {
     /// Turns it into a layer for HTTP, which axum and tonic take as it is.
@@ -29,8 +32,9 @@ impl<B> SchedulerLayer<Request<B>> {
     ///   decide which request starts next, but not which is polled next.
     /// - The [kind](Self::kind) is `request` by default, and the length of the request's body is its
     ///   [size](crate::Task::profile). If the heap is [counted](crate::TaskSchedulerBuilder::count_heap), its memory is
-    ///   learned from both. Give routes of very different needs kinds of their own, by [`options`](Self::options). Slow
+    ///   learned from both. When a handler has collected the body, the request reserves for its real length. Give routes of very different needs kinds of their own, by [`options`](Self::options). Slow
     ///   clients hold memory, so set a timeout.
+    /// - The body of a waiting HTTP/2 request is [read ahead](HttpSchedulerLayer::read_ahead_bytes), up to a limit.
     /// - A request that is refused or stopped gets the status 503, or 500 if it needs more memory than it can ever have.
     ///   The [`SubmitError`] or [`TaskError`] is in the extensions of the response.
     ///
@@ -49,16 +53,42 @@ impl<B> SchedulerLayer<Request<B>> {
     #[must_use]
     pub fn http(mut self) -> HttpSchedulerLayer<B> {
         self.kind.get_or_insert_with(|| "request".into());
-        HttpSchedulerLayer(self)
+        let budget = self.scheduler.shared().memory.as_ref().map(|budget| budget.limit_bytes());
+        let bytes =
+            budget.filter(|bytes| *bytes < u64::MAX).map_or(READ_AHEAD_BYTES, |bytes| bytes / 4);
+        HttpSchedulerLayer(self, ReadAhead::new(bytes))
     }
 }
 
 /// A layer for HTTP; made by [`SchedulerLayer::http`].
-pub struct HttpSchedulerLayer<B>(SchedulerLayer<Request<B>>);
+pub struct HttpSchedulerLayer<B>(SchedulerLayer<Request<B>>, ReadAhead);
+
+impl<B> HttpSchedulerLayer<B> {
+    /// Sets how many bytes the bodies of all waiting HTTP/2 requests may take, beside the budget; default: a quarter of the
+    /// budget, or 64 MiB without one.
+    ///
+    /// These bodies have to be read, or they would block the running requests of their connection. A request with
+    /// 16 KiB or more that does not fit gets the status 503, with [`SubmitError::BodiesFull`].
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_scheduler::{SchedulerLayer, TaskScheduler};
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let layer = SchedulerLayer::new(&TaskScheduler::builder().build()?).http().read_ahead_bytes(1 << 30);
+    /// let service: axum::Router = axum::Router::new().layer(layer);
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn read_ahead_bytes(self, bytes: u64) -> Self {
+        Self(self.0, ReadAhead::new(bytes))
+    }
+}
 
 impl<B> Clone for HttpSchedulerLayer<B> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self(self.0.clone(), self.1.clone())
     }
 }
 
@@ -72,7 +102,7 @@ impl<S, B> Layer<S> for HttpSchedulerLayer<B> {
     type Service = ScheduledHttp<S, B>;
 
     fn layer(&self, service: S) -> ScheduledHttp<S, B> {
-        ScheduledHttp { service, layer: self.0.clone() }
+        ScheduledHttp { service, layer: self.clone() }
     }
 }
 
@@ -80,7 +110,7 @@ impl<S, B> Layer<S> for HttpSchedulerLayer<B> {
 #[derive(Debug)]
 pub struct ScheduledHttp<S, B> {
     service: S,
-    layer: SchedulerLayer<Request<B>>,
+    layer: HttpSchedulerLayer<B>,
 }
 
 impl<S: Clone, B> Clone for ScheduledHttp<S, B> {
@@ -94,7 +124,7 @@ where
     S: Service<Request<CountedBody<B>>, Response = Response<R>> + Clone + Send + 'static,
     S::Future: Send,
     S::Error: Send,
-    B: Body + Send + 'static,
+    B: Body<Data = Bytes, Error: Send> + Send + 'static,
     R: Send + 'static,
 {
     type Response = Response<ScheduledBody<R>>;
@@ -107,7 +137,7 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let (layer, mut service) = (&self.layer, self.service.clone());
+        let (layer, mut service) = (&self.layer.0, self.service.clone());
         let (task, queued) = placeholder::task();
         let mut task = layer.with_own(task, (layer.priority)(&request));
         if let Some(bytes) = request.body().size_hint().exact() {
@@ -117,15 +147,24 @@ where
             task = set(&request, task);
         }
         let is_counted = layer.scheduler.shared().heap.is_some();
-        let request = request.map(|body| CountedBody { body: Box::pin(body), is_counted });
+        let mut request = request.map(|body| CountedBody::new(body, is_counted));
+        let ahead = (request.version() >= Version::HTTP_2).then(|| self.layer.1.clone());
         let started = layer.submit(task).map(|handle| queued.start(handle));
         Box::pin(async move {
-            let mut placeholder = match started {
-                Ok(started) => match started.await {
-                    Ok(placeholder) => placeholder,
-                    Err(error) => return Ok(stopped(error)),
+            let started = match (started, &ahead) {
+                (Err(error), _) => return Ok(refused(error)),
+                (Ok(started), None) => started.await,
+                (Ok(started), Some(ahead)) => tokio::select! {
+                    biased;
+                    started = started => started,
+                    limit_bytes = request.body_mut().read_ahead(ahead) => {
+                        return Ok(refused(SubmitError::BodiesFull { limit_bytes }));
+                    }
                 },
-                Err(error) => return Ok(refused(error)),
+            };
+            let mut placeholder = match started {
+                Ok(placeholder) => placeholder,
+                Err(error) => return Ok(stopped(error)),
             };
             let serve = async move {
                 poll_fn(|cx| service.poll_ready(cx)).await?;
@@ -145,7 +184,15 @@ where
 }
 
 fn refused<R>(error: SubmitError) -> Response<ScheduledBody<R>> {
-    failure(matches!(error, SubmitError::QueueFull { .. } | SubmitError::ShuttingDown), error)
+    failure(
+        matches!(
+            error,
+            SubmitError::QueueFull { .. }
+                | SubmitError::BodiesFull { .. }
+                | SubmitError::ShuttingDown
+        ),
+        error,
+    )
 }
 
 fn stopped<R>(error: TaskError) -> Response<ScheduledBody<R>> {
@@ -164,36 +211,6 @@ fn failure<R>(
     };
     response.extensions_mut().insert(error);
     response
-}
-
-/// The body of a request. The server allocates its data outside of any task, so if the heap is counted, the task that reads
-/// it gets a copy.
-#[derive(Debug)]
-pub struct CountedBody<B> {
-    body: Pin<Box<B>>,
-    is_counted: bool,
-}
-
-impl<B: Body<Data = Bytes>> Body for CountedBody<B> {
-    type Data = Bytes;
-    type Error = B::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        let is_counted = self.is_counted;
-        let own = |data: Bytes| if is_counted { Bytes::copy_from_slice(&data) } else { data };
-        self.body.as_mut().poll_frame(cx).map_ok(|frame| frame.map_data(own))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
 }
 
 /// The body of a response, which holds the permit and the memory of its request. It fails if that task is stopped.
@@ -264,11 +281,16 @@ impl<R: Body<Data = Bytes, Error: Into<BoxError>>> Body for ScheduledBody<R> {
 
     fn size_hint(&self) -> SizeHint {
         let Stage::Sending { rest, body, .. } = &self.0 else { return SizeHint::with_exact(0) };
-        let (of_body, mut hint) = (body.size_hint(), SizeHint::new());
-        hint.set_lower(of_body.lower().saturating_add(rest.len() as u64));
-        of_body.upper().inspect(|upper| hint.set_upper(upper.saturating_add(rest.len() as u64)));
-        hint
+        longer(&body.size_hint(), rest.len())
     }
+}
+
+/// The hint for a body that has `bytes` more.
+pub(super) fn longer(hint: &SizeHint, bytes: usize) -> SizeHint {
+    let mut longer = SizeHint::new();
+    longer.set_lower(hint.lower().saturating_add(bytes as u64));
+    hint.upper().inspect(|upper| longer.set_upper(upper.saturating_add(bytes as u64)));
+    longer
 }
 
 fn next_frame<R: Body<Data = Bytes, Error: Into<BoxError>>>(

@@ -18,9 +18,9 @@ use crate::queue::{NEVER, Start, TaskId};
 /// A task with an unknown need waits for this part of the budget, so that few of them are let in at once. A learned need
 /// leaves as much to others.
 const PARTS: u64 = 16;
-/// Until a similar task has ended, one is expected to need this many times its input. A tree of parsed JSON takes about
-/// ten times its text.
-const GUESS_FACTOR: u64 = 16;
+/// Until a similar task has ended, one is expected to need this many times its input. A tree of parsed JSON takes up to
+/// ninety times its text, and nothing can stop it while it is parsed.
+const GUESS_FACTOR: u64 = 128;
 
 impl Shared {
     /// Reserves what a task is expected to need.
@@ -37,7 +37,7 @@ impl Shared {
         if of_task.is_forced.load(Relaxed) {
             return Ok(());
         }
-        let forecast = forecast_bytes(extra, budget);
+        let forecast = forecast_bytes(extra, extra.input_bytes(), budget);
         let (granted, need_bytes) = (extra.memory(), forecast.unwrap_or(0));
         // Tasks without a reservation are in the way of nobody while their heap is too small to be charged.
         let is_next = granted.is_some()
@@ -81,7 +81,7 @@ impl Shared {
         let is_learned = |extra: &&Extra| extra.heap.as_ref().is_some_and(|heap| heap.is_learned);
         let extra = task.as_ref().and_then(|task| task.extra()).filter(is_learned);
         let Some((extra, budget)) = extra.zip(self.memory.as_ref()) else { return Some(bytes) };
-        let forecast = forecast_bytes(extra, budget);
+        let forecast = forecast_bytes(extra, extra.input_bytes(), budget);
         let bytes = awaited_bytes(forecast, budget);
         self.state().queue.set_learned_bytes(id, bytes);
         self.fits_group(forecast.unwrap_or(0)).then_some(bytes)
@@ -106,6 +106,7 @@ impl Shared {
         state.heap.searched_ns = now;
         let has_stopped = |attempt: &&Arc<Attempt>| {
             attempt.polled_ns.load(Relaxed) != NEVER
+                && !attempt.has_overdrawn.load(Relaxed)
                 && now >= attempt.grown_ns.load(Relaxed) + IDLE_NS
                 && attempt.covered_bytes.load(Relaxed) >= STEP_BYTES
         };
@@ -136,6 +137,11 @@ impl Shared {
             forced
         });
         let Some((id, bytes)) = forced else { return };
+        if is_futile && !heap.has_warned.swap(true, Relaxed) {
+            tracing::warn!(
+                "the process is near the memory limit of its control group, so large tasks run one at a time"
+            );
+        }
         self.memory_requester.cancel(id);
         if let Ok(reservation) = budget.try_reserve(0) {
             reservation.grow(bytes);
@@ -186,11 +192,14 @@ fn awaited_bytes(forecast: Option<u64>, budget: &Budget) -> u64 {
 }
 
 /// What to reserve for a task; `None` if that is not known.
-fn forecast_bytes(extra: &Extra, budget: &Budget) -> Option<u64> {
-    let learned = lock(&extra.kind.as_ref()?.heap.as_ref()?.forecast).bytes(extra.input_bytes());
-    let guessed = || {
-        Some(extra.input_bytes()?.saturating_mul(GUESS_FACTOR)).filter(|bytes| *bytes >= STEP_BYTES)
-    };
+pub(super) fn forecast_bytes(
+    extra: &Extra,
+    input_bytes: Option<u64>,
+    budget: &Budget,
+) -> Option<u64> {
+    let learned = lock(&extra.kind.as_ref()?.heap.as_ref()?.forecast).bytes(input_bytes);
+    let guessed =
+        || Some(input_bytes?.saturating_mul(GUESS_FACTOR)).filter(|bytes| *bytes >= STEP_BYTES);
     let most_bytes = budget.limit_bytes() - budget.limit_bytes() / PARTS;
     Some((learned.or_else(guessed)? / STEP_BYTES * STEP_BYTES).min(most_bytes.max(1)))
 }

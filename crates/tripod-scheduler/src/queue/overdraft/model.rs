@@ -53,7 +53,11 @@ impl World {
     }
 
     fn debt(&self) -> Debt {
-        Debt { bytes: self.used().saturating_sub(BUDGET) as u64, limit_bytes: BUDGET as u64 }
+        Debt {
+            bytes: self.used().saturating_sub(BUDGET) as u64,
+            limit_bytes: BUDGET as u64,
+            unallocated_bytes: 0,
+        }
     }
 
     fn activity(&self) -> impl Activity<usize> + use<> {
