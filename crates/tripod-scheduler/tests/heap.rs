@@ -468,14 +468,19 @@ async fn an_upload_counts_for_its_request_and_a_stream_keeps_no_learned_reservat
     assert!(memory.stats().reserved_bytes < MIB && streams.len() == 5);
 }
 
-/// The most requests that are past the end of their upload at once. Each then allocates 40 of the 64 MiB in one poll.
+/// The most requests that are past the end of their upload at once. Each then allocates 40 MiB in one poll.
 #[cfg(feature = "tower")]
-async fn most_at_once(has_length: bool, stall: Duration, is_warm: bool) -> usize {
+async fn most_at_once(
+    scheduler: TaskScheduler,
+    has_length: bool,
+    stall: Duration,
+    is_warm: bool,
+) -> usize {
     use axum::body::{Body, Bytes};
     use futures_util::{StreamExt, stream};
     use tower::ServiceExt;
 
-    let ((scheduler, _memory), peak) = (within(64), Peak::default());
+    let peak = Peak::default();
     let counts = Arc::clone(&peak.0);
     let handler = async move |upload: Bytes| {
         if !upload.is_empty() {
@@ -522,13 +527,21 @@ async fn uploads_are_parsed_within_the_budget_if_they_stall_or_have_no_length() 
         for stall in [10 * MS, 15_000 * MS] {
             for is_warm in [true, false] {
                 assert_eq!(
-                    most_at_once(has_length, stall, is_warm).await,
+                    most_at_once(within(64).0, has_length, stall, is_warm).await,
                     1,
                     "{has_length} {stall:?} {is_warm}"
                 );
             }
         }
     }
+}
+
+#[cfg(feature = "tower")]
+#[tokio::test(start_paused = true)]
+async fn stalled_uploads_are_parsed_within_the_room_of_the_control_group() {
+    let (container, scheduler) = Container::new();
+    container.set_resident_mib(50);
+    assert_eq!(most_at_once(scheduler, true, 15_000 * MS, true).await, 1);
 }
 
 #[test]

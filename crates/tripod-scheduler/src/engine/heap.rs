@@ -46,6 +46,8 @@ pub(crate) struct Heap {
     room: Option<Mutex<GroupRoom>>,
     /// Whether the task that was last checked has found too little of that.
     lacks_room: AtomicBool,
+    /// How many attempts have reserved more for their input than that room. This counts as an overdraft.
+    crowding: AtomicUsize,
     starts: AtomicU64,
     has_paused: AtomicBool,
     /// Whether a task has started beyond the budget, and none has found room since.
@@ -102,8 +104,10 @@ struct Attempt {
     arrival: AtomicU64,
     /// The size of the input that it has collected; 0 before that.
     input_bytes: AtomicU64,
-    /// Whether it has overdrawn the budget for that input, and has not been polled since.
+    /// Whether it has overdrawn the budget or the control group for that input, and has not been polled since.
     has_overdrawn: AtomicBool,
+    /// Whether it is one of [`Heap::crowding`].
+    is_crowding: AtomicBool,
     /// Whether it has started beyond the budget.
     is_forced: bool,
     /// [`NEVER`] during a poll.
@@ -141,7 +145,11 @@ pub(crate) fn poll_within<R>(
     if may_grow && attempt.is_paused(cx.waker()) {
         return Poll::Pending;
     }
-    attempt.has_overdrawn.store(false, Relaxed);
+    if attempt.has_overdrawn.load(Relaxed) {
+        attempt.has_overdrawn.store(false, Relaxed);
+        attempt.stop_crowding();
+        attempt.shared().heap.iter().for_each(|heap| heap.clear_for(0));
+    }
     attempt.polled_ns.store(NEVER, Relaxed);
     let result = attempt.account.count(|| current::within(task, || poll(cx)));
     attempt.after_poll(result.is_pending());
@@ -163,6 +171,7 @@ impl Heap {
             unnamed,
             room: budget.map(|budget| Mutex::new(GroupRoom::new(budget))),
             lacks_room: AtomicBool::new(false),
+            crowding: AtomicUsize::new(0),
             starts: AtomicU64::new(0),
             has_paused: AtomicBool::new(false),
             is_stuck: AtomicBool::new(false),
@@ -184,6 +193,13 @@ impl Heap {
 
     pub(crate) fn charged_bytes(&self) -> u64 {
         self.charge.as_ref().map_or(0, |charge| charge.bytes())
+    }
+
+    /// Prepares the control group for a task that goes on in any case, and needs `bytes` beyond its reservation.
+    fn clear_for(&self, bytes: u64) {
+        self.room
+            .iter()
+            .for_each(|room| lock(room).clear_for(self.unnamed.unallocated_bytes() + bytes));
     }
 
     pub(crate) fn lacks_room(&self) -> bool {
@@ -237,6 +253,11 @@ impl Attempt {
 
     fn seniority(&self) -> Seniority {
         (Reverse(self.priority), self.arrival.load(Relaxed))
+    }
+
+    fn stop_crowding(&self) {
+        let heap = self.shared().heap.as_ref().filter(|_| self.is_crowding.swap(false, Relaxed));
+        heap.inspect(|heap| _ = heap.crowding.fetch_sub(1, Relaxed));
     }
 
     /// Teaches its kind a peak, for the size that the task was given and for that of the input that it has collected.
@@ -347,13 +368,10 @@ fn activity(queue: &Queue<TaskPtr>) -> impl Activity<Arc<Attempt>> {
 
 impl Shared {
     fn debt(&self) -> Debt {
-        self.memory.as_ref().map_or(NO_DEBT, |budget| Debt {
-            bytes: budget.overdraft_bytes(),
+        self.memory.as_ref().zip(self.heap.as_ref()).map_or(NO_DEBT, |(budget, heap)| Debt {
+            bytes: budget.overdraft_bytes().max(heap.crowding.load(Relaxed) as u64),
             limit_bytes: budget.limit_bytes(),
-            unallocated_bytes: self
-                .heap
-                .as_ref()
-                .map_or(0, |heap| heap.unnamed.unallocated_bytes()),
+            unallocated_bytes: heap.unnamed.unallocated_bytes(),
         })
     }
 
@@ -387,6 +405,7 @@ impl Shared {
             arrival: AtomicU64::new(heap.starts.fetch_add(1, Relaxed)),
             input_bytes: AtomicU64::new(0),
             has_overdrawn: AtomicBool::new(false),
+            is_crowding: AtomicBool::new(false),
             is_forced,
             polled_ns: AtomicU64::new(now),
             high_bytes: AtomicU64::new(0),
@@ -421,6 +440,7 @@ impl Shared {
         of_task.peak_bytes.store(peak_bytes, Relaxed);
         attempt.learn(peak_bytes, attempt.task.stop().is_some());
         heap.blocking.fetch_sub(usize::from(of_task.is_blocking), Relaxed);
+        attempt.stop_crowding();
         attempt.account.cover(0);
         heap.update_charge();
         extra.release_memory();

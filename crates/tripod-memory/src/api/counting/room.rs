@@ -60,6 +60,14 @@ impl GroupRoom {
         true
     }
 
+    /// Returns free pages to the system if the `promised` bytes do not fit, because they are about to be allocated anyway.
+    pub fn clear_for(&mut self, promised: u64) {
+        if self.measure(|| promised) == 0 {
+            self.trim_due = None;
+            self.trim();
+        }
+    }
+
     /// How many bytes can be requested. Each may take one and a half, as small allocations do in glibc.
     fn measure(&self, promised: impl Fn() -> u64) -> u64 {
         let free =

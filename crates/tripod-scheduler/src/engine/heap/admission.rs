@@ -88,7 +88,7 @@ impl Shared {
     }
 
     /// Whether the control group of the process has room for a learned need.
-    fn fits_group(&self, need_bytes: u64) -> bool {
+    pub(super) fn fits_group(&self, need_bytes: u64) -> bool {
         let Some(heap) = self.heap.as_ref().filter(|_| need_bytes > 0) else { return true };
         let (now, promised) = (self.clock.now_ns(), || heap.unnamed.unallocated_bytes());
         let fits = heap.room.as_ref().is_none_or(|room| lock(room).fits(now, need_bytes, promised));
@@ -142,6 +142,7 @@ impl Shared {
                 "the process is near the memory limit of its control group, so large tasks run one at a time"
             );
         }
+        heap.clear_for(bytes);
         self.memory_requester.cancel(id);
         if let Ok(reservation) = budget.try_reserve(0) {
             reservation.grow(bytes);

@@ -11,7 +11,7 @@ use super::admission::forecast_bytes;
 use crate::engine::current;
 
 /// Raises the learned reservation of the current task to the forecast for `input_bytes`. Returns true if that overdraws
-/// the budget. The caller must then yield, and the task is paused like one that has grown.
+/// the budget or the control group. The caller must then yield, and the task is paused like one that has grown.
 pub(crate) fn reserve_for_input(input_bytes: u64) -> bool {
     input_bytes >= STEP_BYTES && reserve(input_bytes).is_some()
 }
@@ -35,6 +35,9 @@ fn reserve(input_bytes: u64) -> Option<()> {
     if need_bytes <= memory.bytes() + memory.bytes() / 4 {
         return None;
     }
+    if !shared.fits_group(need_bytes - memory.bytes()) && !attempt.is_crowding.swap(true, Relaxed) {
+        heap.crowding.fetch_add(1, Relaxed);
+    }
     memory.grow(need_bytes - memory.bytes());
     attempt.grown_ns.store(shared.clock.now_ns(), Relaxed);
     attempt.cover();
@@ -44,5 +47,5 @@ fn reserve(input_bytes: u64) -> Option<()> {
     let (mut state, old) = (shared.state(), attempt.seniority());
     attempt.arrival.store(heap.starts.fetch_add(1, Relaxed), Relaxed);
     state.heap.rules.reorder(old, attempt.seniority());
-    (budget.overdraft_bytes() > 0).then(|| attempt.has_overdrawn.store(true, Relaxed))
+    (shared.debt().bytes > 0).then(|| attempt.has_overdrawn.store(true, Relaxed))
 }
