@@ -283,6 +283,10 @@ impl Attempt {
         let SchedulerState { queue, heap, .. } = &mut *state;
         let (is_paused, wakers) =
             heap.rules.pause(now, (self.seniority(), waker), debt, activity(queue));
+        if !is_paused {
+            // Under the lock, or the next task would take it for idle, and go on too.
+            self.polled_ns.store(NEVER, Relaxed);
+        }
         shared.publish_pauses(heap);
         drop(state);
         drop(wakers);
