@@ -46,7 +46,8 @@ fn measure(inner: usize, is_counted: bool, work: &str) -> Result<(f64, f64)> {
 
 /// Prints the time of the fastest of several runs, and the peak of the process.
 pub fn work(work: &str) -> Result<()> {
-    let text = orders(4 << 20);
+    // Large enough that one huge page more or less does not show.
+    let text = orders(16 << 20);
     let pattern = regex::Regex::new(r#""customer":"(\w+)","email":"([\w.]+)@"#)?;
     let once: Box<dyn Fn() + Send> = match work {
         "pairs" => Box::new(|| {
@@ -66,7 +67,7 @@ pub fn work(work: &str) -> Result<()> {
             once();
             begun.elapsed()
         };
-        (0..7).map(time).min().unwrap_or_default()
+        (0..5).map(time).min().unwrap_or_default()
     };
     let time =
         tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(async {

@@ -26,14 +26,19 @@ async fn upload(body: Bytes) -> String {
 pub fn serve(limit: &str, number: u32) -> Result<()> {
     // The caller first moves this process into its control group.
     std::io::stdin().read_line(&mut String::new())?;
-    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?.block_on(
-        async {
+    // Allocators keep memory for each thread.
+    let workers = if limit == "tripod-32-workers" { 32 } else { 2 };
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(workers)
+        .enable_all()
+        .build()?
+        .block_on(async {
             let routes = Router::new().route("/", post(upload)).layer(DefaultBodyLimit::disable());
             let permits = Arc::new(Semaphore::new(number as usize));
             let is_weighted = limit == "weighted";
             let service = match limit {
                 "none" => routes,
-                "tripod" => {
+                "tripod" | "tripod-32-workers" => {
                     let memory =
                         MemoryManager::builder().budget_bytes(u64::from(number) << 20).build()?;
                     let scheduler = TaskScheduler::builder()
@@ -56,6 +61,5 @@ pub fn serve(limit: &str, number: u32) -> Result<()> {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
             println!("{}", listener.local_addr()?.port());
             Ok(axum::serve(listener, service).await?)
-        },
-    )
+        })
 }

@@ -17,7 +17,7 @@ const CLIENTS: usize = 256;
 const REQUESTS: usize = 512;
 /// The sizes of the uploads in KiB, and how many of a hundred have each.
 const UPLOADS: [(usize, usize); 4] = [(4, 45), (64, 30), (512, 20), (4096, 5)];
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 5;
 /// The part of the control group that Tripod gets as its budget, whatever the load and the allocator.
 const BUDGET_PERCENT: f64 = 80.0;
 
@@ -55,7 +55,8 @@ fn upload(bytes: usize) -> (Vec<u8>, String) {
 
 impl Lab {
     fn compare(&self) -> Result<()> {
-        let wanted = (0..ROUNDS).map(|_| Ok(self.run("none", 0)?.ok_or("the load does not fit into the machine")?.1));
+        let wanted = (0..3)
+            .map(|_| Ok(self.run("none", 0)?.ok_or("the load does not fit into the machine")?.1));
         let limit_mib = median(wanted.collect::<Result<Vec<_>>>()?.into_iter()) / 5.0;
         println!("{}, in a control group of {limit_mib:.0} MiB", allocator::NAMES[self.inner]);
         let bytes = ((limit_mib as u64) << 20).to_string();
@@ -75,6 +76,7 @@ impl Lab {
             ("semaphore", self.largest("semaphore", 4)?),
             ("weighted", self.largest("weighted", 5120)?),
             ("tripod", budget_mib),
+            ("tripod-32-workers", budget_mib),
         ];
         let round =
             |_| competitors.iter().map(|(limit, number)| self.run(limit, *number)).collect();
@@ -99,7 +101,7 @@ impl Lab {
     }
 
     fn run(&self, limit: &str, number: u32) -> Result<Outcome> {
-        let mut command = allocator::command(self.inner, limit == "tripod")?;
+        let mut command = allocator::command(self.inner, limit.starts_with("tripod"))?;
         command
             .args(["serve", limit, &number.to_string()])
             .stdin(Stdio::piped())
