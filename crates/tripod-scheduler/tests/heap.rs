@@ -540,8 +540,78 @@ async fn uploads_are_parsed_within_the_budget_if_they_stall_or_have_no_length() 
 #[tokio::test(start_paused = true)]
 async fn stalled_uploads_are_parsed_within_the_room_of_the_control_group() {
     let (container, scheduler) = Container::new();
-    container.set_resident_mib(50);
-    assert_eq!(most_at_once(scheduler, true, 15_000 * MS, true).await, 1);
+    let fill = async {
+        sleep(14_000 * MS).await;
+        container.set_resident_mib(100);
+    };
+    assert_eq!(tokio::join!(most_at_once(scheduler, true, 15_000 * MS, true), fill).0, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_of_a_new_kind_that_allocate_late_overdraw_by_one() {
+    let ((scheduler, _memory), peak) = (within(16), Peak::default());
+    let late = |_| {
+        let (scheduler, counts) = (scheduler.clone(), Arc::clone(&peak.0));
+        let task = Task::new(async move {
+            sleep(10 * MS).await;
+            let _rows = rows(5);
+            counts.1.fetch_max(heap_mib(&scheduler) as usize, Ordering::SeqCst);
+            sleep(100 * MS).await;
+        });
+        task.kind("late")
+    };
+    assert_eq!(peak.of(&scheduler, (0..40).map(late)).await, 20);
+}
+
+/// Sends uploads of 2 MiB without a length, and returns the time until all are answered. A frame can be sent only while few
+/// are unread, as on one HTTP/2 connection.
+#[cfg(feature = "tower")]
+async fn time_of_uploads(budget_mib: u64, count: usize) -> Duration {
+    use axum::body::{Body, Bytes};
+    use futures_util::{StreamExt, stream};
+    use tower::ServiceExt;
+
+    let layer = tripod_scheduler::SchedulerLayer::new(&within(budget_mib).0).http();
+    let handler = async |upload: Bytes| {
+        sleep(100 * MS).await;
+        upload.len().to_string()
+    };
+    let service = axum::Router::new()
+        .route("/", axum::routing::post(handler))
+        .layer(layer.read_ahead_bytes(64 * MIB));
+    let (window, begun) = (Arc::new(tokio::sync::Semaphore::new(2)), Instant::now());
+    let upload = |_| {
+        let ((send, mut frames), window) = (mpsc::unbounded_channel(), Arc::clone(&window));
+        tokio::spawn(async move {
+            for _ in 0..16 {
+                sleep(MS).await;
+                send.send(Arc::clone(&window).acquire_owned().await.unwrap()).unwrap();
+            }
+        });
+        let data = stream::poll_fn(move |cx| frames.poll_recv(cx))
+            .map(|_permit| Ok::<_, std::io::Error>(&[0_u8; 128 << 10][..]));
+        let request = axum::extract::Request::post("/").version(axum::http::Version::HTTP_2);
+        let response = service.clone().oneshot(request.body(Body::from_stream(data)).unwrap());
+        tokio::spawn(async { axum::body::to_bytes(response.await.unwrap().into_body(), 100).await })
+    };
+    for body in soon(join_all((0..count).map(upload))).await {
+        assert_eq!(body.unwrap().unwrap(), (2 * MIB).to_string());
+    }
+    begun.elapsed()
+}
+
+#[cfg(feature = "tower")]
+#[tokio::test(start_paused = true)]
+async fn paused_uploads_do_not_block_their_connection() {
+    let time = time_of_uploads(8, 8).await;
+    assert!(time < 1000 * MS, "{time:?}");
+}
+
+#[cfg(feature = "tower")]
+#[tokio::test(start_paused = true)]
+async fn collected_uploads_go_on_together_once_the_first_has_shown_their_need() {
+    let time = time_of_uploads(128, 12).await;
+    assert!(time < 300 * MS, "{time:?}");
 }
 
 #[test]

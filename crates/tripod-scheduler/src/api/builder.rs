@@ -345,14 +345,15 @@ impl TaskSchedulerBuilder {
     ///   can overdraw the budget by what the current polls allocate.
     /// - A task without [`memory_bytes`](crate::Task::memory_bytes) reserves the recent peak of its
     ///   [kind](crate::Task::kind), by the [size of its input](crate::Task::profile) if it has one. While the kind is
-    ///   unknown, it reserves 128 times that size. It gives up what it does not use if others wait, and it has not grown
+    ///   unknown, it reserves 128 times that size, up to half the budget. It gives up what it does not use if others wait, and it has not grown
     ///   for a second.
     /// - Allocators keep freed pages, so such a task also waits until one and a half times its need fits between what the
     ///   process has resident and 15/16 of the memory limit of its control group. Meanwhile glibc is asked to return free
     ///   pages.
     /// - While the budget is overdrawn, new tasks wait. Emergencies of unknown size do not, nor tasks that need less than
     ///   64 KiB while their kind has less than a sixteenth of the budget. A task that grows beyond its reservation and its
-    ///   earlier size is paused while an older or more urgent one with memory is at work.
+    ///   earlier size is paused while an older or more urgent one with memory is at work. So is one that has started while its
+    ///   kind was unknown, once that kind has a sixteenth of the budget.
     /// - Tasks may wait for each other unseen, so all of that ends. A pause ends when those ahead have not been polled for
     ///   a second, or when the overdraft has grown by half the budget in spite of it; one pause ends every ten seconds
     ///   anyway. The next task starts beyond the budget after a second if

@@ -112,6 +112,11 @@ impl Placeholder {
             .inspect(|heap| heap.release_unused());
     }
 
+    #[cfg(feature = "tower")]
+    pub(crate) fn cancel(&self) {
+        self.handle.cancel();
+    }
+
     /// Lets the task end, as failed if there is a `panic`. Its handle says how it has ended, once its permits are free.
     pub(crate) fn finish(self, panic: Option<Panic>) -> TaskHandle<()> {
         // Fails if it was stopped.

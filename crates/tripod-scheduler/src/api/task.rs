@@ -568,6 +568,11 @@ impl<T> Task<T> {
         self
     }
 
+    #[cfg(feature = "tower")]
+    pub(crate) fn own_priority(&self) -> Priority {
+        self.new_task.priority()
+    }
+
     /// Marks it as a task that only holds permits and memory for a future that is polled elsewhere.
     pub(crate) fn into_placeholder(mut self) -> Self {
         self.new_task.extra_mut().is_placeholder = true;

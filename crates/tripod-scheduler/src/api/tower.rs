@@ -1,6 +1,7 @@
 //! Runs the requests of `tower` services as tasks.
 
 mod http;
+mod read_ahead;
 mod request_body;
 
 use std::fmt;

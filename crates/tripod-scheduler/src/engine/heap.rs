@@ -34,7 +34,7 @@ use crate::engine::shared::{SchedulerState, Shared};
 use crate::queue::overdraft::{Activity, Debt, Overdraft, Seniority};
 use crate::queue::{Executor, NEVER, Queue, TaskId};
 
-const NO_DEBT: Debt = Debt { bytes: 0, limit_bytes: 0, unallocated_bytes: 0 };
+const NO_DEBT: Debt = Debt { bytes: 0, limit_bytes: 0 };
 
 /// The heap of all tasks of a scheduler.
 #[derive(Debug)]
@@ -121,6 +121,8 @@ struct Attempt {
     has_grown: AtomicBool,
     /// Whether it has given up a reservation that it may still need, so that any poll may make it grow.
     is_unreserved: AtomicBool,
+    /// Whether it has started without a forecast, and has not grown yet.
+    is_unknown: AtomicBool,
     /// Whether the rules know it, or it has ended.
     is_known: AtomicBool,
 }
@@ -142,7 +144,7 @@ pub(crate) fn poll_within<R>(
     let may_grow = [&attempt.has_grown, &attempt.is_unreserved, &attempt.has_overdrawn]
         .into_iter()
         .any(|flag| flag.load(Relaxed));
-    if may_grow && attempt.is_paused(cx.waker()) {
+    if (may_grow || attempt.may_follow_its_kind()) && attempt.is_paused(cx.waker()) {
         return Poll::Pending;
     }
     if attempt.has_overdrawn.load(Relaxed) {
@@ -305,6 +307,7 @@ impl Attempt {
         if has_grown {
             self.high_bytes.store(bytes, Relaxed);
             self.grown_ns.store(now, Relaxed);
+            self.is_unknown.store(false, Relaxed);
             // Others of its kind should not have to wait for its end to learn that.
             self.learn(usage.peak_bytes, true);
         }
@@ -375,7 +378,6 @@ impl Shared {
         self.memory.as_ref().zip(self.heap.as_ref()).map_or(NO_DEBT, |(budget, heap)| Debt {
             bytes: budget.overdraft_bytes().max(heap.crowding.load(Relaxed) as u64),
             limit_bytes: budget.limit_bytes(),
-            unallocated_bytes: heap.unnamed.unallocated_bytes(),
         })
     }
 
@@ -417,6 +419,14 @@ impl Shared {
             is_unreserved: AtomicBool::new(false),
             covered_bytes: AtomicU64::new(0),
             has_grown: AtomicBool::new(false),
+            is_unknown: AtomicBool::new(
+                of_task.is_learned
+                    && of_kind.is_some_and(|kind| {
+                        lock(&kind.forecast)
+                            .bytes(task.extra().and_then(Extra::input_bytes))
+                            .is_none()
+                    }),
+            ),
             is_known: AtomicBool::new(false),
         });
         if attempt.cover() > 0 || of_task.is_blocking {

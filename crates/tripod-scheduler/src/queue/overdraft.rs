@@ -36,14 +36,6 @@ impl<T, F: Fn(&T) -> Option<u64>> Activity<T> for F {}
 pub(crate) struct Debt {
     pub(crate) bytes: u64,
     pub(crate) limit_bytes: u64,
-    /// What tasks have reserved, but not allocated. A pause does keep that from being used.
-    pub(crate) unallocated_bytes: u64,
-}
-
-impl Debt {
-    fn allocated_bytes(self) -> u64 {
-        self.bytes.saturating_sub(self.unallocated_bytes)
-    }
 }
 
 #[derive(Clone, Debug)]
@@ -51,8 +43,8 @@ struct Holder<T> {
     task: T,
     /// Since when it is paused. It stays set from its wake-up until its poll.
     paused_ns: Option<u64>,
-    /// The overdraft at which its pause has turned out not to help.
-    futile_bytes: u64,
+    /// Whether it may be the one that frees what others allocate.
+    may_free: bool,
     /// It has kept another task paused for too long, so none waits for it any more.
     is_lasting: bool,
     /// It is never paused.
@@ -66,6 +58,8 @@ struct Holder<T> {
 pub(crate) struct Overdraft<T, W> {
     holders: BTreeMap<Seniority, Holder<T>>,
     paused: BTreeMap<Seniority, W>,
+    /// The overdraft at which the pauses have turned out not to help. Growth that a later pause has stopped does not count.
+    futile_bytes: u64,
     /// When a pause has last ended for its length.
     exempted_ns: u64,
     /// The task that is next to start beyond the budget, and since when.
@@ -90,6 +84,7 @@ impl<T, W> Default for Overdraft<T, W> {
         Self {
             holders: BTreeMap::new(),
             paused: BTreeMap::new(),
+            futile_bytes: u64::MAX,
             exempted_ns: 0,
             waiter: None,
             held_ns: 0,
@@ -104,7 +99,7 @@ impl<T, W> Overdraft<T, W> {
             Holder {
                 task,
                 paused_ns: None,
-                futile_bytes: u64::MAX,
+                may_free: true,
                 is_lasting: false,
                 is_exempt: is_forced,
                 is_forced,
@@ -112,11 +107,13 @@ impl<T, W> Overdraft<T, W> {
         );
     }
 
-    /// Gives a task that is not paused another place in the order.
+    /// Gives a task that has collected its input, and is not paused, another place in the order.
     #[cfg(feature = "tower")]
     pub(crate) fn reorder(&mut self, old: Seniority, new: Seniority) {
         let holder = self.holders.remove(&old);
-        self.holders.extend(holder.map(|holder| (new, holder)));
+        self.holders.extend(
+            holder.map(|holder| (new, Holder { may_free: false, is_exempt: false, ..holder })),
+        );
     }
 
     /// Returns what was kept of the task.
@@ -150,8 +147,8 @@ impl<T, W> Overdraft<T, W> {
             && self.makes_way(now, seniority, &activity);
         let previous = self.paused.remove(&seniority);
         let paused_ns = self.holders.get_mut(&seniority).and_then(|holder| {
-            if holder.paused_ns.is_none() {
-                holder.futile_bytes = debt.allocated_bytes().saturating_add(debt.limit_bytes / 2);
+            if holder.paused_ns.is_none() && makes_way {
+                self.futile_bytes = debt.bytes.saturating_add(debt.limit_bytes / 2);
             }
             holder.paused_ns = holder.paused_ns.or(Some(now)).filter(|_| makes_way);
             holder.paused_ns
@@ -180,9 +177,9 @@ impl<T, W> Overdraft<T, W> {
 
     /// Whether the overdraft grows although the task is paused. It may be the one that frees what the others allocate.
     fn is_futile(&self, seniority: Seniority, debt: Debt) -> bool {
-        self.holders
-            .get(&seniority)
-            .is_some_and(|it| it.paused_ns.is_some() && debt.allocated_bytes() > it.futile_bytes)
+        self.holders.get(&seniority).is_some_and(|it| {
+            it.paused_ns.is_some() && it.may_free && debt.bytes > self.futile_bytes
+        })
     }
 
     fn end_longest_pause(&mut self, now: u64) -> Option<W> {

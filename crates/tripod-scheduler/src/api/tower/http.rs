@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -10,8 +10,10 @@ use http::{Request, Response, StatusCode, Version};
 use http_body::{Body, Frame, SizeHint};
 use tower_layer::Layer;
 use tower_service::Service;
+use tripod_model::Priority;
 
-use super::request_body::{CountedBody, ReadAhead};
+use super::read_ahead::{Allowance, ReadAhead, Source};
+use super::request_body::CountedBody;
 use super::{BoxError, SchedulerLayer};
 use crate::adaptive::TaskProfile;
 use crate::api::error::{SubmitError, TaskError};
@@ -56,19 +58,20 @@ impl<B> SchedulerLayer<Request<B>> {
         let budget = self.scheduler.shared().memory.as_ref().map(|budget| budget.limit_bytes());
         let bytes =
             budget.filter(|bytes| *bytes < u64::MAX).map_or(READ_AHEAD_BYTES, |bytes| bytes / 4);
-        HttpSchedulerLayer(self, ReadAhead::new(bytes))
+        HttpSchedulerLayer(self, Allowance::new(bytes))
     }
 }
 
 /// A layer for HTTP; made by [`SchedulerLayer::http`].
-pub struct HttpSchedulerLayer<B>(SchedulerLayer<Request<B>>, ReadAhead);
+pub struct HttpSchedulerLayer<B>(SchedulerLayer<Request<B>>, Allowance);
 
 impl<B> HttpSchedulerLayer<B> {
-    /// Sets how many bytes the bodies of all waiting HTTP/2 requests may take, beside the budget; default: a quarter of the
+    /// Sets how many bytes the bodies of all waiting or paused HTTP/2 requests may take, beside the budget; default: a quarter of the
     /// budget, or 64 MiB without one.
     ///
     /// These bodies have to be read, or they would block the running requests of their connection. A request with
-    /// 16 KiB or more that does not fit gets the status 503, with [`SubmitError::BodiesFull`].
+    /// 16 KiB or more that does not fit gets the status 503, with [`SubmitError::BodiesFull`]. Those above
+    /// [`Priority::Normal`] may fill twice as much.
     ///
     /// # Examples
     /// ```
@@ -82,7 +85,7 @@ impl<B> HttpSchedulerLayer<B> {
     /// ```
     #[must_use]
     pub fn read_ahead_bytes(self, bytes: u64) -> Self {
-        Self(self.0, ReadAhead::new(bytes))
+        Self(self.0, Allowance::new(bytes))
     }
 }
 
@@ -147,39 +150,75 @@ where
             task = set(&request, task);
         }
         let is_counted = layer.scheduler.shared().heap.is_some();
-        let mut request = request.map(|body| CountedBody::new(body, is_counted));
-        let ahead = (request.version() >= Version::HTTP_2).then(|| self.layer.1.clone());
+        let mut allowance = self.layer.1.clone();
+        if task.own_priority() > Priority::Normal {
+            allowance.limit_bytes = allowance.limit_bytes.saturating_mul(2);
+        }
+        let request =
+            request.map(|body| CountedBody::new(Source::new(body, allowance), is_counted));
+        let ahead = if request.version() >= Version::HTTP_2 {
+            ReadAhead::of(&request.body().source)
+        } else {
+            ReadAhead::default()
+        };
         let started = layer.submit(task).map(|handle| queued.start(handle));
         Box::pin(async move {
-            let started = match (started, &ahead) {
-                (Err(error), _) => return Ok(refused(error)),
-                (Ok(started), None) => started.await,
-                (Ok(started), Some(ahead)) => tokio::select! {
+            let started = match started {
+                Err(error) => return Ok(refused(error)),
+                Ok(started) => tokio::select! {
                     biased;
                     started = started => started,
-                    limit_bytes = request.body_mut().read_ahead(ahead) => {
-                        return Ok(refused(SubmitError::BodiesFull { limit_bytes }));
-                    }
+                    error = poll_fn(|cx| ahead.poll(cx)) => return Ok(refused(error)),
                 },
             };
-            let mut placeholder = match started {
-                Ok(placeholder) => placeholder,
+            let mut running = match started {
+                Ok(placeholder) => Running { placeholder, ahead, refusal: None },
                 Err(error) => return Ok(stopped(error)),
             };
-            let serve = async move {
-                poll_fn(|cx| service.poll_ready(cx)).await?;
-                service.call(request).await
+            let response = {
+                let mut serve = pin!(async move {
+                    poll_fn(|cx| service.poll_ready(cx)).await?;
+                    service.call(request).await
+                });
+                poll_fn(|cx| running.poll(cx, |cx| serve.as_mut().poll(cx))).await
             };
-            let Some(response) = placeholder.run(serve).await else {
-                return Ok(stopped(
-                    placeholder.finish(None).await.err().unwrap_or(TaskError::Cancelled),
-                ));
+            let Some(response) = response else {
+                let error =
+                    running.placeholder.finish(None).await.err().unwrap_or(TaskError::Cancelled);
+                return Ok(running.refusal.map_or_else(|| stopped(error), refused));
             };
-            placeholder.release_unused();
-            let stage =
-                |body| Stage::Sending { rest: Bytes::new(), body: Box::pin(body), placeholder };
+            running.placeholder.release_unused();
+            let stage = |body| Stage::Sending { rest: Bytes::new(), body: Box::pin(body), running };
             Ok(response?.map(|body| ScheduledBody(stage(body))))
         })
+    }
+}
+
+/// A request that has started.
+struct Running {
+    placeholder: Placeholder,
+    ahead: ReadAhead,
+    /// Why it was cancelled, if the layer has done that.
+    refusal: Option<SubmitError>,
+}
+
+impl Running {
+    /// As [`Placeholder::poll`], but reads ahead while the task is paused.
+    fn poll<R>(
+        &mut self,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
+    ) -> Poll<Option<R>> {
+        let mut is_paused = true;
+        let polled = self.placeholder.poll(cx, |cx| {
+            is_paused = false;
+            poll(cx)
+        });
+        if is_paused && polled.is_pending() && self.refusal.is_none() {
+            self.refusal = Some(ready!(self.ahead.poll(cx)));
+            self.placeholder.cancel();
+        }
+        polled
     }
 }
 
@@ -221,7 +260,7 @@ enum Stage<R> {
     Sending {
         rest: Bytes,
         body: Pin<Box<R>>,
-        placeholder: Placeholder,
+        running: Running,
     },
     /// The task is about to end. If it was stopped, its error ends the body.
     Ending {
@@ -234,11 +273,10 @@ enum Stage<R> {
 impl<R> ScheduledBody<R> {
     /// Drops the body, and then lets the task end.
     fn finish(&mut self, was_stopped: bool) {
-        if let Stage::Sending { rest, body, placeholder } =
-            std::mem::replace(&mut self.0, Stage::Ended)
+        if let Stage::Sending { rest, body, running } = std::mem::replace(&mut self.0, Stage::Ended)
         {
             drop((rest, body));
-            self.0 = Stage::Ending { handle: placeholder.finish(None), was_stopped };
+            self.0 = Stage::Ending { handle: running.placeholder.finish(None), was_stopped };
         }
     }
 }
@@ -258,8 +296,8 @@ impl<R: Body<Data = Bytes, Error: Into<BoxError>>> Body for ScheduledBody<R> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        if let Stage::Sending { rest, body, placeholder } = &mut self.0 {
-            match ready!(placeholder.poll(cx, |cx| next_frame(rest, body.as_mut(), cx))) {
+        if let Stage::Sending { rest, body, running } = &mut self.0 {
+            match ready!(running.poll(cx, |cx| next_frame(rest, body.as_mut(), cx))) {
                 Some(Some(frame)) => return Poll::Ready(Some(frame)),
                 end => self.finish(end.is_none()),
             }

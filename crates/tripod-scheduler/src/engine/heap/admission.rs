@@ -43,12 +43,8 @@ impl Shared {
         let is_next = granted.is_some()
             || !start.is_behind_learned
             || (need_bytes == 0 && heap.charged_bytes() == 0);
-        let is_small_kind = || {
-            let of_kind = extra.kind.as_ref().and_then(|kind| kind.heap.as_ref());
-            of_kind.is_some_and(|kind| kind.total.bytes() < budget.limit_bytes() / PARTS)
-        };
         let starts = match granted {
-            _ if (forecast == Some(0) && is_small_kind())
+            _ if (forecast == Some(0) && is_small_kind(extra, budget))
                 || (forecast.is_none() && start.priority == Priority::Emergency) =>
             {
                 extra.release_memory();
@@ -120,7 +116,11 @@ impl Shared {
     /// Applies the rules to paused and waiting tasks, and plans when to do that again. Only for the memory requester.
     pub(crate) fn review_heap(&self) {
         let (Some(heap), Some(budget)) = (&self.heap, &self.memory) else { return };
+        // Allocators return pages only while they are used, so an empty budget is all that the control group can get.
+        let is_futile = heap.lacks_room() && budget.used_bytes() == 0;
         self.settle_heap();
+        #[cfg(feature = "tower")]
+        self.review_inputs();
         self.release_unused();
         // A given need waits for as long as reservations and buffers are in its way.
         let others_bytes = budget.used_bytes().saturating_sub(heap.charged_bytes());
@@ -128,8 +128,6 @@ impl Shared {
             0 => 0,
             _ => budget.limit_bytes().saturating_sub(others_bytes),
         };
-        // Allocators return pages only while they are used, so an empty budget is all that the control group can get.
-        let is_futile = heap.lacks_room() && budget.used_bytes() == 0;
         let forced = self.change(|state, now| {
             let forced = heap.choose_forced(state, now, given_bytes_max, is_futile);
             let is_held = state.heap.rules.paused() > 0 || state.queue.has_memory_waiters();
@@ -188,6 +186,25 @@ impl TaskHeap {
     }
 }
 
+impl Attempt {
+    /// Whether it may be about to allocate as much as others of its new kind have, while the budget is overdrawn.
+    pub(super) fn may_follow_its_kind(self: &Arc<Self>) -> bool {
+        let budget = self.shared().memory.as_ref().filter(|_| self.is_unknown.load(Relaxed));
+        let overdrawn = budget.filter(|budget| budget.overdraft_bytes() > 0).zip(self.task.extra());
+        let follows = self.priority < Priority::Emergency
+            && overdrawn.is_some_and(|(budget, extra)| !is_small_kind(extra, budget));
+        if follows {
+            self.make_known();
+        }
+        follows
+    }
+}
+
+fn is_small_kind(extra: &Extra, budget: &Budget) -> bool {
+    let of_kind = extra.kind.as_ref().and_then(|kind| kind.heap.as_ref());
+    of_kind.is_some_and(|kind| kind.total.bytes() < budget.limit_bytes() / PARTS)
+}
+
 fn awaited_bytes(forecast: Option<u64>, budget: &Budget) -> u64 {
     forecast.filter(|bytes| *bytes > 0).unwrap_or(budget.limit_bytes() / PARTS).max(1)
 }
@@ -199,8 +216,12 @@ pub(super) fn forecast_bytes(
     budget: &Budget,
 ) -> Option<u64> {
     let learned = lock(&extra.kind.as_ref()?.heap.as_ref()?.forecast).bytes(input_bytes);
-    let guessed =
-        || Some(input_bytes?.saturating_mul(GUESS_FACTOR)).filter(|bytes| *bytes >= STEP_BYTES);
+    // Two large guesses do not fit together, but one fits beside tasks that never end.
+    let guess_bytes_max = budget.limit_bytes() / 2 + STEP_BYTES;
+    let guessed = || {
+        Some(input_bytes?.saturating_mul(GUESS_FACTOR).min(guess_bytes_max))
+            .filter(|bytes| *bytes >= STEP_BYTES)
+    };
     let most_bytes = budget.limit_bytes() - budget.limit_bytes() / PARTS;
     Some((learned.or_else(guessed)? / STEP_BYTES * STEP_BYTES).min(most_bytes.max(1)))
 }

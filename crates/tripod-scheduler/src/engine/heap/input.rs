@@ -9,6 +9,7 @@ use tripod_memory::heap::STEP_BYTES;
 
 use super::admission::forecast_bytes;
 use crate::engine::current;
+use crate::engine::shared::Shared;
 
 /// Raises the learned reservation of the current task to the forecast for `input_bytes`. Returns true if that overdraws
 /// the budget or the control group. The caller must then yield, and the task is paused like one that has grown.
@@ -48,4 +49,31 @@ fn reserve(input_bytes: u64) -> Option<()> {
     attempt.arrival.store(heap.starts.fetch_add(1, Relaxed), Relaxed);
     state.heap.rules.reorder(old, attempt.seniority());
     (shared.debt().bytes > 0).then(|| attempt.has_overdrawn.store(true, Relaxed))
+}
+
+impl Shared {
+    /// Lowers the reservations of the tasks that are paused with their input, if more has been learned since.
+    pub(super) fn review_inputs(&self) {
+        let (Some(heap), Some(budget)) = (&self.heap, &self.memory) else { return };
+        if !heap.has_paused.load(Relaxed) {
+            return;
+        }
+        let attempts = Vec::from_iter(
+            self.state().heap.rules.holders().filter(|it| it.has_overdrawn.load(Relaxed)).cloned(),
+        );
+        for attempt in &attempts {
+            let Some((extra, memory)) =
+                attempt.task.extra().and_then(|extra| Some((extra, extra.memory()?)))
+            else {
+                continue;
+            };
+            let need_bytes = forecast_bytes(extra, Some(attempt.input_bytes.load(Relaxed)), budget);
+            memory.shrink(memory.bytes().saturating_sub(need_bytes.unwrap_or(u64::MAX)));
+            attempt.cover();
+        }
+        if heap.crowding.load(Relaxed) > 0 && self.fits_group(1) {
+            attempts.iter().for_each(|attempt| attempt.stop_crowding());
+        }
+        self.settle_heap();
+    }
 }

@@ -53,11 +53,7 @@ impl World {
     }
 
     fn debt(&self) -> Debt {
-        Debt {
-            bytes: self.used().saturating_sub(BUDGET) as u64,
-            limit_bytes: BUDGET as u64,
-            unallocated_bytes: 0,
-        }
+        Debt { bytes: self.used().saturating_sub(BUDGET) as u64, limit_bytes: BUDGET as u64 }
     }
 
     fn activity(&self) -> impl Activity<usize> + use<> {
