@@ -18,6 +18,8 @@ pub enum CommandError {
     NulByte,
     #[error("cannot use the ledger in {}: {cause}", directory.display())]
     Ledger { directory: PathBuf, cause: String },
+    #[error("nested commands take resources in opposite orders")]
+    Deadlock,
     #[error("it asked for something on the terminal")]
     WantedTerminal,
     #[error("its output could not be stored: {0}")]

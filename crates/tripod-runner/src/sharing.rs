@@ -32,6 +32,8 @@ struct Memberships {
     memory: Membership,
     /// That for resources, if they come from another ledger.
     resources: Option<Membership>,
+    /// The settings of the machine's ledger, until the run's memory counts there.
+    outermost: Option<Settings>,
 }
 
 #[derive(Debug)]
@@ -60,12 +62,13 @@ pub(super) struct Admission<'a> {
 
 impl Sharing {
     pub(super) fn new(settings: Settings) -> Self {
+        let outermost = (!settings.accounts).then(|| settings.clone());
         let (memory, resources) = match settings.of_nested_runs() {
             Some(nested) => (nested, Some(settings)),
             None => (settings, None),
         };
         let (memory, resources) = (Membership::new(memory), resources.map(Membership::new));
-        Self(Mutex::new(Memberships { memory, resources }))
+        Self(Mutex::new(Memberships { memory, resources, outermost }))
     }
 
     /// Creates the control groups of the run's commands, which can use `limit_bytes` together.
@@ -92,6 +95,7 @@ impl Sharing {
     /// If the command needs resources, and the ledger cannot be used.
     pub(super) async fn enter(&self, entry: &Entry) -> Result<Admission<'_>, CommandError> {
         let admission = Admission { sharing: self, number: entry.number };
+        self.lock().outlive_enclosing_command();
         let for_resources = self.lock().resources.as_mut().map(|resources| resources.ask(entry));
         let uses = if for_resources.is_some() { Uses::default() } else { entry.uses };
         if let Some(admitted) = for_resources.flatten() {
@@ -108,7 +112,9 @@ impl Sharing {
     /// Returns what the rules have seen.
     pub(super) fn take_turn(&self, monitor: &MemoryMonitor) -> LedgerView {
         // With the lock held, no command that the monitor lists can have left the ledger.
-        let Memberships { memory: membership, resources } = &mut *self.lock();
+        let mut memberships = self.lock();
+        memberships.outlive_enclosing_command();
+        let Memberships { memory: membership, resources, .. } = &mut *memberships;
         let running = monitor.entries();
         if let Some(resources) = resources {
             resources.report(&running);
@@ -148,6 +154,16 @@ impl Sharing {
 }
 
 impl Memberships {
+    /// Joins the machine's ledger if the command around this run has ended, since nothing else counts its memory then.
+    fn outlive_enclosing_command(&mut self) {
+        let outermost = self.outermost.as_ref().filter(|_| self.memory.waiting.is_empty());
+        let Some(settings) = outermost.and_then(Settings::after_enclosing_command) else { return };
+        let mut earlier = std::mem::replace(&mut self.memory, Membership::new(settings));
+        self.memory.evicted.append(&mut earlier.evicted);
+        self.resources.get_or_insert(earlier);
+        self.outermost = None;
+    }
+
     fn each(&mut self) -> impl Iterator<Item = &mut Membership> {
         self.resources.iter_mut().chain([&mut self.memory])
     }
@@ -237,6 +253,10 @@ impl Membership {
             let Some(entry) = self.member.entry(number).copied() else { continue };
             let result = match &turn {
                 Ok(_) if entry.is_holder() => Ok(()),
+                Ok(ledger) if ledger::is_deadlocked(ledger, &entry) => {
+                    self.member.remove(number);
+                    Err(CommandError::Deadlock)
+                }
                 Ok(_) => {
                     self.waiting.insert(number, admit);
                     continue;

@@ -73,7 +73,7 @@ impl Notices {
         reason: Option<&Reason>,
         waited: Duration,
     ) {
-        let text = "gave up, because nested commands take their locks in opposite orders";
+        let text = "gave up, because nested commands take locks or resources in opposite orders";
         self.give_up(text, viewer, reason, waited);
     }
 

@@ -11,6 +11,7 @@ use tripod_os::process::{own_id, own_namespace, procfs};
 
 use super::settings::Directory;
 use super::store::{self, MemberFile, Store};
+use crate::resources::Use;
 use crate::rules::{Entry, LedgerView};
 
 /// Holds the ID and the namespace of the process that measures the command.
@@ -70,17 +71,24 @@ fn enclosing_in(directory: &Directory) -> Option<Vec<Entry>> {
     Some(holders.into_iter().filter(|entry| members.contains(&entry.pid)).collect())
 }
 
-/// Whether `waiter` can never get one of its locks: the holder has a part that waits, perhaps by way of others, for a
-/// lock of a command around `waiter`.
+/// Whether `waiter` can never get one of its locks or resources: the holder has a part that waits, perhaps by way of
+/// others, for one that a command around `waiter` has.
 pub fn is_deadlocked(ledger: &LedgerView, waiter: &Entry) -> bool {
     let is_within = |part: &Entry, whole: &Entry| {
+        // The commands of a run cannot be told apart by their process.
         part.is_nested
+            && !whole.has_cap
             && procfs::ancestors(part.pid.cast_signed()).any(|pid| pid.cast_unsigned() == whole.pid)
     };
     let waits_for = |part: &Entry, holder: &Entry| {
-        let mut locks = part.uses.iter().filter(|wanted| wanted.name.is_lock());
-        locks.any(|wanted| holder.uses.iter().any(|held| held.key() == wanted.key()))
+        let is_in_the_way = |wanted: &Use, held: &Use| {
+            held.key() == wanted.key() && wanted.choose(held.units).is_none()
+        };
+        part.uses.iter().any(|wanted| holder.uses.iter().any(|held| is_in_the_way(wanted, held)))
     };
+    if !waiter.is_nested {
+        return false;
+    }
     // The commands that cannot go on before `waiter` does.
     let mut stuck = vec![waiter];
     for next in 0.. {

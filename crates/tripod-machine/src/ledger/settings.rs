@@ -168,6 +168,15 @@ impl Settings {
         Some(Self { accounts: true, directory, ..self.clone() })
     }
 
+    /// The settings of a process that has outlived the command around it, as a daemon does; `None` until then.
+    pub fn after_enclosing_command(&self) -> Option<Self> {
+        let has_left = self.is_enabled
+            && self.is_nested
+            && !nesting::is_told()
+            && nesting::enclosing(&self.directory).is_empty();
+        has_left.then(|| Self { accounts: true, is_nested: false, ..self.clone() })
+    }
+
     /// Checks requests against the resources that there are. A nested command chooses among the units that its parent
     /// holds.
     pub fn uses(&self, requests: &[Request]) -> Result<Uses, ResourceError> {

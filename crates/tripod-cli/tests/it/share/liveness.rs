@@ -64,6 +64,19 @@ fn nested_commands_that_take_locks_in_a_circle_end() {
 }
 
 #[test]
+fn nested_commands_that_take_resources_in_opposite_orders_end() {
+    for inner in ["share -q --use $0 -- true", "map -q --use $0 true ::: 1"] {
+        let script = format!(
+            r#"mkfifo gpu=2 licence=2; inner='$TRIPOD {inner} 2>> said'
+            share --mem 1M --use gpu=2 -- sh -c ": > gpu=2; cat licence=2; $inner" licence=2 &
+            share --mem 1M --use licence=2 -- sh -c "cat gpu=2; : > licence=2; $inner" gpu=2 &
+            wait; grep -om1 'opposite orders' said"#
+        );
+        assert_eq!(Machine::new().shell(&script), "opposite orders\n");
+    }
+}
+
+#[test]
 fn a_command_is_a_part_of_the_one_around_it_without_its_variables() {
     let machine = Machine::new();
     let script = "unset TRIPOD_SHARED CUDA_VISIBLE_DEVICES $(env | grep -o '^TRIPOD_[A-Z_]*GPU')

@@ -125,3 +125,12 @@ fn a_run_does_not_wait_for_the_run_around_it() {
     assert_eq!(output.stdout, b"inner\n", "{output:?}");
     assert!(!stderr(&output).contains("waits"), "{output:?}");
 }
+
+#[test]
+fn a_run_that_outlives_its_shared_command_joins_the_budget_of_the_machine() {
+    let script = r#"mkfifo jobs up go; exec 3<> jobs
+        share --mem 1M -- sh -c '$TRIPOD map -q --task-mem 300M < jobs 3>&- > log 2>&1 & echo ": > up" >&3; cat up'
+        echo ': > up; cat go' >&3; cat up
+        share -q --max-wait 0 --mem 300M -- true 2> /dev/null || echo $?; : > go"#;
+    assert_eq!(Machine::new().shell(script), "75\n");
+}
