@@ -15,7 +15,6 @@
 mod allocator;
 mod charge;
 pub mod heap;
-mod room;
 mod table;
 mod tally;
 #[cfg(test)]

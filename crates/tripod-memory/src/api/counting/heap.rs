@@ -6,11 +6,13 @@
 //!
 //! The allocator takes the lock of an account, and that of the free list. So nothing is allocated or freed under them.
 
+mod room;
+
 use std::fmt;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-pub use super::room::GroupRoom;
+pub use self::room::GroupRoom;
 use super::table::Table;
 use super::tally::not_negative;
 use super::{STATIC, UNCOUNTED, thread};
