@@ -362,7 +362,7 @@ async fn a_consumer_is_not_paused_for_long_for_its_producer() {
     }
 }
 
-/// The files of a process in a control group of 160 MiB, of which tasks may fill 150.
+/// The files of a process in a control group of 160 MiB, of which tasks may fill 140.
 struct Container(tempfile::TempDir);
 
 impl Container {
@@ -410,7 +410,7 @@ async fn a_learned_need_waits_until_the_control_group_has_room() {
     gate.open(1);
     sleep(300 * MS).await;
     assert_eq!(tasks[2].status(), WAITS);
-    container.set_resident_mib(20);
+    container.set_resident_mib(10);
     sleep(100 * MS).await;
     assert_ne!(tasks[2].status(), WAITS);
 }

@@ -348,7 +348,7 @@ impl TaskSchedulerBuilder {
     ///   unknown, it reserves 128 times that size, up to half the budget. It gives up what it does not use if others wait, and it has not grown
     ///   for a second.
     /// - Allocators keep freed pages, so such a task also waits until one and a half times its need fits between what the
-    ///   process has resident and 15/16 of the memory limit of its control group. Meanwhile glibc is asked to return free
+    ///   process has resident and 7/8 of the memory limit of its control group. Meanwhile glibc is asked to return free
     ///   pages.
     /// - While the budget is overdrawn, new tasks wait. Emergencies of unknown size do not, nor tasks that need less than
     ///   64 KiB while their kind has less than a sixteenth of the budget. A task that grows beyond its reservation and its

@@ -8,8 +8,8 @@ use std::time::Instant;
 use crate::api::budget::Budget;
 use crate::pressure::SystemMemory;
 
-/// This part of the limit is left to the kernel and the code of the program.
-const KEPT_PART: u64 = 16;
+/// This part of the limit is left to the kernel, the code of the program, and tasks that outgrow their forecast.
+const KEPT_PART: u64 = 8;
 const LIMIT_READ_EVERY_NS: u64 = 1_000_000_000;
 /// For this time, requests are served from half of the room that was last measured.
 const MEASURED_EVERY_NS: u64 = 10_000_000;
