@@ -84,25 +84,6 @@ pub enum Refusal {
         /// The task that was cancelled.
         task: TaskId,
     },
-    /// The task cannot be retried, because one that it depends on can never succeed.
-    #[error(
-        "task {task} comes after task {needed}, which had not succeeded and is no longer kept; \
-         add both anew"
-    )]
-    NeedsLost {
-        /// The task.
-        task: TaskId,
-        /// Its dependency.
-        needed: TaskId,
-    },
-    /// The task cannot be removed, because an unfinished or dead one may still read its result.
-    #[error("task {task} is kept for task {by}, which comes after it; let that end, or cancel it")]
-    StillNeeded {
-        /// The task.
-        task: TaskId,
-        /// The first such task.
-        by: TaskId,
-    },
     /// The task depends on one that does not precede it in the batch.
     #[error("it depends on task {place} of the same batch, which must come before it")]
     NeedsLater {
@@ -153,5 +134,24 @@ pub enum Refusal {
     Cluster {
         /// Why not, as a phrase.
         reason: Arc<str>,
+    },
+    /// The task cannot be retried, because one that it depends on can never succeed.
+    #[error(
+        "task {task} comes after task {needed}, which had not succeeded and is no longer kept; \
+         add both anew"
+    )]
+    NeedsLost {
+        /// The task.
+        task: TaskId,
+        /// Its dependency.
+        needed: TaskId,
+    },
+    /// The task cannot be removed, because an unfinished or dead one may still read its result.
+    #[error("task {task} is kept for task {by}, which comes after it; let that end, or cancel it")]
+    StillNeeded {
+        /// The task.
+        task: TaskId,
+        /// The first such task.
+        by: TaskId,
     },
 }
