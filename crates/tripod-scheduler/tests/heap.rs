@@ -540,6 +540,8 @@ async fn uploads_are_parsed_within_the_budget_if_they_stall_or_have_no_length() 
 #[tokio::test(start_paused = true)]
 async fn stalled_uploads_are_parsed_within_the_room_of_the_control_group() {
     let (container, scheduler) = Container::new();
+    // There is room for one reservation, and later for none.
+    container.set_resident_mib(50);
     let fill = async {
         sleep(14_000 * MS).await;
         container.set_resident_mib(100);
