@@ -241,7 +241,7 @@ fn listening_address(log: BufReader<std::process::ChildStderr>) -> String {
         }
     });
     let mut seen = Vec::new();
-    let mut address = None;
+    let (mut address, mut is_ready) = (None, false);
     loop {
         let line = lines.recv_timeout(DEADLINE);
         let line = line.unwrap_or_else(|_| panic!("prometheus is not ready: {seen:#?}"));
@@ -249,8 +249,10 @@ fn listening_address(log: BufReader<std::process::ChildStderr>) -> String {
         if entry["msg"] == "Listening on" {
             address = entry["address"].as_str().map(str::to_owned);
         }
-        if entry["msg"] == "Server is ready to receive web requests." {
-            return address.unwrap_or_else(|| panic!("prometheus has no address: {seen:#?}"));
+        // The two lines come in either order.
+        is_ready |= entry["msg"] == "Server is ready to receive web requests.";
+        if let Some(address) = address.take_if(|_| is_ready) {
+            return address;
         }
         seen.push(line);
     }
