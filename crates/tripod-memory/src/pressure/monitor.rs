@@ -95,7 +95,6 @@ impl PressureMonitor {
 
     /// Returns the latest pressure, with a new sample of the budget if that is outdated.
     pub(crate) fn current(&self, now: Instant, budget: impl FnOnce() -> BudgetUse) -> Pressure {
-        self.note_interest();
         let is_old = |at: Instant| now.saturating_duration_since(at) >= EVERY;
         let sampled_at = self.state().sampled_at;
         if sampled_at.is_none_or(is_old)
@@ -105,7 +104,8 @@ impl PressureMonitor {
             let pressure = self.state().classify(now, budget, false);
             self.publisher.publish(pressure);
         }
-        self.publisher.current()
+        // Only now, or the collector could take the lock first, and the first query would have no sample.
+        self.latest()
     }
 
     /// Makes the next query sample the budget.
