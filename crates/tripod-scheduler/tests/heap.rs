@@ -362,6 +362,16 @@ async fn a_consumer_is_not_paused_for_long_for_its_producer() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_given_need_does_not_wait_for_ever_behind_learned_reservations() {
+    let ((scheduler, _memory), gate) = (within(16), Gate::new());
+    scheduler.submit(Task::new(async { drop(rows(12)) }).kind("a")).unwrap().await.unwrap();
+    let _holder = scheduler.submit(holding(12, &gate).kind("a")).unwrap();
+    gate.until_arrivals(1).await;
+    let given = scheduler.submit(Task::new(async {}).memory_bytes(8 * MIB)).unwrap();
+    tokio::time::timeout(Duration::from_secs(60), given).await.unwrap().unwrap();
+}
+
 /// The files of a process in a control group of 160 MiB, of which tasks may fill 140.
 struct Container(tempfile::TempDir);
 

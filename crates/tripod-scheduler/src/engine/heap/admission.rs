@@ -122,9 +122,20 @@ impl Shared {
         #[cfg(feature = "tower")]
         self.review_inputs();
         self.release_unused();
-        // A given need waits for as long as reservations and buffers are in its way.
-        let others_bytes = budget.used_bytes().saturating_sub(heap.charged_bytes());
-        let given_bytes_max = match heap.charged_bytes() {
+        // A given need waits for as long as given reservations and buffers are in its way.
+        let is_learned = |attempt: &&Arc<Attempt>| {
+            attempt
+                .task
+                .extra()
+                .and_then(|extra| extra.heap.as_ref())
+                .is_some_and(|heap| heap.is_learned)
+        };
+        let covered = |attempt: &Arc<Attempt>| attempt.covered_bytes.load(Relaxed);
+        let learned_bytes: u64 =
+            self.state().heap.rules.holders().filter(is_learned).map(covered).sum();
+        let heap_bytes = heap.charged_bytes() + learned_bytes;
+        let others_bytes = budget.used_bytes().saturating_sub(heap_bytes);
+        let given_bytes_max = match heap_bytes {
             0 => 0,
             _ => budget.limit_bytes().saturating_sub(others_bytes),
         };
