@@ -253,6 +253,10 @@ impl Attempt {
         self.task.shared()
     }
 
+    fn of_task(&self) -> Option<&TaskHeap> {
+        self.task.extra()?.heap.as_deref()
+    }
+
     fn seniority(&self) -> Seniority {
         (Reverse(self.priority), self.arrival.load(Relaxed))
     }
@@ -359,7 +363,7 @@ impl Attempt {
     }
 
     fn check_limit(&self, bytes: u64) {
-        let Some(heap) = self.task.extra().and_then(|extra| extra.heap.as_ref()) else { return };
+        let Some(heap) = self.of_task() else { return };
         let is_over = heap.limit_bytes.is_some_and(|limit_bytes| bytes > limit_bytes);
         if is_over && self.task.stop().is_none() && heap.exceeded_bytes.set(bytes).is_ok() {
             self.shared().cancel(self.task.id());
@@ -496,13 +500,8 @@ impl Shared {
 
     /// Does for blocking tasks what is done for the others after each poll.
     pub(crate) fn watch_blocking_heap(&self) {
-        let is_blocking = |attempt: &&Arc<Attempt>| {
-            attempt
-                .task
-                .extra()
-                .and_then(|extra| extra.heap.as_ref())
-                .is_some_and(|heap| heap.is_blocking)
-        };
+        let is_blocking =
+            |attempt: &&Arc<Attempt>| attempt.of_task().is_some_and(|it| it.is_blocking);
         let attempts =
             Vec::from_iter(self.state().heap.rules.holders().filter(is_blocking).cloned());
         for attempt in attempts {

@@ -123,13 +123,8 @@ impl Shared {
         self.review_inputs();
         self.release_unused();
         // A given need waits for as long as given reservations and buffers are in its way.
-        let is_learned = |attempt: &&Arc<Attempt>| {
-            attempt
-                .task
-                .extra()
-                .and_then(|extra| extra.heap.as_ref())
-                .is_some_and(|heap| heap.is_learned)
-        };
+        let is_learned =
+            |attempt: &&Arc<Attempt>| attempt.of_task().is_some_and(|it| it.is_learned);
         let covered = |attempt: &Arc<Attempt>| attempt.covered_bytes.load(Relaxed);
         let learned_bytes: u64 =
             self.state().heap.rules.holders().filter(is_learned).map(covered).sum();
