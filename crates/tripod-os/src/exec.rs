@@ -34,6 +34,13 @@ pub fn raise_niceness(least: i32) {
     let _ = setpriority_process(None, niceness().max(least));
 }
 
+/// Sets the name by which `pkill` and `killall` find this process, which must have one thread.
+#[allow(unsafe_code, reason = "one call is not worth another feature of rustix")]
+pub fn set_own_name(name: &std::ffi::CStr) {
+    // SAFETY: the call reads at most 16 bytes of a C string.
+    unsafe { libc::prctl(libc::PR_SET_NAME, name.as_ptr()) };
+}
+
 /// The name by which a process was started: its `argv[0]`.
 pub fn first_argument(pid: i32) -> Option<OsString> {
     let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;

@@ -37,6 +37,7 @@ mod channel;
 mod ended;
 mod estimate;
 mod forget;
+mod group_signals;
 mod jobserver;
 mod list;
 mod notice;
@@ -274,6 +275,7 @@ pub fn run(args: ShareArgs) -> ExitCode {
 }
 
 fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Failure> {
+    tripod_os::process::inherited::survive_file_size_limit();
     let uses = settings.uses(&[&args.uses[..], &args.locks].concat()).map_err(Failure::usage)?;
     let (label, repeats) = (Label::here(&args.words), Repeats::of(&args.words, args.shim));
     let surroundings = find_program(&mut args, &repeats)?;

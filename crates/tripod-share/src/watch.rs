@@ -3,7 +3,6 @@
 //! It blocks all signals, so it goes on while the job is stopped by Ctrl-Z. It is a child subreaper, so processes that
 //! lose their parent still count. Those that outlive the command are left alone, as they would be without Tripod.
 
-use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
@@ -20,12 +19,12 @@ use tripod_os::process::signal_queue::SignalQueue;
 use tripod_os::process::{inherited, procfs, supervisor};
 use tripod_os::signal::{
     self, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU,
-    SIGWINCH,
 };
 use tripod_text::units::whole_ms;
 
 use super::channel::{Channel, Message};
 use super::estimate::Usage;
+use super::group_signals::{GroupSignals, SIGNAL_GRACE};
 use super::started::StartedCommand;
 use super::{COMMAND, EXIT_WAIT_TIMED_OUT, Invocation, cannot_start, jobserver};
 
@@ -34,14 +33,10 @@ const TURN_EVERY_MIN: Duration = Duration::from_millis(10);
 const TURN_EVERY_MAX: Duration = Duration::from_millis(100);
 /// This many processes of the machine are expected to grow into the free budget at once.
 const GROWING_PROCESSES: u64 = 4;
-/// How long a command is not paused after a signal, so that it can clean up and end.
-const SIGNAL_GRACE: Duration = Duration::from_secs(10);
-/// The signals of the terminal. A command must not get them twice, and they go to the whole process group.
-const OF_TERMINAL: [i32; 6] = [SIGINT, SIGQUIT, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH];
 /// The signals that ask a command to end.
 const ENDING: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
-/// Within this time, the proxy reports a signal that both processes have received.
-const REPORTED_WITHIN: Duration = Duration::from_secs(1);
+/// How long to wait for a signal to the group that may follow one to the proxy.
+const FOLLOWS_WITHIN: Duration = Duration::from_millis(50);
 
 struct Watcher {
     member: Member,
@@ -51,8 +46,7 @@ struct Watcher {
     proxy: i32,
     /// `None` while the command waits to run again.
     started: Option<StartedCommand>,
-    /// The signals of the terminal that this process has received, and when.
-    received: BTreeMap<i32, Instant>,
+    group_signals: GroupSignals,
     /// The signal that has last stopped the command.
     stop_signal: i32,
     /// Whether the proxy was told to stop, and has not yet reported that it runs again.
@@ -70,6 +64,8 @@ pub(super) fn run(
     proxy: i32,
 ) {
     let _ = supervisor::become_subreaper();
+    // So `pkill tripod` does not look like a signal to the whole group.
+    tripod_os::exec::set_own_name(c"share-watcher");
     if let Some(least) = processors::niceness(invocation.entry.priority) {
         tripod_os::exec::raise_niceness(least);
     }
@@ -87,7 +83,7 @@ pub(super) fn run(
         channel,
         proxy,
         started: None,
-        received: BTreeMap::new(),
+        group_signals: GroupSignals::default(),
         stop_signal: SIGTSTP,
         is_proxy_stopped: false,
         turn_due: Instant::now(),
@@ -106,9 +102,9 @@ impl Watcher {
         let entry = *self.entry();
         variables.extend(self.member.variables(COMMAND));
         variables.extend(self.invocation.surroundings.variable());
-        // Signals of the terminal that came before the start have not reached the command.
+        // Signals that came before the start have not reached the command.
         self.receive_signals();
-        self.received.clear();
+        self.group_signals = GroupSignals::default();
         let group = self.groups.as_ref().and_then(|groups| cgroups::take(groups, &entry));
         let call =
             Call { words: &words, name: self.invocation.surroundings.name.as_deref(), variables };
@@ -161,9 +157,7 @@ impl Watcher {
 
     fn receive_signals(&mut self) {
         while let Some((signal, _)) = self.signals.pop() {
-            if OF_TERMINAL.contains(&signal) {
-                self.received.insert(signal, Instant::now());
-            }
+            self.group_signals.witness(Instant::now(), signal);
         }
     }
 
@@ -181,17 +175,23 @@ impl Watcher {
         None
     }
 
-    /// Passes on a signal that the proxy has received, unless the terminal has sent it to the command as well.
+    /// Passes on a signal that the proxy has received, unless the command has received it as well.
     fn pass_on(&mut self, signal: i32) -> Option<ExitStatus> {
-        let was_to_group =
-            self.received.remove(&signal).is_some_and(|time| time.elapsed() < REPORTED_WITHIN);
+        let deadline = Instant::now() + FOLLOWS_WITHIN;
+        while self.group_signals.may_follow(signal)
+            && let Some(left) = deadline.checked_duration_since(Instant::now())
+        {
+            fifo::wait_for_any(&[self.signals.as_fd()], Some(left));
+            self.receive_signals();
+        }
+        let was_to_group = self.group_signals.was_to_group(Instant::now(), signal);
         let Some(started) = &mut self.started else {
             return ENDING.contains(&signal).then_some(ExitStatus::Signal(signal));
         };
         match group_of(started.pid) {
             _ if !was_to_group => signal::send(started.pid, signal),
             Some(group) if Some(group) != own_group() => signal::send(-group, signal),
-            _ => {}
+            _ => self.group_signals.withhold(Instant::now(), signal),
         }
         match signal {
             // A paused command cannot react by itself.
@@ -251,6 +251,11 @@ impl Watcher {
 
     fn take_turn(&mut self) -> Option<ExitStatus> {
         self.turn_due = Instant::now() + TURN_EVERY_MAX;
+        if let Some(started) = &self.started {
+            self.group_signals
+                .take_due(Instant::now())
+                .for_each(|signal| signal::send(started.pid, signal));
+        }
         self.report();
         let turn = self.member.turn();
         match turn {

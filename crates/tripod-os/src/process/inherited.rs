@@ -17,7 +17,7 @@ use super::supervisor::is_ignored;
 use crate::kernel_file;
 
 /// The signals whose action this program changes.
-const SIGNALS: [i32; 2] = [libc::SIGPIPE, libc::SIGCHLD];
+const SIGNALS: [i32; 3] = [libc::SIGPIPE, libc::SIGCHLD, libc::SIGXFSZ];
 const STREAMS: [RawFd; 3] = [0, 1, 2];
 /// The other descriptors that shells give to programs.
 const OTHERS: std::ops::Range<RawFd> = 3..256;
@@ -38,6 +38,12 @@ extern "C" fn record() {
         is_ignored: SIGNALS.map(is_ignored),
         is_closed: STREAMS.map(|stream| flags_of(stream) < 0),
     });
+}
+
+/// Makes a write beyond `ulimit -f` fail, instead of ending this process.
+pub fn survive_file_size_limit() {
+    // SAFETY: the action involves no handler.
+    unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }
 
 /// Restores the state of the start, just before a program is executed. It only makes system calls.

@@ -331,7 +331,9 @@ impl Tree {
     /// # Errors
     /// If the system lacks a resource. Processes that have left the command's process group may then be missed.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
-        let roots = self.roots.without_daemons();
+        // A paused process becomes a daemon if its parent ends.
+        let roots =
+            if signal == Signal::CONT { self.roots.all() } else { self.roots.without_daemons() };
         match (&self.group, self.process_group) {
             (Some(group), _) if signal == Signal::KILL => {
                 self.release_daemons();

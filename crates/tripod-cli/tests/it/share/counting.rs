@@ -118,6 +118,42 @@ fn a_daemon_is_not_paused_with_its_command() {
 }
 
 #[test]
+fn a_paused_process_that_becomes_a_daemon_continues() {
+    let machine = Machine::new();
+    let _older = machine.hold("--mem 350M");
+    let mut younger = machine.start(
+        "--mem 10M",
+        &format!("setsid sh -c 'echo $$; exec {} 100 1000' & wait", hog().display()),
+    );
+    let command = younger.expect("started")["pid"].as_u64().unwrap();
+    let detached: u32 = younger.line().parse().unwrap();
+    younger.expect("paused");
+    until_state(detached.into(), |state| state == Some('T'));
+    send("-KILL", command.try_into().unwrap());
+    younger.end();
+    let state = state_of(detached.into());
+    send("-KILL", detached);
+    assert!(state.is_some_and(|state| state != 'T'), "{state:?}");
+}
+
+#[test]
+fn a_request_to_end_that_goes_to_the_whole_group_reaches_the_command_once() {
+    // The proxy is stopped until the command has had its own signal. Signals are passed on in order, so WINCH comes last.
+    let command = r#"trap 'echo term; kill -WINCH $1; kill -CONT $1' TERM; trap exit WINCH
+        kill -STOP $1; kill -TERM 0; while :; do :; done"#;
+    let script = format!(
+        "cat >command <<'END'\n{command}\nEND\nsetsid -w sh -c 'exec \"$TRIPOD\" share -- sh command $$'"
+    );
+    assert_eq!(Machine::new().shell(&script), "term\n");
+}
+
+#[test]
+fn a_limit_on_the_size_of_files_ends_only_a_command_that_writes() {
+    let script = "(ulimit -c 0; ulimit -f 0; share -- echo ran; share -- sh -c 'echo >file' || kill -l $?) 2>/dev/null | cat";
+    assert_eq!(Machine::new().shell(script), "ran\nXFSZ\n");
+}
+
+#[test]
 fn the_proc_of_another_namespace_is_named() {
     let machine = Machine::new();
     if machine.shell("unshare -rpf true 2>&- && echo works || true").is_empty() {

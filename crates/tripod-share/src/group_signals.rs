@@ -1,0 +1,79 @@
+//! Tells signals for the whole process group, which the command has received itself, from those for the proxy alone.
+//!
+//! The watcher is in that group, so it is a witness. But `pkill -f` can reach proxy and watcher without the command. So a
+//! request to end is never dropped: it is passed on late, when the command has had time to clean up.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use tripod_os::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH};
+
+/// How long a command is left alone after a signal, so that it can clean up and end.
+pub(super) const SIGNAL_GRACE: Duration = Duration::from_secs(10);
+const OF_TERMINAL: [i32; 6] = [SIGINT, SIGQUIT, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH];
+/// A second one of these ends a shell in the middle of its trap.
+const OF_SUPERVISORS: [i32; 2] = [SIGHUP, SIGTERM];
+/// Within this time, the proxy reports a signal that both processes have received.
+const REPORTED_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct GroupSignals {
+    /// When the watcher has last received each.
+    witnessed: BTreeMap<i32, Instant>,
+    /// When to pass each on after all.
+    withheld: BTreeMap<i32, Instant>,
+}
+
+impl GroupSignals {
+    pub(super) fn witness(&mut self, now: Instant, signal: i32) {
+        if OF_TERMINAL.contains(&signal) || OF_SUPERVISORS.contains(&signal) {
+            self.witnessed.insert(signal, now);
+        }
+    }
+
+    /// Whether the group may be about to get a signal: `timeout` sends it to its child first.
+    pub(super) fn may_follow(&self, signal: i32) -> bool {
+        OF_SUPERVISORS.contains(&signal) && !self.witnessed.contains_key(&signal)
+    }
+
+    /// Whether a signal that the proxy reports has gone to the group. It may report both signals of `timeout`.
+    pub(super) fn was_to_group(&mut self, now: Instant, signal: i32) -> bool {
+        self.witnessed.retain(|_, time| now < *time + REPORTED_WITHIN);
+        if OF_TERMINAL.contains(&signal) {
+            self.witnessed.remove(&signal).is_some()
+        } else {
+            self.witnessed.contains_key(&signal)
+        }
+    }
+
+    /// Notes that a signal is not passed on now.
+    pub(super) fn withhold(&mut self, now: Instant, signal: i32) {
+        if OF_SUPERVISORS.contains(&signal) {
+            self.withheld.entry(signal).or_insert(now + SIGNAL_GRACE);
+        }
+    }
+
+    pub(super) fn take_due(&mut self, now: Instant) -> impl Iterator<Item = i32> {
+        self.withheld.extract_if(.., move |_, due| now >= *due).map(|(signal, _)| signal)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_to_end_is_passed_on_late_and_once_and_a_key_never() {
+        let (mut signals, now) = (GroupSignals::default(), Instant::now());
+        for (signal, is_second_too) in [(SIGTERM, true), (SIGINT, false)] {
+            assert!(!signals.was_to_group(now, signal));
+            signals.witness(now, signal);
+            assert_eq!([(); 2].map(|()| signals.was_to_group(now, signal)), [true, is_second_too]);
+            signals.withhold(now, signal);
+        }
+        assert!(!signals.was_to_group(now + REPORTED_WITHIN, SIGTERM));
+        let due =
+            [0, 1, 2].map(|times| Vec::from_iter(signals.take_due(now + times * SIGNAL_GRACE)));
+        assert_eq!(due, [vec![], vec![SIGTERM], vec![]]);
+    }
+}
