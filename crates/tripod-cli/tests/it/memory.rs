@@ -119,7 +119,7 @@ fn the_memory_of_a_command_is_that_of_its_whole_tree() {
     // Two processes below the shell, and one that has left its process group.
     let hog = hog();
     let hog = hog.display();
-    let program = format!("{hog} 60 0.5 & setsid {hog} 60 0.5 & {hog} {{}} 0.5; wait");
+    let program = format!("{hog} 60 3 & setsid {hog} 60 3 & {hog} {{}} 3; wait");
     let output = Bench::new().run(&["--json", "--mem", "1G", &program, ":::", "60"], b"");
     let record = &records(&output)[0];
     let peak = record["memory_peak_bytes"].as_u64().unwrap();
