@@ -10,6 +10,14 @@ use std::sync::OnceLock;
 
 use tripod_os::capacity;
 
+/// The variable that tells the tasks of a job array apart.
+pub const ARRAY_TASK: &str = "SLURM_ARRAY_TASK_ID";
+
+/// The index of this job in its array.
+pub fn array_task() -> Option<u64> {
+    env::var(ARRAY_TASK).ok()?.parse().ok()
+}
+
 /// The processors that commands may use: those of the allocation, or else of this process.
 pub fn processors() -> NonZeroUsize {
     let own = capacity::processors();

@@ -76,6 +76,9 @@ pub(crate) struct RunBegan {
     /// Whether the arguments are the names of the commands.
     #[serde(default)]
     pub(crate) has_names: bool,
+    /// The index in its job array of Slurm.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) array_task: Option<u64>,
     pub(crate) resumed: bool,
     /// Whether the commands that failed before this line run again.
     pub(crate) reruns_failed: bool,

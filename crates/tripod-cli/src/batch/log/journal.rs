@@ -301,6 +301,7 @@ impl OpenLog {
         run.started_unix_ms = earlier.run.as_ref().map_or(now_unix_ms, |run| run.started_unix_ms);
         let is_resumed = earlier.run.is_some();
         run.has_names = has_names;
+        run.array_task = tripod_machine::allocation::array_task();
         run.resumed = is_resumed;
         run.reruns_failed = is_resumed && log_dir.resume == Resume::Failed;
         // The clock may have been set back.

@@ -12,6 +12,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use tripod_machine::allocation::{ARRAY_TASK, array_task};
 use tripod_os::private::{self, NotPrivate, PrivateFolder};
 use tripod_runner::monitor;
 use tripod_text::console::say;
@@ -127,8 +128,10 @@ impl RunLogDir {
     ) -> Result<Self, RunLogDirError> {
         let resumed = match choice.resumed {
             _ if resume == Resume::No => None,
-            ResumeTarget::Latest => latest_of(command).or_else(latest_begun),
-            ResumeTarget::SameCommand => latest_of(command),
+            ResumeTarget::Latest if array_task_of(command).is_none() => {
+                latest_of(command).or_else(latest_begun)
+            }
+            ResumeTarget::Latest | ResumeTarget::SameCommand => latest_of(command),
             ResumeTarget::Nothing => None,
         };
         let (path, handle, runs) = match choice.named {
@@ -191,6 +194,14 @@ impl RunLogDir {
     /// Refuses a log that this run cannot continue, and files that belong to no log.
     fn check(&self) -> Result<(), RunLogDirError> {
         if self.find_begun()? {
+            if array_task().is_some()
+                && first_run(&self.files()).is_some_and(|run| run.array_task != array_task())
+            {
+                say(format_args!(
+                    "resuming the run of another job in {}; if the tasks of this array do different work, pass --log logs/${ARRAY_TASK}",
+                    self.path.display()
+                ));
+            }
             return Ok(());
         }
         if let Some(name) = foreign_file(&self.files()) {
@@ -259,8 +270,16 @@ pub(super) fn first_run(path: &Path) -> Option<RunBegan> {
 }
 
 fn latest_of(command: &[OsString]) -> Option<u64> {
-    let words = |number: &u64| first_run(&of_number(*number)).and_then(|run| run.words());
-    numbers().into_iter().rev().find(|number| words(number).as_deref() == Some(command))
+    let task = array_task_of(command);
+    let is_same = |run: RunBegan| {
+        run.words().as_deref() == Some(command) && (task.is_none() || task == run.array_task)
+    };
+    numbers().into_iter().rev().find(|number| first_run(&of_number(*number)).is_some_and(is_same))
+}
+
+/// The index in the job array, if `command` names it. Other arrays may be chains, whose tasks continue one run.
+fn array_task_of(command: &[OsString]) -> Option<u64> {
+    array_task().filter(|_| command.iter().any(|word| word.to_string_lossy().contains(ARRAY_TASK)))
 }
 
 /// Creates the directory of the next run. Returns its path, and the directory of all runs.
