@@ -4,7 +4,7 @@
 //! ([`link`]), and one lets time pass. They share a [`Client`], which has the [`attempts`] and the [`sources`] of workers.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -111,7 +111,7 @@ pub enum Event {
 
 /// Refuses a file for all commands that cannot travel.
 pub fn check_common_file(path: &Path, place: FilePlace) -> io::Result<()> {
-    if place == FilePlace::Private && !files::is_below(files::name_of(path)) {
+    if place.is_private() && !files::is_below(files::name_of(path)) {
         return Err(io::Error::other(
             "it is not below the working directory; /./ in a path marks where its name begins",
         ));
@@ -158,6 +158,8 @@ struct Client<O> {
     changed: Rc<Notify>,
     /// The highest of all totals so far.
     peak: Totals,
+    /// The hashes of the names of returned files, until one has come twice.
+    returned: Option<HashSet<u64>>,
 }
 
 macro_rules! opaque_debug {
@@ -216,6 +218,7 @@ impl<O: Output> Fleet<O> {
                 events: Vec::new(),
                 changed: Rc::clone(&changed),
                 peak: Totals::default(),
+                returned: Some(HashSet::new()),
             })
         });
         client.borrow_mut().review();

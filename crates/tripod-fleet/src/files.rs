@@ -1,6 +1,6 @@
 //! Sends files in [pieces](Piece), and gives them their names only when all have arrived.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Read, Write};
@@ -76,35 +76,52 @@ fn is_own(name: &OsStr) -> bool {
     name == ".tripod" || name.as_bytes().starts_with(TEMPORARY.as_bytes())
 }
 
-/// Adds `asked`, which is relative to `root`, and all below it.
+/// Adds `asked`, which is relative to `root`, and all below it. The first error is returned when the rest has been added.
 pub(crate) fn list(root: &Path, asked: &Path, entries: &mut Vec<Entry>) -> io::Result<()> {
-    let mut unvisited = vec![(root.join(asked), name_of(asked).to_owned())];
+    let (mut unvisited, mut result) = (vec![(root.join(asked), name_of(asked).to_owned())], Ok(()));
     while let Some((path, name)) = unvisited.pop() {
-        let metadata = path.metadata().map_err(about(&name))?;
-        let (kind, stamp) = (metadata.file_type(), Stamp::of(&metadata));
-        if kind.is_dir() {
-            for entry in path.read_dir().map_err(about(&name))? {
-                let entry = entry.map_err(about(&name))?;
-                if !is_own(&entry.file_name()) {
-                    unvisited.push((entry.path(), name.join(entry.file_name())));
-                }
+        match visit(&path, &name, &mut unvisited) {
+            Ok(file) => {
+                let (is_directory, stamp) = (file.is_dir(), Stamp::of(&file));
+                entries.push(Entry {
+                    path,
+                    name,
+                    is_directory,
+                    stamp,
+                    is_unchanged: false,
+                    stays: false,
+                });
             }
-        } else if !kind.is_file() {
-            return Err(about(&name)(io::Error::other("it is no regular file")));
+            Err(error) if tripod_os::files::is_link_loop(&error) => {
+                return Err(about(&name)(error));
+            }
+            Err(error) => result = result.and(Err(about(&name)(error))),
         }
-        if entries.len() + unvisited.len() >= ENTRIES_MAX {
+        if entries.len() + unvisited.len() > ENTRIES_MAX {
             return Err(io::Error::other(format!("there are more than {ENTRIES_MAX} files")));
         }
-        entries.push(Entry {
-            path,
-            name,
-            is_directory: kind.is_dir(),
-            stamp,
-            is_unchanged: false,
-            stays: false,
-        });
     }
-    Ok(())
+    result
+}
+
+/// Adds the paths and names within a directory to `unvisited`.
+fn visit(
+    path: &Path,
+    name: &Path,
+    unvisited: &mut Vec<(PathBuf, PathBuf)>,
+) -> io::Result<fs::Metadata> {
+    let file = path.metadata()?;
+    if file.is_dir() {
+        for entry in path.read_dir()? {
+            let entry = entry?;
+            if !is_own(&entry.file_name()) {
+                unvisited.push((entry.path(), name.join(entry.file_name())));
+            }
+        }
+    } else if !file.is_file() {
+        return Err(io::Error::other("it is no regular file"));
+    }
+    Ok(file)
 }
 
 /// Sends the `entries` in the frames that `frame` makes.
@@ -296,6 +313,10 @@ impl Arrival {
         Ok(Some(file))
     }
 
+    pub(crate) fn directories(&self) -> HashSet<PathBuf> {
+        self.directories.iter().map(|(path, _)| path.clone()).collect()
+    }
+
     /// Gives the files their names, and returns those.
     pub(crate) fn commit(self) -> io::Result<Vec<PathBuf>> {
         if let Some(error) =
@@ -313,6 +334,12 @@ impl Arrival {
         }
         for folder in self.files.iter().filter_map(|(_, path)| path.parent()) {
             fs::create_dir_all(folder).map_err(about(folder))?;
+        }
+        // Found before the first file is replaced, since a retry would send that one again.
+        if let Some((_, path)) =
+            self.files.iter().find(|(_, path)| path.symlink_metadata().is_ok_and(|it| it.is_dir()))
+        {
+            return Err(about(path)(io::ErrorKind::IsADirectory.into()));
         }
         let name = |(temporary, path): (TempPath, PathBuf)| {
             temporary.persist(&path).map_err(|failed| about(&path)(failed.error)).map(|()| path)

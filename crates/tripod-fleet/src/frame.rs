@@ -167,6 +167,8 @@ pub struct Setup {
     pub directory: Option<Directory>,
     pub files: FilePlace,
     pub starts_in_order: bool,
+    /// That of the client, if commands create files in its directory.
+    pub umask: Option<u32>,
 }
 
 /// The directory in which a worker runs commands, if not its own.
@@ -191,6 +193,15 @@ pub enum FilePlace {
     Private,
     /// In the working directory, as for GNU parallel. Those that exist return, whatever the exit code.
     InPlace { cleans_up: bool },
+    /// For `parallel --wd ...`: in an empty directory, but files return as with `InPlace`.
+    Temporary,
+}
+
+impl FilePlace {
+    /// Whether each attempt has a directory of its own.
+    pub(crate) fn is_private(self) -> bool {
+        !matches!(self, Self::InPlace { .. })
+    }
 }
 
 /// A command, as a worker needs to know it.

@@ -17,6 +17,16 @@ pub fn in_memory(name: &str) -> io::Result<File> {
     Ok(memfd_create(name, MemfdFlags::CLOEXEC)?.into())
 }
 
+/// The permissions that new files of this process do not get. The system call could only tell by changing them.
+pub fn umask() -> Option<u32> {
+    let status = crate::kernel_file::read("/proc/self/status").ok()?;
+    u32::from_str_radix(status.lines().find_map(|line| line.strip_prefix("Umask:"))?.trim(), 8).ok()
+}
+
+pub fn set_umask(mask: u32) {
+    rustix::process::umask(rustix::fs::Mode::from_bits_truncate(mask));
+}
+
 /// Whether the file system of `file` has no block left for ordinary users.
 pub fn is_disk_full(file: &File) -> bool {
     fstatvfs(file).is_ok_and(|disk| disk.f_blocks > 0 && disk.f_bavail == 0)

@@ -1,5 +1,6 @@
 //! The submitted commands, from their delivery to their results.
 
+use std::hash::BuildHasher;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -60,9 +61,9 @@ impl<O: Output> Client<O> {
             .chain(command.returns.iter().map(Bytes::path));
         let mut outside =
             names.filter(|name| !files::is_below(name) || name.as_os_str().is_empty());
-        if let Some(name) = outside.next().filter(|_| self.setup.files == FilePlace::Private) {
+        if let Some(name) = outside.next().filter(|_| self.setup.files.is_private()) {
             let outcome = given(format!(
-                "{:?} is absolute or not below the working directory, so it cannot travel; give a relative path, or mark with /./ where its name begins",
+                "{:?} is absolute or not below the working directory, so it cannot travel; give a relative path, or for a file to send, mark with /./ where its name begins",
                 one_line(name)
             ));
             output.ended(&outcome);
@@ -306,7 +307,10 @@ impl<O: Output> Client<O> {
                 match output_error {
                     Some(error) => Outcome::Error(CommandError::Output(error.to_string())),
                     None if has_files => match returned.commit() {
-                        Ok(_) => finished.outcome,
+                        Ok(paths) => {
+                            self.note_returned(&paths);
+                            finished.outcome
+                        }
                         Err(error) => given(format!("cannot store {error}")),
                     },
                     None => finished.outcome,
@@ -328,6 +332,22 @@ impl<O: Output> Client<O> {
         };
         finished.output.ended(&finished.outcome);
         let _ = done.send(Ok(finished));
+    }
+
+    /// Says once that commands return the same file. Each had a copy of its own, so the changes of the others are lost.
+    fn note_returned(&mut self, paths: &[PathBuf]) {
+        let Some(known) = self.returned.as_mut().filter(|_| self.setup.files.is_private()) else {
+            return;
+        };
+        let hashes = Vec::from_iter(paths.iter().map(|path| known.hasher().hash_one(path)));
+        let Some(at) = hashes.iter().position(|hash| known.contains(hash)) else {
+            return known.extend(hashes);
+        };
+        self.returned = None;
+        self.say(format!(
+            "several commands return {}, and only the last copy is kept; give each command a file of its own",
+            one_line(&paths[at])
+        ));
     }
 }
 

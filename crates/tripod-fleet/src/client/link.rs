@@ -241,6 +241,7 @@ impl<O: Output> Client<O> {
                 outbox.send(&FromClient::Slots { after });
                 self.rules.add_worker(now, id, offer);
                 self.on_arrival(id, offer);
+                self.publish_totals();
                 self.send_common_files(id, Arc::clone(outbox));
             }
             _ => return Err(unfit("its program speaks another protocol")),

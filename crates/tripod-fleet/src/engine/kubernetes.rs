@@ -52,6 +52,7 @@ impl Kubernetes {
         let template = json!({ "spec": { "automountServiceAccountToken": false, "containers": [{ "name": "worker" }] } });
         let pool = Pool::new(options, PROCESSORS_DEFAULT, None);
         let mut kubernetes = Self { pool, arguments: options.engine_args.clone(), template };
+        kubernetes.pin_context();
         if let Some(path) = &options.pod_template {
             let words =
                 kubernetes.kubectl(["create", "--dry-run=client", "--output=json", "--filename"]);
@@ -70,6 +71,25 @@ impl Kubernetes {
             job.as_bytes(),
         )?;
         Ok(kubernetes)
+    }
+
+    /// Keeps the run in its cluster and namespace if the user switches to others. The user's own options come later, and win.
+    fn pin_context(&mut self) {
+        // Within a pod there may be no configuration, and the default namespace is the pod's.
+        let config =
+            ask("kubectl", self.kubectl(["config", "view", "--minify", "--output=json"]), &[]);
+        let config: Value = serde_json::from_str(&config.unwrap_or_default()).unwrap_or_default();
+        let Some(context) = config["current-context"].as_str().filter(|name| !name.is_empty())
+        else {
+            return;
+        };
+        let default = std::env::var_os("KUBERNETES_SERVICE_HOST").is_none().then_some("default");
+        let namespace = config["contexts"][0]["context"]["namespace"].as_str().or(default);
+        let pinned = namespace
+            .map(|name| format!("--namespace={name}"))
+            .into_iter()
+            .chain([format!("--context={context}")]);
+        self.arguments.splice(..0, pinned.map(OsString::from));
     }
 
     fn kubectl<const N: usize>(&self, words: [&str; N]) -> Vec<OsString> {

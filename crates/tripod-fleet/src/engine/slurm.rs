@@ -13,7 +13,7 @@ use super::{Carrier, Options, Order, PlanError, Pool};
 const PROCESSORS_DEFAULT: usize = 8;
 const TIME_DEFAULT: Duration = Duration::from_secs(3600);
 /// What every `srun` gets. The variables that it would follow are meant for the user's own steps.
-const SRUN: [&str; 14] = [
+const SRUN: [&str; 15] = [
     "env",
     "-uSLURM_LABELIO",
     "-uSLURM_UNBUFFEREDIO",
@@ -27,6 +27,8 @@ const SRUN: [&str; 14] = [
     "--ntasks=1",
     "--cpu-bind=none",
     "--mpi=none",
+    // Or an `srun` within a command would wait for the processors of its own worker.
+    "--overlap",
     "--export=ALL",
 ];
 
@@ -43,8 +45,8 @@ pub(super) fn nodes_of_allocation(options: &Options) -> Result<Option<Vec<Carrie
     };
     let names = ask("scontrol", ["scontrol".into(), "show".into(), "hostnames".into(), list], &[])?;
     let carrier = |name: &str| {
-        let own = ["--overlap", "--whole", "--job-name=tripod", &format!("--nodelist={name}")]
-            .map(OsString::from);
+        let own =
+            ["--whole", "--job-name=tripod", &format!("--nodelist={name}")].map(OsString::from);
         let words =
             SRUN.map(OsString::from).into_iter().chain(own).chain(options.engine_args.clone());
         Carrier { name: Some(name.to_owned()), words: words.collect(), ..Carrier::default() }
@@ -80,6 +82,10 @@ impl Slurm {
                 self.pool.lifetime.unwrap_or(TIME_DEFAULT).as_secs().div_ceil(60).max(1)
             ),
         ];
+        // Some sites require `--mem-per-cpu` or `--mem-per-gpu`, which exclude `--mem`.
+        let has_memory =
+            self.arguments.iter().any(|word| word.as_encoded_bytes().starts_with(b"--mem-per-"));
+        let own = own.into_iter().filter(|word| !(has_memory && word.starts_with("--mem=")));
         SRUN.map(OsString::from)
             .into_iter()
             .chain(own.map(OsString::from))

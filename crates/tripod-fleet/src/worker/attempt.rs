@@ -96,7 +96,10 @@ impl Luggage {
     /// Gives the files their names.
     pub(super) fn unpack(self, place: FilePlace) -> io::Result<Workspace> {
         let Self { folder, pieces, mut input } = self;
-        let created = pieces.commit()?;
+        let directories = pieces.directories();
+        let mut created = pieces.commit()?;
+        // Other commands may use a directory too, so the cleanup leaves its content, as that of GNU parallel does.
+        created.retain(|path| !path.parent().is_some_and(|parent| directories.contains(parent)));
         input.iter_mut().try_for_each(File::rewind)?;
         let removed =
             if place == (FilePlace::InPlace { cleans_up: true }) { created } else { Vec::new() };
@@ -106,7 +109,7 @@ impl Luggage {
             directory: None,
             returns: Vec::new(),
             removed,
-            kept: Vec::new(),
+            new: Vec::new(),
             sent: HashMap::new(),
         })
     }
@@ -122,8 +125,8 @@ pub(super) struct Workspace {
     returns: Vec<Bytes>,
     /// The files that the transfer or the command has created, for `--cleanup`.
     removed: Vec<PathBuf>,
-    /// Those of `returns` that were there before, and so stay.
-    kept: Vec<PathBuf>,
+    /// Those of `returns` that were not there before. Files within a directory do not count: other commands may write them.
+    new: Vec<PathBuf>,
     /// The files below `returns` as the command found them in its private directory.
     sent: HashMap<PathBuf, Stamp>,
 }
@@ -148,15 +151,14 @@ impl Workspace {
     ) -> io::Result<()> {
         self.returns = std::mem::take(&mut command.returns);
         self.directory = command.directory.take().map(|path| path.0.into());
-        let Some(Folder(folder)) = self.folder.as_ref().filter(|_| place == FilePlace::Private)
-        else {
+        let Some(Folder(folder)) = self.folder.as_ref().filter(|_| place.is_private()) else {
             self.directory
                 .iter()
                 .filter(|_| command.creates_directory)
                 .try_for_each(fs::create_dir_all)?;
             let root = self.directory.as_deref().unwrap_or("".as_ref());
             let paths = self.returns.iter().map(|name| root.join(name.path()));
-            self.kept = paths.filter(|path| path.exists()).collect();
+            self.new = paths.filter(|path| !path.exists()).collect();
             return Ok(());
         };
         if let Some(Folder(common)) = common.and_then(|common| common.folder.as_ref()) {
@@ -198,9 +200,9 @@ impl Workspace {
         }
         let cleans_up = place == FilePlace::InPlace { cleans_up: true };
         for entry in &mut entries {
-            let is_kept = self.kept.iter().any(|kept| entry.path.starts_with(kept));
-            let is_removed = cleans_up && (!is_kept || self.removed.contains(&entry.path));
-            entry.stays = !is_strict && !is_removed;
+            let is_removed =
+                cleans_up && (self.new.contains(&entry.path) || self.removed.contains(&entry.path));
+            entry.stays = !place.is_private() && !is_removed;
             entry.is_unchanged = self.sent.get(&entry.path) == Some(&entry.stamp);
         }
         let ticket = to.ticket;

@@ -79,6 +79,9 @@ impl Session {
         if let Some(directory) = &setup.directory {
             machine::enter(directory).await?;
         }
+        if let Some(mask) = setup.umask {
+            tripod_os::files::set_umask(mask);
+        }
         let settings = ledger::Settings::load()?;
         let (limits, uses) =
             (machine::limits(&setup, &settings)?, machine::uses(&setup, &settings)?);
@@ -239,7 +242,7 @@ impl Session {
             }
             FromClient::Credit { bytes } => self.outbox.add_credit(bytes),
             FromClient::File { ticket, root, piece } => {
-                let root = (self.place != FilePlace::Private).then(|| root.unwrap_or_default());
+                let root = (!self.place.is_private()).then(|| root.unwrap_or_default());
                 self.luggage(ticket).add_file(
                     root.as_ref().map(|root| root.path()),
                     &piece,
@@ -311,7 +314,7 @@ impl Session {
         if let Some(common) = self.luggage.remove(&None) {
             self.common = Some(common.unpack(self.place));
         }
-        if self.place == FilePlace::Private {
+        if self.place.is_private() {
             self.luggage(Some(ticket));
         }
         let luggage = self.luggage.remove(&Some(ticket));

@@ -253,6 +253,7 @@ impl FleetRequest {
             directory,
             files,
             starts_in_order: args.output_timing().is_live(),
+            umask: marked.as_ref().and_then(|_| tripod_os::files::umask()),
         };
         let (delay, reserves_learned) = (args.delay.unwrap_or_default(), !args.no_learn);
         Ok(FleetPlan {

@@ -69,7 +69,7 @@ pub(super) fn request(
         fleet.env.extend(unrecorded_variables()?);
     }
     let files = match given.value("workdir") {
-        Some(b"...") => FilePlace::Private,
+        Some(b"...") => FilePlace::Temporary,
         _ => FilePlace::InPlace { cleans_up: given.has("cleanup") || given.has("trc") },
     };
     let mut request = fleet.request(args, files)?;

@@ -249,3 +249,33 @@ fn no_setting_sends_work_elsewhere() {
         TRIPOD_ON='exec:touch sent;' tripod map -q true ::: 1; count sent"#;
     check(script, "unknown setting `on`\n0\n");
 }
+
+#[test]
+fn a_file_that_several_commands_return_is_named_once() {
+    let script = r#"for name in 'own{}' all; do
+        tripod map -q --on exec:env --return $name --return ./$name "echo {} >> $name" ::: 1 2 3 2>&1 | cut -d , -f 1; done"#;
+    check(script, "tripod: several commands return ./all\n");
+}
+
+#[test]
+fn a_short_run_counts_its_worker_and_files_in_the_shared_directory_follow_the_umask() {
+    let script = r#"machine open 'umask 022'; umask 077
+        tripod map --on exec:./open touch ::: file 2>&1 | grep -o '. worker'; stat -c %a file"#;
+    check(script, "1 worker\n600\n");
+}
+
+#[test]
+fn the_tasks_of_a_job_array_resume_their_own_runs_or_say_that_they_do_not() {
+    let script = r#"
+        for task in 1 2 1 2; do SLURM_ARRAY_TASK_ID=$task tripod map -q --resume 'echo {}$SLURM_ARRAY_TASK_ID | tee -a ran' ::: x; done | xargs
+        xargs < ran; rm -r .tripod
+        for task in 1 2 1; do SLURM_ARRAY_TASK_ID=$task tripod map -q --resume echo ::: x 2>&1 | grep -c 'run of another job'; done | xargs"#;
+    check(script, "x1 x2 x1 x2\nx1 x2\n0 1 0\n");
+}
+
+#[test]
+fn no_file_is_replaced_if_a_directory_is_in_the_way_of_another() {
+    let script = r#"echo old > file; mkdir taken
+        tripod map -q --on exec:env --return file --return taken 'echo new | tee {} > taken' ::: file; echo $? $(cat file)"#;
+    check(script, "1 old\n");
+}

@@ -39,3 +39,13 @@ fn an_eviction_a_quota_a_missing_image_and_a_killed_client_are_survived_or_expla
         "tripod: stopped: there is no worker, and none can come (k8s: ImagePullBackOff)\n1\n";
     check(script, &format!("again\n0\nadmitted\n{missing}"));
 }
+
+#[test]
+#[ignore = "needs Kubernetes"]
+fn a_run_stays_in_its_namespace_when_the_user_switches_to_another() {
+    let script = r#"
+        switch() { kubectl config set-context --current --namespace $1 > /dev/null; }
+        start tripod map -q --on k8s --image tools --worker-mem 900G true ::: 1; await '[ "$(jobs_left)" ]'
+        switch other; kill $client; wait $client; switch default; kubectl get jobs -o name | wc -l"#;
+    check(script, "0\n");
+}

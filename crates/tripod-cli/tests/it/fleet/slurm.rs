@@ -90,3 +90,11 @@ fn no_job_waits_on_when_the_client_is_interrupted_or_killed() {
         done; scancel $id"#;
     check(script, "");
 }
+
+#[test]
+#[ignore = "needs Slurm"]
+fn a_command_can_start_a_step_and_memory_can_be_given_by_processor() {
+    let script = r#"timeout 60 tripod map -q --on slurm srun -n 1 echo ::: step
+        tripod map --json --on slurm --engine-arg=--mem-per-cpu=200 true ::: 1 | jq '.memory_budget_bytes // empty | . / 1048576'"#;
+    check(script, "step\n320\n");
+}

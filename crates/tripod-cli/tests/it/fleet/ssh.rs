@@ -77,7 +77,19 @@ fn parallel_does_on_hosts_what_gnu_parallel_does() {
         both "-k --slf ~/hosts --env NAME --joblog >(cut -f 2,7 | sort > ~/log) 'echo \$NAME \$PWD; exit {}' ::: 0 1"
         both "-k -S 2/b --bf tool --trc {.}.out 'sh tool {} > {.}.out; false' ::: in/*"
         both "-S 1/b --wd sub --transfer --return {/} 'cp {} .' ::: in/1.txt"
+        both "-S 1/b --tf in --cleanup ls ::: in"
+        both "-S 1/b --wd ... --cleanup --return report --return missing 'echo {} > report; false' ::: 1"
         both "-S 1/b -v --results out --pipe wc -c < tool"
         cut -f 1 ~/log | uniq; tripod parallel --slf ~/windows -u 'echo {%} $(hostname)' ::: 1"#;
     check(script, "Host\nb\n1 b\n");
+}
+
+#[test]
+fn a_returned_directory_loses_no_file_to_the_cleanup_or_to_a_broken_link() {
+    let script = r#"
+        wait="until [ -s out/2 ] && { [ {} = 1 ] || grep -qs ^1 $PWD/log; }; do sleep 0.05; done"
+        tripod parallel -S 2/a --joblog log --return out --cleanup "mkdir -p out; { echo first; $wait; echo second; } > out/{}" ::: 1 2; cat out/2
+        tripod parallel -S a --return {} 'mkdir {}; cd {}; for n in 1 2 3 4; do touch $n; ln -s gone link$n; done' ::: d 2>&1 | grep -c 'cannot return d/link'
+        echo d/*"#;
+    check(script, "first\nsecond\n1\nd/1 d/2 d/3 d/4\n");
 }
