@@ -1,5 +1,6 @@
 //! Runs the requests of `tower` services as tasks.
 
+mod failure;
 mod http;
 mod read_ahead;
 mod request_body;

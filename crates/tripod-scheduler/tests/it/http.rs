@@ -114,3 +114,28 @@ async fn a_refused_request_is_answered_and_a_dropped_one_is_cancelled() {
     settle().await;
     assert_eq!((scheduler.stats().cancelled, scheduler.stats().running), (2, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_of_grpc_gets_its_error_as_a_status() {
+    let service =
+        routes().layer(SchedulerLayer::new(&scheduler(1)).timeout(Duration::from_secs(1)).http());
+    let call = async |path, kind| {
+        let request = Request::get(path).header("content-type", kind).body(Body::empty());
+        service.clone().oneshot(request.unwrap()).await.unwrap()
+    };
+    assert_eq!(call("/never", "application/grpc-web").await.status(), 503);
+    let unary = call("/never", "application/grpc").await;
+    assert_eq!(unary.status(), 200);
+    let mut stream = call("/endless", "application/grpc+proto").await.into_body();
+    let mut frames =
+        stream::poll_fn(|cx| http_body::Body::poll_frame(std::pin::Pin::new(&mut stream), cx))
+            .skip(1);
+    let trailers = frames.next().await.unwrap().unwrap().into_trailers().unwrap();
+    for status in [unary.headers(), &trailers] {
+        assert_eq!(status["grpc-status"], "4");
+        assert_eq!(
+            status["grpc-message"],
+            unary.extensions().get::<TaskError>().unwrap().to_string()
+        );
+    }
+}

@@ -6,12 +6,13 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::{Request, Response, StatusCode, Version};
+use http::{Request, Response, Version};
 use http_body::{Body, Frame, SizeHint};
 use tower_layer::Layer;
 use tower_service::Service;
 use tripod_model::Priority;
 
+use super::failure::{self, Failure};
 use super::read_ahead::{Allowance, ReadAhead, Source};
 use super::request_body::CountedBody;
 use super::{BoxError, SchedulerLayer};
@@ -38,7 +39,8 @@ impl<B> SchedulerLayer<Request<B>> {
     ///   clients hold memory, so set a timeout.
     /// - The body of a waiting HTTP/2 request is [read ahead](HttpSchedulerLayer::read_ahead_bytes), up to a limit.
     /// - A request that is refused or stopped gets the status 503, or 500 if it needs more memory than it can ever have.
-    ///   The [`SubmitError`] or [`TaskError`] is in the extensions of the response.
+    ///   The [`SubmitError`] or [`TaskError`] is in the extensions of the response. A call of gRPC gets the error as its
+    ///   status: `UNAVAILABLE`, `RESOURCE_EXHAUSTED` or `DEADLINE_EXCEEDED`.
     ///
     /// # Examples
     /// ```
@@ -149,6 +151,7 @@ where
         if let Some(set) = &layer.options {
             task = set(&request, task);
         }
+        let is_grpc = failure::is_grpc(request.headers());
         let is_counted = layer.scheduler.shared().heap.is_some();
         let mut allowance = self.layer.1.clone();
         if task.own_priority() > Priority::Normal {
@@ -164,16 +167,16 @@ where
         let started = layer.submit(task).map(|handle| queued.start(handle));
         Box::pin(async move {
             let started = match started {
-                Err(error) => return Ok(refused(error)),
+                Err(error) => return Ok(failed(error, is_grpc)),
                 Ok(started) => tokio::select! {
                     biased;
                     started = started => started,
-                    error = poll_fn(|cx| ahead.poll(cx)) => return Ok(refused(error)),
+                    error = poll_fn(|cx| ahead.poll(cx)) => return Ok(failed(error, is_grpc)),
                 },
             };
             let mut running = match started {
-                Ok(placeholder) => Running { placeholder, ahead, refusal: None },
-                Err(error) => return Ok(stopped(error)),
+                Ok(placeholder) => Running { placeholder, ahead, refusal: None, is_grpc },
+                Err(error) => return Ok(failed(error, is_grpc)),
             };
             let response = {
                 let mut serve = pin!(async move {
@@ -185,7 +188,10 @@ where
             let Some(response) = response else {
                 let error =
                     running.placeholder.finish(None).await.err().unwrap_or(TaskError::Cancelled);
-                return Ok(running.refusal.map_or_else(|| stopped(error), refused));
+                return Ok(match running.refusal {
+                    Some(refusal) => failed(refusal, is_grpc),
+                    None => failed(error, is_grpc),
+                });
             };
             running.placeholder.release_unused();
             let stage = |body| Stage::Sending { rest: Bytes::new(), body: Box::pin(body), running };
@@ -200,6 +206,7 @@ struct Running {
     ahead: ReadAhead,
     /// Why it was cancelled, if the layer has done that.
     refusal: Option<SubmitError>,
+    is_grpc: bool,
 }
 
 impl Running {
@@ -222,34 +229,8 @@ impl Running {
     }
 }
 
-fn refused<R>(error: SubmitError) -> Response<ScheduledBody<R>> {
-    failure(
-        matches!(
-            error,
-            SubmitError::QueueFull { .. }
-                | SubmitError::BodiesFull { .. }
-                | SubmitError::ShuttingDown
-        ),
-        error,
-    )
-}
-
-fn stopped<R>(error: TaskError) -> Response<ScheduledBody<R>> {
-    failure(!matches!(error, TaskError::HeapLimit { .. } | TaskError::Unsatisfiable { .. }), error)
-}
-
-fn failure<R>(
-    is_transient: bool,
-    error: impl Clone + Send + Sync + 'static,
-) -> Response<ScheduledBody<R>> {
-    let mut response = Response::new(ScheduledBody(Stage::Ended));
-    *response.status_mut() = if is_transient {
-        StatusCode::SERVICE_UNAVAILABLE
-    } else {
-        StatusCode::INTERNAL_SERVER_ERROR
-    };
-    response.extensions_mut().insert(error);
-    response
+fn failed<R>(error: impl Failure, is_grpc: bool) -> Response<ScheduledBody<R>> {
+    failure::response(error, is_grpc).map(|()| ScheduledBody(Stage::Ended))
 }
 
 /// The body of a response, which holds the permit and the memory of its request. It fails if that task is stopped.
@@ -266,6 +247,8 @@ enum Stage<R> {
     Ending {
         handle: TaskHandle<()>,
         was_stopped: bool,
+        /// Whether the error can be sent as a status of gRPC, which must not cut a message.
+        has_trailers: bool,
     },
     Ended,
 }
@@ -275,8 +258,13 @@ impl<R> ScheduledBody<R> {
     fn finish(&mut self, was_stopped: bool) {
         if let Stage::Sending { rest, body, running } = std::mem::replace(&mut self.0, Stage::Ended)
         {
+            let has_trailers = running.is_grpc && rest.is_empty();
             drop((rest, body));
-            self.0 = Stage::Ending { handle: running.placeholder.finish(None), was_stopped };
+            self.0 = Stage::Ending {
+                handle: running.placeholder.finish(None),
+                was_stopped,
+                has_trailers,
+            };
         }
     }
 }
@@ -302,9 +290,17 @@ impl<R: Body<Data = Bytes, Error: Into<BoxError>>> Body for ScheduledBody<R> {
                 end => self.finish(end.is_none()),
             }
         }
-        let Stage::Ending { handle, was_stopped } = &mut self.0 else { return Poll::Ready(None) };
+        let Stage::Ending { handle, was_stopped, has_trailers } = &mut self.0 else {
+            return Poll::Ready(None);
+        };
         let error = ready!(Pin::new(handle).poll(cx)).err().unwrap_or(TaskError::Cancelled);
-        let last = was_stopped.then(|| Err(error.into()));
+        let last = was_stopped.then(|| {
+            if *has_trailers {
+                Ok(Frame::trailers(failure::grpc_status(&error)))
+            } else {
+                Err(error.into())
+            }
+        });
         self.0 = Stage::Ended;
         Poll::Ready(last)
     }

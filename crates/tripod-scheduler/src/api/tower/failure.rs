@@ -1,0 +1,79 @@
+//! What a client of HTTP or gRPC is told when its request is refused or stopped.
+//!
+//! The headers are those of the document "gRPC over HTTP2".
+
+use std::fmt::Display;
+
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
+
+use crate::api::error::{SubmitError, TaskError};
+
+/// With the numbers of gRPC.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Code {
+    DeadlineExceeded = 4,
+    ResourceExhausted = 8,
+    Internal = 13,
+    Unavailable = 14,
+}
+
+pub(super) trait Failure: Display + Clone + Send + Sync + 'static {
+    fn code(&self) -> Code;
+}
+
+impl Failure for SubmitError {
+    fn code(&self) -> Code {
+        match self {
+            Self::QueueFull { .. } | Self::BodiesFull { .. } | Self::ShuttingDown => {
+                Code::Unavailable
+            }
+            Self::Unsatisfiable { .. } => Code::ResourceExhausted,
+            _ => Code::Internal,
+        }
+    }
+}
+
+impl Failure for TaskError {
+    fn code(&self) -> Code {
+        match self {
+            Self::HeapLimit { .. } | Self::Unsatisfiable { .. } => Code::ResourceExhausted,
+            Self::TimedOut { .. } | Self::Expired => Code::DeadlineExceeded,
+            _ => Code::Unavailable,
+        }
+    }
+}
+
+/// gRPC-Web does not count, because it has its status in the body.
+pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
+    let rest =
+        headers.get(CONTENT_TYPE).and_then(|it| it.as_bytes().strip_prefix(b"application/grpc"));
+    matches!(rest, Some([] | [b'+' | b';', ..]))
+}
+
+pub(super) fn response(error: impl Failure, is_grpc: bool) -> Response<()> {
+    let mut response = Response::new(());
+    if is_grpc {
+        *response.headers_mut() = grpc_status(&error);
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    } else {
+        *response.status_mut() = match error.code() {
+            Code::DeadlineExceeded | Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Code::ResourceExhausted | Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+    }
+    response.extensions_mut().insert(error);
+    response
+}
+
+pub(super) fn grpc_status(error: &impl Failure) -> HeaderMap {
+    let encode = |byte: u8| match byte {
+        b' '..=b'~' if byte != b'%' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    let message: String = error.to_string().bytes().map(encode).collect();
+    let mut headers = HeaderMap::new();
+    headers.insert("grpc-status", (error.code() as u16).into());
+    headers.insert("grpc-message", message.try_into().expect("it is printable ASCII"));
+    headers
+}
