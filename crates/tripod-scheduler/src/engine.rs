@@ -29,6 +29,7 @@ pub(crate) mod extra;
 pub(crate) mod fixture;
 pub(crate) mod heap;
 pub(crate) mod inbox;
+pub(crate) mod inner_waits;
 pub(crate) mod kind;
 pub(crate) mod memory_requester;
 #[cfg(all(test, loom))]

@@ -338,6 +338,65 @@ async fn a_learned_reservation_that_is_not_used_goes_to_those_that_wait() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn tasks_whose_learned_reservations_fill_the_budget_get_a_buffer_or_a_child() {
+    for is_child in [false, true] {
+        let (scheduler, memory) = within(64);
+        let submit = |_| {
+            let buffer = memory.acquire_when_free(8 << 20);
+            let task = Task::with_context(move |context| async move {
+                drop((rows(15), sleep(200 * MS).await));
+                if is_child {
+                    context.submit(Task::new(async {}).memory_bytes(8 * MIB)).unwrap().await.is_ok()
+                } else {
+                    buffer.await.is_ok()
+                }
+            });
+            scheduler.submit(task.kind("parse")).unwrap()
+        };
+        assert_eq!(submit(0).await, Ok(true));
+        let began = Instant::now();
+        assert_eq!(soon(join_all((0..8).map(submit))).await, [const { Ok(true) }; 8]);
+        assert!(began.elapsed() < 2000 * MS, "{:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_whose_heap_fills_the_budget_get_buffers_one_at_a_time() {
+    // With a task that never ends, the waiting ones alone do not explain the wait.
+    for (lasting_mib, seconds) in [(0, 0..5), (12, 10..20)] {
+        let ((scheduler, memory), gate) = (within(16), Gate::new());
+        let _lasting = scheduler.submit(holding(lasting_mib, &gate)).unwrap();
+        let submit = |_| {
+            let buffer = memory.acquire_when_free(2 << 20);
+            let task = Task::new(async move {
+                let _held =
+                    (rows(1), sleep(100 * MS).await, buffer.await.unwrap(), sleep(100 * MS).await);
+            });
+            scheduler.submit(task).unwrap()
+        };
+        let began = Instant::now();
+        assert!(soon(join_all((lasting_mib..17).map(submit))).await.iter().all(Result::is_ok));
+        assert!(seconds.contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+        assert!(memory.stats().peak_bytes < 20 * MIB, "{:?}", memory.stats());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_beyond_the_budget_gets_its_reservations_one_by_one() {
+    let (scheduler, memory) = within(16);
+    let requests = [(); 8].map(|()| memory.reserve(4 * MIB));
+    let task = Task::new(async move {
+        let _rows = rows(17);
+        join_all(
+            requests.map(async |request| drop((request.await.unwrap(), sleep(100 * MS).await))),
+        )
+        .await;
+    });
+    soon(scheduler.submit(task).unwrap()).await.unwrap();
+    assert_eq!(memory.stats().peak_bytes / MIB, 21);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_consumer_is_not_paused_for_long_for_its_producer() {
     for late in [Duration::ZERO, 18 * MS] {
         let ((scheduler, _memory), (sender, mut items), begun) =
@@ -404,6 +463,7 @@ impl Container {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(windows, ignore = "it needs getconf")]
 async fn a_learned_need_waits_until_the_control_group_has_room() {
     let ((container, scheduler), gate) = (Container::new(), Gate::new());
     scheduler.submit(Task::new(async { drop(rows(40)) }).kind("parse")).unwrap().await.unwrap();
@@ -426,6 +486,7 @@ async fn a_learned_need_waits_until_the_control_group_has_room() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(windows, ignore = "it needs getconf")]
 async fn tasks_run_one_by_one_in_a_control_group_that_stays_full() {
     for kind in [Some("parse"), None] {
         let ((container, scheduler), peak) = (Container::new(), Peak::default());
@@ -551,6 +612,7 @@ async fn uploads_are_parsed_within_the_budget_if_they_stall_or_have_no_length() 
 
 #[cfg(feature = "tower")]
 #[tokio::test(start_paused = true)]
+#[cfg_attr(windows, ignore = "it needs getconf")]
 async fn stalled_uploads_are_parsed_within_the_room_of_the_control_group() {
     let (container, scheduler) = Container::new();
     // There is room for one reservation, and later for none.

@@ -13,8 +13,9 @@
 //! | committed: memory of the pools | has no node | counted |
 //!
 //! Buffers are part of committed memory, so the root counts committed memory instead, idle or not, until the system
-//! has it back. The limit of a node is the lowest that was set on its path. Only [`Ledger::overdraw`] and
-//! [`Ledger::set_limit`] make the bytes counted at a node exceed it. Such a node is *overdrawn*, and has no room.
+//! has it back. The limit of a node is the lowest that was set on its path. Only [`Ledger::overdraw`],
+//! [`Ledger::overtake`] and [`Ledger::set_limit`] make the bytes counted at a node exceed it.
+//! Such a node is *overdrawn*, and has no room.
 //!
 //! # Order
 //! Reservations and buffers wait in one queue, by descending priority, then in order of arrival. A waiter that does not
@@ -143,6 +144,8 @@ pub(crate) struct Ledger {
     waiting: usize,
     arrivals: u64,
     granted: Vec<Ticket>,
+    /// How many granted tickets were drained.
+    served: u64,
     reserved: u64,
     /// 128 bits, because no limit applies to all buffers together.
     used: u128,
@@ -211,6 +214,7 @@ impl Ledger {
             waiting: 0,
             arrivals: 0,
             granted: Vec::new(),
+            served: 0,
             reserved: 0,
             used: 0,
             committed: 0,
@@ -405,6 +409,40 @@ impl Ledger {
         self.settle();
     }
 
+    /// The most that may stay charged to `holder` if the queue before the waiters at `node` is to move.
+    pub(crate) fn tolerated(&self, node: NodeId, holder: NodeId) -> u64 {
+        let common = self.path(node).filter(|&step| self.is_on_path(step, holder));
+        let left = |step: NodeId| Some(self.nodes[step].limit - self.nodes[step].closed_for?);
+        common.filter_map(left).fold(u64::MAX, u64::min)
+    }
+
+    /// Grants a waiter ahead of all others, if it would fit without `ignored` bytes that are charged to `holder`.
+    pub(crate) fn overtake(
+        &mut self,
+        node: NodeId,
+        ticket: Ticket,
+        holder: NodeId,
+        ignored: u64,
+    ) -> bool {
+        let Some(&want) = self.nodes[node].line.get(&ticket) else { return false };
+        let path: Vec<_> = self.path(node).collect();
+        let fits = path.iter().all(|&step| {
+            let ignored = if self.is_on_path(step, holder) { ignored } else { 0 };
+            let Node { charged, limit, .. } = self.nodes[step];
+            charged
+                .checked_add(want.at(step))
+                .is_some_and(|sum| sum.saturating_sub(ignored) <= limit)
+        });
+        if fits {
+            self.dequeue(node, ticket);
+            self.grant(node, want);
+            self.granted.push(ticket);
+            self.overdrawn.extend(path);
+            self.settle();
+        }
+        fits
+    }
+
     /// Removes a request from the queue; false if `ticket` was already granted, in which case its bytes are still
     /// charged.
     pub(crate) fn cancel(&mut self, node: NodeId, ticket: Ticket) -> bool {
@@ -421,7 +459,12 @@ impl Ledger {
 
     /// The tickets granted since the last call, in order.
     pub(crate) fn drain_granted(&mut self) -> Vec<Ticket> {
+        self.served += self.granted.len() as u64;
         std::mem::take(&mut self.granted)
+    }
+
+    pub(crate) fn served(&self) -> u64 {
+        self.served
     }
 
     /// How many bytes the root lacks for the first waiter that only the root blocks: it has room at every node below,
@@ -592,6 +635,10 @@ impl Ledger {
     /// `node` and all nodes above it, the lowest first.
     fn path(&self, node: NodeId) -> impl Iterator<Item = NodeId> + '_ {
         std::iter::successors(Some(node), |&step| self.nodes[step].parent)
+    }
+
+    fn is_on_path(&self, step: NodeId, of: NodeId) -> bool {
+        self.path(of).any(|it| it == step)
     }
 
     /// The lowest node on the path that lacks room for `want`.

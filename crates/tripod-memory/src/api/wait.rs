@@ -4,6 +4,7 @@ use std::task::{Context, Poll};
 
 use crate::accounting::ledger::Ticket;
 use crate::api::budget::Budget;
+use crate::api::counting::heap::report_wait;
 use crate::engine::waiters::{Outcome, Progress, Request};
 
 pub(super) struct Wait {
@@ -35,7 +36,10 @@ impl Wait {
         };
         match progress {
             Progress::Waiting(ticket) => {
-                self.stage = Stage::Queued(request, ticket);
+                if std::mem::replace(&mut self.stage, Stage::Queued(request, ticket)) == Stage::Idle
+                {
+                    report_wait(&self.budget, ticket);
+                }
                 Poll::Pending
             }
             Progress::Ended(outcome) => {

@@ -160,6 +160,30 @@ impl Engine {
         drop(waiter);
     }
 
+    /// See [`Ledger::tolerated`](crate::accounting::ledger::Ledger::tolerated); `None` if the request does not wait.
+    pub(crate) fn tolerated(&self, node: NodeId, ticket: Ticket, holder: NodeId) -> Option<u64> {
+        let ledger = &self.lock().ledger;
+        ledger.is_waiting(node, ticket).then(|| ledger.tolerated(node, holder))
+    }
+
+    pub(crate) fn served_waiters(&self) -> u64 {
+        self.lock().ledger.served()
+    }
+
+    /// See [`Ledger::overtake`](crate::accounting::ledger::Ledger::overtake).
+    pub(crate) fn overtake(
+        &self,
+        node: NodeId,
+        ticket: Ticket,
+        holder: NodeId,
+        ignored: u64,
+    ) -> bool {
+        let mut state = self.lock();
+        let is_granted = state.ledger.overtake(node, ticket, holder, ignored);
+        self.finish(state);
+        is_granted
+    }
+
     /// Turns a grant into a buffer for `len` bytes; `None` if the system has no memory.
     pub(crate) fn redeem(&self, request: Request, grant: Grant, len: usize) -> Option<NonNull<u8>> {
         let slot = match (grant, request.class) {

@@ -19,6 +19,7 @@ use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::callback::Callback;
 use crate::engine::driver::Driver;
 use crate::engine::heap::Heap;
+use crate::engine::inner_waits;
 use crate::engine::memory_requester::request_memory;
 use crate::engine::panics;
 use crate::engine::shared::{Parts, Shared};
@@ -359,6 +360,9 @@ impl TaskSchedulerBuilder {
     ///   anyway. The next task starts beyond the budget after a second if
     ///   no task with memory runs. Otherwise it does after its [longest wait](Self::max_wait), times four for each task
     ///   that runs beyond the budget already. Whenever it ends, another follows, until there is room again.
+    /// - A waiting buffer or reservation is granted beyond the budget if only heap and learned reservations are in the
+    ///   way: at once if those belong to tasks that wait for it, otherwise after ten seconds. One task at a time gets such
+    ///   grants: a sixteenth of the budget, and then one request a second.
     ///
     /// Turn it off if the tasks reserve their heap themselves, or that would count twice.
     ///
@@ -561,6 +565,7 @@ impl TaskSchedulerBuilder {
         }
         runtime.spawn(alarm::ring(Arc::clone(&shared)));
         if shared.memory.is_some() {
+            inner_waits::observe(&shared);
             runtime.spawn(request_memory(Arc::clone(&shared)));
         }
         Ok(TaskScheduler::of(shared))

@@ -72,7 +72,7 @@ pub(crate) struct HeapState {
     forced: TaskId,
     /// When unused reservations were last looked for.
     searched_ns: u64,
-    /// When the rules have to be applied again.
+    /// When the memory requester has to run again.
     pub(crate) review_ns: u64,
 }
 

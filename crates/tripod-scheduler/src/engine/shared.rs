@@ -567,6 +567,9 @@ impl Shared {
     }
 
     fn discard(&self, token: Token, outcome: Outcome, cause: Option<Cause>) {
+        // Any thread can cancel, but destructors may need the runtime, as they have it after tokio's `abort`.
+        let is_outside = Handle::try_current().is_err_and(|error| error.is_missing_context());
+        let _runtime = is_outside.then(|| self.runtime.enter());
         let task = token.task().clone();
         self.withdraw_memory(&task);
         let error = match cause {
@@ -669,21 +672,22 @@ impl Shared {
         let Some(budget) = &self.memory else { return };
         self.change(|state, now| {
             let (waiting, holders) = state.queue.awaited_memory();
-            let bytes_of = |payload: TaskPtr| {
+            let (mut held_bytes, mut learned_bytes) = (0, 0);
+            for payload in holders {
                 // SAFETY: the lock is held, and the task has not ended.
                 let task = unsafe { payload.share() };
-                let memory = task.extra().and_then(|extra| extra.memory());
-                memory.map_or(0, |memory| memory.bytes())
-            };
-            let held_bytes = holders.into_iter().map(bytes_of).sum();
+                let Some(extra) = task.extra() else { continue };
+                let is_learned = extra.heap.as_ref().is_some_and(|heap| heap.is_learned);
+                let sum = if is_learned { &mut learned_bytes } else { &mut held_bytes };
+                *sum += extra.memory().map_or(0, |memory| memory.bytes());
+            }
             let free_bytes = budget.limit_bytes().saturating_sub(held_bytes);
             state.queue.resolve_memory_waits(now, free_bytes, &waiting, &mut state.effects);
             // The heap may keep the next task waiting in the same way. No task fails for that.
             if let Some((first, _)) = waiting.first()
-                && self
-                    .heap
-                    .as_ref()
-                    .is_some_and(|heap| heap.charged_bytes() > 0 || heap.lacks_room())
+                && self.heap.as_ref().is_some_and(|heap| {
+                    heap.charged_bytes() + learned_bytes > 0 || heap.lacks_room()
+                })
             {
                 state.queue.serve_awaited_first(*first);
             }

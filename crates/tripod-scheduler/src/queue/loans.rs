@@ -403,6 +403,11 @@ impl<P: Copy> Queue<P> {
         }
     }
 
+    /// A task, and those that await it directly or through others.
+    pub(crate) fn with_awaiters(&self, id: TaskId) -> Vec<TaskId> {
+        self.loans.ancestors(id).chain([id]).collect()
+    }
+
     /// Whether a task awaits another one.
     pub(crate) fn is_awaiting(&self, id: TaskId) -> bool {
         self.loans.awaited.contains_key(&id)

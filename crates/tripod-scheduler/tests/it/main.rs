@@ -16,6 +16,7 @@ mod lifetime;
 mod like_tokio;
 mod limits;
 mod local;
+mod memory_waits;
 mod observability;
 mod order;
 mod panics;

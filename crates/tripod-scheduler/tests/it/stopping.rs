@@ -283,3 +283,18 @@ async fn a_timeout_that_a_task_sets_counts_from_then_and_does_not_prolong_its_gr
     assert_eq!(result, Err(TaskError::TimedOut { timeout: None }));
     assert_eq!((submitted.elapsed().as_secs(), scheduler.stats().timed_out), (15, 1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_queued_task_that_a_plain_thread_cancels_is_dropped_within_the_runtime() {
+    struct Cleanup(tokio::sync::mpsc::UnboundedSender<bool>);
+    impl Drop for Cleanup {
+        fn drop(&mut self) {
+            self.0.send(tokio::runtime::Handle::try_current().is_ok()).unwrap();
+        }
+    }
+    let (scheduler, (sender, mut dropped)) = (scheduler(1), tokio::sync::mpsc::unbounded_channel());
+    let cleanup = Cleanup(sender);
+    let queued = scheduler.submit(Task::new(async { drop(cleanup) })).unwrap();
+    assert!(std::thread::spawn(move || queued.cancel()).join().unwrap());
+    assert_eq!(dropped.recv().await, Some(true));
+}

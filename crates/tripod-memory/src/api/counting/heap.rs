@@ -6,12 +6,15 @@
 //!
 //! The allocator takes the lock of an account, and that of the free list. So nothing is allocated or freed under them.
 
+mod queued;
 mod room;
 
 use std::fmt;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+pub(crate) use self::queued::report_wait;
+pub use self::queued::{QueuedRequest, have_one_manager, observe_waits, served_waiters};
 pub use self::room::GroupRoom;
 use super::table::Table;
 use super::tally::not_negative;

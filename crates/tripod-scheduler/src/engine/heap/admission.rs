@@ -141,6 +141,17 @@ impl Shared {
         }
     }
 
+    /// What is charged to the budget only because the heap is counted: learned reservations, and the heap beyond any.
+    pub(crate) fn bytes_for_heap(&self) -> u64 {
+        let Some(heap) = &self.heap else { return 0 };
+        let is_learned =
+            |attempt: &&Arc<Attempt>| attempt.of_task().is_some_and(|it| it.is_learned);
+        let covered = |attempt: &Arc<Attempt>| attempt.covered_bytes.load(Relaxed);
+        let learned_bytes: u64 =
+            self.state().heap.rules.holders().filter(is_learned).map(covered).sum();
+        heap.charged_bytes() + learned_bytes
+    }
+
     /// Applies the rules to paused and waiting tasks, and plans when to do that again. Only for the memory requester.
     pub(crate) fn review_heap(&self) {
         let (Some(heap), Some(budget)) = (&self.heap, &self.memory) else { return };
@@ -151,12 +162,7 @@ impl Shared {
         self.review_inputs();
         self.release_unused();
         // A given need waits for as long as given reservations and buffers are in its way.
-        let is_learned =
-            |attempt: &&Arc<Attempt>| attempt.of_task().is_some_and(|it| it.is_learned);
-        let covered = |attempt: &Arc<Attempt>| attempt.covered_bytes.load(Relaxed);
-        let learned_bytes: u64 =
-            self.state().heap.rules.holders().filter(is_learned).map(covered).sum();
-        let heap_bytes = heap.charged_bytes() + learned_bytes;
+        let heap_bytes = self.bytes_for_heap();
         let others_bytes = budget.used_bytes().saturating_sub(heap_bytes);
         let given_bytes_max = match heap_bytes {
             0 => 0,

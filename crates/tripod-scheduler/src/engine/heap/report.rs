@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::{KindHeap, lock};
 use crate::api::stats::{HeapStats, KindHeapStats, TaskHeapStats};
 use crate::engine::shared::Shared;
+use crate::queue::TaskId;
 
 /// How many of the largest tasks are named.
 const LARGEST: usize = 10;
@@ -48,6 +49,15 @@ impl Shared {
 
     pub(crate) fn paused_tasks(&self) -> usize {
         self.state().heap.rules.paused()
+    }
+
+    pub(crate) fn paused_ids(&self) -> Vec<TaskId> {
+        let rules = &self.state().heap.rules;
+        rules
+            .holders()
+            .filter(|it| rules.is_paused(it.seniority()))
+            .map(|it| it.task.id())
+            .collect()
     }
 
     pub(crate) fn largest_tasks(&self) -> Vec<TaskHeapStats> {
