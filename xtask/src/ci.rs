@@ -27,10 +27,18 @@ const FIRST: [Step; 3] = [
     cargo("build", "test --workspace --all-features --locked --no-run"),
 ];
 
-const TEST: Step = cargo("test", "test --workspace --all-features --locked");
+const TESTS: [Step; 2] = [
+    cargo("test", "test --workspace --all-features --locked"),
+    // The tests closest to the system run again, with the code for macOS and FreeBSD.
+    cargo(
+        "portable",
+        "test --workspace --all-features --locked --tests --config=env.TRIPOD_PORTABLE=\"1\" -- \
+         portable:: memory::tests:: acquire:: file::a_ page_sizes:: zeroed:: threads:: sealed::a_ process::the_ log_kill::",
+    ),
+];
 
-const BESIDE_TEST: [Step; 4] = [
-    // It has a build folder of its own, so it does not keep `TEST` from starting.
+const BESIDE_TEST: [Step; 5] = [
+    // It has a build folder of its own, so it does not keep `TESTS` from starting.
     cargo("web", "xtask web --check"),
     cargo("clippy", "clippy --workspace --all-targets --all-features --locked -- -D warnings"),
     // What is behind a feature must not be needed by what is not.
@@ -41,6 +49,12 @@ const BESIDE_TEST: [Step; 4] = [
     ),
     // The program turns on features of the libraries, even without its own.
     cargo("library", "clippy --package=tripod --locked -- -D warnings"),
+    // Other features need a C compiler for those systems, or take long; `verify other-systems` has them.
+    cargo(
+        "systems",
+        "clippy --package=tripod --features=protected --target=aarch64-apple-darwin \
+         --target=x86_64-pc-windows-gnu --locked -- -D warnings",
+    ),
 ];
 
 const fn cargo(name: &'static str, arguments: &'static str) -> Step {
@@ -50,7 +64,7 @@ const fn cargo(name: &'static str, arguments: &'static str) -> Step {
 /// What the step runs, as one would type it.
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cargo {}", self.arguments)
+        write!(f, "cargo {}", self.arguments.replace('"', "\\\""))
     }
 }
 
@@ -100,7 +114,7 @@ fn run_until_failure(
     run_in_order(&FIRST, Lane::Foreground)?;
     thread::scope(|scope| {
         let beside = scope.spawn(|| run_in_order(&BESIDE_TEST, Lane::Background));
-        run_in_order(&[TEST], Lane::Foreground).and(beside.join().expect("no step panics"))
+        run_in_order(&TESTS, Lane::Foreground).and(beside.join().expect("no step panics"))
     })?;
     Ok(failed.into_inner())
 }
@@ -160,7 +174,7 @@ mod tests {
     use super::*;
 
     fn all_steps() -> impl Iterator<Item = &'static Step> {
-        FIRST.iter().chain([&TEST]).chain(&BESIDE_TEST)
+        FIRST.iter().chain(&TESTS).chain(&BESIDE_TEST)
     }
 
     /// Runs the steps, of which the one called `failing` fails; returns those that ran, and the one that is reported.

@@ -42,7 +42,7 @@
 //!
 //! # Threats
 //! "Yes" means protected, where the system has `memfd_secret`. With locked pages instead, the threats marked † reach
-//! keys and open buffers.
+//! keys and open buffers. On macOS and Windows, so do core dumps; [`Vault::posture`] reports both.
 //!
 //! | threat | sealed | open | protection |
 //! |---|---|---|---|

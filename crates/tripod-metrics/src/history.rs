@@ -398,6 +398,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(windows, ignore = "it removes open files")]
     fn a_history_that_cannot_be_written_is_counted_and_recording_goes_on() {
         let dir = tempfile::tempdir().unwrap();
         let (metrics, seconds) = with_clock();

@@ -29,7 +29,7 @@ mod persistent;
 mod record;
 mod series_file;
 #[cfg(test)]
-#[cfg(not(any(loom, miri)))]
+#[cfg(not(any(loom, miri, windows)))]
 mod tests;
 
 use std::error::Error;

@@ -140,6 +140,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(windows, ignore = "its clock counts in steps of 100 ns")]
     fn times_before_1970_round_down() {
         let time = UNIX_EPOCH - Duration::from_nanos(1_500_000);
         assert_eq!((unix_nanos(time), unix_ms(time)), (-1_500_000, -2));

@@ -1,20 +1,147 @@
-//! The space of a file on its disk, and its pages in the cache.
+//! The operations on files that the libraries need, and that differ between systems.
+//!
+//! Syncing a file is not among them: on macOS, [`File::sync_data`] and [`File::sync_all`] already ask for `F_FULLFSYNC`.
 
-use std::fs::File;
+use std::fs::{DirBuilder, File, Metadata, OpenOptions};
 use std::io;
 
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
-use rustix::io::{Errno, retry_on_intr};
+#[cfg(not(any(unix, windows)))]
+pub use other::*;
+#[cfg(unix)]
+pub use unix::*;
+#[cfg(windows)]
+pub use windows::*;
 
-/// Allocates space for the first `len` bytes without changing the file's length, if the file system supports that.
+#[cfg(not(any(unix, windows)))]
+mod other;
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
+
+/// Reads until `bytes` is full or the file ends, and returns the number of bytes. The position of the file may move.
+pub fn read_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+    repeat(bytes.len(), |done| read_some(file, &mut bytes[done..], offset + done as u64))
+}
+
+/// As [`read_at`], but it is an error if the file ends.
+pub fn read_exact_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+    let is_full = read_at(file, bytes, offset)? == bytes.len();
+    if is_full { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+}
+
+/// The position of the file may move.
+pub fn write_all_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+    let written =
+        repeat(bytes.len(), |done| write_some(file, &bytes[done..], offset + done as u64))?;
+    if written == bytes.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
+}
+
+/// Calls `transfer` with the bytes done so far, until they are `len` or it transfers none.
+fn repeat(len: usize, mut transfer: impl FnMut(usize) -> io::Result<usize>) -> io::Result<usize> {
+    let mut done = 0;
+    while done < len {
+        match transfer(done) {
+            Ok(0) => break,
+            Ok(bytes) => done += bytes,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(done)
+}
+
+/// Allocates space for the first `len` bytes without changing the file's length. It does so only on Linux, and if the
+/// file system supports it; otherwise a full disk shows at the write.
+#[cfg(feature = "disk")]
+#[cfg_attr(
+    any(miri, not(target_os = "linux")),
+    allow(unused_variables, reason = "it does nothing")
+)]
 pub fn reserve(file: &File, len: u64) -> io::Result<()> {
-    match retry_on_intr(|| fallocate(file, FallocateFlags::KEEP_SIZE, 0, len)) {
-        Err(Errno::OPNOTSUPP) => Ok(()),
-        other => Ok(other?),
+    on_linux! {
+        use rustix::fs::{FallocateFlags, fallocate};
+        match rustix::io::retry_on_intr(|| fallocate(file, FallocateFlags::KEEP_SIZE, 0, len)) {
+            Err(rustix::io::Errno::OPNOTSUPP) => {}
+            other => other?,
+        }
+    }
+    Ok(())
+}
+
+/// Removes the clean pages of `file` from the page cache of Linux, which calls pages clean after their write has failed.
+#[cfg(feature = "disk")]
+#[cfg_attr(
+    any(miri, not(target_os = "linux")),
+    allow(unused_variables, reason = "it does nothing")
+)]
+pub fn drop_cached_pages(file: &File) -> io::Result<()> {
+    on_linux!(rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?);
+    Ok(())
+}
+
+/// Options for a file that only its owner can access. On Windows it inherits the permissions of its directory.
+pub fn private_file() -> OpenOptions {
+    #[cfg_attr(not(unix), allow(unused_mut, reason = "there is no mode"))]
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options
+}
+
+/// As [`private_file`], for a directory.
+pub fn private_directory() -> DirBuilder {
+    #[cfg_attr(not(unix), allow(unused_mut, reason = "there is no mode"))]
+    let mut builder = DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder
+}
+
+/// The number of a file within its file system.
+#[cfg_attr(not(unix), allow(unused_variables, reason = "it fails"))]
+pub fn inode(file: &File) -> io::Result<u64> {
+    cfg_select! {
+        unix => Ok(std::os::unix::fs::MetadataExt::ino(&file.metadata()?)),
+        _ => Err(io::ErrorKind::Unsupported.into()),
     }
 }
 
-/// Removes the clean pages of `file` from the page cache.
-pub fn drop_cached_pages(file: &File) -> io::Result<()> {
-    Ok(fadvise(file, 0, None, Advice::DontNeed)?)
+/// Whether the mode of a file lets every user write. Access control lists are not read.
+#[cfg_attr(not(unix), allow(unused_variables, reason = "there is no mode"))]
+pub fn is_writable_by_all(metadata: &Metadata) -> bool {
+    cfg_select! {
+        unix => std::os::unix::fs::MetadataExt::mode(metadata) & 0o002 != 0,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_and_writes_have_their_own_offsets() {
+        let file = tempfile::tempfile().unwrap();
+        write_all_at(&file, b"late", 6).unwrap();
+        write_all_at(&file, b"early", 0).unwrap();
+        let mut bytes = [9; 8];
+        assert_eq!(read_at(&file, &mut bytes, 4).unwrap(), 6);
+        assert_eq!(&bytes, b"y\0late\x09\x09");
+        assert_eq!(read_at(&file, &mut bytes, 99).unwrap(), 0);
+        assert_eq!(
+            read_exact_at(&file, &mut bytes, 4).unwrap_err().kind(),
+            io::ErrorKind::UnexpectedEof
+        );
+    }
+
+    #[test]
+    fn a_directory_can_be_synced_unless_it_is_missing() {
+        let folder = tempfile::tempdir().unwrap();
+        sync_directory(folder.path()).unwrap();
+        assert_eq!(
+            sync_directory(&folder.path().join("none")).unwrap_err().kind(),
+            io::ErrorKind::NotFound
+        );
+    }
 }

@@ -1,20 +1,66 @@
 //! What identifies this machine, and its current boot.
+#![allow(unsafe_code, reason = "system calls that fill a buffer")]
 
 use std::io;
 
-use crate::kernel_file;
-
 /// Where [`boot_id`] comes from, for error messages.
-pub const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
+pub const BOOT_ID_SOURCE: &str = cfg_select! {
+    target_os = "linux" => "/proc/sys/kernel/random/boot_id",
+    target_os = "macos" => "kern.bootsessionuuid",
+    target_os = "freebsd" => "kern.boot_id",
+    _ => "the ID of the boot",
+};
 
 /// The name of this machine; empty if it is unknown.
 pub fn name() -> String {
-    kernel_file::read("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
+    cfg_select! {
+        unix => {
+            let mut name = [0_u8; 257];
+            // SAFETY: the call writes at most that many bytes.
+            unsafe { libc::gethostname(name.as_mut_ptr().cast(), name.len() - 1) };
+            text_of(&name)
+        }
+        windows => {
+            use windows_sys::Win32::System::SystemInformation::{ComputerNameDnsHostname, GetComputerNameExW};
+            let (mut name, mut len) = ([0; 256], 256);
+            // SAFETY: the call writes at most `len` characters.
+            let is_read = unsafe { GetComputerNameExW(ComputerNameDnsHostname, name.as_mut_ptr(), &raw mut len) } != 0;
+            String::from_utf16_lossy(if is_read { &name[..len as usize] } else { &[] })
+        }
+        _ => String::new(),
+    }
 }
 
-/// A UUID that changes with each boot, as a line of text.
+/// A line with 32 hexadecimal digits, and perhaps hyphens, that changes with each boot.
 pub fn boot_id() -> io::Result<String> {
-    kernel_file::read(BOOT_ID_FILE)
+    cfg_select! {
+        target_os = "linux" => crate::kernel_file::read(BOOT_ID_SOURCE),
+        target_os = "macos" => Ok(text_of(&sysctl::<64>(BOOT_ID_SOURCE)?)),
+        target_os = "freebsd" => Ok(format!("{:032x}", u128::from_be_bytes(sysctl(BOOT_ID_SOURCE)?))),
+        _ => Err(io::Error::new(io::ErrorKind::Unsupported, "only Linux, macOS and FreeBSD have one")),
+    }
+}
+
+#[cfg(unix)]
+fn text_of(bytes: &[u8]) -> String {
+    std::ffi::CStr::from_bytes_until_nul(bytes).unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// A value of the kernel, followed by zeroes.
+#[cfg(any(target_os = "macos", target_os = "freebsd"))]
+fn sysctl<const BYTES: usize>(name: &str) -> io::Result<[u8; BYTES]> {
+    let (name, mut value, mut len) = (std::ffi::CString::new(name)?, [0; BYTES], BYTES);
+    // SAFETY: the call writes at most `len` bytes, and sets nothing.
+    let failed = unsafe {
+        libc::sysctlbyname(
+            name.as_ptr(),
+            value.as_mut_ptr().cast(),
+            &raw mut len,
+            std::ptr::null_mut(),
+            0,
+        )
+    };
+    if failed == 0 { Ok(value) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Identifies where the process IDs of this process are valid, as `BOOT/NAMESPACE`.
@@ -22,4 +68,23 @@ pub fn boot_id() -> io::Result<String> {
 pub fn process_space() -> String {
     let boot = boot_id().map_or_else(|_| name(), |id| id.trim().to_owned());
     format!("{boot}/{}", crate::process::own_namespace())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_name_is_what_the_system_prints() {
+        let (program, arguments) =
+            if cfg!(windows) { ("hostname", &[][..]) } else { ("uname", &["-n"][..]) };
+        let printed = std::process::Command::new(program).args(arguments).output().unwrap().stdout;
+        let (printed, name) = (
+            String::from_utf8(printed).unwrap().trim().to_lowercase(),
+            super::name().to_lowercase(),
+        );
+        // Wine prints only 15 characters.
+        assert!(
+            name == printed || (printed.len() == 15 && name.starts_with(&printed)),
+            "{name} {printed}"
+        );
+    }
 }

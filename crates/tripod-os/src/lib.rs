@@ -5,7 +5,7 @@
 //!
 //! | subject | modules |
 //! |---|---|
-//! | for the libraries too | [`memory`], [`cgroup`], [`own_process`], [`disk`], [`host`] |
+//! | for the libraries too | [`memory`], [`cgroup`], [`own_process`], [`disk`], [`host`], [`portable`] |
 //! | processes | [`process`], with the [`Tree`](process::tree::Tree) of a command; [`exec`], [`signal`] |
 //! | the machine | [`capacity`], [`load`], [`clock`], [`random`], [`network`], [`systemd`] |
 //! | files that others must not reach | [`private`], [`secret`], [`socket`], [`user_dirs`] |
@@ -21,8 +21,10 @@
     allow(rustdoc::broken_intra_doc_links, reason = "the table lists all modules")
 )]
 
+#[macro_use]
+pub mod portable;
+
 pub mod cgroup;
-#[cfg(feature = "disk")]
 pub mod disk;
 pub mod host;
 mod kernel_file;

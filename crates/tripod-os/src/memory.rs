@@ -1,30 +1,39 @@
 //! Raw memory for `tripod-memory`: mappings, advice about their pages, and a process-wide barrier.
 //!
 //! Each call is one small function without policy. Mappings are private, anonymous, zeroed, and aligned to
-//! [`REGION_ALIGN`]. They do not use huge pages by default, whatever the system's setting: touching a page makes one
+//! [`REGION_ALIGN`]. On Linux they do not use huge pages by default, whatever the system's setting: touching a page makes one
 //! page resident, so committed and resident memory agree. Only [`prefer_huge`] and [`collapse`] create huge pages.
 //!
-//! Under Miri the memory comes from the standard allocator, and the caller's fences are the only barriers.
+//! Under Miri the memory comes from the standard allocator. There and outside Linux, the caller's fences are the only
+//! barriers.
 #![allow(unsafe_code, reason = "system calls on raw memory")]
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-#[cfg(not(miri))]
-pub use linux::*;
+pub use optional::*;
 #[cfg(miri)]
 pub use simulated::*;
+#[cfg(all(unix, not(miri)))]
+pub use unix::*;
+#[cfg(all(windows, not(miri)))]
+pub use windows::*;
 
-#[cfg(not(miri))]
+#[cfg(all(target_os = "linux", not(miri)))]
 mod linux;
 pub mod lost_pages;
+mod optional;
 pub mod secret;
 #[cfg(miri)]
 mod simulated;
 #[cfg(test)]
 mod tests;
+#[cfg(all(unix, not(miri)))]
+mod unix;
+#[cfg(all(windows, not(miri)))]
+mod windows;
 
-/// The smallest page size of Linux. Every page begins at a multiple of it.
+/// The smallest page size of any system. Every page begins at a multiple of it.
 pub const PAGE_BYTES_MIN: usize = 4096;
 
 /// The page size of the system, which is the unit of mapping and discarding.

@@ -2,16 +2,14 @@
 //! operation fail, and to simulate what a power failure leaves behind.
 
 use std::fmt::Debug;
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
+
+use tripod_os::disk;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) mod simulated;
-
-/// Private, because files contain payloads.
-const FILE_MODE: u32 = 0o600;
 
 /// A file system.
 pub(crate) trait Disk: Debug + Send + Sync {
@@ -113,7 +111,7 @@ impl Disk for RealDisk {
             u64::try_from(time.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos()).ok()
         };
         // It exists, or the file system has no links.
-        let _ = std::os::unix::fs::symlink(file.file_stem()?, link);
+        let _ = disk::symlink(file.file_stem()?, link);
         Some(time(file)?.wrapping_add(time(link).unwrap_or(0)))
     }
 
@@ -123,7 +121,7 @@ impl Disk for RealDisk {
         }
         let parent = path.parent().unwrap_or(path);
         self.create_dir(parent)?;
-        match DirBuilder::new().mode(0o700).create(path) {
+        match disk::private_directory().create(path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             other => other?,
         }
@@ -140,8 +138,8 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
-        let mut options = File::options();
-        options.read(true).write(true).create(true).truncate(true).mode(FILE_MODE);
+        let mut options = disk::private_file();
+        options.read(true).write(true).create(true).truncate(true);
         Ok(Box::new(options.open(path)?))
     }
 
@@ -162,13 +160,13 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
-        File::open(directory)?.sync_all()
+        disk::sync_directory(directory)
     }
 
     fn lock(&self, path: &Path) -> Result<Lock, LockError> {
-        let mut options = File::options();
+        let mut options = disk::private_file();
         // Any process that can open the file can lock it.
-        let open = options.create(true).truncate(false).write(true).mode(FILE_MODE).open(path);
+        let open = options.create(true).truncate(false).write(true).open(path);
         let mut file = open.map_err(LockError::Io)?;
         match file.try_lock() {
             Ok(()) => {}
@@ -189,24 +187,15 @@ impl DiskFile for File {
     }
 
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-        let mut filled = 0;
-        while filled < bytes.len() {
-            match FileExt::read_at(self, &mut bytes[filled..], offset + filled as u64) {
-                Ok(0) => break,
-                Ok(read) => filled += read,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(filled)
+        disk::read_at(self, bytes, offset)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.write_all_at(bytes, offset)
+        disk::write_all_at(self, bytes, offset)
     }
 
     fn reserve(&self, len: u64) -> io::Result<()> {
-        tripod_os::disk::reserve(self, len)
+        disk::reserve(self, len)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -218,6 +207,6 @@ impl DiskFile for File {
     }
 
     fn forget(&self) -> io::Result<()> {
-        tripod_os::disk::drop_cached_pages(self)
+        disk::drop_cached_pages(self)
     }
 }

@@ -1,12 +1,12 @@
 //! Flips bits in a protected block, as faulty memory would, and reads it.
 //!
-//! Run it with `cargo run -p tripod --features protected --example heal_a_flipped_bit`.
+//! Run it on Linux with `cargo run -p tripod --features protected --example heal_a_flipped_bit`.
 
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 
 use std::error::Error;
 use std::fs::OpenOptions;
-use std::os::unix::fs::FileExt;
+use std::io::{Seek, SeekFrom, Write};
 
 use tripod::MemoryManager;
 use tripod::memory::protected::ProtectedPool;
@@ -24,7 +24,9 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     // The kernel writes into this process, so no Rust reference is involved.
     let address = block.read_verified()?.as_ptr().addr() as u64;
-    OpenOptions::new().write(true).open("/proc/self/mem")?.write_all_at(b"jelly", address)?;
+    let mut process = OpenOptions::new().write(true).open("/proc/self/mem")?;
+    process.seek(SeekFrom::Start(address))?;
+    process.write_all(b"jelly")?;
 
     assert_eq!(&block.read_verified()?[..5], b"hello");
     println!("{:?}", pool.stats());

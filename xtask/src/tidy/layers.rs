@@ -11,10 +11,10 @@ use super::tree::Tree;
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
 const LAYERS: [(&str, &[&str]); 20] = [
     ("tripod-os", &[]),
-    ("tripod-history", &[]),
+    ("tripod-history", &["tripod-os"]),
     ("tripod-metrics", &["tripod-history", "tripod-os"]),
     ("tripod-memory", &["tripod-metrics", "tripod-os"]),
-    ("tripod-model", &[]),
+    ("tripod-model", &["tripod-os"]),
     ("tripod-scheduler", &["tripod-metrics", "tripod-memory", "tripod-model"]),
     ("tripod-queue", &["tripod-metrics", "tripod-os", "tripod-scheduler"]),
     ("tripod-api", &[]),

@@ -140,8 +140,10 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
             "apt-get install python3-venv",
         ),
         generated_client("typescript", "npm --version", "apt-get install npm"),
-        on_arm(),
-        in_guest(),
+        script("arm"),
+        script("guest"),
+        script("other-systems"),
+        script("wine"),
         operated_clusters(),
         kubernetes(),
         fleet(),
@@ -458,25 +460,15 @@ fn of_dist(name: &str) -> Check {
     Check::new(name, Load::Machine, cargo(&command))
 }
 
-/// Another processor, and a kernel with pages of 16 KiB.
-fn on_arm() -> Check {
+/// The script of this name in `xtask/verify`, which says with `--probe` whether it can run.
+fn script(name: &str) -> Check {
+    let path = format!("xtask/verify/{name}.sh");
     Check {
         tool: Some(Tool {
-            probe: words("xtask/verify/arm.sh --probe"),
-            remedy: "see the head of xtask/verify/arm.sh",
+            probe: words(&format!("{path} --probe")),
+            remedy: "see the head of that script",
         }),
-        ..Check::new("arm", Load::Machine, words("xtask/verify/arm.sh"))
-    }
-}
-
-/// Control groups under a real systemd, as an ordinary user.
-fn in_guest() -> Check {
-    Check {
-        tool: Some(Tool {
-            probe: words("xtask/verify/guest.sh --probe"),
-            remedy: "see the head of xtask/verify/guest.sh",
-        }),
-        ..Check::new("guest", Load::Machine, words("xtask/verify/guest.sh"))
+        ..Check::new(name, Load::Machine, vec![path])
     }
 }
 

@@ -86,7 +86,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        File::open(path)?.sync_all()
+        tripod_os::disk::sync_directory(path)
     }
 
     fn lock(&self, path: &Path) -> Result<Lock, TryLockError> {

@@ -9,7 +9,6 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::AsFd;
 
 use crate::accounting::classes::LEN_MAX;
 use crate::api::budget::Budget;
@@ -49,7 +48,7 @@ pub enum Sharing {
 impl Budget {
     /// Maps `len` bytes of a file, starting at `offset`, as a buffer charged to this budget.
     ///
-    /// Pages are read on their first use. The buffer is charged with whole pages of 4 KiB while it exists, whether
+    /// Pages are read on their first use. The buffer is charged with whole pages while it exists, whether
     /// they are resident or not. Dropping it unmaps the file, which may be closed earlier. It must be a regular file;
     /// a `len` of 0 gives an empty buffer.
     ///
@@ -63,7 +62,7 @@ impl Budget {
     /// pages must not be mapped twice at the same time.
     ///
     /// # Errors
-    /// See [`MapError`]. Nothing is charged then.
+    /// See [`MapError`]. Nothing is charged then. On Windows it always fails, unless `len` is 0.
     ///
     /// # Examples
     /// ```
@@ -98,7 +97,7 @@ impl Budget {
         let is_shared = sharing == Sharing::Shared;
         // SAFETY: the range from the first page to the capacity belongs to the new buffer, and the offset is a
         // multiple of the page size, see `check`. The caller ensures the conditions on the file.
-        unsafe { sys::map_file(slot, file.as_fd(), offset, buffer.capacity(), is_shared) }?;
+        unsafe { sys::map_file(slot, file, offset, buffer.capacity(), is_shared) }?;
         Ok(buffer)
     }
 
@@ -155,7 +154,8 @@ impl Buffer {
     /// other buffers.
     ///
     /// Readers of the file see writes at once, even without this call. Without it, the system decides when they reach
-    /// the storage, possibly after the buffer is dropped.
+    /// the storage, possibly after the buffer is dropped. On macOS, call [`File::sync_data`] afterwards to empty the
+    /// drive's cache too.
     ///
     /// # Errors
     /// The system's error if the data could not be written.

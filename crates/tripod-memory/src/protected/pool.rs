@@ -312,13 +312,15 @@ impl ProtectedPoolBuilder {
     /// replaces it and repairs its block; for other memory, the previous action applies. Because pages can be
     /// replaced at any time, blocks cannot be borrowed: a read returns a copy on the heap, which takes longer.
     ///
+    /// On systems other than Linux, `build` then fails with [`ProtectedPoolError::Handler`].
+    ///
     /// # Examples
     /// ```
     /// # use tripod_memory::MemoryManager;
     /// # use tripod_memory::protected::ProtectedPool;
     /// # let memory = MemoryManager::builder().build()?;
     /// let builder = ProtectedPool::builder("index", memory.root()).blocks(16);
-    /// let pool = builder.survive_poison(true).build()?;
+    /// let pool = builder.survive_poison(cfg!(target_os = "linux")).build()?;
     /// # drop(pool);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```

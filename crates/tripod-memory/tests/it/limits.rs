@@ -41,6 +41,7 @@ fn burden(memory: &MemoryManager, seed: u64, rounds: usize) {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn an_observer_never_sees_more_than_the_limit_committed_or_resident() {
     alone("limits::an_observer_never_sees_more_than_the_limit_committed_or_resident", || {
         const THREADS: usize = 32;
@@ -80,6 +81,7 @@ fn an_observer_never_sees_more_than_the_limit_committed_or_resident() {
     });
 }
 
+#[cfg(target_os = "linux")]
 fn limit_address_space(bytes: u64) {
     // SAFETY: both calls read or write a local struct.
     unsafe {
@@ -91,6 +93,7 @@ fn limit_address_space(bytes: u64) {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn a_system_without_memory_is_an_error_and_later_forgotten() {
     alone("limits::a_system_without_memory_is_an_error_and_later_forgotten", || {
         let memory = manager(1 << 30);
@@ -140,6 +143,7 @@ fn exhaust_heap(taken: &mut Vec<Vec<u8>>) {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn a_thread_whose_heap_is_exhausted_gets_an_error_and_later_a_buffer() {
     alone("limits::a_thread_whose_heap_is_exhausted_gets_an_error_and_later_a_buffer", || {
         let (memory, other) = (manager(1 << 30), manager(1 << 30));
@@ -168,6 +172,7 @@ fn a_thread_whose_heap_is_exhausted_gets_an_error_and_later_a_buffer() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn idle_regions_are_unmapped_for_a_mapping_that_needs_their_addresses() {
     alone("limits::idle_regions_are_unmapped_for_a_mapping_that_needs_their_addresses", || {
         let memory = manager(1 << 30);

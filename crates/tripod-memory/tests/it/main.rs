@@ -4,6 +4,7 @@
     clippy::unwrap_used,
     reason = "what a test does not expect ends it, in its own functions too"
 )]
+#![cfg_attr(not(target_os = "linux"), allow(unused, reason = "some tests ask the kernel of Linux"))]
 // Under loom, the engine's lock works only in a model.
 #![cfg(not(loom))]
 
@@ -16,6 +17,7 @@ mod classes;
 mod collect;
 mod counting;
 mod documented;
+#[cfg(target_os = "linux")]
 mod file;
 mod io;
 mod leaks;
@@ -29,18 +31,22 @@ mod overdrafts;
 mod own_process;
 mod page_sizes;
 mod pitfalls;
+mod portable;
 mod pressure;
-#[cfg(feature = "protected")]
+// Faults are injected through /proc.
+#[cfg(all(feature = "protected", target_os = "linux"))]
 mod protected;
 mod random;
 mod refusals;
 mod refused_heap;
 mod reserve;
+#[cfg(target_os = "linux")]
 mod residency;
 #[cfg(feature = "sealed")]
 mod sealed;
 mod spill;
 mod stress;
+#[cfg(target_os = "linux")]
 mod symmetric;
 mod threads;
 mod when_free;

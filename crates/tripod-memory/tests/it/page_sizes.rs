@@ -30,6 +30,7 @@ fn large_pages(folder: &Path) -> PathBuf {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs LD_PRELOAD of Linux")]
 fn all_of_this_holds_on_pages_of_16_and_64_kib() {
     if std::env::var_os(PAGE_BYTES).is_some() {
         return;
@@ -48,8 +49,11 @@ fn all_of_this_holds_on_pages_of_16_and_64_kib() {
 }
 
 /// The page size that the process sees.
-#[expect(unsafe_code, reason = "a call of the system")]
+#[cfg_attr(unix, expect(unsafe_code, reason = "a call of the system"))]
 fn page_bytes() -> usize {
+    #[cfg(windows)]
+    let seen = 4096_usize;
+    #[cfg(unix)]
     // SAFETY: the call accesses no memory.
     let seen = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap();
     if let Some(expected) = std::env::var_os(PAGE_BYTES) {
@@ -87,6 +91,7 @@ fn buffers_keep_their_bytes_while_their_neighbours_are_returned() {
 
 #[test]
 #[expect(unsafe_code, reason = "a file that could change is mapped")]
+#[cfg(unix)]
 fn files_are_mapped_by_the_pages_of_the_system() {
     let page_bytes = page_bytes();
     let memory = MemoryManager::builder().build().unwrap();

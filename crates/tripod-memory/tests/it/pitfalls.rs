@@ -18,6 +18,7 @@ use crate::{is_filled_with, manager};
 const PAGE: u64 = 4096;
 
 /// Page faults of the calling thread that needed no disk access.
+#[cfg(target_os = "linux")]
 fn faults() -> u64 {
     // SAFETY: the call fills a local struct.
     unsafe {
@@ -31,6 +32,7 @@ fn faults() -> u64 {
 const LENS: [usize; 6] = [64, 4096, 5120, 20 << 10, 64 << 10, 1 << 20];
 
 #[test]
+#[cfg(target_os = "linux")]
 fn a_hit_costs_no_page_fault_and_a_miss_no_more_than_its_span() {
     alone("pitfalls::a_hit_costs_no_page_fault_and_a_miss_no_more_than_its_span", || {
         let builder = MemoryManager::builder().budget_bytes(256 << 20);
@@ -126,6 +128,7 @@ extern "C" fn halt(_signal: libc::c_int) {
 }
 
 #[test]
+#[cfg(unix)]
 fn a_stopped_thread_delays_no_hit_of_another() {
     alone("pitfalls::a_stopped_thread_delays_no_hit_of_another", || {
         // Ends the process if a thread waits forever for a stopped one.
@@ -174,6 +177,7 @@ fn a_stopped_thread_delays_no_hit_of_another() {
 }
 
 #[test]
+#[cfg(unix)]
 fn a_child_process_continues_with_its_own_memory() {
     alone("pitfalls::a_child_process_continues_with_its_own_memory", || {
         let builder = MemoryManager::builder().budget_bytes(1 << 20);

@@ -16,6 +16,7 @@ use tripod_memory::sealed::{
 use crate::own_process::alone;
 use crate::{collected_by_hand, manager};
 
+#[cfg(target_os = "linux")]
 mod residue;
 
 const MIB: u64 = 1 << 20;
@@ -99,6 +100,7 @@ fn idle_windows_of_other_lengths_are_unmapped() {
 }
 
 #[test]
+#[cfg(unix)]
 fn a_forked_child_has_no_keys_and_may_build_a_vault_of_its_own() {
     alone("sealed::a_forked_child_has_no_keys_and_may_build_a_vault_of_its_own", || {
         let memory = collected_by_hand(64 * MIB);
@@ -144,6 +146,7 @@ fn a_forked_child_has_no_keys_and_may_build_a_vault_of_its_own() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn without_memfd_secret_pages_are_locked_and_the_posture_says_so() {
     alone("sealed::without_memfd_secret_pages_are_locked_and_the_posture_says_so", || {
         forbid_memfd_secret();
@@ -178,6 +181,7 @@ fn without_memfd_secret_pages_are_locked_and_the_posture_says_so() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn with_nothing_to_be_locked_a_vault_is_refused_or_says_that_it_is_exposed() {
     alone(
         "sealed::with_nothing_to_be_locked_a_vault_is_refused_or_says_that_it_is_exposed",
@@ -234,6 +238,7 @@ fn mapping_of(place: *const u8) -> Mapping {
 }
 
 /// Makes memfd_secret fail as on a kernel without it.
+#[cfg(target_os = "linux")]
 fn forbid_memfd_secret() {
     const LOAD: u16 = (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16;
     const EQUAL: u16 = (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K) as u16;
@@ -258,6 +263,7 @@ fn forbid_memfd_secret() {
 }
 
 /// Forbids this process to lock memory. Privileged processes always can, so it switches to the user `nobody`.
+#[cfg(target_os = "linux")]
 fn lock_nothing() {
     const NOBODY: libc::uid_t = 65_534;
     let none = libc::rlimit { rlim_cur: 0, rlim_max: 0 };

@@ -21,6 +21,7 @@ fn every_visible_byte_of_a_reused_buffer_is_zero() {
 
 #[cfg(not(miri))]
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it reads /proc")]
 fn above_the_largest_class_zeroes_cost_no_memory_until_they_are_touched() {
     const LEN: usize = 256 << 20;
     // The kernel's count of the pages that this process has touched.

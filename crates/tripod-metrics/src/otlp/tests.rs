@@ -18,7 +18,8 @@ use crate::push::HttpTransport;
 use crate::snapshot::{ExponentialSnapshot, Kind};
 
 const TIME_NANOS: u64 = 1_764_000_123_456_789_000;
-const CREATED_NANOS: u64 = 1_764_000_000_123_456_789;
+/// Windows counts in steps of 100 ns.
+const CREATED_NANOS: u64 = 1_764_000_000_123_456_789 - if cfg!(windows) { 89 } else { 0 };
 
 fn time() -> SystemTime {
     UNIX_EPOCH + Duration::from_nanos(TIME_NANOS)

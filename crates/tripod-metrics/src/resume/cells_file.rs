@@ -6,8 +6,9 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
+
+use tripod_os::disk;
 
 use super::series_file::create_file;
 use crate::cells::{CHUNK_CELLS, ChunkRef, Extent, PAGE_BYTES};
@@ -36,7 +37,7 @@ impl CellsFile {
     }
 
     pub(super) fn inode(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.ino())
+        disk::inode(&self.file)
     }
 
     /// Returns a zeroed page and its number.
@@ -57,7 +58,7 @@ impl CellsFile {
     }
 
     #[cfg(test)]
-    #[cfg(not(any(loom, miri)))]
+    #[cfg(not(any(loom, miri, windows)))]
     pub(super) fn fill_up(&mut self) {
         self.file = File::options().write(true).open("/dev/full").expect("Linux has it");
         self.newest = None;
@@ -68,7 +69,7 @@ impl CellsFile {
         let zeros = vec![0; pages as usize * PAGE_BYTES];
         // Write zeros instead of only extending the file, so that the space is allocated before it
         // is mapped.
-        self.file.write_all_at(&zeros, u64::from(first) * PAGE_BYTES as u64)?;
+        disk::write_all_at(&self.file, &zeros, u64::from(first) * PAGE_BYTES as u64)?;
         let extent = Extent::map(&self.file, u64::from(first), pages)?;
         self.pages += pages;
         Ok((extent, first))
@@ -78,7 +79,7 @@ impl CellsFile {
 /// Reads a page of a file of a previous process.
 pub(super) fn read_page(file: &File, page: u32) -> io::Result<[u64; CHUNK_CELLS]> {
     let mut bytes = [0; PAGE_BYTES];
-    file.read_exact_at(&mut bytes, u64::from(page) * PAGE_BYTES as u64)?;
+    disk::read_exact_at(file, &mut bytes, u64::from(page) * PAGE_BYTES as u64)?;
     let (words, _) = bytes.as_chunks::<8>();
     Ok(std::array::from_fn(|cell| u64::from_ne_bytes(words[cell])))
 }

@@ -6,14 +6,13 @@
 //! If a checksum is wrong, a file is too short or missing, or cells overlap or contradict each other, the files are
 //! also set aside, as `tripod-metrics.series.damaged` and `tripod-metrics.damaged-cells`.
 
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use tripod_os::host;
+use tripod_os::{disk, host};
 
 use super::cells_file::{self, CellsFile};
 use super::header::{Boot, Header, NoHeader, Page};
@@ -41,9 +40,9 @@ impl Found {
 
 /// The ID of the current boot.
 pub(super) fn current_boot() -> Result<Boot, ResumeError> {
-    let text = host::boot_id().map_err(failed("read", Path::new(host::BOOT_ID_FILE)))?;
+    let text = host::boot_id().map_err(failed("read", Path::new(host::BOOT_ID_SOURCE)))?;
     let unreadable = || io::Error::new(io::ErrorKind::InvalidData, "invalid boot ID");
-    Boot::parse(&text).ok_or_else(|| failed("read", Path::new(host::BOOT_ID_FILE))(unreadable()))
+    Boot::parse(&text).ok_or_else(|| failed("read", Path::new(host::BOOT_ID_SOURCE))(unreadable()))
 }
 
 /// Opens a directory, and creates it if necessary.
@@ -52,10 +51,11 @@ pub(super) fn open(
     boot: Boot,
     constant: &str,
 ) -> Result<(PersistentCells, Resumed), ResumeError> {
-    let mut builder = DirBuilder::new();
-    builder.recursive(true).mode(0o700).create(directory).map_err(failed("create", directory))?;
-    let mode = fs::metadata(directory).map_err(failed("read", directory))?.mode();
-    if mode & 0o002 != 0 {
+    disk::private_directory()
+        .recursive(true)
+        .create(directory)
+        .map_err(failed("create", directory))?;
+    if disk::is_writable_by_all(&fs::metadata(directory).map_err(failed("read", directory))?) {
         return Err(ResumeError::Exposed { directory: directory.to_owned() });
     }
     let lock = take_lock(directory)?;
@@ -157,7 +157,7 @@ fn settle(
         }
         Err(error) => return Err(failed("open", &path)(error)),
     };
-    if cells.metadata().map_err(failed("read", &path))?.ino() != header.cells_inode {
+    if disk::inode(&cells).map_err(failed("read", &path))? != header.cells_inode {
         return Ok(Found::nothing(Start::Copied));
     }
     let settled = Inventory::read(records).and_then(|mut inventory| {

@@ -8,7 +8,7 @@
 //!  0  "TRPDCTRS"
 //!  8  u32   version
 //! 12  u32   bytes of a page: 4096
-//! 16        /proc/sys/kernel/random/boot_id as 16 bytes, first digit first
+//! 16        the ID of the boot as 16 bytes, first digit first
 //! 32  u64   generation: 1 for the first process in the directory, then one more for each
 //! 40  u64   inode of this file
 //! 48  u64   inode of the cells file

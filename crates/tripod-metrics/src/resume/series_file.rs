@@ -6,8 +6,9 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
+
+use tripod_os::disk;
 
 use super::header::{COMMITTED, Header, Page, VOID, committed, void};
 use crate::cells::{Extent, PAGE_BYTES};
@@ -42,17 +43,17 @@ impl SeriesFile {
 
     fn write(path: &Path, header: Header, records: &[u8]) -> io::Result<Self> {
         let file = create_file(path)?;
-        let header = Header { own_inode: file.metadata()?.ino(), ..header };
+        let header = Header { own_inode: disk::inode(&file)?, ..header };
         let end = (PAGE_BYTES + records.len()) as u64;
-        file.write_all_at(&Page { header, end, is_void: false }.write(), 0)?;
-        file.write_all_at(records, PAGE_BYTES as u64)?;
+        disk::write_all_at(&file, &Page { header, end, is_void: false }.write(), 0)?;
+        disk::write_all_at(&file, records, PAGE_BYTES as u64)?;
         let head = Extent::map(&file, 0, 1)?;
         Ok(Self { file, header, head, end })
     }
 
     /// Appends records, which become valid all at once.
     pub(super) fn append(&mut self, records: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(records, self.end)?;
+        disk::write_all_at(&self.file, records, self.end)?;
         self.end += records.len() as u64;
         self.head.word(COMMITTED).store(committed(self.end), Ordering::Release);
         Ok(())
@@ -66,7 +67,7 @@ impl SeriesFile {
     /// The records written so far.
     pub(super) fn records(&self) -> io::Result<Vec<u8>> {
         let mut records = vec![0; (self.end - PAGE_BYTES as u64) as usize];
-        self.file.read_exact_at(&mut records, PAGE_BYTES as u64)?;
+        disk::read_exact_at(&self.file, &mut records, PAGE_BYTES as u64)?;
         Ok(records)
     }
 
@@ -76,7 +77,7 @@ impl SeriesFile {
     }
 
     #[cfg(test)]
-    #[cfg(not(any(loom, miri)))]
+    #[cfg(not(any(loom, miri, windows)))]
     pub(super) fn fill_up(&mut self) {
         self.file = File::options().write(true).open("/dev/full").expect("Linux has it");
     }
@@ -90,8 +91,7 @@ impl SeriesFile {
 
 /// Creates an empty file that only its owner may read and write, or truncates an existing one.
 pub(super) fn create_file(path: &Path) -> io::Result<File> {
-    let mut options = File::options();
-    options.read(true).write(true).create(true).truncate(true).mode(0o600).open(path)
+    disk::private_file().read(true).write(true).create(true).truncate(true).open(path)
 }
 
 /// Reads a whole file and its inode; `None` if it does not exist.
@@ -102,5 +102,5 @@ pub(super) fn read(path: &Path) -> io::Result<Option<(Vec<u8>, u64)>> {
     };
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)?;
-    Ok(Some((bytes, file.metadata()?.ino())))
+    Ok(Some((bytes, disk::inode(&file)?)))
 }

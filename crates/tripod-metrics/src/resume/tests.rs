@@ -1,10 +1,11 @@
 //! What a collector resumes, and what it must not.
 
 use std::fs;
-use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tripod_os::disk;
 
 use super::directory::find;
 use super::inventory::Inventory;
@@ -290,7 +291,8 @@ fn a_directory_that_cannot_be_had_is_an_error_that_names_it() {
     let place = tempfile::tempdir().unwrap();
     let file = place.path().join("file");
     fs::write(&file, "").unwrap();
-    for directory in [file.join("below"), "/proc/self".into(), "/sys/kernel".into()] {
+    let of_linux = ["/proc/self", "/sys/kernel"].into_iter().filter(|_| cfg!(target_os = "linux"));
+    for directory in of_linux.map(Into::into).chain([file.join("below")]) {
         let refused = MetricsCollector::builder().build_resumed(&directory).unwrap_err();
         assert!(matches!(refused, ResumeError::Io { .. }), "{refused}");
         assert!(refused.to_string().contains(directory.to_str().unwrap()), "{refused}");
@@ -302,7 +304,8 @@ fn a_directory_that_cannot_be_had_is_an_error_that_names_it() {
 #[test]
 fn a_directory_that_everybody_may_write_to_is_refused() {
     let place = tempfile::tempdir().unwrap();
-    fs::set_permissions(place.path(), fs::Permissions::from_mode(0o1777)).unwrap();
+    fs::set_permissions(place.path(), std::os::unix::fs::PermissionsExt::from_mode(0o1777))
+        .unwrap();
     let refused = MetricsCollector::builder().build_resumed(place.path()).unwrap_err();
     assert!(matches!(refused, ResumeError::Exposed { .. }), "{refused}");
     assert_eq!(fs::read_dir(place.path()).unwrap().count(), 0, "and nothing is put there");
@@ -323,6 +326,7 @@ fn a_read_only_directory_is_an_error() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs /dev/full")]
 fn without_room_counting_goes_on_and_the_next_process_starts_from_zero() {
     let place = tempfile::tempdir().unwrap();
     let (metrics, _) = open(place.path());
@@ -424,13 +428,13 @@ fn a_byte_that_changed_never_changes_a_number() {
             continue;
         }
         for flip in [1, 0x80, 0xff] {
-            file.write_all_at(&[byte ^ flip], offset as u64).unwrap();
+            disk::write_all_at(&file, &[byte ^ flip], offset as u64).unwrap();
             match found(place.path()) {
                 Some(inventory) => assert_eq!(inventory, expected, "{flip} at {offset}"),
                 None => noticed += 1,
             }
         }
-        file.write_all_at(&[*byte], offset as u64).unwrap();
+        disk::write_all_at(&file, &[*byte], offset as u64).unwrap();
     }
     assert!(noticed > 3 * 500, "{noticed} of {} bytes", bytes.len());
     for length in 0..bytes.len() as u64 {
@@ -439,7 +443,7 @@ fn a_byte_that_changed_never_changes_a_number() {
         }
         file.set_len(length).unwrap();
         assert_eq!(found(place.path()), None, "{length} bytes");
-        file.write_all_at(&bytes, 0).unwrap();
+        disk::write_all_at(&file, &bytes, 0).unwrap();
     }
     assert_eq!(found(place.path()), Some(expected));
 }

@@ -97,6 +97,7 @@ fn eight_threads_that_look_up_the_same_new_label_set_share_one_series() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it reads /proc")]
 fn a_million_label_sets_are_two_thousand_series_and_the_total_is_kept() {
     const SETS: u64 = 1_000_000;
     let metrics = MetricsCollector::new();

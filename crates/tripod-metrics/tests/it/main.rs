@@ -28,7 +28,9 @@ mod quantiles;
 #[cfg(feature = "promql")]
 mod query_http;
 mod registration;
+#[cfg(unix)]
 mod resume;
+#[cfg(unix)]
 mod resume_scraped;
 #[cfg(feature = "tokio")]
 mod runtime;

@@ -1,5 +1,4 @@
 //! The metrics of the test process.
-#![cfg(target_os = "linux")]
 
 use std::collections::BTreeMap;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -28,25 +27,28 @@ fn the_numbers_are_those_of_this_process() {
     // The test has just begun, but the boot time is rounded and clocks may be adjusted.
     assert!((now - 3600.0..now + 5.0).contains(&started), "{started} {now}");
     assert!(before["process_resident_memory_bytes"] > 1e6);
-    assert!(before["process_virtual_memory_bytes"] > before["process_resident_memory_bytes"]);
-    assert!(before["process_open_fds"] >= 3.0);
-    assert!(before["process_max_fds"] >= before["process_open_fds"]);
-    assert!(before["process_threads"] >= 1.0);
-    assert!(before["process_minor_page_faults_total"] > 0.0);
-    assert!(before.contains_key("process_major_page_faults_total"));
+    let has_threads = before.get("process_threads").is_some_and(|threads| *threads >= 1.0);
+    assert_eq!(has_threads, !tripod_os::portable::is_selected());
+    if cfg!(unix) {
+        assert!(before["process_open_fds"] >= 3.0);
+        assert!(before["process_virtual_memory_bytes"] > before["process_resident_memory_bytes"]);
+        assert!(before["process_max_fds"] >= before["process_open_fds"]);
+        assert!(before["process_minor_page_faults_total"] > 0.0);
+        assert!(before.contains_key("process_major_page_faults_total"));
+    }
 
     // Repeat until the values have grown as expected, since a reading is reused for a while. Other
     // tests also open and close files, but not hundreds.
-    let files: Vec<_> = (0..300).map(|_| std::fs::File::open("/proc/self/stat").unwrap()).collect();
+    let files: Vec<_> = (0..300).map(|_| std::fs::File::open("Cargo.toml").unwrap()).collect();
     let memory = vec![1_u8; 64 << 20];
     let deadline = Instant::now() + std::time::Duration::from_secs(60);
     loop {
         let after = read(&collector);
         let grown = |name: &str| after[name] - before[name];
         if grown("process_cpu_seconds_total") >= 0.05
-            && grown("process_open_fds") >= 200.0
+            && (cfg!(windows) || grown("process_open_fds") >= 200.0)
             && grown("process_resident_memory_bytes") >= (32 << 20) as f64
-            && grown("process_minor_page_faults_total") >= 100.0
+            && (cfg!(windows) || grown("process_minor_page_faults_total") >= 100.0)
         {
             break;
         }

@@ -17,6 +17,7 @@ pub(crate) fn resident_bytes() -> u64 {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it reads /proc")]
 fn nothing_is_lost_over_twenty_thousand_short_threads_and_memory_stays() {
     let metrics = MetricsCollector::new();
     let counter = metrics.counter("jobs_total", "Jobs.").register().unwrap().plain();

@@ -5,18 +5,14 @@
 //! durations and its peaks, whose `code` methods list the fields. A damaged file is renamed to
 //! `NAME.damaged`, and learning starts again.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use super::codec::Codec;
 use super::table::{GroupStats, Table};
 
 const MAGIC: &[u8; 8] = b"TRIPODK1";
-
-/// Readable only by its owner, because it shows which programs were run.
-const MODE: u32 = 0o600;
 
 /// Returns the bytes of a whole file.
 pub(super) fn encode(table: &Table) -> Vec<u8> {
@@ -66,11 +62,11 @@ impl GroupStats {
     }
 }
 
-/// Replaces a file atomically.
+/// Replaces a file atomically. It is private, because it shows which programs were run.
 pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = with_suffix(path, &format!(".{}.tmp", std::process::id()));
-    let mut options = File::options();
-    let created = options.write(true).create(true).truncate(true).mode(MODE).open(&temporary);
+    let mut options = tripod_os::disk::private_file();
+    let created = options.write(true).create(true).truncate(true).open(&temporary);
     let written = created.and_then(|mut file| {
         file.write_all(bytes)?;
         file.sync_data()

@@ -2,8 +2,8 @@
 
 use std::{
     alloc::{self, Layout},
+    fs::File,
     io,
-    os::fd::BorrowedFd,
     ptr::NonNull,
 };
 
@@ -47,19 +47,9 @@ pub fn resident_bytes(_base: NonNull<u8>, _len: usize) -> Option<u64> {
 
 /// # Safety
 /// Not needed here.
-pub unsafe fn prefer_huge(_base: NonNull<u8>, _len: usize) {}
-
-/// # Safety
-/// Not needed here.
-pub unsafe fn collapse(_base: NonNull<u8>, _len: usize) -> bool {
-    false
-}
-
-/// # Safety
-/// Not needed here.
 pub unsafe fn map_file(
     _base: NonNull<u8>,
-    _file: BorrowedFd<'_>,
+    _file: &File,
     _offset: u64,
     _len: usize,
     _shared: bool,
@@ -73,25 +63,8 @@ pub unsafe fn sync_file(_base: NonNull<u8>, _len: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Miri has only fences.
-pub fn register_barrier() -> bool {
-    false
-}
-
-pub fn heavy_barrier() {
-    unreachable!("`register_barrier` returns false");
-}
-
-/// # Safety
-/// Not needed here.
-pub unsafe fn retire_page(_page: NonNull<u8>) -> bool {
-    false
-}
-
 /// Miri cannot run the C library that supplies random bytes otherwise.
 pub fn fill_random(bytes: &mut [u8]) -> bool {
     // SAFETY: the range has this length.
     unsafe { libc::getrandom(bytes.as_mut_ptr().cast(), bytes.len(), 0) >= 0 }
 }
-
-pub fn trim_heap() {}

@@ -60,9 +60,20 @@ fn discarded_pages_read_zero_and_their_neighbours_stay() {
     assert_eq!(firsts[..5], [9, 0, 0, 9, 0]);
 }
 
+#[test]
 #[cfg(not(miri))]
+fn touched_pages_are_resident_until_they_are_discarded() {
+    let mut mapping = Mapping::new(3 * REGION_ALIGN);
+    mapping.bytes().fill(1);
+    assert_eq!(resident_bytes(mapping.0, mapping.1), Some(3 * REGION_ALIGN as u64));
+    // SAFETY: nothing else uses the mapping.
+    assert!(unsafe { discard(mapping.at(REGION_ALIGN), 2 * REGION_ALIGN) });
+    assert_eq!(resident_bytes(mapping.0, mapping.1), Some(REGION_ALIGN as u64));
+}
+
+#[cfg(all(target_os = "linux", not(miri)))]
 mod with_a_kernel {
-    use std::{fs::File, io::Write, os::fd::AsFd, process::Command};
+    use std::{fs::File, io::Write, process::Command};
 
     use super::*;
 
@@ -164,7 +175,7 @@ mod with_a_kernel {
             let at = mapping.at(page_bytes());
             let second = page_bytes() as u64;
             // SAFETY: nothing else uses the mapping, or the file.
-            unsafe { map_file(at, file.as_fd(), second, page_bytes(), shared) }.unwrap();
+            unsafe { map_file(at, &file, second, page_bytes(), shared) }.unwrap();
             assert_eq!(mapping.bytes()[page_bytes() - 1..][..2], [0, 2]);
             assert_eq!(mapping.bytes()[2 * page_bytes() - 1..][..2], [2, 0]);
             mapping.bytes()[page_bytes()] = 3;
@@ -187,7 +198,7 @@ mod with_a_kernel {
         mapping.bytes()[0] = 9;
         for offset in [0, u64::MAX] {
             // SAFETY: nothing else uses the mapping.
-            unsafe { map_file(mapping.0, file.as_fd(), offset, page_bytes(), true) }.unwrap_err();
+            unsafe { map_file(mapping.0, &file, offset, page_bytes(), true) }.unwrap_err();
             assert_eq!(mapping.bytes()[0], 9);
         }
     }
@@ -198,7 +209,7 @@ mod with_a_kernel {
         assert_eq!(registered, register_barrier());
         if registered {
             heavy_barrier();
-        } else {
+        } else if !crate::portable::is_selected() {
             assert!(std::env::var_os("CI").is_none(), "the kernel has membarrier(2)");
             eprintln!("skipped: no membarrier(2) here");
         }

@@ -206,8 +206,10 @@ impl Seed {
         for name in RealDisk.list(folder)?.into_iter().filter(is_wanted) {
             let (from, to) = (folder.join(&name), kept.join(&name));
             if fs::hard_link(&from, &to).is_err() {
-                fs::copy(&from, &to)?;
-                fs::File::open(&to)?.sync_all()?;
+                let mut copy =
+                    tripod_os::disk::private_file().write(true).create_new(true).open(&to)?;
+                io::copy(&mut fs::File::open(&from)?, &mut copy)?;
+                copy.sync_all()?;
             }
         }
         RealDisk.sync_dir(&kept)?;

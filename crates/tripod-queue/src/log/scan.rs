@@ -114,7 +114,8 @@ fn headers(disk: &dyn Disk, directory: &Path) -> Result<Vec<Found>, LogError> {
 /// After a failed sync, the system may keep pages in memory that never reached the medium, and
 /// treat them as clean. Entries that only exist there are not valid.
 fn settle_file(disk: &dyn Disk, path: &Path) -> io::Result<()> {
-    let file = disk.open_to_read(path)?;
+    // Windows syncs only files that are open for writing.
+    let file = disk.open_to_write(path)?;
     file.sync_data()?;
     file.forget()
 }

@@ -152,6 +152,8 @@ impl SegmentLog {
             Err(error) if is_full(&error) => return Err(LogError::Full(error)),
             taken => self.progress.or_broken("create a file", taken)?,
         };
+        // The new segment may replace this one, and Windows may refuse to replace an open file.
+        self.active = None;
         let begun = self.write_header(&spare, header);
         let (file, len) = self.progress.or_broken("create a segment", begun)?;
         self.active = Some(file.into());

@@ -100,8 +100,12 @@ fn kill_one(directory: &Path, dice: &mut Dice, book: &mut Book) -> Result<(), St
         line.clear();
     }
     let status = process.wait().unwrap();
-    // The process runs until it is killed.
-    if status.code().is_some() { Err(format!("the process failed: {status}")) } else { heard }
+    // The process runs until it is killed, for which Windows has the exit code 1.
+    if status.code() != cfg!(windows).then_some(1) {
+        Err(format!("the process failed: {status}"))
+    } else {
+        heard
+    }
 }
 
 fn work_until_killed(directory: &Path) {

@@ -9,6 +9,7 @@ mod log;
 mod log_kill;
 mod log_twin;
 mod queue;
+#[cfg(target_os = "linux")]
 mod soak;
 mod task_queue;
 mod telemetry;

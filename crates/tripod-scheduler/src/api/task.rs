@@ -115,7 +115,7 @@ impl<T> Task<T> {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let scheduler = TaskScheduler::builder().build()?;
-    /// let read = Task::blocking(|_| std::fs::read_to_string("/proc/self/comm"));
+    /// let read = Task::blocking(|_| std::fs::read_to_string("Cargo.toml"));
     /// assert!(!scheduler.submit(read)?.await??.is_empty());
     /// # Ok(())
     /// # }

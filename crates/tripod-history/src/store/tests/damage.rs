@@ -103,7 +103,9 @@ fn a_damaged_file_of_the_finest_tier_leaves_what_the_coarser_one_has() {
     {
         let mut sim = disk.sim();
         let finest = sim.files.iter_mut().filter(|(path, _)| path.starts_with("/history"));
-        let mut finest = finest.filter(|(path, _)| path.to_string_lossy().contains("/1000-"));
+        let mut finest = finest.filter(|(path, _)| {
+            path.iter().any(|name| name.to_string_lossy().starts_with("1000-"))
+        });
         finest.next().expect("a file").1.truncate(50);
     }
     let (store, findings) = open(&disk, small(), 60_000);

@@ -164,6 +164,7 @@ impl Traces {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it reads /proc")]
 fn neither_keys_nor_contents_stay_on_the_stack() {
     for suite in [Suite::Aegis256X4, Suite::Aes256Gcm] {
         for len in [32, 100, 4096, 4109] {

@@ -7,7 +7,7 @@ use std::io;
 use std::ptr::NonNull;
 
 pub(crate) use crate::sys::secret::lockable_bytes;
-use crate::sys::secret::{Area, Backing, FailedCall};
+use crate::sys::secret::{Area, Backing, FailedCall, exposure_to_dumps};
 
 /// How secret pages are protected, the weakest first.
 ///
@@ -19,8 +19,8 @@ use crate::sys::secret::{Area, Backing, FailedCall};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum PageProtection {
-    /// Excluded from core dumps and forked children. They may be swapped out, and everyone who can read the memory of
-    /// the process can read them.
+    /// Excluded from forked children, and on Linux and FreeBSD from core dumps. They may be swapped out, and everyone
+    /// who can read the memory of the process can read them.
     Unlocked,
     /// Also never swapped out (`mlock`); hibernation still writes them to disk.
     Locked,
@@ -165,7 +165,8 @@ impl Pages {
             len > 0 && len.is_multiple_of(crate::sys::page_bytes()),
             "{len} bytes are no whole pages"
         );
-        let mut denied = Vec::new();
+        let denial = |FailedCall { call, code }| Denied { call, code };
+        let mut denied = Vec::from_iter(exposure_to_dumps().map(denial));
         for (shelter, backing) in [
             (PageProtection::SecretMemory, Backing::SecretMemory),
             (PageProtection::Locked, Backing::Locked),
@@ -173,7 +174,7 @@ impl Pages {
         ] {
             match Area::map(len, backing) {
                 Ok(area) => return Ok(Self { area, shelter, denied }),
-                Err(FailedCall { call, code }) => denied.push(Denied { call, code }),
+                Err(failed) => denied.push(denial(failed)),
             }
             if shelter == required {
                 break;
@@ -255,7 +256,7 @@ mod tests {
             PageProtection::Locked => 1,
             PageProtection::Unlocked => 2,
         };
-        assert_eq!(pages.denied().len(), reasons, "{pages:?}");
+        assert_eq!(pages.denied().len(), reasons + exposure_to_dumps().iter().len(), "{pages:?}");
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! texts, and are part of core dumps.
 //!
 //! # Limits
-//! Registers are cleared only on x86-64 with AVX. On a Xeon Phi, which lacks AVX-512VL, the upper 16 are not cleared.
+//! Registers are cleared on x86-64 and 64-bit ARM. On a Xeon Phi, which lacks AVX-512VL, the upper 16 are not cleared.
 
 #![allow(unsafe_code, reason = "no safe function clears registers")]
 
@@ -59,10 +59,36 @@ fn clear_registers() {
     if is_x86_feature_detected!("avx") {
         // SAFETY: as above.
         unsafe { asm!("vzeroall", clobber_abi("C"), options(nomem, nostack)) };
+    } else {
+        // SAFETY: as above.
+        unsafe {
+            asm!(
+                ".irp n, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15",
+                "pxor xmm\\n, xmm\\n",
+                ".endr",
+                clobber_abi("C"),
+                options(nomem, nostack)
+            );
+        }
     }
 }
 
-#[cfg(not(all(target_arch = "x86_64", not(miri))))]
+/// A write to a vector register also zeroes the bits that SVE adds to it.
+#[cfg(all(target_arch = "aarch64", not(miri)))]
+fn clear_registers() {
+    // SAFETY: `clobber_abi` names all 32, so the compiler saves the halves that a function must preserve.
+    unsafe {
+        std::arch::asm!(
+            ".irp n, 0,1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,29,30,31",
+            "movi v\\n\\().16b, #0",
+            ".endr",
+            clobber_abi("C"),
+            options(nomem, nostack)
+        );
+    }
+}
+
+#[cfg(any(miri, not(any(target_arch = "x86_64", target_arch = "aarch64"))))]
 fn clear_registers() {}
 
 #[cfg(all(test, not(miri)))]

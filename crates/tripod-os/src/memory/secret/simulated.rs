@@ -20,7 +20,7 @@ unsafe impl Sync for Area {}
 impl Area {
     pub fn map(len: usize, backing: Backing) -> Result<Self, FailedCall> {
         if backing != Backing::Unlocked {
-            return Err(FailedCall { call: "miri", code: libc::ENOSYS });
+            return Err(FailedCall::missing("miri"));
         }
         // SAFETY: the length is not 0.
         let base = NonNull::new(unsafe { alloc::alloc_zeroed(layout(len)) });

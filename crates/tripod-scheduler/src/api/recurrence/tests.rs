@@ -7,6 +7,8 @@ use proptest::prelude::*;
 use super::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
+/// The smallest step of a `SystemTime`.
+const TICK: Duration = Duration::from_nanos(if cfg!(windows) { 100 } else { 1 });
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn utc(text: &str) -> SystemTime {
@@ -161,7 +163,7 @@ fn an_expression_that_no_day_fits_is_refused() {
 fn nothing_is_due_before_its_time_and_the_next_time_is_told() {
     let previous = utc("2026-05-04T09:00:00Z");
     for recurrence in [cron("0 * * * *", "UTC"), Recurrence::every(HOUR).unwrap()] {
-        let early = recurrence.plan(previous, previous + HOUR - Duration::from_nanos(1));
+        let early = recurrence.plan(previous, previous + HOUR - TICK);
         assert_eq!(early, Plan { runs: vec![], previous, next: Some(previous + HOUR) });
 
         let (due, next) = (previous + HOUR, previous + 2 * HOUR);
@@ -175,7 +177,7 @@ fn each_policy_does_with_missed_times_what_it_says() {
     let start = utc("2026-05-04T09:00:00Z");
     let hours = |hours: &[u32]| hours.iter().map(|hour| start + *hour * HOUR).collect::<Vec<_>>();
     let on_time = start + 4 * HOUR + MINUTE;
-    let late = on_time + Duration::from_nanos(1);
+    let late = on_time + TICK;
     let cases = [
         (MissedRuns::Skip, hours(&[4]), hours(&[])),
         (MissedRuns::RunOnce, hours(&[4]), hours(&[4])),
@@ -247,6 +249,7 @@ fn a_clock_that_was_years_ahead_does_not_silence_the_calendar() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "its time ends sooner")]
 fn the_ends_of_time_are_an_end_and_no_panic() {
     let rare = Recurrence::every(Duration::MAX).unwrap();
     let often = Recurrence::every(Duration::from_nanos(1)).unwrap();

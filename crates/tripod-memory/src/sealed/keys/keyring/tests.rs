@@ -97,6 +97,7 @@ fn a_full_keyring_refuses_keys() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it reads /proc")]
 fn sealing_and_opening_leave_no_key_on_the_stack() {
     let memory = MemoryManager::builder().build().unwrap();
     let (key, plain) = (Key::generate(0).unwrap(), fresh(109));

@@ -4,6 +4,7 @@ use crate::sealed::secret::residue::tests::{fresh, has_any_of, left_by};
 const QUICK: KdfParams = KdfParams { memory_kib: 8, passes: 1, lanes: 1 };
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it reads /proc")]
 fn neither_a_password_nor_its_key_stays_on_the_stack() {
     let secret: Vec<u8> = fresh(40).iter().map(|byte| byte | 0x80).collect();
     let password = Password::read(&secret[..]).unwrap();

@@ -3,9 +3,10 @@
 use std::collections::HashSet;
 use std::fs::File;
 use std::hint::{black_box, spin_loop};
-use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
+
+use tripod_os::disk;
 
 use super::without_residue;
 
@@ -33,8 +34,8 @@ pub(crate) fn left_by(work: impl FnOnce() + Send) -> Vec<u8> {
         }
         let mut seen = vec![0; DEPTH];
         let start = end.load(Ordering::Relaxed) - DEPTH as u64;
-        let read =
-            File::open("/proc/self/mem").and_then(|memory| memory.read_exact_at(&mut seen, start));
+        let read = File::open("/proc/self/mem")
+            .and_then(|memory| disk::read_exact_at(&memory, &mut seen, start));
         is_read.store(true, Ordering::Release);
         read.expect("a process may read its own memory");
         // Most of the stack was never used, and is zero.
@@ -58,6 +59,7 @@ pub(crate) fn fresh(len: usize) -> Vec<u8> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it reads /proc")]
 fn a_careless_copy_is_found_unless_the_stack_is_wiped() {
     #[inline(never)]
     fn copy(secret: &[u8]) {
@@ -67,4 +69,26 @@ fn a_careless_copy_is_found_unless_the_stack_is_wiped() {
     let (left, wiped) = (fresh(256), fresh(256));
     assert!(has_any_of(&left_by(|| copy(&left)), &left));
     assert!(!has_any_of(&left_by(|| without_residue::<4096, _>(|| copy(&wiped))), &wiped));
+}
+
+#[test]
+#[cfg(all(unix, any(target_arch = "x86_64", target_arch = "aarch64")))]
+fn vector_registers_are_cleared() {
+    extern "C" fn keep() {}
+    extern "C" fn clear() {
+        super::clear_registers();
+    }
+    // One block fills two registers that a function need not preserve, makes the call, and reads them.
+    let after = |call: extern "C" fn()| {
+        let (mut low, mut high) = (7.0_f64, 7.0_f64);
+        // SAFETY: it calls a C function, and declares all that such a function may change.
+        unsafe {
+            #[cfg(target_arch = "x86_64")]
+            std::arch::asm!("call {}", in(reg) call, inout("xmm5") low, inout("xmm15") high, clobber_abi("C"));
+            #[cfg(target_arch = "aarch64")]
+            std::arch::asm!("blr {}", in(reg) call, inout("v5") low, inout("v31") high, clobber_abi("C"));
+        }
+        [low, high]
+    };
+    assert_eq!([after(keep), after(clear)], [[7.0; 2], [0.0; 2]]);
 }

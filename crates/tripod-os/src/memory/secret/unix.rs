@@ -1,15 +1,15 @@
 //! An area consists of a marker page that detects forks, a guard page, the secret pages and another guard page. In a
-//! child, the kernel wipes the marker (`MADV_WIPEONFORK`) and omits the secret pages (`MADV_DONTFORK`).
+//! child, the marker is invalid, and the kernel omits the secret pages.
 
 use std::ffi::c_int;
-use std::io;
 use std::mem::ManuallyDrop;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::ptr::{self, NonNull};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::{Backing, FailedCall};
 use crate::memory::page_bytes;
+use crate::memory::unix::{ANONYMOUS, READ_WRITE};
 
 /// The length before the secret pages: the marker and a guard page.
 fn before() -> usize {
@@ -21,8 +21,8 @@ fn whole(len: usize) -> usize {
     before() + len + page_bytes()
 }
 
-/// The marker's value in the process that mapped it; the kernel wipes it in children.
-const HERE: u32 = 1;
+/// The value of the markers of this process. Where the kernel does not wipe them in a child, the child changes this.
+static HERE: AtomicU32 = AtomicU32::new(1);
 
 /// Secret pages between guard pages. `start` is the address of the marker page before them.
 #[derive(Debug)]
@@ -39,9 +39,9 @@ unsafe impl Sync for Area {}
 impl Area {
     pub fn map(len: usize, backing: Backing) -> Result<Self, FailedCall> {
         let whole = whole(len);
-        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
         // SAFETY: without `MAP_FIXED` the kernel chooses addresses that nothing uses.
-        let start = unsafe { libc::mmap(ptr::null_mut(), whole, libc::PROT_NONE, flags, -1, 0) };
+        let start =
+            unsafe { libc::mmap(ptr::null_mut(), whole, libc::PROT_NONE, ANONYMOUS, -1, 0) };
         let area = Self { start: mapped("mmap", start)?, len };
         match area.prepare(backing) {
             Ok(()) => Ok(area),
@@ -56,25 +56,28 @@ impl Area {
     fn prepare(&self, backing: Backing) -> Result<(), FailedCall> {
         self.leave_mark()?;
         self.back_with(backing)?;
-        // SAFETY: both calls apply to the secret pages, and do not change their contents.
-        check("madvise(DONTFORK)", unsafe {
-            libc::madvise(self.base().as_ptr().cast(), self.len, libc::MADV_DONTFORK)
-        })
+        let base = self.base().as_ptr().cast();
+        // SAFETY: the call applies to the secret pages, and does not change their contents.
+        unsafe {
+            cfg_select! {
+                target_os = "linux" => check("madvise(DONTFORK)", libc::madvise(base, self.len, libc::MADV_DONTFORK)),
+                target_os = "macos" => check("minherit", libc::minherit(base, self.len, libc::VM_INHERIT_NONE)),
+                target_os = "freebsd" => check("minherit", libc::minherit(base, self.len, libc::INHERIT_NONE)),
+            }
+        }
     }
 
-    /// Writes the marker, and makes the kernel wipe it in children.
+    /// Writes the marker, which becomes invalid in children.
     fn leave_mark(&self) -> Result<(), FailedCall> {
         let page = self.start.as_ptr().cast();
         // SAFETY: the page belongs to this area, and nothing refers to it.
-        check("mprotect", unsafe {
-            libc::mprotect(page, page_bytes(), libc::PROT_READ | libc::PROT_WRITE)
-        })?;
-        // SAFETY: as above.
-        check("madvise(WIPEONFORK)", unsafe {
-            libc::madvise(page, page_bytes(), libc::MADV_WIPEONFORK)
-        })?;
-        self.mark().store(HERE, Ordering::Relaxed);
-        Ok(())
+        check("mprotect", unsafe { libc::mprotect(page, page_bytes(), READ_WRITE) })?;
+        self.mark().store(HERE.load(Ordering::Relaxed), Ordering::Relaxed);
+        on_linux! {
+            // SAFETY: as above.
+            return check("madvise(WIPEONFORK)", unsafe { libc::madvise(page, page_bytes(), libc::MADV_WIPEONFORK) })
+        }
+        count_forks()
     }
 
     fn mark(&self) -> &AtomicU32 {
@@ -84,7 +87,10 @@ impl Area {
 
     fn back_with(&self, backing: Backing) -> Result<(), FailedCall> {
         match backing {
-            Backing::SecretMemory => self.map_secret_memory(),
+            Backing::SecretMemory => {
+                on_linux!(return self.map_secret_memory());
+                Err(FailedCall::missing("memfd_secret"))
+            }
             Backing::Locked => {
                 self.map_undumped()?;
                 // SAFETY: the range is mapped; its contents do not change.
@@ -97,15 +103,22 @@ impl Area {
     fn map_undumped(&self) -> Result<(), FailedCall> {
         let base = self.base().as_ptr().cast();
         // SAFETY: the pages belong to this area, and nothing refers to them.
-        check("mprotect", unsafe {
-            libc::mprotect(base, self.len, libc::PROT_READ | libc::PROT_WRITE)
-        })?;
+        check("mprotect", unsafe { libc::mprotect(base, self.len, READ_WRITE) })?;
+        on_linux! {
+            // SAFETY: as above.
+            check("madvise(DONTDUMP)", unsafe { libc::madvise(base, self.len, libc::MADV_DONTDUMP) })?
+        }
+        #[cfg(target_os = "freebsd")]
         // SAFETY: as above.
-        check("madvise(DONTDUMP)", unsafe { libc::madvise(base, self.len, libc::MADV_DONTDUMP) })
+        check("madvise(NOCORE)", unsafe { libc::madvise(base, self.len, libc::MADV_NOCORE) })?;
+        Ok(())
     }
 
     /// The descriptor is closed at the end of the function; the mapping remains.
+    #[cfg(target_os = "linux")]
     fn map_secret_memory(&self) -> Result<(), FailedCall> {
+        use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+
         // The manual names FD_CLOEXEC, which the kernel refuses: it wants the flag of `open`.
         // SAFETY: the call touches no memory of ours.
         let file = unsafe { libc::syscall(libc::SYS_memfd_secret, libc::O_CLOEXEC) };
@@ -116,7 +129,7 @@ impl Area {
         let len = self.len.try_into().expect("the range is mapped, so it is shorter than that");
         // SAFETY: the call touches no memory of ours.
         check("ftruncate", unsafe { libc::ftruncate(file.as_raw_fd(), len) })?;
-        let (base, access) = (self.base().as_ptr().cast(), libc::PROT_READ | libc::PROT_WRITE);
+        let (base, access) = (self.base().as_ptr().cast(), READ_WRITE);
         let flags = libc::MAP_SHARED | libc::MAP_FIXED;
         // SAFETY: it replaces pages of this area, to which nothing refers.
         let secret = unsafe { libc::mmap(base, self.len, access, flags, file.as_raw_fd(), 0) };
@@ -129,6 +142,7 @@ impl Area {
     /// Some kernels, such as Linux 7.3, check the limit of locked memory at the first access and not in `mmap`. Beyond
     /// it, an access of ours would end the process by SIGBUS, while one by a system call only fails. `mlock` and
     /// `MADV_POPULATE_WRITE` refuse secret memory.
+    #[cfg(target_os = "linux")]
     fn touch_pages(&self) -> Result<(), FailedCall> {
         for offset in (0..self.len).step_by(page_bytes()) {
             let byte = self.base().as_ptr().wrapping_add(offset);
@@ -153,7 +167,7 @@ impl Area {
 
     #[inline]
     pub fn is_here(&self) -> bool {
-        self.mark().load(Ordering::Relaxed) == HERE
+        self.mark().load(Ordering::Relaxed) == HERE.load(Ordering::Relaxed)
     }
 
     #[inline]
@@ -178,20 +192,28 @@ impl Drop for Area {
     }
 }
 
+/// Makes each forked child change [`HERE`].
+fn count_forks() -> Result<(), FailedCall> {
+    extern "C" fn in_child() {
+        HERE.fetch_add(1, Ordering::Relaxed);
+    }
+    static CODE: OnceLock<c_int> = OnceLock::new();
+    // SAFETY: the handler only changes an atomic.
+    match *CODE.get_or_init(|| unsafe { libc::pthread_atfork(None, None, Some(in_child)) }) {
+        0 => Ok(()),
+        code => Err(FailedCall { call: "pthread_atfork", code }),
+    }
+}
+
 fn mapped(call: &'static str, start: *mut libc::c_void) -> Result<NonNull<u8>, FailedCall> {
     if start == libc::MAP_FAILED {
-        return Err(failed(call));
+        return Err(FailedCall::last(call));
     }
     Ok(NonNull::new(start.cast()).expect("the kernel maps nothing at 0 by itself"))
 }
 
 fn check(call: &'static str, result: c_int) -> Result<(), FailedCall> {
-    if result == 0 { Ok(()) } else { Err(failed(call)) }
-}
-
-fn failed(call: &'static str) -> FailedCall {
-    let code = io::Error::last_os_error().raw_os_error();
-    FailedCall { call, code: code.expect("a failed call sets errno") }
+    if result == 0 { Ok(()) } else { Err(FailedCall::last(call)) }
 }
 
 /// How many bytes this process may lock, if there is a limit. It does not apply to privileged processes.
@@ -199,5 +221,5 @@ pub fn lockable_bytes() -> Option<u64> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the call writes to the structure that is passed.
     let result = unsafe { libc::getrlimit(libc::RLIMIT_MEMLOCK, &raw mut limit) };
-    (result == 0 && limit.rlim_cur != libc::RLIM_INFINITY).then_some(limit.rlim_cur)
+    (result == 0 && limit.rlim_cur != libc::RLIM_INFINITY).then_some(limit.rlim_cur as _)
 }

@@ -1,0 +1,32 @@
+//! Files on Windows. The module `unix` documents the functions.
+
+use std::fs::File;
+use std::io;
+pub use std::os::windows::fs::symlink_file as symlink;
+use std::os::windows::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+
+use windows_sys::Win32::Foundation::{
+    ERROR_ACCESS_DENIED, ERROR_INVALID_FUNCTION, ERROR_NOT_SUPPORTED,
+};
+use windows_sys::Win32::Storage::FileSystem::FILE_FLAG_BACKUP_SEMANTICS;
+
+pub(super) fn read_some(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+    file.seek_read(bytes, offset)
+}
+
+pub(super) fn write_some(file: &File, bytes: &[u8], offset: u64) -> io::Result<usize> {
+    file.seek_write(bytes, offset)
+}
+
+/// A flush needs the right to write, which users lack for `C:\`, and not all file systems flush directories. Their
+/// journal is all there is then.
+pub fn sync_directory(path: &Path) -> io::Result<()> {
+    let refusals = [ERROR_ACCESS_DENIED, ERROR_INVALID_FUNCTION, ERROR_NOT_SUPPORTED]
+        .map(|code| Some(code as i32));
+    let directory = File::options().write(true).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path);
+    match directory.and_then(|directory| directory.sync_all()) {
+        Err(error) if refusals.contains(&error.raw_os_error()) => Ok(()),
+        other => other,
+    }
+}

@@ -1,0 +1,38 @@
+#!/usr/bin/env bash
+# Builds the tests of the libraries for Windows, and runs them under Wine.
+#
+#     xtask/verify/wine.sh [--probe] [ARGUMENT OF THE TESTS...]
+#
+# Needs cargo with the target x86_64-pc-windows-gnu, and the Debian packages jq, wine, wine64 and gcc-mingw-w64-x86-64-win32.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+
+. xtask/verify/machine.sh
+
+for program in wine x86_64-w64-mingw32-gcc; do
+    command -v $program >/dev/null || fail "$program is missing"
+done
+[[ ${1:-} != --probe ]] || exit 0
+
+WINEPREFIX=$(target_folder)/wine
+export WINEPREFIX WINEDEBUG=-all WINEDLLOVERRIDES=mscoree,mshtml= CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER=wine
+# Tests that need promtool or Python are skipped there.
+unset CI
+mkdir -p "$WINEPREFIX"
+wine cmd /c exit
+
+# Wine 8 lacks the source of random numbers that Rust's standard library uses.
+library=$WINEPREFIX/drive_c/windows/system32/bcryptprimitives.dll
+[[ -e $library ]] || x86_64-w64-mingw32-gcc -shared -x c - -ladvapi32 -o "$library" <<'END'
+#include <windows.h>
+#include <ntsecapi.h>
+__declspec(dllexport) BOOL WINAPI ProcessPrng(BYTE *out, SIZE_T count) {
+    return count <= MAXDWORD && RtlGenRandom(out, count);
+}
+END
+
+# All features but the program's.
+features=$(cargo metadata --no-deps --format-version 1 |
+    jq -r '[.packages[] | select(.name == "tripod") | .features | keys[] | "tripod/" + .] | join(",")')
+cargo test --locked --no-fail-fast --tests --target x86_64-pc-windows-gnu --features "$features" \
+    --package=tripod{,-os,-history,-metrics,-memory,-model,-scheduler,-queue} -- "$@"
