@@ -49,7 +49,7 @@ const BESIDE_TEST: [Step; 5] = [
     ),
     // The program turns on features of the libraries, even without its own.
     cargo("library", "clippy --package=tripod --locked -- -D warnings"),
-    // Other features need a C compiler for those systems, or take long; `verify other-systems` has them.
+    // Other features need a C compiler for those systems, or take long.
     cargo(
         "systems",
         "clippy --package=tripod --features=protected --target=aarch64-apple-darwin \

@@ -122,7 +122,7 @@ impl PersistentCells {
     /// Called when the collector is dropped. Threads that still own chunks keep these and the
     /// files, but the directory is free for the next collector.
     pub(crate) fn end(&self) {
-        drop(lock(&self.journal).lock.take());
+        lock(&self.journal).lock = None;
     }
 
     /// Makes all further writes fail as on a full disk.
