@@ -142,6 +142,8 @@ pub(crate) struct Worker {
     pub(crate) reserved_bytes: u64,
     health: Health,
     is_named_too_small: bool,
+    /// Whether it was sent a command since the last one ended.
+    is_being_refilled: bool,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
@@ -410,6 +412,7 @@ impl Rules {
         self.number_of(id, ticket)?;
         self.change(id, |worker| {
             let placed = worker.commands.remove(&ticket)?;
+            worker.is_being_refilled = false;
             (worker.reserved_bytes, worker.active) =
                 (worker.reserved_bytes - placed.reservation_bytes, now);
             Some(placed)

@@ -68,8 +68,10 @@ impl Worker {
     fn takes_ahead(&self, duration: Duration) -> bool {
         let round_trip = self.offer.round_trip;
         let each = (2 * round_trip + AHEAD.0).as_micros().div_ceil(duration.as_micros().max(1));
+        // Each write wakes ssh and sshd, so a worker that is written to anyway gets twice as many.
+        let each = (each as usize).min(AHEAD.1) * if self.is_being_refilled { 2 } else { 1 };
         duration <= SHORT.0.max(SHORT.1 * round_trip)
-            && self.commands.len() < self.offer.jobs * (1 + (each as usize).min(AHEAD.1))
+            && self.commands.len() < self.offer.jobs * (1 + each)
     }
 
     /// Whether nothing in the past of a command or of this worker speaks against it.
@@ -185,6 +187,7 @@ impl Rules {
         let action = self.change(id, |worker| {
             let reservation_bytes = worker.reservation_bytes(want);
             worker.reserved_bytes += reservation_bytes;
+            worker.is_being_refilled = true;
             worker.commands.insert(
                 ticket,
                 Placed { command, reservation_bytes, progress: Progress::Travelling },

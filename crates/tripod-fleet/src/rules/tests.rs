@@ -165,13 +165,25 @@ fn short_commands_go_ahead_and_come_back_from_behind_a_long_one() {
     let mut run = Run::new(&[]);
     let offer = Offer { jobs: 1, budget_bytes: GIB, round_trip: SECOND / 20, lifetime: None };
     run.add(0, offer);
-    run.submit([Want { duration: Some(SECOND / 100), ..Want::default() }; 13]);
-    assert_eq!(run.on(0).len(), 12);
+    run.submit([Want { duration: Some(SECOND / 100), ..Want::default() }; 24]);
+    assert_eq!(run.on(0).len(), 23);
     run.rules.started(run.now, 0, 1);
     run.add(1, offer);
-    run.end(13, Ending::Success);
+    run.end(24, Ending::Success);
     run.wait(2 * SECOND);
-    assert_eq!((run.on(0), run.on(1).len()), (vec![1], 11));
+    assert_eq!((run.on(0), run.on(1).len()), (vec![1], 22));
+}
+
+#[test]
+fn short_commands_follow_together_when_half_have_ended() {
+    let mut run = Run::new(&[]);
+    run.add(0, Offer { jobs: 1, budget_bytes: GIB, ..Offer::default() });
+    run.submit([Want { duration: Some(SECOND / 200), ..Want::default() }; 20]);
+    let held = [1, 2, 3, 4].map(|number| {
+        run.end(number, Ending::Success);
+        run.on(0).len()
+    });
+    assert_eq!(held, [4, 3, 5, 4]);
 }
 
 #[test]
