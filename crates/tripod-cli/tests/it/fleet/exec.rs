@@ -268,9 +268,11 @@ fn a_short_run_counts_its_worker_and_files_in_the_shared_directory_follow_the_um
 fn the_tasks_of_a_job_array_resume_their_own_runs_or_say_that_they_do_not() {
     let script = r#"
         for task in 1 2 1 2; do SLURM_ARRAY_TASK_ID=$task tripod map -q --resume 'echo {}$SLURM_ARRAY_TASK_ID | tee -a ran' ::: x; done | xargs
+        sed -i 's/,"array_task":2//' .tripod/runs/2/events.jsonl
+        SLURM_ARRAY_TASK_ID=2 tripod map -q --resume 'echo {}$SLURM_ARRAY_TASK_ID | tee -a ran' ::: x 2>&1 | grep -c 'run of another job'
         xargs < ran; rm -r .tripod
         for task in 1 2 1; do SLURM_ARRAY_TASK_ID=$task tripod map -q --resume echo ::: x 2>&1 | grep -c 'run of another job'; done | xargs"#;
-    check(script, "x1 x2 x1 x2\nx1 x2\n0 1 0\n");
+    check(script, "x1 x2 x1 x2\n1\nx1 x2\n0 1 0\n");
 }
 
 #[test]

@@ -271,10 +271,17 @@ pub(super) fn first_run(path: &Path) -> Option<RunBegan> {
 
 fn latest_of(command: &[OsString]) -> Option<u64> {
     let task = array_task_of(command);
-    let is_same = |run: RunBegan| {
-        run.words().as_deref() == Some(command) && (task.is_none() || task == run.array_task)
+    let latest_with = |wanted: Option<u64>| {
+        let is_same = |run: RunBegan| {
+            run.words().as_deref() == Some(command) && (task.is_none() || wanted == run.array_task)
+        };
+        numbers()
+            .into_iter()
+            .rev()
+            .find(|number| first_run(&of_number(*number)).is_some_and(is_same))
     };
-    numbers().into_iter().rev().find(|number| first_run(&of_number(*number)).is_some_and(is_same))
+    // Released versions have not logged the index.
+    latest_with(task).or_else(|| task.and_then(|_| latest_with(None)))
 }
 
 /// The index in the job array, if `command` names it. Other arrays may be chains, whose tasks continue one run.
