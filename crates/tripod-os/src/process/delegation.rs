@@ -43,9 +43,9 @@ const SHOWN_LIMITS: [(&str, &str); 2] = [("memory", "memory.max"), ("cpu", "cpu.
 const ENDS_WHOLE: [&str; 2] = ["OOMPolicy=stop", "OOMPolicy=kill"];
 /// With these, Tripod's groups can outlive a restart, and the kernel then refuses the unit's new process.
 const LEAVES_PROCESSES: [&str; 2] = ["KillMode=process", "KillMode=none"];
-/// Limits that would be multiplied if each run got a copy.
-const BINDING_LIMITS: [&str; 3] = ["cpu.max", "cpuset.cpus", "io.max"];
-/// systemd sets `TasksMax=` everywhere, to thousands. A lower one was chosen by somebody, and binds as well.
+/// Limits that a scope does not get.
+const BINDING_LIMITS: [&str; 2] = ["cpuset.cpus", "io.max"];
+/// systemd sets `TasksMax=` everywhere, to thousands. A lower one was chosen by somebody.
 const DEFAULT_TASKS_MIN: u64 = 1024;
 /// Rules that the system's manager enforces by BPF programs, which no file shows.
 const BPF_RULES: [&str; 7] = [
@@ -276,9 +276,11 @@ impl Unit {
 
     /// Moves this process from the unit's `directory` to a new scope, and returns the directory of that.
     fn leave(&self, directory: &Path) -> Result<PathBuf, NoDelegation> {
-        if let Some(rule) =
-            binding_limit(directory).map_or_else(|| self.bpf_rule(), |limit| Ok(Some(limit)))?
-        {
+        // At its limit for memory, the kernel kills a command, and the user's systemd then ends the whole terminal.
+        let is_at_risk =
+            self.manager == Manager::User && read_number(directory, "memory.max").is_some();
+        let limit = binding_limit(directory, is_at_risk);
+        if let Some(rule) = limit.map_or_else(|| self.bpf_rule(), |limit| Ok(Some(limit)))? {
             return Err(NoDelegation::Rule { unit: self.name.clone(), rule });
         }
         let words =
@@ -288,7 +290,9 @@ impl Unit {
             let value = read_number(directory, file).or((file == "pids.max").then_some(u64::MAX))?;
             Some(words(&[property, "t", &value.to_string()]))
         };
-        let limits: Vec<_> = COPIED_LIMITS.into_iter().filter_map(copied).collect();
+        let mut limits: Vec<_> = COPIED_LIMITS.into_iter().filter_map(copied).collect();
+        let quota = quota_us_per_second(directory);
+        limits.extend(quota.map(|time| words(&["CPUQuotaPerSecUSec", "t", &time.to_string()])));
         let mut properties = limits.clone();
         let mut slice = "app.slice".to_owned();
         if self.manager == Manager::User {
@@ -364,14 +368,22 @@ pub fn stay_for_scope_of(pid: i32) {
     }
 }
 
-/// The first limit of the group in `directory` that keeps commands from leaving it.
-fn binding_limit(directory: &Path) -> Option<String> {
+/// The first limit of the group in `directory` that keeps commands from leaving it. A copy of those for processors and
+/// tasks holds beside the original, so it is made only for a caller that `is_at_risk`.
+fn binding_limit(directory: &Path, is_at_risk: bool) -> Option<String> {
     let is_set = |file: &&str| {
         let limit = kernel_file::read(directory.join(file)).unwrap_or_default();
         !limit.trim().is_empty() && !limit.starts_with("max")
     };
     let few_tasks = read_number(directory, "pids.max").filter(|tasks| *tasks < DEFAULT_TASKS_MIN);
-    BINDING_LIMITS.into_iter().find(is_set).or(few_tasks.map(|_| "pids.max")).map(str::to_owned)
+    let doubled = Some("cpu.max").filter(is_set).or(few_tasks.map(|_| "pids.max"));
+    BINDING_LIMITS.into_iter().find(is_set).or(doubled.filter(|_| !is_at_risk)).map(str::to_owned)
+}
+
+fn quota_us_per_second(directory: &Path) -> Option<u64> {
+    let limit = kernel_file::read(directory.join("cpu.max")).ok()?;
+    let (quota_us, period_us) = limit.trim().split_once(' ')?;
+    quota_us.parse::<u64>().ok()?.saturating_mul(1_000_000).checked_div(period_us.parse().ok()?)
 }
 
 /// Whether a process ID of ours means the same process to systemd. In a sandbox it may mean another.
@@ -443,7 +455,7 @@ mod tests {
         let group = tempfile::tempdir().unwrap();
         let with = |file: &str, limit: &str| {
             fs::write(group.path().join(file), limit).unwrap();
-            binding_limit(group.path())
+            binding_limit(group.path(), false)
         };
         assert_eq!(with("memory.max", "1048576\n"), None);
         assert_eq!(with("cpu.max", "max 100000\n"), None);
@@ -451,5 +463,7 @@ mod tests {
         assert_eq!(with("pids.max", "4915\n"), None);
         assert_eq!(with("pids.max", "30\n").as_deref(), Some("pids.max"));
         assert_eq!(with("cpu.max", "50000 100000\n").as_deref(), Some("cpu.max"));
+        assert_eq!(binding_limit(group.path(), true), None);
+        assert_eq!(quota_us_per_second(group.path()), Some(500_000));
     }
 }
