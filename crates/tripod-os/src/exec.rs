@@ -1,9 +1,9 @@
 //! The limits for starting a program, and what a running process was started with.
 
-use std::ffi::OsString;
+use std::ffi::{CStr, OsStr, OsString};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
-use std::{fs, io};
+use std::{env, fs, io};
 
 use rustix::process::{Resource, getpriority_process, getrlimit, setpriority_process};
 
@@ -34,11 +34,28 @@ pub fn raise_niceness(least: i32) {
     let _ = setpriority_process(None, niceness().max(least));
 }
 
-/// Sets the name by which `pkill` and `killall` find this process, which must have one thread.
-#[allow(unsafe_code, reason = "one call is not worth another feature of rustix")]
-pub fn set_own_name(name: &std::ffi::CStr) {
+/// Sets the name and the arguments by which `ps` shows this process and `pkill` finds it. They are cut to the length of
+/// its real arguments, which it cannot read afterwards. Must be called while the process has a single thread.
+#[allow(unsafe_code, reason = "the kernel reads the arguments from the stack of the process")]
+pub fn set_own_title(name: &CStr, words: &[OsString]) {
+    unsafe extern "C" {
+        /// `argv[0]`, in glibc and musl.
+        static program_invocation_name: *mut u8;
+    }
     // SAFETY: the call reads at most 16 bytes of a C string.
     unsafe { libc::prctl(libc::PR_SET_NAME, name.as_ptr()) };
+    let nul = OsStr::new("\0");
+    let (old, words) = (Vec::from_iter(env::args_os()).join(nul).into_vec(), words.join(nul));
+    let mut new = [name.to_bytes_with_nul(), words.as_encoded_bytes()].concat();
+    new.resize(old.len(), 0);
+    // SAFETY: the kernel has put the arguments one after the other on the stack, with other strings behind them. The
+    // comparison stops at the first byte where a loader has rearranged them. The last NUL stays, and no thread reads.
+    unsafe {
+        let start = program_invocation_name;
+        if old.iter().enumerate().all(|(index, byte)| start.add(index).read() == *byte) {
+            start.copy_from_nonoverlapping(new.as_ptr(), new.len());
+        }
+    }
 }
 
 /// The name by which a process was started: its `argv[0]`.

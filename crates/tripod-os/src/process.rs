@@ -25,6 +25,7 @@ pub mod inherited;
 pub mod job_terminal;
 pub mod launch;
 pub mod oom;
+pub mod pause_guard;
 pub mod pipes;
 pub mod procfs;
 pub mod reaper;

@@ -1,6 +1,6 @@
 //! Tells signals for the whole process group, which the command has received itself, from those for the proxy alone.
 //!
-//! The watcher is in that group, so it is a witness. But `pkill -f` can reach proxy and watcher without the command. So a
+//! The watcher is in that group, so it is a witness. But `pidof` finds proxy and watcher without the command. So a
 //! request to end is never dropped: it is passed on late, when the command has had time to clean up.
 
 use std::collections::BTreeMap;
@@ -31,9 +31,11 @@ impl GroupSignals {
         }
     }
 
-    /// Whether the group may be about to get a signal: `timeout` sends it to its child first.
+    /// Whether the group may be about to get a signal: `timeout` sends it to its child first, and `pkill` to one process
+    /// after the other.
     pub(super) fn may_follow(&self, signal: i32) -> bool {
-        OF_SUPERVISORS.contains(&signal) && !self.witnessed.contains_key(&signal)
+        (OF_SUPERVISORS.contains(&signal) || signal == SIGINT)
+            && !self.witnessed.contains_key(&signal)
     }
 
     /// Whether a signal that the proxy reports has gone to the group. It may report both signals of `timeout`.

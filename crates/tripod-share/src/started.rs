@@ -7,6 +7,7 @@ use tripod_machine::rules::{Entry, LedgerView};
 use tripod_os::process::cgroup::CommandGroup;
 use tripod_os::process::job_terminal::JobTerminal;
 use tripod_os::process::oom::{self, KillCounter};
+use tripod_os::process::pause_guard::PauseGuard;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::tree::{SharedPageCounter, Tree};
 
@@ -21,6 +22,7 @@ pub(super) struct StartedCommand {
     started: Instant,
     /// Since when the ledger has paused the command.
     paused: Option<Instant>,
+    guard: Option<PauseGuard>,
     /// Since when the user has stopped the command.
     pub(super) suspended: Option<Instant>,
     /// How long the command was stopped for either reason.
@@ -42,6 +44,7 @@ impl StartedCommand {
             terminal: JobTerminal::open(),
             started: now,
             paused: None,
+            guard: None,
             suspended: None,
             stopped_for: Duration::ZERO,
             signalled: None,
@@ -109,6 +112,11 @@ impl StartedCommand {
     pub(super) fn pause(&mut self) -> bool {
         let (now, begins) = (Instant::now(), self.paused.is_none());
         self.paused.get_or_insert(now);
+        if !self.guard.as_ref().is_some_and(|guard| guard.covers(&self.tree))
+            && let Ok(guard) = PauseGuard::start(&self.tree)
+        {
+            self.guard = Some(guard);
+        }
         self.tree.pause(now);
         self.tree.swap_out(now);
         begins
@@ -118,6 +126,7 @@ impl StartedCommand {
     pub(super) fn resume(&mut self) -> Option<Duration> {
         if self.suspended.is_none() {
             self.tree.resume(Instant::now());
+            self.guard = None;
         }
         let paused = self.paused.take()?.elapsed();
         self.stopped_for += paused;
@@ -147,6 +156,7 @@ impl StartedCommand {
     pub(super) fn finish(&mut self) -> Duration {
         self.resume();
         self.tree.resume(Instant::now());
+        self.guard = None;
         self.tree.release();
         oom::spare_descendants();
         self.started.elapsed().saturating_sub(self.stopped_for)

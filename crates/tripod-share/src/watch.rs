@@ -64,8 +64,8 @@ pub(super) fn run(
     proxy: i32,
 ) {
     let _ = supervisor::become_subreaper();
-    // So `pkill tripod` does not look like a signal to the whole group.
-    tripod_os::exec::set_own_name(c"share-watcher");
+    // So `pkill` finds this process only with the command, as a signal to the whole group does.
+    tripod_os::exec::set_own_title(c"(budget)", &invocation.words);
     if let Some(least) = processors::niceness(invocation.entry.priority) {
         tripod_os::exec::raise_niceness(least);
     }

@@ -106,6 +106,12 @@ class Places(unittest.TestCase):
         script = f"tripod share -- sh -c 'echo $$ >pid; exec sleep 600' & until_true '[ -s pid ]'; {show}; kill $!"
         self.assertIn(f"{400 * MIB} 2000 work.slice", terminal(script, "MemoryMax=400M", "TasksMax=2000", "Slice=work.slice"))
 
+    def test_a_terminal_with_rules_survives_a_command_beyond_its_memory_which_keeps_the_rules(self):
+        script = """tripod share -- sh -c 'cd /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/../../..; echo $(cat cpu.max pids.max)'
+            tripod share -- allocate call 300 1; $map --mem 1G allocate call 300 ::: 1; sleep 3; echo alive"""
+        output = terminal(script, "MemoryMax=150M", "MemorySwapMax=0", "TasksMax=500", "CPUQuota=150%")
+        self.assertRegex(output, "^150000 100000 500\n(.|\n)*lack of memory(.|\n)*alive")
+
     def test_the_scopes_of_a_terminal_share_its_limit(self):
         script = """for n in 1 2; do tripod share --mem 1M -- sh -c "echo \\$\\$ >pid$n; exec sleep 600" & done
             until_true '[ -s pid1 -a -s pid2 ]'; slice=$(realpath $(group $(cat pid1))/../../..)
@@ -248,6 +254,14 @@ END
             kill $!; wait $!; echo ended with $?; kill $(cat daemon job); touch done; wait""")
         self.assertRegex(output, "frozen 0\n(.|\n)*cleaned\n(.|\n)*ended with 9")
         self.assertNotIn("saw", output)
+
+    def test_a_frozen_process_goes_on_when_its_callers_are_killed_at_once(self):
+        output = login("""export TRIPOD_SHARE_MEM=160M TRIPOD_SHARE_DIR=$PWD/ledger
+            tripod share --mem 130M -- sh -c 'touch up; until [ -e done ]; do :; done' & until_true '[ -e up ]'
+            setsid tripod share --mem 20M -- sh -c 'setsid allocate steps 100 600 & echo $! >pid; wait' & until_true '[ -s pid ]'
+            until_true 'grep -q "frozen 1" $(group $(cat pid))/cgroup.events'; kill -STOP -- -$!; kill -9 -- -$!
+            until_true 'grep "frozen 0" $(group $(cat pid))/cgroup.events'; kill $(cat pid) && echo thawed; touch done; wait""")
+        self.assertIn("thawed", output)
 
     def test_the_next_caller_thaws_a_command_whose_callers_were_killed(self):
         output = login("""tripod share -- sh -c 'echo $PPID >watcher; sleep 600 & echo $! >pid; wait' &

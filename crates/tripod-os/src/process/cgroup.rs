@@ -309,6 +309,10 @@ impl CommandGroup {
         self.write("cgroup.freeze", u8::from(is_frozen))
     }
 
+    pub(super) fn open_freezer(&self) -> io::Result<File> {
+        File::options().write(true).open(self.directory.join("cgroup.freeze"))
+    }
+
     pub(super) fn thaw(&self) {
         self.write("cgroup.freeze", 0);
     }

@@ -296,6 +296,11 @@ impl Tree {
         self.send_due_signal();
     }
 
+    /// The file that freezes and thaws its control group, if it has one.
+    pub(super) fn open_freezer(&self) -> Option<std::fs::File> {
+        self.group.as_ref()?.open_freezer().ok()
+    }
+
     /// Frees the memory of a tree that has been paused for a while, if there is swap and a control group.
     pub fn swap_out(&mut self, now: Instant) {
         let is_due = self.run_state.is_paused() && now >= self.paused + SWAP_OUT_AFTER;

@@ -137,6 +137,39 @@ fn a_paused_process_that_becomes_a_daemon_continues() {
 }
 
 #[test]
+fn a_paused_process_continues_when_proxy_and_watcher_are_killed_at_once() {
+    let machine = Machine::new();
+    let _older = machine.hold("--mem 350M");
+    let detach = format!("setsid sh -c 'echo $$; exec {} 100 1000' & wait", hog().display());
+    let mut younger =
+        machine.start("--mem 10M", &format!("echo $PPID $(ps -o ppid= $PPID); {detach}"));
+    younger.expect("started");
+    let (both, detached) = (younger.line(), younger.line().parse::<u32>().unwrap());
+    younger.expect("paused");
+    until_state(detached.into(), |state| state == Some('T'));
+    for signal in ["-STOP", "-KILL"] {
+        both.split(' ').for_each(|pid| send(signal, pid.parse().unwrap()));
+    }
+    until_state(detached.into(), |state| state.is_some_and(|state| state != 'T'));
+    send("-KILL", detached);
+}
+
+#[test]
+fn pkill_reaches_the_command_once_whether_its_pattern_matches_that_or_not() {
+    for (signal, pattern) in [("INT", "share --"), ("TERM", "share --"), ("INT", "sh command")] {
+        // Signals are passed on in order, so WINCH comes last.
+        let script = format!(
+            r#"cat >command <<'END'
+            trap 'echo got' {signal}; trap exit WINCH
+            pkill -{signal} -s 0 -f '{pattern}'; kill -WINCH $1; while :; do :; done
+END
+            setsid -w sh -c 'exec env --default-signal "$TRIPOD" share -- sh command $$'"#
+        );
+        assert_eq!(Machine::new().shell(&script), "got\n", "{signal} to {pattern}");
+    }
+}
+
+#[test]
 fn a_request_to_end_that_goes_to_the_whole_group_reaches_the_command_once() {
     // The proxy is stopped until the command has had its own signal. Signals are passed on in order, so WINCH comes last.
     let command = r#"trap 'echo term; kill -WINCH $1; kill -CONT $1' TERM; trap exit WINCH
