@@ -382,6 +382,66 @@ async fn tasks_whose_heap_fills_the_budget_get_buffers_one_at_a_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn tasks_whose_heap_fills_the_budget_get_a_buffer_and_then_a_child() {
+    let (scheduler, memory) = within(64);
+    let submit = |_| {
+        let [own, of_child] = [64 << 10, 4096].map(|len| memory.acquire_when_free(len));
+        let task = Task::with_context(move |context| async move {
+            let _held = (
+                rows(7),
+                sleep(500 * MS).await,
+                rows(2),
+                sleep(700 * MS).await,
+                own.await.unwrap(),
+            );
+            assert!(context.submit(Task::new(of_child)).unwrap().await.unwrap().is_ok());
+        });
+        scheduler.submit(task).unwrap()
+    };
+    let began = Instant::now();
+    assert!(soon(join_all((0..8).map(submit))).await.iter().all(Result::is_ok));
+    assert!(began.elapsed() < 12_000 * MS, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_buffer_comes_out_of_a_learned_reservation_before_it_is_refused() {
+    for (len, acquired) in [(4096, 4), (3 << 20, 4), (5 << 20, 0)] {
+        let (scheduler, memory) = within(16);
+        scheduler.submit(Peak::default().task(4).kind("a")).unwrap().await.unwrap();
+        let submit = |_| {
+            let memory = memory.clone();
+            let task = Task::new(async move {
+                (sleep(MS).await, memory.acquire(len), sleep(MS).await).1.is_ok()
+            });
+            scheduler.submit(task.kind("a")).unwrap()
+        };
+        let ended = soon(join_all((0..8).map(submit))).await;
+        assert_eq!(ended[..4].iter().filter(|it| **it == Ok(true)).count(), acquired, "{len}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_that_grows_is_paused_only_a_few_times_for_its_producer() {
+    let ((scheduler, _memory), (sender, mut items), begun) =
+        (within(16), mpsc::channel(18), Instant::now());
+    let producer = Task::new(async move {
+        for _ in 0..200 {
+            sender.send(rows(1)).await.unwrap();
+            sleep(MS).await;
+        }
+    });
+    let consumer = Task::new(async move {
+        let mut kept = Vec::new();
+        while let Some(_item) = items.recv().await {
+            kept.push(vec![0_u8; 20_000]);
+            sleep(20 * MS).await;
+        }
+    });
+    soon(join_all([producer, consumer].map(|task| scheduler.submit(task).unwrap()))).await;
+    assert!(begun.elapsed() < 8000 * MS, "{:?}", begun.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_task_beyond_the_budget_gets_its_reservations_one_by_one() {
     let (scheduler, memory) = within(16);
     let requests = [(); 8].map(|()| memory.reserve(4 * MIB));

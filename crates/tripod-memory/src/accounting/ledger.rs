@@ -146,7 +146,6 @@ pub(crate) struct Ledger {
     granted: Vec<Ticket>,
     /// How many granted tickets were drained.
     served: u64,
-    reserved: u64,
     /// 128 bits, because no limit applies to all buffers together.
     used: u128,
     committed: u64,
@@ -161,10 +160,14 @@ struct Node {
     /// The lowest limit on its path.
     limit: u64,
     charged: u64,
+    /// The part of that which is reserved.
+    reserved: u64,
     peak: u64,
     line: BTreeMap<Ticket, Want>,
     /// The bytes wanted by the waiter that closed it.
     closed_for: Option<u64>,
+    /// That waiter, with its node.
+    closed_by: Option<(Ticket, NodeId)>,
 }
 
 impl Node {
@@ -174,9 +177,11 @@ impl Node {
             own_limit,
             limit,
             charged: 0,
+            reserved: 0,
             peak: 0,
             line: BTreeMap::new(),
             closed_for: None,
+            closed_by: None,
         }
     }
 
@@ -215,7 +220,6 @@ impl Ledger {
             arrivals: 0,
             granted: Vec::new(),
             served: 0,
-            reserved: 0,
             used: 0,
             committed: 0,
         }
@@ -416,6 +420,20 @@ impl Ledger {
         common.filter_map(left).fold(u64::MAX, u64::min)
     }
 
+    /// The earliest waiter that has closed a node on the path of `node`, with its own node.
+    pub(crate) fn first_before(&self, node: NodeId) -> Option<(Ticket, NodeId)> {
+        self.path(node).filter_map(|step| self.nodes[step].closed_by).min()
+    }
+
+    /// Whether a waiter wants a buffer, and those that have closed its path would lack room even without any buffer.
+    pub(crate) fn is_buffer_behind_reservations(&self, node: NodeId, ticket: Ticket) -> bool {
+        matches!(self.nodes[node].line.get(&ticket), Some(Want::Buffer { .. }))
+            && self
+                .path(node)
+                .map(|step| &self.nodes[step])
+                .all(|at| at.closed_for.is_none_or(|wanted| at.reserved > at.limit - wanted))
+    }
+
     /// Grants a waiter ahead of all others, if it would fit without `ignored` bytes that are charged to `holder`.
     pub(crate) fn overtake(
         &mut self,
@@ -509,7 +527,7 @@ impl Ledger {
     }
 
     pub(crate) fn reserved(&self) -> u64 {
-        self.reserved
+        self.nodes[ROOT].reserved
     }
 
     pub(crate) fn committed(&self) -> u64 {
@@ -533,6 +551,7 @@ impl Ledger {
         }
         for node in self.closed.drain(..) {
             self.nodes[node].closed_for = None;
+            self.nodes[node].closed_by = None;
         }
         self.first_at_root = None;
         let mut from = Bound::Unbounded;
@@ -544,6 +563,7 @@ impl Ledger {
             let want = self.nodes[node].line[&ticket];
             if let Some(full) = self.lacking(node, want) {
                 self.nodes[full].closed_for = Some(want.at(full));
+                self.nodes[full].closed_by = Some((ticket, node));
                 self.closed.push(full);
                 if full == ROOT {
                     self.first_at_root = Some(ticket);
@@ -596,38 +616,36 @@ impl Ledger {
     }
 
     fn charge(&mut self, charge: Charge, node: NodeId, bytes: u64) {
-        match charge {
-            Charge::Reserved => self.reserved += bytes,
-            Charge::Used => self.used += u128::from(bytes),
-        }
+        let reserved = if charge == Charge::Reserved { bytes } else { 0 };
+        self.used += u128::from(bytes - reserved);
         let mut next = Some(node);
         while let Some(step) = next {
             let at = &mut self.nodes[step];
             next = at.parent;
             if charge.counts_at(step) {
                 at.add(bytes);
+                at.reserved += reserved;
             }
         }
     }
 
     fn discharge(&mut self, charge: Charge, node: NodeId, bytes: u64) {
         let was_charged = match charge {
-            Charge::Reserved => bytes <= self.reserved,
+            Charge::Reserved => bytes <= self.nodes[node].reserved,
             Charge::Used => u128::from(bytes) <= self.used,
         };
         // A node's sum is not below that of any node under it, so checking the lowest is enough.
         let is_at_node = !charge.counts_at(node) || bytes <= self.nodes[node].charged;
         assert!(was_charged && is_at_node, "only charged bytes are released");
-        match charge {
-            Charge::Reserved => self.reserved -= bytes,
-            Charge::Used => self.used -= u128::from(bytes),
-        }
+        let reserved = if charge == Charge::Reserved { bytes } else { 0 };
+        self.used -= u128::from(bytes - reserved);
         let mut next = Some(node);
         while let Some(step) = next {
             let at = &mut self.nodes[step];
             next = at.parent;
             if charge.counts_at(step) {
                 at.charged -= bytes;
+                at.reserved -= reserved;
             }
         }
     }

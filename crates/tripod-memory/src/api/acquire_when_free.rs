@@ -2,11 +2,12 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use crate::accounting::classes::NO_CLASS;
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
+use crate::api::counting::heap::report_refusal;
 use crate::api::wait::{Stage, Wait};
 use crate::engine::waiters::TooLarge;
 
@@ -97,6 +98,26 @@ impl AcquireWhenFree {
             class => Buffer::new(slot, self.len, class, budget.tag()),
         }))
     }
+}
+
+/// Gets a buffer in exchange for bytes that a scheduler has reserved for the current task, on a guess.
+///
+/// Those cannot be released first, because a waiting request would take them.
+#[cold]
+pub(super) fn acquire_from_spare(budget: &Budget, len: usize) -> Option<Buffer> {
+    let mut found = None;
+    report_refusal(budget, &mut |holder, spare_bytes| {
+        let (mut request, cx) = (budget.acquire_when_free(len), Context::from_waker(Waker::noop()));
+        let mut polled = request.poll_queue(&cx);
+        if let Stage::Queued(_, ticket) = request.wait.stage {
+            budget.engine().overtake(budget.node(), ticket, holder.node(), spare_bytes);
+            polled = request.poll_queue(&cx);
+        }
+        let Poll::Ready(Ok(buffer)) = polled else { return 0 };
+        found = Some(buffer);
+        holder.overdraft_bytes().min(spare_bytes)
+    });
+    found
 }
 
 impl Future for AcquireWhenFree {

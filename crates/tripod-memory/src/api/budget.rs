@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::accounting::classes::{LEN_MAX, NO_CLASS};
 use crate::accounting::ledger::{NodeId, ROOT};
-use crate::api::acquire_when_free::AcquireWhenFree;
+use crate::api::acquire_when_free::{AcquireWhenFree, acquire_from_spare};
 use crate::api::buffer::{AcquireError, Buffer};
 use crate::api::reserve::{Reservation, Reserve, ReserveError};
 use crate::api::stats::BudgetStats;
@@ -550,7 +550,12 @@ impl Budget {
         if len == 0 {
             return Ok(Buffer::empty());
         }
-        let found = self.find(len, reclaim);
+        let found = self.find(len, reclaim).or_else(|error| match error {
+            AcquireError::OverBudget { .. } if reclaim == ReclaimMode::Everything => {
+                acquire_from_spare(self, len).ok_or(error)
+            }
+            _ => Err(error),
+        });
         found.inspect_err(|_| self.engine().meter.refused())
     }
 

@@ -11,7 +11,7 @@ use std::time::Instant;
 use super::{Engine, Size, State};
 use crate::accounting::arena::Slot;
 use crate::accounting::classes::NO_CLASS;
-use crate::accounting::ledger::{Answer, Charge, NodeId, ROOT, Ticket, Want};
+use crate::accounting::ledger::{Answer, Charge, Ledger, NodeId, ROOT, Ticket, Want};
 use crate::sync::{AtomicBool, Ordering};
 
 /// What a future asks for.
@@ -71,7 +71,7 @@ pub(crate) enum Progress {
     Ended(Outcome),
 }
 
-/// Copies of [`Ledger::waits`](crate::accounting::ledger::Ledger::waits). They are Relaxed: a request that misses a
+/// Copies of [`Ledger::waits`]. They are Relaxed: a request that misses a
 /// change is concurrent with it, and either order is right.
 #[derive(Debug, Default)]
 pub(super) struct WaitFlags {
@@ -160,17 +160,11 @@ impl Engine {
         drop(waiter);
     }
 
-    /// See [`Ledger::tolerated`](crate::accounting::ledger::Ledger::tolerated); `None` if the request does not wait.
-    pub(crate) fn tolerated(&self, node: NodeId, ticket: Ticket, holder: NodeId) -> Option<u64> {
-        let ledger = &self.lock().ledger;
-        ledger.is_waiting(node, ticket).then(|| ledger.tolerated(node, holder))
+    pub(crate) fn read_ledger<R>(&self, read: impl FnOnce(&Ledger) -> R) -> R {
+        read(&self.lock().ledger)
     }
 
-    pub(crate) fn served_waiters(&self) -> u64 {
-        self.lock().ledger.served()
-    }
-
-    /// See [`Ledger::overtake`](crate::accounting::ledger::Ledger::overtake).
+    /// See [`Ledger::overtake`].
     pub(crate) fn overtake(
         &self,
         node: NodeId,
@@ -179,6 +173,13 @@ impl Engine {
         ignored: u64,
     ) -> bool {
         let mut state = self.lock();
+        // Idle memory is still there if it is too little for the first request.
+        let wanted = state.still_waiting(ticket).map_or(0, |waiter| waiter.request.want.at(ROOT));
+        let sum = state.ledger.charged(ROOT).saturating_sub(ignored).saturating_add(wanted);
+        let deficit = sum.saturating_sub(state.ledger.limit(ROOT));
+        if (1..=state.reclaimable_bytes()).contains(&deficit) {
+            state = self.evict(state, deficit);
+        }
         let is_granted = state.ledger.overtake(node, ticket, holder, ignored);
         self.finish(state);
         is_granted

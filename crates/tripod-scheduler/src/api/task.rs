@@ -229,6 +229,7 @@ impl<T> Task<T> {
     ///
     /// No allocation fails. A task that has more at an `await` where it yields is cancelled, and ends as
     /// [`HeapLimit`](crate::TaskError::HeapLimit). A [blocking](Self::blocking) one is told so within some milliseconds.
+    /// A collection counts whole for the task that makes it grow, also if it is shared.
     /// The task is refused unless the heap is [counted](crate::TaskSchedulerBuilder::count_heap).
     pub fn heap_limit_bytes(mut self, bytes: u64) -> Self {
         self.new_task.extra_mut().heap.get_or_insert_default().limit_bytes = Some(bytes);

@@ -15,13 +15,16 @@ mod report;
 pub(crate) use input::reserve_for_input;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use tripod_memory::Budget;
-use tripod_memory::heap::{GroupRoom, HeapAccount, HeapCharge, HeapTotal, STEP_BYTES};
+use tripod_memory::heap::{
+    GroupRoom, HeapAccount, HeapCharge, HeapTotal, STEP_BYTES, Spend, have_one_manager,
+};
 use tripod_model::Priority;
 
 use crate::adaptive::HeapForecast;
@@ -74,6 +77,8 @@ pub(crate) struct HeapState {
     searched_ns: u64,
     /// When the memory requester has to run again.
     pub(crate) review_ns: u64,
+    /// The running tasks that wait for a buffer or a reservation.
+    pub(crate) waiting_for_memory: BTreeSet<TaskId>,
 }
 
 /// The heap of the tasks of one kind.
@@ -167,9 +172,25 @@ pub(crate) fn poll_within<R>(
     result
 }
 
+/// Offers what the current task does not use of a learned reservation, for a buffer of `budget`.
+pub(super) fn spend_unused(budget: &Budget, spend: &mut Spend<'_>) {
+    if let Some(task) = current::task()
+        && let Some(own) = task.shared().memory.as_ref().filter(|own| have_one_manager(own, budget))
+        && let Some(attempt) = task.extra().and_then(|extra| extra.heap.as_ref()?.attempt())
+    {
+        attempt.release_of_unused(|unused_bytes| spend(own, unused_bytes));
+    }
+}
+
 impl Default for HeapState {
     fn default() -> Self {
-        Self { rules: Overdraft::default(), forced: TaskId::NONE, searched_ns: 0, review_ns: NEVER }
+        Self {
+            rules: Overdraft::default(),
+            forced: TaskId::NONE,
+            searched_ns: 0,
+            review_ns: NEVER,
+            waiting_for_memory: BTreeSet::new(),
+        }
     }
 }
 
@@ -365,6 +386,10 @@ impl Attempt {
 
     /// Gives up what it does not use of a learned reservation; false if there is nothing.
     fn release_unused(&self) -> bool {
+        self.release_of_unused(|all| all)
+    }
+
+    fn release_of_unused(&self, part: impl FnOnce(u64) -> u64) -> bool {
         let learned = self
             .task
             .extra()
@@ -373,7 +398,7 @@ impl Attempt {
         let unused_bytes = memory.bytes().saturating_sub(self.account.usage().bytes);
         let releases = unused_bytes >= STEP_BYTES;
         if releases {
-            memory.shrink(unused_bytes);
+            memory.shrink(part(unused_bytes));
             self.cover();
         }
         releases

@@ -4,12 +4,14 @@
 //! If all of that leaves too little for the first request in the queue, the queue is *stuck*. The most urgent and oldest
 //! wait of those tasks then goes first.
 //!
-//! Tasks also hold buffers unseen, and wait unseen for code outside of any task. So after [`PATIENCE_NS`], any request
-//! goes first on suspicion, one task at a time. If that does not shorten the queue, the pause until the next doubles, so
-//! the first request is served in the end however long buffers are held.
+//! Tasks also hold reservations unseen. So their buffers go first while reservations alone keep the first request waiting.
+//! And they hold buffers unseen, and wait unseen for code outside of any task. So after [`PATIENCE_NS`] behind one request,
+//! the queue [opens and closes](is_open) in turn. Each period is twice as long as the last, so that request is served in the
+//! end however long memory is held, and the others run for at least a third of the time.
 //!
-//! A request must fit, except that heap and learned reservations are ignored for one task at a time. So counting the heap
-//! blocks no program that works without it, and given reservations and buffers never exceed the budget.
+//! A request must fit, except that heap and learned reservations are ignored for one task at a time: if the queue is stuck,
+//! or on suspicion after the same patience, which doubles too. So counting the heap blocks no program that works without
+//! it, and given reservations and buffers never exceed the budget.
 
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -17,7 +19,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tripod_memory::Budget;
-use tripod_memory::heap::{QueuedRequest, have_one_manager, observe_waits, served_waiters};
+use tripod_memory::heap::{
+    Observer, QueuedRequest, have_one_manager, observe_waits, served_waiters,
+};
 use tripod_model::Priority;
 
 use crate::engine::current;
@@ -64,6 +68,10 @@ struct Favoured {
 pub(crate) struct InnerWaits {
     waits: Vec<InnerWait>,
     favoured: Option<Favoured>,
+    /// The requests that others have waited behind, and since when.
+    firsts: BTreeMap<QueuedRequest, u64>,
+    /// Whether the last review has ended a wait. The next one of that task is then not delayed.
+    has_ended_one: bool,
     /// How many waiters the ledger had served, and since when. A request that is repeated after a timeout counts from then.
     served: (u64, u64),
     /// When a wait has last begun, or was ended here.
@@ -77,7 +85,7 @@ pub(crate) fn observe(shared: &Arc<Shared>) {
     let mut schedulers = SCHEDULERS.lock().unwrap_or_else(PoisonError::into_inner);
     schedulers.retain(|shared| shared.strong_count() > 0);
     schedulers.push(Arc::downgrade(shared));
-    observe_waits(note);
+    observe_waits(Observer { on_wait: note, on_refusal: super::heap::spend_unused });
 }
 
 /// Keeps the requests that `poll` queues from being noted.
@@ -118,7 +126,8 @@ impl InnerWaits {
         };
         let now = shared.clock.now_ns();
         if has_new {
-            (self.changed_ns, self.review_ns) = (now, self.review_ns.min(now + REVIEW_NS));
+            let due_ns = if self.has_ended_one { now } else { now + REVIEW_NS };
+            (self.changed_ns, self.review_ns) = (now, self.review_ns.min(due_ns));
         }
         if now < self.review_ns {
             return self.review_ns;
@@ -133,9 +142,13 @@ impl InnerWaits {
         let is_over = |it: &Favoured| has_moved && now >= it.since_ns + PATIENCE_NS;
         self.favoured.take_if(|it| is_over(it) || it.task.is_some_and(has_ended));
         self.waits.extend(shared.memory_requester.take_inner_waits());
+        self.has_ended_one = false;
         while self.end_one(now, shared, budget) {
+            self.has_ended_one = true;
             (self.changed_ns, self.served) = (now, (served_waiters(budget), now));
         }
+        let waiting = self.waits.iter().filter_map(|wait| Some(wait.task?.1)).collect();
+        shared.state().heap.waiting_for_memory = waiting;
         let pause_ns = ((now - self.changed_ns) / 8).max(REVIEW_NS);
         self.review_ns = if self.waits.is_empty() { now } else { now + pause_ns };
         if self.waits.is_empty() { NEVER } else { self.review_ns }
@@ -145,6 +158,9 @@ impl InnerWaits {
         self.waits.retain(|wait| wait.request.tolerated_bytes(budget).is_some());
         self.waits
             .sort_by_key(|wait| (Reverse(wait.task.map(|(priority, _)| priority)), wait.since_ns));
+        if self.pass_harmless(now, budget) {
+            return true;
+        }
         let family = |wait: &InnerWait| {
             wait.task.map(|(_, id)| shared.state().queue.with_awaiters(id)).unwrap_or_default()
         };
@@ -165,6 +181,7 @@ impl InnerWaits {
                     || now >= it.granted_ns + IDLE_NS
             };
             if let Some(favoured) = favoured.filter(is_modest)
+                && bytes.1 > 0
                 && wait.request.overtake(budget, bytes.1)
             {
                 self.favoured = Some(Favoured { granted_ns: now, ..favoured });
@@ -172,6 +189,19 @@ impl InnerWaits {
             }
         }
         false
+    }
+
+    /// Grants the requests that fit and cannot starve the first one. Returns whether there were any.
+    fn pass_harmless(&mut self, now: u64, budget: &Budget) -> bool {
+        self.firsts.retain(|request, _| request.first(budget).is_some());
+        let mut has_passed = false;
+        for InnerWait { task, request, .. } in &self.waits {
+            let Some(first) = request.first(budget) else { continue };
+            let is_harmless = is_open(now - *self.firsts.entry(first).or_insert(now))
+                || (task.is_some() && request.is_buffer_behind_reservations(budget));
+            has_passed |= is_harmless && request.overtake(budget, 0);
+        }
+        has_passed
     }
 
     /// As whom `wait` may go first now. Its `family` is its task with those that await it.
@@ -208,6 +238,11 @@ impl InnerWaits {
             patience_ns,
         })
     }
+}
+
+/// Whether requests may pass one that has been first for this long: from 10 to 20 seconds, from 40 to 80, and so on.
+fn is_open(first_for_ns: u64) -> bool {
+    (first_for_ns / PATIENCE_NS).checked_ilog2().is_some_and(|period| period % 2 == 0)
 }
 
 /// The reservation of a task, or its heap if that is more.

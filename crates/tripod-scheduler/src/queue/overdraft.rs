@@ -21,6 +21,8 @@ mod model;
 
 pub(crate) const IDLE_NS: u64 = 1_000_000_000;
 const PAUSE_NS: u64 = 10 * IDLE_NS;
+/// A task is no longer paused after so many pauses that have not helped. Its seniors seem to wait for it, as on a channel.
+const VAIN_PAUSES_MAX: u8 = 3;
 /// Nothing announces that memory was freed outside of a task, so the rules are applied at least this far apart.
 pub(crate) const REVIEW_NS: u64 = 10_000_000;
 
@@ -47,6 +49,8 @@ struct Holder<T> {
     may_free: bool,
     /// It has kept another task paused for too long, so none waits for it any more.
     is_lasting: bool,
+    /// How many long pauses have ended without an end of the overdraft.
+    vain_pauses: u8,
     /// It is never paused.
     is_exempt: bool,
     /// It has started beyond the budget.
@@ -101,6 +105,7 @@ impl<T, W> Overdraft<T, W> {
                 paused_ns: None,
                 may_free: true,
                 is_lasting: false,
+                vain_pauses: 0,
                 is_exempt: is_forced,
                 is_forced,
             },
@@ -149,6 +154,11 @@ impl<T, W> Overdraft<T, W> {
         let paused_ns = self.holders.get_mut(&seniority).and_then(|holder| {
             if holder.paused_ns.is_none() && makes_way {
                 self.futile_bytes = debt.bytes.saturating_add(debt.limit_bytes / 2);
+            }
+            let was_long = holder.paused_ns.is_some_and(|since_ns| now >= since_ns + IDLE_NS / 2);
+            if was_long && holder.may_free && !makes_way && debt.bytes > 0 {
+                holder.vain_pauses += 1;
+                holder.is_exempt |= holder.vain_pauses >= VAIN_PAUSES_MAX;
             }
             holder.paused_ns = holder.paused_ns.or(Some(now)).filter(|_| makes_way);
             holder.paused_ns

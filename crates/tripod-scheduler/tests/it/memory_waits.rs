@@ -1,8 +1,11 @@
 //! Tasks and plain requests for memory wait in one queue, and none waits for itself.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use proptest::prelude::*;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tripod_scheduler::{Priority, Task};
 
@@ -16,7 +19,7 @@ fn nap(mib: u64) -> Task<()> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_running_task_gets_buffers_ahead_of_a_task_that_waits_for_its_end() {
+async fn a_running_task_gets_memory_ahead_of_a_task_that_waits_for_its_end() {
     for is_in_child in [false, true] {
         let (memory, began) = (memory(16 * MIB), Instant::now());
         let scheduler = scheduler_with_memory(100, &memory);
@@ -25,6 +28,7 @@ async fn a_running_task_gets_buffers_ahead_of_a_task_that_waits_for_its_end() {
             sleep(SECOND).await;
             for _ in 0..100 {
                 drop(inner.acquire_when_free(4096).await.unwrap());
+                drop(inner.reserve(4096).await.unwrap());
             }
         };
         let first = Task::with_context(move |context| async move {
@@ -38,6 +42,24 @@ async fn a_running_task_gets_buffers_ahead_of_a_task_that_waits_for_its_end() {
             [first.memory_bytes(10 * MIB), nap(10)].map(|task| scheduler.submit(task).unwrap());
         assert_eq!(soon(join_all(tasks)).await, [Ok(()), Ok(())]);
         assert_eq!(began.elapsed(), 2 * SECOND);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_that_reserve_and_then_wait_for_buffers_lose_no_time() {
+    let memory = memory(16 * MIB);
+    let scheduler = scheduler_with_memory(100, &memory);
+    let child = memory.budget("child").limit_bytes(14 * MIB).create().unwrap();
+    for budget in [memory.root(), &child] {
+        let work = async |budget: tripod_memory::Budget| {
+            let _parser = budget.reserve(6 * MIB).await.unwrap();
+            for _ in 0..100 {
+                let _buffer = budget.acquire_when_free(4096).await.unwrap();
+                sleep(SECOND / 100).await;
+            }
+        };
+        let tasks = (0..20).map(|_| scheduler.submit(Task::new(work(budget.clone()))).unwrap());
+        assert!(timeout(11 * SECOND, join_all(tasks)).await.is_ok());
     }
 }
 
@@ -99,7 +121,7 @@ async fn a_task_that_holds_memory_unseen_gets_a_buffer_however_it_waits() {
         let memory = memory(16 * MIB);
         let scheduler = scheduler_with_memory(100, &memory);
         let task = Task::new(async move {
-            let held = memory.reserve(10 * MIB).await;
+            let held = memory.acquire(10 << 20).unwrap();
             let large = tokio::spawn(memory.reserve(10 * MIB));
             sleep(SECOND).await;
             let buffer = || memory.acquire_when_free(4096);
@@ -140,5 +162,91 @@ async fn a_task_for_the_whole_budget_starts_however_long_clients_hold_their_buff
             Ok(Ok(())),
             "{clients} for {seconds} s"
         );
+    }
+}
+
+/// A task that holds a multiple of 3 MiB. So in 16 MiB, there is always room for one buffer of 1 MiB beside all such tasks.
+#[derive(Debug, Clone)]
+struct Holder {
+    arrival: Duration,
+    priority: Priority,
+    mib: u64,
+    /// Whether the scheduler knows of that memory.
+    is_seen: bool,
+    /// Who waits for each of its buffers, and how long it is held.
+    buffers: Vec<(Waiter, Duration)>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Waiter {
+    Itself,
+    Child,
+    TaskOfTokio,
+}
+
+fn holder() -> impl Strategy<Value = Holder> {
+    let time = || (0..3000_u64).prop_map(Duration::from_millis);
+    let waiter = prop::sample::select(&[Waiter::Itself, Waiter::Child, Waiter::TaskOfTokio]);
+    let buffers = prop::collection::vec((waiter, time()), 0..5);
+    (time(), prop::sample::select(&Priority::ALL), 0..=5_u64, any::<bool>(), buffers).prop_map(
+        |(arrival, priority, parts, is_seen, buffers)| Holder {
+            arrival,
+            priority,
+            mib: 3 * parts,
+            is_seen,
+            buffers,
+        },
+    )
+}
+
+impl Holder {
+    /// `room` has a permit for each MiB of the budget, and counts beside the ledger.
+    fn task(self, memory: tripod_memory::MemoryManager, room: Arc<Semaphore>) -> Task<()> {
+        let seen_bytes = if self.is_seen { self.mib * MIB } else { 0 };
+        let task = Task::with_context(move |context| async move {
+            let _unseen = memory.reserve(self.mib * MIB - seen_bytes).await.unwrap();
+            let _counted = room.try_acquire_many(self.mib as u32).expect("the budget holds");
+            for (waiter, time) in self.buffers {
+                let (memory, room) = (memory.clone(), Arc::clone(&room));
+                let work = async move {
+                    let _buffer = memory.acquire_when_free(MIB as usize).await.unwrap();
+                    let _counted = room.try_acquire().expect("the budget holds");
+                    sleep(time).await;
+                };
+                match waiter {
+                    Waiter::Itself => work.await,
+                    Waiter::Child => context.submit(Task::new(work)).unwrap().await.unwrap(),
+                    Waiter::TaskOfTokio => tokio::spawn(work).await.unwrap(),
+                }
+            }
+        });
+        task.priority(self.priority).memory_bytes(seen_bytes)
+    }
+}
+
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn run_holders(holders: Vec<Holder>) {
+    let (memory, room) = (memory(16 * MIB), Arc::new(Semaphore::new(16)));
+    let scheduler = scheduler_with_memory(100, &memory);
+    let steps: usize = holders.iter().map(|holder| 1 + holder.buffers.len()).sum();
+    let run = async |holder: Holder| {
+        sleep(holder.arrival).await;
+        scheduler.submit(holder.task(memory.clone(), Arc::clone(&room))).unwrap().await.unwrap();
+    };
+    let all = join_all(holders.into_iter().map(run));
+    timeout(15 * SECOND * steps as u32, all).await.expect("every task ends");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 64,
+        failure_persistence: None,
+        rng_seed: prop::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn tasks_that_hold_memory_and_wait_for_buffers_all_end_within_the_budget(holders in prop::collection::vec(holder(), 2..8)) {
+        run_holders(holders);
     }
 }

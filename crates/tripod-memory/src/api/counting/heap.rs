@@ -13,8 +13,10 @@ use std::fmt;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-pub(crate) use self::queued::report_wait;
-pub use self::queued::{QueuedRequest, have_one_manager, observe_waits, served_waiters};
+pub use self::queued::{
+    Observer, QueuedRequest, Spend, have_one_manager, observe_waits, served_waiters,
+};
+pub(crate) use self::queued::{report_refusal, report_wait};
 pub use self::room::GroupRoom;
 use super::table::Table;
 use super::tally::not_negative;

@@ -217,8 +217,13 @@ impl Heap {
         let runs = matches!(previous, Some(State::Running | State::Stopping(_)));
         let is_futile = is_futile || (self.is_stuck.load(Relaxed) && !runs);
         let wait = Wait { task, max_wait_ns, is_awaited: queue.is_awaited(task), is_futile };
-        if previous == Some(State::Queued)
-            || !heap.rules.starts_beyond_budget(now, wait, activity(queue))
+        // Those that wait for memory themselves end only after the task that awaits this one.
+        let activity = |attempt: &Arc<Attempt>| {
+            let is_blocked =
+                wait.is_awaited && !runs && heap.waiting_for_memory.contains(&attempt.task.id());
+            activity(queue)(attempt).filter(|_| !is_blocked)
+        };
+        if previous == Some(State::Queued) || !heap.rules.starts_beyond_budget(now, wait, activity)
         {
             return None;
         }
