@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use serde::Serialize;
 use tokio::net::unix::pipe;
@@ -9,6 +10,8 @@ use tokio::sync::Notify;
 
 /// Output and files wait while this much is unwritten, so that a ping is never far from the front.
 const UNWRITTEN_BYTES_MAX: usize = 256 << 10;
+/// An outbox that gathers frames writes them after this time, or once they have this size.
+const GATHERED_MAX: (Duration, usize) = (Duration::from_millis(8), 16 << 10);
 
 #[derive(Debug)]
 pub(crate) struct Outbox {
@@ -16,6 +19,7 @@ pub(crate) struct Outbox {
     state: Mutex<State>,
     filled: Notify,
     eased: Notify,
+    gathered: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -27,12 +31,13 @@ struct State {
     /// Whether nothing waits for room any more.
     is_hurried: bool,
     is_broken: bool,
+    gathers: bool,
 }
 
 impl Outbox {
     pub(crate) fn new(pipe: pipe::Sender, credit_bytes: i64) -> Self {
         let state = Mutex::new(State { credit_bytes, ..State::default() });
-        Self { pipe, state, filled: Notify::new(), eased: Notify::new() }
+        Self { pipe, state, filled: Notify::new(), eased: Notify::new(), gathered: Notify::new() }
     }
 
     pub(crate) fn send(&self, frame: &impl Serialize) {
@@ -54,8 +59,16 @@ impl Outbox {
     fn add(&self, add: impl FnOnce(&mut State)) {
         if let Some(mut state) = Some(self.lock()).filter(|state| !state.is_broken) {
             add(&mut state);
+            if !state.may_wait() {
+                self.gathered.notify_waiters();
+            }
         }
         self.filled.notify_one();
+    }
+
+    /// Lets frames wait a moment for others, since each write wakes ssh and sshd. It holds from the next frame on.
+    pub(crate) fn gather(&self, gathers: bool) {
+        self.lock().gathers = gathers;
     }
 
     pub(crate) fn add_credit(&self, bytes: u64) {
@@ -106,6 +119,10 @@ impl Outbox {
         while !self.lock().is_broken {
             if self.write_now() {
                 self.filled.notified().await;
+                let gathered = self.gathered.notified();
+                if self.lock().may_wait() {
+                    let _ = tokio::time::timeout(GATHERED_MAX.0, gathered).await;
+                }
             } else {
                 let _ = self.pipe.writable().await;
             }
@@ -138,6 +155,10 @@ impl Outbox {
 }
 
 impl State {
+    fn may_wait(&self) -> bool {
+        self.gathers && (1..GATHERED_MAX.1).contains(&self.bytes.len())
+    }
+
     fn is_full(&self) -> bool {
         self.bytes.len() - self.written >= UNWRITTEN_BYTES_MAX
     }

@@ -32,6 +32,8 @@ use crate::lease::{self, Lease};
 
 /// How many commands a ping lists.
 const USAGE_MAX: usize = 256;
+/// The first commands are reported at once, so one that ends every worker is known to have started.
+const PROMPT_COMMANDS: u64 = 32;
 /// How long killed commands may take to end.
 const KILL_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -39,6 +41,9 @@ pub(super) struct Session {
     runner: Runner,
     outbox: Arc<Outbox>,
     watchdog: Watchdog,
+    jobs: usize,
+    /// How many commands have ended.
+    ended: u64,
     silence: Duration,
     variables: Vec<(OsString, OsString)>,
     uses: Uses,
@@ -105,6 +110,8 @@ impl Session {
             runner,
             outbox,
             watchdog,
+            jobs,
+            ended: 0,
             silence: setup.silence,
             variables: setup.variables.into_iter().map(|(name, value)| (name.0, value.0)).collect(),
             uses,
@@ -368,6 +375,8 @@ impl Session {
         let evicted_at_bytes = self.runner.release(ticket);
         let Submitted { mut workspace, .. } =
             self.submitted.remove(&ticket).expect("each command ends once");
+        self.ended += 1;
+        self.outbox.gather(self.ended > PROMPT_COMMANDS && self.submitted.len() > 2 * self.jobs);
         let mut finished = match result {
             // The watchdog has killed it.
             _ if self.watchdog.is_over() => return,
