@@ -404,6 +404,23 @@ async fn tasks_whose_heap_fills_the_budget_get_a_buffer_and_then_a_child() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn tasks_whose_heap_fills_the_budget_get_a_buffer_and_then_meet() {
+    let ((scheduler, memory), barrier) = (within(64), Arc::new(tokio::sync::Barrier::new(8)));
+    let submit = |_| {
+        let (buffer, barrier) = (memory.acquire_when_free(64 << 10), Arc::clone(&barrier));
+        let task = Task::new(async move {
+            let _held = (rows(7), sleep(500 * MS).await, rows(2), sleep(700 * MS).await);
+            drop(buffer.await.unwrap());
+            barrier.wait().await;
+        });
+        scheduler.submit(task).unwrap()
+    };
+    let began = Instant::now();
+    assert!(soon(join_all((0..8).map(submit))).await.iter().all(Result::is_ok));
+    assert!(began.elapsed() < 20_000 * MS, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_buffer_comes_out_of_a_learned_reservation_before_it_is_refused() {
     for (len, acquired) in [(4096, 4), (3 << 20, 4), (5 << 20, 0)] {
         let (scheduler, memory) = within(16);

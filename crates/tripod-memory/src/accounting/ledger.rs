@@ -425,13 +425,24 @@ impl Ledger {
         self.path(node).filter_map(|step| self.nodes[step].closed_by).min()
     }
 
-    /// Whether a waiter wants a buffer, and those that have closed its path would lack room even without any buffer.
-    pub(crate) fn is_buffer_behind_reservations(&self, node: NodeId, ticket: Ticket) -> bool {
-        matches!(self.nodes[node].line.get(&ticket), Some(Want::Buffer { .. }))
-            && self
-                .path(node)
-                .map(|step| &self.nodes[step])
-                .all(|at| at.closed_for.is_none_or(|wanted| at.reserved > at.limit - wanted))
+    /// Whether a waiter wants a buffer, and only reservations are in the way of those that have closed its path: these lack
+    /// room even without any buffer, and would fit beside all buffers with this one. `idle` committed bytes do not count.
+    pub(crate) fn is_buffer_behind_reservations(
+        &self,
+        node: NodeId,
+        ticket: Ticket,
+        idle: u64,
+    ) -> bool {
+        let Some(want @ Want::Buffer { .. }) = self.nodes[node].line.get(&ticket) else {
+            return false;
+        };
+        self.path(node).all(|step| {
+            let Node { charged, reserved, limit, closed_for, .. } = self.nodes[step];
+            let buffers = (charged - reserved).saturating_sub(if step == ROOT { idle } else { 0 });
+            closed_for.is_none_or(|wanted| {
+                (buffers.saturating_add(want.at(step))..reserved).contains(&(limit - wanted))
+            })
+        })
     }
 
     /// Grants a waiter ahead of all others, if it would fit without `ignored` bytes that are charged to `holder`.

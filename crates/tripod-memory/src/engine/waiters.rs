@@ -164,6 +164,12 @@ impl Engine {
         read(&self.lock().ledger)
     }
 
+    /// See [`Ledger::is_buffer_behind_reservations`].
+    pub(crate) fn is_buffer_behind_reservations(&self, node: NodeId, ticket: Ticket) -> bool {
+        let state = self.lock();
+        state.ledger.is_buffer_behind_reservations(node, ticket, state.reclaimable_bytes())
+    }
+
     /// See [`Ledger::overtake`].
     pub(crate) fn overtake(
         &self,

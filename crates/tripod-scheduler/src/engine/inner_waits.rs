@@ -63,13 +63,20 @@ struct Favoured {
     patience_ns: u64,
 }
 
+/// Since when a queue has stood still, and what was used of the budget then.
+#[derive(Clone, Copy, Debug)]
+struct Standstill {
+    since_ns: u64,
+    used_bytes: u64,
+}
+
 /// The waits that the memory requester has taken over.
 #[derive(Debug, Default)]
 pub(crate) struct InnerWaits {
     waits: Vec<InnerWait>,
     favoured: Option<Favoured>,
-    /// The requests that others have waited behind, and since when.
-    firsts: BTreeMap<QueuedRequest, u64>,
+    /// The requests that others have waited behind.
+    firsts: BTreeMap<QueuedRequest, Standstill>,
     /// Whether the last review has ended a wait. The next one of that task is then not delayed.
     has_ended_one: bool,
     /// How many waiters the ledger had served, and since when. A request that is repeated after a timeout counts from then.
@@ -175,7 +182,18 @@ impl InnerWaits {
             if is_stuck && wait.request.overtake(budget, 0) {
                 return true;
             }
-            let favoured = self.turn(now, wait, &family, is_stuck, || bytes.0);
+            // The favoured task has returned what it got, and may be waiting for the others.
+            let is_done = |it: &Favoured| {
+                now >= it.granted_ns + IDLE_NS
+                    && bytes.0 > budget.limit_bytes()
+                    && bytes.0 <= it.used_bytes
+            };
+            let next = self.favoured.filter(is_done).map(|it| Favoured {
+                task: wait.task.map(|(_, id)| id),
+                since_ns: now,
+                ..it
+            });
+            let favoured = self.turn(now, wait, &family, is_stuck, || bytes.0).or(next);
             let is_modest = |it: &Favoured| {
                 bytes.0 <= it.used_bytes.saturating_add(budget.limit_bytes() / PARTS)
                     || now >= it.granted_ns + IDLE_NS
@@ -194,10 +212,16 @@ impl InnerWaits {
     /// Grants the requests that fit and cannot starve the first one. Returns whether there were any.
     fn pass_harmless(&mut self, now: u64, budget: &Budget) -> bool {
         self.firsts.retain(|request, _| request.first(budget).is_some());
-        let mut has_passed = false;
+        let (mut has_passed, new) =
+            (false, Standstill { since_ns: now, used_bytes: budget.used_bytes() });
         for InnerWait { task, request, .. } in &self.waits {
             let Some(first) = request.first(budget) else { continue };
-            let is_harmless = is_open(now - *self.firsts.entry(first).or_insert(now))
+            let known = self.firsts.entry(first).or_insert(new);
+            // While memory is released, the queue is not at a standstill.
+            if now < known.since_ns + PATIENCE_NS && new.used_bytes < known.used_bytes {
+                *known = new;
+            }
+            let is_harmless = is_open(now - known.since_ns)
                 || (task.is_some() && request.is_buffer_behind_reservations(budget));
             has_passed |= is_harmless && request.overtake(budget, 0);
         }

@@ -64,6 +64,21 @@ async fn tasks_that_reserve_and_then_wait_for_buffers_lose_no_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn buffers_that_pass_a_task_leave_room_for_it() {
+    let memory = memory(16 * MIB);
+    let scheduler = scheduler_with_memory(100, &memory);
+    let collector = Task::new(async move {
+        let mut kept = vec![];
+        sleep(SECOND / 2).await;
+        while let Ok(buffer) = memory.acquire_when_free(MIB as usize).await {
+            kept.push(buffer);
+        }
+    });
+    let [_, _, large] = [collector, nap(5), nap(12)].map(|task| scheduler.submit(task).unwrap());
+    assert_eq!(timeout(3 * SECOND, large).await, Ok(Ok(())));
+}
+
+#[tokio::test(start_paused = true)]
 async fn given_reservations_never_exceed_the_budget() {
     let memory = memory(16 * MIB);
     let scheduler = scheduler_with_memory(100, &memory);
@@ -143,7 +158,9 @@ async fn a_task_that_holds_memory_unseen_gets_a_buffer_however_it_waits() {
 
 #[tokio::test(start_paused = true)]
 async fn a_task_for_the_whole_budget_starts_however_long_clients_hold_their_buffers() {
-    for (clients, seconds) in [(2, 15), (2, 600), (8, 15), (8, 60), (8, 600)] {
+    // Nothing passes it if a buffer is released every few seconds.
+    for (clients, seconds, times) in [(2, 15, 1), (2, 600, 4), (8, 15, 1), (8, 60, 1), (8, 600, 4)]
+    {
         let memory = memory(16 * MIB);
         let scheduler = scheduler_with_memory(100, &memory);
         let client = |memory: tripod_memory::MemoryManager| async move {
@@ -158,7 +175,7 @@ async fn a_task_for_the_whole_budget_starts_however_long_clients_hold_their_buff
         }
         let large = scheduler.submit(nap(16).priority(Priority::Emergency)).unwrap();
         assert_eq!(
-            timeout(8 * seconds * SECOND, large).await,
+            timeout((times * seconds + 2) * SECOND, large).await,
             Ok(Ok(())),
             "{clients} for {seconds} s"
         );

@@ -69,8 +69,7 @@ impl QueuedRequest {
 
     /// Whether it is for a buffer, and its queue stands still until a reservation ends.
     pub fn is_buffer_behind_reservations(self, holder: &Budget) -> bool {
-        self.read(holder, |ledger| ledger.is_buffer_behind_reservations(self.node, self.ticket))
-            == Some(true)
+        holder.engine().is_buffer_behind_reservations(self.node, self.ticket)
     }
 
     fn read<R>(self, holder: &Budget, read: impl FnOnce(&Ledger) -> R) -> Option<R> {
