@@ -60,6 +60,7 @@ impl Outbox {
         if let Some(mut state) = Some(self.lock()).filter(|state| !state.is_broken) {
             add(&mut state);
             if !state.may_wait() {
+                drop(state);
                 self.gathered.notify_waiters();
             }
         }
