@@ -400,7 +400,7 @@ async fn tasks_whose_heap_fills_the_budget_get_a_buffer_and_then_a_child() {
     };
     let began = Instant::now();
     assert!(soon(join_all((0..8).map(submit))).await.iter().all(Result::is_ok));
-    assert!(began.elapsed() < 12_000 * MS, "{:?}", began.elapsed());
+    assert!(began.elapsed() < 9000 * MS, "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

@@ -355,7 +355,8 @@ impl TaskSchedulerBuilder {
     ///   64 KiB while their kind has less than a sixteenth of the budget. A task that grows beyond its reservation and its
     ///   earlier size is paused while an older or more urgent one with memory is at work. So is one that has started while its
     ///   kind was unknown or half as large, once that kind has a sixteenth of the budget, and one without a kind before its first poll.
-    /// - Tasks may wait for each other unseen, so all of that ends. A pause ends when those ahead have not been polled for
+    /// - Tasks may wait for each other unseen, so all of that ends. A task gets at most three long pauses that leave the
+    ///   budget overdrawn. A pause ends when those ahead wait for memory or have not been polled for
     ///   a second, or when the overdraft has grown by half the budget in spite of it; one pause ends every ten seconds
     ///   anyway. The next task starts beyond the budget after a second if
     ///   no task with memory runs. Otherwise it does after its [longest wait](Self::max_wait), times four for each task

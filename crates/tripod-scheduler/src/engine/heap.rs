@@ -330,8 +330,12 @@ impl Attempt {
         // A task that has to stop frees its memory by going on.
         let debt = if self.task.stop().is_none() { shared.debt() } else { NO_DEBT };
         let SchedulerState { queue, heap, .. } = &mut *state;
-        let (is_paused, wakers) =
-            heap.rules.pause(now, (self.seniority(), waker), debt, activity(queue));
+        let (is_paused, wakers) = heap.rules.pause(
+            now,
+            (self.seniority(), waker),
+            debt,
+            progress(queue, &heap.waiting_for_memory),
+        );
         if !is_paused {
             // Under the lock, or the next task would take it for idle, and go on too.
             self.polled_ns.store(NEVER, Relaxed);
@@ -425,6 +429,13 @@ impl Attempt {
 fn activity(queue: &Queue<TaskPtr>) -> impl Activity<Arc<Attempt>> {
     |attempt: &Arc<Attempt>| {
         (!queue.is_awaiting(attempt.task.id())).then(|| attempt.polled_ns.load(Relaxed))
+    }
+}
+
+/// As [`activity`], but tasks that wait for memory count as idle too: no pause of another task frees any for them.
+fn progress(queue: &Queue<TaskPtr>, waiting: &BTreeSet<TaskId>) -> impl Activity<Arc<Attempt>> {
+    |attempt: &Arc<Attempt>| {
+        activity(queue)(attempt).filter(|_| !waiting.contains(&attempt.task.id()))
     }
 }
 
@@ -533,7 +544,7 @@ impl Shared {
         }
         let (now, mut state) = (self.clock.now_ns(), self.state());
         let SchedulerState { queue, heap, .. } = &mut *state;
-        let wakers = heap.rules.resume(now, self.debt(), activity(queue));
+        let wakers = heap.rules.resume(now, self.debt(), progress(queue, &heap.waiting_for_memory));
         self.publish_pauses(heap);
         drop(state);
         for waker in wakers {

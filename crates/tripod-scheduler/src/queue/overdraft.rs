@@ -6,7 +6,7 @@
 //!
 //! | a task | goes on |
 //! |---|---|
-//! | is paused | when each senior task with memory awaits another task, or has not been polled for [`IDLE_NS`]; or when the overdraft has grown by half the budget meanwhile. Else the one that was paused first does after [`PAUSE_NS`], and the next after that time again |
+//! | is paused | when each senior task with memory awaits another task or more memory, or has not been polled for [`IDLE_NS`]; or when the overdraft has grown by half the budget meanwhile. Else the one that was paused first does after [`PAUSE_NS`], and the next after that time again |
 //! | waits to start | at once if the tasks with memory await it; after [`IDLE_NS`] if no task with memory can end; else after its longest wait, times four for each task that runs beyond the budget. Then the next one follows whenever it has ended, until there is room again |
 
 use std::cmp::Reverse;
@@ -21,7 +21,7 @@ mod model;
 
 pub(crate) const IDLE_NS: u64 = 1_000_000_000;
 const PAUSE_NS: u64 = 10 * IDLE_NS;
-/// A task is no longer paused after so many pauses that have not helped. Its seniors seem to wait for it, as on a channel.
+/// The most pauses of one task that leave the budget overdrawn. Its seniors seem to wait for it, as on a channel.
 const VAIN_PAUSES_MAX: u8 = 3;
 /// Nothing announces that memory was freed outside of a task, so the rules are applied at least this far apart.
 pub(crate) const REVIEW_NS: u64 = 10_000_000;
