@@ -52,6 +52,7 @@ pub(crate) mod meter;
 #[cfg(all(test, loom))]
 mod model;
 mod numbers;
+mod passing;
 pub(crate) mod pointers;
 mod reclaim;
 pub(crate) mod record;
@@ -110,6 +111,7 @@ struct State {
     /// How requests have ended that are not polled yet, unless all that they want was charged.
     outcomes: BTreeMap<Ticket, waiters::Outcome>,
     published_waits: Waits,
+    queue_watch: passing::QueueWatch,
     /// The budgets whose standing may show an overdraft.
     overdrawn: Vec<NodeId>,
     /// The budgets, indexed by node.
@@ -191,6 +193,7 @@ impl Engine {
                 waiters: BTreeMap::new(),
                 outcomes: BTreeMap::new(),
                 published_waits: Waits::default(),
+                queue_watch: passing::QueueWatch::default(),
                 overdrawn: Vec::new(),
                 records: vec![root],
                 children: BTreeMap::new(),

@@ -27,7 +27,7 @@
 //! A new request goes before all of lower priority, even at nodes that they closed. A steady stream of high priority
 //! can therefore starve lower ones; within a priority the order of arrival holds. Calls that do not wait
 //! ([`Ledger::take`], [`Ledger::commit`]) overtake every waiter and can starve them. The caller must ensure that this
-//! ends.
+//! ends. It may also serve the waiters that are [allowed to pass](passing).
 //!
 //! # Why one pass is enough
 //! A grant charges only nodes that are open, so none that an earlier waiter closed, and none below such a node.
@@ -43,6 +43,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+mod passing;
 #[cfg(test)]
 mod tests;
 
@@ -52,6 +53,10 @@ pub(crate) struct Ticket {
     // The fields are in the order of comparison.
     priority: Reverse<u8>,
     arrival: u64,
+}
+
+impl Ticket {
+    const FIRST: Self = Self { priority: Reverse(u8::MAX), arrival: 0 };
 }
 
 /// An index into [`Ledger::nodes`].
@@ -89,6 +94,10 @@ impl Want {
     pub(crate) fn bytes(self) -> u64 {
         let (Self::Reservation(bytes) | Self::Buffer { bytes, .. }) = self;
         bytes
+    }
+
+    fn is_buffer(self) -> bool {
+        matches!(self, Self::Buffer { .. })
     }
 
     /// The room that it needs at a node of its path.
@@ -136,6 +145,8 @@ pub(crate) struct Ledger {
     vacant: Vec<NodeId>,
     /// The first waiter of every node that has one.
     heads: BTreeMap<Ticket, NodeId>,
+    /// The waiters for reservations, and those for buffers.
+    by_kind: [BTreeSet<(NodeId, Ticket)>; 2],
     /// The closed nodes, each once.
     closed: Vec<NodeId>,
     /// The waiter that closed the root.
@@ -213,6 +224,7 @@ impl Ledger {
             nodes: vec![Node::new(None, limit, limit)],
             vacant: Vec::new(),
             heads: BTreeMap::new(),
+            by_kind: Default::default(),
             closed: Vec::new(),
             first_at_root: None,
             overdrawn: BTreeSet::new(),
@@ -401,10 +413,8 @@ impl Ledger {
         self.first_at_root
     }
 
-    /// Grants [that waiter](Self::first_at_root) its buffer, for which the caller has found committed memory.
-    pub(crate) fn grant_without_commit(&mut self) {
-        let ticket = self.first_at_root.expect("a request waits at the root");
-        let node = self.heads[&ticket];
+    /// Grants a waiter its buffer, for which the caller has found committed memory. It must have room below the root.
+    pub(crate) fn grant_without_commit(&mut self, node: NodeId, ticket: Ticket) {
         let Some(Want::Buffer { bytes, .. }) = self.dequeue(node, ticket) else {
             unreachable!("only a buffer fits into committed memory");
         };
@@ -423,26 +433,6 @@ impl Ledger {
     /// The earliest waiter that has closed a node on the path of `node`, with its own node.
     pub(crate) fn first_before(&self, node: NodeId) -> Option<(Ticket, NodeId)> {
         self.path(node).filter_map(|step| self.nodes[step].closed_by).min()
-    }
-
-    /// Whether a waiter wants a buffer, and only reservations are in the way of those that have closed its path: these lack
-    /// room even without any buffer, and would fit beside all buffers with this one. `idle` committed bytes do not count.
-    pub(crate) fn is_buffer_behind_reservations(
-        &self,
-        node: NodeId,
-        ticket: Ticket,
-        idle: u64,
-    ) -> bool {
-        let Some(want @ Want::Buffer { .. }) = self.nodes[node].line.get(&ticket) else {
-            return false;
-        };
-        self.path(node).all(|step| {
-            let Node { charged, reserved, limit, closed_for, .. } = self.nodes[step];
-            let buffers = (charged - reserved).saturating_sub(if step == ROOT { idle } else { 0 });
-            closed_for.is_none_or(|wanted| {
-                (buffers.saturating_add(want.at(step))..reserved).contains(&(limit - wanted))
-            })
-        })
     }
 
     /// Grants a waiter ahead of all others, if it would fit without `ignored` bytes that are charged to `holder`.
@@ -592,6 +582,7 @@ impl Ledger {
         let line = &mut self.nodes[node].line;
         let head = line.first_key_value().map(|(&head, _)| head);
         line.insert(ticket, want);
+        self.by_kind[usize::from(want.is_buffer())].insert((node, ticket));
         self.waiting += 1;
         if head.is_none_or(|head| ticket < head) {
             if let Some(overtaken) = head {
@@ -604,6 +595,7 @@ impl Ledger {
     fn dequeue(&mut self, node: NodeId, ticket: Ticket) -> Option<Want> {
         let line = &mut self.nodes[node].line;
         let want = line.remove(&ticket)?;
+        self.by_kind[usize::from(want.is_buffer())].remove(&(node, ticket));
         self.waiting -= 1;
         if self.heads.remove(&ticket).is_some()
             && let Some((&next, _)) = line.first_key_value()

@@ -26,6 +26,14 @@ use crate::sync::{AtomicU64, Ordering};
 /// full budget, however small they are, so large requests are not starved. Requests that do not need that budget
 /// continue: a full child does not block its siblings.
 ///
+/// Code that waits may hold the memory that the first request needs, so there are two exceptions. Neither starves that
+/// request, and neither changes the order among the reservations or among the buffers of a budget.
+///
+/// - A buffer passes a request that waits only for reservations to end, and a reservation passes a buffer that waits only
+///   for buffers, if they leave room for it.
+/// - After 10 seconds in which no memory is released, they pass for a while whenever they fit. That repeats at growing
+///   intervals. Without background collection, it takes calls of [`collect`](crate::MemoryManager::collect).
+///
 /// [`acquire`](Budget::acquire) and [`Reservation::try_grow`] do not queue. Their callers already run, and waiting
 /// requests may depend on them to finish: if they had to queue too, neither would ever continue.
 ///

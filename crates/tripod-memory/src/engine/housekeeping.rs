@@ -8,6 +8,7 @@
 //! | leases | when the next one ends | [`leases`] |
 //! | object pools | eight times per time to live, unless nothing is idle or in use | [`pools`] |
 //! | accounts, memory pressure | once a second, if there are accounts, subscriptions or recent queries | `api/counting/charge.rs`, `pressure/monitor.rs` |
+//! | a queue that stands still | once a second, if several requests wait | `engine/passing.rs` |
 //! | waiting requests, overdrafts | when one begins, then ten times a second while spillers are registered | [`spillers`] |
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -141,6 +142,7 @@ impl Engine {
     pub(super) fn update_accounts_and_waiters(&self, now: Instant) -> u64 {
         self.housekeeping.accounts.all().iter().for_each(|account| account.catch_up());
         self.housekeeping.pressure.sample(now, || self.budget_use());
+        self.review_queue(now);
         self.relieve()
     }
 
@@ -217,11 +219,15 @@ impl Engine {
 
     /// After how long the background collector has to run again; `None` if it can wait for a wake-up.
     pub(crate) fn rest(&self, now: Instant, sleep_max: Duration) -> Option<Duration> {
-        let (is_idle, waits) = {
+        let (queue, is_idle, waits) = {
             let mut state = self.lock();
             // The next commit then wakes the collector.
             state.collection.is_at_rest = state.ledger.committed() == 0;
-            (state.collection.is_at_rest, state.ledger.shortages().next().is_some())
+            (
+                state.plan_queue_review(),
+                state.collection.is_at_rest,
+                state.ledger.shortages().next().is_some(),
+            )
         };
         let housekeeping = &self.housekeeping;
         let idle = (!is_idle).then(|| self.ttl.tick().min(sleep_max));
@@ -230,6 +236,7 @@ impl Engine {
         let others = [
             idle,
             waiters,
+            queue,
             accounts,
             housekeeping.pools.interval(),
             housekeeping.pressure.interval(now),

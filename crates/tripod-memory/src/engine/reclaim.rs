@@ -169,7 +169,9 @@ impl Engine {
             if state.adjust_level() {
                 self.empty_depots(&mut state);
             }
-            state.grant_free_slot();
+            if let Some(first) = state.ledger.first_at_root() {
+                state.grant_free_slot(first);
+            }
             if state.take_granted(&mut granted) {
                 // The queue is shorter now, so caches may be restored.
                 continue;
@@ -185,9 +187,10 @@ impl Engine {
                 // Returning less than the deficit would grant no request, and would be missed later.
                 state.ledger.excess(ROOT).min(reclaimable)
             };
-            if wanted == 0 {
+            let Some(wanted) = (if wanted > 0 { Some(wanted) } else { state.let_one_pass() })
+            else {
                 break;
-            }
+            };
             state = self.evict(state, wanted);
         }
         self.publish_waits(&mut state);
@@ -253,7 +256,8 @@ impl State {
 
     fn wanted_level(&self) -> u32 {
         let waits = self.ledger.waits();
-        let is_root_short = waits.at_root || self.ledger.excess(ROOT) > 0;
+        let is_root_short =
+            waits.at_root || self.ledger.excess(ROOT) > 0 || self.is_root_short_for_passer();
         if self.holds > 0 || self.is_closed || is_root_short {
             MAGAZINES | CREDITS
         } else if waits.any || self.ledger.overdrawn().next().is_some() {

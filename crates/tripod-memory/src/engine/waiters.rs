@@ -131,6 +131,9 @@ impl Engine {
         };
         waiter.since = Some(now);
         self.meter.waits.inc();
+        if state.ledger.waiting() > 1 {
+            state.queue_watch.begin();
+        }
         drop(state);
         self.wake_for_waiters();
         Progress::Waiting(ticket)
@@ -162,12 +165,6 @@ impl Engine {
 
     pub(crate) fn read_ledger<R>(&self, read: impl FnOnce(&Ledger) -> R) -> R {
         read(&self.lock().ledger)
-    }
-
-    /// See [`Ledger::is_buffer_behind_reservations`].
-    pub(crate) fn is_buffer_behind_reservations(&self, node: NodeId, ticket: Ticket) -> bool {
-        let state = self.lock();
-        state.ledger.is_buffer_behind_reservations(node, ticket, state.reclaimable_bytes())
     }
 
     /// See [`Ledger::overtake`].
@@ -243,15 +240,22 @@ impl Engine {
 }
 
 impl State {
-    /// Serves the request that waits for room at the root, if it is for a buffer that has a free slot.
-    pub(super) fn grant_free_slot(&mut self) {
-        let Some(ticket) = self.ledger.first_at_root() else { return };
+    /// Whether a waiter wants a buffer that has a free slot.
+    pub(super) fn has_slot_for(&self, ticket: Ticket) -> bool {
         let class = self.waiters[&ticket].request.class;
-        if class != NO_CLASS && self.has_slot(class) {
+        class != NO_CLASS && self.has_slot(class)
+    }
+
+    /// Serves a waiter that has room below the root, if there is a free slot for it.
+    pub(super) fn grant_free_slot(&mut self, ticket: Ticket) -> bool {
+        let has_slot = self.has_slot_for(ticket);
+        if has_slot {
+            let Request { node, class, .. } = self.waiters[&ticket].request;
             self.arenas[class].take(1, &mut self.slots);
             self.outcomes.extend(self.slots.pop().map(|slot| (ticket, Ok(Grant::Slot(slot)))));
-            self.ledger.grant_without_commit();
+            self.ledger.grant_without_commit(node, ticket);
         }
+        has_slot
     }
 
     /// Records that the ledger has refused a waiting request; returns its waker.

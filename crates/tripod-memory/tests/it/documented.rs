@@ -23,10 +23,11 @@ fn public_item(line: &str) -> Option<&str> {
 fn every_public_item_has_an_example_that_runs() {
     let (mut items, mut without) = (0, Vec::new());
     let paths = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
-    // That module is hidden from the documentation.
+    // These modules are hidden from the documentation.
     for path in paths
         .iter()
         .filter(|path| !path.to_string_lossy().replace('\\', "/").contains("counting/heap"))
+        .filter(|path| !path.ends_with("standstills.rs"))
     {
         let mut has_example = false;
         for (index, line) in fs::read_to_string(path).unwrap().lines().enumerate() {

@@ -173,9 +173,9 @@ fn a_grant_that_is_not_taken_is_given_back() {
 }
 
 /// A request of either sort; what it gives is dropped to release it.
-type Request = Pin<Box<dyn Future<Output = Box<dyn Send>>>>;
+pub(crate) type Request = Pin<Box<dyn Future<Output = Box<dyn Send>>>>;
 
-fn request(budget: &Budget, is_buffer: bool, len: usize) -> Request {
+pub(crate) fn request(budget: &Budget, is_buffer: bool, len: usize) -> Request {
     let budget = budget.clone();
     Box::pin(async move {
         match is_buffer {

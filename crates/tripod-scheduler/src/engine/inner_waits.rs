@@ -4,10 +4,8 @@
 //! If all of that leaves too little for the first request in the queue, the queue is *stuck*. The most urgent and oldest
 //! wait of those tasks then goes first.
 //!
-//! Tasks also hold reservations unseen. So their buffers go first while reservations alone keep the first request waiting.
-//! And they hold buffers unseen, and wait unseen for code outside of any task. So after [`PATIENCE_NS`] behind one request,
-//! the queue [opens and closes](is_open) in turn. Each period is twice as long as the last, so that request is served in the
-//! end however long memory is held, and the others run for at least a third of the time.
+//! Tasks also hold memory unseen, and wait unseen for code outside of any task. So while the [queue is open](Standstills)
+//! by the scheduler's clock, every request that fits goes first, even before one of its own kind.
 //!
 //! A request must fit, except that heap and learned reservations are ignored for one task at a time: if the queue is stuck,
 //! or on suspicion after the same patience, which doubles too. So counting the heap blocks no program that works without
@@ -20,7 +18,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tripod_memory::Budget;
 use tripod_memory::heap::{
-    Observer, QueuedRequest, have_one_manager, observe_waits, served_waiters,
+    Observer, PATIENCE_NS, QueuedRequest, Standstills, have_one_manager, observe_waits,
+    served_waiters,
 };
 use tripod_model::Priority;
 
@@ -29,8 +28,6 @@ use crate::engine::shared::Shared;
 use crate::queue::overdraft::{IDLE_NS, REVIEW_NS};
 use crate::queue::{NEVER, TaskId};
 
-/// How long a request keeps its place in a queue that does not move.
-pub(crate) const PATIENCE_NS: u64 = 10 * IDLE_NS;
 /// A favoured task gets this part of the budget at once, and beyond that one request in each [`IDLE_NS`].
 const PARTS: u64 = 16;
 
@@ -63,20 +60,13 @@ struct Favoured {
     patience_ns: u64,
 }
 
-/// Since when a queue has stood still, and what was used of the budget then.
-#[derive(Clone, Copy, Debug)]
-struct Standstill {
-    since_ns: u64,
-    used_bytes: u64,
-}
-
 /// The waits that the memory requester has taken over.
 #[derive(Debug, Default)]
 pub(crate) struct InnerWaits {
     waits: Vec<InnerWait>,
     favoured: Option<Favoured>,
     /// The requests that others have waited behind.
-    firsts: BTreeMap<QueuedRequest, Standstill>,
+    firsts: Standstills<QueuedRequest>,
     /// Whether the last review has ended a wait. The next one of that task is then not delayed.
     has_ended_one: bool,
     /// How many waiters the ledger had served, and since when. A request that is repeated after a timeout counts from then.
@@ -165,7 +155,7 @@ impl InnerWaits {
         self.waits.retain(|wait| wait.request.tolerated_bytes(budget).is_some());
         self.waits
             .sort_by_key(|wait| (Reverse(wait.task.map(|(priority, _)| priority)), wait.since_ns));
-        if self.pass_harmless(now, budget) {
+        if self.pass_while_open(now, budget) {
             return true;
         }
         let family = |wait: &InnerWait| {
@@ -209,21 +199,14 @@ impl InnerWaits {
         false
     }
 
-    /// Grants the requests that fit and cannot starve the first one. Returns whether there were any.
-    fn pass_harmless(&mut self, now: u64, budget: &Budget) -> bool {
-        self.firsts.retain(|request, _| request.first(budget).is_some());
-        let (mut has_passed, new) =
-            (false, Standstill { since_ns: now, used_bytes: budget.used_bytes() });
-        for InnerWait { task, request, .. } in &self.waits {
+    /// Grants the requests that fit and whose queue is open. Returns whether there were any.
+    fn pass_while_open(&mut self, now: u64, budget: &Budget) -> bool {
+        self.firsts.retain(|request| request.first(budget).is_some());
+        let (mut has_passed, used_bytes) = (false, budget.used_bytes());
+        for InnerWait { request, .. } in &self.waits {
             let Some(first) = request.first(budget) else { continue };
-            let known = self.firsts.entry(first).or_insert(new);
-            // While memory is released, the queue is not at a standstill.
-            if now < known.since_ns + PATIENCE_NS && new.used_bytes < known.used_bytes {
-                *known = new;
-            }
-            let is_harmless = is_open(now - known.since_ns)
-                || (task.is_some() && request.is_buffer_behind_reservations(budget));
-            has_passed |= is_harmless && request.overtake(budget, 0);
+            has_passed |=
+                self.firsts.is_open(first, now, used_bytes) && request.overtake(budget, 0);
         }
         has_passed
     }
@@ -262,11 +245,6 @@ impl InnerWaits {
             patience_ns,
         })
     }
-}
-
-/// Whether requests may pass one that has been first for this long: from 10 to 20 seconds, from 40 to 80, and so on.
-fn is_open(first_for_ns: u64) -> bool {
-    (first_for_ns / PATIENCE_NS).checked_ilog2().is_some_and(|period| period % 2 == 0)
 }
 
 /// The reservation of a task, or its heap if that is more.

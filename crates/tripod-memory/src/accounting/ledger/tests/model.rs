@@ -312,7 +312,7 @@ impl Model {
                     let waiter = self.line.remove(first);
                     self.grant(waiter.node, Want::Buffer { bytes, commit: 0 });
                     self.granted.extend(waiter.ticket);
-                    ledger.grant_without_commit();
+                    ledger.grant_without_commit(waiter.node, ledger.first_at_root().unwrap());
                 }
             }
             Step::Overdraw(node, bytes) => {

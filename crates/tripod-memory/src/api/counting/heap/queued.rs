@@ -67,11 +67,6 @@ impl QueuedRequest {
         Some(Self { node, ticket })
     }
 
-    /// Whether it is for a buffer, and its queue stands still until a reservation ends.
-    pub fn is_buffer_behind_reservations(self, holder: &Budget) -> bool {
-        holder.engine().is_buffer_behind_reservations(self.node, self.ticket)
-    }
-
     fn read<R>(self, holder: &Budget, read: impl FnOnce(&Ledger) -> R) -> Option<R> {
         holder
             .engine()

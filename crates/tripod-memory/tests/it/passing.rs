@@ -1,0 +1,118 @@
+//! Code that holds memory while it waits for more gets past a request that needs that memory, and does not starve it.
+
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use proptest::prelude::*;
+use tripod_memory::{Budget, MemoryManager};
+
+use crate::when_free::{Request, request};
+
+const PART: usize = 64 << 10;
+
+struct Client {
+    request: Request,
+    held: Poll<Box<dyn Send>>,
+}
+
+impl Client {
+    fn ask(budget: &Budget, is_buffer: bool, parts: usize) -> Self {
+        let mut client =
+            Self { request: request(budget, is_buffer, parts * PART), held: Poll::Pending };
+        client.is_served();
+        client
+    }
+
+    fn is_served(&mut self) -> bool {
+        if self.held.is_pending() {
+            self.held = self.request.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        }
+        self.held.is_ready()
+    }
+}
+
+fn manager() -> MemoryManager {
+    MemoryManager::builder()
+        .budget_bytes(16 * PART as u64)
+        .size_classes((1..=16).map(|parts| parts * PART))
+        .unwrap()
+        .background_collection(false)
+        .build()
+        .unwrap()
+}
+
+#[test]
+fn a_job_that_holds_one_kind_of_memory_gets_the_other_at_once() {
+    let memory = manager();
+    let child = memory.budget("child").limit_bytes(14 * PART as u64).create().unwrap();
+    for (budget, is_buffer) in
+        [memory.root(), &child].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let [first, mut second] = [(); 2].map(|()| Client::ask(budget, is_buffer, 10));
+        // Idle memory of each size is in the way of the next.
+        for parts in [1, 4, 3, 4, 2] {
+            assert!(Client::ask(budget, !is_buffer, parts).is_served(), "it is served");
+        }
+        assert!(!Client::ask(budget, is_buffer, 1).is_served() && !second.is_served());
+        drop(first);
+        assert!(second.is_served());
+    }
+    assert!(memory.stats().peak_bytes <= 16 * PART as u64);
+}
+
+#[test]
+fn a_queue_that_stands_still_opens_at_growing_intervals() {
+    for is_buffer in [false, true] {
+        let (memory, began) = (manager(), Instant::now());
+        let ask = |is_buffer, parts| Client::ask(memory.root(), is_buffer, parts);
+        let (_held, _large, mut behind) =
+            (ask(is_buffer, 10), ask(!is_buffer, 10), ask(!is_buffer, 1));
+        for second in 0..200 {
+            memory.collect(began + Duration::from_secs(second), Duration::MAX);
+            assert_eq!(
+                ask(is_buffer, 1).is_served(),
+                matches!(second, 10..20 | 40..80 | 160..),
+                "{second} s"
+            );
+            assert!(!behind.is_served());
+        }
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(miri, ignore = "takes ten seconds")]
+async fn the_background_collector_opens_the_queue() {
+    let memory = MemoryManager::builder().budget_bytes(16 * PART as u64).build().unwrap();
+    // Nothing is committed, so the collector has no other reason to run.
+    let _held_and_large = [false, true].map(|is_buffer| Client::ask(memory.root(), is_buffer, 10));
+    assert!(tokio::time::timeout(Duration::from_secs(120), memory.reserve(1)).await.is_ok());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: if cfg!(miri) { 2 } else { 2000 },
+        failure_persistence: None,
+        rng_seed: prop::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
+
+    /// One round ends what was held before, and the next one what has passed.
+    #[test]
+    fn clients_of_both_kinds_do_not_starve_a_large_request(
+        wishes in prop::array::uniform6((0..3_usize, any::<bool>(), 1..=2_usize)),
+        large in (0..3_usize, any::<bool>(), 8..=16_usize),
+    ) {
+        let memory = manager();
+        let [a, b] = ["a", "b"].map(|name| memory.budget(name).create().unwrap());
+        let ask = |(at, is_buffer, parts): (usize, _, _)| Client::ask([memory.root(), &a, &b][at], is_buffer, parts);
+        let mut clients = wishes.map(ask);
+        let mut large = ask(large);
+        for index in (0..6).chain(0..6) {
+            if clients[index].is_served() {
+                clients[index].held = Poll::Pending;
+                clients[index] = ask(wishes[index]);
+            }
+        }
+        prop_assert!(large.is_served(), "it starves");
+    }
+}
