@@ -17,7 +17,7 @@
 //! Before a request is refused, the buffers and credits that threads have cached are reclaimed, and the caller waits
 //! for memory that is being returned to the system. See [`Engine::retry_after_reclaim`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ptr::NonNull;
 use std::sync::{Arc, OnceLock, PoisonError, Weak};
 
@@ -110,6 +110,8 @@ struct State {
     waiters: BTreeMap<Ticket, waiters::Waiter>,
     /// How requests have ended that are not polled yet, unless all that they want was charged.
     outcomes: BTreeMap<Ticket, waiters::Outcome>,
+    /// The requests whose buffers were taken back before they were polled.
+    revoked: BTreeSet<Ticket>,
     published_waits: Waits,
     queue_watch: passing::QueueWatch,
     /// The budgets whose standing may show an overdraft.
@@ -193,7 +195,8 @@ impl Engine {
                 waiters: BTreeMap::new(),
                 outcomes: BTreeMap::new(),
                 published_waits: Waits::default(),
-                queue_watch: passing::QueueWatch::default(),
+                queue_watch: passing::QueueWatch::new(),
+                revoked: BTreeSet::new(),
                 overdrawn: Vec::new(),
                 records: vec![root],
                 children: BTreeMap::new(),

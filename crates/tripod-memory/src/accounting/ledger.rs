@@ -96,7 +96,7 @@ impl Want {
         bytes
     }
 
-    fn is_buffer(self) -> bool {
+    pub(crate) fn is_buffer(self) -> bool {
         matches!(self, Self::Buffer { .. })
     }
 

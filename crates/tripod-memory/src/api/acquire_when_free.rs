@@ -16,7 +16,8 @@ use crate::engine::waiters::TooLarge;
 ///
 /// # Order
 /// It waits in the same queue as [`Reserve`](crate::Reserve), by the same rules. When its turn has come, a free slot
-/// among buffers in use is enough.
+/// among buffers in use is enough. If it is then not polled for a second while others wait, it loses its turn, and asks
+/// again at its next poll.
 ///
 /// # Cancel-safety
 /// It can be dropped at any time; what it was granted but has not taken goes to the next request.

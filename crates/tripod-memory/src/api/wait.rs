@@ -31,12 +31,14 @@ impl Wait {
         // Cloned before the lock is taken, because a waker is user code.
         let waker = cx.waker().clone();
         let progress = match self.stage {
-            Stage::Queued(_, ticket) => self.budget.engine().poll_ticket(ticket, waker),
+            Stage::Queued(_, ticket) => {
+                self.budget.engine().poll_ticket(request, self.priority, ticket, waker)
+            }
             _ => self.budget.engine().request(request, self.priority, waker),
         };
         match progress {
             Progress::Waiting(ticket) => {
-                if std::mem::replace(&mut self.stage, Stage::Queued(request, ticket)) == Stage::Idle
+                if std::mem::replace(&mut self.stage, Stage::Queued(request, ticket)) != self.stage
                 {
                     report_wait(&self.budget, ticket);
                 }

@@ -8,7 +8,7 @@
 //! | leases | when the next one ends | [`leases`] |
 //! | object pools | eight times per time to live, unless nothing is idle or in use | [`pools`] |
 //! | accounts, memory pressure | once a second, if there are accounts, subscriptions or recent queries | `api/counting/charge.rs`, `pressure/monitor.rs` |
-//! | a queue that stands still | once a second, if several requests wait | `engine/passing.rs` |
+//! | a queue that stands still | at least four times a second, while requests wait | `engine/passing.rs` |
 //! | waiting requests, overdrafts | when one begins, then ten times a second while spillers are registered | [`spillers`] |
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -224,7 +224,7 @@ impl Engine {
             // The next commit then wakes the collector.
             state.collection.is_at_rest = state.ledger.committed() == 0;
             (
-                state.plan_queue_review(),
+                state.plan_queue_review(self.ttl.age_ns(now)),
                 state.collection.is_at_rest,
                 state.ledger.shortages().next().is_some(),
             )

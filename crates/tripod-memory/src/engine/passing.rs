@@ -1,49 +1,103 @@
 //! Serves the waiters that the ledger lets pass, and opens queues that stand still.
+//!
+//! The patience is learned, so that a program which needs an open queue in each round does not lose a second each time. It
+//! falls if the first request is served while others pass it, and rises otherwise.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use super::waiters::{Request, Waiter};
 use super::{Engine, State, collector};
-use crate::accounting::ledger::{ROOT, Ticket};
+use crate::accounting::ledger::{NodeId, ROOT, Refusal, Ticket};
 use crate::accounting::standstills::Standstills;
 
-/// How often the collector looks at the queue.
-const REVIEW_EVERY: Duration = Duration::from_secs(1);
+const PATIENCE_NS_MAX: u64 = 1_000_000_000;
+const PATIENCE_NS_MIN: u64 = 2_000_000;
+/// The collector looks at the queue this many times within the patience, or within the age of a standstill.
+const REVIEWS: u64 = 4;
 
 /// What the collector knows of the queue.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct QueueWatch {
     standstills: Standstills<Ticket>,
-    /// The first requests that others may pass.
+    patience_ns: u64,
+    /// The first requests that others may pass, in order.
     open: Vec<Ticket>,
+    /// Whether a request has passed while a queue was open, since a first one was last served.
+    has_passed: bool,
+    /// The buffers that were granted to futures which have not taken them, and when a review first saw that.
+    pub(super) untaken: BTreeMap<Ticket, (Request, Option<u64>)>,
     /// Whether a wait has begun since the collector last went to sleep.
     has_new: bool,
-    /// Whether the collector comes back by itself.
-    is_watched: bool,
+    /// After how long the collector comes back by itself.
+    sleep_ns: Option<u64>,
 }
 
 impl QueueWatch {
-    /// Notes that a request waits beside another one.
+    pub(super) fn new() -> Self {
+        Self {
+            standstills: Standstills::default(),
+            patience_ns: PATIENCE_NS_MAX,
+            open: Vec::new(),
+            has_passed: false,
+            untaken: BTreeMap::new(),
+            has_new: false,
+            sleep_ns: None,
+        }
+    }
+
+    /// Notes that a request waits.
     pub(super) fn begin(&mut self) {
         self.has_new = true;
-        if !std::mem::replace(&mut self.is_watched, true) {
-            collector::wake();
+        if self.sleep_ns.is_none() {
+            self.hurry();
         }
+    }
+
+    pub(super) fn served(&mut self, ticket: Ticket, waiter: &Waiter) {
+        if waiter.request.is_for_buffer() && waiter.since.is_some() && !waiter.is_taken {
+            self.untaken.insert(ticket, (waiter.request, None));
+        }
+        if self.standstills.remove(&ticket) {
+            let patience_ns = match std::mem::take(&mut self.has_passed) {
+                true if self.open.binary_search(&ticket).is_ok() => self.patience_ns / 32,
+                true => self.patience_ns * 2,
+                false => self.patience_ns + self.patience_ns / 8,
+            };
+            self.patience_ns = patience_ns.clamp(PATIENCE_NS_MIN, PATIENCE_NS_MAX);
+            if self.sleep_ns > Some(self.patience_ns) {
+                self.hurry();
+            }
+        }
+    }
+
+    fn hurry(&mut self) {
+        self.sleep_ns = Some(0);
+        collector::wake();
     }
 }
 
 impl Engine {
     pub(super) fn review_queue(&self, now: Instant) {
         let mut guard = self.lock();
-        let (idle, state) = (guard.unused_bytes(), &mut *guard);
-        let QueueWatch { standstills, open, .. } = &mut state.queue_watch;
-        standstills.retain(|first| state.waiters.contains_key(first));
+        let (now_ns, idle, state) = (self.ttl.age_ns(now), guard.unused_bytes(), &mut *guard);
+        let QueueWatch { standstills, patience_ns, open, untaken, .. } = &mut state.queue_watch;
+        standstills.hand_on(|first| state.waiters.contains_key(first));
         open.clear();
-        for (first, node) in state.ledger.firsts().filter(|_| state.ledger.waiting() > 1) {
+        for (first, node) in state.ledger.firsts() {
             let used =
                 state.ledger.charged(node).saturating_sub(if node == ROOT { idle } else { 0 });
-            open.extend(standstills.is_open(first, self.ttl.age_ns(now), used).then_some(first));
+            open.extend(standstills.is_open(first, now_ns, *patience_ns, used).then_some(first));
         }
-        if !open.is_empty() {
+        // The owner of such a future may itself be waiting for that memory.
+        let forgotten = untaken.extract_if(.., |_, (_, seen_ns)| {
+            now_ns.saturating_sub(*seen_ns.get_or_insert(now_ns)) >= PATIENCE_NS_MAX
+                && !open.is_empty()
+        });
+        for (ticket, (request, _)) in Vec::from_iter(forgotten) {
+            state.revoke(request, ticket);
+        }
+        if !state.queue_watch.open.is_empty() {
             self.finish(guard);
         }
     }
@@ -51,12 +105,24 @@ impl Engine {
 
 impl State {
     /// After how long the collector has to review the queue.
-    pub(super) fn plan_queue_review(&mut self) -> Option<Duration> {
+    pub(super) fn plan_queue_review(&mut self, now_ns: u64) -> Option<Duration> {
         let watch = &mut self.queue_watch;
-        watch.is_watched = std::mem::take(&mut watch.has_new)
-            || self.ledger.waiting() > 1
-            || !watch.open.is_empty();
-        watch.is_watched.then_some(REVIEW_EVERY)
+        let age_ns = watch.standstills.latest_ns().map(|since_ns| now_ns.saturating_sub(since_ns));
+        let is_watched =
+            std::mem::take(&mut watch.has_new) || self.ledger.waiting() > 0 || age_ns.is_some();
+        watch.sleep_ns = is_watched
+            .then(|| age_ns.unwrap_or(0).clamp(watch.patience_ns, PATIENCE_NS_MAX) / REVIEWS);
+        watch.sleep_ns.map(Duration::from_nanos)
+    }
+
+    /// Reserves `bytes` if a request of priority 0 would be served at once, in its turn or by passing.
+    pub(super) fn try_request(&mut self, node: NodeId, bytes: u64) -> Result<(), Refusal> {
+        self.ledger.try_request(node, bytes).or_else(|refusal| {
+            let (idle, watch) = (self.unused_bytes(), &mut self.queue_watch);
+            self.ledger.try_to_pass(node, bytes, idle, &watch.open).unwrap_or(Err(refusal))?;
+            watch.has_passed |= !watch.open.is_empty();
+            Ok(())
+        })
     }
 
     /// Serves a waiter that may pass and returns 0, or returns how many idle bytes are in its way. `None` if there is none.
@@ -69,6 +135,7 @@ impl State {
             .find(|passer| passer.deficit <= reclaimable || self.has_slot_for(passer.ticket))?;
         let is_served = self.grant_free_slot(passer.ticket)
             || self.ledger.overtake(passer.node, passer.ticket, ROOT, 0);
+        self.queue_watch.has_passed |= is_served && !self.queue_watch.open.is_empty();
         if is_served { Some(0) } else { Some(passer.deficit).filter(|&bytes| bytes > 0) }
     }
 

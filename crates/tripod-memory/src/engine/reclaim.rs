@@ -256,9 +256,8 @@ impl State {
 
     fn wanted_level(&self) -> u32 {
         let waits = self.ledger.waits();
-        let is_root_short =
-            waits.at_root || self.ledger.excess(ROOT) > 0 || self.is_root_short_for_passer();
-        if self.holds > 0 || self.is_closed || is_root_short {
+        let is_root_short = waits.at_root || self.ledger.excess(ROOT) > 0;
+        if self.holds > 0 || self.is_closed || is_root_short || self.is_root_short_for_passer() {
             MAGAZINES | CREDITS
         } else if waits.any || self.ledger.overdrawn().next().is_some() {
             CREDITS
@@ -372,6 +371,7 @@ impl State {
         let granted = self.ledger.drain_granted();
         waiters.extend(granted.iter().filter_map(|ticket| {
             let waiter = self.waiters.remove(ticket)?;
+            self.queue_watch.served(*ticket, &waiter);
             let waits = Arc::clone(&self.records[waiter.node()].waits);
             Some((waiter, waits))
         }));

@@ -10,7 +10,7 @@ impl Engine {
     pub(crate) fn try_reserve(&self, node: NodeId, bytes: u64) -> Result<(), ReserveError> {
         self.housekeeping.update_heaps();
         let request = |state: &mut State| {
-            state.ledger.try_request(node, bytes)?;
+            state.try_request(node, bytes)?;
             if bytes == 0 {
                 state.begin_empty(node);
             }

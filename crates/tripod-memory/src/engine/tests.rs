@@ -57,7 +57,7 @@ fn try_with_a_thread_at_work() -> bool {
             panic!("nothing is free");
         };
         let request = Request::reservation(ROOT, bytes);
-        state.waiters.insert(ticket, Waiter { waker, request, since: None });
+        state.waiters.insert(ticket, Waiter { waker, request, since: None, is_taken: false });
         (request, ticket)
     };
     let tickets =

@@ -24,6 +24,10 @@ pub(crate) struct Request {
 }
 
 impl Request {
+    pub(super) fn is_for_buffer(self) -> bool {
+        self.want.is_buffer()
+    }
+
     pub(crate) fn reservation(node: NodeId, bytes: u64) -> Self {
         Self { node, want: Want::Reservation(bytes), class: NO_CLASS }
     }
@@ -36,6 +40,8 @@ pub(super) struct Waiter {
     pub(super) request: Request,
     /// When the wait began; `None` while the request may still be granted at once.
     pub(super) since: Option<Instant>,
+    /// Whether its future has seen the grant before that was reported.
+    pub(super) is_taken: bool,
 }
 
 impl Waiter {
@@ -116,7 +122,7 @@ impl Engine {
             }
             Err(_) => return Progress::Ended(Err(state.too_large(request))),
         };
-        state.waiters.insert(ticket, Waiter { waker, request, since: None });
+        state.waiters.insert(ticket, Waiter { waker, request, since: None, is_taken: false });
         // Reclaims cached and idle memory, which may already be enough.
         self.finish(state);
         self.begin_wait(ticket)
@@ -131,17 +137,26 @@ impl Engine {
         };
         waiter.since = Some(now);
         self.meter.waits.inc();
-        if state.ledger.waiting() > 1 {
-            state.queue_watch.begin();
-        }
+        state.queue_watch.begin();
         drop(state);
         self.wake_for_waiters();
         Progress::Waiting(ticket)
     }
 
-    /// Takes the outcome of `ticket`. If it still waits, `waker` replaces the previous one.
-    pub(crate) fn poll_ticket(&self, ticket: Ticket, mut waker: Waker) -> Progress {
+    /// Takes the outcome of `ticket`. If it still waits, `waker` replaces the previous one. If its grant was
+    /// revoked, it asks again.
+    pub(crate) fn poll_ticket(
+        &self,
+        request: Request,
+        priority: u8,
+        ticket: Ticket,
+        mut waker: Waker,
+    ) -> Progress {
         let mut state = self.lock();
+        if state.revoked.remove(&ticket) {
+            drop(state);
+            return self.request(request, priority, waker);
+        }
         let Some(waiter) = state.still_waiting(ticket) else {
             return Progress::Ended(state.take_outcome(ticket));
         };
@@ -155,6 +170,7 @@ impl Engine {
         let mut state = self.lock();
         let waiter = state.waiters.remove(&ticket);
         if !state.ledger.cancel(request.node, ticket)
+            && !state.revoked.remove(&ticket)
             && let Ok(grant) = state.take_outcome(ticket)
         {
             state.give_back(request, grant);
@@ -270,7 +286,17 @@ impl State {
         self.waiters.get_mut(&ticket).filter(|waiter| self.ledger.is_waiting(waiter.node(), ticket))
     }
 
+    /// Takes back what was granted to a future that has not been polled since.
+    pub(super) fn revoke(&mut self, request: Request, ticket: Ticket) {
+        if let Ok(grant) = self.take_outcome(ticket) {
+            self.give_back(request, grant);
+        }
+        self.revoked.insert(ticket);
+    }
+
     fn take_outcome(&mut self, ticket: Ticket) -> Outcome {
+        self.queue_watch.untaken.remove(&ticket);
+        self.waiters.entry(ticket).and_modify(|waiter| waiter.is_taken = true);
         self.outcomes.remove(&ticket).unwrap_or(Ok(Grant::Charged))
     }
 

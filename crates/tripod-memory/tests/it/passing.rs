@@ -67,20 +67,98 @@ fn a_queue_that_stands_still_opens_at_growing_intervals() {
         let ask = |is_buffer, parts| Client::ask(memory.root(), is_buffer, parts);
         let (_held, _large, mut behind) =
             (ask(is_buffer, 10), ask(!is_buffer, 10), ask(!is_buffer, 1));
-        for second in 0..200 {
-            memory.collect(began + Duration::from_secs(second), Duration::MAX);
+        for tenth in 0..200 {
+            memory.collect(began + Duration::from_millis(100 * tenth), Duration::MAX);
             assert_eq!(
                 ask(is_buffer, 1).is_served(),
-                matches!(second, 10..20 | 40..80 | 160..),
-                "{second} s"
+                matches!(tenth, 10..20 | 40..80 | 160..),
+                "{tenth}"
             );
             assert!(!behind.is_served());
         }
     }
 }
 
+/// Collects at each millisecond of `clock`, and returns after how many `is_done`.
+fn milliseconds_until(
+    memory: &MemoryManager,
+    clock: &mut Instant,
+    mut is_done: impl FnMut(u64) -> bool,
+) -> u64 {
+    let step = |passed: &u64| {
+        *clock += Duration::from_millis(1);
+        memory.collect(*clock, Duration::MAX);
+        is_done(*passed)
+    };
+    (0..10_000).find(step).expect("the wait ends")
+}
+
+#[test]
+fn a_queue_opens_sooner_once_that_has_helped() {
+    let (memory, mut clock) = (manager(), Instant::now());
+    let rounds = [(); 4].map(|()| {
+        let [held, mut large, mut small] = [(true, 4), (false, 13), (true, 1)]
+            .map(|(is_buffer, parts)| Client::ask(memory.root(), is_buffer, parts));
+        let waited = milliseconds_until(&memory, &mut clock, |_| small.is_served());
+        drop((small, held));
+        assert!(large.is_served());
+        waited
+    });
+    assert_eq!(rounds, [1000, 32, 2, 2]);
+}
+
+#[test]
+fn neither_retries_nor_tiny_releases_keep_a_queue_closed() {
+    for retries in [false, true] {
+        let memory = manager();
+        let mut cache = Vec::from_iter((0..1000).map(|_| memory.try_reserve(10).unwrap()));
+        let _held = memory.acquire(4 * PART).unwrap();
+        let ask = || crate::in_line(memory.reserve(13 * PART as u64).priority(1));
+        let (mut large, mut small) = (ask(), Client::ask(memory.root(), true, 1));
+        let waited = milliseconds_until(&memory, &mut Instant::now(), |passed| {
+            match passed % 300 {
+                0 if retries => drop(std::mem::replace(&mut large, ask())),
+                0 => drop(cache.pop()),
+                _ => {}
+            }
+            small.is_served()
+        });
+        assert_eq!(waited, 1000);
+    }
+}
+
+#[test]
+fn a_try_passes_a_buffer_when_a_waiting_reservation_would() {
+    for (holds_buffer, expected) in [(true, 0), (false, 1000)] {
+        let memory = manager();
+        let _held_and_large =
+            [holds_buffer, true].map(|is_buffer| Client::ask(memory.root(), is_buffer, 10));
+        assert_eq!(
+            milliseconds_until(&memory, &mut Instant::now(), |_| memory.try_reserve(1024).is_ok()),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_future_that_is_not_polled_gives_up_its_buffer_and_asks_again() {
+    for is_polled_again in [false, true] {
+        let memory = manager();
+        let child = memory.budget("child").create().unwrap();
+        let [held, mut prefetched, mut next] =
+            [true, true, false].map(|is_buffer| Client::ask(&child, is_buffer, 10));
+        drop(held);
+        assert_eq!(milliseconds_until(&memory, &mut Instant::now(), |_| next.is_served()), 1000);
+        assert!(!(is_polled_again && prefetched.is_served()));
+        drop(next);
+        assert!(!is_polled_again || prefetched.is_served());
+        drop(prefetched);
+        memory.trim();
+        assert_eq!((child.used_bytes(), memory.stats().committed_bytes), (0, 0));
+    }
+}
+
 #[tokio::test]
-#[cfg_attr(miri, ignore = "takes ten seconds")]
 async fn the_background_collector_opens_the_queue() {
     let memory = MemoryManager::builder().budget_bytes(16 * PART as u64).build().unwrap();
     // Nothing is committed, so the collector has no other reason to run.

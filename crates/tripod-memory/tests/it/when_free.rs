@@ -9,9 +9,18 @@ use std::thread;
 use tokio::runtime::Builder;
 use tripod_memory::{AcquireError, AcquireWhenFree, Budget, Buffer, MemoryManager};
 
-use crate::{Wakes, granted, in_line, manager};
+use crate::{Wakes, granted, in_line};
 
 const PAGE: usize = 4096;
+
+/// Its queue does not open, however slow the test is.
+fn manager(budget_bytes: u64) -> MemoryManager {
+    MemoryManager::builder()
+        .budget_bytes(budget_bytes)
+        .background_collection(false)
+        .build()
+        .unwrap()
+}
 
 /// A request that waits, and what tells whether it was woken.
 struct Waiting {

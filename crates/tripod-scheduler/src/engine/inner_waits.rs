@@ -18,8 +18,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tripod_memory::Budget;
 use tripod_memory::heap::{
-    Observer, PATIENCE_NS, QueuedRequest, Standstills, have_one_manager, observe_waits,
-    served_waiters,
+    Observer, QueuedRequest, Standstills, have_one_manager, observe_waits, served_waiters,
 };
 use tripod_model::Priority;
 
@@ -28,6 +27,8 @@ use crate::engine::shared::Shared;
 use crate::queue::overdraft::{IDLE_NS, REVIEW_NS};
 use crate::queue::{NEVER, TaskId};
 
+/// How long a request keeps its place in a queue that does not move.
+pub(crate) const PATIENCE_NS: u64 = 10 * IDLE_NS;
 /// A favoured task gets this part of the budget at once, and beyond that one request in each [`IDLE_NS`].
 const PARTS: u64 = 16;
 
@@ -205,8 +206,8 @@ impl InnerWaits {
         let (mut has_passed, used_bytes) = (false, budget.used_bytes());
         for InnerWait { request, .. } in &self.waits {
             let Some(first) = request.first(budget) else { continue };
-            has_passed |=
-                self.firsts.is_open(first, now, used_bytes) && request.overtake(budget, 0);
+            has_passed |= self.firsts.is_open(first, now, PATIENCE_NS, used_bytes)
+                && request.overtake(budget, 0);
         }
         has_passed
     }

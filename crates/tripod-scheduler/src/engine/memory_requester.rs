@@ -16,10 +16,9 @@ use std::thread::{self, ThreadId};
 
 use tokio::sync::Notify;
 use tripod_memory::Reserve;
-use tripod_memory::heap::PATIENCE_NS;
 use tripod_model::Priority;
 
-use crate::engine::inner_waits::{InnerWait, InnerWaits, for_start};
+use crate::engine::inner_waits::{InnerWait, InnerWaits, PATIENCE_NS, for_start};
 use crate::engine::shared::Shared;
 use crate::queue::{NEVER, TaskId};
 

@@ -7,7 +7,7 @@
 //!
 //! A reservation never passes one that has closed its path, nor does a request pass one of its own kind and node.
 
-use super::{Ledger, Node, NodeId, ROOT, Ticket, Want};
+use super::{Charge, Ledger, Node, NodeId, ROOT, Refusal, Ticket, Want};
 
 /// A waiter that may pass, and has room everywhere below the root.
 #[derive(Clone, Copy, Debug)]
@@ -19,7 +19,7 @@ pub(crate) struct Passer {
 }
 
 impl Ledger {
-    /// The waiters that have closed a node, each with that node.
+    /// The waiters that have closed a node, in order, each with that node.
     pub(crate) fn firsts(&self) -> impl Iterator<Item = (Ticket, NodeId)> {
         self.closed.iter().filter_map(|&node| Some((self.nodes[node].closed_by?.0, node)))
     }
@@ -29,6 +29,12 @@ impl Ledger {
         let lets_pass = move |step, want| self.lets_pass(step, want, idle, open);
         [Want::Buffer { bytes: 0, commit: 0 }, Want::Reservation(0)]
             .into_iter()
+            .filter(|least| !self.by_kind[usize::from(least.is_buffer())].is_empty())
+            // This spares a walk through many closed nodes in programs that use one kind.
+            .filter(|_| {
+                !self.by_kind[1].is_empty()
+                    && (self.reserved() > 0 || !self.by_kind[0].is_empty() || !open.is_empty())
+            })
             .filter(move |&least| self.closed.iter().any(|&step| lets_pass(step, least)))
             .flat_map(|least| self.heads_of_kind(least.is_buffer()))
             .filter_map(move |(node, ticket)| {
@@ -39,6 +45,22 @@ impl Ledger {
                     want.at(ROOT).saturating_sub(root.room()).saturating_add(root.excess());
                 may_pass.then_some(Passer { node, ticket, deficit })
             })
+    }
+
+    /// Reserves `bytes` as a passer, if there is room. `None` if they must not pass.
+    pub(crate) fn try_to_pass(
+        &mut self,
+        node: NodeId,
+        bytes: u64,
+        idle: u64,
+        open: &[Ticket],
+    ) -> Option<Result<(), Refusal>> {
+        let mut earlier = self.by_kind[0].range((node, Ticket::FIRST)..(node + 1, Ticket::FIRST));
+        let may_pass = earlier.next().is_none()
+            && self
+                .path(node)
+                .all(|step| self.lets_pass(step, Want::Reservation(bytes), idle, open));
+        may_pass.then(|| self.take(Charge::Reserved, node, bytes))
     }
 
     /// The first waiter of a kind at each node.
@@ -56,6 +78,7 @@ impl Ledger {
         let (own, other) = if want.is_buffer() { (buffers, reserved) } else { (reserved, buffers) };
         let tolerated = limit - first.at(step);
         let is_harmless = other > tolerated && own.saturating_add(want.at(step)) <= tolerated;
-        (want.is_buffer() || first.is_buffer()) && (is_harmless || open.contains(&ticket))
+        (want.is_buffer() || first.is_buffer())
+            && (is_harmless || open.binary_search(&ticket).is_ok())
     }
 }

@@ -21,7 +21,7 @@ pub use self::room::GroupRoom;
 use super::table::Table;
 use super::tally::not_negative;
 use super::{STATIC, UNCOUNTED, thread};
-pub use crate::accounting::standstills::{PATIENCE_NS, Standstills};
+pub use crate::accounting::standstills::Standstills;
 use crate::api::budget::Budget;
 use crate::api::reserve::Reservation;
 use crate::engine::collector;
