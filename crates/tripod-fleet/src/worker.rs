@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::net::unix::pipe;
 use tokio::time::timeout;
 use tripod_os::process::supervisor::{self, Role};
-use tripod_os::process::{self, procfs};
+use tripod_os::process::{self, table};
 use tripod_os::{clock, host};
 use tripod_runner::signals::Signals;
 use tripod_text::console::ignore_broken_pipe;
@@ -115,8 +115,8 @@ fn own_space() -> String {
 /// Whether another worker has ended. If its processes were killed at once, this kills its commands first.
 fn is_gone(other: &Identity) -> bool {
     let has_ended = other.space == own_space()
-        && procfs::is_own_namespace()
-        && !other.pids.into_iter().any(procfs::is_alive);
+        && table::is_own_namespace()
+        && !other.pids.into_iter().any(table::is_alive);
     if has_ended {
         tripod_runner::monitor::kill_leftovers_of(Some(other.pids[1]));
     }

@@ -13,18 +13,18 @@ use std::os::fd::AsRawFd;
 /// # Errors
 /// Those of the system, such as on a file system without locks.
 pub fn lock(file: &File, first: usize, count: usize) -> io::Result<bool> {
-    set(file, libc::F_WRLCK, first, count)
+    set(file, libc::F_WRLCK as _, first, count)
 }
 
 /// Releases the locks on `count` bytes. If that fails, they last until the file is closed.
 pub fn unlock(file: &File, first: usize, count: usize) {
-    let _ = set(file, libc::F_UNLCK, first, count);
+    let _ = set(file, libc::F_UNLCK as _, first, count);
 }
 
-fn set(file: &File, kind: libc::c_int, first: usize, count: usize) -> io::Result<bool> {
+fn set(file: &File, kind: libc::c_short, first: usize, count: usize) -> io::Result<bool> {
     // SAFETY: all zeroes is a valid value of this plain C struct.
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
-    (lock.l_type, lock.l_whence) = (kind as _, libc::SEEK_SET as _);
+    (lock.l_type, lock.l_whence) = (kind, libc::SEEK_SET as _);
     (lock.l_start, lock.l_len) = (first as _, count as _);
     // SAFETY: the descriptor is open, and `lock` is valid for reading during the call.
     if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &raw const lock) } == 0 {

@@ -18,7 +18,7 @@ pub fn processors() -> NonZeroUsize {
     std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)
 }
 
-/// The memory in bytes that is available without swapping, according to /proc/meminfo and the
+/// The memory in bytes that is available without swapping, according to the system and the
 /// limits of control groups. `None` if unknown.
 pub fn available_memory_bytes() -> Option<u64> {
     Memory::find().available_bytes()
@@ -26,6 +26,9 @@ pub fn available_memory_bytes() -> Option<u64> {
 
 /// The available memory of the machine, without the limits of control groups.
 pub fn machine_available_bytes() -> Option<u64> {
+    if crate::portable::is_selected() {
+        return Some(memory_by_sysinfo()?.available_memory());
+    }
     kernel_file::kibibytes(&kernel_file::read("/proc/meminfo").ok()?, "MemAvailable:")
 }
 
@@ -101,8 +104,8 @@ impl Memory {
 /// `ulimit -d`. `None` if the system does not report it.
 pub fn own_memory_bytes() -> Option<u64> {
     let limits = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
-    let sizes = kernel_file::read("/proc/self/statm").ok()?;
-    let used_pages: u64 = sizes.split(' ').next()?.parse().ok()?;
+    let sizes = kernel_file::read("/proc/self/statm").unwrap_or_default();
+    let used_pages: u64 = sizes.split(' ').next()?.parse().unwrap_or(0);
     let used_bytes = used_pages * rustix::param::page_size() as u64;
     let left = limits.into_iter().flatten().map(|limit| limit.saturating_sub(used_bytes)).min();
     Some(available_memory_bytes()?.min(left.unwrap_or(u64::MAX)))
@@ -110,8 +113,17 @@ pub fn own_memory_bytes() -> Option<u64> {
 
 /// The swap space that is not in use; 0 if there is none.
 pub fn free_swap_bytes() -> u64 {
+    if crate::portable::is_selected() {
+        return memory_by_sysinfo().map_or(0, |system| system.free_swap());
+    }
     kernel_file::kibibytes(&kernel_file::read("/proc/meminfo").unwrap_or_default(), "SwapFree:")
         .unwrap_or(0)
+}
+
+fn memory_by_sysinfo() -> Option<sysinfo::System> {
+    let mut system = sysinfo::System::new().ok()?;
+    system.refresh_memory();
+    (system.total_memory().max(system.available_memory()) > 0).then_some(system)
 }
 
 /// The limits of `group`. Those of a command of Tripod follow its use, so they say nothing about what it can get.

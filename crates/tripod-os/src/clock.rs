@@ -11,5 +11,7 @@ pub fn now() -> Duration {
 
 /// As [`now`], but the time in which the machine sleeps counts too.
 pub fn with_sleep() -> Duration {
-    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
+    on_linux!(return Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default());
+    // On macOS, that clock goes on during sleep (clock_gettime(3)).
+    now()
 }

@@ -34,6 +34,10 @@ impl Descriptor {
     fn named_by(path: PathBuf) -> Option<Self> {
         let number = path.file_name()?.to_str()?.parse().ok()?;
         let folder = folder(&path).canonicalize().ok()?;
+        // On Linux this is a link into /proc.
+        if folder == Path::new("/dev/fd") {
+            return Some(Self::Own(number));
+        }
         let is_of_process = folder.starts_with("/proc") && folder.ends_with("fd");
         let is_own = || fs::canonicalize("/proc/self/fd").is_ok_and(|own| own == folder);
         is_of_process.then(|| if is_own() { Self::Own(number) } else { Self::Other(path) })

@@ -7,14 +7,21 @@ use std::{env, fs, io};
 
 use rustix::process::{Resource, getpriority_process, getrlimit, setpriority_process};
 
+use crate::process::table::snapshot;
+
 /// The length from which the kernel refuses a single argument: 32 pages with its NUL byte (`MAX_ARG_STRLEN` in
 /// execve(2)), which is 128 KiB on most machines.
 pub fn argument_bytes_max() -> usize {
     32 * rustix::param::page_size()
 }
 
-/// The room for all arguments and variables of a program: a quarter of the stack, within the bounds of execve(2).
+/// The room for all arguments and variables of a program. On Linux it is a quarter of the stack, within the bounds of execve(2).
 pub fn arguments_bytes_max() -> usize {
+    if crate::portable::is_selected() {
+        #[allow(unsafe_code, reason = "`rustix` does not offer this limit")]
+        // SAFETY: it takes and returns a number.
+        return usize::try_from(unsafe { libc::sysconf(libc::_SC_ARG_MAX) }).unwrap_or(128 << 10);
+    }
     let stack_bytes = getrlimit(Resource::Stack).current.unwrap_or(u64::MAX);
     usize::try_from(stack_bytes / 4).unwrap_or(usize::MAX).clamp(128 << 10, 6 << 20)
 }
@@ -38,12 +45,15 @@ pub fn raise_niceness(least: i32) {
 /// its real arguments, which it cannot read afterwards. Must be called while the process has a single thread.
 #[allow(unsafe_code, reason = "the kernel reads the arguments from the stack of the process")]
 pub fn set_own_title(name: &CStr, words: &[OsString]) {
+    #[cfg(target_os = "linux")]
     unsafe extern "C" {
         /// `argv[0]`, in glibc and musl.
         static program_invocation_name: *mut u8;
     }
-    // SAFETY: the call reads at most 16 bytes of a C string.
-    unsafe { libc::prctl(libc::PR_SET_NAME, name.as_ptr()) };
+    on_linux! {
+        // SAFETY: the call reads at most 16 bytes of a C string.
+        unsafe { libc::prctl(libc::PR_SET_NAME, name.as_ptr()) }
+    }
     let nul = OsStr::new("\0");
     let (old, words) = (Vec::from_iter(env::args_os()).join(nul).into_vec(), words.join(nul));
     let mut new = [name.to_bytes_with_nul(), words.as_encoded_bytes()].concat();
@@ -51,7 +61,10 @@ pub fn set_own_title(name: &CStr, words: &[OsString]) {
     // SAFETY: the kernel has put the arguments one after the other on the stack, with other strings behind them. The
     // comparison stops at the first byte where a loader has rearranged them. The last NUL stays, and no thread reads.
     unsafe {
-        let start = program_invocation_name;
+        let start: *mut u8 = cfg_select! {
+            target_os = "macos" => (**libc::_NSGetArgv()).cast(),
+            _ => program_invocation_name,
+        };
         if old.iter().enumerate().all(|(index, byte)| start.add(index).read() == *byte) {
             start.copy_from_nonoverlapping(new.as_ptr(), new.len());
         }
@@ -60,16 +73,25 @@ pub fn set_own_title(name: &CStr, words: &[OsString]) {
 
 /// The name by which a process was started: its `argv[0]`.
 pub fn first_argument(pid: i32) -> Option<OsString> {
+    if crate::portable::is_selected() {
+        return snapshot::detail(pid, |process| process.cmd().first().cloned());
+    }
     let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     Some(OsString::from_vec(line.into_iter().take_while(|byte| *byte != 0).collect()))
 }
 
 /// The file that a process runs.
 pub fn executable(pid: i32) -> Option<PathBuf> {
+    if crate::portable::is_selected() {
+        return snapshot::detail(pid, |process| Some(process.exe()?.to_owned()));
+    }
     fs::read_link(format!("/proc/{pid}/exe")).ok()
 }
 
-/// Opens the program of this process, even if its path has another one by now.
+/// Opens the program of this process; on Linux, even if its path has another one by now.
 pub fn open_own_program() -> io::Result<std::fs::File> {
+    if crate::portable::is_selected() {
+        return fs::File::open(env::current_exe()?);
+    }
     std::fs::File::open("/proc/self/exe")
 }

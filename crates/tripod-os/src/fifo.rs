@@ -1,21 +1,32 @@
 //! Named pipes in a directory that other users may be able to write, and waiting for pipes.
+#![allow(unsafe_code, reason = "`rustix` has no pselect, and no mkfifo on macOS")]
 
+use std::ffi::CString;
 use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::Path;
+use std::ptr;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{CWD, FileType, Mode, OFlags, mkfifoat};
+use rustix::fs::OFlags;
 use rustix::io::{FdFlags, fcntl_setfd};
 
 use crate::private;
+use crate::signal::SignalSet;
+
+/// How often to look for a blocked signal during a wait that it cannot end.
+pub(crate) const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(20);
 
 /// Creates a pipe that only this user can open, and opens it for reading and writing without blocking.
 pub fn create(path: &Path) -> io::Result<File> {
-    mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR)?;
+    let name = CString::new(path.as_os_str().as_encoded_bytes())?;
+    // SAFETY: the call reads a C string.
+    if unsafe { libc::mkfifo(name.as_ptr(), 0o600) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
     only_pipe(open_no_link(path, true)?)
 }
 
@@ -48,12 +59,6 @@ pub fn inheritable_ends(pipe: &File) -> io::Result<[File; 2]> {
     Ok([open(true)?, open(false)?])
 }
 
-/// The inode of `end` if it is a pipe. Both ends have the same.
-pub fn inode(end: impl AsFd) -> Option<u64> {
-    let stat = rustix::fs::fstat(end).ok()?;
-    (FileType::from_raw_mode(stat.st_mode) == FileType::Fifo).then_some(stat.st_ino)
-}
-
 /// How many bytes the pipe holds; 0 if that is unknown.
 pub fn unread_bytes(pipe: &File) -> u64 {
     rustix::io::ioctl_fionread(pipe).unwrap_or(0)
@@ -66,4 +71,31 @@ pub fn wait_for_any(ends: &[BorrowedFd<'_>], timeout: Option<Duration>) -> Vec<b
     let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
     let _ = poll(&mut polled, timeout.as_ref());
     polled.iter().map(|end| !end.revents().is_empty()).collect()
+}
+
+/// As [`wait_for_any`], with this signal `mask` during the wait. On macOS, only this call can wait for a terminal.
+pub(crate) fn select(
+    ends: &[BorrowedFd<'_>],
+    timeout: Option<Duration>,
+    mask: Option<SignalSet>,
+) -> Vec<bool> {
+    let numbers = || ends.iter().map(AsRawFd::as_raw_fd);
+    let count = numbers().max().map_or(0, |highest| highest + 1);
+    if count as usize > libc::FD_SETSIZE {
+        return wait_for_any(ends, Some(timeout.unwrap_or(Duration::MAX).min(SIGNAL_DELAY_MAX)));
+    }
+    let timeout = timeout.map(|time| libc::timespec {
+        tv_sec: time.as_secs() as _,
+        tv_nsec: time.subsec_nanos() as _,
+    });
+    let timeout = timeout.as_ref().map_or(ptr::null(), ptr::from_ref);
+    let mask = mask.as_ref().map_or(ptr::null(), SignalSet::as_raw);
+    // SAFETY: all zeroes is an empty set, which has room for these numbers. Each pointer is null or valid.
+    unsafe {
+        let mut set: libc::fd_set = std::mem::zeroed();
+        numbers().for_each(|number| libc::FD_SET(number, &raw mut set));
+        let ready =
+            libc::pselect(count, &raw mut set, ptr::null_mut(), ptr::null_mut(), timeout, mask);
+        numbers().map(|number| ready > 0 && libc::FD_ISSET(number, &raw const set)).collect()
+    }
 }

@@ -3,8 +3,9 @@
 use std::fs::{File, FileType};
 use std::io;
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 
-use rustix::fs::{MemfdFlags, fstatvfs, memfd_create};
+use rustix::fs::{Mode, fstatvfs};
 
 /// The type of the file behind a descriptor, such as standard input.
 pub fn file_type(descriptor: impl AsFd) -> Option<FileType> {
@@ -12,19 +13,39 @@ pub fn file_type(descriptor: impl AsFd) -> Option<FileType> {
     Some(file.metadata().ok()?.file_type())
 }
 
-/// Creates a file without a path, in memory. `name` is only for those who inspect the process.
-pub fn in_memory(name: &str) -> io::Result<File> {
-    Ok(memfd_create(name, MemfdFlags::CLOEXEC)?.into())
+/// Creates a file without a path: on Linux in memory, elsewhere in the directory for temporary files.
+pub fn nameless() -> io::Result<File> {
+    on_linux!(
+        return Ok(rustix::fs::memfd_create("tripod", rustix::fs::MemfdFlags::CLOEXEC)?.into())
+    );
+    tempfile::tempfile()
 }
 
-/// The permissions that new files of this process do not get. The system call could only tell by changing them.
+/// Reads a [`nameless`] file from its beginning, whatever its other readers do. Outside Linux that takes a copy.
+pub fn reopen(file: &File) -> io::Result<File> {
+    on_linux!(return File::open(crate::private::path_of(file)));
+    let (copy, mut chunk, mut offset) = (nameless()?, vec![0; 256 << 10], 0);
+    while let len @ 1.. = file.read_at(&mut chunk, offset)? {
+        copy.write_all_at(&chunk[..len], offset)?;
+        offset += len as u64;
+    }
+    Ok(copy)
+}
+
+/// The permissions that new files of this process do not get.
 pub fn umask() -> Option<u32> {
+    if crate::portable::is_selected() {
+        // The call tells only by changing them. A file that another thread creates meanwhile becomes private.
+        let mask = rustix::process::umask(Mode::RWXG | Mode::RWXO);
+        rustix::process::umask(mask);
+        return Some(mask.bits() as _);
+    }
     let status = crate::kernel_file::read("/proc/self/status").ok()?;
     u32::from_str_radix(status.lines().find_map(|line| line.strip_prefix("Umask:"))?.trim(), 8).ok()
 }
 
 pub fn set_umask(mask: u32) {
-    rustix::process::umask(rustix::fs::Mode::from_bits_truncate(mask));
+    rustix::process::umask(Mode::from_bits_truncate(mask as _));
 }
 
 /// Whether the file system of `file` has no block left for ordinary users.
@@ -46,7 +67,7 @@ pub fn touch(file: &File) -> io::Result<()> {
 
 /// Whether the file system has no locks, as Lustre without the option `flock`, or NFS without its lock daemon.
 pub fn lacks_locks(error: &io::Error) -> bool {
-    let codes = [libc::ENOLCK, libc::ENOSYS, libc::EOPNOTSUPP];
+    let codes = [libc::ENOLCK, libc::ENOSYS, libc::EOPNOTSUPP, libc::ENOTSUP];
     error.raw_os_error().is_some_and(|code| codes.contains(&code))
 }
 

@@ -2,11 +2,12 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::AsFd;
 
-use rustix::event::{PollFd, PollFlags, poll};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
-use crate::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SignalSet};
+use crate::fifo;
+use crate::signal::{self, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SignalSet};
 
 /// The signals that usually end or suspend a program.
 const HELD: [i32; 5] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGTSTP];
@@ -20,20 +21,20 @@ pub struct HiddenInput<'a> {
     terminal: &'a File,
     before: Termios,
     /// Dropped last, after the terminal is restored.
-    signals: HeldSignals,
+    _signals: HeldSignals,
 }
 
 impl<'a> HiddenInput<'a> {
     /// Shows `prompt`, which must be printable.
     pub fn ask(mut terminal: &'a File, prompt: &str) -> io::Result<Self> {
-        let signals = HeldSignals::new()?;
+        let signals = HeldSignals { previous_mask: SignalSet::of(HELD).block() };
         let before = tcgetattr(terminal)?;
         let mut silent = before.clone();
         silent.local_modes.remove(LocalModes::ECHO);
         // Disable echo before the prompt appears, and discard earlier input: it was visible, so it
         // is not the password.
         tcsetattr(terminal, OptionalActions::Flush, &silent)?;
-        let input = Self { terminal, before, signals };
+        let input = Self { terminal, before, _signals: signals };
         write!(terminal, "{prompt}")?;
         Ok(input)
     }
@@ -41,15 +42,15 @@ impl<'a> HiddenInput<'a> {
 
 impl Read for &HiddenInput<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let mut both = [
-            PollFd::new(&self.signals.arrivals, PollFlags::IN),
-            PollFd::new(self.terminal, PollFlags::IN),
-        ];
-        poll(&mut both, None)?;
-        if both[0].revents().is_empty() {
-            (&*self.terminal).read(bytes)
-        } else {
-            Err(SIGNALLED.into())
+        loop {
+            let has_input =
+                fifo::select(&[self.terminal.as_fd()], Some(fifo::SIGNAL_DELAY_MAX), None)[0];
+            if HELD.into_iter().any(signal::is_pending) {
+                return Err(SIGNALLED.into());
+            }
+            if has_input {
+                return (&*self.terminal).read(bytes);
+            }
         }
     }
 }
@@ -64,19 +65,10 @@ impl Drop for HiddenInput<'_> {
 
 /// Blocks the signals in this thread until dropped; then they take effect.
 ///
-/// `arrivals` is readable when a signal has arrived. In a process with several
-/// threads, another thread would receive them.
+/// In a process with several threads, another thread would receive them.
 #[derive(Debug)]
 struct HeldSignals {
-    arrivals: File,
     previous_mask: SignalSet,
-}
-
-impl HeldSignals {
-    fn new() -> io::Result<Self> {
-        let held = SignalSet::of(HELD);
-        Ok(Self { arrivals: held.open_queue()?, previous_mask: held.block() })
-    }
 }
 
 impl Drop for HeldSignals {

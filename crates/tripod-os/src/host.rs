@@ -31,10 +31,19 @@ pub fn name() -> String {
     }
 }
 
+/// What `uname -sm` prints where this program can run.
+pub fn system() -> String {
+    match (std::env::consts::OS, std::env::consts::ARCH) {
+        ("macos", "aarch64") => "Darwin arm64".to_owned(),
+        ("macos", machine) => format!("Darwin {machine}"),
+        (_, machine) => format!("Linux {machine}"),
+    }
+}
+
 /// A line with 32 hexadecimal digits, and perhaps hyphens, that changes with each boot.
 pub fn boot_id() -> io::Result<String> {
     cfg_select! {
-        target_os = "linux" => crate::kernel_file::read(BOOT_ID_SOURCE),
+        target_os = "linux" => std::fs::read_to_string(BOOT_ID_SOURCE),
         target_os = "macos" => Ok(text_of(&sysctl::<64>(BOOT_ID_SOURCE)?)),
         target_os = "freebsd" => Ok(format!("{:032x}", u128::from_be_bytes(sysctl(BOOT_ID_SOURCE)?))),
         _ => Err(io::Error::new(io::ErrorKind::Unsupported, "only Linux, macOS and FreeBSD have one")),

@@ -9,6 +9,12 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Like [`std::fs::read_to_string`], which takes up to ten system calls for a file that reports no size.
 pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<String> {
+    // So a test of the portable code does not get by with them.
+    if crate::portable::is_selected()
+        && ["/proc", "/sys"].iter().any(|top| path.as_ref().starts_with(top))
+    {
+        return Err(io::ErrorKind::NotFound.into());
+    }
     let mut bytes = Vec::with_capacity(4096);
     // `take` also hides the size, which is not worth asking for.
     File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;

@@ -21,6 +21,9 @@
     allow(rustdoc::broken_intra_doc_links, reason = "the table lists all modules")
 )]
 
+#[cfg(all(feature = "program", not(any(target_os = "linux", target_os = "macos"))))]
+compile_error!("the program `tripod` needs Linux or macOS");
+
 #[macro_use]
 pub mod portable;
 

@@ -7,6 +7,11 @@ use crate::capacity;
 
 /// The number of physical cores, but no more than the [processors](capacity::processors) of this process.
 pub fn cores() -> usize {
+    if crate::portable::is_selected() {
+        return sysinfo::System::physical_core_count()
+            .unwrap_or(1)
+            .clamp(1, capacity::processors().get());
+    }
     count_groups("core_cpus_list")
 }
 
@@ -15,8 +20,12 @@ pub fn sockets() -> usize {
     count_groups("package_cpus_list")
 }
 
-/// The number of threads that run, are ready to run, or wait for a disk; 0 if that is unknown.
+/// The number of threads that run, are ready to run, or wait for a disk; 0 if that is unknown. Outside Linux it is
+/// the load average of the last minute, and this thread.
 pub fn busy_threads() -> u64 {
+    if crate::portable::is_selected() {
+        return sysinfo::System::load_average().map_or(0, |load| load.one as u64 + 1);
+    }
     counters("/proc/stat", ["procs_running", "procs_blocked"]).iter().sum()
 }
 
@@ -34,7 +43,7 @@ fn count_groups(list: &str) -> usize {
 }
 
 fn counters(path: &str, names: [&str; 2]) -> [u64; 2] {
-    let text = fs::read_to_string(path).unwrap_or_default();
+    let text = crate::kernel_file::read(path).unwrap_or_default();
     let value = |name| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
     names.map(|name| value(name).unwrap_or(0))
 }

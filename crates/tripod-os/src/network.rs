@@ -4,8 +4,6 @@ use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use socket2::SockRef;
-
 /// Whether this machine has the address. No packet is sent.
 pub fn is_local(address: SocketAddr) -> bool {
     let source = || {
@@ -25,11 +23,13 @@ pub fn is_local(address: SocketAddr) -> bool {
 }
 
 /// Makes the system close a connection whose other end accepts no data for this long, where it can.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the option"))]
 pub fn limit_stall(connection: &impl AsFd, timeout: Duration) {
-    let _ = SockRef::from(connection).set_tcp_user_timeout(Some(timeout));
+    on_linux!(let _ = socket2::SockRef::from(connection).set_tcp_user_timeout(Some(timeout)));
 }
 
 /// Limits the data that the system accepts for a connection before it can send them, where it can.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the option"))]
 pub fn limit_unsent(connection: &impl AsFd, bytes: u32) {
-    let _ = SockRef::from(connection).set_tcp_notsent_lowat(bytes);
+    on_linux!(let _ = socket2::SockRef::from(connection).set_tcp_notsent_lowat(bytes));
 }

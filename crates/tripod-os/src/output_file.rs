@@ -1,13 +1,13 @@
 //! Output files that appear only once they are complete.
 
 use std::fs::{self, File, Metadata, Permissions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Seek, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, getxattr_query, linkat, openat};
+use rustix::fs::{AtFlags, CWD, getxattr_query, linkat};
 use rustix::io::Errno;
 use tempfile::NamedTempFile;
 
@@ -32,6 +32,8 @@ pub struct Output {
 #[derive(Debug)]
 enum Destination {
     Nameless(File),
+    /// Outside Linux, a file that has lost its name cannot get another, so it is copied at the end.
+    Unlinked(File),
     /// For file systems without nameless files.
     Temporary(NamedTempFile),
     Direct(File),
@@ -97,11 +99,13 @@ impl Output {
     }
 
     fn file(path: PathBuf, mode: u32, replaces: bool) -> io::Result<Self> {
-        let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-        let file = match openat(CWD, folder(&path), flags, Mode::from_raw_mode(mode)) {
-            Ok(file) => Destination::Nameless(file.into()),
+        let file = match open_nameless(folder(&path), mode) {
+            Ok(file) => Destination::Nameless(file),
+            Err(_) if crate::portable::is_selected() => {
+                Destination::Unlinked(temporary(&path, mode)?.into_file())
+            }
             Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => {
-                Destination::temporary(&path, mode)?
+                Destination::Temporary(temporary(&path, mode)?)
             }
             Err(error) => return Err(error.into()),
         };
@@ -111,10 +115,18 @@ impl Output {
     /// Syncs the file to the disk, then gives it its name.
     pub fn keep(self) -> io::Result<()> {
         let Self { path, file, replaces } = self;
-        if !matches!(file, Destination::Direct(_)) {
+        if !matches!(file, Destination::Direct(_) | Destination::Unlinked(_)) {
             file.as_file().sync_all()?;
         }
         match file {
+            Destination::Unlinked(file) => {
+                return Self {
+                    file: Destination::Temporary(named_copy(file, &path)?),
+                    path,
+                    replaces,
+                }
+                .keep();
+            }
             Destination::Direct(_) => return Ok(()),
             Destination::Nameless(file) => link_as(&file, &path, replaces)?,
             Destination::Temporary(file) if replaces => drop(file.persist(&path)?),
@@ -124,19 +136,36 @@ impl Output {
     }
 }
 
-impl Destination {
-    fn temporary(path: &Path, mode: u32) -> io::Result<Self> {
-        let rights = Permissions::from_mode(mode);
-        let file = tempfile::Builder::new().permissions(rights).tempfile_in(folder(path))?;
-        Ok(Self::Temporary(file))
-    }
+fn temporary(path: &Path, mode: u32) -> io::Result<NamedTempFile> {
+    tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(folder(path))
+}
 
+/// A temporary file beside `path`, with the contents, the owner and the mode of `file`.
+fn named_copy(mut file: File, path: &Path) -> io::Result<NamedTempFile> {
+    let mut copy = temporary(path, FILE_MODE)?;
+    file.rewind()?;
+    io::copy(&mut file, copy.as_file_mut())?;
+    copy_permissions(copy.as_file(), copy.path(), &file.metadata()?, 0o777);
+    Ok(copy)
+}
+
+impl Destination {
     fn as_file(&self) -> &File {
         match self {
-            Self::Nameless(file) | Self::Direct(file) => file,
+            Self::Nameless(file) | Self::Unlinked(file) | Self::Direct(file) => file,
             Self::Temporary(file) => file.as_file(),
         }
     }
+}
+
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the option"))]
+fn open_nameless(folder: &Path, mode: u32) -> Result<File, Errno> {
+    on_linux! {
+        use rustix::fs::{Mode, OFlags, open};
+        let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+        return open(folder, flags, Mode::from_raw_mode(mode)).map(File::from)
+    }
+    Err(Errno::OPNOTSUPP)
 }
 
 /// Whether `path` means standard output: `-`, `/dev/stdout`, or another name of that descriptor.
@@ -235,7 +264,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("out");
         let written = |text: &str, replaces| {
-            let file = Destination::temporary(&path, 0o400).unwrap();
+            let file = Destination::Temporary(temporary(&path, 0o400).unwrap());
             let mut output = Output { path: path.clone(), file, replaces };
             output.write_all(text.as_bytes()).unwrap();
             output

@@ -6,7 +6,6 @@
 
 use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
@@ -134,9 +133,26 @@ pub fn close_to_others(file: &File) -> io::Result<bool> {
 }
 
 /// A path to an open directory or to a file in it. It stays valid if the directory is renamed or
-/// replaced.
+/// replaced; outside Linux, only if that happens before this call.
 pub fn path_of(folder: &File) -> PathBuf {
-    format!("/proc/self/fd/{}", folder.as_raw_fd()).into()
+    on_linux!(return link_in_proc(folder));
+    let identity = |file: io::Result<Metadata>| file.ok().map(|file| (file.dev(), file.ino()));
+    let is_same = |path: &PathBuf| identity(path.symlink_metadata()) == identity(folder.metadata());
+    // As in a removed directory, nothing can be found or created there.
+    last_path(folder).ok().filter(is_same).unwrap_or_else(|| "/dev/fd/removed".into())
+}
+
+/// Where the system has last seen an open file.
+pub(crate) fn last_path(file: &File) -> io::Result<PathBuf> {
+    cfg_select! {
+        target_os = "macos" => Ok(rustix::fs::getpath(file)?.into_string().map_err(io::Error::other)?.into()),
+        _ => std::fs::read_link(link_in_proc(file)),
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn link_in_proc(file: &impl std::os::fd::AsRawFd) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 /// Creates a private directory and its missing parents.

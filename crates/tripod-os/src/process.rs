@@ -6,7 +6,7 @@
 //! the runner process is gone, but never of init. If one of the two dies, even by `kill -9`, the
 //! other one kills every process below it.
 //! `PR_SET_PDEATHSIG` alone would reach only the shell of a command, not the programs that the
-//! shell runs.
+//! shell runs. Other systems have no child subreapers, so the [`table`] follows orphans there.
 
 use std::os::unix::fs::MetadataExt;
 use std::sync::OnceLock;
@@ -24,13 +24,16 @@ pub mod groups;
 pub mod inherited;
 pub mod job_terminal;
 pub mod launch;
+#[cfg(target_os = "macos")]
+mod macos;
 pub mod oom;
 pub mod pause_guard;
+mod pipe_end;
 pub mod pipes;
-pub mod procfs;
 pub mod reaper;
 pub mod signal_queue;
 pub mod supervisor;
+pub mod table;
 pub mod terminal;
 pub mod thread_priority;
 pub mod tree;
@@ -40,10 +43,10 @@ pub const SIGNAL_PATIENCE: Duration = Duration::from_millis(500);
 
 /// What to tell the user if commands cannot be measured without a control group.
 pub fn measuring_problem() -> Option<&'static str> {
-    (!procfs::is_own_namespace()).then_some(
+    (!table::is_own_namespace()).then_some(if crate::portable::is_selected() {
+ "cannot measure memory, because the system hides its processes; commands count with their reservations only" } else {
         "cannot measure memory, because /proc does not show the processes of this PID namespace; commands count with \
-         their reservations only",
-    )
+         their reservations only" })
 }
 
 /// The ID of this process.
@@ -58,13 +61,20 @@ pub fn own_user() -> u32 {
 
 /// Identifies the namespace in which the process IDs of this process are valid; 0 if it is unknown.
 pub fn own_namespace() -> u64 {
+    if crate::portable::is_selected() {
+        return 0;
+    }
     static NAMESPACE: OnceLock<u64> = OnceLock::new();
     *NAMESPACE.get_or_init(|| fs::metadata("/proc/self/ns/pid").map_or(0, |link| link.ino()))
 }
 
 /// Whether the first argument of this program is `word`. It allocates nothing, so an allocator can ask before `main`.
+/// It is always false outside Linux.
 #[cold]
 pub fn first_argument_is(word: &str) -> bool {
+    if crate::portable::is_selected() {
+        return false;
+    }
     let mut line = [0; 1024];
     let file =
         rustix::fs::open(c"/proc/self/cmdline", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::fgetxattr_query;
 
 use crate::descriptor::Descriptor;
-use crate::private::{is_own, path_of};
+use crate::private::{is_own, last_path};
 
 const READ: u32 = 0o044;
 const WRITE: u32 = 0o022;
@@ -122,7 +122,7 @@ fn is_only_member(owner: u32, group: u32, users: &str, groups: &str) -> bool {
 
 /// Whether the file is in a directory where every user can create files, such as `/tmp`.
 fn is_in_open_folder(file: &File) -> bool {
-    let path = fs::read_link(path_of(file));
+    let path = last_path(file);
     let folder = path.ok().and_then(|path| path.parent()?.metadata().ok());
     folder.is_some_and(|folder| folder.mode() & 0o002 != 0)
 }

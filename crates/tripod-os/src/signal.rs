@@ -4,10 +4,6 @@
     reason = "signal masks and real-time signals are not offered by a safe crate"
 )]
 
-use std::fs::File;
-use std::io;
-use std::os::fd::FromRawFd;
-
 pub use libc::{
     SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGPIPE, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP,
     SIGTTIN, SIGTTOU, SIGWINCH,
@@ -21,10 +17,56 @@ pub fn send(target: i32, signal: i32) {
     unsafe { libc::kill(target, signal) };
 }
 
-/// Gives `signal` its default action.
-pub(crate) fn reset(signal: i32) {
-    // SAFETY: the default action involves no handler.
-    unsafe { libc::signal(signal, libc::SIG_DFL) };
+/// All signals of this system.
+pub(crate) fn numbers() -> std::ops::RangeInclusive<i32> {
+    cfg_select! {
+        target_os = "linux" => 1..=libc::SIGRTMAX(),
+        _ => 1..=31,
+    }
+}
+
+/// Gives `signal` its default action, and returns the previous one.
+pub(crate) fn reset(signal: i32) -> Action {
+    Action::of(libc::SIG_DFL, 0).install(signal)
+}
+
+pub(crate) fn ignore(signal: i32) {
+    Action::of(libc::SIG_IGN, 0).install(signal);
+}
+
+/// Whether `signal` has arrived while it is blocked.
+pub(crate) fn is_pending(signal: i32) -> bool {
+    let SignalSet(mut set) = SignalSet::of([]);
+    // SAFETY: the set is initialised, and valid for the length of both calls.
+    unsafe { libc::sigpending(&raw mut set) == 0 && libc::sigismember(&raw const set, signal) == 1 }
+}
+
+/// What a signal does.
+pub(crate) struct Action(libc::sigaction);
+
+impl Action {
+    /// # Safety
+    /// `handler` must be safe to run at any moment (signal-safety(7)).
+    pub(crate) unsafe fn calling(
+        handler: extern "C" fn(i32, *mut libc::siginfo_t, *mut libc::c_void),
+    ) -> Self {
+        Self::of(handler as libc::sighandler_t, libc::SA_SIGINFO | libc::SA_RESTART)
+    }
+
+    fn of(handler: libc::sighandler_t, flags: i32) -> Self {
+        // SAFETY: all zeroes is a valid value of this plain C struct.
+        let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
+        (action.sa_sigaction, action.sa_flags) = (handler, flags);
+        Self(action)
+    }
+
+    /// Returns the previous action. SIGKILL and SIGSTOP keep theirs.
+    pub(crate) fn install(&self, signal: i32) -> Self {
+        let mut previous = Self::of(libc::SIG_DFL, 0);
+        // SAFETY: both pointers are valid for the length of the call, and a handler is safe to run.
+        unsafe { libc::sigaction(signal, &raw const self.0, &raw mut previous.0) };
+        previous
+    }
 }
 
 /// A set of signals. Its methods only make system calls, so a child may use them between fork and exec.
@@ -44,8 +86,8 @@ impl SignalSet {
         Self(set)
     }
 
-    pub(crate) fn all() -> Self {
-        Self::of(1..=libc::SIGRTMAX())
+    pub(crate) fn as_raw(&self) -> *const libc::sigset_t {
+        &raw const self.0
     }
 
     /// Blocks these signals in the calling thread, and returns its previous mask.
@@ -71,20 +113,22 @@ impl SignalSet {
 
     /// Waits for one of these signals, which must be blocked.
     pub(crate) fn wait(self) -> i32 {
-        // SAFETY: the set is valid for reading, and a null second argument asks for no details.
-        let wait = || unsafe { libc::sigwaitinfo(&raw const self.0, std::ptr::null_mut()) };
-        std::iter::repeat_with(wait).find(|signal| *signal > 0).expect("the calls do not end")
+        let mut signal = 0;
+        // SAFETY: both pointers are valid for the length of the call.
+        while unsafe { libc::sigwait(&raw const self.0, &raw mut signal) } != 0 || signal == 0 {}
+        signal
     }
 
     /// A non-blocking descriptor from which these signals can be read while they are blocked (signalfd(2)).
-    pub(crate) fn open_queue(self) -> io::Result<File> {
+    #[cfg(target_os = "linux")]
+    pub(crate) fn open_queue(self) -> std::io::Result<std::fs::File> {
         // SAFETY: the set is valid for reading.
         match unsafe {
             libc::signalfd(-1, &raw const self.0, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK)
         } {
-            -1 => Err(io::Error::last_os_error()),
+            -1 => Err(std::io::Error::last_os_error()),
             // SAFETY: the descriptor is new, and nothing else owns it.
-            descriptor => Ok(unsafe { File::from_raw_fd(descriptor) }),
+            descriptor => Ok(unsafe { std::os::fd::FromRawFd::from_raw_fd(descriptor) }),
         }
     }
 }

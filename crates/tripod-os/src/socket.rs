@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use rustix::fs::Mode;
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
+use socket2::{Domain, SockAddr, Socket, Type};
 
 use crate::private;
 
@@ -137,12 +137,15 @@ fn remove_stale(path: &Path) -> Result<(), SocketError> {
 }
 
 fn listen(path: &Path) -> io::Result<UnixListener> {
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
-    // Set the mode before the socket gets its name, so that others can never open it.
-    rustix::fs::fchmod(&socket, Mode::RUSR | Mode::WUSR)?;
-    rustix::net::bind(&socket, &SocketAddrUnix::new(path)?)?;
-    rustix::net::listen(&socket, BACKLOG)?;
+    let (socket, mode) = (Socket::new(Domain::UNIX, Type::STREAM, None)?, Mode::RUSR | Mode::WUSR);
+    socket.set_nonblocking(true)?;
+    // Only Linux can set the mode before the socket has a name. Elsewhere, nobody can connect before it listens.
+    on_linux!(rustix::fs::fchmod(&socket, mode)?);
+    socket.bind(&SockAddr::unix(path)?)?;
+    if crate::portable::is_selected() {
+        rustix::fs::chmod(path, mode)?;
+    }
+    socket.listen(BACKLOG)?;
     Ok(socket.into())
 }
 

@@ -6,6 +6,7 @@
 use std::env;
 use std::io::{self, Read};
 use std::os::fd::AsFd;
+#[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -31,8 +32,9 @@ pub(crate) enum Manager {
 pub fn notify(state: &str) {
     let Some(path) = env::var_os("NOTIFY_SOCKET") else { return };
     let address = match path.as_bytes().strip_prefix(b"@") {
+        #[cfg(target_os = "linux")]
         Some(name) => SocketAddr::from_abstract_name(name),
-        None => SocketAddr::from_pathname(&path),
+        _ => SocketAddr::from_pathname(&path),
     };
     let send = |address| -> io::Result<usize> {
         UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address)

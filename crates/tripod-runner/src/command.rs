@@ -20,7 +20,7 @@ use tripod_os::process::groups;
 use tripod_os::process::oom::KillCounter;
 use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
 use tripod_os::process::terminal::Terminal;
-use tripod_os::process::{is_shortage, procfs, spares_leftovers};
+use tripod_os::process::{is_shortage, spares_leftovers, table};
 use tripod_os::signal::{SIGKILL, Signal};
 
 use super::child::Child;
@@ -321,7 +321,7 @@ impl End {
     fn of(mut exit: Exit, reason: Option<StopReason>) -> Self {
         let are_spared = reason.is_none() && !exit.wanted_terminal && spares_leftovers();
         exit.leaves_group &= !are_spared;
-        let has_leftovers = !are_spared && (exit.leaves_group || procfs::may_have_adopted());
+        let has_leftovers = !are_spared && (exit.leaves_group || table::may_have_adopted());
         Self {
             exit,
             reason,

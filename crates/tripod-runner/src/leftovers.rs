@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tripod_machine::rules::State;
 use tripod_os::process::pipes::{Ends, Pipe};
-use tripod_os::process::procfs::{self, Processes};
+use tripod_os::process::table::{self, Processes};
 use tripod_os::process::{groups, own_id, supervisor};
 use tripod_os::signal::{SIGINT, Signal};
 use tripod_text::units::Size;
@@ -121,14 +121,14 @@ impl Leftover {
         groups::has_left_session(self.root)
     }
 
-    /// Whether it was started with `&`; `None` if that cannot be told, because all processes ignore SIGINT.
+    /// Whether it was started with `&`; `None` if that cannot be told, as when all processes ignore SIGINT.
     fn is_detached(&self) -> Option<bool> {
-        (!supervisor::is_ignored(SIGINT)).then(|| procfs::ignores_interrupt(self.root))
+        table::ignores_interrupt(self.root).filter(|_| !supervisor::is_ignored(SIGINT))
     }
 
     fn name(&self) -> String {
         // The root is often a shell that waits for the program.
-        self.usage.pids.iter().rev().find_map(|pid| procfs::name(*pid)).unwrap_or_default()
+        self.usage.pids.iter().rev().find_map(|pid| table::name(*pid)).unwrap_or_default()
     }
 }
 
@@ -214,7 +214,7 @@ impl Observations {
             self.has_cut_work |= !leftover.is_daemon();
         }
         // Processes that this misses are found again as orphans.
-        let _ = procfs::signal_child_tree(leftover.root, Signal::KILL);
+        let _ = table::signal_child_tree(leftover.root, Signal::KILL);
         self.stopped.extend(&leftover.usage.pids);
         self.stopped.insert(leftover.root);
     }

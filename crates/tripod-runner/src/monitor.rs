@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tripod::{Budget, TaskContext};
 use tripod_machine::rules::{Entry, State};
 use tripod_os::process::cgroup::CommandGroup;
-use tripod_os::process::{descriptor_table, procfs, thread_priority};
+use tripod_os::process::{descriptor_table, table, thread_priority};
 use tripod_os::signal::Signal;
 
 use command::MonitoredCommand;
@@ -231,8 +231,8 @@ pub(crate) fn own_marker(number: u64, attempt: u32) -> String {
 /// Kills the commands of an earlier `runner` process, which was killed together with its supervisor.
 pub fn kill_leftovers_of(runner: Option<i32>) {
     // A process that is alive is another one, which has reused the ID.
-    if let Some(runner) = runner.filter(|runner| !procfs::is_alive(*runner)) {
-        procfs::kill_marked(MARKER, &format!("{runner}-"));
+    if let Some(runner) = runner.filter(|runner| !table::is_alive(*runner)) {
+        table::kill_marked(MARKER, &format!("{runner}-"));
     }
 }
 

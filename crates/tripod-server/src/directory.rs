@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use tripod::queue::cluster::{FOLDER, is_member};
 use tripod_os::private::{self, open_folder, open_plain, path_of};
-use tripod_os::process::procfs;
+use tripod_os::process::table;
 
 use crate::access::tokens;
 use crate::commands::output_log;
@@ -40,7 +40,7 @@ pub(crate) fn last_server(directory: &Path) -> Option<i32> {
 
 /// Whether the last server has ended, but the system has not released its lock yet.
 pub(crate) fn is_ending(directory: &Path) -> bool {
-    last_server(directory).is_none_or(|server| !procfs::is_alive(server))
+    last_server(directory).is_none_or(|server| !table::is_alive(server))
 }
 
 /// Refuses a directory that is in use, and that of another user, whose server could not read new files.

@@ -5,10 +5,9 @@ use std::os::fd::AsFd;
 use std::process::ExitCode;
 
 use tripod_machine::ledger::Member;
-use tripod_os::fifo;
 use tripod_os::process::reaper::{self, ExitStatus};
 use tripod_os::process::signal_queue::SignalQueue;
-use tripod_os::process::{delegation, ending, inherited, own_id, procfs, supervisor};
+use tripod_os::process::{delegation, ending, inherited, own_id, supervisor, table};
 use tripod_os::signal::{SIGCHLD, SIGKILL};
 use tripod_text::console::say;
 
@@ -29,13 +28,13 @@ pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
             supervisor::detach_stdio();
             inherited::release_descriptors();
             let status = relay(&signals, &channel, watcher).unwrap_or_else(|| {
-                procfs::kill_all_descendants();
+                table::kill_all_descendants();
                 member.remove(COMMAND);
                 ExitStatus::Signal(SIGKILL)
             });
             reaper::wait_for(watcher);
-            if procfs::may_have_adopted()
-                && let Some(daemon) = procfs::own_children().unwrap_or_default().first()
+            if table::may_have_adopted()
+                && let Some(daemon) = table::own_children().unwrap_or_default().first()
             {
                 delegation::stay_for_scope_of(*daemon);
             }
@@ -61,7 +60,7 @@ fn relay(signals: &SignalQueue, channel: &Channel, watcher: i32) -> Option<ExitS
         }
     };
     loop {
-        let has_message = fifo::wait_for_any(&[channel.as_fd(), signals.as_fd()], None)[0];
+        let has_message = signals.wait_beside(&[channel.as_fd()], None);
         pass_on_signals();
         if !has_message {
             continue;

@@ -10,13 +10,12 @@ use tripod_machine::cgroups;
 use tripod_machine::ledger::reason::Reason;
 use tripod_machine::ledger::{self, Member};
 use tripod_machine::rules::{Entry, LedgerView, State, processors};
-use tripod_os::fifo;
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::groups::{group_of, own_group};
 use tripod_os::process::launch::Call;
 use tripod_os::process::reaper::{self, ChildEvent, ExitStatus};
 use tripod_os::process::signal_queue::SignalQueue;
-use tripod_os::process::{inherited, procfs, supervisor};
+use tripod_os::process::{inherited, supervisor, table};
 use tripod_os::signal::{
     self, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU,
 };
@@ -148,11 +147,11 @@ impl Watcher {
 
     /// Waits for a message, a signal, a token that is owed, or the next turn. Returns whether a message has come.
     fn wait_for_event(&self) -> bool {
-        let mut sources = vec![self.channel.as_fd(), self.signals.as_fd()];
+        let mut sources = vec![self.channel.as_fd()];
         let owing = self.started.as_ref().and_then(|started| started.jobserver.as_ref()?.owing());
         sources.extend(owing.map(AsFd::as_fd));
         let timeout = self.turn_due.saturating_duration_since(Instant::now());
-        fifo::wait_for_any(&sources, Some(timeout))[0]
+        self.signals.wait_beside(&sources, Some(timeout))
     }
 
     fn receive_signals(&mut self) {
@@ -167,7 +166,7 @@ impl Watcher {
             Some(_) => self.is_proxy_stopped = false,
             None => {
                 // The proxy was killed, which was meant for the command.
-                procfs::kill_all_descendants();
+                table::kill_all_descendants();
                 self.is_proxy_stopped = false;
                 return Some(ExitStatus::Signal(SIGKILL));
             }
@@ -181,7 +180,7 @@ impl Watcher {
         while self.group_signals.may_follow(signal)
             && let Some(left) = deadline.checked_duration_since(Instant::now())
         {
-            fifo::wait_for_any(&[self.signals.as_fd()], Some(left));
+            self.signals.wait_beside(&[], Some(left));
             self.receive_signals();
         }
         let was_to_group = self.group_signals.was_to_group(Instant::now(), signal);

@@ -150,6 +150,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         static_build(),
         real_builds(root),
         Check::new("rolling-upgrade", Load::Machine, words("xtask/verify/upgrade.sh")),
+        portable_command(),
         Check::new("slow-line", Load::Machine, ignored_test("crosses_a_slow_line")),
     ]);
     Ok(checks)
@@ -431,17 +432,9 @@ fn released_library(release: &str) -> Check {
     }
 }
 
+/// Cargo builds the examples that these tests run only if it is given neither a target nor a name.
 fn ignored_test(name: &str) -> Vec<String> {
-    cargo(&[
-        "test",
-        "--workspace",
-        "--all-features",
-        "--locked",
-        "--test=it",
-        name,
-        "--",
-        "--ignored",
-    ])
+    cargo(&["test", "--workspace", "--all-features", "--locked", "--", name, "--ignored"])
 }
 
 /// A client that is generated from the OpenAPI document. The test installs the generator below `target`.
@@ -507,14 +500,32 @@ fn fleet() -> Check {
 /// The program with musl, as the client and as the workers of `--on`.
 fn static_build() -> Check {
     let target = "--target=x86_64-unknown-linux-musl";
-    let command =
-        cargo(&["test", "--package=tripod-cli", "--all-features", "--locked", target, "fleet::"]);
+    let command = cargo(&[
+        "test",
+        "--package=tripod-cli",
+        "--all-features",
+        "--locked",
+        target,
+        "--",
+        "fleet::",
+        "share::foreground::",
+    ]);
     Check {
         tool: Some(Tool {
             probe: words("musl-gcc --version"),
             remedy: "apt-get install musl-tools; rustup target add x86_64-unknown-linux-musl",
         }),
         ..Check::new("static", Load::Machine, command)
+    }
+}
+
+/// All tests of the program, with the code that it runs on macOS.
+fn portable_command() -> Check {
+    let features = "--features=tripod-os/portable-on-linux";
+    let command = cargo(&["test", "--package=tripod-cli", "--all-features", features, "--locked"]);
+    Check {
+        variables: vec![("TRIPOD_PORTABLE", "1")],
+        ..Check::new("portable", Load::Machine, command)
     }
 }
 

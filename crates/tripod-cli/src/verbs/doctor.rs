@@ -67,6 +67,14 @@ fn budget(settings: &Settings) -> Vec<Line> {
 }
 
 fn enforcement(groups: Option<Result<CommandGroups, NoDelegation>>) -> Vec<Line> {
+    if tripod_os::portable::is_selected() {
+        let method =
+            "held by measuring: a command that grows fast can exceed the budget for a moment";
+        return vec![(
+            "limits",
+            tripod_os::process::measuring_problem().unwrap_or(method).to_owned(),
+        )];
+    }
     let (reason, advice) = match groups {
         Some(Ok(groups)) => {
             let place = if groups.is_in_own_scope() {

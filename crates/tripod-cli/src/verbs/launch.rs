@@ -189,7 +189,7 @@ fn supervise(work: &Work, reporting: &Reporting, plan: BatchPlan) -> VerbResult 
     };
     let status = engine::run(work, reporting, plan, signals);
     if !process::spares_leftovers() {
-        process::procfs::kill_all_descendants();
+        process::table::kill_all_descendants();
     }
     match status {
         Ok(status) => Ok(process::ending::end_with(status)),

@@ -27,6 +27,11 @@ pub(crate) fn quiet_machine() -> RwLockWriteGuard<'static, ()> {
     MACHINE.write().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Whether to leave out a promise that only Linux keeps. `docs/guide/systems.md` lists those.
+pub(crate) fn lacks_linux() -> bool {
+    tripod_os::portable::is_selected()
+}
+
 /// A temporary directory to run the binary in.
 pub(crate) struct Bench {
     folder: TempDir,

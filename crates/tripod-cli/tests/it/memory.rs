@@ -99,6 +99,9 @@ fn the_command_of_lower_priority_is_killed_although_it_is_older() {
 
 #[test]
 fn a_child_that_borrows_the_memory_of_its_parent_does_not_count() {
+    if crate::harness::lacks_linux() {
+        return;
+    }
     // The child of `posix_spawn` waits for the pipe before it executes its program.
     let python = "import os; held = b'x' * (100 << 20); open('full', 'w'); \
         os.posix_spawn('/bin/true', ['true'], {}, file_actions=[(os.POSIX_SPAWN_OPEN, 0, 'pipe', os.O_RDONLY, 0)])";

@@ -72,7 +72,7 @@ impl OwnProgram {
         let options = if process::spares_leftovers() { SPARES_LEFTOVERS } else { "" };
         let own = Vec::from_iter(path.as_os_str().as_bytes().split(|byte| *byte == b'\''))
             .join(&b"'\\''"[..]);
-        let system = format!("Linux {}", std::env::consts::ARCH);
+        let system = tripod_os::host::system();
         let values = format!(
             "{{ {prelude}\nid={id} protocol={PROTOCOL} system='{system}' bytes={bytes} options={options} own='"
         );

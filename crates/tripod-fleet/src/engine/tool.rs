@@ -38,7 +38,7 @@ struct Streams([File; 2]);
 
 impl Streams {
     fn of(command: &mut Command, input: &[u8]) -> io::Result<Self> {
-        let [stdin, out, err] = ["input", "output", "errors"].map(files::in_memory);
+        let [stdin, out, err] = [(); 3].map(|()| files::nameless());
         let (mut stdin, out, err) = (stdin?, out?, err?);
         stdin.write_all(input).and_then(|()| stdin.rewind())?;
         command.stdin(stdin).stdout(out.try_clone()?).stderr(err.try_clone()?);

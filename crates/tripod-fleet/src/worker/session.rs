@@ -16,7 +16,7 @@ use tripod::{Drain, MetricsCollector, Priority};
 use tripod_machine::ledger;
 use tripod_machine::resources::Uses;
 use tripod_os::clock;
-use tripod_os::process::{self, SIGNAL_PATIENCE, procfs, supervisor};
+use tripod_os::process::{self, SIGNAL_PATIENCE, supervisor, table};
 use tripod_os::signal::{SIGTERM, SIGTSTP};
 use tripod_runner::command::{Finished, Outcome, Spec};
 use tripod_runner::signals::Signals;
@@ -205,7 +205,7 @@ impl Session {
         };
         let is_sure = tokio::time::timeout(KILL_TIMEOUT, killed).await.unwrap_or(false);
         if had_commands || !process::spares_leftovers() {
-            procfs::kill_all_descendants();
+            table::kill_all_descendants();
         }
         self.pass_on_messages();
         self.common = None;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tripod_os::clock;
-use tripod_os::process::procfs;
+use tripod_os::process::table;
 use tripod_runner::gate::Gate;
 
 use crate::lease::Lease;
@@ -25,7 +25,7 @@ impl Watchdog {
                 std::thread::sleep(LOOK_EVERY);
                 if watched.is_over() {
                     gate.close();
-                    procfs::kill_all_descendants();
+                    table::kill_all_descendants();
                 }
             }
         })?;

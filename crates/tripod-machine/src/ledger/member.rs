@@ -11,7 +11,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tripod_os::fifo;
+use tripod_os::process;
 
 use super::doorbell::Doorbell;
 use super::label::Label;
@@ -62,11 +62,11 @@ impl Member {
 
     /// Adds a command, or replaces the one with its number. Others see it after the next turn.
     pub fn add(&mut self, entry: Entry) {
-        let (user, pid) = (tripod_os::process::own_user(), std::process::id());
+        let (user, pid) = (process::own_user(), std::process::id());
         let (group, is_nested) = (self.viewer.group(), !self.viewer.settings().accounts);
         let mut entry = Entry { member: self.id, user, pid, group, is_nested, ..entry };
         if !entry.has_cap {
-            let pipes = [fifo::inode(io::stdin()), fifo::inode(io::stdout())];
+            let pipes = [process::pipes::inode(io::stdin()), process::pipes::inode(io::stdout())];
             [entry.input_pipe, entry.output_pipe] = pipes.map(|inode| inode.unwrap_or(0) as u16);
         }
         let record = self.own.remove(&entry.number).and_then(|own| own.record);

@@ -7,7 +7,7 @@
 
 use std::ffi::OsString;
 
-use tripod_os::process::{own_id, own_namespace, procfs};
+use tripod_os::process::{own_id, own_namespace, table};
 
 use super::settings::Directory;
 use super::store::{self, MemberFile, Store};
@@ -25,7 +25,7 @@ pub(super) fn variable() -> (OsString, OsString) {
 /// Whether the variable names a command around this process.
 pub(super) fn is_told() -> bool {
     // A daemon, such as tmux, keeps the variable after the command has ended. A sandbox hides its ancestors.
-    told().is_some_and(|(pid, is_visible)| !is_visible || procfs::is_ancestor(pid))
+    told().is_some_and(|(pid, is_visible)| !is_visible || table::is_ancestor(pid))
 }
 
 /// The process in the variable, and whether it is of this namespace.
@@ -47,7 +47,7 @@ pub(super) fn directory_of_runs(outermost: &Directory) -> Option<Directory> {
     }
     // A member may leave the measuring to its child. A run that is nearer has yet to enter the command.
     let nearest = nearest?;
-    let is_nearest = |(pid, _)| pid == nearest || procfs::ancestors(pid).next() == Some(nearest);
+    let is_nearest = |(pid, _)| pid == nearest || table::ancestors(pid).next() == Some(nearest);
     told().is_none_or(is_nearest).then_some(directory)
 }
 
@@ -67,7 +67,7 @@ fn enclosing_in(directory: &Directory) -> Option<Vec<Entry>> {
         holders.iter().any(|entry| entry.pid == pid.cast_unsigned()) && store.is_open_in(*pid)
     };
     let members: Vec<u32> =
-        procfs::ancestors(own_id()).filter(is_member).map(i32::cast_unsigned).collect();
+        table::ancestors(own_id()).filter(is_member).map(i32::cast_unsigned).collect();
     Some(holders.into_iter().filter(|entry| members.contains(&entry.pid)).collect())
 }
 
@@ -78,7 +78,7 @@ pub fn is_deadlocked(ledger: &LedgerView, waiter: &Entry) -> bool {
         // The commands of a run cannot be told apart by their process.
         part.is_nested
             && !whole.has_cap
-            && procfs::ancestors(part.pid.cast_signed()).any(|pid| pid.cast_unsigned() == whole.pid)
+            && table::ancestors(part.pid.cast_signed()).any(|pid| pid.cast_unsigned() == whole.pid)
     };
     let waits_for = |part: &Entry, holder: &Entry| {
         let is_in_the_way = |wanted: &Use, held: &Use| {

@@ -80,6 +80,9 @@ impl Directory {
 
     /// The directory of the [mirror](super::mirror), which only the user's own directory has.
     pub(super) fn mirror(&self) -> Option<Self> {
+        if tripod_os::portable::is_selected() {
+            return None;
+        }
         let Self::Own(path) = self else { return None };
         Some(Self::Own(Path::new(MIRROR_PARENT).join(path.file_name()?).with_extension("mirror")))
     }

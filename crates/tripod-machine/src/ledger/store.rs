@@ -20,7 +20,7 @@ use std::sync::atomic::{Ordering, fence};
 use std::time::Duration;
 
 use tripod_os::private::{self, NotPrivate, PrivateFolder};
-use tripod_os::process::procfs;
+use tripod_os::process::table;
 use tripod_os::{byte_lock, fifo};
 
 use super::record::{RECORD_BYTES, RecordState};
@@ -121,7 +121,7 @@ impl Store {
 
     /// Whether the process `pid` has the file open, as each member does.
     pub(super) fn is_open_in(&self, pid: i32) -> bool {
-        procfs::has_open(pid, &self.file)
+        table::has_open(pid, &self.file)
     }
 
     /// Locks an empty record; `None` if the file [is gone](Self::is_gone).

@@ -5,6 +5,9 @@ use std::fs;
 
 /// Counts the threads that do not sleep: they run, wait for a processor or a disk, or are stopped.
 pub fn descendant_threads() -> usize {
+    if crate::portable::is_selected() {
+        return super::table::busy_descendants();
+    }
     let (mut count, mut unvisited) = (0, vec!["self".to_owned()]);
     while let Some(process) = unvisited.pop() {
         for thread in fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten()

@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::delegation::{NoDelegation, SCOPE_PREFIX, Subtree};
-use super::procfs;
+use super::table;
 use crate::cgroup::{RUN_PREFIX, stat};
 use crate::kernel_file;
 
@@ -283,7 +283,7 @@ impl CommandGroup {
             self.directory.iter().skip(self.run.subtree.directory.iter().count()).collect();
         let is_elsewhere = |path: PathBuf| !path.ancestors().any(|group| group.ends_with(&own));
         let is_outside =
-            |pid: &i32| !members.contains(pid) && procfs::cgroup_of(*pid).is_some_and(is_elsewhere);
+            |pid: &i32| !members.contains(pid) && table::cgroup_of(*pid).is_some_and(is_elsewhere);
         pids.iter().copied().filter(is_outside).collect()
     }
 

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use super::cgroup::{is_populated, move_process, processes_in, read_number};
-use super::{own_id, own_user, procfs, supervisor};
+use super::{own_id, own_user, supervisor, table};
 use crate::cgroup::{CgroupPath, RUN_PREFIX, Version};
 use crate::systemd::{self, Manager};
 use crate::{clock, kernel_file};
@@ -349,7 +349,7 @@ fn shared_slice(parent: &str, caller: impl Hash) -> String {
 /// When the last login of a user has no process left, systemd stops the user's manager with all its scopes. So a forked
 /// process stays here until the scope is empty. Must be called while the process has a single thread.
 pub fn stay_for_scope_of(pid: i32) {
-    let (Some(own), Some(theirs)) = (own_path(), procfs::cgroup_of(pid)) else { return };
+    let (Some(own), Some(theirs)) = (own_path(), table::cgroup_of(pid)) else { return };
     let is_scope = |path: &&Path| {
         path.file_name().is_some_and(|name| {
             name.to_str()
@@ -389,7 +389,7 @@ fn quota_us_per_second(directory: &Path) -> Option<u64> {
 /// Whether a process ID of ours means the same process to systemd. In a sandbox it may mean another.
 fn shares_process_ids() -> bool {
     kernel_file::read("/proc/1/comm").map_or(true, |name| name == "systemd\n")
-        && procfs::is_own_namespace()
+        && table::is_own_namespace()
 }
 
 fn own_path() -> Option<CgroupPath> {

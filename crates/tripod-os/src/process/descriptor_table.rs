@@ -14,11 +14,14 @@ use std::io;
 /// After that, the thread must not exchange descriptors with others.
 ///
 /// # Errors
-/// If a system call filter refuses it, or memory is exhausted. The table then stays shared.
+/// Outside Linux, if a system call filter refuses it, or memory is exhausted. The table then stays shared.
 pub fn own_table() -> io::Result<()> {
-    // SAFETY: no memory is involved, and descriptors that are open stay valid on both sides.
-    let failed = unsafe { libc::unshare(libc::CLONE_FILES) };
-    if failed == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    on_linux! {
+        // SAFETY: no memory is involved, and descriptors that are open stay valid on both sides.
+        let failed = unsafe { libc::unshare(libc::CLONE_FILES) };
+        return if failed == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    }
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(test)]

@@ -24,9 +24,10 @@ pub fn end_with(status: ExitStatus) -> ExitCode {
 pub fn raise_default(signal: i32) {
     // A core of this process would replace that of the command.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
-    signal::reset(signal);
+    let previous = signal::reset(signal);
     signal::send(super::own_id(), signal);
     let set = SignalSet::of([signal]);
     set.unblock();
     set.block();
+    previous.install(signal);
 }

@@ -14,7 +14,6 @@ use std::sync::OnceLock;
 use rustix::fs::{FileType, fstat};
 
 use super::supervisor::is_ignored;
-use crate::kernel_file;
 
 /// The signals whose action this program changes.
 const SIGNALS: [i32; 3] = [libc::SIGPIPE, libc::SIGCHLD, libc::SIGXFSZ];
@@ -30,7 +29,8 @@ struct AtStart {
 static AT_START: OnceLock<AtStart> = OnceLock::new();
 
 #[used]
-#[cfg_attr(not(miri), unsafe(link_section = ".init_array"))]
+#[cfg_attr(target_os = "macos", unsafe(link_section = "__DATA,__mod_init_func"))]
+#[cfg_attr(not(any(miri, target_os = "macos")), unsafe(link_section = ".init_array"))]
 static RECORD: extern "C" fn() = record;
 
 extern "C" fn record() {
@@ -42,8 +42,7 @@ extern "C" fn record() {
 
 /// Makes a write beyond `ulimit -f` fail, instead of ending this process.
 pub fn survive_file_size_limit() {
-    // SAFETY: the action involves no handler.
-    unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
+    crate::signal::ignore(libc::SIGXFSZ);
 }
 
 /// Restores the state of the start, just before a program is executed. It only makes system calls.
@@ -68,15 +67,10 @@ pub fn release_descriptors() {
     unsafe { libc::poll(all.as_mut_ptr(), all.len() as libc::nfds_t, 0) };
     let open = all.iter().filter(|it| it.revents & libc::POLLNVAL == 0).map(|it| it.fd);
     let inherited: Vec<RawFd> = open.filter(|number| flags_of(*number) == 0).collect();
-    // A record lock of the caller stays with this process, and ends when it closes any descriptor of that file.
-    let has_record_lock = inherited.iter().any(|number| {
-        kernel_file::read(format!("/proc/self/fdinfo/{number}"))
-            .map_or(true, |info| info.contains(" POSIX "))
-    });
     for number in inherited {
         // SAFETY: the descriptor is open, and this program does not close those that children inherit meanwhile.
         if let Ok(file) = fstat(unsafe { BorrowedFd::borrow_raw(number) })
-            && (!has_record_lock
+            && (!may_have_record_lock(number)
                 || matches!(
                     FileType::from_raw_mode(file.st_mode),
                     FileType::Fifo | FileType::Socket
@@ -84,9 +78,22 @@ pub fn release_descriptors() {
             && let Ok(null) = File::open("/dev/null")
         {
             // SAFETY: the number stays valid for whoever owns it. This program uses no descriptor that children inherit.
-            unsafe { libc::dup3(null.as_raw_fd(), number, libc::O_CLOEXEC) };
+            unsafe {
+                libc::dup2(null.as_raw_fd(), number);
+                libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC);
+            }
         }
     }
+}
+
+/// A record lock of the caller stays with this process, and ends when it closes any descriptor of that file.
+fn may_have_record_lock(descriptor: RawFd) -> bool {
+    // SAFETY: all zeroes is a valid value of this plain C struct, and means the whole file.
+    let mut lock: libc::flock = unsafe { std::mem::zeroed() };
+    lock.l_type = libc::F_WRLCK as _;
+    // SAFETY: `lock` is valid during the call. This form of it also finds the locks of this process.
+    unsafe { libc::fcntl(descriptor, libc::F_OFD_GETLK, &raw mut lock) };
+    lock.l_type != libc::F_UNLCK as libc::c_short
 }
 
 /// Negative if the descriptor is closed.

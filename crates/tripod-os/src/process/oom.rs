@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use super::reaper::ExitStatus;
-use super::{own_id, procfs};
+use super::table;
 use crate::cgroup::{CgroupPath, Version, stat};
 use crate::kernel_file;
 use crate::signal::SIGKILL;
@@ -16,17 +16,20 @@ const KILL_EXPLAINS_FOR: Duration = Duration::from_secs(2);
 
 /// Makes `pid` and its future children the first choice of the kernel. That needs no privilege.
 pub(super) fn prefer(pid: i32) {
+    if crate::portable::is_selected() {
+        return;
+    }
     // The process may have ended, or belong to another user.
     let _ = std::fs::write(format!("/proc/{pid}/oom_score_adj"), SCORE_ADJUSTMENT);
 }
 
 /// Undoes `prefer` for the descendants of this process: they outlive their commands, so they are ordinary programs now.
 pub fn spare_descendants() {
-    if procfs::own_children().is_ok_and(|children| children.is_empty()) {
+    if table::own_children().is_ok_and(|children| children.is_empty()) {
         return;
     }
     let Ok(own) = kernel_file::read("/proc/self/oom_score_adj") else { return };
-    for pid in procfs::descendants_of(own_id()) {
+    for pid in table::own_descendants() {
         let file = format!("/proc/{pid}/oom_score_adj");
         if kernel_file::read(&file).is_ok_and(|score| score.trim() == SCORE_ADJUSTMENT) {
             let _ = std::fs::write(file, &own);

@@ -1,17 +1,34 @@
-//! The pipes that processes have open, named or not, as /proc shows them, and the size of a pipe.
+//! The pipes that processes have open, named or not, and the size of a pipe.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
 
-/// A pipe, by its device and inode.
-pub type Pipe = (u64, u64);
+pub use super::pipe_end::Pipe;
+use super::pipe_end::PipeEnd;
+#[cfg(target_os = "macos")]
+use crate::process::macos::{pipe_ends, unread_bytes};
+#[cfg(target_os = "linux")]
+use linux::{pipe_ends, unread_bytes};
+
+#[cfg(target_os = "linux")]
+mod linux;
 
 /// Enlarges a pipe that carries much, so that its two sides wake each other less often. The system may refuse.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the option"))]
 pub fn enlarge(pipe: impl AsFd) {
-    let _ = rustix::pipe::fcntl_setpipe_size(pipe, 1 << 20);
+    on_linux!(let _ = rustix::pipe::fcntl_setpipe_size(pipe, 1 << 20));
+}
+
+/// The inode of `end` if it is a pipe. Both ends have the same.
+#[cfg(target_os = "linux")]
+pub fn inode(end: impl AsFd) -> Option<u64> {
+    let stat = rustix::fs::fstat(end).ok()?;
+    (stat.st_mode & libc::S_IFMT == libc::S_IFIFO).then_some(stat.st_ino)
+}
+
+#[cfg(target_os = "macos")]
+pub fn inode(end: impl std::os::fd::AsRawFd) -> Option<u64> {
+    Some(super::macos::pipe_end(super::own_id(), end.as_raw_fd())?.pipe.1)
 }
 
 /// The ends that some processes hold.
@@ -23,8 +40,8 @@ pub struct Ends {
 
 #[derive(Debug)]
 pub struct ReadEnd {
-    /// Its link in /proc.
-    path: PathBuf,
+    pid: i32,
+    descriptor: i32,
     /// Whether it is the standard input of the first process, or has a name. A shell also opens pipes for a moment, as
     /// for `$(...)`.
     pub is_input: bool,
@@ -35,33 +52,25 @@ impl Ends {
     pub fn of(pids: &[i32]) -> Self {
         let mut ends = Self::default();
         for (index, pid) in pids.iter().enumerate() {
-            for entry in fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
-                ends.add(entry.path(), index == 0 && entry.file_name() == "0");
+            for PipeEnd { descriptor, pipe, is_named, is_written } in pipe_ends(*pid) {
+                if is_written {
+                    ends.written.insert(pipe);
+                } else {
+                    let is_input = is_named || (index == 0 && descriptor == 0);
+                    ends.read
+                        .entry(pipe)
+                        .or_insert(ReadEnd { pid: *pid, descriptor, is_input })
+                        .is_input |= is_input;
+                }
             }
         }
         ends
-    }
-
-    fn add(&mut self, path: PathBuf, is_first_stdin: bool) -> Option<()> {
-        let file = fs::metadata(&path).ok().filter(|file| file.file_type().is_fifo())?;
-        let pipe = (file.dev(), file.ino());
-        // The permissions of the link say how the file was opened (proc_pid_fd(5)).
-        if fs::symlink_metadata(&path).ok()?.mode() & libc::S_IWUSR != 0 {
-            self.written.insert(pipe);
-        } else {
-            let is_input = is_first_stdin || fs::read_link(&path).ok()?.is_absolute();
-            self.read.entry(pipe).or_insert(ReadEnd { path, is_input }).is_input |= is_input;
-        }
-        Some(())
     }
 }
 
 impl ReadEnd {
     /// How much is in the pipe; 0 if that is unknown.
     pub fn unread_bytes(&self) -> u64 {
-        let open = |path: &Path| {
-            File::options().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path)
-        };
-        open(&self.path).map_or(0, |pipe| crate::fifo::unread_bytes(&pipe))
+        unread_bytes(self.pid, self.descriptor).unwrap_or(0)
     }
 }

@@ -16,6 +16,9 @@ use rustix::process::{
     wait, waitpid,
 };
 
+/// macOS counts `ru_maxrss` in bytes (getrusage(2)).
+const PEAK_UNITS_PER_KIB: libc::c_long = if cfg!(target_os = "macos") { 1024 } else { 1 };
+
 /// How a child ended, and the resources that it and its reaped descendants used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Exit {
@@ -132,6 +135,7 @@ impl PendingStart {
         children.starting.remove(&self.number);
         self.registry.settled.notify_one();
         let pid = i32::try_from(spawned?.id()).expect("a process id fits");
+        super::table::marks::note(pid);
         let known = KnownChild { on_exit: Box::new(on_exit), leftovers, wanted_terminal: false };
         children.known.insert(pid, known);
         Ok(pid)
@@ -280,7 +284,10 @@ fn wait4(pid: i32) -> Option<Exit> {
         status: ExitStatus::from_raw(status),
         user_time: duration(usage.ru_utime),
         system_time: duration(usage.ru_stime),
-        process_peak_bytes: program_peak_bytes(usage.ru_maxrss, peak_kibibytes(libc::RUSAGE_SELF)),
+        process_peak_bytes: program_peak_bytes(
+            usage.ru_maxrss / PEAK_UNITS_PER_KIB,
+            peak_kibibytes(libc::RUSAGE_SELF),
+        ),
         leaves_group: false,
         wanted_terminal: false,
     })
@@ -304,7 +311,7 @@ fn peak_kibibytes(whose: libc::c_int) -> libc::c_long {
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     // SAFETY: the pointer is valid for writing for the length of the call.
     unsafe { libc::getrusage(whose, &raw mut usage) };
-    usage.ru_maxrss
+    usage.ru_maxrss / PEAK_UNITS_PER_KIB
 }
 
 impl ExitStatus {

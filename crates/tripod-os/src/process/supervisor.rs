@@ -14,13 +14,11 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, set_child_subreaper, waitid,
-};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, waitid};
 
 use super::reaper::ExitStatus;
-use super::{ending, procfs};
-use crate::signal::{self, SignalSet};
+use super::{ending, table};
+use crate::signal::{self, Action, SignalSet};
 
 /// The signals that the supervisor forwards.
 const FORWARDED: [libc::c_int; 5] =
@@ -53,16 +51,21 @@ pub enum Role {
 /// # Errors
 /// If the system refuses a pipe or a fork (for lack of processes or memory).
 pub fn split() -> io::Result<Role> {
-    // If the parent process has ignored SIGCHLD, the end of a child would not be reported.
-    signal::reset(libc::SIGCHLD);
-    let (read_end, write_end) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
+    // If the parent process has ignored SIGCHLD, the end of a child would not be reported. And macOS
+    // discards that signal unless it has a handler, even while it is blocked.
+    record(libc::SIGCHLD);
+    let (read_end, write_end): (OwnedFd, OwnedFd) =
+        io::pipe().map(|ends| (ends.0.into(), ends.1.into()))?;
     let forwarded = FORWARDED.into_iter().filter(|signal| !is_ignored(*signal));
-    let taken = SignalSet::of(forwarded.chain([libc::SIGCHLD]));
+    let taken = SignalSet::of(forwarded.clone().chain([libc::SIGCHLD]));
     let original = taken.block();
+    // A failure only matters after a `kill -9` of the runner process, whose commands then keep running.
+    let _ = become_subreaper();
     match fork()? {
         None => {
+            signal::reset(libc::SIGCHLD);
             drop(write_end);
-            record_signals();
+            forwarded.for_each(record);
             original.set_as_mask();
             // Emulators, such as those for containers of another architecture, may not support it.
             if let Err(error) = become_subreaper() {
@@ -90,16 +93,13 @@ pub fn fork() -> io::Result<Option<i32>> {
     }
 }
 
-/// Replaces the default actions of the forwarded signals, which would end the runner process.
-fn record_signals() {
-    extern "C" fn record(signal: libc::c_int) {
+/// Replaces the action of `signal` with one that sets its bit in [`RECEIVED`].
+fn record(signal: libc::c_int) {
+    extern "C" fn set_bit(signal: libc::c_int, _: *mut libc::siginfo_t, _: *mut libc::c_void) {
         RECEIVED.fetch_or(1 << signal, Ordering::SeqCst);
     }
-    let handler: extern "C" fn(libc::c_int) = record;
-    for signal in FORWARDED.into_iter().filter(|signal| !is_ignored(*signal)) {
-        // SAFETY: the handler only changes an atomic, which is safe at any moment.
-        unsafe { libc::signal(signal, handler as libc::sighandler_t) };
-    }
+    // SAFETY: the handler only changes an atomic.
+    unsafe { Action::calling(set_bit) }.install(signal);
 }
 
 /// Whether `signal` has reached the runner process directly: it was sent to the process group, as by a terminal, or to
@@ -119,8 +119,6 @@ pub fn is_ignored(signal: libc::c_int) -> bool {
 
 /// Forwards signals until the runner process has ended, then kills its remaining processes.
 fn supervise(runner: Pid, taken: SignalSet, channel: &OwnedFd) -> ExitCode {
-    // A failure only matters after a `kill -9` of the runner process, whose commands then keep running.
-    let _ = become_subreaper();
     let _ = rustix::io::ioctl_fionbio(channel, true);
     detach_stdio();
     loop {
@@ -157,9 +155,10 @@ fn byte_of(signal: libc::c_int) -> u8 {
     u8::try_from(signal).expect("the forwarded signals are below 32")
 }
 
-/// Makes this process adopt its orphaned descendants.
+/// Makes this process adopt its orphaned descendants. Must be called while it has a single thread.
 pub fn become_subreaper() -> io::Result<()> {
-    Ok(set_child_subreaper(Some(getpid()))?)
+    on_linux!(return Ok(rustix::process::set_child_subreaper(Some(getpid()))?));
+    table::marks::begin()
 }
 
 /// Closes standard input and output, so that other programs see them close when the child that has
@@ -175,7 +174,7 @@ pub fn detach_stdio() {
 pub(super) fn become_daemon() {
     let _ = rustix::process::setsid();
     let _ = std::env::set_current_dir("/");
-    for descriptor in procfs::own_descriptors() {
+    for descriptor in table::own_descriptors() {
         // SAFETY: the caller never uses or closes a descriptor again.
         unsafe { libc::close(descriptor) };
     }
@@ -188,12 +187,12 @@ fn finish(status: libc::c_int) -> ExitCode {
     let deadline =
         Instant::now() + PATIENCE.get().copied().filter(|_| !is_orderly).unwrap_or_default();
     while Instant::now() < deadline
-        && procfs::own_children().is_ok_and(|children| !children.is_empty())
+        && table::own_children().is_ok_and(|children| !children.is_empty())
     {
         std::thread::sleep(Duration::from_millis(10));
     }
     let are_spared = is_orderly && super::spares_leftovers();
-    let stopped = if are_spared { 0 } else { procfs::kill_all_descendants() };
+    let stopped = if are_spared { 0 } else { table::kill_all_descendants() };
     while reap_any().is_some() {}
     if are_spared {
         super::oom::spare_descendants();

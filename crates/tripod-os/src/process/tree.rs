@@ -1,6 +1,6 @@
 //! The processes of one command: measure, limit, pause, resume and kill them, and see whether any is left.
 //!
-//! A [`Tree`] uses the command's [control group](super::cgroup) if it has one, and [/proc](super::procfs) otherwise. It
+//! A [`Tree`] uses the command's [control group](super::cgroup) if it has one, and the [table of processes](super::table) otherwise. It
 //! decides nothing. Its owner measures it now and then, asks the rules, and repeats the pause, resumption or kill after
 //! each measurement, because a signal can miss a process that is being forked.
 
@@ -8,7 +8,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use super::cgroup::CommandGroup;
-use super::procfs::{self, Processes};
+use super::table::{self, Processes};
 use super::{groups, oom};
 use crate::signal::{self, SIGKILL, Signal};
 use growth::GrowthRate;
@@ -133,7 +133,7 @@ impl Tree {
     /// If the system lacks a resource. The earlier measurement stays valid.
     pub fn measure(&mut self, now: Instant) -> io::Result<()> {
         // Until its exec, the first process shows the memory of this one. The kernel ends `vfork` a moment before that.
-        if self.peak_bytes == 0 && self.roots.first.is_some_and(procfs::is_fork) {
+        if self.peak_bytes == 0 && self.roots.first.is_some_and(table::is_fork) {
             return Ok(());
         }
         self.update_processes()?;
@@ -141,7 +141,7 @@ impl Tree {
         let (used_bytes, confirmed_bytes) = match &self.group {
             Some(group) => {
                 self.escaped = group.outside(self.pids());
-                let escaped_bytes = procfs::used_bytes_of(&self.escaped)?;
+                let escaped_bytes = table::used_bytes_of(&self.escaped)?;
                 let used_bytes =
                     group.used_bytes().map_or(self.used_bytes, |bytes| bytes + escaped_bytes);
                 (used_bytes, used_bytes)
@@ -352,13 +352,13 @@ impl Tree {
         }
         roots?
             .into_iter()
-            .map(|root| procfs::signal_child_tree(root, signal))
+            .map(|root| table::signal_child_tree(root, signal))
             .fold(Ok(()), Result::and)
     }
 
     /// Whether a process is left that [`kill`](Self::kill) would reach.
     pub fn has_processes_to_kill(&self) -> bool {
-        self.roots.without_daemons().is_ok_and(|roots| roots.into_iter().any(procfs::is_alive))
+        self.roots.without_daemons().is_ok_and(|roots| roots.into_iter().any(table::is_alive))
     }
 
     /// Lets the remaining processes live on, without limits, when the tree is dropped.
@@ -438,7 +438,7 @@ impl Tree {
 impl Roots {
     fn all(&self) -> io::Result<Vec<i32>> {
         match &self.orphans {
-            None => procfs::own_children(),
+            None => table::own_children(),
             Some(orphans) => Ok(self.first.iter().chain(orphans).copied().collect()),
         }
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tripod::Budget;
 use tripod_machine::rules::State;
 use tripod_machine::rules::cap::{self, Verdict};
-use tripod_os::process::procfs::Processes;
+use tripod_os::process::table::Processes;
 use tripod_os::process::tree::SharedPageCounter;
 
 use super::command::{MonitoredCommand, Phase};

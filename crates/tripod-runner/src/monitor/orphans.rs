@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use tripod_os::process::procfs;
+use tripod_os::process::table;
 use tripod_os::signal::Signal;
 
 use super::command::{MonitoredCommand, Phase};
@@ -43,7 +43,7 @@ impl Orphans {
     /// Gives adopted processes to their commands, and kills those whose command has ended. Processes that cannot be
     /// read for lack of resources are left for the next scan.
     pub(super) fn scan(&mut self, now: Instant, commands: &mut [MonitoredCommand], started: u64) {
-        let Ok(children) = procfs::own_children() else { return };
+        let Ok(children) = table::own_children() else { return };
         self.scanned = Some(now);
         for command in &*commands {
             let marked = command.tree.pids().iter().map(|pid| (*pid, command.marker.clone()));
@@ -62,7 +62,7 @@ impl Orphans {
                 // Processes that this misses are found again as orphans.
                 Belongs::Nobody => {
                     self.note_if_stray(pid, &owner);
-                    let _ = procfs::signal_child_tree(pid, Signal::KILL);
+                    let _ = table::signal_child_tree(pid, Signal::KILL);
                 }
                 Belongs::Running => {}
             }
@@ -94,13 +94,13 @@ impl Orphans {
     }
 
     fn note_if_stray(&mut self, pid: i32, owner: &Owner) {
-        let mut tree = procfs::Processes::default();
+        let mut tree = table::Processes::default();
         // A process that is ending by itself has lost its marker together with its memory.
         if matches!(owner, Owner::UpTo(_))
             && tree.add_child_tree(pid).is_ok()
             && tree.used_bytes > 0
         {
-            self.killed_stray = procfs::name(pid);
+            self.killed_stray = table::name(pid);
         }
     }
 
@@ -110,7 +110,7 @@ impl Orphans {
             return Owner::Marked(marker);
         }
         // Asked again each time: in the middle of an exec the environment is empty.
-        let marker = procfs::environment_variable(pid, MARKER).filter(|marker| is_own(marker));
+        let marker = table::environment_variable(pid, MARKER).filter(|marker| is_own(marker));
         let marker = marker.or_else(|| self.members.get(&pid).cloned());
         let marker = marker.or_else(|| marker_of_group(pid, commands));
         marker.map(Owner::Marked).or(before).unwrap_or(Owner::UpTo(started))

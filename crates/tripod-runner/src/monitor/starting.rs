@@ -5,7 +5,7 @@
 //! process is recognized by its marker once it executes its program; before that it uses no memory
 //! of its own.
 
-use tripod_os::process::procfs;
+use tripod_os::process::table;
 
 use super::MARKER;
 use super::command::{MonitoredCommand, Phase};
@@ -20,11 +20,11 @@ pub(super) fn find(commands: &mut [MonitoredCommand]) {
         return;
     }
     // Processes that cannot be read for lack of resources are left for the next sample.
-    for pid in procfs::own_children().unwrap_or_default() {
+    for pid in table::own_children().unwrap_or_default() {
         if commands.iter().any(|command| command.phase() == Phase::Running(pid)) {
             continue;
         }
-        let Some(marker) = procfs::environment_variable(pid, MARKER) else { continue };
+        let Some(marker) = table::environment_variable(pid, MARKER) else { continue };
         let mut starting = commands.iter_mut().filter(|command| is_starting(command));
         if let Some(command) = starting.find(|command| command.marker == marker) {
             command.set_running(pid);

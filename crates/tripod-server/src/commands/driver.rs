@@ -13,8 +13,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tripod::Drain;
 use tripod_api::Workload;
 use tripod_machine::estimates::UnsavedEstimates;
-use tripod_os::process::procfs;
 use tripod_os::process::reaper::ExitStatus;
+use tripod_os::process::table;
 use tripod_runner::command::{Finished, Outcome};
 use tripod_runner::eta::RemainingWork;
 use tripod_runner::{Need, NoResult, RESERVATION_BYTES_MIN, Runner, Setup};
@@ -159,7 +159,7 @@ impl Driver {
             }
         }
         // This includes processes that no longer belong to a command's process tree.
-        procfs::kill_all_descendants();
+        table::kill_all_descendants();
         save(self.runner.learning().take_unsaved());
         // `CommandThread::stop` waits for this.
         self.requests.close();

@@ -10,7 +10,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use flate2::Crc;
-use tripod_os::{files, private};
+use tripod_os::files;
 use tripod_runner::slots::{Slot, Slots};
 
 use super::Argument;
@@ -33,7 +33,7 @@ pub(crate) struct RecordFormat {
 /// The standard input of a command.
 #[derive(Debug)]
 pub(crate) struct Block {
-    /// A file in memory, which does not count towards the memory of this process.
+    /// A file without a path, which does not count towards the memory of this process.
     file: File,
     /// Lets the reader go on when the block is dropped.
     _permit: Slot,
@@ -42,7 +42,7 @@ pub(crate) struct Block {
 impl Block {
     /// Opens the block anew, so that each attempt reads it from the beginning.
     pub(crate) fn reader(&self) -> io::Result<File> {
-        File::open(private::path_of(&self.file))
+        files::reopen(&self.file)
     }
 }
 
@@ -72,7 +72,7 @@ impl<R: Read> BlockReader<R> {
     /// The next block. Its name has its position and a checksum, by which a resumed run recognises it.
     pub(super) fn next(&mut self) -> io::Result<Option<Argument>> {
         let permit = self.permits.wait_for_one_of(self.blocks_max);
-        let mut block = Block { file: files::in_memory("tripod-block")?, _permit: permit };
+        let mut block = Block { file: files::nameless()?, _permit: permit };
         if std::mem::take(&mut self.records.has_header) {
             self.read_header()?;
         }

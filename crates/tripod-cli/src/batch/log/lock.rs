@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
-use tripod_os::process::procfs;
+use tripod_os::process::table;
 use tripod_os::{files, host, private};
 
 use super::location::LOCK;
@@ -124,7 +124,7 @@ fn is_held(tried: Result<(), TryLockError>, folder: &Path) -> io::Result<bool> {
     Ok(if has_locks && space.split('/').next() == own.split('/').next() {
         false
     } else if space == own {
-        procfs::has_open(pid, &File::open(folder.join(LOCK))?)
+        table::has_open(pid, &File::open(folder.join(LOCK))?)
     } else {
         silent_for < STALE_AFTER
     })

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use tripod_os::exec;
-use tripod_os::process::procfs;
+use tripod_os::process::table;
 
 use super::error::ParallelError;
 use crate::batch::template::find_executable;
@@ -38,7 +38,7 @@ impl CallerShell {
     pub(super) fn of_caller() -> Result<Self, ParallelError> {
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
         let name = variable("PARALLEL_SHELL")
-            .or_else(|| procfs::ancestors(tripod_os::process::own_id()).find_map(shell_of))
+            .or_else(|| table::ancestors(tripod_os::process::own_id()).find_map(shell_of))
             .or_else(|| variable("SHELL"))
             .unwrap_or_else(|| "/bin/sh".into());
         let unusable = |problem| ParallelError::Shell { name: name.clone().into(), problem };

@@ -31,6 +31,9 @@ until_raised()
 
 #[test]
 fn a_daemon_is_no_first_choice_of_the_kernel_once_its_command_has_ended() {
+    if crate::harness::lacks_linux() {
+        return;
+    }
     let machine = Machine::new();
     let program = "
 if (daemon := os.fork()) == 0:
@@ -56,6 +59,9 @@ print(daemon)
 
 #[test]
 fn a_mapped_file_does_not_count() {
+    if crate::harness::lacks_linux() {
+        return;
+    }
     let program = "
 import mmap
 with open('large', 'wb') as file:
@@ -69,6 +75,9 @@ mapping[::4096]
 
 #[test]
 fn pages_that_forked_workers_share_count_once() {
+    if crate::harness::lacks_linux() {
+        return;
+    }
     let program = "
 held = b'x' * (60 << 20)
 read, write = os.pipe()
@@ -83,6 +92,9 @@ os.close(write), [os.wait() for _ in range(4)]";
 
 #[test]
 fn a_process_counts_after_its_first_thread_has_ended() {
+    if crate::harness::lacks_linux() {
+        return;
+    }
     let program = "
 import ctypes, sys, threading
 def work():
@@ -194,6 +206,10 @@ fn the_proc_of_another_namespace_is_named() {
     }
     for verb in ["share -- echo ran", "map -q echo ::: ran"] {
         let said = machine.shell(&format!("unshare -rpf \"$TRIPOD\" {verb}"));
-        assert!(said.starts_with("ran\ntripod: cannot measure memory, because /proc"), "{said}");
+        let cause = if crate::harness::lacks_linux() { "the system" } else { "/proc" };
+        assert!(
+            said.starts_with(&format!("ran\ntripod: cannot measure memory, because {cause}")),
+            "{said}"
+        );
     }
 }

@@ -48,6 +48,9 @@ fn the_queue_goes_on_when_all_in_front_are_killed_at_once() {
         }
     }
     last.expect("started");
+    if crate::harness::lacks_linux() {
+        tripod_os::signal::send(command as i32, tripod_os::signal::SIGKILL);
+    }
     until_state(command, |state| state.is_none());
     last.end();
     machine.assert_nothing_is_left();

@@ -45,6 +45,12 @@ fn a_pipe_that_the_command_closes_is_closed() {
 }
 
 #[test]
+fn a_script_that_names_no_interpreter_runs_in_the_shell() {
+    let script = "echo 'echo \"$1\"' > s; chmod +x s; $TRIPOD-share -- ./s 'a b'; $TRIPOD-share -- $TRIPOD-share -- ./s c";
+    assert_eq!(Machine::new().shell(script), "a b\nc\n");
+}
+
+#[test]
 fn locks_on_inherited_files_last_as_long_as_they_do_alone() {
     let released =
         "(exec 9> a; flock 9; exec $TRIPOD-share -- sh -c 'exec 9>&-; flock -w 60 a echo free')";

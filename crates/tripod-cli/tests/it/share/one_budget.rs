@@ -54,6 +54,9 @@ fn container(machine: &Machine, name: &str, limit_mib: u64) -> String {
 
 #[test]
 fn a_caller_in_a_container_is_bound_by_its_limit_and_by_the_budget_of_the_machine() {
+    if crate::harness::lacks_linux() {
+        return;
+    }
     let machine = Machine::new();
     if !can_mount(&machine) {
         return;
@@ -71,6 +74,9 @@ fn a_caller_in_a_container_is_bound_by_its_limit_and_by_the_budget_of_the_machin
 
 #[test]
 fn callers_with_a_private_tmp_meet() {
+    if crate::harness::lacks_linux() {
+        return;
+    }
     let machine = Machine::new();
     if !can_mount(&machine) {
         return;

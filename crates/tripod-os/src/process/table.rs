@@ -1,11 +1,12 @@
-//! Reads processes from /proc, and signals those that it finds there. [`Tree`](super::tree::Tree) builds on it.
+//! Reads the system's table of processes, and signals those that it finds there. [`Tree`](super::tree::Tree) builds on it.
 //!
 //! A process that has ended uses no memory. But if a process cannot be read for lack of descriptors
 //! or memory, that is an error, because commands are killed based on these measurements.
 
 use std::collections::HashSet;
+use std::ffi::OsStr;
 use std::fs;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -14,16 +15,21 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 
 use super::groups::group_of;
-use super::{is_shortage, own_id};
+use super::own_id;
 use crate::kernel_file;
+use crate::portable::is_selected as is_portable;
+#[cfg(target_os = "macos")]
+use crate::process::macos::all_pids;
 use crate::signal::{self, SIGKILL};
+
+pub(super) mod marks;
+mod procfs;
+pub(crate) mod snapshot;
 
 /// How long a process may take to obey SIGSTOP before its children get the signal anyway.
 const STOPPED_WITHIN: Duration = Duration::from_millis(100);
-/// A flag of a process, from the kernel's `sched.h`.
-const PF_FORKNOEXEC: u64 = 0x40;
 
-/// The relevant fields of /proc/PID/stat.
+/// The state of one process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stat {
     parent: i32,
@@ -33,7 +39,7 @@ struct Stat {
     /// Whether it runs, or waits for a processor or a disk.
     is_busy: bool,
     /// The processor time of the process and of the children that it has reaped.
-    ticks: u64,
+    processor_time: Duration,
     threads: u64,
     /// Whether it was forked and has executed no program since, so that it may share its parent's pages.
     is_fork: bool,
@@ -65,7 +71,7 @@ pub struct Processes {
     pub has_stopped: bool,
     /// Whether any of them runs, or waits for a processor or a disk.
     pub has_busy: bool,
-    ticks: u64,
+    processor_time: Duration,
 }
 
 impl Processes {
@@ -75,6 +81,9 @@ impl Processes {
     /// # Errors
     /// If the system lacks a resource. Processes that were read before the error are included.
     pub fn add_child_tree(&mut self, child: i32) -> io::Result<()> {
+        if is_portable() {
+            snapshot::scan_for(child)?;
+        }
         match read_stat(child)? {
             Some(stat) if stat.parent == own_id() => self.add_tree(child),
             _ => Ok(()),
@@ -87,6 +96,9 @@ impl Processes {
     /// # Errors
     /// If the system lacks a resource.
     pub(super) fn add_missed(&mut self, known: &[i32]) -> io::Result<()> {
+        if is_portable() {
+            return Ok(());
+        }
         for pid in known {
             if self.pids.contains(pid) {
                 continue;
@@ -111,7 +123,7 @@ impl Processes {
             self.file_bytes_max = self.file_bytes_max.max(usage.file_bytes);
             self.has_stopped |= stat.is_stopped;
             self.has_busy |= stat.is_busy;
-            self.ticks += stat.ticks;
+            self.processor_time += stat.processor_time;
             self.pids.push(pid);
             append_children(pid, stat.threads, &mut unvisited)?;
         }
@@ -120,7 +132,7 @@ impl Processes {
 
     /// The processor time of the processes, including those that they have reaped.
     pub fn processor_time(&self) -> Duration {
-        Duration::from_millis(self.ticks * 1000 / rustix::param::clock_ticks_per_second())
+        self.processor_time
     }
 
     /// As `used_bytes`, but shared pages count once.
@@ -131,13 +143,16 @@ impl Processes {
     /// # Errors
     /// If the system lacks a resource.
     pub(super) fn proportional_bytes(&self) -> io::Result<u64> {
+        if is_portable() {
+            return Ok(self.used_bytes);
+        }
         let mut sum = 0;
         for pid in &self.pids {
             let Some(stat) = read_stat(*pid)? else { continue };
-            if self.pids.contains(&stat.parent) && have_same_memory(stat.parent, *pid) {
+            if self.pids.contains(&stat.parent) && procfs::have_same_memory(stat.parent, *pid) {
                 continue;
             }
-            sum += match read_proportional(*pid)? {
+            sum += match procfs::read_proportional(*pid)? {
                 Some(bytes) => bytes,
                 // A process of another user, as below `sudo`, tells only its whole size.
                 None => read_usage(*pid, stat)?.needed_bytes,
@@ -154,11 +169,14 @@ pub(super) fn used_bytes_of(pids: &[i32]) -> io::Result<u64> {
     pids.iter().map(of).sum()
 }
 
-/// Whether /proc shows the processes of this PID namespace. If it is that of the host, as in some sandboxes, no
+/// Whether the system shows the processes of this PID namespace. If /proc is that of the host, as in some sandboxes, no
 /// process can be found by its ID.
 pub fn is_own_namespace() -> bool {
     static IS_OWN: OnceLock<bool> = OnceLock::new();
     *IS_OWN.get_or_init(|| {
+        if is_portable() {
+            return snapshot::current_row(own_id()).is_some_and(|row| row.used_bytes > 0);
+        }
         fs::read_link("/proc/self")
             .is_ok_and(|link| link.as_os_str() == own_id().to_string().as_str())
     })
@@ -180,6 +198,9 @@ pub(super) fn own_descriptors() -> Vec<i32> {
 /// # Errors
 /// If the system lacks a resource.
 pub fn own_children() -> io::Result<Vec<i32>> {
+    if is_portable() {
+        snapshot::scan()?;
+    }
     let mut children = Vec::new();
     append_children(own_id(), u64::MAX, &mut children)?;
     let mut alive = Vec::with_capacity(children.len());
@@ -191,22 +212,31 @@ pub fn own_children() -> io::Result<Vec<i32>> {
     Ok(alive)
 }
 
-/// Whether this process may have adopted an orphan. The kernel gives those to the first thread, so this reads one file.
+/// Whether this process may have adopted an orphan. Linux gives those to the first thread, so this reads one file.
 pub fn may_have_adopted() -> bool {
+    if is_portable() {
+        return snapshot::scan().is_err() || !snapshot::adopted().is_empty();
+    }
     let (pid, mut children) = (own_id(), Vec::new());
-    append_children_of_thread(pid, &pid.to_string(), &mut children).is_err() || !children.is_empty()
+    procfs::append_children_of_thread(pid, &pid.to_string(), &mut children).is_err()
+        || !children.is_empty()
 }
 
-/// Whether `pid` ignores SIGINT, as a process does that a script has started with `&`.
-pub fn ignores_interrupt(pid: i32) -> bool {
+/// Whether `pid` ignores SIGINT, as a process does that a script has started with `&`. Only Linux tells.
+pub fn ignores_interrupt(pid: i32) -> Option<bool> {
     let status = kernel_file::read(format!("/proc/{pid}/status")).unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & (1 << (libc::SIGINT - 1)) != 0)
+    (!is_portable()).then(|| mask.is_some_and(|mask| mask & (1 << (libc::SIGINT - 1)) != 0))
 }
 
 /// The name of the program that `pid` runs.
 pub fn name(pid: i32) -> Option<String> {
+    if is_portable() {
+        return snapshot::detail(pid, |process| {
+            Some(process.name().to_string_lossy().into_owned())
+        });
+    }
     Some(kernel_file::read(format!("/proc/{pid}/comm")).ok()?.trim_end().to_owned())
 }
 
@@ -215,7 +245,7 @@ pub fn name(pid: i32) -> Option<String> {
 /// The caller is a child subreaper and adopts all orphans, so the rounds end when no process is
 /// left. The caller must reap them.
 pub fn kill_all_descendants() -> usize {
-    kill_all(|| descendants_of(own_id()))
+    kill_all(own_descendants)
 }
 
 /// Stops every process that was started with a variable `name` whose value begins with `prefix`,
@@ -223,7 +253,7 @@ pub fn kill_all_descendants() -> usize {
 pub fn kill_marked(name: &str, prefix: &str) {
     let is_marked =
         |pid: &i32| environment_variable(*pid, name).is_some_and(|value| value.starts_with(prefix));
-    kill_all(|| all_pids().filter(is_marked).collect());
+    kill_all(|| all_pids().into_iter().flatten().filter(is_marked).collect());
 }
 
 fn kill_all(find: impl Fn() -> Vec<i32>) -> usize {
@@ -246,12 +276,12 @@ fn kill_all(find: impl Fn() -> Vec<i32>) -> usize {
 
 /// Whether there is a process `pid` that has not ended.
 pub fn is_alive(pid: i32) -> bool {
-    matches!(read_stat(pid), Ok(Some(stat)) if !stat.is_zombie)
+    current_stat(pid).is_some_and(|stat| !stat.is_zombie)
 }
 
 /// Whether `pid` has executed no program since it was forked.
 pub(super) fn is_fork(pid: i32) -> bool {
-    matches!(read_stat(pid), Ok(Some(stat)) if stat.is_fork)
+    !is_portable() && current_stat(pid).is_some_and(|stat| stat.is_fork)
 }
 
 /// Whether this process descends from the process `pid`.
@@ -259,8 +289,12 @@ pub fn is_ancestor(pid: i32) -> bool {
     ancestors(own_id()).any(|ancestor| ancestor == pid)
 }
 
-/// Whether the process `pid` has `file` open. False if the kernel does not tell, as for that of another user.
+/// Whether the process `pid` has `file` open. False if Linux does not tell, as for that of another user.
+/// Other systems are only asked whether the process lives.
 pub fn has_open(pid: i32, file: &fs::File) -> bool {
+    if is_portable() {
+        return is_alive(pid);
+    }
     let identity = |file: fs::Metadata| (file.dev(), file.ino());
     let Ok(wanted) = file.metadata().map(identity) else { return false };
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
@@ -272,7 +306,7 @@ pub fn has_open(pid: i32, file: &fs::File) -> bool {
 
 /// The parent of `pid`, the parent of that, and so on.
 pub fn ancestors(pid: i32) -> impl Iterator<Item = i32> {
-    let parent = |pid: &i32| Some(read_stat(*pid).ok()??.parent);
+    let parent = |pid: &i32| Some(current_stat(*pid).filter(|_| *pid > 0)?.parent);
     std::iter::successors(Some(pid), parent).skip(1)
 }
 
@@ -284,7 +318,9 @@ pub fn ancestors(pid: i32) -> impl Iterator<Item = i32> {
 /// # Errors
 /// If the system lacks a resource. Some processes outside the group may then be missed.
 pub fn signal_child_tree(child: i32, signal: Signal) -> io::Result<()> {
-    if !Pid::from_raw(child).is_some_and(is_own_child) {
+    let is_adopted =
+        is_portable() && snapshot::scan().is_ok() && snapshot::adopted().contains(&child);
+    if !is_adopted && !Pid::from_raw(child).is_some_and(is_own_child) {
         return Ok(());
     }
     // List the children before the signal: orphaned processes are no longer below it.
@@ -308,21 +344,10 @@ pub fn signal_child_tree(child: i32, signal: Signal) -> io::Result<()> {
 }
 
 fn wait_while_parent_runs(pid: i32, deadline: Instant) {
-    let stat = |pid: i32| read_stat(pid).ok().flatten();
-    let Some(parent) = stat(pid).map(|stat| stat.parent) else { return };
-    while stat(parent).is_some_and(|parent| parent.is_busy) && Instant::now() < deadline {
+    let Some(parent) = current_stat(pid).map(|stat| stat.parent) else { return };
+    while current_stat(parent).is_some_and(|parent| parent.is_busy) && Instant::now() < deadline {
         std::thread::sleep(Duration::from_micros(100));
     }
-}
-
-/// Whether two processes have one address space, as from `vfork` until the child executes a program. Both then report
-/// all of it as their own. False if the kernel does not tell.
-#[allow(unsafe_code, reason = "kcmp is not offered by a safe crate")]
-fn have_same_memory(one: i32, other: i32) -> bool {
-    const KCMP_VM: libc::c_long = 1;
-    let [one, other, unused] = [one, other, 0].map(libc::c_long::from);
-    // SAFETY: with this type of comparison, the call takes and returns numbers.
-    unsafe { libc::syscall(libc::SYS_kcmp, one, other, KCMP_VM, unused, unused) == 0 }
 }
 
 /// Whether `pid` is a child of this process that was not reaped. Needs no file descriptor.
@@ -331,16 +356,32 @@ fn is_own_child(pid: Pid) -> bool {
     waitid(WaitId::Pid(pid), options).is_ok()
 }
 
-fn all_pids() -> impl Iterator<Item = i32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+#[cfg(not(target_os = "macos"))]
+fn all_pids() -> io::Result<Vec<i32>> {
+    let entries = procfs::unless_shortage(fs::read_dir("/proc"))?.into_iter().flatten().flatten();
+    Ok(entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())
 }
 
-/// The living processes below `ancestor`, found by one pass over /proc. That is slower than
+/// How many descendants do not sleep, where their threads cannot be seen.
+pub(super) fn busy_descendants() -> usize {
+    let _ = snapshot::scan();
+    snapshot::descendants(|stat| stat.is_busy || stat.is_stopped).len()
+}
+
+/// The living processes below this one, found by one pass over all. That is slower than
 /// following children, but needs no kernel option and misses no stopped process.
-pub(super) fn descendants_of(ancestor: i32) -> Vec<i32> {
-    let processes: Vec<(i32, Stat)> =
-        all_pids().filter_map(|pid| Some((pid, read_stat(pid).ok()??))).collect();
+pub(super) fn own_descendants() -> Vec<i32> {
+    if is_portable() {
+        return snapshot::scan()
+            .map(|()| snapshot::descendants(|stat| !stat.is_zombie))
+            .unwrap_or_default();
+    }
+    let ancestor = own_id();
+    let processes: Vec<(i32, Stat)> = all_pids()
+        .into_iter()
+        .flatten()
+        .filter_map(|pid| Some((pid, read_stat(pid).ok()??)))
+        .collect();
     let mut family = HashSet::from([ancestor]);
     loop {
         let before = family.len();
@@ -359,7 +400,13 @@ pub(super) fn descendants_of(ancestor: i32) -> Vec<i32> {
 
 /// The initial value of `name` in the environment of `pid`.
 pub fn environment_variable(pid: i32, name: &str) -> Option<String> {
-    let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
+    let environment = if is_portable() {
+        snapshot::detail(pid, |process| {
+            Some(process.environ().join(OsStr::new("\0")).into_encoded_bytes())
+        })?
+    } else {
+        fs::read(format!("/proc/{pid}/environ")).ok()?
+    };
     let mut entries = environment.split(|byte| *byte == 0);
     let value = entries.find_map(|entry| {
         entry.strip_prefix(name.as_bytes()).and_then(|rest| rest.strip_prefix(b"="))
@@ -368,165 +415,39 @@ pub fn environment_variable(pid: i32, name: &str) -> Option<String> {
 }
 
 fn append_children(pid: i32, threads: u64, children: &mut Vec<i32>) -> io::Result<()> {
-    if threads == 1 {
-        return append_children_of_thread(pid, &pid.to_string(), children);
-    }
-    let Some(entries) = unless_shortage(fs::read_dir(format!("/proc/{pid}/task")))? else {
+    if is_portable() {
+        children.extend(snapshot::descendants(|stat| stat.parent == pid));
         return Ok(());
-    };
-    for entry in entries.flatten() {
-        if let Some(thread) = entry.file_name().to_str() {
-            append_children_of_thread(pid, thread, children)?;
-        }
     }
-    Ok(())
+    procfs::append_children(pid, threads, children)
 }
 
-fn append_children_of_thread(pid: i32, thread: &str, children: &mut Vec<i32>) -> io::Result<()> {
-    let list = unless_shortage(kernel_file::read(format!("/proc/{pid}/task/{thread}/children")))?;
-    let list = list.unwrap_or_default();
-    children.extend(list.split_ascii_whitespace().filter_map(|id| id.parse::<i32>().ok()));
-    Ok(())
-}
-
-/// The contents; `None` if the process or the file is gone, or access is denied for good.
-///
-/// # Errors
-/// If the system lacks a resource, which says nothing about the process.
-fn unless_shortage<T>(read: io::Result<T>) -> io::Result<Option<T>> {
-    match read {
-        Err(error) if is_shortage(&error) => Err(error),
-        read => Ok(read.ok()),
-    }
-}
-
+/// For a descendant, it may be as of the last scan.
 fn read_stat(pid: i32) -> io::Result<Option<Stat>> {
-    if !is_own_namespace() {
-        return Ok(None);
-    }
-    let mut line = [0; 1024];
-    let read = fs::File::open(format!("/proc/{pid}/stat")).and_then(|mut f| f.read(&mut line));
-    Ok(unless_shortage(read)?.and_then(|len| parse_stat(&line[..len])))
+    if is_portable() { Ok(snapshot::row(pid).map(|row| row.stat)) } else { procfs::read_stat(pid) }
 }
 
-/// Parses proc_pid_stat(5). The name in parentheses may hold anything, so fields are counted from
-/// the last closing one.
-fn parse_stat(line: &[u8]) -> Option<Stat> {
-    let name_end = line.iter().rposition(|byte| *byte == b')')?;
-    let rest = std::str::from_utf8(&line[name_end + 1..]).ok()?;
-    let mut fields = rest.split_ascii_whitespace();
-    let state = fields.next()?;
-    let parent = fields.next()?.parse().ok()?;
-    let flags: u64 = fields.nth(4)?.parse().ok()?;
-    let ticks = fields.by_ref().skip(4).take(4).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
-    let threads = fields.nth(2)?.parse().ok()?;
-    // A process whose first thread has ended looks like a zombie while its other threads run.
-    let is_zombie = matches!(state, "Z" | "X") && threads <= 1;
-    let (is_stopped, is_busy) = (state == "T", matches!(state, "R" | "D"));
-    Some(Stat {
-        parent,
-        is_zombie,
-        is_stopped,
-        is_busy,
-        ticks,
-        threads,
-        is_fork: flags & PF_FORKNOEXEC != 0,
-    })
+fn current_stat(pid: i32) -> Option<Stat> {
+    if is_portable() {
+        Some(snapshot::current_row(pid)?.stat)
+    } else {
+        procfs::read_stat(pid).ok()?
+    }
 }
 
 fn read_usage(pid: i32, stat: Stat) -> io::Result<Usage> {
-    let read = |file: PathBuf| {
-        Ok::<_, io::Error>(
-            unless_shortage(kernel_file::read(file))?.as_deref().and_then(parse_usage),
-        )
-    };
-    let mut usage = read(format!("/proc/{pid}/status").into())?;
-    if usage.is_none() && stat.threads > 1 {
-        // The first thread has ended, and only the others still show the memory.
-        let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-        usage = threads
-            .filter_map(|thread| read(thread.path().join("status")).transpose())
-            .next()
-            .transpose()?;
+    if is_portable() {
+        return Ok(Usage {
+            needed_bytes: snapshot::row(pid).map_or(0, |row| row.used_bytes),
+            ..Usage::default()
+        });
     }
-    Ok(usage.unwrap_or_default())
-}
-
-/// Parses proc_pid_status(5); `None` for a process without memory.
-fn parse_usage(status: &str) -> Option<Usage> {
-    let field = |key| kernel_file::kibibytes(status, key);
-    // gVisor and Linux before 4.5 report only the sum.
-    let anonymous_bytes = field("RssAnon:").or_else(|| field("VmRSS:"))?;
-    let [shared_memory_bytes, swap_bytes, huge_bytes, file_bytes] =
-        ["RssShmem:", "VmSwap:", "HugetlbPages:", "RssFile:"].map(|key| field(key).unwrap_or(0));
-    let needed_bytes = anonymous_bytes + shared_memory_bytes + swap_bytes + huge_bytes;
-    Some(Usage { needed_bytes, shared_memory_bytes, file_bytes })
-}
-
-fn read_proportional(pid: i32) -> io::Result<Option<u64>> {
-    let rollup = unless_shortage(kernel_file::read(format!("/proc/{pid}/smaps_rollup")))?;
-    Ok(rollup.as_deref().and_then(parse_proportional))
-}
-
-fn parse_proportional(rollup: &str) -> Option<u64> {
-    let field = |key| kernel_file::kibibytes(rollup, key);
-    // Linux before 5.3 reports only the sum, with mapped files.
-    let anonymous_bytes = field("Pss_Anon:").or_else(|| field("Pss:"))?;
-    Some(
-        anonymous_bytes
-            + ["Pss_Shmem:", "SwapPss:", "Private_Hugetlb:"]
-                .into_iter()
-                .filter_map(field)
-                .sum::<u64>(),
-    )
+    procfs::read_usage(pid, stat)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_name_with_spaces_and_parentheses_does_not_shift_the_fields() {
-        let line =
-            b"42 (a) b ) R (x) S 7 42 42 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 3 0 99 1000 555 18";
-        let stat = parse_stat(line).expect("a good line");
-        let (is_zombie, is_stopped, is_busy) = (false, false, false);
-        assert_eq!(
-            stat,
-            Stat {
-                parent: 7,
-                is_zombie,
-                is_stopped,
-                is_busy,
-                ticks: 26,
-                threads: 3,
-                is_fork: false
-            }
-        );
-        let stopped = String::from_utf8_lossy(line).replace(" S ", " T ");
-        assert!(parse_stat(stopped.as_bytes()).expect("a good line").is_stopped);
-    }
-
-    #[test]
-    fn a_truncated_line_is_refused() {
-        assert_eq!(parse_stat(b"42 (sh) S 7 42"), None);
-        assert_eq!(parse_stat(b""), None);
-    }
-
-    #[test]
-    fn swap_and_shared_memory_count_and_mapped_files_do_not() {
-        let rollup = "00400000-7fff [rollup]\nRss:  900 kB\nPss:   123 kB\nPss_Dirty: 5 kB\n";
-        assert_eq!(parse_proportional(rollup), Some(123 * 1024), "before Linux 5.3");
-        let rollup =
-            format!("{rollup}Pss_Anon: 10 kB\nPss_File: 111 kB\nPss_Shmem: 2 kB\nSwapPss: 40 kB\n");
-        assert_eq!(parse_proportional(&rollup), Some(52 * 1024));
-        assert_eq!(parse_proportional("Rss: 1 kB\n"), None);
-        let status =
-            "VmRSS:\t123 kB\nRssAnon:\t10 kB\nRssFile:\t111 kB\nRssShmem:\t2 kB\nVmSwap:\t40 kB\n";
-        let usage =
-            Usage { needed_bytes: 52 << 10, shared_memory_bytes: 2 << 10, file_bytes: 111 << 10 };
-        assert_eq!((parse_usage(status), parse_usage("State:\tZ (zombie)\n")), (Some(usage), None));
-    }
 
     #[test]
     fn memory_of_this_process_is_measured() {
@@ -576,20 +497,6 @@ mod tests {
         assert_eq!(partial.pids, whole.pids);
         signal_child_tree(pid, Signal::KILL).expect("there is no shortage");
         child.wait().expect("it ends");
-    }
-
-    #[test]
-    fn a_lack_of_resources_does_not_mean_that_a_process_has_ended() {
-        let read = |number| unless_shortage::<()>(Err(io::Error::from_raw_os_error(number)));
-        for shortage in [libc::EMFILE, libc::ENFILE, libc::ENOMEM] {
-            assert_eq!(
-                read(shortage).expect_err("nothing is known").raw_os_error(),
-                Some(shortage)
-            );
-        }
-        for absence in [libc::ENOENT, libc::ESRCH, libc::EACCES] {
-            assert_eq!(read(absence).expect("it is known"), None);
-        }
     }
 
     #[test]

@@ -1,0 +1,117 @@
+//! What the program needs of macOS beyond POSIX and `sysinfo`. No test on Linux runs it, so each function names the
+//! part of Apple's kernel, XNU, that it relies on.
+#![allow(unsafe_code, reason = "the crate `libproc` cannot be built without Apple's SDK")]
+
+use std::ffi::{c_int, c_void};
+use std::io;
+
+use super::pipe_end::PipeEnd;
+
+/// From `sys/proc_info.h` and `sys/fcntl.h`.
+const PROC_PIDFDVNODEINFO: c_int = 1;
+const PROC_PIDFDPIPEINFO: c_int = 6;
+const FWRITE: u32 = 2;
+
+/// `pipe_fdinfo`. A `vnode_fdinfo` is shorter, and the same up to `stat`.
+#[repr(C)]
+struct DescriptorInfo {
+    open_flags: u32,
+    _rest_of_file: [u32; 5],
+    stat: libc::vinfo_stat,
+    /// Of this end and of the other, which is 0 once that is closed.
+    handles: [u64; 2],
+    _rest_of_pipe: [c_int; 2],
+}
+
+/// `proc_listpids` in `proc_info.c`.
+pub(crate) fn all_pids() -> io::Result<Vec<i32>> {
+    const PROC_ALL_PIDS: u32 = 1;
+    // SAFETY: the call writes at most that many bytes of integers.
+    unsafe { list(|start, bytes| libc::proc_listpids(PROC_ALL_PIDS, 0, start, bytes)) }
+}
+
+/// `proc_pidinfo` gives this for processes of other users too.
+pub(crate) fn parent(pid: i32) -> Option<i32> {
+    // SAFETY: the call writes at most that many bytes of a plain C struct.
+    let info: libc::proc_bsdshortinfo = unsafe {
+        one(|start, bytes| {
+            libc::proc_pidinfo(pid, libc::PROC_PIDT_SHORTBSDINFO, 0, start, bytes) > 0
+        })
+    }?;
+    Some(info.pbsi_ppid.cast_signed())
+}
+
+/// The figure of Activity Monitor: with compressed memory, and without clean pages of files (`proc_pid_rusage`).
+pub(crate) fn footprint_bytes(pid: i32) -> Option<u64> {
+    // SAFETY: the call writes the plain C struct of that version.
+    let usage: libc::rusage_info_v2 = unsafe {
+        one(|start, _| libc::proc_pid_rusage(pid, libc::RUSAGE_INFO_V2, start.cast()) == 0)
+    }?;
+    Some(usage.ri_phys_footprint)
+}
+
+/// `proc_pidfdlist` in `proc_info.c`.
+pub(crate) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
+    // SAFETY: the call writes at most that many bytes of plain C structs.
+    let all = unsafe {
+        list(|start, bytes| libc::proc_pidinfo(pid, libc::PROC_PIDLISTFDS, 0, start, bytes))
+    };
+    all.into_iter().flatten().filter_map(move |it: libc::proc_fdinfo| pipe_end(pid, it.proc_fd))
+}
+
+/// `proc_pidfdinfo` refuses a descriptor of another kind.
+fn descriptor_info(pid: i32, descriptor: i32, kind: c_int) -> Option<DescriptorInfo> {
+    // SAFETY: the call writes at most that many bytes of a plain C struct.
+    unsafe { one(|start, bytes| libc::proc_pidfdinfo(pid, descriptor, kind, start, bytes) > 0) }
+}
+
+/// `fill_pipeinfo` in `sys_pipe.c`.
+pub(crate) fn unread_bytes(pid: i32, descriptor: i32) -> Option<u64> {
+    Some(descriptor_info(pid, descriptor, PROC_PIDFDPIPEINFO)?.stat.vst_size.cast_unsigned())
+}
+
+/// Each end of a nameless pipe has an inode of its own (`pipe_stat`), so the handle of its reading end identifies it.
+pub(crate) fn pipe_end(pid: i32, descriptor: i32) -> Option<PipeEnd> {
+    let read = |kind| descriptor_info(pid, descriptor, kind);
+    let nameless = read(PROC_PIDFDPIPEINFO);
+    let is_named = nameless.is_none();
+    let DescriptorInfo { open_flags, stat, handles, .. } =
+        nameless.or_else(|| read(PROC_PIDFDVNODEINFO))?;
+    let is_written = open_flags & FWRITE != 0;
+    let pipe = if is_named {
+        (stat.vst_dev.into(), stat.vst_ino)
+    } else {
+        (0, handles[usize::from(is_written)])
+    };
+    let end = PipeEnd { descriptor, pipe, is_named, is_written };
+    (stat.vst_mode & libc::S_IFMT == libc::S_IFIFO).then_some(end)
+}
+
+/// # Safety
+/// Any bytes must be a valid `T`.
+unsafe fn one<T>(fill: impl FnOnce(*mut c_void, c_int) -> bool) -> Option<T> {
+    // SAFETY: the caller's promise.
+    let mut value: T = unsafe { std::mem::zeroed() };
+    fill((&raw mut value).cast(), size_of::<T>() as c_int).then_some(value)
+}
+
+/// `fill` returns how many bytes it has written, or without a buffer how many it needs.
+///
+/// # Safety
+/// Any bytes must be a valid `T`.
+unsafe fn list<T: Copy>(fill: impl Fn(*mut c_void, c_int) -> c_int) -> io::Result<Vec<T>> {
+    let count = |bytes| {
+        if bytes > 0 {
+            Ok(bytes as usize / size_of::<T>())
+        } else {
+            Err(io::Error::last_os_error())
+        }
+    };
+    // SAFETY: the caller's promise.
+    let zero: T = unsafe { std::mem::zeroed() };
+    // The list may grow between the calls.
+    let mut items = vec![zero; 2 * count(fill(std::ptr::null_mut(), 0))?];
+    let len = count(fill(items.as_mut_ptr().cast(), size_of_val(&*items) as c_int))?;
+    items.truncate(len);
+    Ok(items)
+}

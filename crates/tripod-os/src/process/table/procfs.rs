@@ -1,0 +1,212 @@
+//! Reads a process from /proc.
+
+use std::fs;
+use std::io::{self, Read};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::{Stat, Usage, is_own_namespace};
+use crate::kernel_file;
+use crate::process::is_shortage;
+
+/// A flag of a process, from the kernel's `sched.h`.
+const PF_FORKNOEXEC: u64 = 0x40;
+
+/// Whether two processes have one address space, as from `vfork` until the child executes a program. Both then report
+/// all of it as their own. False if the kernel does not tell.
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "kcmp is not offered by a safe crate")]
+pub(super) fn have_same_memory(one: i32, other: i32) -> bool {
+    const KCMP_VM: libc::c_long = 1;
+    let [one, other, unused] = [one, other, 0].map(libc::c_long::from);
+    // SAFETY: with this type of comparison, the call takes and returns numbers.
+    unsafe { libc::syscall(libc::SYS_kcmp, one, other, KCMP_VM, unused, unused) == 0 }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn have_same_memory(_: i32, _: i32) -> bool {
+    false
+}
+
+pub(super) fn append_children(pid: i32, threads: u64, children: &mut Vec<i32>) -> io::Result<()> {
+    if threads == 1 {
+        return append_children_of_thread(pid, &pid.to_string(), children);
+    }
+    let Some(entries) = unless_shortage(fs::read_dir(format!("/proc/{pid}/task")))? else {
+        return Ok(());
+    };
+    for entry in entries.flatten() {
+        if let Some(thread) = entry.file_name().to_str() {
+            append_children_of_thread(pid, thread, children)?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn append_children_of_thread(
+    pid: i32,
+    thread: &str,
+    children: &mut Vec<i32>,
+) -> io::Result<()> {
+    let list = unless_shortage(kernel_file::read(format!("/proc/{pid}/task/{thread}/children")))?;
+    let list = list.unwrap_or_default();
+    children.extend(list.split_ascii_whitespace().filter_map(|id| id.parse::<i32>().ok()));
+    Ok(())
+}
+
+/// The contents; `None` if the process or the file is gone, or access is denied for good.
+///
+/// # Errors
+/// If the system lacks a resource, which says nothing about the process.
+pub(super) fn unless_shortage<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+    match read {
+        Err(error) if is_shortage(&error) => Err(error),
+        read => Ok(read.ok()),
+    }
+}
+
+pub(super) fn read_stat(pid: i32) -> io::Result<Option<Stat>> {
+    if !is_own_namespace() {
+        return Ok(None);
+    }
+    let mut line = [0; 1024];
+    let read = fs::File::open(format!("/proc/{pid}/stat")).and_then(|mut f| f.read(&mut line));
+    Ok(unless_shortage(read)?.and_then(|len| parse_stat(&line[..len])))
+}
+
+/// Parses proc_pid_stat(5). The name in parentheses may hold anything, so fields are counted from
+/// the last closing one.
+fn parse_stat(line: &[u8]) -> Option<Stat> {
+    let name_end = line.iter().rposition(|byte| *byte == b')')?;
+    let rest = std::str::from_utf8(&line[name_end + 1..]).ok()?;
+    let mut fields = rest.split_ascii_whitespace();
+    let state = fields.next()?;
+    let parent = fields.next()?.parse().ok()?;
+    let flags: u64 = fields.nth(4)?.parse().ok()?;
+    let ticks: u64 =
+        fields.by_ref().skip(4).take(4).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+    let threads = fields.nth(2)?.parse().ok()?;
+    // A process whose first thread has ended looks like a zombie while its other threads run.
+    let is_zombie = matches!(state, "Z" | "X") && threads <= 1;
+    let (is_stopped, is_busy) = (state == "T", matches!(state, "R" | "D"));
+    Some(Stat {
+        parent,
+        is_zombie,
+        is_stopped,
+        is_busy,
+        processor_time: Duration::from_millis(
+            ticks * 1000 / rustix::param::clock_ticks_per_second(),
+        ),
+        threads,
+        is_fork: flags & PF_FORKNOEXEC != 0,
+    })
+}
+
+pub(super) fn read_usage(pid: i32, stat: Stat) -> io::Result<Usage> {
+    let read = |file: PathBuf| {
+        Ok::<_, io::Error>(
+            unless_shortage(kernel_file::read(file))?.as_deref().and_then(parse_usage),
+        )
+    };
+    let mut usage = read(format!("/proc/{pid}/status").into())?;
+    if usage.is_none() && stat.threads > 1 {
+        // The first thread has ended, and only the others still show the memory.
+        let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        usage = threads
+            .filter_map(|thread| read(thread.path().join("status")).transpose())
+            .next()
+            .transpose()?;
+    }
+    Ok(usage.unwrap_or_default())
+}
+
+/// Parses proc_pid_status(5); `None` for a process without memory.
+fn parse_usage(status: &str) -> Option<Usage> {
+    let field = |key| kernel_file::kibibytes(status, key);
+    // gVisor and Linux before 4.5 report only the sum.
+    let anonymous_bytes = field("RssAnon:").or_else(|| field("VmRSS:"))?;
+    let [shared_memory_bytes, swap_bytes, huge_bytes, file_bytes] =
+        ["RssShmem:", "VmSwap:", "HugetlbPages:", "RssFile:"].map(|key| field(key).unwrap_or(0));
+    let needed_bytes = anonymous_bytes + shared_memory_bytes + swap_bytes + huge_bytes;
+    Some(Usage { needed_bytes, shared_memory_bytes, file_bytes })
+}
+
+pub(super) fn read_proportional(pid: i32) -> io::Result<Option<u64>> {
+    let rollup = unless_shortage(kernel_file::read(format!("/proc/{pid}/smaps_rollup")))?;
+    Ok(rollup.as_deref().and_then(parse_proportional))
+}
+
+fn parse_proportional(rollup: &str) -> Option<u64> {
+    let field = |key| kernel_file::kibibytes(rollup, key);
+    // Linux before 5.3 reports only the sum, with mapped files.
+    let anonymous_bytes = field("Pss_Anon:").or_else(|| field("Pss:"))?;
+    Some(
+        anonymous_bytes
+            + ["Pss_Shmem:", "SwapPss:", "Private_Hugetlb:"]
+                .into_iter()
+                .filter_map(field)
+                .sum::<u64>(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_with_spaces_and_parentheses_does_not_shift_the_fields() {
+        let line =
+            b"42 (a) b ) R (x) S 7 42 42 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 3 0 99 1000 555 18";
+        let stat = parse_stat(line).expect("a good line");
+        let (is_zombie, is_stopped, is_busy) = (false, false, false);
+        assert_eq!(
+            stat,
+            Stat {
+                parent: 7,
+                is_zombie,
+                is_stopped,
+                is_busy,
+                processor_time: Duration::from_millis(260),
+                threads: 3,
+                is_fork: false
+            }
+        );
+        let stopped = String::from_utf8_lossy(line).replace(" S ", " T ");
+        assert!(parse_stat(stopped.as_bytes()).expect("a good line").is_stopped);
+    }
+
+    #[test]
+    fn a_truncated_line_is_refused() {
+        assert_eq!(parse_stat(b"42 (sh) S 7 42"), None);
+        assert_eq!(parse_stat(b""), None);
+    }
+
+    #[test]
+    fn swap_and_shared_memory_count_and_mapped_files_do_not() {
+        let rollup = "00400000-7fff [rollup]\nRss:  900 kB\nPss:   123 kB\nPss_Dirty: 5 kB\n";
+        assert_eq!(parse_proportional(rollup), Some(123 * 1024), "before Linux 5.3");
+        let rollup =
+            format!("{rollup}Pss_Anon: 10 kB\nPss_File: 111 kB\nPss_Shmem: 2 kB\nSwapPss: 40 kB\n");
+        assert_eq!(parse_proportional(&rollup), Some(52 * 1024));
+        assert_eq!(parse_proportional("Rss: 1 kB\n"), None);
+        let status =
+            "VmRSS:\t123 kB\nRssAnon:\t10 kB\nRssFile:\t111 kB\nRssShmem:\t2 kB\nVmSwap:\t40 kB\n";
+        let usage =
+            Usage { needed_bytes: 52 << 10, shared_memory_bytes: 2 << 10, file_bytes: 111 << 10 };
+        assert_eq!((parse_usage(status), parse_usage("State:\tZ (zombie)\n")), (Some(usage), None));
+    }
+
+    #[test]
+    fn a_lack_of_resources_does_not_mean_that_a_process_has_ended() {
+        let read = |number| unless_shortage::<()>(Err(io::Error::from_raw_os_error(number)));
+        for shortage in [libc::EMFILE, libc::ENFILE, libc::ENOMEM] {
+            assert_eq!(
+                read(shortage).expect_err("nothing is known").raw_os_error(),
+                Some(shortage)
+            );
+        }
+        for absence in [libc::ENOENT, libc::ESRCH, libc::EACCES] {
+            assert_eq!(read(absence).expect("it is known"), None);
+        }
+    }
+}
