@@ -10,7 +10,13 @@ fn it_names_the_budget_and_why_the_kernel_does_not_hold_it() {
     let (memory, rest) = report.split_once('\n').unwrap();
     assert!(output.status.success() && memory.contains("iB available"), "{output:?}");
     if crate::harness::lacks_linux() {
-        return assert!(rest.contains("held by measuring: ") && !rest.contains("groups"), "{rest}");
+        insta::assert_snapshot!(rest, @r"
+        budget    300 MiB, as `mem` in [share] or TRIPOD_SHARE_MEM sets it
+                  shared by all callers that use [ledger]
+        limits    held by measuring: a command that grows fast can exceed the budget for a moment
+        pauses    stop a command with SIGSTOP, and free no memory
+        ");
+        return;
     }
     insta::assert_snapshot!(rest, @r"
     budget    300 MiB, as `mem` in [share] or TRIPOD_SHARE_MEM sets it

@@ -294,8 +294,8 @@ impl Budget {
 
     /// Reserves `bytes` if [`reserve`](Self::reserve) would not have to wait.
     ///
-    /// It keeps the [order](crate::Reserve#order) of waiting requests: it fails while an earlier request waits for room in a budget that this
-    /// one needs too, even if there is enough room for this one. Zero bytes are always granted. It does not call
+    /// It fails while an earlier request waits for room in a budget that this one needs too, even if there is enough room
+    /// for this one, unless it [may pass](crate::Reserve#order) that request. Zero bytes are always granted. It does not call
     /// [spillers](crate::Spill).
     ///
     /// # Errors

@@ -174,11 +174,12 @@ pub(super) fn used_bytes_of(pids: &[i32]) -> io::Result<u64> {
 pub fn is_own_namespace() -> bool {
     static IS_OWN: OnceLock<bool> = OnceLock::new();
     *IS_OWN.get_or_init(|| {
-        if is_portable() {
-            return snapshot::current_row(own_id()).is_some_and(|row| row.used_bytes > 0);
-        }
-        fs::read_link("/proc/self")
-            .is_ok_and(|link| link.as_os_str() == own_id().to_string().as_str())
+        let is_own = |link: PathBuf| link.as_os_str() == own_id().to_string().as_str();
+        let has_own_ids =
+            !cfg!(target_os = "linux") || fs::read_link("/proc/self").is_ok_and(is_own);
+        has_own_ids
+            && (!is_portable()
+                || snapshot::current_row(own_id()).is_some_and(|row| row.used_bytes > 0))
     })
 }
 

@@ -90,6 +90,10 @@ pub(super) fn scan_for(descendant: i32) -> io::Result<()> {
 }
 
 pub(super) fn scan() -> io::Result<()> {
+    // A signal to an ID of another namespace would reach the wrong process.
+    if !super::is_own_namespace() {
+        return Ok(());
+    }
     lock().get_or_insert_with(Snapshot::new).scan()
 }
 
