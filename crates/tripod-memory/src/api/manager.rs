@@ -619,7 +619,8 @@ impl MemoryManagerBuilder {
     /// Sets whether a background thread collects memory that is idle for too long. Default: yes.
     ///
     /// One thread serves all managers of the process. It is called `tripod-memory`, and sleeps while there is nothing
-    /// to do. Without it, call [`collect`](MemoryManager::collect).
+    /// to do. Without it, call [`collect`](MemoryManager::collect). The thread then starts only when a request has to
+    /// wait, and does nothing but open a queue that stands still, once `collect` has not been called for two seconds.
     ///
     /// # Examples
     /// ```

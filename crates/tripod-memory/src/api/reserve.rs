@@ -32,8 +32,7 @@ use crate::sync::{AtomicU64, Ordering};
 /// - A buffer passes a request that waits only for reservations to end, and a reservation passes a buffer that waits only
 ///   for buffers, if they leave room for it.
 /// - After a second in which little memory is released, they pass for a while whenever they fit. That repeats at growing
-///   intervals, and begins sooner once it has helped. Without background collection, it takes calls of
-///   [`collect`](crate::MemoryManager::collect).
+///   intervals, and begins sooner once it has helped.
 ///
 /// [`acquire`](Budget::acquire) and [`Reservation::try_grow`] do not queue. Their callers already run, and waiting
 /// requests may depend on them to finish: if they had to queue too, neither would ever continue.

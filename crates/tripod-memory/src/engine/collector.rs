@@ -22,13 +22,16 @@ static COLLECTOR: Collector = Collector {
     woken: Condvar::new(),
 };
 
+/// Does the work of an engine that is due. Returns after how long to run again, or `None` to wait for a wake-up.
+type Job = fn(&Engine) -> Option<Duration>;
+
 struct Collector {
     state: Mutex<State>,
     woken: Condvar,
 }
 
 struct State {
-    engines: Vec<Weak<Engine>>,
+    engines: Vec<(Weak<Engine>, Job)>,
     is_running: bool,
     is_woken: bool,
 }
@@ -39,7 +42,25 @@ struct State {
 /// If the system cannot create a thread.
 pub(crate) fn enlist(engine: &Arc<Engine>) -> io::Result<()> {
     let mut state = COLLECTOR.lock();
-    state.engines.push(Arc::downgrade(engine));
+    state.engines.push((Arc::downgrade(engine), collect));
+    start(state)
+}
+
+/// Has the queue of `engine` reviewed, also if its memory is not collected in the background.
+pub(super) fn watch_queue(engine: &Weak<Engine>) {
+    // Neither tolerates a thread that outlives the test.
+    if cfg!(any(loom, miri)) {
+        return wake();
+    }
+    let mut state = COLLECTOR.lock();
+    if !state.engines.iter().any(|(known, _)| known.ptr_eq(engine)) {
+        state.engines.push((Weak::clone(engine), Engine::review_neglected_queue));
+    }
+    // Where the system gives no thread, the reviews are left to the program's calls of `collect`.
+    let _ = start(state);
+}
+
+fn start(mut state: MutexGuard<'_, State>) -> io::Result<()> {
     state.is_woken = true;
     COLLECTOR.woken.notify_one();
     if !state.is_running {
@@ -61,17 +82,14 @@ pub(crate) fn wake() {
 
 fn run() {
     while let Some(engines) = COLLECTOR.engines() {
-        let sleep = engines.iter().filter_map(|engine| collect(engine)).min();
+        let open = engines.iter().filter(|(engine, _)| !engine.is_closed());
+        let sleep = open.filter_map(|(engine, job)| job(engine)).min();
         drop(engines);
         COLLECTOR.sleep(sleep);
     }
 }
 
-/// Does all work that is due. Returns after how long to run again, or `None` to wait for a wake-up.
 fn collect(engine: &Engine) -> Option<Duration> {
-    if engine.is_closed() {
-        return None;
-    }
     while !engine.collect(Instant::now(), STEP).is_finished {
         thread::yield_now();
     }
@@ -84,10 +102,14 @@ impl Collector {
     }
 
     /// The live engines; `None` ends the thread, because there are none.
-    fn engines(&self) -> Option<Vec<Arc<Engine>>> {
+    fn engines(&self) -> Option<Vec<(Arc<Engine>, Job)>> {
         let mut state = self.lock();
-        state.engines.retain(|engine| engine.strong_count() > 0);
-        let engines: Vec<_> = state.engines.iter().filter_map(Weak::upgrade).collect();
+        state.engines.retain(|(engine, _)| engine.strong_count() > 0);
+        let engines: Vec<_> = state
+            .engines
+            .iter()
+            .filter_map(|(engine, job)| Some((engine.upgrade()?, *job)))
+            .collect();
         state.is_running = !engines.is_empty();
         state.is_running.then_some(engines)
     }

@@ -142,7 +142,7 @@ impl Engine {
     pub(super) fn update_accounts_and_waiters(&self, now: Instant) -> u64 {
         self.housekeeping.accounts.all().iter().for_each(|account| account.catch_up());
         self.housekeeping.pressure.sample(now, || self.budget_use());
-        self.review_queue(now);
+        self.collect_queue(now);
         self.relieve()
     }
 

@@ -15,6 +15,8 @@ const PATIENCE_NS_MAX: u64 = 1_000_000_000;
 const PATIENCE_NS_MIN: u64 = 2_000_000;
 /// The collector looks at the queue this many times within the patience, or within the age of a standstill.
 const REVIEWS: u64 = 4;
+/// After so long without a collection, the background thread reviews the queue of any manager.
+const NEGLECT: Duration = Duration::from_secs(2);
 
 /// What the collector knows of the queue.
 #[derive(Debug)]
@@ -31,6 +33,8 @@ pub(super) struct QueueWatch {
     has_new: bool,
     /// After how long the collector comes back by itself.
     sleep_ns: Option<u64>,
+    /// When the manager was last collected, or else built.
+    collected_at: Instant,
 }
 
 impl QueueWatch {
@@ -43,15 +47,16 @@ impl QueueWatch {
             untaken: BTreeMap::new(),
             has_new: false,
             sleep_ns: None,
+            collected_at: Instant::now(),
         }
     }
 
-    /// Notes that a request waits.
-    pub(super) fn begin(&mut self) {
+    /// Notes that a request waits, and returns whether the collector has to be told.
+    pub(super) fn begin(&mut self) -> bool {
         self.has_new = true;
-        if self.sleep_ns.is_none() {
-            self.hurry();
-        }
+        let is_unwatched = self.sleep_ns.is_none();
+        self.sleep_ns.get_or_insert(0);
+        is_unwatched
     }
 
     pub(super) fn served(&mut self, ticket: Ticket, waiter: &Waiter) {
@@ -66,19 +71,32 @@ impl QueueWatch {
             };
             self.patience_ns = patience_ns.clamp(PATIENCE_NS_MIN, PATIENCE_NS_MAX);
             if self.sleep_ns > Some(self.patience_ns) {
-                self.hurry();
+                self.sleep_ns = Some(0);
+                collector::wake();
             }
         }
-    }
-
-    fn hurry(&mut self) {
-        self.sleep_ns = Some(0);
-        collector::wake();
     }
 }
 
 impl Engine {
-    pub(super) fn review_queue(&self, now: Instant) {
+    /// Reviews the queue as a part of a collection.
+    pub(super) fn collect_queue(&self, now: Instant) {
+        self.lock().queue_watch.collected_at = Instant::now();
+        self.review_queue(now);
+    }
+
+    /// Reviews the queue unless the program collects by itself: the thread that would do so may be the one that waits.
+    /// Returns after how long to look again.
+    pub(super) fn review_neglected_queue(&self) -> Option<Duration> {
+        let collected_at = self.lock().queue_watch.collected_at;
+        let now = Instant::now();
+        if now - collected_at >= NEGLECT {
+            self.review_queue(now);
+        }
+        self.lock().plan_queue_review(self.ttl.age_ns(now))
+    }
+
+    fn review_queue(&self, now: Instant) {
         let mut guard = self.lock();
         let (now_ns, idle, state) = (self.ttl.age_ns(now), guard.unused_bytes(), &mut *guard);
         let QueueWatch { standstills, patience_ns, open, untaken, .. } = &mut state.queue_watch;

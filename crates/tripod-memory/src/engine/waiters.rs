@@ -137,8 +137,11 @@ impl Engine {
         };
         waiter.since = Some(now);
         self.meter.waits.inc();
-        state.queue_watch.begin();
+        let is_unwatched = state.queue_watch.begin();
         drop(state);
+        if is_unwatched {
+            super::collector::watch_queue(&self.own);
+        }
         self.wake_for_waiters();
         Progress::Waiting(ticket)
     }

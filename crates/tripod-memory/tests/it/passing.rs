@@ -166,6 +166,21 @@ async fn the_background_collector_opens_the_queue() {
     assert!(tokio::time::timeout(Duration::from_secs(120), memory.reserve(1)).await.is_ok());
 }
 
+#[tokio::test]
+#[cfg_attr(miri, ignore = "Miri gets no thread for this")]
+async fn the_queue_opens_for_a_program_that_waits_instead_of_collecting() {
+    for has_collected in [false, true] {
+        let memory = manager();
+        let _held_and_large =
+            [true, false].map(|is_buffer| Client::ask(memory.root(), is_buffer, 10));
+        if has_collected {
+            memory.collect(Instant::now(), Duration::MAX);
+        }
+        let small = memory.acquire_when_free(PART);
+        assert!(tokio::time::timeout(Duration::from_secs(120), small).await.unwrap().is_ok());
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         cases: if cfg!(miri) { 2 } else { 2000 },
