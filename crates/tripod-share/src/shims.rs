@@ -124,7 +124,7 @@ pub(super) fn install(args: &InstallArgs) -> VerbResult {
         return Err(ShimError::Mixed(path).into());
     }
     fs::create_dir_all(&directory).map_err(failed_at(&directory))?;
-    let own = env::current_exe().map_err(failed_at(&directory))?;
+    let own = env::current_exe().and_then(fs::canonicalize).map_err(failed_at(&directory))?;
     for tool in &tools {
         let (path, script) = (directory.join(tool), script(&own, tool, args.max_wait.as_deref()));
         write_script(&path, &script).map_err(failed_at(&path))?;
@@ -322,7 +322,7 @@ fn is_unchanged_shim(path: &Path) -> bool {
 
 /// The text of the shim for `tool`. It calls `tripod-share` if that is beside the program `own`.
 fn script(own: &Path, tool: &str, max_wait: Option<&str>) -> Vec<u8> {
-    let small = own.with_file_name("tripod-share");
+    let (own, small) = (lasting_path(own), lasting_path(&own.with_file_name("tripod-share")));
     let max_wait = max_wait.map(|time| format!("={}", time.replace(' ', ""))).unwrap_or_default();
     let path = small.as_os_str().as_bytes();
     let first_line = [b"#!", path, format!(" {SCRIPT_OPTION}{max_wait}").as_bytes()].concat();
@@ -340,6 +340,17 @@ fn script(own: &Path, tool: &str, max_wait: Option<&str>) -> Vec<u8> {
     let option = quoted(format!("{SCRIPT_OPTION}{max_wait}").as_ref());
     let head = format!("#!/bin/sh\n{MARK}\nexec ");
     [head.as_bytes(), &program, b" ", &option, b" ", &quoted(tool.as_ref()), b" \"$@\"\n"].concat()
+}
+
+/// The link in `PATH` that leads to `program`, if there is one. Homebrew and Nix keep each version in a directory of its
+/// own, and only the link survives an upgrade.
+fn lasting_path(program: &Path) -> PathBuf {
+    let leads_there = |link: &PathBuf| {
+        link.is_absolute() && link.canonicalize().is_ok_and(|target| target == program)
+    };
+    in_path(program.file_name().unwrap_or_default())
+        .find(leads_there)
+        .unwrap_or_else(|| program.to_owned())
 }
 
 /// Replaces the file as a whole, because a shell may be reading it.

@@ -71,6 +71,13 @@ fn a_program_in_a_directory_with_a_blank_writes_shims_too() {
 }
 
 #[test]
+fn shims_survive_an_upgrade_that_moves_the_program_behind_its_link() {
+    let script = "mkdir 1.0; cp $TRIPOD-share 1.0; ln -s ../1.0/tripod-share new; tripod-share install tool 2> /dev/null
+        mv 1.0 1.1; ln -sf ../1.1/tripod-share new; tool a";
+    assert_eq!(with_tools(script), "new a shared\n");
+}
+
+#[test]
 fn a_wrapper_that_starts_the_shim_as_its_child_is_passed_over() {
     let script = r#"share install tool 2> /dev/null; program "$shims/mine" true
         program new/tool '[ ${#DEPTH} -lt 9 ] && DEPTH=x$DEPTH tool "$@"; true'; tool a"#;
