@@ -17,7 +17,7 @@
 //! Before a request is refused, the buffers and credits that threads have cached are reclaimed, and the caller waits
 //! for memory that is being returned to the system. See [`Engine::retry_after_reclaim`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ptr::NonNull;
 use std::sync::{Arc, OnceLock, PoisonError, Weak};
 
@@ -52,6 +52,7 @@ pub(crate) mod meter;
 #[cfg(all(test, loom))]
 mod model;
 mod numbers;
+mod offers;
 mod passing;
 pub(crate) mod pointers;
 mod reclaim;
@@ -110,8 +111,7 @@ struct State {
     waiters: BTreeMap<Ticket, waiters::Waiter>,
     /// How requests have ended that are not polled yet, unless all that they want was charged.
     outcomes: BTreeMap<Ticket, waiters::Outcome>,
-    /// The requests whose buffers were taken back before they were polled.
-    revoked: BTreeSet<Ticket>,
+    offers: offers::Offers,
     published_waits: Waits,
     queue_watch: passing::QueueWatch,
     /// The budgets whose standing may show an overdraft.
@@ -141,9 +141,11 @@ struct State {
 /// Which memory a request may reclaim if there is no room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReclaimMode {
-    /// None: the result is immediate.
-    Nothing,
+    /// Only [offers]: the result is immediate.
+    Offers,
     /// All cached and idle memory; the caller also waits for memory that is being returned to the system.
+    Unused,
+    /// Both.
     Everything,
 }
 
@@ -196,7 +198,7 @@ impl Engine {
                 outcomes: BTreeMap::new(),
                 published_waits: Waits::default(),
                 queue_watch: passing::QueueWatch::new(),
-                revoked: BTreeSet::new(),
+                offers: offers::Offers::default(),
                 overdrawn: Vec::new(),
                 records: vec![root],
                 children: BTreeMap::new(),

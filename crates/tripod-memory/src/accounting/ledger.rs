@@ -175,6 +175,8 @@ struct Node {
     reserved: u64,
     peak: u64,
     line: BTreeMap<Ticket, Want>,
+    /// Whether the buffers in its line are passed over; see [`Ledger::requeue`].
+    is_paused: bool,
     /// The bytes wanted by the waiter that closed it.
     closed_for: Option<u64>,
     /// That waiter, with its node.
@@ -191,6 +193,7 @@ impl Node {
             reserved: 0,
             peak: 0,
             line: BTreeMap::new(),
+            is_paused: false,
             closed_for: None,
             closed_by: None,
         }
@@ -262,7 +265,7 @@ impl Ledger {
             self.nodes[node].limit = limits.fold(u64::MAX, u64::min);
             self.overdrawn.insert(node);
             let line = self.nodes[node].line.iter();
-            let hopeless = line.filter(|&(_, &want)| self.check_want(node, want).is_err());
+            let hopeless = line.filter(|&(_, &want)| !self.can_ever_fit(node, want));
             refused.extend(hopeless.map(|(&ticket, _)| (node, ticket)));
         }
         for &(node, ticket) in &refused {
@@ -472,6 +475,25 @@ impl Ledger {
         was_waiting
     }
 
+    /// Puts granted buffers back in their places; the caller releases their bytes. All waiting buffers of their nodes are
+    /// then passed over until [`Ledger::resume_buffers`], which has to come before a new request for one.
+    pub(crate) fn requeue(&mut self, buffers: impl Iterator<Item = (NodeId, Ticket, Want)>) {
+        for (node, ticket, want) in buffers {
+            self.set_paused(node, true);
+            self.enqueue(node, ticket, want);
+        }
+        self.settle();
+    }
+
+    pub(crate) fn resume_buffers(&mut self, node: NodeId) {
+        self.set_paused(node, false);
+        self.settle();
+    }
+
+    pub(crate) fn can_ever_fit(&self, node: NodeId, want: Want) -> bool {
+        self.check_want(node, want).is_ok()
+    }
+
     pub(crate) fn is_waiting(&self, node: NodeId, ticket: Ticket) -> bool {
         self.nodes[node].line.contains_key(&ticket)
     }
@@ -579,30 +601,47 @@ impl Ledger {
     }
 
     fn enqueue(&mut self, node: NodeId, ticket: Ticket, want: Want) {
-        let line = &mut self.nodes[node].line;
-        let head = line.first_key_value().map(|(&head, _)| head);
-        line.insert(ticket, want);
+        let head = self.head(node);
+        self.nodes[node].line.insert(ticket, want);
         self.by_kind[usize::from(want.is_buffer())].insert((node, ticket));
         self.waiting += 1;
-        if head.is_none_or(|head| ticket < head) {
-            if let Some(overtaken) = head {
-                self.heads.remove(&overtaken);
-            }
-            self.heads.insert(ticket, node);
-        }
+        self.replace_head(node, head);
     }
 
     fn dequeue(&mut self, node: NodeId, ticket: Ticket) -> Option<Want> {
-        let line = &mut self.nodes[node].line;
-        let want = line.remove(&ticket)?;
+        let head = self.head(node);
+        let want = self.nodes[node].line.remove(&ticket)?;
         self.by_kind[usize::from(want.is_buffer())].remove(&(node, ticket));
         self.waiting -= 1;
-        if self.heads.remove(&ticket).is_some()
-            && let Some((&next, _)) = line.first_key_value()
-        {
-            self.heads.insert(next, node);
-        }
+        self.replace_head(node, head);
         Some(want)
+    }
+
+    fn set_paused(&mut self, node: NodeId, is_paused: bool) {
+        let head = self.head(node);
+        self.nodes[node].is_paused = is_paused;
+        self.replace_head(node, head);
+    }
+
+    /// The waiter of `node` that can be next.
+    fn head(&self, node: NodeId) -> Option<Ticket> {
+        let Node { line, is_paused, .. } = &self.nodes[node];
+        if *is_paused { self.first_reservation(node) } else { line.keys().next().copied() }
+    }
+
+    fn first_reservation(&self, node: NodeId) -> Option<Ticket> {
+        let mut own = self.by_kind[0].range((node, Ticket::FIRST)..(node + 1, Ticket::FIRST));
+        own.next().map(|&(_, ticket)| ticket)
+    }
+
+    fn replace_head(&mut self, node: NodeId, before: Option<Ticket>) {
+        let head = self.head(node);
+        if head != before {
+            if let Some(before) = before {
+                self.heads.remove(&before);
+            }
+            self.heads.extend(head.map(|head| (head, node)));
+        }
     }
 
     fn grant(&mut self, node: NodeId, want: Want) {
@@ -658,7 +697,7 @@ impl Ledger {
         std::iter::successors(Some(node), |&step| self.nodes[step].parent)
     }
 
-    fn is_on_path(&self, step: NodeId, of: NodeId) -> bool {
+    pub(crate) fn is_on_path(&self, step: NodeId, of: NodeId) -> bool {
         self.path(of).any(|it| it == step)
     }
 

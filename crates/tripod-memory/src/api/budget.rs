@@ -317,27 +317,37 @@ impl Budget {
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn try_reserve(&self, bytes: u64) -> Result<Reservation, ReserveError> {
+        self.try_reserve_with(bytes, ReclaimMode::Everything)
+    }
+
+    #[cfg_attr(debug_assertions, track_caller)]
+    #[inline]
+    pub(super) fn try_reserve_with(
+        &self,
+        bytes: u64,
+        reclaim: ReclaimMode,
+    ) -> Result<Reservation, ReserveError> {
         let record = &*self.record;
         let last = local::with_cache(record.entry, |cache| {
             let is_taken = |place| record.engine.is_taken(cache, place);
             cache.reserve_last(record.node, bytes, is_taken)
         });
         if last != Some(true) {
-            self.reserve_older(bytes)?;
+            self.reserve_older(bytes, reclaim)?;
         }
         Ok(Reservation::granted(&self.record, bytes, leaks::site()))
     }
 
     #[cold]
     #[inline(never)]
-    fn reserve_older(&self, bytes: u64) -> Result<(), ReserveError> {
+    fn reserve_older(&self, bytes: u64, reclaim: ReclaimMode) -> Result<(), ReserveError> {
         let Record { entry, node, .. } = *self.record;
         let attempt = local::with_cache(entry, |cache| {
             let attempt = cache.reserve(node, bytes);
             self.engine().yield_revoked(cache, attempt.must_yield);
             attempt.outcome
         });
-        if attempt == Some(true) { Ok(()) } else { self.engine().try_reserve(node, bytes) }
+        if attempt == Some(true) { Ok(()) } else { self.engine().try_reserve(node, bytes, reclaim) }
     }
 
     /// Hands out a buffer of `len` bytes, charged to this budget and those above.
@@ -436,7 +446,7 @@ impl Budget {
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn try_acquire(&self, len: usize) -> Result<Buffer, AcquireError> {
-        self.acquire_with(len, ReclaimMode::Nothing)
+        self.acquire_with(len, ReclaimMode::Offers)
     }
 
     /// Like [`acquire`](Self::acquire), with all visible bytes zero. Bytes beyond the length are unspecified.

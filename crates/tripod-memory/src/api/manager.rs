@@ -162,7 +162,7 @@ impl MemoryManager {
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn try_acquire(&self, len: usize) -> Result<Buffer, AcquireError> {
-        self.root.acquire_with(len, ReclaimMode::Nothing)
+        self.root.acquire_with(len, ReclaimMode::Offers)
     }
 
     /// Hands out a buffer of `len` zeroed bytes; see [`Budget::acquire_zeroed`].

@@ -31,9 +31,7 @@ impl Wait {
         // Cloned before the lock is taken, because a waker is user code.
         let waker = cx.waker().clone();
         let progress = match self.stage {
-            Stage::Queued(_, ticket) => {
-                self.budget.engine().poll_ticket(request, self.priority, ticket, waker)
-            }
+            Stage::Queued(_, ticket) => self.budget.engine().poll_ticket(request, ticket, waker),
             _ => self.budget.engine().request(request, self.priority, waker),
         };
         match progress {

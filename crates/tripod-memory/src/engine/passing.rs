@@ -3,16 +3,16 @@
 //! The patience is learned, so that a program which needs an open queue in each round does not lose a second each time. It
 //! falls if the first request is served while others pass it, and rises otherwise.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::waiters::{Request, Waiter};
 use super::{Engine, State, collector};
 use crate::accounting::ledger::{NodeId, ROOT, Refusal, Ticket};
 use crate::accounting::standstills::Standstills;
 
 const PATIENCE_NS_MAX: u64 = 1_000_000_000;
 const PATIENCE_NS_MIN: u64 = 2_000_000;
+/// The patience is divided by this when giving it up has helped.
+const EAGERNESS: u64 = 32;
 /// The collector looks at the queue this many times within the patience, or within the age of a standstill.
 const REVIEWS: u64 = 4;
 /// After so long without a collection, the background thread reviews the queue of any manager.
@@ -27,14 +27,14 @@ pub(super) struct QueueWatch {
     open: Vec<Ticket>,
     /// Whether a request has passed while a queue was open, since a first one was last served.
     has_passed: bool,
-    /// The buffers that were granted to futures which have not taken them, and when a review first saw that.
-    pub(super) untaken: BTreeMap<Ticket, (Request, Option<u64>)>,
     /// Whether a wait has begun since the collector last went to sleep.
     has_new: bool,
     /// After how long the collector comes back by itself.
     sleep_ns: Option<u64>,
     /// When the manager was last collected, or else built.
     collected_at: Instant,
+    /// The time that was passed to that collection, which may be of a mock clock.
+    collected_for: Option<Instant>,
 }
 
 impl QueueWatch {
@@ -44,10 +44,10 @@ impl QueueWatch {
             patience_ns: PATIENCE_NS_MAX,
             open: Vec::new(),
             has_passed: false,
-            untaken: BTreeMap::new(),
             has_new: false,
             sleep_ns: None,
             collected_at: Instant::now(),
+            collected_for: None,
         }
     }
 
@@ -59,13 +59,10 @@ impl QueueWatch {
         is_unwatched
     }
 
-    pub(super) fn served(&mut self, ticket: Ticket, waiter: &Waiter) {
-        if waiter.request.is_for_buffer() && waiter.since.is_some() && !waiter.is_taken {
-            self.untaken.insert(ticket, (waiter.request, None));
-        }
+    pub(super) fn served(&mut self, ticket: Ticket) {
         if self.standstills.remove(&ticket) {
             let patience_ns = match std::mem::take(&mut self.has_passed) {
-                true if self.open.binary_search(&ticket).is_ok() => self.patience_ns / 32,
+                true if self.open.binary_search(&ticket).is_ok() => self.patience_ns / EAGERNESS,
                 true => self.patience_ns * 2,
                 false => self.patience_ns + self.patience_ns / 8,
             };
@@ -81,7 +78,11 @@ impl QueueWatch {
 impl Engine {
     /// Reviews the queue as a part of a collection.
     pub(super) fn collect_queue(&self, now: Instant) {
-        self.lock().queue_watch.collected_at = Instant::now();
+        let mut state = self.lock();
+        if state.queue_watch.collected_for.replace(now) != Some(now) {
+            state.queue_watch.collected_at = Instant::now();
+        }
+        drop(state);
         self.review_queue(now);
     }
 
@@ -99,7 +100,7 @@ impl Engine {
     fn review_queue(&self, now: Instant) {
         let mut guard = self.lock();
         let (now_ns, idle, state) = (self.ttl.age_ns(now), guard.unused_bytes(), &mut *guard);
-        let QueueWatch { standstills, patience_ns, open, untaken, .. } = &mut state.queue_watch;
+        let QueueWatch { standstills, patience_ns, open, .. } = &mut state.queue_watch;
         standstills.hand_on(|first| state.waiters.contains_key(first));
         open.clear();
         for (first, node) in state.ledger.firsts() {
@@ -107,16 +108,17 @@ impl Engine {
                 state.ledger.charged(node).saturating_sub(if node == ROOT { idle } else { 0 });
             open.extend(standstills.is_open(first, now_ns, *patience_ns, used).then_some(first));
         }
-        // The owner of such a future may itself be waiting for that memory.
-        let forgotten = untaken.extract_if(.., |_, (_, seen_ns)| {
-            now_ns.saturating_sub(*seen_ns.get_or_insert(now_ns)) >= PATIENCE_NS_MAX
-                && !open.is_empty()
-        });
-        for (ticket, (request, _)) in Vec::from_iter(forgotten) {
-            state.revoke(request, ticket);
+        let (is_open, patience_ns) = (!open.is_empty(), *patience_ns);
+        let has_resumed = state.end_long_pauses(now_ns);
+        let has_withdrawn = state.withdraw_expired(now_ns, patience_ns);
+        let served = state.ledger.served();
+        if !(is_open || has_resumed || has_withdrawn) {
+            return;
         }
-        if !state.queue_watch.open.is_empty() {
-            self.finish(guard);
+        self.finish(guard);
+        let mut state = self.lock();
+        if has_withdrawn && state.ledger.served() > served {
+            state.queue_watch.patience_ns = (patience_ns / EAGERNESS).max(PATIENCE_NS_MIN);
         }
     }
 }
@@ -126,8 +128,10 @@ impl State {
     pub(super) fn plan_queue_review(&mut self, now_ns: u64) -> Option<Duration> {
         let watch = &mut self.queue_watch;
         let age_ns = watch.standstills.latest_ns().map(|since_ns| now_ns.saturating_sub(since_ns));
-        let is_watched =
-            std::mem::take(&mut watch.has_new) || self.ledger.waiting() > 0 || age_ns.is_some();
+        let is_watched = std::mem::take(&mut watch.has_new)
+            || self.ledger.waiting() > 0
+            || age_ns.is_some()
+            || !self.offers.is_empty();
         watch.sleep_ns = is_watched
             .then(|| age_ns.unwrap_or(0).clamp(watch.patience_ns, PATIENCE_NS_MAX) / REVIEWS);
         watch.sleep_ns.map(Duration::from_nanos)
@@ -161,6 +165,10 @@ impl State {
     pub(super) fn is_root_short_for_passer(&self) -> bool {
         self.ledger.waiting() > 1
             && self.ledger.passers(0, &self.queue_watch.open).any(|passer| passer.deficit > 0)
+    }
+
+    pub(super) fn unused_bytes_at(&self, node: NodeId) -> u64 {
+        if node == ROOT { self.unused_bytes() } else { 0 }
     }
 
     /// Committed bytes that hold no buffer.

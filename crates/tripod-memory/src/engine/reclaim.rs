@@ -40,11 +40,32 @@ impl Eviction {
 
 impl Engine {
     /// Runs `attempt` until it succeeds or is finally refused, for `needed` bytes.
-    ///
+    pub(super) fn retry_after_reclaim<'a, T>(
+        &'a self,
+        mut state: MutexGuard<'a, State>,
+        needed: u64,
+        reclaim: ReclaimMode,
+        mut attempt: impl FnMut(&mut State) -> Result<T, Refusal>,
+    ) -> (MutexGuard<'a, State>, Result<T, Refusal>) {
+        loop {
+            let outcome;
+            (state, outcome) = self.retry_with_unused(state, needed, reclaim, &mut attempt);
+            let Err(Refusal::Short { node, free }) = outcome else { return (state, outcome) };
+            if reclaim == ReclaimMode::Unused
+                || !state.withdraw_for_call(node, needed.saturating_sub(free))
+            {
+                return (state, outcome);
+            }
+            // The memory may go to a buffer of another budget, which is the next offer.
+            self.finish(state);
+            state = self.lock();
+        }
+    }
+
     /// After the first refusal it returns idle memory from the arenas. After the second it revokes all caches, so
     /// that every operation takes the lock. It takes their memory, waits for busy threads and for leaving memory, and
     /// returns memory with the lock held. A refusal after that means that there is really no room.
-    pub(super) fn retry_after_reclaim<'a, T>(
+    fn retry_with_unused<'a, T>(
         &'a self,
         mut state: MutexGuard<'a, State>,
         needed: u64,
@@ -53,7 +74,7 @@ impl Engine {
     ) -> (MutexGuard<'a, State>, Result<T, Refusal>) {
         let first = attempt(&mut state);
         let Err(Refusal::Short { node, free }) = first else { return (state, first) };
-        if reclaim == ReclaimMode::Nothing {
+        if reclaim == ReclaimMode::Offers {
             return (state, first);
         }
         if node == ROOT {
@@ -371,7 +392,8 @@ impl State {
         let granted = self.ledger.drain_granted();
         waiters.extend(granted.iter().filter_map(|ticket| {
             let waiter = self.waiters.remove(ticket)?;
-            self.queue_watch.served(*ticket, &waiter);
+            self.queue_watch.served(*ticket);
+            self.offers.granted(*ticket, &waiter);
             let waits = Arc::clone(&self.records[waiter.node()].waits);
             Some((waiter, waits))
         }));

@@ -7,7 +7,12 @@ use crate::sync::{AtomicU64, MutexGuard, Ordering};
 
 impl Engine {
     #[cold]
-    pub(crate) fn try_reserve(&self, node: NodeId, bytes: u64) -> Result<(), ReserveError> {
+    pub(crate) fn try_reserve(
+        &self,
+        node: NodeId,
+        bytes: u64,
+        reclaim: ReclaimMode,
+    ) -> Result<(), ReserveError> {
         self.housekeeping.update_heaps();
         let request = |state: &mut State| {
             state.try_request(node, bytes)?;
@@ -16,8 +21,7 @@ impl Engine {
             }
             Ok(())
         };
-        let insisted =
-            self.retry_after_reclaim(self.lock(), bytes, ReclaimMode::Everything, request);
+        let insisted = self.retry_after_reclaim(self.lock(), bytes, reclaim, request);
         self.conclude(insisted, node, bytes)
     }
 

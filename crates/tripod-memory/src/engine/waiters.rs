@@ -11,23 +11,19 @@ use std::time::Instant;
 use super::{Engine, Size, State};
 use crate::accounting::arena::Slot;
 use crate::accounting::classes::NO_CLASS;
-use crate::accounting::ledger::{Answer, Charge, Ledger, NodeId, ROOT, Ticket, Want};
+use crate::accounting::ledger::{Answer, Charge, Ledger, NodeId, ROOT, Ticket, Waits, Want};
 use crate::sync::{AtomicBool, Ordering};
 
 /// What a future asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
-    node: NodeId,
-    want: Want,
+    pub(super) node: NodeId,
+    pub(super) want: Want,
     /// The size class of a buffer, or [`NO_CLASS`].
     class: usize,
 }
 
 impl Request {
-    pub(super) fn is_for_buffer(self) -> bool {
-        self.want.is_buffer()
-    }
-
     pub(crate) fn reservation(node: NodeId, bytes: u64) -> Self {
         Self { node, want: Want::Reservation(bytes), class: NO_CLASS }
     }
@@ -100,7 +96,12 @@ impl Engine {
     }
 
     pub(super) fn publish_waits(&self, state: &mut State) {
-        let waits = state.ledger.waits();
+        // A new request must not take what is offered to an earlier one.
+        let waits = if state.offers.is_empty() {
+            state.ledger.waits()
+        } else {
+            Waits { at_root: true, any: true }
+        };
         if std::mem::replace(&mut state.published_waits, waits) != waits {
             self.wait_flags.at_root.store(waits.at_root, Ordering::Relaxed);
             self.wait_flags.any.store(waits.any, Ordering::Relaxed);
@@ -111,6 +112,9 @@ impl Engine {
     pub(crate) fn request(&self, request: Request, priority: u8, waker: Waker) -> Progress {
         self.housekeeping.update_heaps();
         let mut state = self.lock();
+        if request.want.is_buffer() {
+            state.resume_buffers(request.node);
+        }
         let ticket = match state.ledger.request(request.node, request.want, priority) {
             Ok(Answer::Waiting(ticket)) => ticket,
             Ok(Answer::Granted) => {
@@ -120,7 +124,11 @@ impl Engine {
                 self.finish(state);
                 return Progress::Ended(Ok(Grant::Charged));
             }
-            Err(_) => return Progress::Ended(Err(state.too_large(request))),
+            Err(_) => {
+                let too_large = state.too_large(request);
+                self.finish(state);
+                return Progress::Ended(Err(too_large));
+            }
         };
         state.waiters.insert(ticket, Waiter { waker, request, since: None, is_taken: false });
         // Reclaims cached and idle memory, which may already be enough.
@@ -146,19 +154,18 @@ impl Engine {
         Progress::Waiting(ticket)
     }
 
-    /// Takes the outcome of `ticket`. If it still waits, `waker` replaces the previous one. If its grant was
-    /// revoked, it asks again.
+    /// Takes the outcome of `ticket`. If it still waits, `waker` replaces the previous one.
     pub(crate) fn poll_ticket(
         &self,
         request: Request,
-        priority: u8,
         ticket: Ticket,
         mut waker: Waker,
     ) -> Progress {
         let mut state = self.lock();
-        if state.revoked.remove(&ticket) {
-            drop(state);
-            return self.request(request, priority, waker);
+        while state.offers.has_missed(ticket) {
+            state.resume_buffers(request.node);
+            self.finish(state);
+            state = self.lock();
         }
         let Some(waiter) = state.still_waiting(ticket) else {
             return Progress::Ended(state.take_outcome(ticket));
@@ -172,12 +179,13 @@ impl Engine {
     pub(crate) fn cancel(&self, request: Request, ticket: Ticket) {
         let mut state = self.lock();
         let waiter = state.waiters.remove(&ticket);
-        if !state.ledger.cancel(request.node, ticket)
-            && !state.revoked.remove(&ticket)
-            && let Ok(grant) = state.take_outcome(ticket)
-        {
-            state.give_back(request, grant);
+        if !state.ledger.cancel(request.node, ticket) {
+            state.give_back_untaken(request, ticket);
         }
+        if state.offers.has_missed(ticket) {
+            state.resume_buffers(request.node);
+        }
+        state.offers.forget(ticket);
         self.finish(state);
         drop(waiter);
     }
@@ -290,15 +298,14 @@ impl State {
     }
 
     /// Takes back what was granted to a future that has not been polled since.
-    pub(super) fn revoke(&mut self, request: Request, ticket: Ticket) {
-        if let Ok(grant) = self.take_outcome(ticket) {
+    pub(super) fn give_back_untaken(&mut self, request: Request, ticket: Ticket) {
+        if let Ok(grant) = self.outcomes.remove(&ticket).unwrap_or(Ok(Grant::Charged)) {
             self.give_back(request, grant);
         }
-        self.revoked.insert(ticket);
     }
 
     fn take_outcome(&mut self, ticket: Ticket) -> Outcome {
-        self.queue_watch.untaken.remove(&ticket);
+        self.offers.forget(ticket);
         self.waiters.entry(ticket).and_modify(|waiter| waiter.is_taken = true);
         self.outcomes.remove(&ticket).unwrap_or(Ok(Grant::Charged))
     }

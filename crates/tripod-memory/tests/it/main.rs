@@ -27,6 +27,7 @@ mod many;
 mod metrics;
 mod model;
 mod object_pool;
+mod offers;
 mod overdrafts;
 mod own_process;
 mod page_sizes;

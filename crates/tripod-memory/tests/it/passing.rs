@@ -1,37 +1,50 @@
 //! Code that holds memory while it waits for more gets past a request that needs that memory, and does not starve it.
 
-use std::task::{Context, Poll, Waker};
+use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use proptest::prelude::*;
 use tripod_memory::{Budget, MemoryManager};
 
+use crate::Wakes;
 use crate::when_free::{Request, request};
 
-const PART: usize = 64 << 10;
+pub(crate) const PART: usize = 64 << 10;
 
-struct Client {
+pub(crate) struct Client {
     request: Request,
     held: Poll<Box<dyn Send>>,
+    /// Since the last poll.
+    wakes: Arc<Wakes>,
 }
 
 impl Client {
-    fn ask(budget: &Budget, is_buffer: bool, parts: usize) -> Self {
-        let mut client =
-            Self { request: request(budget, is_buffer, parts * PART), held: Poll::Pending };
+    pub(crate) fn ask(budget: &Budget, is_buffer: bool, parts: usize) -> Self {
+        let mut client = Self {
+            request: request(budget, is_buffer, parts * PART),
+            held: Poll::Pending,
+            wakes: Wakes::new().0,
+        };
         client.is_served();
         client
     }
 
-    fn is_served(&mut self) -> bool {
+    pub(crate) fn is_served(&mut self) -> bool {
         if self.held.is_pending() {
-            self.held = self.request.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+            let waker;
+            (self.wakes, waker) = Wakes::new();
+            self.held = self.request.as_mut().poll(&mut Context::from_waker(&waker));
         }
         self.held.is_ready()
     }
+
+    pub(crate) fn can_go_on(&self) -> bool {
+        self.held.is_ready() || self.wakes.count() > 0
+    }
 }
 
-fn manager() -> MemoryManager {
+pub(crate) fn manager() -> MemoryManager {
     MemoryManager::builder()
         .budget_bytes(16 * PART as u64)
         .size_classes((1..=16).map(|parts| parts * PART))
@@ -80,7 +93,7 @@ fn a_queue_that_stands_still_opens_at_growing_intervals() {
 }
 
 /// Collects at each millisecond of `clock`, and returns after how many `is_done`.
-fn milliseconds_until(
+pub(crate) fn milliseconds_until(
     memory: &MemoryManager,
     clock: &mut Instant,
     mut is_done: impl FnMut(u64) -> bool,
@@ -141,7 +154,7 @@ fn a_try_passes_a_buffer_when_a_waiting_reservation_would() {
 }
 
 #[test]
-fn a_future_that_is_not_polled_gives_up_its_buffer_and_asks_again() {
+fn a_future_that_is_not_polled_gives_up_its_buffer_until_it_is() {
     for is_polled_again in [false, true] {
         let memory = manager();
         let child = memory.budget("child").create().unwrap();

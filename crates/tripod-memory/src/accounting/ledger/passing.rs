@@ -55,8 +55,7 @@ impl Ledger {
         idle: u64,
         open: &[Ticket],
     ) -> Option<Result<(), Refusal>> {
-        let mut earlier = self.by_kind[0].range((node, Ticket::FIRST)..(node + 1, Ticket::FIRST));
-        let may_pass = earlier.next().is_none()
+        let may_pass = self.first_reservation(node).is_none()
             && self
                 .path(node)
                 .all(|step| self.lets_pass(step, Want::Reservation(bytes), idle, open));
@@ -68,6 +67,7 @@ impl Ledger {
         let waiters = &self.by_kind[usize::from(is_buffer)];
         let next = |&(node, _): &_| waiters.range((node + 1, Ticket::FIRST)..).next().copied();
         std::iter::successors(waiters.first().copied(), next)
+            .filter(move |&(node, _)| !(is_buffer && self.nodes[node].is_paused))
     }
 
     fn lets_pass(&self, step: NodeId, want: Want, idle: u64, open: &[Ticket]) -> bool {

@@ -14,7 +14,8 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub use self::queued::{
-    Observer, QueuedRequest, Spend, have_one_manager, observe_waits, served_waiters,
+    Observer, QueuedRequest, Spend, have_one_manager, observe_waits, reserve_in_turn,
+    served_waiters,
 };
 pub(crate) use self::queued::{report_refusal, report_wait};
 pub use self::room::GroupRoom;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use tripod_memory::Budget;
-use tripod_memory::heap::STEP_BYTES;
+use tripod_memory::heap::{STEP_BYTES, reserve_in_turn};
 use tripod_model::Priority;
 
 use super::{Attempt, Heap, TaskHeap, activity, lock};
@@ -66,7 +66,7 @@ impl Shared {
             }
             None => {
                 need_bytes == 0
-                    || budget.try_reserve(need_bytes).map(|it| extra.set_memory(it)).is_ok()
+                    || reserve_in_turn(budget, need_bytes).map(|it| extra.set_memory(it)).is_ok()
             }
         };
         if starts {

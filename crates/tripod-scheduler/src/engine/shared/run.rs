@@ -5,6 +5,7 @@ use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tripod_memory::heap::reserve_in_turn;
 use tripod_memory::{Budget, Reservation};
 use tripod_model::Priority;
 
@@ -74,11 +75,11 @@ impl Shared {
     /// Reserves the memory that a task needs to start; false if it is not free.
     fn reserve(&self, start: &Start<TaskPtr>, task: &TaskRef) -> bool {
         let Some(budget) = &self.memory else { return true };
-        let reserved = budget.try_reserve(start.memory_bytes).or_else(|refused| {
+        let reserved = reserve_in_turn(budget, start.memory_bytes).or_else(|refused| {
             if !start.may_overtake {
                 return Err(refused);
             }
-            // `try_reserve` refuses while others wait for memory, and this task may overtake them.
+            // It refuses while others wait for memory, and this task may overtake them.
             let reservation = budget.try_reserve(0)?;
             reservation.try_grow(start.memory_bytes)?;
             Ok(reservation)

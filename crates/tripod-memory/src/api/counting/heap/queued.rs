@@ -4,6 +4,8 @@ use std::sync::OnceLock;
 
 use crate::accounting::ledger::{Ledger, NodeId, Ticket};
 use crate::api::budget::Budget;
+use crate::api::reserve::{Reservation, ReserveError};
+use crate::engine::ReclaimMode;
 
 static OBSERVER: OnceLock<Observer> = OnceLock::new();
 
@@ -43,6 +45,16 @@ pub(crate) fn report_refusal(budget: &Budget, spend: &mut Spend<'_>) {
     if let Some(observer) = OBSERVER.get() {
         (observer.on_refusal)(budget, spend);
     }
+}
+
+/// As [`Budget::try_reserve`], for a task that can wait: it takes nothing that is offered to a buffer.
+///
+/// # Errors
+/// As there.
+#[cfg_attr(debug_assertions, track_caller)]
+#[inline]
+pub fn reserve_in_turn(budget: &Budget, bytes: u64) -> Result<Reservation, ReserveError> {
+    budget.try_reserve_with(bytes, ReclaimMode::Unused)
 }
 
 /// Whether two budgets belong to one manager.

@@ -1,0 +1,148 @@
+//! Buffers that were granted to futures which have not taken them yet.
+//!
+//! The owner of such a future may need that memory before it polls again, as the body of a loop over a stream does. So the
+//! grant is only an *offer*. It is withdrawn for a call that would be refused otherwise, and after some time for requests
+//! that wait. The request keeps its place: the buffers of its budget pause until it is polled. Each offer that a future has
+//! missed makes the next one last longer, so it is served in the end.
+
+use std::collections::BTreeMap;
+use std::task::Waker;
+
+use super::State;
+use super::waiters::{Request, Waiter};
+use crate::accounting::ledger::{NodeId, Ticket};
+
+/// A pause ends after this time, since the future may never be polled.
+const PAUSE_NS: u64 = 1_000_000_000;
+/// How much longer an offer lasts after each miss.
+const GROWTH: u64 = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct Offers {
+    standing: BTreeMap<Ticket, Offer>,
+    withdrawn: BTreeMap<Ticket, Withdrawals>,
+    /// The budgets whose buffers pause, and when a review first saw that.
+    paused: BTreeMap<NodeId, Option<u64>>,
+}
+
+#[derive(Debug)]
+struct Offer {
+    request: Request,
+    /// How many offers its future has missed before.
+    misses: u32,
+    /// When a review first saw it.
+    since_ns: Option<u64>,
+    has_expired: bool,
+}
+
+#[derive(Debug, Default)]
+struct Withdrawals {
+    /// How many polls came too late.
+    misses: u32,
+    /// Whether there was a withdrawal since the last poll.
+    is_unseen: bool,
+}
+
+impl Offers {
+    pub(super) fn is_empty(&self) -> bool {
+        self.standing.is_empty() && self.withdrawn.is_empty()
+    }
+
+    pub(super) fn granted(&mut self, ticket: Ticket, waiter: &Waiter) {
+        let misses = self.withdrawn.get(&ticket).map(|withdrawals| withdrawals.misses);
+        let has_waited = waiter.since.is_some() || misses.is_some();
+        if waiter.request.want.is_buffer() && has_waited && !waiter.is_taken {
+            let (request, misses) = (waiter.request, misses.unwrap_or(0));
+            self.standing
+                .insert(ticket, Offer { request, misses, since_ns: None, has_expired: false });
+        }
+    }
+
+    /// Notes a poll, and returns whether an offer was withdrawn since the last one.
+    pub(super) fn has_missed(&mut self, ticket: Ticket) -> bool {
+        let unseen = self.withdrawn.get_mut(&ticket).filter(|withdrawals| withdrawals.is_unseen);
+        unseen.map(|it| *it = Withdrawals { misses: it.misses + 1, is_unseen: false }).is_some()
+    }
+
+    pub(super) fn forget(&mut self, ticket: Ticket) {
+        self.standing.remove(&ticket);
+        self.withdrawn.remove(&ticket);
+    }
+}
+
+impl State {
+    /// Withdraws the latest offers that together free `lacking` bytes at `full`. Returns false if there are not enough.
+    pub(super) fn withdraw_for_call(&mut self, full: NodeId, lacking: u64) -> bool {
+        let (mut chosen, mut bytes) = (Vec::new(), self.unused_bytes_at(full));
+        for (&ticket, offer) in self.offers.standing.iter().rev() {
+            let Request { node, want, .. } = offer.request;
+            let yields = offer.misses == 0 || offer.has_expired;
+            if yields && self.ledger.is_on_path(full, node) && self.ledger.can_ever_fit(node, want)
+            {
+                chosen.push((ticket, offer.request));
+                bytes = bytes.saturating_add(want.at(full));
+                if bytes >= lacking {
+                    return self.withdraw(chosen);
+                }
+            }
+        }
+        false
+    }
+
+    /// Ends the pauses that are over, and returns whether there were any.
+    pub(super) fn end_long_pauses(&mut self, now_ns: u64) -> bool {
+        let over =
+            self.offers.paused.extract_if(.., |_, since_ns| age_ns(since_ns, now_ns) >= PAUSE_NS);
+        let over = Vec::from_iter(over);
+        over.iter().for_each(|&(node, _)| self.ledger.resume_buffers(node));
+        !over.is_empty()
+    }
+
+    /// Withdraws the expired offers that requests wait behind, and returns whether there were any.
+    pub(super) fn withdraw_expired(&mut self, now_ns: u64, patience_ns: u64) -> bool {
+        let mut chosen = Vec::new();
+        for (&ticket, offer) in &mut self.offers.standing {
+            let Request { node, want, .. } = offer.request;
+            let lasts_ns = patience_ns.saturating_mul(GROWTH.saturating_pow(offer.misses));
+            offer.has_expired = age_ns(&mut offer.since_ns, now_ns) >= lasts_ns;
+            if offer.has_expired
+                && self.ledger.first_before(node).is_some()
+                && self.ledger.can_ever_fit(node, want)
+            {
+                chosen.push((ticket, offer.request));
+            }
+        }
+        self.withdraw(chosen)
+    }
+
+    pub(super) fn resume_buffers(&mut self, node: NodeId) {
+        if self.offers.paused.remove(&node).is_some() {
+            self.ledger.resume_buffers(node);
+        }
+    }
+
+    fn withdraw(&mut self, offers: Vec<(Ticket, Request)>) -> bool {
+        if offers.is_empty() {
+            return false;
+        }
+        // All budgets pause before any memory is free, or their later buffers would get it.
+        for &(ticket, request) in &offers {
+            self.offers.standing.remove(&ticket);
+            self.offers.withdrawn.entry(ticket).or_default().is_unseen = true;
+            self.offers.paused.entry(request.node).or_default();
+            // The offer has woken the future and has counted its wait.
+            let waker = Waker::noop().clone();
+            self.waiters.insert(ticket, Waiter { waker, request, since: None, is_taken: false });
+        }
+        self.ledger
+            .requeue(offers.iter().map(|&(ticket, request)| (request.node, ticket, request.want)));
+        for &(ticket, request) in &offers {
+            self.give_back_untaken(request, ticket);
+        }
+        true
+    }
+}
+
+fn age_ns(since_ns: &mut Option<u64>, now_ns: u64) -> u64 {
+    now_ns.saturating_sub(*since_ns.get_or_insert(now_ns))
+}

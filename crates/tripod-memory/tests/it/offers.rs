@@ -1,0 +1,134 @@
+//! A buffer whose future is not polled keeps its place, but keeps nobody from its memory.
+
+use std::time::{Duration, Instant};
+
+use proptest::prelude::*;
+use tripod_memory::{Budget, heap};
+
+use crate::passing::{Client, PART, manager, milliseconds_until};
+
+/// Requests for buffers of these sizes, which have waited and have not been polled since the budget is free.
+fn prefetch<const N: usize>(budget: &Budget, parts: [usize; N]) -> [Client; N] {
+    let _held = budget.try_reserve(budget.limit_bytes()).unwrap();
+    parts.map(|parts| Client::ask(budget, true, parts))
+}
+
+#[test]
+fn calls_that_do_not_wait_get_offered_memory() {
+    let calls: [fn(&Budget) -> bool; 4] = [
+        |budget| budget.acquire(PART).is_ok(),
+        |budget| budget.try_acquire(PART).is_ok(),
+        |budget| budget.try_reserve(10 * PART as u64).is_ok(),
+        |budget| budget.try_reserve(0).unwrap().try_grow(1).is_ok(),
+    ];
+    let memory = manager();
+    let child = memory.budget("child").create().unwrap();
+    for call in calls {
+        for (owner, caller) in [(memory.root(), &child), (&child, memory.root()), (&child, &child)]
+        {
+            let mut stream = prefetch(owner, [8; 4]);
+            assert!(call(caller));
+            assert_eq!(stream.each_mut().map(Client::is_served), [true, true, false, false]);
+        }
+    }
+}
+
+#[test]
+fn neither_later_requests_nor_tasks_get_offered_memory() {
+    let memory = manager();
+    let [mut first] = prefetch(memory.root(), [16]);
+    assert!(heap::reserve_in_turn(memory.root(), 1).is_err());
+    let mut later = [true, false].map(|is_buffer| Client::ask(memory.root(), is_buffer, 1));
+    assert!(!later.iter_mut().any(Client::is_served) && first.is_served());
+}
+
+#[test]
+fn the_buffers_of_a_slow_consumer_keep_their_order() {
+    for slowness in [500, 1500, 2500, 5000] {
+        let memory = manager();
+        let mut stream = prefetch(memory.root(), [8; 4]);
+        milliseconds_until(&memory, &mut Instant::now(), |passed| passed == slowness);
+        assert!(!stream[2..].iter_mut().any(Client::is_served), "a later buffer has passed");
+        assert!(stream[..2].iter_mut().all(Client::is_served));
+    }
+}
+
+#[test]
+fn a_reservation_passes_all_unpolled_buffers_at_once_and_sooner_each_time() {
+    let (memory, mut clock) = (manager(), Instant::now());
+    let rounds = [(); 4].map(|()| {
+        let _stream = prefetch(memory.root(), [8; 100]);
+        let mut body = Client::ask(memory.root(), false, 1);
+        milliseconds_until(&memory, &mut clock, |_| body.is_served())
+    });
+    assert_eq!(rounds, [1000, 36, 3, 3]);
+}
+
+#[test]
+fn a_future_that_is_seldom_polled_is_served_beside_eager_clients() {
+    for tries in [false, true] {
+        let memory = manager();
+        let [mut slow] = prefetch(memory.root(), [16]);
+        let (mut client, mut tried) = (None, None);
+        milliseconds_until(&memory, &mut Instant::now(), |passed| {
+            if tries {
+                drop(tried.take());
+                tried = memory.try_reserve(1).ok();
+            } else if client.as_mut().is_none_or(Client::is_served) {
+                client = Some(Client::ask(memory.root(), false, 16));
+            }
+            passed % 1200 == 1199 && slow.is_served()
+        });
+    }
+}
+
+#[test]
+fn a_future_that_is_never_polled_does_not_stop_buffers_that_fit_beside_it() {
+    let memory = manager();
+    let [_forgotten, mut small, mut next] = prefetch(memory.root(), [8; 3]);
+    assert!(small.is_served() && memory.try_reserve(1).is_ok());
+    drop(small);
+    milliseconds_until(&memory, &mut Instant::now(), |_| next.is_served());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: if cfg!(miri) { 2 } else { 2000 },
+        failure_persistence: None,
+        rng_seed: prop::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn all_are_woken_and_served_and_nothing_is_left(
+        steps in prop::collection::vec((0..9, 0..3_usize, 0..6_usize, 1..=12_usize), 0..60),
+    ) {
+        let (memory, mut clock) = (manager(), Instant::now());
+        let [a, b] = ["a", "b"].map(|name| memory.budget(name).limit_bytes(12 * PART as u64).create().unwrap());
+        let mut clients: [Option<Client>; 6] = Default::default();
+        let mut scratch = None;
+        for (step, at, index, parts) in steps {
+            let budget = [memory.root(), &a, &b][at];
+            match step {
+                0..4 => clients[index] = Some(Client::ask(budget, step > 0, parts)),
+                4 => clients[index] = None,
+                5 => _ = clients[index].as_mut().map(Client::is_served),
+                6 => scratch = budget.acquire(parts * PART).ok(),
+                7 => drop(budget.try_reserve((parts * PART) as u64)),
+                _ => {
+                    clock += Duration::from_millis(200 * parts as u64);
+                    memory.collect(clock, Duration::MAX);
+                }
+            }
+        }
+        drop(scratch);
+        while let Some(client) = clients.iter_mut().find(|it| it.as_ref().is_some_and(Client::can_go_on)) {
+            client.take_if(Client::is_served);
+        }
+        prop_assert!(clients.iter().all(Option::is_none), "a wait does not end");
+        memory.trim();
+        let stats = memory.stats();
+        prop_assert_eq!([stats.committed_bytes, stats.reserved_bytes, a.used_bytes(), b.used_bytes()], [0; 4]);
+        prop_assert!(stats.waiting == 0 && stats.peak_bytes <= stats.budget_bytes);
+    }
+}
