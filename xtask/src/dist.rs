@@ -1,109 +1,174 @@
-//! `cargo xtask dist`: a Debian package and an archive of the program, in `target/dist`.
+//! `cargo xtask dist`: the packages of the program for all platforms, in `target/dist`.
 //!
-//! The same commit and the same binary give the same bytes: files are sorted, belong to root and are as old as the
+//! The same commit and the same binaries give the same bytes: files are sorted, belong to root and are as old as the
 //! commit. Nothing is installed or published.
 
 mod archive;
 mod debian;
-mod files;
+pub(crate) mod files;
+pub(crate) mod formula;
 mod licences;
+mod platform;
 #[cfg(test)]
 mod tests;
+mod wheel;
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use std::{env, fs};
 
+use self::platform::{MACOS_MIN, Platform};
 use crate::ci::{build_folder, cargo_program};
 use crate::error::TaskError;
 use crate::git;
+use crate::manifest::{self, VERSION};
+use crate::process::output;
 
-/// The version of the workspace, which this crate shares.
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const CHECKSUMS: &str = "SHA256SUMS";
+const SUMMARY: &str = "Runs work within a memory budget";
 
 /// What the packages are made of.
 #[derive(Debug)]
 struct Release {
     /// Of the source, for licences and the unit of systemd.
     root: PathBuf,
-    binary: PathBuf,
+    /// The first is that for this machine, which writes the man pages and completions of all.
+    builds: Vec<Build>,
+    repository: Option<String>,
     /// The time of all files, in seconds since 1970.
     time: String,
 }
 
-/// Makes both packages of a new binary, or of the one that the words name.
+#[derive(Debug)]
+struct Build {
+    platform: Platform,
+    /// `tripod`, with `tripod-share` beside it.
+    binary: PathBuf,
+    /// Whether the caller has built it, so that it may need the libraries of this machine.
+    is_given: bool,
+}
+
+/// Makes the packages for the platforms or of the binary that the words name.
 ///
 /// # Errors
 /// If the tree has changes that are not committed, or a command fails.
 pub(crate) fn run(root: &Path, words: &[&str]) -> Result<ExitCode, TaskError> {
-    let given = match words {
-        [] => None,
-        ["--binary", path] => Some(Path::new(path)),
-        _ => return Err(TaskError::Usage),
-    };
     git::clean_tree(root).ok_or(TaskError::NotCommitted)?;
-    let release = Release::new(root, given)?;
-    let folder = build_folder(root).join("dist");
-    for package in release.packages(&folder)? {
+    let release = Release::new(root, words)?;
+    for package in release.packages(&folder(root))? {
         println!("dist: wrote {}", package.display());
     }
+    if words.is_empty() && release.repository.is_none() {
+        println!(
+            "dist: no Homebrew formula, since crates/tripod-cli/Cargo.toml names no repository"
+        );
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+pub(crate) fn folder(root: &Path) -> PathBuf {
+    build_folder(root).join("dist")
 }
 
 impl Release {
     /// # Errors
     /// If there is no such binary or it cannot be built, or git knows no commit.
-    fn new(root: &Path, binary: Option<&Path>) -> Result<Self, TaskError> {
+    fn new(root: &Path, words: &[&str]) -> Result<Self, TaskError> {
         let time = git::commit_seconds(root).ok_or(TaskError::NotCommitted)?;
-        let binary = binary.map_or_else(|| build(root), |path| Ok(path.to_path_buf()))?;
-        let binary =
-            fs::canonicalize(&binary).map_err(|source| TaskError::Read { path: binary, source })?;
-        Ok(Self { root: root.to_path_buf(), binary, time })
+        let host = Platform::host().ok_or(TaskError::Needs { what: "Linux on x86-64 or ARM" })?;
+        let builds = if let ["--binary", path] = words {
+            let binary = fs::canonicalize(path)
+                .map_err(|source| TaskError::Read { path: path.into(), source })?;
+            vec![Build { platform: host, binary, is_given: true }]
+        } else {
+            let named: Vec<_> = words
+                .iter()
+                .map(|name| Platform::named(name).ok_or(TaskError::Usage))
+                .collect::<Result<_, _>>()?;
+            let others = Platform::ALL
+                .into_iter()
+                .filter(|it| *it != host && (named.is_empty() || named.contains(it)));
+            find_tools()?;
+            [host]
+                .into_iter()
+                .chain(others)
+                .map(|platform| build(root, platform))
+                .collect::<Result<_, _>>()?
+        };
+        Ok(Self { root: root.to_path_buf(), builds, repository: manifest::repository(root)?, time })
     }
 
     /// Makes the packages in `folder` and gives their paths.
-    fn packages(&self, folder: &Path) -> Result<[PathBuf; 2], TaskError> {
-        let staging = folder.join("staging");
+    fn packages(&self, folder: &Path) -> Result<Vec<PathBuf>, TaskError> {
+        let (staging, mut packages) = (folder.join("staging"), Vec::new());
+        for build in &self.builds {
+            files::remove(&staging)?;
+            packages.push(archive::package(self, build, &staging, folder)?);
+            if !build.platform.is_macos {
+                packages.push(debian::package(self, build, &staging.join("debian"), folder)?);
+            }
+            if !build.is_given {
+                packages.push(wheel::package(self, build, &staging.join("wheel"), folder)?);
+            }
+        }
         files::remove(&staging)?;
-        let debian = debian::package(self, &staging.join("debian"), folder)?;
-        let archive = archive::package(self, &staging, folder)?;
-        files::remove(&staging)?;
-        Ok([debian, archive])
+        if let Some(repository) = &self.repository
+            && self.builds.len() == Platform::ALL.len()
+        {
+            packages.push(formula::package(repository, folder)?);
+        }
+        let list = folder.join(CHECKSUMS);
+        files::write(&list, files::checksums(folder, &packages)?)?;
+        packages.push(list);
+        Ok(packages)
     }
 }
 
+/// Fails before the builds, which take long.
+fn find_tools() -> Result<(), TaskError> {
+    let python = "the tools of `pip install -r xtask/requirements.txt`";
+    for (program, what) in [("cargo-zigbuild", python), ("wheel", python), ("dpkg-deb", "dpkg")] {
+        output(Command::new(program).arg("--help")).map_err(|_| TaskError::Needs { what })?;
+    }
+    Ok(())
+}
+
 /// Builds both programs with the profile `dist`, and without the names of this machine's folders.
-fn build(root: &Path) -> Result<PathBuf, TaskError> {
-    let home = cargo_home();
+fn build(root: &Path, platform: Platform) -> Result<Build, TaskError> {
+    let (home, target) = (cargo_home(), platform.rust_target());
+    output(Command::new("rustup").args(["target", "add", &target]).current_dir(root))?;
     let renamed = [(home.as_path(), "cargo"), (root, "tripod")];
-    let flags = |flag: &str, separator: &str| {
-        renamed.map(|(path, name)| format!("{flag}={}={name}", path.display())).join(separator)
-    };
+    let flags =
+        |flag: &str| renamed.map(|(path, name)| format!("{flag}={}={name}", path.display()));
+    let mut rust_flags = flags("--remap-path-prefix").to_vec();
+    if platform.is_macos {
+        rust_flags.push(format!("-Lframework={}", root.join("xtask/macos").display()));
+    }
     let mut command = Command::new(cargo_program());
     command
-        .args(["build", "--profile=dist", "--locked", "--package=tripod-cli", "--bins"])
-        .env("CARGO_ENCODED_RUSTFLAGS", flags("--remap-path-prefix", "\x1f"))
-        .env("CFLAGS", flags("-ffile-prefix-map", " "))
+        .args([
+            "zigbuild",
+            "--profile=dist",
+            "--locked",
+            "--package=tripod-cli",
+            "--bins",
+            "--target",
+            &target,
+        ])
+        .env("CARGO_ENCODED_RUSTFLAGS", rust_flags.join("\x1f"))
+        .env("CFLAGS", flags("-ffile-prefix-map").join(" "))
+        .env("MACOSX_DEPLOYMENT_TARGET", format!("{}.0", MACOS_MIN.0))
         .current_dir(root);
     output(&mut command)?;
-    Ok(build_folder(root).join("dist/tripod"))
+    Ok(Build {
+        platform,
+        binary: build_folder(root).join(target).join("dist/tripod"),
+        is_given: false,
+    })
 }
 
 /// Where cargo keeps what it has fetched.
 fn cargo_home() -> PathBuf {
     let home = env::var_os("CARGO_HOME").map(PathBuf::from);
     home.or_else(|| Some(env::home_dir()?.join(".cargo"))).unwrap_or_default()
-}
-
-/// Runs a command to its end and gives what it prints; what it complains about goes to the terminal.
-fn output(command: &mut Command) -> Result<Vec<u8>, TaskError> {
-    let words: Vec<OsString> =
-        [command.get_program()].into_iter().chain(command.get_args()).map(Into::into).collect();
-    let line = words.join(" ".as_ref()).to_string_lossy().into_owned();
-    match command.stdin(Stdio::null()).stderr(Stdio::inherit()).output() {
-        Ok(output) if output.status.success() => Ok(output.stdout),
-        Ok(_) => Err(TaskError::Failed { command: line }),
-        Err(source) => Err(TaskError::Start { command: line, source }),
-    }
 }

@@ -11,6 +11,8 @@ pub(crate) enum TaskError {
     NoCheck { word: String },
     Claims { problem: String },
     Page { problem: String },
+    Release { problem: String },
+    Needs { what: &'static str },
     NoResults { code: u8 },
     Read { path: PathBuf, source: io::Error },
     Write { path: PathBuf, source: io::Error },
@@ -32,6 +34,8 @@ impl fmt::Display for TaskError {
             ),
             Self::Claims { problem } => write!(f, "claims.toml: {problem}"),
             Self::Page { problem } => write!(f, "bench/results.md: {problem}"),
+            Self::Release { problem } => write!(f, "cannot release: {problem}"),
+            Self::Needs { what } => write!(f, "this task needs {what}"),
             Self::NoResults { code } => {
                 write!(f, "the run ended with exit code {code} before it had results")
             }
@@ -57,6 +61,8 @@ impl error::Error for TaskError {
             | Self::NoCheck { .. }
             | Self::Claims { .. }
             | Self::Page { .. }
+            | Self::Release { .. }
+            | Self::Needs { .. }
             | Self::NoResults { .. } => None,
             Self::Read { source, .. } | Self::Write { source, .. } | Self::Start { source, .. } => {
                 Some(source)

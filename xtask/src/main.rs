@@ -2,7 +2,7 @@
 //!
 //! `ci` is all that has to hold before a change is merged, `tidy` the part of it that the compiler
 //! cannot see, `claims` runs what is behind the claims of the docs, `man` writes the man pages, `dist`
-//! makes packages, `web` the dashboard, `record` writes the results of a comparison to `bench/results.md`, and `verify` runs the
+//! makes packages, `release` publishes them, `web` builds the dashboard, `record` writes the results of a comparison to `bench/results.md`, and `verify` runs the
 //! tools that take long.
 //! Nothing here knows of the crates it checks other than through their files, and no check edits one.
 #![allow(clippy::print_stdout, reason = "a program for the terminal, not a library")]
@@ -12,8 +12,12 @@ mod claims;
 mod dist;
 mod error;
 mod git;
+mod libraries;
 mod man;
+mod manifest;
+mod process;
 mod record;
+mod release;
 mod tidy;
 mod verify;
 mod web;
@@ -33,8 +37,13 @@ usage: cargo xtask <task>
                   the checks behind the claims of the docs, and bugs that they have to catch;
                   a name is one of a claim or of a check
   models          all models among them, on the source as it is
-  dist [--binary PATH]
-                  makes a Debian package and an archive of the binary in target/dist
+  libraries [ARGUMENT...]
+                  the tests of the libraries, on any system; the arguments go to `cargo test`
+  dist [PLATFORM... | --binary PATH]
+                  makes packages in target/dist: for this machine and for x86_64-linux,
+                  aarch64-linux, x86_64-macos and aarch64-macos, or those of them that are named
+  release (check | publish) OWNER/NAME TAG
+                  rehearses a release of that project on GitHub, or uploads packages and crates
   man             writes the man pages of the binary to target/man
   record SUBJECT  runs a comparison of tripod-bench and rewrites its results in
                   bench/results.md
@@ -54,6 +63,8 @@ fn main() -> ExitCode {
         ["claims", rest @ ..] => claims::run(&root, rest).map(exit_code),
         ["models"] => claims::models_hold(&root).map(exit_code),
         ["dist", rest @ ..] => dist::run(&root, rest),
+        ["libraries", rest @ ..] => libraries::run(&root, rest),
+        ["release", rest @ ..] => release::run(&root, rest),
         ["man"] => man::run(&root),
         ["record", subject] => record::run(&root, subject),
         ["web"] => web::run(&root, false).map(exit_code),

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Lints the libraries for the systems that CI leaves out: FreeBSD, and WebAssembly for the metrics and their history.
-# Then links the program for macOS.
+# Then lints the program and the tests of the libraries for macOS. The check `packages` links for it.
 #
 #     xtask/verify/other-systems.sh [--probe]
 #
-# Needs rustup, and `pip install ziglang cargo-zigbuild`. Features that need a C compiler for FreeBSD are left out.
+# Needs rustup, and `pip install -r xtask/requirements.txt`. Features that need a C compiler for FreeBSD are left out.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -16,5 +16,6 @@ rustup target add aarch64-apple-darwin x86_64-unknown-freebsd wasm32-unknown-unk
 cargo clippy --locked -p tripod-metrics -p tripod-history --features tripod-metrics/history \
     --target wasm32-unknown-unknown -- -D warnings
 cargo clippy --locked -p tripod --features process,protected --target x86_64-unknown-freebsd -- -D warnings
-cargo clippy --locked -p tripod-os --all-features --target aarch64-apple-darwin -- -D warnings
-cargo zigbuild --locked -p tripod-cli --target aarch64-apple-darwin
+cargo-zigbuild clippy --locked -p tripod-cli --target aarch64-apple-darwin -- -D warnings
+cargo-zigbuild clippy --locked --package=tripod{,-os,-history,-metrics,-memory,-model,-scheduler,-queue} --all-features --tests \
+    --target aarch64-apple-darwin -- -D warnings

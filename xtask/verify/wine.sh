@@ -3,7 +3,7 @@
 #
 #     xtask/verify/wine.sh [--probe] [ARGUMENT OF THE TESTS...]
 #
-# Needs cargo with the target x86_64-pc-windows-gnu, and the Debian packages jq, wine, wine64 and gcc-mingw-w64-x86-64-win32.
+# Needs cargo with the target x86_64-pc-windows-gnu, and the Debian packages wine, wine64 and gcc-mingw-w64-x86-64-win32.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -16,8 +16,6 @@ done
 
 WINEPREFIX=$(target_folder)/wine
 export WINEPREFIX WINEDEBUG=-all WINEDLLOVERRIDES=mscoree,mshtml= CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER=wine
-# Tests that need promtool or Python are skipped there.
-unset CI
 mkdir -p "$WINEPREFIX"
 wine cmd /c exit
 
@@ -31,8 +29,4 @@ __declspec(dllexport) BOOL WINAPI ProcessPrng(BYTE *out, SIZE_T count) {
 }
 END
 
-# All features but the program's.
-features=$(cargo metadata --no-deps --format-version 1 |
-    jq -r '[.packages[] | select(.name == "tripod") | .features | keys[] | "tripod/" + .] | join(",")')
-cargo test --locked --no-fail-fast --tests --target x86_64-pc-windows-gnu --features "$features" \
-    --package=tripod{,-os,-history,-metrics,-memory,-model,-scheduler,-queue} -- "$@"
+cargo xtask libraries --target x86_64-pc-windows-gnu -- "$@"

@@ -1,29 +1,31 @@
-//! The archive for any Linux of the same processor: to be unpacked and copied to `/usr/local` or `~/.local`.
+//! The archive: to be unpacked and copied to `/usr/local` or `~/.local`. Homebrew and `cargo binstall` use it too.
 
-use std::env::consts::ARCH;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::files::{copy, install, open_to_all, write};
-use super::{Release, VERSION, licences, output};
+use super::files::{install, install_licences, open_to_all, write};
+use super::{Build, Platform, Release, VERSION, output};
 use crate::error::TaskError;
 
 const README: &str = include_str!("archive/README.md");
 
+/// The name of the archive without its ending, and of the folder in it.
+pub(super) fn name(platform: Platform) -> String {
+    format!("tripod-{VERSION}-{platform}")
+}
+
 /// Makes the archive in `folder`, by way of `staging`.
 pub(super) fn package(
     release: &Release,
+    build: &Build,
     staging: &Path,
     folder: &Path,
 ) -> Result<PathBuf, TaskError> {
-    let name = format!("tripod-{VERSION}-{ARCH}-linux");
+    let name = name(build.platform);
     let tree = staging.join(&name);
-    install(release, &tree, "share/zsh/site-functions/_tripod")?;
+    install(release, build, &tree, "share/zsh/site-functions/_tripod")?;
     write(&tree.join("README.md"), README)?;
-    for licence in ["LICENSE-APACHE", "LICENSE-MIT"] {
-        copy(&release.root.join(licence), &tree.join(licence))?;
-    }
-    write(&tree.join("LICENSES-CRATES"), licences::of_dependencies(&release.root)?)?;
+    install_licences(release, build, &tree)?;
     open_to_all(&tree)?;
     let path = folder.join(format!("{name}.tar.gz"));
     let mut command = Command::new("tar");

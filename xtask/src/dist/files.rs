@@ -1,18 +1,24 @@
-//! The files that both packages have, and how files are put in place.
+//! The files that several packages have, and how files are put in place.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
-use super::{Release, output};
+use super::{Build, Release, licences, output};
 use crate::error::TaskError;
+
+pub(super) const LICENCES: [&str; 3] = ["LICENSE-APACHE", "LICENSE-MIT", "LICENSES-CRATES"];
 
 /// Installs `tripod`, and the `tripod-share` beside it, below `prefix`, as `/usr`, with the man pages and completions
 /// that the program writes itself. Where zsh looks for completions depends on who installs them.
-pub(super) fn install(release: &Release, prefix: &Path, zsh: &str) -> Result<(), TaskError> {
-    let binary = &release.binary;
-    copy(binary, &prefix.join("bin/tripod"))?;
-    copy(&binary.with_file_name("tripod-share"), &prefix.join("bin/tripod-share"))?;
+pub(super) fn install(
+    release: &Release,
+    build: &Build,
+    prefix: &Path,
+    zsh: &str,
+) -> Result<(), TaskError> {
+    install_programs(build, &prefix.join("bin"))?;
+    let binary = &release.builds[0].binary;
     let pages = prefix.join("share/man/man1");
     output(Command::new(binary).arg("man").arg(&pages))?;
     output(Command::new("gzip").args(["-9", "--no-name", "--recursive"]).arg(&pages))?;
@@ -27,24 +33,46 @@ pub(super) fn install(release: &Release, prefix: &Path, zsh: &str) -> Result<(),
     Ok(())
 }
 
+pub(super) fn install_programs(build: &Build, folder: &Path) -> Result<(), TaskError> {
+    copy(&build.binary, &folder.join("tripod"))?;
+    copy(&build.binary.with_file_name("tripod-share"), &folder.join("tripod-share"))
+}
+
+pub(super) fn install_licences(
+    release: &Release,
+    build: &Build,
+    folder: &Path,
+) -> Result<(), TaskError> {
+    let [own @ .., of_crates] = LICENCES;
+    own.iter().try_for_each(|name| copy(&release.root.join(name), &folder.join(name)))?;
+    write(&folder.join(of_crates), licences::of_dependencies(&release.root, build.platform)?)
+}
+
+/// What `sha256sum` prints for these files of `folder`.
+pub(super) fn checksums(folder: &Path, files: &[PathBuf]) -> Result<String, TaskError> {
+    let names = files.iter().filter_map(|path| path.file_name());
+    let lines = output(Command::new("sha256sum").args(names).current_dir(folder))?;
+    Ok(String::from_utf8_lossy(&lines).into_owned())
+}
+
 /// Lets everybody read what is below `folder`, whatever the umask of this process is.
 pub(super) fn open_to_all(folder: &Path) -> Result<(), TaskError> {
     output(Command::new("chmod").args(["--recursive", "u=rwX,go=rX"]).arg(folder)).map(drop)
 }
 
-pub(super) fn read(path: &Path) -> Result<String, TaskError> {
+pub(crate) fn read(path: &Path) -> Result<String, TaskError> {
     fs::read_to_string(path).map_err(|source| TaskError::Read { path: path.to_path_buf(), source })
 }
 
 /// Writes a file, and makes the folders above it.
-pub(super) fn write(path: &Path, text: impl AsRef<[u8]>) -> Result<(), TaskError> {
+pub(crate) fn write(path: &Path, text: impl AsRef<[u8]>) -> Result<(), TaskError> {
     make_parent(path)
         .and_then(|()| fs::write(path, text))
         .map_err(|source| TaskError::Write { path: path.to_path_buf(), source })
 }
 
 /// Copies a file, and makes the folders above the copy.
-pub(super) fn copy(from: &Path, to: &Path) -> Result<(), TaskError> {
+pub(crate) fn copy(from: &Path, to: &Path) -> Result<(), TaskError> {
     make_parent(to)
         .and_then(|()| fs::copy(from, to))
         .map(drop)
@@ -52,7 +80,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<(), TaskError> {
 }
 
 /// Removes a folder, if it is there.
-pub(super) fn remove(folder: &Path) -> Result<(), TaskError> {
+pub(crate) fn remove(folder: &Path) -> Result<(), TaskError> {
     match fs::remove_dir_all(folder) {
         Err(source) if source.kind() != io::ErrorKind::NotFound => {
             Err(TaskError::Write { path: folder.to_path_buf(), source })

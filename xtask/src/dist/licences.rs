@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{cargo_home, output};
+use super::{Platform, cargo_home, output};
 use crate::ci::cargo_program;
 use crate::error::TaskError;
 
@@ -16,11 +16,11 @@ const NAMES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "NOTICE", "UNLICENSE"
 ///
 /// # Errors
 /// If cargo cannot tell the crates, or the source of one is not there.
-pub(super) fn of_dependencies(root: &Path) -> Result<String, TaskError> {
+pub(super) fn of_dependencies(root: &Path, platform: Platform) -> Result<String, TaskError> {
     let mut command = Command::new(cargo_program());
     command
         .args(["tree", "--locked", "--package=tripod-cli", "--edges=normal,no-proc-macro"])
-        .args(["--prefix=none", "--format={p}\t{l}"])
+        .args(["--prefix=none", "--format={p}\t{l}", "--target", &platform.rust_target()])
         .current_dir(root);
     let tree = String::from_utf8_lossy(&output(&mut command)?).into_owned();
     let mut crates: Vec<Crate<'_>> = tree.lines().filter_map(Crate::of_line).collect();
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn each_crate_is_listed_and_each_text_is_there_once() {
-        let text = of_dependencies(&crate::workspace_root()).unwrap();
+        let text = of_dependencies(&crate::workspace_root(), Platform::ALL[0]).unwrap();
         assert!(text.contains("\ntokio ") && !text.contains("\ntripod "), "{text}");
         assert_eq!(text.matches("Copyright (c) Tokio Contributors").count(), 1);
     }

@@ -2,18 +2,7 @@
 
 use super::*;
 
-/// The binary to pack; without it, one is built.
-const BINARY: &str = "TRIPOD_DIST_BINARY";
-
-/// A folder that is removed at the end.
-struct Folder(PathBuf);
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        // What is left lies among temporary files.
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
+const REPOSITORY: &str = "https://example.org/tripod";
 
 fn text(program: &str, arguments: &[&str], folder: &Path) -> String {
     let output = Command::new(program).args(arguments).current_dir(folder).output().unwrap();
@@ -32,40 +21,87 @@ fn assert_files(tree: &Path, expected: &[&str]) {
     assert_eq!(found, expected);
 }
 
-/// Asserts that the program runs commands.
-#[track_caller]
-fn assert_maps(program: &Path, folder: &Path) {
-    let line = format!("seq 3 | {} map --quiet --keep-order 'echo {{}}0'", program.display());
-    // What it learns about commands is nobody's.
-    let line = format!("XDG_DATA_HOME=$PWD/data; export XDG_DATA_HOME; {line}");
-    assert_eq!(text("sh", &["-c", &line], folder), "10\n20\n30\n");
+#[test]
+fn binstall_looks_for_the_archives_by_their_names() {
+    let manifest = manifest::of_crate(&crate::workspace_root(), "tripod-cli").unwrap();
+    for platform in Platform::ALL {
+        let systems = &manifest["package"]["metadata"]["binstall"]["overrides"];
+        let settings = &systems[format!("cfg(target_os = \"{}\")", platform.system())];
+        let [url, binary] = ["pkg-url", "bin-dir"].map(|key| {
+            settings[key]
+                .as_str()
+                .unwrap()
+                .replace("{ version }", VERSION)
+                .replace("{ target-arch }", platform.processor())
+        });
+        let name = archive::name(platform);
+        assert_eq!(url, format!("{{ repo }}/releases/download/v{VERSION}/{name}.tar.gz"));
+        assert_eq!(binary, format!("{name}/bin/{{ bin }}"));
+    }
 }
 
 #[test]
-#[ignore = "builds the binary with all optimisations; `cargo xtask verify packages` runs it"]
+#[ignore = "builds four binaries with all optimisations; `cargo xtask verify packages` runs it"]
 fn packages_work_outside_the_checkout_and_are_the_same_each_time() {
-    let root = crate::workspace_root();
-    let folder = Folder(env::temp_dir().join(format!("xtask-dist-{}", std::process::id())));
-    let [first, second, debian, plain] =
-        ["first", "second", "debian", "plain"].map(|name| folder.0.join(name));
-    for path in [&debian, &plain] {
-        fs::create_dir_all(path).unwrap();
-    }
-    let binary = env::var_os(BINARY).map(PathBuf::from);
-    let release = Release::new(&root, binary.as_deref()).unwrap();
+    let (root, folder) = (crate::workspace_root(), tempfile::tempdir().unwrap());
+    let [first, second] = ["first", "second"].map(|name| folder.path().join(name));
+    let release =
+        Release { repository: Some(REPOSITORY.into()), ..Release::new(&root, &[]).unwrap() };
     let packages = release.packages(&first).unwrap();
-    for (one, other) in packages.iter().zip(release.packages(&second).unwrap()) {
-        assert!(fs::read(one).unwrap() == fs::read(&other).unwrap(), "{} differs", other.display());
-    }
-    let [package, archive] = packages.each_ref().map(|path| path.to_str().unwrap());
+    release.packages(&second).unwrap();
+    let sums = files::read(&first.join(CHECKSUMS)).unwrap();
+    assert_eq!(sums, files::read(&second.join(CHECKSUMS)).unwrap());
+    assert_eq!(
+        sums.lines().count(),
+        11,
+        "four archives, four wheels, two Debian packages and the formula"
+    );
 
-    let about = text("dpkg-deb", &["--info", package], &debian);
-    assert!(about.contains(" Depends: libc6 (>= "), "{about}");
-    let listed = text("dpkg-deb", &["--contents", package], &debian);
+    let formula = files::read(&first.join(formula::FILE)).unwrap();
+    text("ruby", &["-cw", formula::FILE], &first);
+    for (sum, name) in sums.lines().filter_map(|line| line.split_once("  ")) {
+        let source =
+            format!("{REPOSITORY}/releases/download/v{VERSION}/{name}\"\n      sha256 \"{sum}\"");
+        assert_eq!(formula.contains(&source), name.ends_with(".tar.gz"), "{name}");
+    }
+    for package in packages.iter().map(|path| path.to_str().unwrap()) {
+        let unpacked = tempfile::tempdir().unwrap();
+        match package.rsplit('.').next() {
+            Some("deb") => assert_debian_package(package, unpacked.path()),
+            Some("gz") => assert_archive(package, unpacked.path()),
+            _ => {}
+        }
+    }
+    release.builds.iter().for_each(|build| assert_wheel_suits(build, &first));
+    let mut trial = Command::new(root.join("xtask/verify/installed.sh"));
+    crate::process::run(trial.arg(&first).arg("--emulate")).unwrap();
+}
+
+/// Asserts that uv chooses a wheel for the platform, and that it has a program for that platform.
+fn assert_wheel_suits(build: &Build, packages: &Path) {
+    let (platform, folder) = (build.platform, tempfile::tempdir().unwrap());
+    let install =
+        ["pip", "install", "--quiet", "--no-cache", "--no-index", "--target=.", "tripod-cli"];
+    let choice =
+        ["--python-platform", &platform.rust_target(), "--find-links", packages.to_str().unwrap()];
+    text("uv", &[&install[..], &choice].concat(), folder.path());
+    let kind = text("file", &["bin/tripod"], folder.path());
+    let words = match (platform.is_macos, platform.is_arm) {
+        (false, false) => ["static", "x86-64"],
+        (false, true) => ["static", "aarch64"],
+        (true, false) => ["Mach-O", "x86_64"],
+        (true, true) => ["Mach-O", "arm64"],
+    };
+    assert!(words.iter().all(|word| kind.contains(word)), "{platform}: {kind}");
+}
+
+fn assert_debian_package(package: &str, debian: &Path) {
+    assert_eq!(text("dpkg-deb", &["--field", package, "Depends"], debian).trim(), "");
+    let listed = text("dpkg-deb", &["--contents", package], debian);
     assert!(listed.lines().all(|line| line.contains(" root/root ")), "{listed}");
-    text("dpkg-deb", &["--extract", package, "."], &debian);
+    text("dpkg-deb", &["--extract", package, "."], debian);
     assert_files(
-        &debian,
+        debian,
         &[
             "755 usr/bin/tripod",
             "755 usr/bin/tripod-share",
@@ -78,11 +114,12 @@ fn packages_work_outside_the_checkout_and_are_the_same_each_time() {
             "644 usr/share/zsh/vendor-completions/_tripod",
         ],
     );
-    assert_maps(&debian.join("usr/bin/tripod"), &debian);
+}
 
-    text("tar", &["--extract", "--strip-components=1", "--file", archive], &plain);
+fn assert_archive(archive: &str, plain: &Path) {
+    text("tar", &["--extract", "--strip-components=1", "--file", archive], plain);
     assert_files(
-        &plain,
+        plain,
         &[
             "644 LICENSE-APACHE",
             "644 LICENSE-MIT",
@@ -97,26 +134,27 @@ fn packages_work_outside_the_checkout_and_are_the_same_each_time() {
             "644 share/zsh/site-functions/_tripod",
         ],
     );
-    assert_maps(&plain.join("bin/tripod"), &plain);
 }
 
 #[test]
 #[ignore = "builds the binary anew; `cargo xtask verify install` runs it"]
 fn install_from_git_gives_a_program_that_runs() {
     let root = crate::workspace_root();
-    let folder = Folder(env::temp_dir().join(format!("xtask-install-{}", std::process::id())));
-    fs::create_dir_all(&folder.0).unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let source = format!("file://{}", root.display());
     let install = ["install", "--quiet", "--git", &source, "tripod-cli", "--locked", "--root", "."];
     // What is left out is built from the same source by the tests.
     let quick = ["--debug", "--no-default-features"];
-    text(&cargo_program(), &[&install[..], &quick].concat(), &folder.0);
+    text(&cargo_program(), &[&install[..], &quick].concat(), folder.path());
     let licence = root.join("LICENSE-MIT");
     let map = ["map", "--quiet", "--no-log", "--no-learn", "cat {}", ":::"];
     let words = [&map[..], &[licence.to_str().unwrap()]].concat();
-    let program = folder.0.join("bin/tripod");
-    let printed = text(program.to_str().unwrap(), &words, &folder.0);
+    let program = folder.path().join("bin/tripod");
+    let printed = text(program.to_str().unwrap(), &words, folder.path());
     assert_eq!(printed, fs::read_to_string(&licence).unwrap());
-    let wrapper = folder.0.join("bin/tripod-share");
-    assert_eq!(text(wrapper.to_str().unwrap(), &["--no-learn", "echo", "ran"], &folder.0), "ran\n");
+    let wrapper = folder.path().join("bin/tripod-share");
+    assert_eq!(
+        text(wrapper.to_str().unwrap(), &["--no-learn", "echo", "ran"], folder.path()),
+        "ran\n"
+    );
 }

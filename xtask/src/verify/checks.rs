@@ -134,6 +134,12 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         rustdoc(),
         packages(),
         install(),
+        Check::new(
+            "crates",
+            Load::Machine,
+            cargo(&["publish", "--dry-run", "--workspace", "--locked"]),
+        ),
+        workflows(),
         generated_client(
             "python",
             "python3 -m ensurepip --version",
@@ -399,14 +405,28 @@ fn rustdoc() -> Check {
     }
 }
 
-/// What `cargo xtask dist` makes, unpacked elsewhere.
+/// What `cargo xtask dist` makes, installed elsewhere.
 fn packages() -> Check {
     Check {
         tool: Some(Tool {
-            probe: words("dpkg-shlibdeps --version"),
-            remedy: "apt-get install dpkg-dev",
+            probe: [
+                words("sh -c"),
+                vec!["cargo-zigbuild -V && ruby -v && file -v && qemu-aarch64 -version".to_owned()],
+            ]
+            .concat(),
+            remedy: "pip install -r xtask/requirements.txt; apt-get install file qemu-user ruby",
         }),
         ..of_dist("packages")
+    }
+}
+
+fn workflows() -> Check {
+    Check {
+        tool: Some(Tool {
+            probe: words("actionlint -version"),
+            remedy: "micromamba install -c conda-forge actionlint",
+        }),
+        ..Check::new("workflows", Load::Processor, words("actionlint"))
     }
 }
 
