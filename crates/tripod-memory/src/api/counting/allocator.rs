@@ -122,10 +122,18 @@ unsafe fn tagged(memory: *mut u8, size: usize, count: impl FnOnce() -> u32) -> *
 ///
 /// The compiler assumes that a pointer from the global allocator is valid only for the requested bytes. If it sees an
 /// allocation and its release in one function, it treats reading the tag as impossible, and removes all code that
-/// follows. The black box prevents that.
+/// follows. It cannot see through assembly, which unlike `black_box` keeps the pointer in a register.
 #[inline]
 fn whole(contents: *mut u8) -> *mut u8 {
-    std::hint::black_box(contents)
+    cfg_select! {
+        all(not(miri), any(target_arch = "x86_64", target_arch = "aarch64")) => {
+            let mut memory = contents;
+            // SAFETY: there is no instruction.
+            unsafe { std::arch::asm!("/* {} */", inout(reg) memory, options(nostack, preserves_flags)) };
+            memory
+        }
+        _ => std::hint::black_box(contents),
+    }
 }
 
 /// # Safety

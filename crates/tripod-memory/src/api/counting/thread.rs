@@ -93,6 +93,7 @@ pub(super) fn resize(tag: u32, old_size: usize, new_size: usize) -> u32 {
     tag
 }
 
+#[cold]
 #[inline(never)]
 fn count_static(tag: u32, size: usize) {
     tally_of(tag).inspect(|tally| tally.count(size));
@@ -174,6 +175,7 @@ impl Sums {
         let sum = self.task_bytes.get().wrapping_add(bytes);
         self.task_bytes.set(sum);
         if sum > self.task_high_bytes.get() {
+            std::hint::cold_path();
             self.task_high_bytes.set(sum);
             if sum >= BATCH_BYTES {
                 self.flush_task();
@@ -191,6 +193,7 @@ impl Sums {
     }
 
     #[cold]
+    #[inline(never)]
     fn flush_task(&self) {
         let (bytes, high_bytes) = (self.task_bytes.take(), self.task_high_bytes.take());
         if (bytes, high_bytes) != (0, 0) {
@@ -198,6 +201,7 @@ impl Sums {
         }
     }
 
+    #[cold]
     #[inline(never)]
     fn free_other(&self, tag: u32, size: usize) {
         if tag & STATIC != 0 {
