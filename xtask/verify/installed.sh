@@ -45,7 +45,7 @@ install_as archive tar -C archive --strip-components=1 -xf "$packages/tripod-$ve
 try archive/bin
 
 # A build that measures no memory would pass all of the above.
-if archive/bin/tripod map --mem 50M "python3 -c 'import time; held = b\"x\" * 200000000; time.sleep({})'" ::: 30 2>said ||
+if archive/bin/tripod map --mem 50M "python3 -c 'import time; held = b\"x\" * 200000000; time.sleep(30)'" ::: once 2>said ||
     ! grep -q 'running alone' said; then
     cat said
     echo "a command has exceeded the budget unnoticed" >&2
