@@ -115,6 +115,17 @@ impl State {
         self.withdraw(chosen)
     }
 
+    /// Ends the offers that a lowered limit has made too large. They could not go back into the queue.
+    pub(super) fn refuse_large_offers(&mut self) {
+        let large = self.offers.standing.extract_if(.., |_, Offer { request, .. }| {
+            !self.ledger.can_ever_fit(request.node, request.want)
+        });
+        for (ticket, Offer { request, .. }) in Vec::from_iter(large) {
+            self.give_back_untaken(request, ticket);
+            self.outcomes.insert(ticket, Err(self.too_large(request)));
+        }
+    }
+
     pub(super) fn resume_buffers(&mut self, node: NodeId) {
         if self.offers.paused.remove(&node).is_some() {
             self.ledger.resume_buffers(node);

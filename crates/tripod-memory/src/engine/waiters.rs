@@ -328,7 +328,7 @@ impl State {
         }
     }
 
-    fn too_large(&self, Request { node, want, .. }: Request) -> TooLarge {
+    pub(super) fn too_large(&self, Request { node, want, .. }: Request) -> TooLarge {
         let node = if want.at(node) > self.ledger.limit(node) { node } else { ROOT };
         let budget = self.records[node].path.clone();
         TooLarge { needed_bytes: want.at(node), budget_bytes: self.ledger.limit(node), budget }

@@ -1,9 +1,10 @@
 //! A buffer whose future is not polled keeps its place, but keeps nobody from its memory.
 
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use proptest::prelude::*;
-use tripod_memory::{Budget, heap};
+use tripod_memory::{AcquireError, Budget, heap};
 
 use crate::passing::{Client, PART, manager, milliseconds_until};
 
@@ -89,6 +90,28 @@ fn a_future_that_is_never_polled_does_not_stop_buffers_that_fit_beside_it() {
     assert!(small.is_served() && memory.try_reserve(1).is_ok());
     drop(small);
     milliseconds_until(&memory, &mut Instant::now(), |_| next.is_served());
+}
+
+#[test]
+fn an_offer_above_a_lowered_limit_fails_and_frees_its_memory() {
+    for (is_at_root, is_polled) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (memory, mut cx) = (manager(), Context::from_waker(Waker::noop()));
+        let child = memory.budget("child").create().unwrap();
+        let held = child.try_reserve(child.limit_bytes()).unwrap();
+        let mut large = Box::pin(child.acquire_when_free(16 * PART));
+        assert!(large.as_mut().poll(&mut cx).is_pending());
+        drop(held);
+        let lowered = if is_at_root { memory.root() } else { &child };
+        lowered.set_limit_bytes(PART as u64);
+        assert!(Client::ask(&child, false, 1).is_served());
+        if is_polled {
+            let polled = large.as_mut().poll(&mut cx);
+            assert!(matches!(polled, Poll::Ready(Err(AcquireError::Unsatisfiable { .. }))));
+        }
+        drop(large);
+        memory.trim();
+        assert_eq!((child.used_bytes(), memory.stats().committed_bytes), (0, 0));
+    }
 }
 
 proptest! {

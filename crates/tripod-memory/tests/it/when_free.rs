@@ -13,7 +13,7 @@ use crate::{Wakes, granted, in_line};
 
 const PAGE: usize = 4096;
 
-/// Its queue does not open, however slow the test is.
+/// Its queue stays closed for at least three seconds.
 fn manager(budget_bytes: u64) -> MemoryManager {
     MemoryManager::builder()
         .budget_bytes(budget_bytes)
