@@ -175,8 +175,8 @@ struct Node {
     reserved: u64,
     peak: u64,
     line: BTreeMap<Ticket, Want>,
-    /// Whether the buffers in its line are passed over; see [`Ledger::requeue`].
-    is_paused: bool,
+    /// From where on the buffers in its line are passed over; see [`Ledger::requeue`].
+    paused_from: Option<Ticket>,
     /// The bytes wanted by the waiter that closed it.
     closed_for: Option<u64>,
     /// That waiter, with its node.
@@ -193,10 +193,14 @@ impl Node {
             reserved: 0,
             peak: 0,
             line: BTreeMap::new(),
-            is_paused: false,
+            paused_from: None,
             closed_for: None,
             closed_by: None,
         }
+    }
+
+    fn pauses(&self, buffer: Ticket) -> bool {
+        self.paused_from.is_some_and(|from| from <= buffer)
     }
 
     /// How many more bytes can be charged.
@@ -475,18 +479,25 @@ impl Ledger {
         was_waiting
     }
 
-    /// Puts granted buffers back in their places; the caller releases their bytes. All waiting buffers of their nodes are
-    /// then passed over until [`Ledger::resume_buffers`], which has to come before a new request for one.
+    /// Puts granted buffers back in their places; the caller releases their bytes. They and the later buffers of their nodes
+    /// are then passed over until [`Ledger::resume_buffers`], which has to come before a request that
+    /// [would pause](Ledger::would_pause).
     pub(crate) fn requeue(&mut self, buffers: impl Iterator<Item = (NodeId, Ticket, Want)>) {
         for (node, ticket, want) in buffers {
-            self.set_paused(node, true);
+            let from = self.nodes[node].paused_from.map_or(ticket, |from| from.min(ticket));
+            self.set_paused(node, Some(from));
             self.enqueue(node, ticket, want);
         }
         self.settle();
     }
 
+    /// Whether a new request for a buffer would stand behind a paused one.
+    pub(crate) fn would_pause(&self, node: NodeId, priority: u8) -> bool {
+        self.nodes[node].pauses(Ticket { priority: Reverse(priority), arrival: u64::MAX })
+    }
+
     pub(crate) fn resume_buffers(&mut self, node: NodeId) {
-        self.set_paused(node, false);
+        self.set_paused(node, None);
         self.settle();
     }
 
@@ -617,16 +628,16 @@ impl Ledger {
         Some(want)
     }
 
-    fn set_paused(&mut self, node: NodeId, is_paused: bool) {
+    fn set_paused(&mut self, node: NodeId, from: Option<Ticket>) {
         let head = self.head(node);
-        self.nodes[node].is_paused = is_paused;
+        self.nodes[node].paused_from = from;
         self.replace_head(node, head);
     }
 
     /// The waiter of `node` that can be next.
     fn head(&self, node: NodeId) -> Option<Ticket> {
-        let Node { line, is_paused, .. } = &self.nodes[node];
-        if *is_paused { self.first_reservation(node) } else { line.keys().next().copied() }
+        let first = *self.nodes[node].line.keys().next()?;
+        if self.nodes[node].pauses(first) { self.first_reservation(node) } else { Some(first) }
     }
 
     fn first_reservation(&self, node: NodeId) -> Option<Ticket> {

@@ -2,8 +2,10 @@
 //!
 //! The owner of such a future may need that memory before it polls again, as the body of a loop over a stream does. So the
 //! grant is only an *offer*. It is withdrawn for a call that would be refused otherwise, and after some time for requests
-//! that wait. The request keeps its place: the buffers of its budget pause until it is polled. Each offer that a future has
-//! missed makes the next one last longer, so it is served in the end.
+//! that wait. The request keeps its place: the later buffers of its budget pause until it is polled.
+//!
+//! The later a poll comes after a withdrawal, the longer the next offer lasts, so a future that is seldom polled is served
+//! in the end. A poll that follows at once adds nothing: its owner was probably the one that waited for the memory.
 
 use std::collections::BTreeMap;
 use std::task::Waker;
@@ -14,33 +16,46 @@ use crate::accounting::ledger::{NodeId, Ticket};
 
 /// A pause ends after this time, since the future may never be polled.
 const PAUSE_NS: u64 = 1_000_000_000;
-/// How much longer an offer lasts after each miss.
-const GROWTH: u64 = 4;
+/// An offer lasts longer by this many times the lateness of the last poll.
+const GROWTH: u64 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Offers {
     standing: BTreeMap<Ticket, Offer>,
     withdrawn: BTreeMap<Ticket, Withdrawals>,
-    /// The budgets whose buffers pause, and when a review first saw that.
-    paused: BTreeMap<NodeId, Option<u64>>,
+    /// The budgets whose buffers pause.
+    paused: BTreeMap<NodeId, Age>,
 }
 
 #[derive(Debug)]
 struct Offer {
     request: Request,
-    /// How many offers its future has missed before.
-    misses: u32,
-    /// When a review first saw it.
-    since_ns: Option<u64>,
+    /// See [`Withdrawals::missed_by_ns`].
+    missed_by_ns: Option<u64>,
+    age: Age,
     has_expired: bool,
 }
 
 #[derive(Debug, Default)]
 struct Withdrawals {
-    /// How many polls came too late.
-    misses: u32,
-    /// Whether there was a withdrawal since the last poll.
-    is_unseen: bool,
+    /// How long after a withdrawal the future was last polled, if it was.
+    missed_by_ns: Option<u64>,
+    /// The first withdrawal since the last poll.
+    unseen: Option<Age>,
+}
+
+/// For how long the reviews have seen something.
+#[derive(Debug, Default)]
+struct Age {
+    since_ns: Option<u64>,
+    ns: u64,
+}
+
+impl Age {
+    fn update(&mut self, now_ns: u64) -> u64 {
+        self.ns = now_ns.saturating_sub(*self.since_ns.get_or_insert(now_ns));
+        self.ns
+    }
 }
 
 impl Offers {
@@ -49,19 +64,23 @@ impl Offers {
     }
 
     pub(super) fn granted(&mut self, ticket: Ticket, waiter: &Waiter) {
-        let misses = self.withdrawn.get(&ticket).map(|withdrawals| withdrawals.misses);
-        let has_waited = waiter.since.is_some() || misses.is_some();
+        let withdrawals = self.withdrawn.get(&ticket);
+        let has_waited = waiter.since.is_some() || withdrawals.is_some();
         if waiter.request.want.is_buffer() && has_waited && !waiter.is_taken {
-            let (request, misses) = (waiter.request, misses.unwrap_or(0));
-            self.standing
-                .insert(ticket, Offer { request, misses, since_ns: None, has_expired: false });
+            let offer = Offer {
+                request: waiter.request,
+                missed_by_ns: withdrawals.and_then(|it| it.missed_by_ns),
+                age: Age::default(),
+                has_expired: false,
+            };
+            self.standing.insert(ticket, offer);
         }
     }
 
     /// Notes a poll, and returns whether an offer was withdrawn since the last one.
     pub(super) fn has_missed(&mut self, ticket: Ticket) -> bool {
-        let unseen = self.withdrawn.get_mut(&ticket).filter(|withdrawals| withdrawals.is_unseen);
-        unseen.map(|it| *it = Withdrawals { misses: it.misses + 1, is_unseen: false }).is_some()
+        let Some(withdrawals) = self.withdrawn.get_mut(&ticket) else { return false };
+        withdrawals.unseen.take().map(|age| withdrawals.missed_by_ns = Some(age.ns)).is_some()
     }
 
     pub(super) fn forget(&mut self, ticket: Ticket) {
@@ -76,7 +95,7 @@ impl State {
         let (mut chosen, mut bytes) = (Vec::new(), self.unused_bytes_at(full));
         for (&ticket, offer) in self.offers.standing.iter().rev() {
             let Request { node, want, .. } = offer.request;
-            let yields = offer.misses == 0 || offer.has_expired;
+            let yields = offer.missed_by_ns.is_none() || offer.has_expired;
             if yields && self.ledger.is_on_path(full, node) && self.ledger.can_ever_fit(node, want)
             {
                 chosen.push((ticket, offer.request));
@@ -91,8 +110,7 @@ impl State {
 
     /// Ends the pauses that are over, and returns whether there were any.
     pub(super) fn end_long_pauses(&mut self, now_ns: u64) -> bool {
-        let over =
-            self.offers.paused.extract_if(.., |_, since_ns| age_ns(since_ns, now_ns) >= PAUSE_NS);
+        let over = self.offers.paused.extract_if(.., |_, age| age.update(now_ns) >= PAUSE_NS);
         let over = Vec::from_iter(over);
         over.iter().for_each(|&(node, _)| self.ledger.resume_buffers(node));
         !over.is_empty()
@@ -103,8 +121,9 @@ impl State {
         let mut chosen = Vec::new();
         for (&ticket, offer) in &mut self.offers.standing {
             let Request { node, want, .. } = offer.request;
-            let lasts_ns = patience_ns.saturating_mul(GROWTH.saturating_pow(offer.misses));
-            offer.has_expired = age_ns(&mut offer.since_ns, now_ns) >= lasts_ns;
+            let lasts_ns =
+                offer.missed_by_ns.unwrap_or(0).saturating_mul(GROWTH).saturating_add(patience_ns);
+            offer.has_expired = offer.age.update(now_ns) >= lasts_ns;
             if offer.has_expired
                 && self.ledger.first_before(node).is_some()
                 && self.ledger.can_ever_fit(node, want)
@@ -112,7 +131,11 @@ impl State {
                 chosen.push((ticket, offer.request));
             }
         }
-        self.withdraw(chosen)
+        let has_withdrawn = self.withdraw(chosen);
+        for age in self.offers.withdrawn.values_mut().filter_map(|it| it.unseen.as_mut()) {
+            age.update(now_ns);
+        }
+        has_withdrawn
     }
 
     /// Ends the offers that a lowered limit has made too large. They could not go back into the queue.
@@ -139,7 +162,7 @@ impl State {
         // All budgets pause before any memory is free, or their later buffers would get it.
         for &(ticket, request) in &offers {
             self.offers.standing.remove(&ticket);
-            self.offers.withdrawn.entry(ticket).or_default().is_unseen = true;
+            self.offers.withdrawn.entry(ticket).or_default().unseen.get_or_insert_default();
             self.offers.paused.entry(request.node).or_default();
             // The offer has woken the future and has counted its wait.
             let waker = Waker::noop().clone();
@@ -152,8 +175,4 @@ impl State {
         }
         true
     }
-}
-
-fn age_ns(since_ns: &mut Option<u64>, now_ns: u64) -> u64 {
-    now_ns.saturating_sub(*since_ns.get_or_insert(now_ns))
 }

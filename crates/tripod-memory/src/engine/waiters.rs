@@ -112,7 +112,7 @@ impl Engine {
     pub(crate) fn request(&self, request: Request, priority: u8, waker: Waker) -> Progress {
         self.housekeeping.update_heaps();
         let mut state = self.lock();
-        if request.want.is_buffer() {
+        if request.want.is_buffer() && state.ledger.would_pause(request.node, priority) {
             state.resume_buffers(request.node);
         }
         let ticket = match state.ledger.request(request.node, request.want, priority) {

@@ -66,8 +66,40 @@ fn a_reservation_passes_all_unpolled_buffers_at_once_and_sooner_each_time() {
 }
 
 #[test]
+fn a_loop_that_polls_only_while_it_holds_a_reservation_does_not_slow_down() {
+    for work in [0, 20] {
+        let (memory, mut clock) = (manager(), Instant::now());
+        let [mut large] = prefetch(memory.root(), [16]);
+        let rounds = [(); 12].map(|()| {
+            let mut held = Client::ask(memory.root(), false, 1);
+            let waited = milliseconds_until(&memory, &mut clock, |_| held.is_served());
+            milliseconds_until(&memory, &mut clock, |passed| passed >= work);
+            assert!(!large.is_served());
+            waited
+        });
+        assert!(rounds[2..].iter().all(|&waited| waited <= 2 * work + 5), "{rounds:?}");
+        assert!(large.is_served());
+    }
+}
+
+#[test]
+fn buffers_of_higher_priority_wait_only_once_for_an_unpolled_one() {
+    let (memory, mut clock) = (manager(), Instant::now());
+    let [mut parked] = prefetch(memory.root(), [16]);
+    let mut cx = Context::from_waker(Waker::noop());
+    let rounds = [(); 3].map(|()| {
+        let mut urgent = Box::pin(memory.root().acquire_when_free(PART).priority(1));
+        milliseconds_until(&memory, &mut clock, |_| urgent.as_mut().poll(&mut cx).is_ready())
+    });
+    assert_eq!(rounds, [1000, 0, 0]);
+    assert!(parked.is_served());
+}
+
+#[test]
 fn a_future_that_is_seldom_polled_is_served_beside_eager_clients() {
-    for tries in [false, true] {
+    for (tries, period) in
+        [30, 1010, 1200, 1500, 2100].into_iter().flat_map(|ms| [(false, ms), (true, ms)])
+    {
         let memory = manager();
         let [mut slow] = prefetch(memory.root(), [16]);
         let (mut client, mut tried) = (None, None);
@@ -78,7 +110,7 @@ fn a_future_that_is_seldom_polled_is_served_beside_eager_clients() {
             } else if client.as_mut().is_none_or(Client::is_served) {
                 client = Some(Client::ask(memory.root(), false, 16));
             }
-            passed % 1200 == 1199 && slow.is_served()
+            passed % period == period - 1 && slow.is_served()
         });
     }
 }

@@ -67,7 +67,7 @@ impl Ledger {
         let waiters = &self.by_kind[usize::from(is_buffer)];
         let next = |&(node, _): &_| waiters.range((node + 1, Ticket::FIRST)..).next().copied();
         std::iter::successors(waiters.first().copied(), next)
-            .filter(move |&(node, _)| !(is_buffer && self.nodes[node].is_paused))
+            .filter(move |&(node, ticket)| !(is_buffer && self.nodes[node].pauses(ticket)))
     }
 
     fn lets_pass(&self, step: NodeId, want: Want, idle: u64, open: &[Ticket]) -> bool {
