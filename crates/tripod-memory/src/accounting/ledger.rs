@@ -175,7 +175,7 @@ struct Node {
     reserved: u64,
     peak: u64,
     line: BTreeMap<Ticket, Want>,
-    /// From where on the buffers in its line are passed over; see [`Ledger::requeue`].
+    /// From where on the buffers in its line are passed over; see [`Ledger::pause_buffers`].
     paused_from: Option<Ticket>,
     /// The bytes wanted by the waiter that closed it.
     closed_for: Option<u64>,
@@ -479,13 +479,23 @@ impl Ledger {
         was_waiting
     }
 
-    /// Puts granted buffers back in their places; the caller releases their bytes. They and the later buffers of their nodes
-    /// are then passed over until [`Ledger::resume_buffers`], which has to come before a request that
-    /// [would pause](Ledger::would_pause).
+    /// Passes over the buffers of `node` from `ticket` on, which the caller [requeues](Ledger::requeue) next. That lasts
+    /// until [`Ledger::resume_buffers`], which has to come before a request that [would pause](Ledger::would_pause).
+    pub(crate) fn pause_buffers(&mut self, node: NodeId, ticket: Ticket) {
+        let from = self.nodes[node].paused_from.map_or(ticket, |from| from.min(ticket));
+        self.set_paused(node, Some(from));
+    }
+
+    /// The buffers that wait at `node`.
+    pub(crate) fn buffers(&self, node: NodeId) -> impl Iterator<Item = Ticket> {
+        self.by_kind[1]
+            .range((node, Ticket::FIRST)..(node + 1, Ticket::FIRST))
+            .map(|&(_, ticket)| ticket)
+    }
+
+    /// Puts granted buffers back in their places; the caller releases their bytes.
     pub(crate) fn requeue(&mut self, buffers: impl Iterator<Item = (NodeId, Ticket, Want)>) {
         for (node, ticket, want) in buffers {
-            let from = self.nodes[node].paused_from.map_or(ticket, |from| from.min(ticket));
-            self.set_paused(node, Some(from));
             self.enqueue(node, ticket, want);
         }
         self.settle();

@@ -17,8 +17,8 @@ use crate::engine::waiters::TooLarge;
 /// # Order
 /// It waits in the same queue as [`Reserve`](crate::Reserve), by the same rules. When its turn has come, a free slot
 /// among buffers in use is enough. Until it is polled, that memory is only offered: a call that does not wait can take it
-/// instead, and so can other waiting requests after a second or less. The future keeps its place among the buffers of its
-/// budget. After a poll that came too late, the next offer lasts longer by twice that delay, for both.
+/// instead, and so can other waiting requests after a second or less. The future keeps its place among the buffers.
+/// After a poll that came too late, the next offer lasts longer by twice that delay, except against higher priorities.
 ///
 /// # Cancel-safety
 /// It can be dropped at any time; what it was granted but has not taken goes to the next request.

@@ -48,7 +48,7 @@ impl Engine {
         state.caches.iter().for_each(|registered| registered.cache.close_credits());
         let wakers: Vec<_> =
             refused.into_iter().filter_map(|ticket| state.refuse(ticket)).collect();
-        state.refuse_large_offers();
+        state.fit_offers_to_limits();
         state.holds -= 1;
         self.finish(state);
         wakers.into_iter().for_each(|waker| self.wake(waker));

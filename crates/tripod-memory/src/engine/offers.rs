@@ -2,7 +2,8 @@
 //!
 //! The owner of such a future may need that memory before it polls again, as the body of a loop over a stream does. So the
 //! grant is only an *offer*. It is withdrawn for a call that would be refused otherwise, and after some time for requests
-//! that wait. The request keeps its place: the later buffers of its budget pause until it is polled.
+//! that wait. The request keeps its place: the later buffers of its budget pause until it is polled,
+//! and that poll takes back what was offered meanwhile to later buffers of other budgets.
 //!
 //! The later a poll comes after a withdrawal, the longer the next offer lasts, so a future that is seldom polled is served
 //! in the end. A poll that follows at once adds nothing: its owner was probably the one that waited for the memory.
@@ -12,11 +13,11 @@ use std::task::Waker;
 
 use super::State;
 use super::waiters::{Request, Waiter};
-use crate::accounting::ledger::{NodeId, Ticket};
+use crate::accounting::ledger::{Ledger, NodeId, Ticket};
 
 /// A pause ends after this time, since the future may never be polled.
 const PAUSE_NS: u64 = 1_000_000_000;
-/// An offer lasts longer by this many times the lateness of the last poll.
+/// An offer lasts longer by this many times the lateness of the last poll, unless an earlier request waits for it.
 const GROWTH: u64 = 2;
 
 #[derive(Debug, Default)]
@@ -108,9 +109,13 @@ impl State {
         false
     }
 
-    /// Ends the pauses that are over, and returns whether there were any.
+    /// Ends the pauses that have held back another buffer for long, and returns whether there were any.
     pub(super) fn end_long_pauses(&mut self, now_ns: u64) -> bool {
-        let over = self.offers.paused.extract_if(.., |_, age| age.update(now_ns) >= PAUSE_NS);
+        let Offers { paused, withdrawn, .. } = &mut self.offers;
+        let may_be_polled = |ticket| withdrawn.get(&ticket).is_none_or(|it| it.unseen.is_none());
+        let over = paused.extract_if(.., |&node, age| {
+            age.update(now_ns) >= PAUSE_NS && self.ledger.buffers(node).any(may_be_polled)
+        });
         let over = Vec::from_iter(over);
         over.iter().for_each(|&(node, _)| self.ledger.resume_buffers(node));
         !over.is_empty()
@@ -121,13 +126,13 @@ impl State {
         let mut chosen = Vec::new();
         for (&ticket, offer) in &mut self.offers.standing {
             let Request { node, want, .. } = offer.request;
+            let first = self.ledger.first_before(node).map(|(first, _)| first);
+            let missed_by_ns =
+                offer.missed_by_ns.filter(|_| first.is_none_or(|first| ticket < first));
             let lasts_ns =
-                offer.missed_by_ns.unwrap_or(0).saturating_mul(GROWTH).saturating_add(patience_ns);
+                missed_by_ns.unwrap_or(0).saturating_mul(GROWTH).saturating_add(patience_ns);
             offer.has_expired = offer.age.update(now_ns) >= lasts_ns;
-            if offer.has_expired
-                && self.ledger.first_before(node).is_some()
-                && self.ledger.can_ever_fit(node, want)
-            {
+            if offer.has_expired && first.is_some() && self.ledger.can_ever_fit(node, want) {
                 chosen.push((ticket, offer.request));
             }
         }
@@ -138,8 +143,8 @@ impl State {
         has_withdrawn
     }
 
-    /// Ends the offers that a lowered limit has made too large. They could not go back into the queue.
-    pub(super) fn refuse_large_offers(&mut self) {
+    /// Takes back the offers in overdrawn budgets. Those that the limit has made too large fail.
+    pub(super) fn fit_offers_to_limits(&mut self) {
         let large = self.offers.standing.extract_if(.., |_, Offer { request, .. }| {
             !self.ledger.can_ever_fit(request.node, request.want)
         });
@@ -147,6 +152,17 @@ impl State {
             self.give_back_untaken(request, ticket);
             self.outcomes.insert(ticket, Err(self.too_large(request)));
         }
+        self.requeue_where(|ledger, _, node| {
+            ledger.overdrawn().any(|full| ledger.is_on_path(full, node))
+        });
+    }
+
+    /// Gives the buffers of `node` their places back, after a future has missed its offer.
+    pub(super) fn restore_order(&mut self, node: NodeId) {
+        self.resume_buffers(node);
+        self.requeue_where(|ledger, ticket, node| {
+            ledger.first_before(node).is_some_and(|(first, _)| first < ticket)
+        });
     }
 
     pub(super) fn resume_buffers(&mut self, node: NodeId) {
@@ -156,23 +172,39 @@ impl State {
     }
 
     fn withdraw(&mut self, offers: Vec<(Ticket, Request)>) -> bool {
-        if offers.is_empty() {
-            return false;
-        }
         // All budgets pause before any memory is free, or their later buffers would get it.
         for &(ticket, request) in &offers {
-            self.offers.standing.remove(&ticket);
             self.offers.withdrawn.entry(ticket).or_default().unseen.get_or_insert_default();
             self.offers.paused.entry(request.node).or_default();
+            self.ledger.pause_buffers(request.node, ticket);
+        }
+        self.requeue(&offers);
+        !offers.is_empty()
+    }
+
+    fn requeue_where(&mut self, is_chosen: impl Fn(&Ledger, Ticket, NodeId) -> bool) {
+        let all = self.offers.standing.iter().map(|(&ticket, offer)| (ticket, offer.request));
+        let chosen = all.filter(|&(ticket, Request { node, want, .. })| {
+            is_chosen(&self.ledger, ticket, node) && self.ledger.can_ever_fit(node, want)
+        });
+        self.requeue(&Vec::from_iter(chosen));
+    }
+
+    fn requeue(&mut self, offers: &[(Ticket, Request)]) {
+        if offers.is_empty() {
+            return;
+        }
+        for &(ticket, request) in offers {
+            self.offers.standing.remove(&ticket);
+            self.offers.withdrawn.entry(ticket).or_default();
             // The offer has woken the future and has counted its wait.
             let waker = Waker::noop().clone();
             self.waiters.insert(ticket, Waiter { waker, request, since: None, is_taken: false });
         }
         self.ledger
             .requeue(offers.iter().map(|&(ticket, request)| (request.node, ticket, request.want)));
-        for &(ticket, request) in &offers {
+        for &(ticket, request) in offers {
             self.give_back_untaken(request, ticket);
         }
-        true
     }
 }

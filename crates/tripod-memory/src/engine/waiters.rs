@@ -163,7 +163,7 @@ impl Engine {
     ) -> Progress {
         let mut state = self.lock();
         while state.offers.has_missed(ticket) {
-            state.resume_buffers(request.node);
+            state.restore_order(request.node);
             self.finish(state);
             state = self.lock();
         }
@@ -182,10 +182,11 @@ impl Engine {
         if !state.ledger.cancel(request.node, ticket) {
             state.give_back_untaken(request, ticket);
         }
-        if state.offers.has_missed(ticket) {
-            state.resume_buffers(request.node);
-        }
+        let has_missed = state.offers.has_missed(ticket);
         state.offers.forget(ticket);
+        if has_missed {
+            state.restore_order(request.node);
+        }
         self.finish(state);
         drop(waiter);
     }

@@ -4,7 +4,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use proptest::prelude::*;
-use tripod_memory::{AcquireError, Budget, heap};
+use tripod_memory::{AcquireError, Budget, MemoryManager, heap};
 
 use crate::passing::{Client, PART, manager, milliseconds_until};
 
@@ -146,6 +146,69 @@ fn an_offer_above_a_lowered_limit_fails_and_frees_its_memory() {
     }
 }
 
+fn tenants<const N: usize>(memory: &MemoryManager) -> [Budget; N] {
+    std::array::from_fn(|number| memory.budget(&format!("tenant{number}")).create().unwrap())
+}
+
+#[test]
+fn the_buffers_of_a_slow_consumer_keep_their_order_across_budgets() {
+    for slowness in (500..5000).step_by(260) {
+        let memory = manager();
+        let (tenants, held) = (tenants::<3>(&memory), Client::ask(memory.root(), false, 16));
+        let mut stream = Vec::from([0, 1, 0, 2, 1].map(|at| Client::ask(&tenants[at], true, 10)));
+        drop(held);
+        let mut clock = Instant::now();
+        while !stream.is_empty() {
+            milliseconds_until(&memory, &mut clock, |passed| passed == slowness);
+            assert!(stream[0].is_served() && !stream[1..].iter_mut().any(Client::is_served));
+            stream.remove(0);
+        }
+    }
+}
+
+#[test]
+fn a_lowered_limit_takes_back_the_offers_beyond_it() {
+    let memory = manager();
+    for budget in [&tenants::<1>(&memory)[0], memory.root()] {
+        let mut stream = prefetch(budget, [4; 4]);
+        budget.set_limit_bytes(8 * PART as u64);
+        assert_eq!(stream.each_mut().map(Client::is_served), [true, true, false, false]);
+    }
+}
+
+#[test]
+fn offers_do_not_circle_among_unpolled_futures() {
+    let (memory, mut cx) = (manager(), Context::from_waker(Waker::noop()));
+    let (tenants, held) = (tenants::<4>(&memory), Client::ask(memory.root(), false, 16));
+    let ask = |(priority, tenant): (u8, &Budget)| {
+        Box::pin(tenant.acquire_when_free(10 * PART).priority(priority))
+    };
+    let mut parked = Vec::from_iter((1..).zip(&tenants).map(ask));
+    assert!(parked.iter_mut().all(|future| future.as_mut().poll(&mut cx).is_pending()));
+    drop(held);
+    let (mut last, start) = (Client::ask(memory.root(), false, 10), Instant::now());
+    (0..20).for_each(|half| {
+        _ = memory.collect(start + Duration::from_millis(500 * half), Duration::MAX)
+    });
+    assert!(last.is_served());
+}
+
+#[test]
+fn a_late_poll_does_not_delay_higher_priorities() {
+    let (memory, mut clock, mut cx) =
+        (manager(), Instant::now(), Context::from_waker(Waker::noop()));
+    let [mut late] = prefetch(memory.root(), [16]);
+    let held = memory.try_reserve(1).unwrap();
+    milliseconds_until(&memory, &mut clock, |passed| passed == 4000);
+    assert!(!late.is_served());
+    drop(held);
+    let mut urgent = Box::pin(memory.root().reserve(1).priority(1));
+    assert!(
+        milliseconds_until(&memory, &mut clock, |_| urgent.as_mut().poll(&mut cx).is_ready())
+            <= 1000
+    );
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         cases: if cfg!(miri) { 2 } else { 2000 },
@@ -156,7 +219,7 @@ proptest! {
 
     #[test]
     fn all_are_woken_and_served_and_nothing_is_left(
-        steps in prop::collection::vec((0..9, 0..3_usize, 0..6_usize, 1..=12_usize), 0..60),
+        steps in prop::collection::vec((0..10, 0..3_usize, 0..6_usize, 1..=12_usize), 0..60),
     ) {
         let (memory, mut clock) = (manager(), Instant::now());
         let [a, b] = ["a", "b"].map(|name| memory.budget(name).limit_bytes(12 * PART as u64).create().unwrap());
@@ -170,6 +233,7 @@ proptest! {
                 5 => _ = clients[index].as_mut().map(Client::is_served),
                 6 => scratch = budget.acquire(parts * PART).ok(),
                 7 => drop(budget.try_reserve((parts * PART) as u64)),
+                8 => a.set_limit_bytes((12 + parts % 5) as u64 * PART as u64),
                 _ => {
                     clock += Duration::from_millis(200 * parts as u64);
                     memory.collect(clock, Duration::MAX);
