@@ -30,3 +30,13 @@ __declspec(dllexport) BOOL WINAPI ProcessPrng(BYTE *out, SIZE_T count) {
 END
 
 cargo xtask libraries --target x86_64-pc-windows-gnu -- "$@"
+
+# Each start of Wine's server is a boot.
+boot() {
+    wineserver --kill || true
+    wineserver --wait
+    cargo test --locked -p tripod-os --target x86_64-pc-windows-gnu -- --nocapture the_boot_keeps | grep -oE 'boot [0-9a-f]{32}'
+}
+first=$(boot)
+second=$(boot)
+[[ $first != "$second" ]] || fail "two boots have the same ID"

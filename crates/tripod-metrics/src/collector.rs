@@ -156,7 +156,7 @@ impl MetricsCollectorBuilder {
     ///
     /// # Errors
     /// [`ResumeError::InUse`] if another collector uses the directory; [`ResumeError::Io`] if it
-    /// cannot be read or written, and always on Windows and in WebAssembly;
+    /// cannot be read or written, and always in WebAssembly;
     /// [`ResumeError::Exposed`] if every user may write to it;
     /// [`ResumeError::Labels`] for invalid constant labels, as in [`build`](Self::build).
     ///

@@ -27,9 +27,10 @@ mod inventory;
 mod layout;
 mod persistent;
 mod record;
+mod replacing;
 mod series_file;
 #[cfg(test)]
-#[cfg(not(any(loom, miri, windows)))]
+#[cfg(not(any(loom, miri)))]
 mod tests;
 
 use std::error::Error;

@@ -99,10 +99,11 @@ pub fn private_directory() -> DirBuilder {
 }
 
 /// The number of a file within its file system.
-#[cfg_attr(not(unix), allow(unused_variables, reason = "it fails"))]
+#[cfg_attr(not(any(unix, windows)), allow(unused_variables, reason = "it fails"))]
 pub fn inode(file: &File) -> io::Result<u64> {
     cfg_select! {
         unix => Ok(std::os::unix::fs::MetadataExt::ino(&file.metadata()?)),
+        windows => file_index(file),
         _ => Err(io::ErrorKind::Unsupported.into()),
     }
 }

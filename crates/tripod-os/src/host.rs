@@ -8,6 +8,7 @@ pub const BOOT_ID_SOURCE: &str = cfg_select! {
     target_os = "linux" => "/proc/sys/kernel/random/boot_id",
     target_os = "macos" => "kern.bootsessionuuid",
     target_os = "freebsd" => "kern.boot_id",
+    windows => r"HKEY_LOCAL_MACHINE\HARDWARE\DESCRIPTION",
     _ => "the ID of the boot",
 };
 
@@ -36,6 +37,9 @@ pub fn system() -> String {
     match (std::env::consts::OS, std::env::consts::ARCH) {
         ("macos", "aarch64") => "Darwin arm64".to_owned(),
         ("macos", machine) => format!("Darwin {machine}"),
+        ("freebsd", "x86_64") => "FreeBSD amd64".to_owned(),
+        ("freebsd", "aarch64") => "FreeBSD arm64".to_owned(),
+        ("freebsd", machine) => format!("FreeBSD {machine}"),
         (_, machine) => format!("Linux {machine}"),
     }
 }
@@ -46,7 +50,41 @@ pub fn boot_id() -> io::Result<String> {
         target_os = "linux" => std::fs::read_to_string(BOOT_ID_SOURCE),
         target_os = "macos" => Ok(text_of(&sysctl::<64>(BOOT_ID_SOURCE)?)),
         target_os = "freebsd" => Ok(format!("{:032x}", u128::from_be_bytes(sysctl(BOOT_ID_SOURCE)?))),
-        _ => Err(io::Error::new(io::ErrorKind::Unsupported, "only Linux, macOS and FreeBSD have one")),
+        windows => Ok(format!("{:032x}", hardware_described_at()?)),
+        _ => Err(io::ErrorKind::Unsupported.into()),
+    }
+}
+
+/// When Windows wrote this key of the registry, which it never stores and builds at each boot.
+#[cfg(windows)]
+fn hardware_described_at() -> io::Result<u64> {
+    use std::ptr::null_mut;
+    use windows_sys::Win32::System::Registry::{
+        HKEY_LOCAL_MACHINE, KEY_QUERY_VALUE, RegCloseKey, RegOpenKeyExW, RegQueryInfoKeyW,
+    };
+    let check =
+        |code| if code == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(code as i32)) };
+    let (name, none) = (windows_sys::w!(r"HARDWARE\DESCRIPTION"), null_mut::<u32>());
+    let (mut key, mut time) = (null_mut(), 0_u64);
+    // SAFETY: the calls write a handle and the two halves of a time; their other outputs may be null.
+    unsafe {
+        check(RegOpenKeyExW(HKEY_LOCAL_MACHINE, name, 0, KEY_QUERY_VALUE, &raw mut key))?;
+        let code = RegQueryInfoKeyW(
+            key,
+            null_mut(),
+            none,
+            none,
+            none,
+            none,
+            none,
+            none,
+            none,
+            none,
+            none,
+            (&raw mut time).cast(),
+        );
+        RegCloseKey(key);
+        check(code).map(|()| time)
     }
 }
 
@@ -81,6 +119,15 @@ pub fn process_space() -> String {
 
 #[cfg(test)]
 mod tests {
+    /// `xtask/verify/wine.sh` compares what it prints after two boots.
+    #[test]
+    fn the_boot_keeps_its_id() {
+        let id = super::boot_id().unwrap();
+        assert_eq!(id.chars().filter(char::is_ascii_hexdigit).count(), 32);
+        assert_eq!(id, super::boot_id().unwrap());
+        println!("boot {id}");
+    }
+
     #[test]
     fn the_name_is_what_the_system_prints() {
         let (program, arguments) =

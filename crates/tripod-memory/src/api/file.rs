@@ -9,6 +9,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ptr::NonNull;
 
 use crate::accounting::classes::LEN_MAX;
 use crate::api::budget::Budget;
@@ -62,7 +63,7 @@ impl Budget {
     /// pages must not be mapped twice at the same time.
     ///
     /// # Errors
-    /// See [`MapError`]. Nothing is charged then. On Windows it always fails, unless `len` is 0.
+    /// See [`MapError`]. Nothing is charged then.
     ///
     /// # Examples
     /// ```
@@ -90,29 +91,32 @@ impl Budget {
         if len == 0 {
             return Ok(Buffer::empty());
         }
-        let buffer = self.acquire_own_mapping(len)?;
-        let Some(slot) = buffer.own_mapping() else {
-            unreachable!("the buffer has its own mapping");
-        };
-        let is_shared = sharing == Sharing::Shared;
-        // SAFETY: the range from the first page to the capacity belongs to the new buffer, and the offset is a
-        // multiple of the page size, see `check`. The caller ensures the conditions on the file.
-        unsafe { sys::map_file(slot, file, offset, buffer.capacity(), is_shared) }?;
-        Ok(buffer)
+        let (slot, capacity) = self.acquire_own_mapping(len)?;
+        // SAFETY: the range is all but the header of a new mapping, and the offset is a multiple of the page size, see
+        // `check`. The caller ensures the conditions on the file.
+        let mapped =
+            unsafe { sys::map_file(slot, file, offset, capacity, sharing == Sharing::Shared) };
+        if let Ok(moved) = mapped
+            && moved != slot
+        {
+            self.engine().move_large(moved, capacity);
+        }
+        // After an error, dropping it releases the mapping.
+        let buffer = Buffer::of_mapping(*mapped.as_ref().unwrap_or(&slot), len, self.tag());
+        Ok(mapped.map(|_| buffer)?)
     }
 
-    /// Like [`acquire`](Self::acquire) above the largest size class, for any length except 0.
-    #[cfg_attr(debug_assertions, track_caller)]
-    fn acquire_own_mapping(&self, len: usize) -> Result<Buffer, AcquireError> {
+    /// The slot and the capacity for a buffer as above the largest size class, for any length except 0.
+    fn acquire_own_mapping(&self, len: usize) -> Result<(NonNull<u8>, usize), AcquireError> {
         let found = match large::capacity(len) {
             None => Err(AcquireError::TooLong { len, max_bytes: LEN_MAX }),
             Some(capacity) => self
                 .engine()
                 .acquire_large(self.node(), capacity, len, ReclaimMode::Everything)
+                .map(|slot| (slot, capacity))
                 .map_err(|denied| self.record().acquire_error(denied)),
         };
-        let slot = found.inspect_err(|_| self.engine().meter.refused())?;
-        Ok(Buffer::of_mapping(slot, len, self.tag()))
+        found.inspect_err(|_| self.engine().meter.refused())
     }
 }
 
@@ -154,8 +158,8 @@ impl Buffer {
     /// other buffers.
     ///
     /// Readers of the file see writes at once, even without this call. Without it, the system decides when they reach
-    /// the storage, possibly after the buffer is dropped. On macOS, call [`File::sync_data`] afterwards to empty the
-    /// drive's cache too.
+    /// the storage, possibly after the buffer is dropped. On macOS and Windows, call [`File::sync_data`] afterwards to
+    /// empty the drive's cache too.
     ///
     /// # Errors
     /// The system's error if the data could not be written.

@@ -7,7 +7,7 @@ use crate::accounting::classes::LEN_MAX;
 use crate::accounting::layout::first_slot;
 use crate::accounting::ledger::{Charge, NodeId, ROOT};
 use crate::engine::header::Header;
-use crate::sys::page_bytes;
+use crate::sys::{Base, page_bytes};
 
 /// The buffers in use, in whole pages.
 #[derive(Clone, Copy, Debug, Default)]
@@ -64,6 +64,11 @@ impl Engine {
         drop(state);
         self.meter.watch_class(&self.own, self.layouts.len());
         Some(slot)
+    }
+
+    /// Writes the header of a buffer whose mapping was replaced by a new one.
+    pub(crate) fn move_large(&self, slot: NonNull<u8>, capacity: usize) {
+        mapping::begin(Base::new(Header::base(slot)), Header::new(self, 0, capacity));
     }
 
     fn commit_large(&self, bytes: u64, reclaim: ReclaimMode) -> Result<(), Denied> {

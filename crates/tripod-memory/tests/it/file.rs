@@ -5,7 +5,6 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use tempfile::NamedTempFile;
@@ -34,15 +33,41 @@ fn map(
 
 fn byte_at(file: &File, offset: u64) -> u8 {
     let mut byte = [0];
-    file.read_exact_at(&mut byte, offset).expect("the byte is within the file");
+    tripod_os::disk::read_exact_at(file, &mut byte, offset).expect("the byte is within the file");
     byte[0]
 }
 
-/// How many mappings of the file the kernel lists for this process.
-fn mappings_of(file: &NamedTempFile) -> usize {
-    let maps = std::fs::read_to_string("/proc/self/maps").expect("Linux has it");
-    let path = file.path().to_str().expect("a name in ASCII");
-    maps.lines().filter(|line| line.ends_with(path)).count()
+/// Linux lists the mappings of a file, and Windows refuses to shorten it while it has any.
+#[track_caller]
+fn assert_mapped(file: &NamedTempFile, is_mapped: bool) {
+    if cfg!(target_os = "linux") {
+        let (maps, path) =
+            (std::fs::read_to_string("/proc/self/maps").unwrap(), file.path().to_str().unwrap());
+        assert_eq!(
+            maps.lines().filter(|line| line.ends_with(path)).count(),
+            usize::from(is_mapped)
+        );
+    } else if cfg!(windows) {
+        let len = file.as_file().metadata().unwrap().len();
+        assert_eq!(file.as_file().set_len(len - 1).is_err(), is_mapped);
+    }
+}
+
+#[test]
+fn threads_map_at_any_page() {
+    let (memory, file) = (manager(64 << 20), paged_file(40 * 4096 - 1));
+    let read = || {
+        for page in 0..40 {
+            let len = (40 - page) * 4096 - 1;
+            let mut buffer =
+                map(memory.root(), file.as_file(), page as u64 * 4096, len, Sharing::Private)
+                    .unwrap();
+            buffer.resize(len + 1).unwrap();
+            assert_eq!([buffer[0], buffer[len - 1], buffer[len]], [page as u8, 39, 0]);
+        }
+    };
+    std::thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(read))));
+    assert_mapped(&file, false);
 }
 
 #[test]
@@ -51,7 +76,8 @@ fn a_file_is_a_buffer_charged_by_pages_until_it_is_dropped() {
     let budget = memory.budget("files").limit_bytes(16 << 10).create().unwrap();
     let file = paged_file(20_000);
     let mut buffer = map(&budget, file.as_file(), 4096, 5000, Sharing::Private).unwrap();
-    assert_eq!((buffer.len(), buffer.capacity(), mappings_of(&file)), (5000, 8192, 1));
+    assert_eq!((buffer.len(), buffer.capacity()), (5000, 8192));
+    assert_mapped(&file, true);
     assert_eq!((buffer[0], buffer[4095], buffer[4096], buffer[4999]), (1, 1, 2, 2));
     assert_eq!((budget.used_bytes(), memory.stats().used_bytes), (8192, 8192));
     assert_eq!(memory.stats().committed_bytes, 8192);
@@ -60,7 +86,7 @@ fn a_file_is_a_buffer_charged_by_pages_until_it_is_dropped() {
     assert!(buffer.resize(8193).is_err());
     drop(buffer);
     assert_eq!((budget.used_bytes(), memory.stats().committed_bytes), (0, 0));
-    assert_eq!(mappings_of(&file), 0);
+    assert_mapped(&file, false);
 }
 
 #[test]
@@ -116,7 +142,7 @@ fn a_range_beyond_the_file_is_an_error() {
     assert_eq!(error.to_string(), "cannot map 5001 bytes at offset 0 of a file with 5000 bytes");
     let error = map(memory.root(), file.as_file(), 100, 1, Sharing::Private).unwrap_err();
     assert!(matches!(error, MapError::Unaligned { offset: 100 }), "{error}");
-    let zero = File::open("/dev/zero").unwrap();
+    let zero = if cfg!(unix) { File::open("/dev/zero") } else { tempfile::tempfile() }.unwrap();
     let error = map(memory.root(), &zero, 0, 4096, Sharing::Private).unwrap_err();
     assert!(matches!(error, MapError::BeyondEnd { file_bytes: 0, .. }), "{error}");
     assert!(map(memory.root(), file.as_file(), 4096, 904, Sharing::Private).is_ok());
@@ -138,7 +164,8 @@ fn a_budget_without_room_maps_nothing() {
         error,
         MapError::Acquire(AcquireError::OverBudget { needed_bytes: 8192, free_bytes: 4096, .. })
     ));
-    assert_eq!((budget.used_bytes(), memory.stats().refused, mappings_of(&file)), (4096, 2, 0));
+    assert_eq!((budget.used_bytes(), memory.stats().refused), (4096, 2));
+    assert_mapped(&file, false);
     drop(held);
     assert!(map(&budget, file.as_file(), 0, 4097, Sharing::Private).is_ok());
 }

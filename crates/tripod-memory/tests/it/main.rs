@@ -17,7 +17,7 @@ mod classes;
 mod collect;
 mod counting;
 mod documented;
-#[cfg(target_os = "linux")]
+#[cfg(not(target_os = "macos"))] // It assumes pages of 4 KiB.
 mod file;
 mod io;
 mod leaks;

@@ -28,16 +28,3 @@ fn only_linux_accepts_a_pool_that_survives_poison() {
         assert_eq!(built.is_err(), tripod_os::portable::is_selected());
     });
 }
-
-#[test]
-#[cfg(windows)]
-#[expect(unsafe_code, reason = "a file that could change is mapped")]
-fn a_file_cannot_be_a_buffer_on_windows() {
-    let (memory, file) = (crate::manager(1 << 20), tempfile::tempfile().unwrap());
-    file.set_len(10).unwrap();
-    // SAFETY: nothing else uses this file.
-    let refused =
-        unsafe { memory.map_file(&file, 0, 10, tripod_memory::Sharing::Private) }.unwrap_err();
-    assert_eq!(refused.to_string(), "cannot map the file: files cannot be buffers on Windows");
-    assert_eq!(memory.stats().used_bytes, 0);
-}

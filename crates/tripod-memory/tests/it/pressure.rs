@@ -160,6 +160,7 @@ fn invalid_and_missing_files_give_no_values() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux has these files")]
 fn this_machine_is_read_as_its_files_are() {
     let readings = SystemMemory::new().read();
     if Path::new("/sys/fs/cgroup/memory/memory.usage_in_bytes").exists() {

@@ -58,7 +58,7 @@ impl CellsFile {
     }
 
     #[cfg(test)]
-    #[cfg(not(any(loom, miri, windows)))]
+    #[cfg(not(any(loom, miri)))]
     pub(super) fn fill_up(&mut self) {
         self.file = File::options().write(true).open("/dev/full").expect("Linux has it");
         self.newest = None;

@@ -59,6 +59,10 @@ pub(super) fn open(
         return Err(ResumeError::Exposed { directory: directory.to_owned() });
     }
     let lock = take_lock(directory)?;
+    super::replacing::finish(
+        &directory.join(series_file::NEW_NAME),
+        &directory.join(series_file::NAME),
+    );
     let found = find(directory, boot, constant)?;
     let Found { mut inventory, start } = found;
     inventory.constant = constant.to_owned();
@@ -74,7 +78,11 @@ pub(super) fn open(
     let series = SeriesFile::create(directory, header, &inventory.write())
         .map_err(failed("write", &directory.join(series_file::NAME)))?;
     for (_, path) in old.iter().filter(|(_, path)| path.exists()) {
-        fs::remove_file(path).map_err(failed("remove", path))?;
+        match fs::remove_file(path) {
+            // A thread of this process may still have it mapped. The next start tries again.
+            Err(_) if cfg!(windows) => {}
+            removed => removed.map_err(failed("remove", path))?,
+        }
     }
     let resumed = Resumed { series: inventory.series.len(), generation, start };
     Ok((PersistentCells::new(directory.to_owned(), inventory, series, cells, lock), resumed))

@@ -127,7 +127,7 @@ impl PersistentCells {
 
     /// Makes all further writes fail as on a full disk.
     #[cfg(test)]
-    #[cfg(not(any(loom, miri, windows)))]
+    #[cfg(not(any(loom, miri)))]
     pub(super) fn fill_up(&self) {
         if let Some(Files { series, cells, .. }) = &mut lock(&self.journal).files {
             series.fill_up();

@@ -11,12 +11,13 @@ use std::path::Path;
 use tripod_os::disk;
 
 use super::header::{COMMITTED, Header, Page, VOID, committed, void};
+use super::replacing;
 use crate::cells::{Extent, PAGE_BYTES};
 use crate::sync::Ordering;
 
 /// The name of the file.
 pub(super) const NAME: &str = "tripod-metrics.series";
-const NEW_NAME: &str = "tripod-metrics.series.new";
+pub(super) const NEW_NAME: &str = "tripod-metrics.series.new";
 
 /// The file, open for appending. Used by one thread at a time.
 #[derive(Debug)]
@@ -34,7 +35,7 @@ impl SeriesFile {
     pub(super) fn create(directory: &Path, header: Header, records: &[u8]) -> io::Result<Self> {
         let path = directory.join(NEW_NAME);
         let created = Self::write(&path, header, records)
-            .and_then(|file| fs::rename(&path, directory.join(NAME)).map(|()| file));
+            .and_then(|file| replacing::replace(&path, &directory.join(NAME)).map(|()| file));
         if created.is_err() {
             let _may_not_be_there = fs::remove_file(&path);
         }
@@ -77,7 +78,7 @@ impl SeriesFile {
     }
 
     #[cfg(test)]
-    #[cfg(not(any(loom, miri, windows)))]
+    #[cfg(not(any(loom, miri)))]
     pub(super) fn fill_up(&mut self) {
         self.file = File::options().write(true).open("/dev/full").expect("Linux has it");
     }

@@ -171,7 +171,7 @@ fn a_copy_of_the_files_is_not_taken_for_them() {
         let copy = place.path().join("copy");
         fs::copy(place.path().join(name), &copy).unwrap();
         counters(&metrics).add(&["a"], 1).unwrap();
-        fs::rename(&copy, place.path().join(name)).unwrap();
+        super::replacing::replace(&copy, &place.path().join(name)).unwrap();
     }
     drop(metrics);
     let (metrics, resumed) = open(place.path());
@@ -279,8 +279,11 @@ fn a_directory_has_one_collector_at_a_time() {
     counters(&metrics).inc(&["a"]).unwrap();
     let second = MetricsCollector::builder().build_resumed(place.path()).unwrap_err();
     let ResumeError::InUse { process, .. } = &second else { panic!("{second}") };
-    assert_eq!(*process, Some(std::process::id()));
-    assert!(second.to_string().contains(&format!("in use by process {}", std::process::id())));
+    // Windows does not let others read a locked file.
+    if cfg!(unix) {
+        assert_eq!(*process, Some(std::process::id()));
+        assert!(second.to_string().contains(&format!("in use by process {}", std::process::id())));
+    }
     drop(metrics);
     // This thread still owns a chunk of the first collector, which must not matter.
     assert_eq!(open(place.path()).1.start, Start::Continued);
@@ -302,6 +305,7 @@ fn a_directory_that_cannot_be_had_is_an_error_that_names_it() {
 }
 
 #[test]
+#[cfg(unix)]
 fn a_directory_that_everybody_may_write_to_is_refused() {
     let place = tempfile::tempdir().unwrap();
     fs::set_permissions(place.path(), std::os::unix::fs::PermissionsExt::from_mode(0o1777))
@@ -406,6 +410,7 @@ fn found(place: &Path) -> Option<Inventory> {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "it shortens a mapped file")]
 fn a_byte_that_changed_never_changes_a_number() {
     let place = tempfile::tempdir().unwrap();
     let (metrics, _) = open(place.path());
@@ -449,6 +454,7 @@ fn a_byte_that_changed_never_changes_a_number() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "it shortens a mapped file")]
 fn damaged_files_are_put_aside() {
     let place = tempfile::tempdir().unwrap();
     let cells = |place: &Path| place.join("tripod-metrics.cells.1");

@@ -28,7 +28,6 @@ mod quantiles;
 #[cfg(feature = "promql")]
 mod query_http;
 mod registration;
-#[cfg(unix)]
 mod resume;
 #[cfg(unix)]
 mod resume_scraped;

@@ -7,8 +7,6 @@
 #![allow(clippy::unwrap_used, reason = "a test says what went wrong by failing there")]
 
 use std::fs::File;
-use std::os::unix::fs::FileExt;
-use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -46,12 +44,12 @@ impl Progress {
     }
 
     pub(crate) fn put(&self, place: u64, number: u64) {
-        self.0.write_all_at(&number.to_le_bytes(), place * 8).unwrap();
+        tripod_os::disk::write_all_at(&self.0, &number.to_le_bytes(), place * 8).unwrap();
     }
 
     pub(crate) fn get(&self, place: u64) -> u64 {
         let mut bytes = [0; 8];
-        self.0.read_exact_at(&mut bytes, place * 8).unwrap();
+        tripod_os::disk::read_exact_at(&self.0, &mut bytes, place * 8).unwrap();
         u64::from_le_bytes(bytes)
     }
 }
@@ -151,8 +149,10 @@ pub(crate) fn as_child() -> Option<(PathBuf, Progress)> {
 
 /// Ends this process, a child, if its parent is gone.
 pub(crate) fn end_if_orphan() {
-    let parent = std::env::var("TRIPOD_RESUME_PARENT").unwrap();
-    if parent != parent_id().to_string() {
+    #[cfg(unix)]
+    if std::env::var("TRIPOD_RESUME_PARENT").unwrap()
+        != std::os::unix::process::parent_id().to_string()
+    {
         std::process::exit(1);
     }
 }

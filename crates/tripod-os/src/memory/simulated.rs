@@ -53,7 +53,7 @@ pub unsafe fn map_file(
     _offset: u64,
     _len: usize,
     _shared: bool,
-) -> io::Result<()> {
+) -> io::Result<NonNull<u8>> {
     Err(io::ErrorKind::Unsupported.into())
 }
 

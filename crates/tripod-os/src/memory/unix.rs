@@ -138,7 +138,9 @@ pub fn resident_bytes(base: NonNull<u8>, len: usize) -> Option<u64> {
     Some(resident)
 }
 
-/// Maps `len` bytes of a file, starting at `offset`, over a part of a mapping.
+/// Maps `len` bytes of a file, starting at `offset`, in place of all but the first page of a mapping.
+///
+/// Returns where they begin, which is `base` on Unix. On Windows the mapping moves, and its first page is then empty.
 ///
 /// With `shared`, writes go to the file; otherwise they stay private. Touching memory beyond the end of the file
 /// raises SIGBUS. [`unmap`] of the whole mapping also unmaps the file.
@@ -156,7 +158,7 @@ pub unsafe fn map_file(
     offset: u64,
     len: usize,
     shared: bool,
-) -> io::Result<()> {
+) -> io::Result<NonNull<u8>> {
     let offset = offset.try_into().map_err(|_| io::ErrorKind::InvalidInput)?;
     let flags = if shared { libc::MAP_SHARED } else { libc::MAP_PRIVATE };
     // Elsewhere first, and then moved. If a file system refuses only when it is asked, Linux
@@ -169,7 +171,7 @@ pub unsafe fn map_file(
     }
     on_linux! {
         // SAFETY: the call above has mapped the pages, and the caller allows replacing the target.
-        return unsafe { super::linux::move_mapping(elsewhere, len, base) }
+        return unsafe { super::linux::move_mapping(elsewhere, len, base) }.map(|()| base)
     }
     // Other systems cannot move a mapping, so the first one was only a trial.
     // SAFETY: the call above has mapped the pages, and nothing refers to them.
@@ -177,7 +179,7 @@ pub unsafe fn map_file(
     let (at, flags) = (base.as_ptr().cast(), flags | libc::MAP_FIXED);
     // SAFETY: the caller allows replacing the target.
     let mapped = unsafe { libc::mmap(at, len, READ_WRITE, flags, file.as_raw_fd(), offset) };
-    if mapped == at { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if mapped == at { Ok(base) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Waits until writes to a shared file mapping have reached the file's storage. It does nothing if no file is

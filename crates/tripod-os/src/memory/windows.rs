@@ -1,8 +1,6 @@
 //! Mappings by the calls of Windows. The module `unix` documents the functions.
 
 use std::alloc::{Layout, handle_alloc_error};
-use std::fs::File;
-use std::io;
 use std::ptr::{self, NonNull};
 
 use windows_sys::Win32::System::Memory::{
@@ -15,6 +13,9 @@ use windows_sys::Win32::System::ProcessStatus::{
 use windows_sys::Win32::System::Threading::GetCurrentProcess;
 
 use super::{PAGE_BYTES_MIN, REGION_ALIGN, is_mappable};
+pub use views::{map_file, sync_file};
+
+mod views;
 
 /// Windows has this size on x86 and on ARM.
 pub(super) fn system_page_bytes() -> usize {
@@ -26,18 +27,30 @@ pub fn map(len: usize) -> Option<NonNull<u8>> {
     if !is_mappable(len) {
         return None;
     }
-    let around = len + REGION_ALIGN + PAGE_BYTES_MIN;
-    // SAFETY: the system chooses addresses that nothing uses.
-    let start = unsafe { VirtualAlloc(ptr::null(), around, MEM_RESERVE, PAGE_NOACCESS) };
-    let start = NonNull::new(start.cast::<u8>())?;
-    // SAFETY: the offset is at most `REGION_ALIGN`, so it is within the reservation.
-    let base = unsafe { start.add(REGION_ALIGN - start.addr().get() % REGION_ALIGN) };
+    let base = reserve(len)?;
     if commit(base, len) {
         return Some(base);
     }
     // SAFETY: nothing refers to the reservation.
     unsafe { unmap(base, len) };
     None
+}
+
+/// Returns an aligned address within a new reservation, never its first.
+fn reserve(len: usize) -> Option<NonNull<u8>> {
+    let around = len + REGION_ALIGN + PAGE_BYTES_MIN;
+    // SAFETY: the system chooses addresses that nothing uses.
+    let start = unsafe { VirtualAlloc(ptr::null(), around, MEM_RESERVE, PAGE_NOACCESS) };
+    let start = NonNull::new(start.cast::<u8>())?;
+    // SAFETY: the offset is at most `REGION_ALIGN`, so it is within the reservation.
+    Some(unsafe { start.add(REGION_ALIGN - start.addr().get() % REGION_ALIGN) })
+}
+
+fn region_at(address: NonNull<u8>) -> MEMORY_BASIC_INFORMATION {
+    let mut region = MEMORY_BASIC_INFORMATION::default();
+    // SAFETY: the call writes at most that many bytes to `region`.
+    unsafe { VirtualQuery(address.as_ptr().cast(), &raw mut region, size_of_val(&region)) };
+    region
 }
 
 fn commit(base: NonNull<u8>, len: usize) -> bool {
@@ -48,9 +61,11 @@ fn commit(base: NonNull<u8>, len: usize) -> bool {
 /// # Safety
 /// `base` is a mapping from [`map`], and nothing refers to it any more.
 pub unsafe fn unmap(base: NonNull<u8>, _len: usize) {
-    let mut region = MEMORY_BASIC_INFORMATION::default();
-    // SAFETY: the call writes at most that many bytes to `region`.
-    unsafe { VirtualQuery(base.as_ptr().cast(), &raw mut region, size_of_val(&region)) };
+    let region = region_at(base);
+    if region.AllocationBase == base.as_ptr().cast() {
+        // SAFETY: only a mapping with a file begins its reservation, and the caller ensures the rest.
+        unsafe { views::unmap_view(base) };
+    }
     // SAFETY: that is where the reservation of `map` begins, and the caller ensures the rest.
     let released = unsafe { VirtualFree(region.AllocationBase, 0, MEM_RELEASE) };
     debug_assert_ne!(released, 0, "a reservation can be released");
@@ -93,24 +108,4 @@ pub fn resident_bytes(base: NonNull<u8>, len: usize) -> Option<u64> {
             pages.iter().filter(|page| unsafe { page.VirtualAttributes.Flags } & 1 == 1).count();
     }
     Some((resident * PAGE_BYTES_MIN) as u64)
-}
-
-/// Always fails, because a file cannot replace a part of an ordinary reservation.
-///
-/// # Safety
-/// Not needed here.
-pub unsafe fn map_file(
-    _base: NonNull<u8>,
-    _file: &File,
-    _offset: u64,
-    _len: usize,
-    _shared: bool,
-) -> io::Result<()> {
-    Err(io::Error::new(io::ErrorKind::Unsupported, "files cannot be buffers on Windows"))
-}
-
-/// # Safety
-/// Not needed here.
-pub unsafe fn sync_file(_base: NonNull<u8>, _len: usize) -> io::Result<()> {
-    Ok(())
 }

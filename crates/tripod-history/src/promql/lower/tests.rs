@@ -31,7 +31,7 @@ fn what_the_parser_lets_through_untyped_is_refused() {
 fn times_beyond_all_calendars_are_refused() {
     refused("x offset 4000000000y", "too large");
     refused("x[4000000000y]", "too large");
-    refused("x @ 1e18", "too large");
+    refused("x @ 1e18", if cfg!(windows) { "out of bounds" } else { "too large" });
 }
 
 #[test]

@@ -58,7 +58,6 @@ fn buffers_are_filled_cut_leased_and_pooled() {
 
 #[test]
 #[expect(unsafe_code, reason = "nobody may cut the file while it is mapped")]
-#[cfg_attr(windows, ignore = "files cannot be buffers")]
 fn a_file_is_mapped() {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(b"on disk").unwrap();
