@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Lints the libraries for the systems that CI leaves out: FreeBSD, and WebAssembly for the metrics and their history.
-# Then lints the program and the tests of the libraries for macOS. The check `packages` links for it.
+# Lints what CI leaves out: the program and the tests of the libraries for macOS and FreeBSD, and the metrics and their history
+# for WebAssembly. The check `packages` links for macOS.
 #
 #     xtask/verify/other-systems.sh [--probe]
 #
-# Needs rustup, and `pip install -r xtask/requirements.txt`. Features that need a C compiler for FreeBSD are left out.
+# Needs rustup, and `pip install -r xtask/requirements.txt`.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -15,7 +15,22 @@ rustup target add aarch64-apple-darwin x86_64-unknown-freebsd wasm32-unknown-unk
 
 cargo clippy --locked -p tripod-metrics -p tripod-history --features tripod-metrics/history \
     --target wasm32-unknown-unknown -- -D warnings
-cargo clippy --locked -p tripod --features process,protected --target x86_64-unknown-freebsd -- -D warnings
-cargo-zigbuild clippy --locked -p tripod-cli --target aarch64-apple-darwin -- -D warnings
-cargo-zigbuild clippy --locked --package=tripod{,-os,-history,-metrics,-memory,-model,-scheduler,-queue} --all-features --tests \
-    --target aarch64-apple-darwin -- -D warnings
+for target in aarch64-apple-darwin x86_64-unknown-freebsd; do
+    cargo-zigbuild clippy --locked -p tripod-cli --target $target -- -D warnings
+    cargo-zigbuild clippy --locked --package=tripod{,-os,-history,-metrics,-memory,-model,-scheduler,-queue} --all-features --tests \
+        --target $target -- -D warnings
+done
+
+# What `process/freebsd.rs` assumes, by the headers of FreeBSD that come with zig.
+cargo-zigbuild zig cc -- -target x86_64-freebsd -x c -S -o - - >/dev/null <<'END'
+#include <stddef.h>
+#include <sys/param.h>
+#include <sys/user.h>
+#include <sys/selinfo.h>
+#include <sys/pipe.h>
+#define AT(field, offset) _Static_assert(offsetof(struct kinfo_file, field) == offset, #field)
+AT(kf_type, 4); AT(kf_fd, 8); AT(kf_flags, 16);
+AT(kf_un.kf_file.kf_file_type, 32); AT(kf_un.kf_file.kf_file_fsid, 288); AT(kf_un.kf_file.kf_file_fileid, 304);
+AT(kf_un.kf_pipe.kf_pipe_addr, 304); AT(kf_un.kf_pipe.kf_pipe_peer, 312); AT(kf_un.kf_pipe.kf_pipe_buffer_cnt, 320);
+_Static_assert(offsetof(struct pipepair, pp_rpipe) == 0, "the reading end comes first");
+END

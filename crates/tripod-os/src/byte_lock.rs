@@ -1,27 +1,75 @@
-//! Locks on ranges of a file, so that one descriptor can hold many locks.
+//! Locks on single bytes of a file, which need not exist.
 //!
 //! They belong to the open file description (fcntl(2)): a forked process shares them, and the kernel releases them when
-//! the last one has ended. Nothing here waits.
-#![allow(unsafe_code, reason = "locks of open file descriptions are not offered by a safe crate")]
+//! the last one has ended. FreeBSD lacks such locks, and uses a file for each. Nothing here waits.
 
 use std::fs::File;
-use std::io::{self, ErrorKind};
-use std::os::fd::AsRawFd;
+use std::io;
 
-/// Locks `count` bytes, which need not exist. Returns false if another description has a lock on one.
-///
-/// # Errors
-/// Those of the system, such as on a file system without locks.
-pub fn lock(file: &File, first: usize, count: usize) -> io::Result<bool> {
-    set(file, libc::F_WRLCK as _, first, count)
+use lock_files::LockFiles;
+
+mod lock_files;
+
+/// An open file with its locks.
+#[derive(Debug)]
+pub struct ByteLocks {
+    file: File,
+    lock_files: Option<LockFiles>,
 }
 
-/// Releases the locks on `count` bytes. If that fails, they last until the file is closed.
-pub fn unlock(file: &File, first: usize, count: usize) {
-    let _ = set(file, libc::F_UNLCK as _, first, count);
+impl ByteLocks {
+    /// Where locks need files, those are in `folder`, and their names begin with `prefix`.
+    pub fn new(file: File, folder: &File, prefix: &'static str) -> io::Result<Self> {
+        let needs_files = crate::portable::is_selected() && !cfg!(target_os = "macos");
+        let folder = needs_files.then(|| folder.try_clone()).transpose()?;
+        Ok(Self { file, lock_files: folder.map(|folder| LockFiles::new(folder, prefix)) })
+    }
+
+    pub fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// Returns false if another description has the lock.
+    ///
+    /// # Errors
+    /// Those of the system, such as on a file system without locks.
+    pub fn lock(&self, byte: usize) -> io::Result<bool> {
+        match &self.lock_files {
+            Some(files) => files.lock(&self.file, byte),
+            None => set(&self.file, libc::F_WRLCK as _, byte, 1),
+        }
+    }
+
+    /// If this fails, the lock lasts until the file is closed.
+    pub fn unlock(&self, byte: usize) {
+        match &self.lock_files {
+            Some(files) => files.unlock(&self.file, byte),
+            None => _ = set(&self.file, libc::F_UNLCK as _, byte, 1),
+        }
+    }
+
+    /// Runs `work` with all bytes locked, unless another description has one. This one must have none.
+    pub fn while_alone(&self, work: impl FnOnce()) {
+        const TO_THE_END: usize = 0;
+        if self.lock_files.is_some() {
+            lock_files::while_alone(&self.file, work);
+        } else if set(&self.file, libc::F_WRLCK as _, 0, TO_THE_END).unwrap_or(false) {
+            work();
+            // Closing is not enough if another process shares the description.
+            let _ = set(&self.file, libc::F_UNLCK as _, 0, TO_THE_END);
+        }
+    }
 }
 
+#[cfg(target_os = "freebsd")]
+fn set(_: &File, _: libc::c_short, _: usize, _: usize) -> io::Result<bool> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(not(target_os = "freebsd"))]
+#[allow(unsafe_code, reason = "locks of open file descriptions are not offered by a safe crate")]
 fn set(file: &File, kind: libc::c_short, first: usize, count: usize) -> io::Result<bool> {
+    use std::os::fd::AsRawFd;
     // SAFETY: all zeroes is a valid value of this plain C struct.
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
     (lock.l_type, lock.l_whence) = (kind, libc::SEEK_SET as _);
@@ -31,20 +79,70 @@ fn set(file: &File, kind: libc::c_short, first: usize, count: usize) -> io::Resu
         return Ok(true);
     }
     let error = io::Error::last_os_error();
-    if error.kind() == ErrorKind::WouldBlock { Ok(false) } else { Err(error) }
+    if error.kind() == io::ErrorKind::WouldBlock { Ok(false) } else { Err(error) }
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
+    use std::path::Path;
+    use std::sync::Mutex;
+
+    use proptest::prelude::*;
+
     use super::*;
+
+    fn open(folder: &Path, has_files: bool) -> ByteLocks {
+        let lock_files = has_files.then(|| LockFiles::new(File::open(folder).unwrap(), "lock-"));
+        ByteLocks { file: File::create(folder.join("file")).unwrap(), lock_files }
+    }
 
     #[test]
     fn a_byte_is_locked_by_one_description_at_a_time() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let [one, other] = [(); 2].map(|()| file.reopen().unwrap());
-        let lock = |file, byte| lock(file, byte, 1).unwrap();
-        assert_eq!([lock(&one, 7), lock(&other, 7), lock(&other, 8)], [true, false, true]);
-        unlock(&one, 7, 1);
-        assert!(lock(&other, 7));
+        for has_files in [false, true] {
+            let (folder, turns) = (tempfile::tempdir().unwrap(), Mutex::new(0));
+            let contend = || {
+                let locks = open(folder.path(), has_files);
+                for _ in (0..300).filter(|_| locks.lock(7).unwrap()) {
+                    let mut turns = turns.try_lock().expect("two have the lock");
+                    *turns += 1;
+                    std::thread::yield_now();
+                    drop(turns);
+                    locks.unlock(7);
+                }
+            };
+            std::thread::scope(|scope| (0..3).for_each(|_| drop(scope.spawn(contend))));
+            assert!(turns.into_inner().unwrap() > 0);
+            assert_eq!(folder.path().read_dir().unwrap().count(), 1);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            failure_persistence: None,
+            rng_seed: prop::test_runner::RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn files_answer_as_the_locks_of_the_kernel_do(
+            steps in prop::collection::vec((0..3, 0..3_usize, 0..3_usize), 0..30),
+        ) {
+            let [of_kernel, of_files] = [false, true].map(|has_files| {
+                let (folder, mut answers) = (tempfile::tempdir().unwrap(), Vec::new());
+                let all = [(); 3].map(|()| open(folder.path(), has_files));
+                for &(step, who, byte) in &steps {
+                    match step {
+                        0 => answers.push(all[who].lock(byte).unwrap()),
+                        1 => all[who].unlock(byte),
+                        _ => {
+                            (0..3).for_each(|byte| all[who].unlock(byte));
+                            all[who].while_alone(|| answers.push(all[(who + 1) % 3].lock(byte).unwrap()));
+                        }
+                    }
+                }
+                answers
+            });
+            prop_assert_eq!(of_kernel, of_files);
+        }
     }
 }

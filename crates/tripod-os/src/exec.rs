@@ -43,20 +43,29 @@ pub fn raise_niceness(least: i32) {
 
 /// Sets the name and the arguments by which `ps` shows this process and `pkill` finds it. They are cut to the length of
 /// its real arguments, which it cannot read afterwards. Must be called while the process has a single thread.
-#[allow(unsafe_code, reason = "the kernel reads the arguments from the stack of the process")]
+#[allow(unsafe_code, reason = "`rustix` has prctl only with another feature")]
 pub fn set_own_title(name: &CStr, words: &[OsString]) {
+    on_linux! {
+        // SAFETY: the call reads at most 16 bytes of a C string.
+        unsafe { libc::prctl(libc::PR_SET_NAME, name.as_ptr()) }
+    }
+    let title =
+        [name.to_bytes_with_nul(), words.join(OsStr::new("\0")).as_encoded_bytes()].concat();
+    cfg_select! {
+        target_os = "freebsd" => crate::process::freebsd::set_title(&title),
+        _ => overwrite_arguments(title),
+    }
+}
+
+#[cfg(not(target_os = "freebsd"))]
+#[allow(unsafe_code, reason = "the kernel reads the arguments from the stack of the process")]
+fn overwrite_arguments(mut new: Vec<u8>) {
     #[cfg(target_os = "linux")]
     unsafe extern "C" {
         /// `argv[0]`, in glibc and musl.
         static program_invocation_name: *mut u8;
     }
-    on_linux! {
-        // SAFETY: the call reads at most 16 bytes of a C string.
-        unsafe { libc::prctl(libc::PR_SET_NAME, name.as_ptr()) }
-    }
-    let nul = OsStr::new("\0");
-    let (old, words) = (Vec::from_iter(env::args_os()).join(nul).into_vec(), words.join(nul));
-    let mut new = [name.to_bytes_with_nul(), words.as_encoded_bytes()].concat();
+    let old = Vec::from_iter(env::args_os()).join(OsStr::new("\0")).into_vec();
     new.resize(old.len(), 0);
     // SAFETY: the kernel has put the arguments one after the other on the stack, with other strings behind them. The
     // comparison stops at the first byte where a loader has rearranged them. The last NUL stays, and no thread reads.

@@ -21,8 +21,11 @@
     allow(rustdoc::broken_intra_doc_links, reason = "the table lists all modules")
 )]
 
-#[cfg(all(feature = "program", not(any(target_os = "linux", target_os = "macos"))))]
-compile_error!("the program `tripod` needs Linux or macOS");
+#[cfg(all(
+    feature = "program",
+    not(any(target_os = "linux", target_os = "macos", target_os = "freebsd"))
+))]
+compile_error!("the program `tripod` needs Linux, macOS or FreeBSD");
 
 #[macro_use]
 pub mod portable;
@@ -36,6 +39,8 @@ pub mod memory;
 #[cfg(feature = "own-process")]
 pub mod own_process;
 
+#[cfg(feature = "program")]
+mod attributes;
 #[cfg(feature = "program")]
 pub mod byte_lock;
 #[cfg(feature = "program")]

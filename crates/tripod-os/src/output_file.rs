@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::fs::{AtFlags, CWD, getxattr_query, linkat};
+use rustix::fs::{AtFlags, CWD, linkat};
 use rustix::io::Errno;
 use tempfile::NamedTempFile;
 
@@ -186,7 +186,7 @@ fn copy_permissions(file: &File, path: &Path, existing: &Metadata, mode: u32) {
     let _ = fchown(file, Some(existing.uid()), None);
     let has_its_group = fchown(file, None, Some(existing.gid())).is_ok();
     // With an access control list, the group bits of the mode are not the rights of the group.
-    let has_access_list = getxattr_query(path, "system.posix_acl_access").is_ok();
+    let has_access_list = crate::attributes::may_have_access_list(path);
     let kept = if has_its_group && !has_access_list { 0o777 } else { 0o707 };
     // If this fails, the file stays private.
     let _ = file.set_permissions(Permissions::from_mode(mode & existing.mode() & kept));

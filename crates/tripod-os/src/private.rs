@@ -146,6 +146,7 @@ pub fn path_of(folder: &File) -> PathBuf {
 pub(crate) fn last_path(file: &File) -> io::Result<PathBuf> {
     cfg_select! {
         target_os = "macos" => Ok(rustix::fs::getpath(file)?.into_string().map_err(io::Error::other)?.into()),
+        target_os = "freebsd" => crate::process::freebsd::last_path(file),
         _ => std::fs::read_link(link_in_proc(file)),
     }
 }
@@ -219,7 +220,9 @@ pub fn open_folder(path: &Path) -> io::Result<File> {
 }
 
 fn is_link_or_file(error: &io::Error) -> bool {
-    [Errno::NOTDIR, Errno::LOOP].contains(&Errno::from_io_error(error).unwrap_or(Errno::IO))
+    // FreeBSD refuses a link with EMLINK (open(2)).
+    [Errno::NOTDIR, Errno::LOOP, Errno::MLINK]
+        .contains(&Errno::from_io_error(error).unwrap_or(Errno::IO))
 }
 
 #[cfg(test)]

@@ -20,6 +20,8 @@ pub mod cgroup;
 pub mod delegation;
 pub mod descriptor_table;
 pub mod ending;
+#[cfg(target_os = "freebsd")]
+pub(crate) mod freebsd;
 pub mod groups;
 pub mod inherited;
 pub mod job_terminal;

@@ -10,10 +10,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::fgetxattr_query;
-
+use crate::attributes::may_have_access_list;
 use crate::descriptor::Descriptor;
-use crate::private::{is_own, last_path};
+use crate::private::{is_own, last_path, path_of};
 
 const READ: u32 = 0o044;
 const WRITE: u32 = 0o022;
@@ -84,7 +83,7 @@ fn refuse(reason: &str) -> io::Result<()> {
 fn rights_of_others(file: &File, metadata: &Metadata) -> u32 {
     let rights = metadata.mode() & (OF_GROUP | OF_ALL);
     // With an access control list, the group bits include the permissions of further users.
-    let has_access_list = || fgetxattr_query(file, "system.posix_acl_access").is_ok();
+    let has_access_list = || may_have_access_list(&path_of(file));
     let group_is_alone = rights & OF_GROUP != 0 && !has_access_list() && {
         let [users, groups] =
             ["/etc/passwd", "/etc/group"].map(|path| fs::read_to_string(path).unwrap_or_default());

@@ -7,7 +7,8 @@
 //!
 //! Record `n` belongs to whoever has a lock on byte `n` of the file. The locks are those of an open file description
 //! (fcntl(2)): a forked process shares them, and the kernel releases them when the last one has ended. The last member
-//! locks the whole file and removes it, so a member checks that the file still has a name once it has a lock.
+//! locks the whole file and removes it, so a member checks that the file still has a name once it has a lock. On
+//! FreeBSD each lock is a file, `member-N.lock`.
 //!
 //! Other users may be able to write in the directory. So no link is followed, and the file is not mapped.
 
@@ -19,9 +20,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{Ordering, fence};
 use std::time::Duration;
 
+use tripod_os::byte_lock::ByteLocks;
+use tripod_os::fifo;
 use tripod_os::private::{self, NotPrivate, PrivateFolder};
 use tripod_os::process::table;
-use tripod_os::{byte_lock, fifo};
 
 use super::record::{RECORD_BYTES, RecordState};
 use super::settings::Directory;
@@ -50,7 +52,7 @@ pub(crate) enum MemberFile {
 pub(super) struct Store {
     directory: Directory,
     folder: File,
-    file: File,
+    locks: ByteLocks,
     /// The mode of files that all members write: open to the users who may write in the directory.
     shared_mode: u32,
     /// The records that are locked through this description.
@@ -93,7 +95,8 @@ impl Store {
 
     fn new(directory: &Directory, folder: File, file: File) -> io::Result<Self> {
         let (directory, shared_mode) = (directory.clone(), shared_mode(&folder)?);
-        Ok(Self { directory, folder, file, shared_mode, own: BTreeSet::new() })
+        let locks = ByteLocks::new(file, &folder, PREFIX)?;
+        Ok(Self { directory, folder, locks, shared_mode, own: BTreeSet::new() })
     }
 
     /// Opens the ledger if there is one.
@@ -116,12 +119,12 @@ impl Store {
 
     /// Whether the file was removed, so that new members use another.
     pub(super) fn is_gone(&self) -> bool {
-        self.file.metadata().is_ok_and(|file| file.nlink() == 0)
+        self.locks.file().metadata().is_ok_and(|file| file.nlink() == 0)
     }
 
     /// Whether the process `pid` has the file open, as each member does.
     pub(super) fn is_open_in(&self, pid: i32) -> bool {
-        table::has_open(pid, &self.file)
+        table::has_open(pid, self.locks.file())
     }
 
     /// Locks an empty record; `None` if the file [is gone](Self::is_gone).
@@ -132,7 +135,7 @@ impl Store {
                 |slot: &usize| bytes.get(slot * RECORD_BYTES).is_none_or(|state| *state == 0);
             let end = (bytes.len() / RECORD_BYTES + self.own.len() + 64).min(RECORDS_MAX);
             for slot in (0..end).filter(|slot| is_empty(slot) && !self.own.contains(slot)) {
-                if byte_lock::lock(&self.file, slot, 1)? {
+                if self.locks.lock(slot)? {
                     self.own.insert(slot);
                     return Ok(Some(slot).filter(|_| !self.is_gone()));
                 }
@@ -146,7 +149,7 @@ impl Store {
     }
 
     pub(super) fn write(&self, slot: usize, entry: &Entry) -> io::Result<()> {
-        self.file.write_all_at(&entry.encode(), (slot * RECORD_BYTES) as u64)?;
+        self.locks.file().write_all_at(&entry.encode(), (slot * RECORD_BYTES) as u64)?;
         // A claim must be visible before the next read begins.
         fence(Ordering::SeqCst);
         Ok(())
@@ -155,8 +158,8 @@ impl Store {
     /// Empties and unlocks a record.
     pub(super) fn release(&mut self, slot: usize) {
         // A record without a lock does not count, whatever it holds.
-        let _ = self.file.write_all_at(&[0; RECORD_BYTES], (slot * RECORD_BYTES) as u64);
-        byte_lock::unlock(&self.file, slot, 1);
+        let _ = self.locks.file().write_all_at(&[0; RECORD_BYTES], (slot * RECORD_BYTES) as u64);
+        self.locks.unlock(slot);
         self.own.remove(&slot);
     }
 
@@ -175,7 +178,9 @@ impl Store {
                     RecordState::Torn if tries_left > 0 && !self.sweep(slot, None)? => {
                         tries_left -= 1;
                         std::thread::sleep(TRY_AFTER);
-                        self.file.read_exact_at(&mut record, (slot * RECORD_BYTES) as u64)?;
+                        self.locks
+                            .file()
+                            .read_exact_at(&mut record, (slot * RECORD_BYTES) as u64)?;
                         continue;
                     }
                     RecordState::Torn | RecordState::Empty => {}
@@ -187,20 +192,20 @@ impl Store {
     }
 
     fn read_bytes(&self) -> io::Result<Vec<u8>> {
-        let len = usize::try_from(self.file.metadata()?.len()).unwrap_or(usize::MAX);
+        let len = usize::try_from(self.locks.file().metadata()?.len()).unwrap_or(usize::MAX);
         let mut bytes = vec![0; len.min(RECORDS_MAX * RECORD_BYTES)];
-        self.file.read_exact_at(&mut bytes, 0)?;
+        self.locks.file().read_exact_at(&mut bytes, 0)?;
         Ok(bytes)
     }
 
     /// Empties a record that nobody has locked, and returns whether it was unlocked. If the record was `member`'s, the
     /// files of that member are removed as well.
     pub(super) fn sweep(&mut self, slot: usize, member: Option<u64>) -> io::Result<bool> {
-        if self.own.contains(&slot) || !byte_lock::lock(&self.file, slot, 1)? {
+        if self.own.contains(&slot) || !self.locks.lock(slot)? {
             return Ok(false);
         }
         let mut record = [0; RECORD_BYTES];
-        let read = self.file.read_exact_at(&mut record, (slot * RECORD_BYTES) as u64);
+        let read = self.locks.file().read_exact_at(&mut record, (slot * RECORD_BYTES) as u64);
         // A member that lives has emptied the record itself, and may have others.
         let left = read.ok().and_then(|()| Entry::decode(&record)).map(|entry| entry.member);
         if let Some(member) = member.filter(|member| left == Some(*member)) {
@@ -243,10 +248,10 @@ impl Store {
         for slot in self.own.clone() {
             self.release(slot);
         }
-        if !byte_lock::lock(&self.file, 0, RECORDS_MAX).unwrap_or(false) {
-            return;
-        }
-        if !self.is_gone() {
+        self.locks.while_alone(|| {
+            if self.is_gone() {
+                return;
+            }
             let within = private::path_of(&self.folder);
             let files = fs::read_dir(&within).into_iter().flatten().flatten();
             for file in files.filter(|file| file.file_name().to_string_lossy().starts_with(PREFIX))
@@ -257,9 +262,7 @@ impl Store {
             if let Directory::Own(path) | Directory::Nested(path) = &self.directory {
                 let _ = fs::remove_dir(path);
             }
-        }
-        // Closing is not enough if another process shares the description.
-        byte_lock::unlock(&self.file, 0, RECORDS_MAX);
+        });
     }
 }
 

@@ -374,9 +374,8 @@ impl Drop for CommandGroup {
 impl Counters {
     fn read(directory: &Path) -> Self {
         let events = kernel_file::read(directory.join("memory.events")).unwrap_or_default();
-        let mut by_oomd = [0; 20];
-        let len = rustix::fs::getxattr(directory, "user.oomd_kill", &mut by_oomd).unwrap_or(0);
-        let by_oomd = String::from_utf8_lossy(&by_oomd[..len]).parse().unwrap_or(0);
+        let by_oomd = crate::attributes::read(directory, "user.oomd_kill");
+        let by_oomd = by_oomd.and_then(|count| count.parse().ok()).unwrap_or(0);
         Self {
             used_bytes: used_bytes(directory).unwrap_or(0),
             processor_time: processor_time(directory),

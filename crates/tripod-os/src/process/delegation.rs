@@ -18,10 +18,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rustix::fs::{XattrFlags, getxattr, setxattr};
-
 use super::cgroup::{is_populated, move_process, processes_in, read_number};
 use super::{own_id, own_user, supervisor, table};
+use crate::attributes;
 use crate::cgroup::{CgroupPath, RUN_PREFIX, Version};
 use crate::systemd::{self, Manager};
 use crate::{clock, kernel_file};
@@ -163,7 +162,7 @@ impl Subtree {
                 break;
             }
             fs::create_dir_all(self.leaf())?;
-            let _ = setxattr(self.leaf(), "user.oomd_avoid", b"1", XattrFlags::empty());
+            attributes::mark(&self.leaf(), "user.oomd_avoid");
             move_all(&self.directory, &self.leaf());
             enabled = fs::write(file("cgroup.subtree_control"), self.controllers('+'));
         }
@@ -241,7 +240,7 @@ impl Unit {
     /// If groups would harm it, and commands cannot leave it either.
     fn may_have_groups(&self, mount: &Path, caller: &Path) -> Result<bool, NoDelegation> {
         let directory = mount.join(&self.path);
-        let is_marked = |name| getxattr(&directory, name, &mut [0; 1]).is_ok();
+        let is_marked = |name| attributes::read(&directory, name).is_some();
         // The system's manager marks a delegated group (since version 251), and hands it over to the unit's user. That
         // of a user may do neither.
         let is_handed_over = self.manager == Manager::System

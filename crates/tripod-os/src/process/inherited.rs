@@ -87,6 +87,7 @@ pub fn release_descriptors() {
 }
 
 /// A record lock of the caller stays with this process, and ends when it closes any descriptor of that file.
+#[cfg(not(target_os = "freebsd"))]
 fn may_have_record_lock(descriptor: RawFd) -> bool {
     // SAFETY: all zeroes is a valid value of this plain C struct, and means the whole file.
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
@@ -94,6 +95,12 @@ fn may_have_record_lock(descriptor: RawFd) -> bool {
     // SAFETY: `lock` is valid during the call. This form of it also finds the locks of this process.
     unsafe { libc::fcntl(descriptor, libc::F_OFD_GETLK, &raw mut lock) };
     lock.l_type != libc::F_UNLCK as libc::c_short
+}
+
+/// FreeBSD does not tell a process about its own locks.
+#[cfg(target_os = "freebsd")]
+fn may_have_record_lock(_: RawFd) -> bool {
+    true
 }
 
 /// Negative if the descriptor is closed.

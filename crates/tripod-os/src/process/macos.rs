@@ -71,7 +71,7 @@ pub(crate) fn unread_bytes(pid: i32, descriptor: i32) -> Option<u64> {
 }
 
 /// Each end of a nameless pipe has an inode of its own (`pipe_stat`), so the handle of its reading end identifies it.
-pub(crate) fn pipe_end(pid: i32, descriptor: i32) -> Option<PipeEnd> {
+fn pipe_end(pid: i32, descriptor: i32) -> Option<PipeEnd> {
     let read = |kind| descriptor_info(pid, descriptor, kind);
     let nameless = read(PROC_PIDFDPIPEINFO);
     let is_named = nameless.is_none();

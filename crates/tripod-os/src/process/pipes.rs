@@ -5,6 +5,8 @@ use std::os::fd::AsFd;
 
 pub use super::pipe_end::Pipe;
 use super::pipe_end::PipeEnd;
+#[cfg(target_os = "freebsd")]
+use crate::process::freebsd::{pipe_ends, unread_bytes};
 #[cfg(target_os = "macos")]
 use crate::process::macos::{pipe_ends, unread_bytes};
 #[cfg(target_os = "linux")]
@@ -26,9 +28,9 @@ pub fn inode(end: impl AsFd) -> Option<u64> {
     (stat.st_mode & libc::S_IFMT == libc::S_IFIFO).then_some(stat.st_ino)
 }
 
-#[cfg(target_os = "macos")]
+#[cfg(not(target_os = "linux"))]
 pub fn inode(end: impl std::os::fd::AsRawFd) -> Option<u64> {
-    Some(super::macos::pipe_end(super::own_id(), end.as_raw_fd())?.pipe.1)
+    Some(pipe_ends(super::own_id()).find(|it| it.descriptor == end.as_raw_fd())?.pipe.1)
 }
 
 /// The ends that some processes hold.

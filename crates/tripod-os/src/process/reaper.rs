@@ -257,7 +257,7 @@ fn wait_for_any_change() -> io::Result<Change> {
         return Ok(Change::Ended(pid));
     }
     // Or it would be reported again. It may have been continued or killed in the meantime.
-    let id = libc::id_t::try_from(pid).expect("a process ID is positive");
+    let id = pid as libc::id_t;
     let _ = wait_id(libc::P_PID, id, libc::WSTOPPED | libc::WNOHANG);
     Ok(Change::Stopped(pid, status))
 }

@@ -18,6 +18,8 @@ use super::groups::group_of;
 use super::own_id;
 use crate::kernel_file;
 use crate::portable::is_selected as is_portable;
+#[cfg(target_os = "freebsd")]
+use crate::process::freebsd::all_pids;
 #[cfg(target_os = "macos")]
 use crate::process::macos::all_pids;
 use crate::signal::{self, SIGKILL};
@@ -357,7 +359,7 @@ fn is_own_child(pid: Pid) -> bool {
     waitid(WaitId::Pid(pid), options).is_ok()
 }
 
-#[cfg(not(target_os = "macos"))]
+#[cfg(target_os = "linux")]
 fn all_pids() -> io::Result<Vec<i32>> {
     let entries = procfs::unless_shortage(fs::read_dir("/proc"))?.into_iter().flatten().flatten();
     Ok(entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())

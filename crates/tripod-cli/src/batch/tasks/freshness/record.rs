@@ -15,7 +15,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
-use tripod_os::byte_lock;
+use tripod_os::byte_lock::ByteLocks;
 use tripod_os::private::{self, PrivateFolder};
 
 use super::digest::{self, Digests};
@@ -56,12 +56,12 @@ pub(crate) struct RecordStore {
     /// The path of the task file, normalised so that it does not depend on how it was typed.
     file: PathBuf,
     /// The lock file; `None` if it cannot be opened.
-    locks: OnceLock<Option<Arc<File>>>,
+    locks: OnceLock<Option<Arc<ByteLocks>>>,
 }
 
 /// Keeps other runs from running a task until it is dropped, if the file system has locks.
 #[derive(Debug)]
-pub(super) struct TaskLock(Option<(Arc<File>, usize)>);
+pub(super) struct TaskLock(Option<(Arc<ByteLocks>, usize)>);
 
 impl RecordStore {
     pub(crate) fn of(file: &Path, location: LogLocation) -> Self {
@@ -75,7 +75,7 @@ impl RecordStore {
         let locks = self.locks.get_or_init(|| self.open_locks().ok().map(Arc::new));
         let Some(file) = locks else { return Some(TaskLock(None)) };
         let byte = usize::from_str_radix(&self.name(task)[..LOCK_DIGITS], 16).unwrap_or_default();
-        match byte_lock::lock(file, byte, 1) {
+        match file.lock(byte) {
             Ok(is_free) => is_free.then(|| TaskLock(Some((Arc::clone(file), byte)))),
             Err(_) => Some(TaskLock(None)),
         }
@@ -106,10 +106,11 @@ impl RecordStore {
         }
     }
 
-    fn open_locks(&self) -> io::Result<File> {
+    fn open_locks(&self) -> io::Result<ByteLocks> {
         let folder = self.open_folder()?;
         let path = private::path_of(&folder).join(LOCKS);
-        private::open_own(&path, File::options().write(true).create(true))
+        let file = private::open_own(&path, File::options().write(true).create(true))?;
+        ByteLocks::new(file, &folder, "")
     }
 
     /// Opens the directory of the records, and creates it if necessary.
@@ -137,7 +138,7 @@ impl Drop for TaskLock {
     fn drop(&mut self) {
         if let Some((file, byte)) = &self.0 {
             // At the latest, the end of the run releases it.
-            byte_lock::unlock(file, *byte, 1);
+            file.unlock(*byte);
         }
     }
 }

@@ -1,0 +1,100 @@
+//! Byte locks by flock(2) on a file for each byte. Those of POSIX would not do, since a fork does not share them.
+//!
+//! Whoever has a byte also has a shared lock on the main file, so an exclusive lock on that stands for all bytes.
+
+use std::collections::BTreeMap;
+use std::fs::{File, TryLockError};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::sync::{Mutex, PoisonError};
+
+use rustix::fs::{AtFlags, Mode, OFlags, openat, unlinkat};
+use rustix::io::Errno;
+
+#[derive(Debug)]
+pub(super) struct LockFiles {
+    folder: File,
+    prefix: &'static str,
+    held: Mutex<BTreeMap<usize, File>>,
+}
+
+impl LockFiles {
+    pub(super) fn new(folder: File, prefix: &'static str) -> Self {
+        Self { folder, prefix, held: Mutex::default() }
+    }
+
+    pub(super) fn lock(&self, main: &File, byte: usize) -> io::Result<bool> {
+        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        if held.contains_key(&byte) {
+            return Ok(true);
+        }
+        if held.is_empty() && !is_taken(main.try_lock_shared())? {
+            return Ok(false);
+        }
+        let taken = self.take(main, byte).map(|file| held.extend(file.map(|file| (byte, file))));
+        if held.is_empty() {
+            let _ = main.unlock();
+        }
+        taken.map(|()| held.contains_key(&byte))
+    }
+
+    pub(super) fn unlock(&self, main: &File, byte: usize) {
+        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(file) = held.remove(&byte) else { return };
+        // A fork may have done this, and the name is then that of somebody else's file.
+        if has_name(&file) {
+            let _ = unlinkat(&self.folder, self.name(byte), AtFlags::empty());
+        }
+        let _ = file.unlock();
+        if held.is_empty() {
+            let _ = main.unlock();
+        }
+    }
+
+    fn take(&self, main: &File, byte: usize) -> io::Result<Option<File>> {
+        // The bytes of a removed file must not keep anybody from those of its successor.
+        if !has_name(main) {
+            return main.try_clone().map(Some);
+        }
+        let open = |flags| {
+            let flags =
+                flags | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+            openat(&self.folder, self.name(byte), flags, Mode::RUSR | Mode::WUSR).map(File::from)
+        };
+        let file = match open(OFlags::CREATE | OFlags::EXCL) {
+            Err(Errno::EXIST) => match open(OFlags::empty()) {
+                // Its holder has just removed it, or has not yet opened it to other users.
+                Err(Errno::NOENT | Errno::ACCESS) => return Ok(None),
+                opened => opened?,
+            },
+            created => {
+                let file = created?;
+                let _ = file.set_permissions(main.metadata()?.permissions());
+                file
+            }
+        };
+        Ok((is_taken(file.try_lock())? && has_name(&file)).then_some(file))
+    }
+
+    fn name(&self, byte: usize) -> String {
+        format!("{}{byte:x}.lock", self.prefix)
+    }
+}
+
+pub(super) fn while_alone(main: &File, work: impl FnOnce()) {
+    if main.try_lock().is_ok() {
+        work();
+        let _ = main.unlock();
+    }
+}
+
+fn has_name(file: &File) -> bool {
+    file.metadata().is_ok_and(|file| file.nlink() > 0)
+}
+
+fn is_taken(tried: Result<(), TryLockError>) -> io::Result<bool> {
+    match tried {
+        Err(TryLockError::Error(error)) => Err(error),
+        tried => Ok(tried.is_ok()),
+    }
+}

@@ -1,0 +1,131 @@
+//! What the program needs of FreeBSD 13.1 or later beyond POSIX and `sysinfo`. No test on Linux runs it, so each function
+//! names the part of the system that it relies on.
+#![allow(unsafe_code, reason = "no well-kept crate offers these calls")]
+
+use std::ffi::{CStr, CString, OsStr};
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::{io, ptr};
+
+use super::pipe_end::PipeEnd;
+
+/// The start of `kinfo_file` in `sys/user.h`, whose union `libc` leaves out. `xtask/verify/other-systems.sh` checks the offsets.
+#[repr(C)]
+struct DescriptorInfo {
+    bytes: u32,
+    kind: i32,
+    descriptor: i32,
+    _references: i32,
+    flags: i32,
+    _offset: [u32; 3],
+    vnode_kind: i32,
+    _spare: [u32; 63],
+    device: u64,
+    _special_device: u64,
+    /// The inode of a file, or the address of this end of a pipe.
+    identity: u64,
+    other_end: u64,
+    unread_bytes: u32,
+}
+
+const _: () = {
+    use std::mem::offset_of;
+    assert!(
+        offset_of!(DescriptorInfo, vnode_kind) == 32 && offset_of!(DescriptorInfo, device) == 288
+    );
+    assert!(
+        offset_of!(DescriptorInfo, identity) == 304
+            && offset_of!(DescriptorInfo, unread_bytes) == 320
+    );
+};
+
+pub(crate) fn all_pids() -> io::Result<Vec<i32>> {
+    use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
+    let mut system = System::new().map_err(io::Error::other)?;
+    if system.refresh_processes_specifics(
+        ProcessesToUpdate::All,
+        true,
+        ProcessRefreshKind::nothing(),
+    ) == 0
+    {
+        return Err(io::Error::other("the system lists no processes"));
+    }
+    Ok(system.processes().keys().map(|pid| pid.as_u32().cast_signed()).collect())
+}
+
+pub(crate) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
+    descriptors(pid).into_iter().flatten().filter_map(|info| {
+        let descriptor = info.descriptor;
+        if info.kind == libc::KF_TYPE_PIPE {
+            // Both ends are open for both directions. The one for reading comes first in `pipepair` (`sys/pipe.h`).
+            let (pipe, is_written) =
+                ((0, info.identity.min(info.other_end)), info.identity > info.other_end);
+            return Some(PipeEnd { descriptor, pipe, is_named: false, is_written });
+        }
+        let is_named = [libc::KF_TYPE_FIFO, libc::KF_TYPE_VNODE].contains(&info.kind)
+            && info.vnode_kind == libc::KF_VTYPE_VFIFO;
+        let (pipe, is_written) =
+            ((info.device, info.identity), info.flags & libc::KF_FLAG_WRITE != 0);
+        is_named.then_some(PipeEnd { descriptor, pipe, is_named, is_written })
+    })
+}
+
+/// `pipe_fill_kinfo` in `sys_pipe.c`, which does not tell it for a named pipe.
+pub(crate) fn unread_bytes(pid: i32, descriptor: i32) -> Option<u64> {
+    let info = descriptors(pid)?.into_iter().find(|info| info.descriptor == descriptor)?;
+    (info.kind == libc::KF_TYPE_PIPE).then_some(info.unread_bytes.into())
+}
+
+/// `kern.proc.filedesc` gives records of varying length.
+fn descriptors(pid: i32) -> Option<Vec<DescriptorInfo>> {
+    let name = [libc::CTL_KERN, libc::KERN_PROC, libc::KERN_PROC_FILEDESC, pid];
+    let fill = |start: *mut u8, mut len| {
+        // SAFETY: the call writes at most `len` bytes. Without a buffer it tells how many it needs.
+        let failed =
+            unsafe { libc::sysctl(name.as_ptr(), 4, start.cast(), &raw mut len, ptr::null(), 0) };
+        (failed == 0).then_some(len)
+    };
+    // The list may grow between the calls.
+    let mut bytes = vec![0; 2 * fill(ptr::null_mut(), 0)?];
+    let len = fill(bytes.as_mut_ptr(), bytes.len())?;
+    let (mut rest, mut all) = (&bytes[..len], Vec::new());
+    while rest.len() >= size_of::<DescriptorInfo>() {
+        // SAFETY: there are enough bytes, and any are valid integers.
+        let info = unsafe { rest.as_ptr().cast::<DescriptorInfo>().read_unaligned() };
+        rest = rest.get(info.bytes as usize..).filter(|_| info.bytes > 0)?;
+        all.push(info);
+    }
+    Some(all)
+}
+
+/// `F_KINFO` in fcntl(2). It finds any directory, but other files only while their names are cached.
+pub(crate) fn last_path(file: &impl AsRawFd) -> io::Result<PathBuf> {
+    // SAFETY: all zeroes is a valid value of this plain C struct.
+    let mut info: libc::kinfo_file = unsafe { std::mem::zeroed() };
+    info.kf_structsize = size_of_val(&info) as _;
+    // SAFETY: the call writes at most that many bytes.
+    if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_KINFO, &raw mut info) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the kernel ends the path with a NUL.
+    match unsafe { CStr::from_ptr(info.kf_path.as_ptr()) }.to_bytes() {
+        [] => Err(io::ErrorKind::NotFound.into()),
+        path => Ok(OsStr::from_bytes(path).into()),
+    }
+}
+
+/// `_PC_ACL_EXTENDED` in pathconf(2); true if it is unknown.
+pub(crate) fn allows_access_lists(path: &Path) -> bool {
+    let Ok(path) = CString::new(path.as_os_str().as_bytes()) else { return true };
+    // SAFETY: the call reads a C string.
+    unsafe { libc::pathconf(path.as_ptr(), libc::_PC_ACL_EXTENDED) != 0 }
+}
+
+/// setproctitle(3), since the kernel keeps a copy of the arguments.
+pub(crate) fn set_title(title: &[u8]) {
+    let words = title.iter().map(|&byte| if byte == 0 { b' ' } else { byte });
+    let title = Vec::from_iter(words.chain([0]));
+    // SAFETY: the format takes one C string. Its hyphen leaves out the name of the program.
+    unsafe { libc::setproctitle(c"-%s".as_ptr(), title.as_ptr()) };
+}
