@@ -16,9 +16,9 @@ rustup target add aarch64-apple-darwin x86_64-unknown-freebsd wasm32-unknown-unk
 cargo clippy --locked -p tripod-metrics -p tripod-history --features tripod-metrics/history \
     --target wasm32-unknown-unknown -- -D warnings
 for target in aarch64-apple-darwin x86_64-unknown-freebsd; do
-    cargo-zigbuild clippy --locked -p tripod-cli --target $target -- -D warnings
+    cargo-zigbuild clippy --locked -p tripod-cli --target $target --keep-going -- -D warnings
     cargo-zigbuild clippy --locked --package=tripod{,-os,-history,-metrics,-memory,-model,-scheduler,-queue} --all-features --tests \
-        --target $target -- -D warnings
+        --target $target --keep-going -- -D warnings
 done
 
 # What `process/freebsd.rs` assumes, by the headers of FreeBSD that come with zig.

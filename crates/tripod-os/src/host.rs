@@ -121,6 +121,7 @@ pub fn process_space() -> String {
 mod tests {
     /// `xtask/verify/wine.sh` compares what it prints after two boots.
     #[test]
+    #[expect(clippy::print_stdout, reason = "the script reads it")]
     fn the_boot_keeps_its_id() {
         let id = super::boot_id().unwrap();
         assert_eq!(id.chars().filter(char::is_ascii_hexdigit).count(), 32);

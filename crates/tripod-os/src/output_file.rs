@@ -238,20 +238,21 @@ impl Write for Output {
 mod tests {
     use std::io::Read;
 
-    use rustix::pipe::{PipeFlags, pipe_with};
-
     use super::*;
 
     #[test]
     fn a_non_blocking_pipe_receives_all_output() {
-        let (reader, writer) = pipe_with(PipeFlags::NONBLOCK | PipeFlags::CLOEXEC).unwrap();
-        let writer = File::from(writer);
-        let mut output = Output::create(&path_of(&writer), FILE_MODE).unwrap();
+        let (reader, writer) = io::pipe().unwrap();
+        rustix::io::ioctl_fionbio(&reader, true)
+            .and(rustix::io::ioctl_fionbio(&writer, true))
+            .unwrap();
+        let path = format!("/dev/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&writer));
+        let mut output = Output::create(path.as_ref(), FILE_MODE).unwrap();
         drop(writer);
         let bytes: Vec<u8> = (0..300_000u32).map(|index| (index / 7) as u8).collect();
         std::thread::scope(|scope| {
             scope.spawn(|| output.write_all(&bytes).and_then(|()| output.keep()).unwrap());
-            let mut reader = File::from(reader);
+            let mut reader = reader;
             rustix::io::ioctl_fionbio(&reader, false).unwrap();
             let mut read = Vec::new();
             reader.read_to_end(&mut read).unwrap();

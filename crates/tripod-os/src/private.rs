@@ -230,8 +230,6 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;
 
-    use rustix::fs::{CWD, Mode, mkfifoat};
-
     use super::*;
 
     #[test]
@@ -268,7 +266,7 @@ mod tests {
         let made = open_own(&file, &mut options).unwrap();
         assert_eq!(made.metadata().unwrap().mode() & 0o777, FILE_MODE);
         symlink(&file, &link).unwrap();
-        mkfifoat(CWD, &pipe, Mode::RUSR | Mode::WUSR).unwrap();
+        crate::fifo::create(&pipe).unwrap();
         for path in [link, pipe] {
             let refused = open_own(&path, File::options().read(true)).unwrap_err();
             assert_eq!(refused.kind(), io::ErrorKind::PermissionDenied);
