@@ -29,6 +29,7 @@ fn users_share_the_budget_and_do_not_see_each_others_commands() {
         let mut command = as_other_user(&copy);
         command
             .env_clear()
+            .envs(std::env::vars_os().filter(|(name, _)| name == "TRIPOD_PORTABLE"))
             .env("TRIPOD_SHARE_DIR", machine.bench.ledger())
             .env("TRIPOD_SHARE_MEM", "400M");
         command.current_dir(machine.bench.path()).arg("share").args(arguments);
