@@ -72,6 +72,9 @@ pub fn split() -> io::Result<Role> {
                 tracing::warn!(%error,
                     "background processes of commands are not killed when the commands end");
             }
+            // Once there are more threads, the kernel takes some 10 ms for this.
+            #[cfg(feature = "memory")]
+            crate::memory::register_barrier();
             Ok(Role::Runner(read_end))
         }
         Some(pid) => {

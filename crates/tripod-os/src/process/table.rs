@@ -353,10 +353,13 @@ fn wait_while_parent_runs(pid: i32, deadline: Instant) {
     }
 }
 
+/// Neither waits for a child nor reaps it.
+const ONLY_LOOK: WaitIdOptions =
+    WaitIdOptions::EXITED.union(WaitIdOptions::NOHANG).union(WaitIdOptions::NOWAIT);
+
 /// Whether `pid` is a child of this process that was not reaped. Needs no file descriptor.
 fn is_own_child(pid: Pid) -> bool {
-    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    waitid(WaitId::Pid(pid), options).is_ok()
+    waitid(WaitId::Pid(pid), ONLY_LOOK).is_ok()
 }
 
 #[cfg(target_os = "linux")]
@@ -378,6 +381,9 @@ pub(super) fn own_descendants() -> Vec<i32> {
         return snapshot::scan()
             .map(|()| snapshot::descendants(|stat| !stat.is_zombie))
             .unwrap_or_default();
+    }
+    if waitid(WaitId::All, ONLY_LOOK).is_err_and(|error| error == rustix::io::Errno::CHILD) {
+        return Vec::new();
     }
     let ancestor = own_id();
     let processes: Vec<(i32, Stat)> = all_pids()
