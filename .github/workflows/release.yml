@@ -63,6 +63,7 @@ jobs:
       - run: xtask/verify/installed.sh target/dist
 
   publish:
+    if: github.event_name == 'push'
     needs: [test, check, try]
     runs-on: ubuntu-24.04
     environment: release

@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 
 use lock_files::LockFiles;
 
@@ -14,15 +15,37 @@ mod lock_files;
 #[derive(Debug)]
 pub struct ByteLocks {
     file: File,
-    lock_files: Option<LockFiles>,
+    kind: Kind,
+}
+
+#[derive(Debug)]
+enum Kind {
+    /// By this command of fcntl.
+    Ranges(libc::c_int),
+    Files(LockFiles),
+}
+
+/// The command for locks of an open file description, where there is one.
+fn of_description() -> Option<libc::c_int> {
+    cfg_select! {
+        target_os = "freebsd" => None,
+        _ => (cfg!(target_os = "macos") || !crate::portable::is_selected()).then_some(libc::F_OFD_SETLK),
+    }
 }
 
 impl ByteLocks {
     /// Where locks need files, those are in `folder`, and their names begin with `prefix`.
     pub fn new(file: File, folder: &File, prefix: &'static str) -> io::Result<Self> {
-        let needs_files = crate::portable::is_selected() && !cfg!(target_os = "macos");
-        let folder = needs_files.then(|| folder.try_clone()).transpose()?;
-        Ok(Self { file, lock_files: folder.map(|folder| LockFiles::new(folder, prefix)) })
+        let kind = match of_description() {
+            Some(command) => Kind::Ranges(command),
+            None => Kind::Files(LockFiles::new(folder.try_clone()?, prefix)),
+        };
+        Ok(Self { file, kind })
+    }
+
+    /// For a process that opens the file only once, and shares no locks with a fork. They cost no descriptors on any system.
+    pub fn of_process(file: File) -> Self {
+        Self { file, kind: Kind::Ranges(of_description().unwrap_or(libc::F_SETLK)) }
     }
 
     pub fn file(&self) -> &File {
@@ -34,48 +57,48 @@ impl ByteLocks {
     /// # Errors
     /// Those of the system, such as on a file system without locks.
     pub fn lock(&self, byte: usize) -> io::Result<bool> {
-        match &self.lock_files {
-            Some(files) => files.lock(&self.file, byte),
-            None => set(&self.file, libc::F_WRLCK as _, byte, 1),
+        match &self.kind {
+            Kind::Files(files) => files.lock(&self.file, byte),
+            Kind::Ranges(command) => set(&self.file, *command, libc::F_WRLCK as _, byte, 1),
         }
     }
 
     /// If this fails, the lock lasts until the file is closed.
     pub fn unlock(&self, byte: usize) {
-        match &self.lock_files {
-            Some(files) => files.unlock(&self.file, byte),
-            None => _ = set(&self.file, libc::F_UNLCK as _, byte, 1),
+        match &self.kind {
+            Kind::Files(files) => files.unlock(&self.file, byte),
+            Kind::Ranges(command) => _ = set(&self.file, *command, libc::F_UNLCK as _, byte, 1),
         }
     }
 
     /// Runs `work` with all bytes locked, unless another description has one. This one must have none.
     pub fn while_alone(&self, work: impl FnOnce()) {
         const TO_THE_END: usize = 0;
-        if self.lock_files.is_some() {
-            lock_files::while_alone(&self.file, work);
-        } else if set(&self.file, libc::F_WRLCK as _, 0, TO_THE_END).unwrap_or(false) {
+        let Kind::Ranges(command) = &self.kind else {
+            return lock_files::while_alone(&self.file, work);
+        };
+        if set(&self.file, *command, libc::F_WRLCK as _, 0, TO_THE_END).unwrap_or(false) {
             work();
             // Closing is not enough if another process shares the description.
-            let _ = set(&self.file, libc::F_UNLCK as _, 0, TO_THE_END);
+            let _ = set(&self.file, *command, libc::F_UNLCK as _, 0, TO_THE_END);
         }
     }
 }
 
-#[cfg(target_os = "freebsd")]
-fn set(_: &File, _: libc::c_short, _: usize, _: usize) -> io::Result<bool> {
-    Err(io::ErrorKind::Unsupported.into())
-}
-
-#[cfg(not(target_os = "freebsd"))]
 #[allow(unsafe_code, reason = "locks of open file descriptions are not offered by a safe crate")]
-fn set(file: &File, kind: libc::c_short, first: usize, count: usize) -> io::Result<bool> {
-    use std::os::fd::AsRawFd;
+fn set(
+    file: &File,
+    command: libc::c_int,
+    kind: libc::c_short,
+    first: usize,
+    count: usize,
+) -> io::Result<bool> {
     // SAFETY: all zeroes is a valid value of this plain C struct.
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
     (lock.l_type, lock.l_whence) = (kind, libc::SEEK_SET as _);
     (lock.l_start, lock.l_len) = (first as _, count as _);
     // SAFETY: the descriptor is open, and `lock` is valid for reading during the call.
-    if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &raw const lock) } == 0 {
+    if unsafe { libc::fcntl(file.as_raw_fd(), command, &raw const lock) } == 0 {
         return Ok(true);
     }
     let error = io::Error::last_os_error();
@@ -92,8 +115,9 @@ mod tests {
     use super::*;
 
     fn open(folder: &Path, has_files: bool) -> ByteLocks {
-        let lock_files = has_files.then(|| LockFiles::new(File::open(folder).unwrap(), "lock-"));
-        ByteLocks { file: File::create(folder.join("file")).unwrap(), lock_files }
+        let files = Kind::Files(LockFiles::new(File::open(folder).unwrap(), "lock-"));
+        let kind = if has_files { files } else { Kind::Ranges(libc::F_OFD_SETLK) };
+        ByteLocks { file: File::create(folder.join("file")).unwrap(), kind }
     }
 
     #[test]

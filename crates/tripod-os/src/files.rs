@@ -18,7 +18,19 @@ pub fn nameless() -> io::Result<File> {
     on_linux!(
         return Ok(rustix::fs::memfd_create("tripod", rustix::fs::MemfdFlags::CLOEXEC)?.into())
     );
-    tempfile::tempfile()
+    tempfile::tempfile().map_err(|error| {
+        use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied, ReadOnlyFilesystem};
+        // Callers recognise a shortage of descriptors by its code.
+        if !matches!(error.kind(), NotADirectory | NotFound | PermissionDenied | ReadOnlyFilesystem)
+        {
+            return error;
+        }
+        let folder = std::env::temp_dir();
+        io::Error::new(
+            error.kind(),
+            format!("cannot create a file in {} (TMPDIR): {error}", folder.display()),
+        )
+    })
 }
 
 /// Reads a [`nameless`] file from its beginning, whatever its other readers do. Outside Linux that takes a copy.

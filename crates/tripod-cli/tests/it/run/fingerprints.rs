@@ -261,3 +261,23 @@ fn without_locks_a_task_that_two_runs_have_run_at_once_has_no_record() {
     assert!(stderr(&wait(first)).contains("another run has run it at the same time"));
     assert_eq!(stdout(&wait(start(&bench, &tasks, &[]))), "a\n");
 }
+
+#[test]
+fn two_runs_can_lock_more_tasks_than_they_have_descriptors() {
+    let bench = Bench::new();
+    let numbers = Vec::from_iter((0..100).map(|number| number.to_string()));
+    let tasks = format!(
+        "[task.a]\ncommand = 'echo $i >>ran; : >o$i'\noutputs = 'o${{i}}'\nmatrix.i = {numbers:?}"
+    );
+    std::fs::write(bench.path().join("all.toml"), tasks).unwrap();
+    let script = r#"ulimit -n 64; "$0" run -j2 all.toml & "$0" run -j2 all.toml && wait $!"#;
+    let mut shell = std::process::Command::new("/bin/sh");
+    shell.args(["-c", script, env!("CARGO_BIN_EXE_tripod")]).current_dir(bench.path());
+    shell
+        .env("HOME", bench.home())
+        .env("TRIPOD_SHARE_DIR", bench.ledger())
+        .stderr(std::process::Stdio::piped());
+    let output = crate::harness::wait(shell.spawn().unwrap());
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(std::fs::read_to_string(bench.path().join("ran")).unwrap().lines().count(), 100);
+}

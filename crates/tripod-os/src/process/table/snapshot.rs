@@ -82,10 +82,12 @@ pub(super) fn adopted() -> Vec<i32> {
     all.filter(|(_, row)| row.is_adopted && !row.stat.is_zombie).map(|(pid, _)| *pid).collect()
 }
 
-/// Scans, unless the last scan is recent and has found `descendant`.
+/// Scans, unless the last scan is recent and a new one would not add `descendant`.
 pub(super) fn scan_for(descendant: i32) -> io::Result<()> {
-    let is_good =
-        |it: &Snapshot| Instant::now() < it.valid_until && it.descendants.contains_key(&descendant);
+    let is_good = |it: &Snapshot| {
+        Instant::now() < it.valid_until
+            && (it.descendants.contains_key(&descendant) || group_of(descendant).is_none())
+    };
     if lock().as_ref().is_some_and(is_good) { Ok(()) } else { scan() }
 }
 

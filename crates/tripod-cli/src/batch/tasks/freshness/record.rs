@@ -110,7 +110,7 @@ impl RecordStore {
         let folder = self.open_folder()?;
         let path = private::path_of(&folder).join(LOCKS);
         let file = private::open_own(&path, File::options().write(true).create(true))?;
-        ByteLocks::new(file, &folder, "")
+        Ok(ByteLocks::of_process(file))
     }
 
     /// Opens the directory of the records, and creates it if necessary.
