@@ -28,7 +28,16 @@ pub(crate) fn may_have_access_list(path: &Path) -> bool {
             let found = rustix::fs::getxattr_query(path, "system.posix_acl_access");
             matches!(found, Ok(_) | Err(rustix::io::Errno::NOENT))
         }
-        target_os = "freebsd" => crate::process::freebsd::allows_access_lists(path),
+        target_os = "freebsd" => allows_access_lists(path),
         _ => false,
     }
+}
+
+/// `_PC_ACL_EXTENDED` in pathconf(2); true if it is unknown.
+#[cfg(target_os = "freebsd")]
+#[allow(unsafe_code, reason = "`rustix` has no pathconf")]
+fn allows_access_lists(path: &Path) -> bool {
+    let Ok(path) = std::ffi::CString::new(path.as_os_str().as_encoded_bytes()) else { return true };
+    // SAFETY: the call reads a C string.
+    unsafe { libc::pathconf(path.as_ptr(), libc::_PC_ACL_EXTENDED) != 0 }
 }

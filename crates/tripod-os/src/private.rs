@@ -146,7 +146,7 @@ pub fn path_of(folder: &File) -> PathBuf {
 pub(crate) fn last_path(file: &File) -> io::Result<PathBuf> {
     cfg_select! {
         target_os = "macos" => Ok(rustix::fs::getpath(file)?.into_string().map_err(io::Error::other)?.into()),
-        target_os = "freebsd" => crate::process::freebsd::last_path(file),
+        target_os = "freebsd" => cached_path(file),
         _ => std::fs::read_link(link_in_proc(file)),
     }
 }
@@ -154,6 +154,26 @@ pub(crate) fn last_path(file: &File) -> io::Result<PathBuf> {
 #[cfg(target_os = "linux")]
 fn link_in_proc(file: &impl std::os::fd::AsRawFd) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+}
+
+/// `F_KINFO` in fcntl(2). It finds any directory, but other files only while their names are cached.
+#[cfg(target_os = "freebsd")]
+#[allow(unsafe_code, reason = "`rustix` lacks this command")]
+fn cached_path(file: &impl std::os::fd::AsRawFd) -> io::Result<PathBuf> {
+    use std::ffi::{CStr, OsStr};
+    use std::os::unix::ffi::OsStrExt;
+    // SAFETY: all zeroes is a valid value of this plain C struct.
+    let mut info: libc::kinfo_file = unsafe { std::mem::zeroed() };
+    info.kf_structsize = size_of_val(&info) as _;
+    // SAFETY: the call writes at most that many bytes.
+    if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_KINFO, &raw mut info) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the kernel ends the path with a NUL.
+    match unsafe { CStr::from_ptr(info.kf_path.as_ptr()) }.to_bytes() {
+        [] => Err(io::ErrorKind::NotFound.into()),
+        path => Ok(OsStr::from_bytes(path).into()),
+    }
 }
 
 /// Creates a private directory and its missing parents.

@@ -2,10 +2,6 @@
 //! names the part of the system that it relies on.
 #![allow(unsafe_code, reason = "no well-kept crate offers these calls")]
 
-use std::ffi::{CStr, CString, OsStr};
-use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
 use std::{io, ptr};
 
 use super::pipe_end::PipeEnd;
@@ -97,29 +93,6 @@ fn descriptors(pid: i32) -> Option<Vec<DescriptorInfo>> {
         all.push(info);
     }
     Some(all)
-}
-
-/// `F_KINFO` in fcntl(2). It finds any directory, but other files only while their names are cached.
-pub(crate) fn last_path(file: &impl AsRawFd) -> io::Result<PathBuf> {
-    // SAFETY: all zeroes is a valid value of this plain C struct.
-    let mut info: libc::kinfo_file = unsafe { std::mem::zeroed() };
-    info.kf_structsize = size_of_val(&info) as _;
-    // SAFETY: the call writes at most that many bytes.
-    if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_KINFO, &raw mut info) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the kernel ends the path with a NUL.
-    match unsafe { CStr::from_ptr(info.kf_path.as_ptr()) }.to_bytes() {
-        [] => Err(io::ErrorKind::NotFound.into()),
-        path => Ok(OsStr::from_bytes(path).into()),
-    }
-}
-
-/// `_PC_ACL_EXTENDED` in pathconf(2); true if it is unknown.
-pub(crate) fn allows_access_lists(path: &Path) -> bool {
-    let Ok(path) = CString::new(path.as_os_str().as_bytes()) else { return true };
-    // SAFETY: the call reads a C string.
-    unsafe { libc::pathconf(path.as_ptr(), libc::_PC_ACL_EXTENDED) != 0 }
 }
 
 /// setproctitle(3), since the kernel keeps a copy of the arguments.
