@@ -17,7 +17,7 @@ use crate::durable::http::{self, Callers};
 use crate::durable::load::{Load, Queue};
 use crate::durable::server::{self, Server, free_port};
 use crate::error::BenchError;
-use crate::series::{Series, alternate};
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 use crate::{machine, map};
 
@@ -39,14 +39,18 @@ pub(crate) struct ClusterArgs {
 /// # Errors
 /// If etcd is missing, or a cluster fails or loses a job.
 pub(crate) fn run(args: &ClusterArgs, out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
-    let (rounds, missed) = if args.quick { (1, 100_000) } else { (5, 1_000_000) };
+    let (rounds, missed) = if args.quick { (1, 100_000) } else { (6, 1_000_000) };
     let version = server::version(Path::new("etcd"), "etcd-server")?;
     let runtime = Runtime::new().map_err(BenchError::prepare("start a runtime"))?;
     let bench = Bench { tripod: map::build_tripod()?, runtime };
-    writeln!(out, "{}\n{version}; median, least and most of {rounds}\n", machine::describe())
-        .map_err(BenchError::Output)?;
+    writeln!(
+        out,
+        "{}\n{version}; median, least and most of {rounds} or more\n",
+        machine::describe()
+    )
+    .map_err(BenchError::Output)?;
     let (runtime, mut failovers) = (&bench.runtime, Vec::new());
-    let rates = alternate(3, rounds, |contender| {
+    let measure = |contender: usize| {
         let sample = if let Some(load) = [Load::ENQUEUE, Load::WHOLE_LIFE].get(contender) {
             let members = bench.start()?;
             let sample = load.measure(runtime, None, bench.connect(&members[0])?, TURN)?;
@@ -62,8 +66,9 @@ pub(crate) fn run(args: &ClusterArgs, out: &mut impl Write) -> Result<Vec<Target
             )?
         };
         Ok::<_, BenchError>(sample.jobs as f64 / sample.wall.as_secs_f64())
-    })?;
-    let all @ [added, lives, puts, failover] =
+    };
+    let (rates, mut targets) = until_decided(3, rounds, measure, rate_targets)?;
+    let all @ [.., failover] =
         &[&rates[0], &rates[1], &rates[2], &failovers].map(|own| Series::new(own.clone()));
     for (name, own) in [
         "tripod, enqueues/s",
@@ -77,9 +82,7 @@ pub(crate) fn run(args: &ClusterArgs, out: &mut impl Write) -> Result<Vec<Target
         writeln!(out, "  {name:28}{:8.0}{:8.0}{:8.0}", own.median(), own.min(), own.max())
             .map_err(BenchError::Output)?;
     }
-    Ok(vec![
-        Target::at_least("enqueues / puts of etcd", added.median() / puts.median(), 2.0),
-        Target::at_least("whole lives / puts of etcd", lives.median() / puts.median(), 1.0),
+    targets.extend([
         Target::at_most(
             "leader killed: seconds to an acknowledgement",
             failover.median() / 1e3,
@@ -90,7 +93,16 @@ pub(crate) fn run(args: &ClusterArgs, out: &mut impl Write) -> Result<Vec<Target
             bench.catch_up(missed)?,
             15.0,
         ),
-    ])
+    ]);
+    Ok(targets)
+}
+
+fn rate_targets(rates: &[Vec<f64>]) -> Vec<Target> {
+    let [added, lives, puts] = [0, 1, 2].map(|index| Series::new(rates[index].clone()));
+    vec![
+        Target::at_least("enqueues / puts of etcd", added.over(&puts), 1.0),
+        Target::at_least("whole lives / puts of etcd", lives.over(&puts), 1.2),
+    ]
 }
 
 fn until<T>(command: &str, mut look: impl FnMut() -> Option<T>) -> Result<T, BenchError> {

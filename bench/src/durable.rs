@@ -46,8 +46,8 @@ const WORKERS: usize = 2;
 /// Compare durable tasks with queues in PostgreSQL and Redis
 #[derive(Debug, Args)]
 pub(crate) struct DurableArgs {
-    /// Number of turns per contender
-    #[arg(long, value_name = "N", default_value = "5", value_parser = clap::value_parser!(u32).range(1..))]
+    /// Turns per contender; 6 or more are doubled while a target is undecided
+    #[arg(long, value_name = "N", default_value = "6", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,
 
     /// Run shorter turns, for a quick check; the results are not reliable
@@ -57,6 +57,10 @@ pub(crate) struct DurableArgs {
     /// Measure only rows with TEXT in their title
     #[arg(long, value_name = "TEXT")]
     pub(crate) only: Option<String>,
+
+    /// The program to measure [default: a release build of this checkout]
+    #[arg(long, value_name = "PATH")]
+    tripod: Option<std::path::PathBuf>,
 }
 
 impl DurableArgs {
@@ -81,6 +85,9 @@ impl DurableArgs {
 /// If a server is missing or does not start, a contender lost a job, or the output cannot be
 /// written.
 pub(crate) fn run(args: &DurableArgs, out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
+    if !Row::ALL.iter().any(|row| args.wants(row.title())) && !args.wants(queued::TITLE) {
+        return Err(BenchError::NoRow);
+    }
     take_mimalloc()?;
     let runtime = Rc::new(runtime()?);
     let postgres = postgres::Postgres::start(&runtime)?;
@@ -91,8 +98,9 @@ pub(crate) fn run(args: &DurableArgs, out: &mut impl Write) -> Result<Vec<Target
     print(out, &format!("{}tools     {tools}\n{caution}\n", machine::describe()))?;
 
     let mut contenders = tripod::contenders(&runtime);
-    if args.wants(Row::Enqueue.title()) {
-        contenders.push(http::contender(&runtime, map::build_tripod()?));
+    if args.wants(Row::Enqueue.title()) || args.wants(Row::WholeLife.title()) {
+        let tripod = args.tripod.clone().map_or_else(map::build_tripod, Ok)?;
+        contenders.extend(http::contenders(&runtime, &tripod));
     }
     contenders.extend(postgres::contenders(&postgres));
     contenders.extend(redis::contenders(&redis));

@@ -28,6 +28,8 @@ pub(crate) enum BenchError {
          from its repository, and name their folder with --logs"
     )]
     Log { path: String, why: String },
+    #[error("--only matches the title of no row that this machine can measure")]
+    NoRow,
     #[error("cannot write the report: {0}")]
     Output(io::Error),
 }

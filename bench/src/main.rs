@@ -1,7 +1,7 @@
 //! `tripod-bench SUBJECT` compares Tripod with other projects.
 //!
-//! A comparison is a single run in which the competitors alternate. Medians are compared, and each
-//! performance target (a [`target::Target`]) is printed with its result, met or missed. `cargo xtask
+//! A comparison is a single run in which the competitors alternate. Ratios are taken round by round, and each
+//! performance target (a [`target::Target`]) is printed with its result: met, missed or undecided. `cargo xtask
 //! record SUBJECT` writes them to `bench/results.md`.
 //!
 //! A subject is a module with a `run` function that prints its report and returns its targets; the
@@ -56,7 +56,7 @@ struct Cli {
     #[command(subcommand)]
     subject: Subject,
 
-    /// Exit with code 1 if a target is missed
+    /// Exit with code 1 if a median misses its target
     #[arg(long, global = true)]
     check: bool,
 }
@@ -130,6 +130,10 @@ fn run(subject: &Subject, out: &mut impl Write) -> Result<Vec<Target>, BenchErro
         Subject::Sealed(args) => sealed::run(args, out)?,
         Subject::Service(args) => service::run(args, out)?,
     };
+    // Each row has a target.
+    if targets.is_empty() {
+        return Err(BenchError::NoRow);
+    }
     writeln!(out, "targets\n{}", report::targets(&targets)).map_err(BenchError::Output)?;
     Ok(targets)
 }
@@ -154,6 +158,17 @@ mod tests {
         assert_eq!(exit_code(std::slice::from_ref(&met), true), 0);
         assert_eq!(exit_code(&[met, missed], true), 1);
         assert_eq!(exit_code(&[], true), 0);
+    }
+
+    #[test]
+    fn a_filter_that_matches_no_row_is_refused() {
+        for subject in ["durable", "memory", "metrics", "scheduler", "sealed"] {
+            let cli = Cli::parse_from(["tripod-bench", subject, "--only", "no such row"]);
+            assert!(
+                matches!(run(&cli.subject, &mut io::sink()), Err(BenchError::NoRow)),
+                "{subject}"
+            );
+        }
     }
 
     #[test]
@@ -191,7 +206,10 @@ mod tests {
         let line = ["tripod-bench", "metrics", "--quick", "--check"];
         let cli = Cli::try_parse_from(line).expect("a good line");
         assert!(cli.check);
-        assert!(matches!(cli.subject, Subject::Metrics(metrics::MetricsArgs { quick: true })));
+        assert!(matches!(
+            cli.subject,
+            Subject::Metrics(metrics::MetricsArgs { quick: true, only: None })
+        ));
     }
 
     #[test]

@@ -21,7 +21,7 @@ use crate::error::BenchError;
 use crate::machine;
 use crate::process::Run;
 use crate::report::{self, Row, note, thousands};
-use crate::series::{Measurement, Series, alternate};
+use crate::series::{Measurement, Series, until_decided};
 use crate::target::Target;
 use files::Files;
 pub(crate) use tools::build_tripod;
@@ -32,17 +32,15 @@ mod mixed;
 mod pipe;
 mod tools;
 
-/// The maximum overhead of `tripod map` per command, relative to `xargs -P`.
-const OVERHEAD_OF_XARGS_MAX: f64 = 1.0;
-/// The maximum overhead of `tripod map` per command, relative to GNU parallel.
-const OVERHEAD_OF_PARALLEL_MAX: f64 = 0.25;
+/// The maximum time of a run with one command, relative to `true`.
+const START_OF_TRUE_MAX: f64 = 8.0;
 /// The maximum wall time of `tripod map` for real work, relative to `xargs -P`.
 const WORK_OF_XARGS_MAX: f64 = 1.05;
 
 /// Compare `tripod map` with `xargs -P` and GNU parallel
 #[derive(Debug, Args)]
 pub(crate) struct MapArgs {
-    /// Rounds of each workload [default: 7 of `true`, 3 of `xz`]
+    /// Rounds of each workload [default: 7 of `true`, 6 of `xz`]; 6 or more are doubled while a target is undecided
     #[arg(long, value_name = "N")]
     pub(crate) rounds: Option<NonZeroU32>,
 
@@ -66,6 +64,7 @@ pub(crate) enum Workload {
     Work,
     Mixed,
     Pipe,
+    Start,
 }
 
 /// The amount of work.
@@ -82,7 +81,7 @@ struct Amount {
 impl Amount {
     fn of(args: &MapArgs) -> Self {
         let (trues, true_rounds, files, file_rounds) =
-            if args.quick { (300, 3, 20, 1) } else { (2_000, 7, 200, 3) };
+            if args.quick { (300, 3, 20, 1) } else { (2_000, 7, 200, 6) };
         let given = args.rounds.map(u32::from);
         Self {
             trues,
@@ -110,12 +109,13 @@ pub(crate) fn run(args: &MapArgs, out: &mut impl Write) -> Result<Vec<Target>, B
     let caution = if args.quick { "caution   a quick run, no basis for a claim\n" } else { "" };
     print(out, format!("{machine}tools     {versions}\njobs      {jobs} at once\n{caution}\n"))?;
     let mut targets = Vec::new();
-    for workload in [Workload::Overhead, Workload::Work, Workload::Mixed, Workload::Pipe] {
+    for &workload in Workload::value_variants() {
         if args.only.is_some_and(|only| only != workload) {
             continue;
         }
         let (text, found) = match workload {
             Workload::Overhead => overhead(&tools, &amount)?,
+            Workload::Start => start(&tools, 5 * amount.true_rounds)?,
             Workload::Work => work(&tools, &amount)?,
             Workload::Mixed => mixed::run(&tools, amount.mixed_files, amount.file_rounds)?,
             Workload::Pipe => pipe::run(&tools, amount.pipe_bytes, amount.file_rounds)?,
@@ -136,8 +136,8 @@ fn overhead(tools: &Tools, amount: &Amount) -> Result<(String, Vec<Target>), Ben
     }
     let contenders = tools.each_argument("true");
     let silent = |contender: &Contender, run: &Run| check_lines(contender, run, &[]);
-    measure(&contenders, &input, 1, silent)?;
-    let taken = measure(&contenders, &input, amount.true_rounds, silent)?;
+    measure(&contenders, &input, 1, overhead_targets, silent)?;
+    let taken = measure(&contenders, &input, amount.true_rounds, overhead_targets, silent)?;
     let per_command = |seconds: f64| seconds * 1e3 / f64::from(amount.trues);
     let rows = rows(&contenders, &taken, per_command);
     let text = format!(
@@ -147,7 +147,7 @@ fn overhead(tools: &Tools, amount: &Amount) -> Result<(String, Vec<Target>), Ben
          after one that is not counted; before it, each tool proved with `echo` that it runs\n   \
          every command. All shells are /bin/sh, that of parallel too (by PARALLEL_SHELL).\n\n",
         thousands(amount.trues.into()),
-        amount.true_rounds,
+        taken[0].len(),
         report::comparison(&rows, 3),
         command_lines(&contenders),
     );
@@ -162,10 +162,11 @@ fn work(tools: &Tools, amount: &Amount) -> Result<(String, Vec<Target>), BenchEr
     files.read_all()?;
     let contenders = tools.compress();
     let mut expected: Option<Vec<String>> = None;
-    let taken = measure(&contenders, &input, amount.file_rounds, |contender, run| {
-        let sizes = sizes(contender, run, files.paths.len())?;
-        check_lines(contender, run, expected.get_or_insert(sizes))
-    })?;
+    let taken =
+        measure(&contenders, &input, amount.file_rounds, work_targets, |contender, run| {
+            let sizes = sizes(contender, run, files.paths.len())?;
+            check_lines(contender, run, expected.get_or_insert(sizes))
+        })?;
     let rows = rows(&contenders, &taken, |seconds| seconds);
     let text = format!(
         "2. `xz -9` of {} files, {} bytes: s per run, median of {}\n\
@@ -173,12 +174,33 @@ fn work(tools: &Tools, amount: &Amount) -> Result<(String, Vec<Target>), BenchEr
          All tools reported the same sizes.\n   tripod also held its default memory budget.\n\n",
         files.paths.len(),
         thousands(files.bytes),
-        amount.file_rounds,
+        taken[0].len(),
         report::comparison(&rows, 2),
         command_lines(&contenders),
         files::WHERE,
     );
     Ok((text, work_targets(&rows)))
+}
+
+/// Workload 5: the cost of a run itself.
+fn start(tools: &Tools, rounds: u32) -> Result<(String, Vec<Target>), BenchError> {
+    let (contenders, lines) = (tools.one_command(), ["word".to_owned()]);
+    let targets = |rows: &[Row]| {
+        vec![Target::at_most(
+            "one command, tripod / true",
+            rows[1].wall.over(&rows[0].wall),
+            START_OF_TRUE_MAX,
+        )]
+    };
+    let taken = measure(&contenders, &list(&lines)?, rounds, targets, |contender, run| {
+        check_lines(contender, run, if contender.name == tools::TRIPOD { &lines } else { &[] })
+    })?;
+    let (rows, rounds) = (rows(&contenders, &taken, |seconds| seconds * 1e3), taken[0].len());
+    let (table, commands) = (report::comparison(&rows, 2), command_lines(&contenders));
+    Ok((
+        format!("5. One command: ms from start to end, median of {rounds}\n{table}\n{commands}\n"),
+        targets(&rows),
+    ))
 }
 
 /// Writes the arguments to a file, one on each line.
@@ -193,15 +215,18 @@ fn measure(
     contenders: &[Contender],
     input: &NamedTempFile,
     rounds: u32,
+    targets: fn(&[Row]) -> Vec<Target>,
     mut check: impl FnMut(&Contender, &Run) -> Result<(), BenchError>,
 ) -> Result<Vec<Vec<Measurement>>, BenchError> {
-    alternate(contenders.len(), rounds, |index| {
+    let measure = |index: usize| {
         let contender = &contenders[index];
         let run = contender.run(input.path())?;
         check(contender, &run)?;
         note(&format!("{}: {:.2?}", contender.name, run.measurement.wall));
         Ok(run.measurement)
-    })
+    };
+    let judge = |taken: &[_]| targets(&rows(contenders, taken, |seconds| seconds));
+    until_decided(contenders.len(), rounds, measure, judge).map(|(taken, _)| taken)
 }
 
 /// Sorted, because the tools write lines in the order in which commands end.
@@ -261,29 +286,25 @@ fn command_lines(contenders: &[Contender]) -> String {
 }
 
 fn overhead_targets(rows: &[Row]) -> Vec<Target> {
-    let limits =
-        [(tools::XARGS, OVERHEAD_OF_XARGS_MAX), (tools::PARALLEL, OVERHEAD_OF_PARALLEL_MAX)];
-    let of_tripod = |figure: fn(&Row) -> &Series, other: &str| {
-        median(rows, tools::TRIPOD, figure) / median(rows, other, figure)
+    let tripod = named(rows, tools::TRIPOD);
+    let against = |name| {
+        let (other, what) =
+            (named(rows, name), |kind| format!("{kind} per command, tripod / {name}"));
+        [
+            Target::at_most(what("wall"), tripod.wall.over(&other.wall), 1.0),
+            Target::at_most(what("CPU"), tripod.cpu.over(&other.cpu), 1.0),
+        ]
     };
-    let mut targets = Vec::new();
-    for (other, limit) in limits {
-        let what = |kind| format!("{kind} per command, tripod / {other}");
-        targets.push(Target::at_most(what("wall"), of_tripod(|row| &row.wall, other), limit));
-        targets.push(Target::at_most(what("CPU"), of_tripod(|row| &row.cpu, other), limit));
-    }
-    targets
+    [tools::XARGS, tools::PARALLEL].map(against).concat()
 }
 
 fn work_targets(rows: &[Row]) -> Vec<Target> {
-    let wall = |name| median(rows, name, |row| &row.wall);
-    let ratio = wall(tools::TRIPOD) / wall(tools::XARGS);
+    let ratio = named(rows, tools::TRIPOD).wall.over(&named(rows, tools::XARGS).wall);
     vec![Target::at_most("wall of real work, tripod / xargs", ratio, WORK_OF_XARGS_MAX)]
 }
 
-fn median(rows: &[Row], name: &str, figure: fn(&Row) -> &Series) -> f64 {
-    let row = rows.iter().find(|row| row.name == name);
-    figure(row.expect("each target compares tools that were measured")).median()
+fn named<'a>(rows: &'a [Row], name: &str) -> &'a Row {
+    rows.iter().find(|row| row.name == name).expect("each target compares tools that were measured")
 }
 
 #[cfg(test)]

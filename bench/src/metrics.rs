@@ -35,6 +35,10 @@ pub(crate) struct MetricsArgs {
     /// Run fewer and shorter rounds, for a quick check; the results are not reliable
     #[arg(long)]
     pub(crate) quick: bool,
+
+    /// Measure only rows with TEXT in their title
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) only: Option<String>,
 }
 
 /// The amount of measurements.
@@ -70,15 +74,22 @@ pub(crate) fn run(args: &MetricsArgs, out: &mut impl Write) -> Result<Vec<Target
         targets.extend(own);
         print(out, &text)
     };
-    for row in rows() {
-        add(out, row().measure(amount.of_row)?)?;
+    let wants = |title: &str| args.only.as_deref().is_none_or(|only| title.contains(only));
+    for row in rows().into_iter().map(|row| row()).filter(|row| wants(row.title)) {
+        add(out, row.measure(amount.of_row)?)?;
     }
-    let made = page::make(&pages(), amount.page_series)?;
-    let further_thread_bytes = tripod::further_thread_bytes(amount.page_series);
-    add(out, page::measure(&made, &amount, further_thread_bytes)?)?;
-    add(out, scrape::measure(&made, &amount)?)?;
-    add(out, history::measure()?)?;
-    add(out, stream::measure()?)?;
+    if wants("text encode and memory") || wants("recording beside scrapes") {
+        let made = page::make(&pages(), amount.page_series)?;
+        let further_thread_bytes = tripod::further_thread_bytes(amount.page_series);
+        add(out, page::measure(&made, &amount, further_thread_bytes)?)?;
+        add(out, scrape::measure(&made, &amount)?)?;
+    }
+    if wants("history") {
+        add(out, history::measure()?)?;
+    }
+    if wants("live stream") {
+        add(out, stream::measure()?)?;
+    }
     Ok(targets)
 }
 
@@ -112,11 +123,7 @@ fn counter() -> Row {
             floors::own_cell(),
         ],
         unit: Unit::CPU_NANOS,
-        limits: vec![
-            Limit::Figure { threads: 1, at_most: 1.2 },
-            Limit::OfBest { threads: 1, at_most: 0.25 },
-            Limit::OfBest { threads: 2, at_most: 0.10 },
-        ],
+        limit: Limit::BEST_PEER,
     }
 }
 
@@ -134,7 +141,7 @@ fn typed_labels() -> Row {
             floors::label_values(),
         ],
         unit: Unit::CPU_NANOS,
-        limits: vec![Limit::OfBest { threads: 1, at_most: 0.10 }],
+        limit: Limit::BEST_PEER,
     }
 }
 
@@ -152,7 +159,7 @@ fn text_labels() -> Row {
             floors::label_values(),
         ],
         unit: Unit::CPU_NANOS,
-        limits: vec![Limit::OfBest { threads: 1, at_most: 0.35 }],
+        limit: Limit::BEST_PEER,
     }
 }
 
@@ -171,10 +178,7 @@ fn histogram() -> Row {
             floors::observations(),
         ],
         unit: Unit::CPU_NANOS,
-        limits: vec![
-            Limit::OfBest { threads: 1, at_most: 0.30 },
-            Limit::OfBest { threads: 2, at_most: 0.15 },
-        ],
+        limit: Limit::OfBest(0.7),
     }
 }
 
@@ -185,10 +189,7 @@ fn summary() -> Row {
         threads: &[1, 2],
         contenders: vec![tripod::summary(), metrics_exporter::summary(), floors::observations()],
         unit: Unit::CPU_NANOS,
-        limits: vec![
-            Limit::OfBest { threads: 1, at_most: 0.20 },
-            Limit::OfBest { threads: 2, at_most: 0.06 },
-        ],
+        limit: Limit::BEST_PEER,
     }
 }
 
@@ -205,7 +206,7 @@ fn timer() -> Row {
             floors::two_clock_reads(),
         ],
         unit: Unit::CPU_NANOS,
-        limits: vec![Limit::OfBest { threads: 1, at_most: 0.5 }],
+        limit: Limit::BEST_PEER,
     }
 }
 

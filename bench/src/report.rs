@@ -41,15 +41,7 @@ fn row_cells(row: &Row, first: &Row, decimals: usize) -> Vec<String> {
 /// Formats each target with its result.
 pub(crate) fn targets(targets: &[Target]) -> String {
     let header = ["", "figure", "target", ""].map(str::to_owned).to_vec();
-    let rows = targets.iter().map(|target| {
-        let verdict = if target.is_met() { "met" } else { "MISSED" };
-        vec![
-            target.what().to_owned(),
-            format!("{:.3}", target.figure()),
-            target.limit(),
-            verdict.to_owned(),
-        ]
-    });
+    let rows = targets.iter().map(Target::cells);
     table(&std::iter::once(header).chain(rows).collect::<Vec<_>>())
 }
 

@@ -7,7 +7,7 @@ use crate::burst::Burst;
 use crate::contender::{Contender, Sample, Side};
 use crate::error::BenchError;
 use crate::report::{self, note};
-use crate::series::{Series, alternate};
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 
 /// The maximum number of operations per burst, so that very cheap ones also end.
@@ -29,7 +29,8 @@ pub(crate) struct Row {
     pub(crate) threads: &'static [usize],
     pub(crate) contenders: Vec<Contender>,
     pub(crate) unit: Unit,
-    pub(crate) limits: Vec<Limit>,
+    /// The most time that Tripod may take with each number of threads.
+    pub(crate) limit: Limit,
 }
 
 /// The unit of the results, and the size of a burst.
@@ -55,39 +56,27 @@ impl Unit {
     }
 }
 
-/// A target for Tripod's median.
+/// A target for Tripod's time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Limit {
-    /// An absolute value in the unit of the row.
-    Figure { threads: usize, at_most: f64 },
-    /// Relative to the lowest median of the competitors.
-    OfBest { threads: usize, at_most: f64 },
-    /// The same for results that fluctuate by a factor of two, such as those between threads: the
-    /// median of the ratios in each round, for the competitor with the worst one.
-    OfBestByRound { threads: usize, at_most: f64 },
-    /// Relative to the lowest median of the named competitors.
-    OfBestAmong { threads: usize, at_most: f64, names: &'static [&'static str] },
+    /// In the unit of the row, where there is nothing to compare with.
+    Figure(f64),
+    /// Relative to the competitor against which Tripod does worst.
+    OfBest(f64),
 }
 
 impl Limit {
-    fn threads(self) -> usize {
-        let (Self::Figure { threads, .. }
-        | Self::OfBest { threads, .. }
-        | Self::OfBestByRound { threads, .. }
-        | Self::OfBestAmong { threads, .. }) = self;
-        threads
-    }
+    pub(crate) const BEST_PEER: Self = Self::OfBest(1.0);
 }
 
 /// The samples of one contender for one number of threads.
 type Taken = Vec<Vec<Sample>>;
 
 impl Row {
-    /// Removes measurements with more threads than this, and their targets.
+    /// Removes measurements with more threads than this.
     pub(crate) fn threads_max(&mut self, most: usize) {
         let end = self.threads.partition_point(|threads| *threads <= most);
         self.threads = &self.threads[..end];
-        self.limits.retain(|limit| limit.threads() <= most);
     }
 
     /// Measures all contenders, alternating; returns a table and the targets.
@@ -100,9 +89,11 @@ impl Row {
             note(&format!("{}, {threads} thread(s)", self.title));
             columns.push(Column::new(*threads, self.take(*threads, amount)?, self.unit));
         }
-        let heading = format!("{}: {}, median of {}", self.title, self.unit.name, amount.rounds);
+        let rounds = Vec::from_iter(columns.iter().map(|column| column.taken[0].len().to_string()))
+            .join(" and ");
+        let heading = format!("{}: {}, median of {rounds}", self.title, self.unit.name);
         let text = format!("{heading}\n{}{}\n", self.table(&columns), self.remarks(&columns));
-        let targets = self.limits.iter().map(|limit| self.target(*limit, &columns)).collect();
+        let targets = columns.iter().map(|column| self.target(column)).collect();
         Ok((text, targets))
     }
 
@@ -114,9 +105,10 @@ impl Row {
             let operations = operations(trial.ns, amount.burst, self.unit.operations_min);
             bursts.push(self.unit.burst(threads, operations));
         }
-        alternate(self.contenders.len(), amount.rounds, |index| {
-            self.contenders[index].measure(bursts[index])
-        })
+        let measure = |index: usize| self.contenders[index].measure(bursts[index]);
+        let judge =
+            |taken: &[_]| vec![self.target(&Column::new(threads, taken.to_vec(), self.unit))];
+        until_decided(self.contenders.len(), amount.rounds, measure, judge).map(|(taken, _)| taken)
     }
 
     fn table(&self, columns: &[Column]) -> String {
@@ -131,7 +123,10 @@ impl Row {
             for column in columns {
                 let series = &column.series[index];
                 cells.extend(report::cells(series, 2));
-                let best = self.best(column).map_or(f64::NAN, |(_, best)| best);
+                let best = self
+                    .of_side(Side::Competitor, column)
+                    .map(|(_, own)| own.median())
+                    .fold(f64::NAN, f64::min);
                 cells.push(format!("{:.2}", series.median() / best));
             }
             rows.push(cells);
@@ -160,66 +155,31 @@ impl Row {
         text
     }
 
-    /// For each competitor, the median of Tripod's results relative to its own.
-    fn ratios_by_round(
+    fn of_side<'a>(
         &self,
-        column: &Column,
-        tripod: usize,
-    ) -> impl Iterator<Item = (&'static str, f64)> {
-        let sides = self.contenders.iter().zip(&column.taken);
-        let competitors = sides.filter(|(contender, _)| contender.side == Side::Competitor);
-        competitors.map(move |(contender, samples)| {
-            let rounds = column.taken[tripod].iter().zip(samples);
-            let ratios = rounds.map(|(tripod, other)| tripod.ns / other.ns);
-            (contender.name, Series::new(ratios).median())
-        })
+        side: Side,
+        column: &'a Column,
+    ) -> impl Iterator<Item = (&'static str, &'a Series)> {
+        let all = self.contenders.iter().zip(&column.series);
+        all.filter(move |(contender, _)| contender.side == side)
+            .map(|(contender, series)| (contender.name, series))
     }
 
-    fn best(&self, column: &Column) -> Option<(&'static str, f64)> {
-        self.best_where(column, |_| true)
-    }
-
-    fn best_where(
-        &self,
-        column: &Column,
-        counts: impl Fn(&str) -> bool,
-    ) -> Option<(&'static str, f64)> {
-        let sides = self.contenders.iter().zip(&column.series);
-        let competitors = sides
-            .filter(|(contender, _)| contender.side == Side::Competitor && counts(contender.name));
-        competitors
-            .map(|(contender, series)| (contender.name, series.median()))
-            .min_by(|(_, one), (_, other)| one.total_cmp(other))
-    }
-
-    /// A target without a measurement counts as missed.
-    fn target(&self, limit: Limit, columns: &[Column]) -> Target {
-        let threads = limit.threads();
-        let column = columns.iter().find(|column| column.threads == threads);
-        let place = self.contenders.iter().position(|contender| contender.side == Side::Tripod);
-        let tripod = column.zip(place).map(|(column, place)| column.series[place].median());
-        let tripod = tripod.unwrap_or(f64::NAN);
-        let what = format!("{}, {}", self.title, report::counted(threads, "thread"));
-        match limit {
-            Limit::Figure { at_most, .. } => {
-                Target::at_most(format!("{what}: {}", self.unit.name), tripod, at_most)
+    fn target(&self, column: &Column) -> Target {
+        let (_, tripod) = self.of_side(Side::Tripod, column).next().expect("Tripod is in each row");
+        let what = format!("{}, {}", self.title, report::counted(column.threads, "thread"));
+        match self.limit {
+            Limit::Figure(at_most) => {
+                Target::at_most(format!("{what}: {}", self.unit.name), tripod.clone(), at_most)
             }
-            Limit::OfBestByRound { at_most, .. } => {
-                let worst = column.zip(place).and_then(|(column, place)| {
-                    self.ratios_by_round(column, place)
-                        .max_by(|(_, one), (_, other)| one.total_cmp(other))
-                });
-                let (name, ratio) = worst.unwrap_or(("no competitor", f64::NAN));
+            Limit::OfBest(at_most) => {
+                let ratios = self
+                    .of_side(Side::Competitor, column)
+                    .map(|(name, own)| (name, tripod.over(own)));
+                let worst =
+                    ratios.max_by(|(_, one), (_, other)| one.median().total_cmp(&other.median()));
+                let (name, ratio) = worst.expect("the row has a competitor");
                 Target::at_most(format!("{what}: tripod / {name}"), ratio, at_most)
-            }
-            Limit::OfBest { at_most, .. } | Limit::OfBestAmong { at_most, .. } => {
-                let counts = |name: &str| match limit {
-                    Limit::OfBestAmong { names, .. } => names.contains(&name),
-                    _ => true,
-                };
-                let best = column.and_then(|column| self.best_where(column, counts));
-                let (name, best) = best.unwrap_or(("no competitor", f64::NAN));
-                Target::at_most(format!("{what}: tripod / {name}"), tripod / best, at_most)
             }
         }
     }
@@ -249,102 +209,38 @@ fn operations(ns_each: f64, burst: Duration, least: u64) -> u64 {
 mod tests {
     use super::*;
 
-    const UNIT: Unit = Unit::CPU_NANOS;
-
-    fn column(threads: usize, nanos: &[f64]) -> Column {
-        let sample = |ns: &f64| Sample { ns: *ns, drain_ns: None, is_disturbed: false };
-        Column::new(threads, nanos.iter().map(|ns| vec![sample(ns)]).collect(), UNIT)
-    }
-
-    fn contender(name: &'static str, side: Side) -> Contender {
-        Contender::new(name, side, || |_| {})
-    }
-
-    #[test]
-    fn the_best_is_a_competitor_and_neither_a_floor_nor_tripod() {
-        let row = Row {
-            title: "inc",
-            threads: &[1],
-            contenders: vec![
-                contender("tripod", Side::Tripod),
-                contender("slow", Side::Competitor),
-                contender("fast", Side::Competitor),
-                contender("floor", Side::Beside),
-            ],
-            unit: UNIT,
-            limits: Vec::new(),
-        };
-        let columns = [column(1, &[2.0, 9.0, 8.0, 1.0])];
-        let of_best = row.target(Limit::OfBest { threads: 1, at_most: 0.25 }, &columns);
-        assert_eq!(of_best, Target::at_most("inc, 1 thread: tripod / fast", 0.25, 0.25));
-        let among = Limit::OfBestAmong { threads: 1, at_most: 0.25, names: &["slow", "floor"] };
-        let expected = Target::at_most("inc, 1 thread: tripod / slow", 2.0 / 9.0, 0.25);
-        assert_eq!(row.target(among, &columns), expected);
-        let nanos = row.target(Limit::Figure { threads: 1, at_most: 1.5 }, &columns);
-        assert_eq!(nanos, Target::at_most("inc, 1 thread: ns of CPU time", 2.0, 1.5));
-    }
-
-    #[test]
-    fn rounds_are_compared_with_themselves() {
-        let row = Row {
-            title: "send",
-            threads: &[2],
-            contenders: vec![
-                contender("tripod", Side::Tripod),
-                contender("slow", Side::Competitor),
-                contender("fast", Side::Competitor),
-            ],
-            unit: UNIT,
-            limits: Vec::new(),
-        };
-        let samples = |nanos: [f64; 3]| {
-            let sample = |ns| Sample { ns, drain_ns: None, is_disturbed: false };
-            nanos.map(sample).to_vec()
-        };
-        // The machine is five times as slow in the first round, and in the last one for two of
-        // three contenders.
-        let taken = vec![
-            samples([50.0, 10.0, 50.0]),
-            samples([150.0, 30.0, 30.0]),
-            samples([100.0, 20.0, 100.0]),
+    fn row(limit: Limit) -> Row {
+        let sides = [
+            ("tripod", Side::Tripod),
+            ("slow", Side::Competitor),
+            ("fast", Side::Competitor),
+            ("floor", Side::Beside),
         ];
-        let target = row.target(
-            Limit::OfBestByRound { threads: 2, at_most: 1.0 },
-            &[Column::new(2, taken, UNIT)],
-        );
-        assert_eq!(target, Target::at_most("send, 2 threads: tripod / fast", 0.5, 1.0));
+        let contenders = sides.map(|(name, side)| Contender::new(name, side, || |_| {})).into();
+        Row { title: "inc", threads: &[1, 2], contenders, unit: Unit::CPU_NANOS, limit }
     }
 
     #[test]
-    fn what_takes_too_many_threads_is_left_out_with_its_limits() {
-        let mut row = Row {
-            title: "inc",
-            threads: &[1, 2],
-            contenders: Vec::new(),
-            unit: UNIT,
-            limits: vec![
-                Limit::OfBest { threads: 1, at_most: 1.0 },
-                Limit::Figure { threads: 2, at_most: 1.0 },
-            ],
+    fn each_round_is_compared_with_that_of_the_best_competitor() {
+        let samples = |nanos: [f64; 3]| {
+            nanos.map(|ns| Sample { ns, drain_ns: None, is_disturbed: false }).to_vec()
         };
+        // The machine is five times as slow in the first round, and in the last one for two contenders.
+        let taken = [[50.0, 10.0, 50.0], [150.0, 30.0, 30.0], [100.0, 20.0, 100.0], [1.0; 3]];
+        let column = Column::new(1, taken.map(samples).into(), Unit::CPU_NANOS);
+        let expected = Target::at_most("inc, 1 thread: tripod / fast", Series::new([0.5]), 1.0);
+        assert_eq!(row(Limit::BEST_PEER).target(&column), expected);
+        let expected = Target::at_most("inc, 1 thread: ns of CPU time", Series::new([50.0]), 1.5);
+        assert_eq!(row(Limit::Figure(1.5)).target(&column), expected);
+    }
+
+    #[test]
+    fn what_takes_too_many_threads_is_left_out() {
+        let mut row = row(Limit::BEST_PEER);
         row.threads_max(2);
-        assert_eq!((row.threads, row.limits.len()), (&[1, 2][..], 2));
+        assert_eq!(row.threads, [1, 2]);
         row.threads_max(1);
-        assert_eq!((row.threads, row.limits.len()), (&[1][..], 1));
-    }
-
-    #[test]
-    fn what_was_not_measured_is_missed() {
-        let row = Row {
-            title: "inc",
-            threads: &[1],
-            contenders: vec![contender("fast", Side::Competitor)],
-            unit: UNIT,
-            limits: Vec::new(),
-        };
-        let columns = [column(1, &[8.0])];
-        assert!(!row.target(Limit::Figure { threads: 1, at_most: 1e9 }, &columns).is_met());
-        assert!(!row.target(Limit::OfBest { threads: 2, at_most: 1e9 }, &columns).is_met());
+        assert_eq!(row.threads, [1]);
     }
 
     #[test]

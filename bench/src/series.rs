@@ -4,6 +4,13 @@
 
 use std::time::Duration;
 
+use crate::target::Target;
+
+/// Fewer rounds have no interval.
+const ROUNDS_MIN: u32 = 6;
+/// How often the rounds are doubled. Each look at the intervals is another chance of a wrong verdict.
+const DOUBLINGS_MAX: u32 = 2;
+
 /// The times of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Measurement {
@@ -13,12 +20,15 @@ pub(crate) struct Measurement {
     pub(crate) cpu: Duration,
 }
 
-/// The sorted samples of one result; never empty.
+/// The samples of one result; never empty.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Series(Vec<f64>);
+pub(crate) struct Series {
+    by_round: Vec<f64>,
+    sorted: Vec<f64>,
+}
 
 impl Series {
-    /// Sorts the samples.
+    /// Takes the samples in the order of their rounds.
     ///
     /// # Panics
     /// If there are none, or one is not finite.
@@ -26,29 +36,52 @@ impl Series {
         let mut samples: Vec<f64> = samples.into_iter().collect();
         assert!(!samples.is_empty(), "a series has a sample");
         assert!(samples.iter().all(|sample| sample.is_finite()), "{samples:?}");
+        let by_round = samples.clone();
         samples.sort_by(f64::total_cmp);
-        Self(samples)
+        Self { by_round, sorted: samples }
+    }
+
+    /// The ratio in each round, which a drift of the machine does not change.
+    pub(crate) fn over(&self, other: &Self) -> Self {
+        Self::new(self.by_round.iter().zip(&other.by_round).map(|(own, other)| own / other))
+    }
+
+    /// Two samples between which the true median lies with a confidence of 95 % or more, for any distribution (the sign
+    /// test). Unbounded for fewer than [`ROUNDS_MIN`] samples.
+    pub(crate) fn interval(&self) -> [f64; 2] {
+        let count = self.sorted.len();
+        // The chances that exactly and at most `below` samples are below the median.
+        let (mut log_exactly, mut at_most) = (-(count as f64), 0.0);
+        let is_unlikely = |&below: &usize| {
+            at_most += log_exactly.exp2();
+            log_exactly += ((count - below) as f64 / (below + 1) as f64).log2();
+            at_most <= 0.025
+        };
+        match (0..count).take_while(is_unlikely).last() {
+            Some(outside) => [self.sorted[outside], self.sorted[count - 1 - outside]],
+            None => [f64::NEG_INFINITY, f64::INFINITY],
+        }
     }
 
     /// The middle sample; for an even number, the mean of the two middle ones.
     pub(crate) fn median(&self) -> f64 {
-        let (low, high) = ((self.0.len() - 1) / 2, self.0.len() / 2);
-        f64::midpoint(self.0[low], self.0[high])
+        let (low, high) = ((self.sorted.len() - 1) / 2, self.sorted.len() / 2);
+        f64::midpoint(self.sorted[low], self.sorted[high])
     }
 
     /// The smallest sample that a `share` of all samples do not exceed; 0.99 for the 99th
     /// percentile.
     pub(crate) fn percentile(&self, share: f64) -> f64 {
-        let rank = (self.0.len() as f64 * share).ceil() as usize;
-        self.0[rank.clamp(1, self.0.len()) - 1]
+        let rank = (self.sorted.len() as f64 * share).ceil() as usize;
+        self.sorted[rank.clamp(1, self.sorted.len()) - 1]
     }
 
     pub(crate) fn min(&self) -> f64 {
-        self.0[0]
+        self.sorted[0]
     }
 
     pub(crate) fn max(&self) -> f64 {
-        self.0[self.0.len() - 1]
+        self.sorted[self.sorted.len() - 1]
     }
 
     /// The distance from the smallest to the largest sample, relative to the median, as a measure
@@ -69,16 +102,34 @@ impl Series {
 pub(crate) fn alternate<M, E>(
     competitors: usize,
     rounds: u32,
-    mut measure: impl FnMut(usize) -> Result<M, E>,
+    measure: impl FnMut(usize) -> Result<M, E>,
 ) -> Result<Vec<Vec<M>>, E> {
+    until_decided(competitors, rounds, measure, |_| Vec::new()).map(|(taken, _)| taken)
+}
+
+/// As [`alternate`], but doubles the rounds while a target of `judge` is undecided, and returns those too. A run with
+/// too few rounds for an interval is meant to be quick, and gets no more.
+pub(crate) fn until_decided<M, E>(
+    competitors: usize,
+    rounds: u32,
+    mut measure: impl FnMut(usize) -> Result<M, E>,
+    judge: impl Fn(&[Vec<M>]) -> Vec<Target>,
+) -> Result<(Vec<Vec<M>>, Vec<Target>), E> {
     let mut taken: Vec<Vec<M>> = (0..competitors).map(|_| Vec::new()).collect();
-    for round in 0..rounds as usize {
-        for turn in 0..competitors {
-            let competitor = (round + turn) % competitors;
-            taken[competitor].push(measure(competitor)?);
+    let mut next = 0..rounds as usize;
+    let rounds_max = if rounds < ROUNDS_MIN { next.end } else { next.end << DOUBLINGS_MAX };
+    loop {
+        for round in next.clone() {
+            for competitor in (0..competitors).map(|turn| (round + turn) % competitors) {
+                taken[competitor].push(measure(competitor)?);
+            }
         }
+        let targets = judge(&taken);
+        if next.end == rounds_max || targets.iter().all(Target::is_decided) {
+            return Ok((taken, targets));
+        }
+        next = next.end..2 * next.end;
     }
-    Ok(taken)
 }
 
 #[cfg(test)]
@@ -99,6 +150,32 @@ mod tests {
         check(&[4.0, 1.0, 3.0, 2.0], 2.5, 1.0, 4.0, 3.0 / 2.5);
         check(&[5.0], 5.0, 5.0, 5.0, 0.0);
         check(&[0.0, 0.0], 0.0, 0.0, 0.0, 0.0);
+    }
+
+    #[test]
+    fn an_interval_has_the_ranks_of_the_sign_test() {
+        let interval = |count: u32| Series::new((1..=count).rev().map(f64::from)).interval();
+        for (count, rank) in [(6, 1), (8, 1), (9, 2), (12, 3), (20, 6), (100, 40)] {
+            assert_eq!(interval(count), [rank, count + 1 - rank].map(f64::from));
+        }
+        assert_eq!(interval(ROUNDS_MIN - 1), [f64::NEG_INFINITY, f64::INFINITY]);
+    }
+
+    #[test]
+    fn rounds_are_added_until_the_interval_decides() {
+        let run = |rounds, samples: &[f64]| {
+            let mut samples = samples.iter().copied().cycle();
+            let judge =
+                |taken: &[Vec<f64>]| vec![Target::at_most("x", Series::new(taken[0].clone()), 1.0)];
+            let (taken, targets) =
+                until_decided(1, rounds, |_| samples.next().ok_or(()), judge).unwrap();
+            let cells = targets[0].cells();
+            format!("{}: {} {}", taken[0].len(), cells[1], cells[3])
+        };
+        assert_eq!(run(6, &[1.1, 1.3]), "6: 1.200 (1.100 to 1.300) MISSED");
+        assert_eq!(run(6, &[9.0, 0.5, 0.5, 0.5, 0.5, 0.5]), "12: 0.500 (0.500 to 0.500) met");
+        assert_eq!(run(6, &[0.7, 1.1]), "24: 0.900 (0.700 to 1.100) undecided");
+        assert_eq!(run(3, &[0.5]), "3: 0.500 (few rounds) undecided");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use crate::allocator::Malloc;
 use crate::alone;
 use crate::error::BenchError;
-use crate::series::{Series, alternate};
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 use crate::{machine, report};
 
@@ -88,14 +88,15 @@ pub(crate) fn run(args: &ServiceArgs, out: &mut impl Write) -> Result<Vec<Target
         ("reserved", "tripod, reservations"),
         ("glued", "tokio, semaphore, bytes, prometheus"),
     ];
-    let taken = alternate(services.len(), rounds, |index| {
+    let measure = |index: usize| {
         let words =
             ["service", "serve", services[index].0, &requests.to_string()].map(str::to_owned);
         alone::start(&words, Malloc::System)?.figures::<5>()
-    })?;
+    };
+    let (taken, targets) = until_decided(services.len(), rounds, measure, targets)?;
+    let rounds = taken[0].len();
     let header = ["", "requests/s", "median ms", "p99 ms", "refused", "peak of budget"];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
-    let mut all = Vec::new();
     for ((_, name), samples) in services.iter().zip(taken) {
         let series = |index: usize| Series::new(samples.iter().map(|figures| figures[index]));
         let figures = Figures {
@@ -113,7 +114,6 @@ pub(crate) fn run(args: &ServiceArgs, out: &mut impl Write) -> Result<Vec<Target
             format!("{:.0}", figures.refused),
             format!("{:.2}", figures.peak_bytes / BUDGET_BYTES as f64),
         ]);
-        all.push(figures);
     }
     let text = format!(
         "{}\n{CONNECTIONS} connections, buffers of {} to {} KiB in a budget of {} MiB, median of {rounds}\n{}\n",
@@ -124,15 +124,32 @@ pub(crate) fn run(args: &ServiceArgs, out: &mut impl Write) -> Result<Vec<Target
         report::table(&rows)
     );
     out.write_all(text.as_bytes()).map_err(BenchError::Output)?;
-    let glued = all[2];
-    let targets = all.iter().zip(["pooled", "reserved"]).flat_map(|(tripod, how)| {
-        let peak = tripod.peak_bytes / BUDGET_BYTES as f64;
-        let p99 = tripod.p99_ms / glued.p99_ms;
+    Ok(targets)
+}
+
+fn targets(taken: &[Vec<[f64; 5]>]) -> Vec<Target> {
+    let series = |service: usize| {
+        std::array::from_fn(|index| {
+            Series::new(taken[service].iter().map(|figures| figures[index]))
+        })
+    };
+    let [glued_rate, _, glued_p99, _, _] = series(2);
+    let of_service = |(service, how)| {
+        let [rate, _, p99, refused, peak] = series(service);
         [
-            Target::at_most(format!("{how}: refused requests"), tripod.refused, 0.0),
-            Target::at_most(format!("{how}: peak memory / budget"), peak, 1.0),
-            Target::at_most(format!("{how}: p99, tripod / glued"), p99, 1.0),
+            Target::at_most(format!("{how}: refused requests"), refused.max(), 0.0),
+            Target::at_most(
+                format!("{how}: peak memory / budget"),
+                peak.max() / BUDGET_BYTES as f64,
+                1.0,
+            ),
+            Target::at_least(
+                format!("{how}: requests/s, tripod / glued"),
+                rate.over(&glued_rate),
+                1.0,
+            ),
+            Target::at_most(format!("{how}: p99, tripod / glued"), p99.over(&glued_p99), 1.0),
         ]
-    });
-    Ok(targets.collect())
+    };
+    ["pooled", "reserved"].into_iter().enumerate().flat_map(of_service).collect()
 }

@@ -1,13 +1,45 @@
-//! Performance targets, which a measurement meets or misses.
+//! Performance targets, which a measurement meets or misses, or leaves undecided.
 
 use std::fmt;
+
+use crate::series::Series;
 
 /// A result with its target.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Target {
     what: String,
-    figure: f64,
+    estimate: Estimate,
     limit: Limit,
+}
+
+/// A single figure, or the median of a series with its [interval](Series::interval).
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Estimate {
+    figure: f64,
+    interval: Option<[f64; 2]>,
+}
+
+impl From<f64> for Estimate {
+    fn from(figure: f64) -> Self {
+        Self { figure, interval: None }
+    }
+}
+
+impl From<Series> for Estimate {
+    fn from(series: Series) -> Self {
+        Self { figure: series.median(), interval: Some(series.interval()) }
+    }
+}
+
+impl fmt::Display for Estimate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.3}", self.figure)?;
+        match self.interval {
+            Some([low, high]) if high.is_finite() => write!(f, " ({low:.3} to {high:.3})"),
+            Some(_) => f.write_str(" (few rounds)"),
+            None => Ok(()),
+        }
+    }
 }
 
 /// The direction of a target; the limit itself meets both.
@@ -15,6 +47,16 @@ pub(crate) struct Target {
 enum Limit {
     AtMost(f64),
     AtLeast(f64),
+}
+
+impl Limit {
+    /// NaN meets none.
+    fn is_met_by(self, figure: f64) -> bool {
+        match self {
+            Self::AtMost(limit) => figure <= limit,
+            Self::AtLeast(limit) => figure >= limit,
+        }
+    }
 }
 
 impl fmt::Display for Limit {
@@ -27,35 +69,59 @@ impl fmt::Display for Limit {
 }
 
 impl Target {
-    /// A result that must not exceed `limit`, such as a ratio of two medians.
-    pub(crate) fn at_most(what: impl Into<String>, figure: f64, limit: f64) -> Self {
-        Self { what: what.into(), figure, limit: Limit::AtMost(limit) }
+    /// A result that must not exceed `limit`, such as Tripod's time [over](Series::over) that of a competitor.
+    pub(crate) fn at_most(
+        what: impl Into<String>,
+        result: impl Into<Estimate>,
+        limit: f64,
+    ) -> Self {
+        Self { what: what.into(), estimate: result.into(), limit: Limit::AtMost(limit) }
     }
 
     /// A result that must be at least `limit`, such as Tripod's speed relative to a competitor.
-    pub(crate) fn at_least(what: impl Into<String>, figure: f64, limit: f64) -> Self {
-        Self { what: what.into(), figure, limit: Limit::AtLeast(limit) }
+    pub(crate) fn at_least(
+        what: impl Into<String>,
+        result: impl Into<Estimate>,
+        limit: f64,
+    ) -> Self {
+        Self { what: what.into(), estimate: result.into(), limit: Limit::AtLeast(limit) }
     }
 
+    #[cfg(test)]
     pub(crate) fn what(&self) -> &str {
         &self.what
     }
 
+    #[cfg(test)]
     pub(crate) fn figure(&self) -> f64 {
-        self.figure
+        self.estimate.figure
     }
 
-    /// The target as text, such as "at most 1.500".
-    pub(crate) fn limit(&self) -> String {
-        self.limit.to_string()
+    /// Its name, result, limit and verdict.
+    pub(crate) fn cells(&self) -> Vec<String> {
+        let verdict = match (self.is_decided(), self.is_met()) {
+            (false, _) => "undecided",
+            (true, true) => "met",
+            (true, false) => "MISSED",
+        };
+        vec![
+            self.what.clone(),
+            self.estimate.to_string(),
+            self.limit.to_string(),
+            verdict.to_owned(),
+        ]
     }
 
-    /// Whether the target is met; NaN never meets it.
+    /// Whether the figure meets the limit, whatever its interval.
     pub(crate) fn is_met(&self) -> bool {
-        match self.limit {
-            Limit::AtMost(limit) => self.figure <= limit,
-            Limit::AtLeast(limit) => self.figure >= limit,
-        }
+        self.limit.is_met_by(self.estimate.figure)
+    }
+
+    /// Whether all of the interval is on one side of the limit.
+    pub(crate) fn is_decided(&self) -> bool {
+        self.estimate
+            .interval
+            .is_none_or(|[low, high]| self.limit.is_met_by(low) == self.limit.is_met_by(high))
     }
 }
 

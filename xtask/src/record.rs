@@ -136,7 +136,7 @@ fn targets(output: &str) -> Vec<Target<'_>> {
     let target = |line| {
         let cells = str::split(line, "  ").map(str::trim).filter(|cell| !cell.is_empty());
         match *cells.collect::<Vec<_>>() {
-            [what, figure, limit, verdict @ ("met" | "MISSED")] => {
+            [what, figure, limit, verdict @ ("met" | "MISSED" | "undecided")] => {
                 Some(Target { what, figure, limit, verdict })
             }
             _ => None,

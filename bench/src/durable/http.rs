@@ -1,7 +1,7 @@
 //! Tripod's queue over HTTP: `tripod serve`, with one connection per caller.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,12 +19,19 @@ use super::{PAYLOAD, server};
 use crate::error::BenchError;
 use server::Server;
 
-/// Adds jobs to a separate server, through one connection per caller.
-pub(super) fn contender(runtime: &Rc<Runtime>, tripod: PathBuf) -> Contender {
-    let runtime = Rc::clone(runtime);
-    let name = "tripod over HTTP, 64 connections";
-    Contender::new(name, Row::Enqueue, Whose::TripodHttp, move |time| {
-        enqueue(&runtime, &start(&tripod)?.0, time)
+/// A separate server, with one connection per caller.
+pub(super) fn contenders(runtime: &Rc<Runtime>, tripod: &Path) -> [Contender; 2] {
+    [(Row::Enqueue, Load::ENQUEUE), (Row::WholeLife, Load::WHOLE_LIFE)].map(|(row, load)| {
+        let (runtime, tripod) = (Rc::clone(runtime), tripod.to_owned());
+        Contender::new("tripod over HTTP", row, Whose::TripodHttp, move |time| {
+            let (server, _) = start(&tripod)?;
+            load.measure(
+                &runtime,
+                Some(&server),
+                runtime.block_on(Callers::connect(&server))?,
+                time,
+            )
+        })
     })
 }
 

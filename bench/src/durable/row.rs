@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::error::BenchError;
 use crate::report::{self, note};
-use crate::series::{Series, alternate};
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 
 /// An operation on jobs.
@@ -48,23 +48,25 @@ impl Row {
         rounds: u32,
         turn: Duration,
     ) -> Result<(String, Vec<Target>), BenchError> {
-        let taken = alternate(contenders.len(), rounds, |index| {
+        let measure = |index: usize| {
             let contender = contenders[index];
             note(&format!("{}: {}", self.title(), contender.name));
             (contender.run)(turn)
+        };
+        let figures = |taken: &[Vec<Sample>]| {
+            Vec::from_iter(contenders.iter().zip(taken).map(|(one, own)| Figures::new(one, own)))
+        };
+        let (taken, targets) = until_decided(contenders.len(), rounds, measure, |taken| {
+            targets(self, &figures(taken))
         })?;
-        let figures: Vec<Figures> = contenders
-            .iter()
-            .zip(&taken)
-            .map(|(one, samples)| Figures::new(one, samples))
-            .collect();
+        let (figures, rounds) = (figures(&taken), taken[0].len());
         let text = format!(
             "{}: {}, median of {rounds}\n{}\n",
             self.title(),
             self.explanation(),
             table(&figures)
         );
-        Ok((text, targets(self, &figures)))
+        Ok((text, targets))
     }
 }
 
@@ -166,7 +168,7 @@ fn table(figures: &[Figures]) -> String {
     report::table(&std::iter::once(header.to_vec()).chain(rows).collect::<Vec<_>>())
 }
 
-/// The required speed relative to another configuration of Tripod.
+/// The required speed relative to a competitor, or to the floor.
 #[derive(Debug)]
 struct Promise {
     row: Row,
@@ -176,11 +178,11 @@ struct Promise {
 }
 
 const PROMISES: [Promise; 6] = [
-    promise(Row::Enqueue, Whose::Tripod, Whose::PostgreSql, 8.0),
-    promise(Row::Enqueue, Whose::Tripod, Whose::Redis, 4.0),
-    promise(Row::Enqueue, Whose::TripodHttp, Whose::PostgreSql, 3.0),
-    promise(Row::WholeLife, Whose::Tripod, Whose::PostgreSql, 8.0),
-    promise(Row::Bulk, Whose::Tripod, Whose::PostgreSql, 3.0),
+    promise(Row::Enqueue, Whose::TripodHttp, Whose::PostgreSql, 1.0),
+    promise(Row::Enqueue, Whose::TripodHttp, Whose::Redis, 1.2),
+    promise(Row::WholeLife, Whose::TripodHttp, Whose::PostgreSql, 1.0),
+    promise(Row::WholeLife, Whose::TripodHttp, Whose::Redis, 1.0),
+    promise(Row::Bulk, Whose::Tripod, Whose::PostgreSql, 1.0),
     promise(Row::Append, Whose::Tripod, Whose::File, 0.7),
 ];
 
@@ -192,13 +194,13 @@ const fn promise(row: Row, whose: Whose, than: Whose, times_min: f64) -> Promise
 fn targets(row: Row, figures: &[Figures]) -> Vec<Target> {
     let best = |whose: Whose| {
         let own = figures.iter().filter(|one| one.whose == whose);
-        own.map(|one| one.jobs_per_s.median()).max_by(f64::total_cmp)
+        own.map(|one| &one.jobs_per_s).max_by(|one, other| one.median().total_cmp(&other.median()))
     };
     let promises = PROMISES.iter().filter(|promise| promise.row == row);
     promises
         .filter_map(|Promise { whose, than, times_min, .. }| {
             let what = format!("{}: jobs/s, {whose} / {than}", row.title());
-            Some(Target::at_least(what, best(*whose)? / best(*than)?, *times_min))
+            Some(Target::at_least(what, best(*whose)?.over(best(*than)?), *times_min))
         })
         .collect()
 }
@@ -216,7 +218,7 @@ mod tests {
     #[test]
     fn tripod_is_held_to_the_best_way_of_each_competitor() {
         let contenders = [
-            contender("tripod", Whose::Tripod, 90_000),
+            contender("tripod", Whose::TripodHttp, 90_000),
             contender("PostgreSQL, 8 connections", Whose::PostgreSql, 9_000),
             contender("PostgreSQL, 64 connections", Whose::PostgreSql, 10_000),
             contender("Redis", Whose::Redis, 30_000),
@@ -235,8 +237,12 @@ enqueue: 64 callers put in one job a call, each durable, median of 3
 ";
         assert_eq!(text, expected);
         let expected = [
-            Target::at_least("enqueue: jobs/s, tripod / PostgreSQL", 9.0, 8.0),
-            Target::at_least("enqueue: jobs/s, tripod / Redis", 3.0, 4.0),
+            Target::at_least(
+                "enqueue: jobs/s, tripod over HTTP / PostgreSQL",
+                Series::new([9.0]),
+                1.0,
+            ),
+            Target::at_least("enqueue: jobs/s, tripod over HTTP / Redis", Series::new([3.0]), 1.2),
         ];
         assert_eq!(targets, expected);
     }

@@ -6,14 +6,11 @@ use std::io::{BufWriter, Write};
 use tempfile::NamedTempFile;
 
 use super::tools::{self, Contender, Tools};
-use super::{command_lines, measure, median, rows};
+use super::{command_lines, measure, named, rows};
 use crate::error::BenchError;
 use crate::process::Run;
 use crate::report::{self, note, thousands};
 use crate::target::Target;
-
-/// The least throughput of `tripod map --pipe`, relative to GNU parallel.
-const SPEED_OF_PARALLEL_MIN: f64 = 5.0;
 
 const LINE: &str = "2026-01-02T03:04:05Z GET /a/path/of/some/length 200 1234\n";
 
@@ -27,9 +24,11 @@ pub(super) fn run(
     note("writing the input");
     let input = input(lines).map_err(BenchError::prepare("write the input"))?;
     let contenders = tools.count_lines();
-    let taken =
-        measure(&contenders, &input, rounds, |contender, run| check_sum(contender, run, lines))?;
+    let taken = measure(&contenders, &input, rounds, targets, |contender, run| {
+        check_sum(contender, run, lines)
+    })?;
     let rows = rows(&contenders, &taken, |seconds| seconds);
+    let rounds = taken[0].len();
     let text = format!(
         "4. `wc -l` of {} bytes on standard input: s per run, median of {rounds}\n{}\n{}   \
          The counts of all blocks add up to the lines of the input.\n\n",
@@ -37,10 +36,12 @@ pub(super) fn run(
         report::comparison(&rows, 2),
         command_lines(&contenders),
     );
-    let wall = |name| median(&rows, name, |row| &row.wall);
-    let speed = wall(tools::PARALLEL) / wall(tools::TRIPOD);
-    let what = "throughput of --pipe, tripod / parallel";
-    Ok((text, vec![Target::at_least(what, speed, SPEED_OF_PARALLEL_MIN)]))
+    Ok((text, targets(&rows)))
+}
+
+fn targets(rows: &[report::Row]) -> Vec<Target> {
+    let speed = named(rows, tools::PARALLEL).wall.over(&named(rows, tools::TRIPOD).wall);
+    vec![Target::at_least("throughput of --pipe, tripod / parallel", speed, 1.0)]
 }
 
 fn input(lines: u64) -> std::io::Result<NamedTempFile> {

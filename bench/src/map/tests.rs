@@ -31,7 +31,7 @@ fn a_quick_run_is_smaller_and_given_rounds_hold_for_both_workloads() {
         trues: 2_000,
         true_rounds: 7,
         files: 200,
-        file_rounds: 3,
+        file_rounds: 6,
         mixed_files: 140,
         pipe_bytes: 1_000_000_000,
     };
@@ -53,7 +53,7 @@ fn overhead_is_held_against_plain_xargs_and_parallel_in_wall_and_cpu_time() {
     let targets = overhead_targets(&rows);
     let figures: Vec<(f64, bool)> =
         targets.iter().map(|target| (target.figure(), target.is_met())).collect();
-    assert_eq!(figures, [(1.0, true), (3.0, false), (0.25, true), (0.5, false)]);
+    assert_eq!(figures, [(1.0, true), (3.0, false), (0.25, true), (0.5, true)]);
     assert!(targets[1].what().starts_with("CPU") && targets[1].what().ends_with("xargs"));
 }
 

@@ -10,7 +10,6 @@ use std::process::{Command, Stdio};
 use crate::error::BenchError;
 use crate::machine;
 use crate::process::{self, Run};
-use crate::report::note;
 
 /// The names of rows.
 pub(super) const XARGS: &str = "xargs";
@@ -79,6 +78,11 @@ impl Tools {
             self.contender(PARALLEL, &["--plain", "-j", &jobs, word]),
             self.contender(TRIPOD, &["map", "--jobs", &jobs, "--progress", "none", "-q", word]),
         ]
+    }
+
+    /// The least that a program takes, and `map` with its defaults.
+    pub(super) fn one_command(&self) -> [Contender; 2] {
+        [self.contender("true", &[]), self.contender(TRIPOD, &["map", "echo"])]
     }
 
     /// Compresses each file and prints its new size.
@@ -207,7 +211,7 @@ pub(crate) fn build_tripod() -> Result<PathBuf, BenchError> {
     let no_folder = || std::io::Error::other("this program lies in no target folder");
     let target = own.ancestors().nth(2).ok_or_else(no_folder);
     let target = target.map_err(BenchError::prepare("find the target folder"))?;
-    note("building tripod");
+    eprintln!("building tripod, which takes minutes the first time");
     let cargo = env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let mut command = Command::new(&cargo);
     command.args(["build", "--release", "--quiet", "--package", "tripod-cli", "--target-dir"]);

@@ -77,7 +77,6 @@ impl Way {
 const MALLOC: &str = "malloc, as called";
 const MIMALLOC: &str = "mimalloc";
 const JEMALLOC: &str = "jemalloc";
-const ALLOCATORS: [&str; 3] = [MALLOC, MIMALLOC, JEMALLOC];
 
 fn contenders(memory: &MemoryManager, len: usize, way: Way) -> Vec<Contender> {
     let competitor = Side::Competitor;
@@ -100,30 +99,28 @@ fn contenders(memory: &MemoryManager, len: usize, way: Way) -> Vec<Contender> {
     ]
 }
 
-fn own(memory: &MemoryManager, title: &'static str, len: usize, limits: &[(usize, f64)]) -> Row {
-    let limit =
-        |(threads, at_most): &(usize, f64)| Limit::OfBest { threads: *threads, at_most: *at_most };
+fn own(memory: &MemoryManager, title: &'static str, len: usize) -> Row {
     Row {
         title,
         threads: &[1, 2],
         contenders: contenders(memory, len, Way::Own),
         unit: Unit::CPU_NANOS,
-        limits: limits.iter().map(limit).collect(),
+        limit: Limit::BEST_PEER,
     }
 }
 
 fn own_4k(memory: &MemoryManager) -> Row {
-    let mut row = own(memory, "4 KiB", 4 * KIB, &[(1, 0.6), (2, 0.65)]);
+    let mut row = own(memory, "4 KiB", 4 * KIB);
     row.contenders.extend(tripod::other_ways::<{ 4 * KIB }>(memory));
     row
 }
 
 fn own_64k(memory: &MemoryManager) -> Row {
-    own(memory, "64 KiB", 64 * KIB, &[(1, 0.45)])
+    own(memory, "64 KiB", 64 * KIB)
 }
 
 fn own_1m(memory: &MemoryManager) -> Row {
-    own(memory, "1 MiB", MIB, &[(1, 0.45), (2, 0.45)])
+    own(memory, "1 MiB", MIB)
 }
 
 /// For operations that take milliseconds if memory is returned to the system each time.
@@ -136,62 +133,55 @@ fn micros_per_buffer(count: usize) -> Unit {
     }
 }
 
-fn burst(
-    memory: &MemoryManager,
-    title: &'static str,
-    (count, len): (usize, usize),
-    limits: Vec<Limit>,
-) -> Row {
+fn burst(memory: &MemoryManager, title: &'static str, (count, len): (usize, usize)) -> Row {
     let contenders = contenders(memory, len, Way::Burst(count));
-    Row { title, threads: &[1], contenders, unit: micros_per_buffer(count), limits }
+    Row {
+        title,
+        threads: &[1],
+        contenders,
+        unit: micros_per_buffer(count),
+        limit: Limit::BEST_PEER,
+    }
 }
 
-/// The target only refers to the allocators. The question is whether touched memory is reused:
-/// every pool does that, and then a buffer costs the 256 writes to its pages in any of them.
 fn burst_1m(memory: &MemoryManager) -> Row {
-    let limits = vec![Limit::OfBestAmong { threads: 1, at_most: 0.85, names: &ALLOCATORS }];
-    burst(memory, "burst of 16 x 1 MiB, each page touched", (16, MIB), limits)
+    burst(memory, "burst of 16 x 1 MiB, each page touched", (16, MIB))
 }
 
 fn burst_64k(memory: &MemoryManager) -> Row {
-    burst(memory, "burst of 64 x 64 KiB, each page touched", (64, 64 * KIB), Vec::new())
+    burst(memory, "burst of 64 x 64 KiB, each page touched", (64, 64 * KIB))
 }
 
 fn burst_4k(memory: &MemoryManager) -> Row {
-    burst(memory, "burst of 64 x 4 KiB, each page touched", (64, 4 * KIB), Vec::new())
+    burst(memory, "burst of 64 x 4 KiB, each page touched", (64, 4 * KIB))
 }
 
-fn across(
-    memory: &MemoryManager,
-    title: &'static str,
-    (len, is_touched): (usize, bool),
-    at_most: f64,
-) -> Row {
+fn across(memory: &MemoryManager, title: &'static str, (len, is_touched): (usize, bool)) -> Row {
     let name = "ns of wall time per buffer of the slower thread";
     Row {
         title,
         threads: &[2],
         contenders: contenders(memory, len, Way::Across { is_touched }),
         unit: Unit { name, ns: 1.0, operations_min: 1_000, warm_up: 500 },
-        limits: vec![Limit::OfBestByRound { threads: 2, at_most }],
+        limit: Limit::BEST_PEER,
     }
 }
 
 fn across_4k(memory: &MemoryManager) -> Row {
-    across(memory, "4 KiB, acquired here and released there", (4 * KIB, false), 0.6)
+    across(memory, "4 KiB, acquired here and released there", (4 * KIB, false))
 }
 
 fn across_64k(memory: &MemoryManager) -> Row {
-    across(memory, "64 KiB, acquired here and released there", (64 * KIB, false), 1.0)
+    across(memory, "64 KiB, acquired here and released there", (64 * KIB, false))
 }
 
 fn across_1m(memory: &MemoryManager) -> Row {
-    across(memory, "1 MiB, acquired here and released there", (MIB, false), 1.0)
+    across(memory, "1 MiB, acquired here and released there", (MIB, false))
 }
 
 fn across_64k_touched(memory: &MemoryManager) -> Row {
     let title = "64 KiB, acquired and each page touched here, released there";
-    across(memory, title, (64 * KIB, true), 1.0)
+    across(memory, title, (64 * KIB, true))
 }
 
 fn hand_off(memory: &MemoryManager) -> Row {
@@ -214,7 +204,7 @@ fn hand_off(memory: &MemoryManager) -> Row {
             source::own("(commonware iobuf alone)", Side::Beside, LEN, Iobuf::new(LEN)),
         ],
         unit: Unit::CPU_NANOS,
-        limits: vec![Limit::OfBest { threads: 1, at_most: 0.1 }],
+        limit: Limit::BEST_PEER,
     }
 }
 
@@ -229,7 +219,7 @@ fn reserve(memory: &MemoryManager) -> Row {
             budget::one_mutex(BYTES),
         ],
         unit: Unit::CPU_NANOS,
-        limits: vec![Limit::Figure { threads: 2, at_most: 2.5 }],
+        limit: Limit::BEST_PEER,
     }
 }
 

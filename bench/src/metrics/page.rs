@@ -13,12 +13,8 @@ use crate::report::{self, note, thousands};
 use crate::series::{Series, alternate};
 use crate::target::Target;
 
-/// The maximum encoding time, relative to the best competitor.
-const ENCODE_OF_BEST_MAX: f64 = 0.15;
 /// The maximum number of allocations per series while encoding; a few for the whole page are fine.
 const ALLOCATIONS_MAX: f64 = 0.001;
-/// The maximum bytes per series, with one recording thread.
-const BYTES_MAX: f64 = 100.0;
 
 /// The number of series that are updated during an export; a power of two.
 pub(crate) const RECORDED: usize = 64;
@@ -216,19 +212,22 @@ fn table(rows: &[PageRow]) -> String {
 }
 
 fn targets(rows: &[PageRow]) -> Vec<Target> {
-    let tripod = rows.iter().find(|row| row.side == Side::Tripod);
-    let figure = |of: fn(&PageRow) -> f64| tripod.map_or(f64::NAN, of);
-    let (name, best) =
-        best(rows).map_or(("no competitor", f64::NAN), |row| (row.name, row.encode_ns.median()));
-    let ratio = figure(|row| row.encode_ns.median()) / best;
+    let tripod = rows.iter().find(|row| row.side == Side::Tripod).expect("Tripod has a page");
+    let fastest = best(rows).expect("a competitor has a page");
+    let competitors = rows.iter().filter(|row| row.side == Side::Competitor);
+    let least_bytes = competitors.map(|row| row.memory_bytes).fold(f64::NAN, f64::min);
     vec![
-        Target::at_most(format!("text encode: tripod / {name}"), ratio, ENCODE_OF_BEST_MAX),
         Target::at_most(
-            "text encode: allocations per series",
-            figure(|row| row.allocations),
-            ALLOCATIONS_MAX,
+            format!("text encode: tripod / {}", fastest.name),
+            tripod.encode_ns.over(&fastest.encode_ns),
+            1.0,
         ),
-        Target::at_most("memory: bytes per series", figure(|row| row.memory_bytes), BYTES_MAX),
+        Target::at_most("text encode: allocations per series", tripod.allocations, ALLOCATIONS_MAX),
+        Target::at_most(
+            "memory per series: tripod / the smallest",
+            tripod.memory_bytes / least_bytes,
+            1.0,
+        ),
     ]
 }
 

@@ -21,7 +21,7 @@ use super::waiting::Where;
 use super::{Amounts, competitors, done};
 use crate::allocator::Malloc;
 use crate::error::BenchError;
-use crate::series::{Series, alternate};
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 use crate::{cpu, report};
 
@@ -33,7 +33,7 @@ const MESSAGE: usize = 64;
 /// One in this many messages goes to the blocking pool, and occupies a thread for this time.
 const BLOCKING_EVERY: u64 = 10;
 const BLOCKING: Duration = Duration::from_micros(50);
-const SPEED_MIN: f64 = 0.95;
+const SPEED_MIN: f64 = 0.99;
 
 /// The processing of a message before it is sent back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -53,18 +53,17 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
         (Work::Blocking, Where::Tripod),
         (Work::Blocking, Where::Tokio),
     ];
-    let taken = alternate(cases.len(), amounts.rounds, |index| {
+    let measure = |index: usize| {
         let (work, at) = cases[index];
         let task = Task::Echo { at, work, connections: amounts.connections };
         alone::start(task, Malloc::System)?.figures::<2>()
-    })?;
+    };
+    let (taken, targets) = until_decided(cases.len(), amounts.rounds, measure, targets)?;
     let header = ["", "wall us", "min", "max", "spread", "CPU us", "min", "max", "spread"];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
-    let mut medians = Vec::new();
-    for ((work, at), samples) in cases.into_iter().zip(taken) {
+    for ((work, at), samples) in cases.into_iter().zip(&taken) {
         let series = |index: usize| Series::new(samples.iter().map(|figures| figures[index]));
         let (wall, cpu) = (series(0), series(1));
-        medians.push(wall.median());
         let name = if at == Where::Tripod { "tripod" } else { "tokio::spawn" };
         let mixed = if work == Work::Blocking { ", mixed with blocking work" } else { "" };
         let cells = report::cells(&wall, 2).into_iter().chain(report::cells(&cpu, 2));
@@ -73,19 +72,22 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     let text = format!(
         "{TITLE}: each message of {} connections, processor time without the clients', median of {}\n{}\n",
         report::thousands(amounts.connections),
-        amounts.rounds,
+        taken[0].len(),
         report::table(&rows)
     );
-    let target = |what: &str, tripod: f64, tokio: f64| {
+    Ok((text, targets))
+}
+
+fn targets(taken: &[Vec<[f64; 2]>]) -> Vec<Target> {
+    let wall = |case: usize| Series::new(taken[case].iter().map(|[wall, _]| *wall));
+    let target = |what, tripod, tokio| {
         Target::at_least(
             format!("{TITLE}{what}: messages/s, tripod / tokio"),
-            tokio / tripod,
+            wall(tokio).over(&wall(tripod)),
             SPEED_MIN,
         )
     };
-    let targets =
-        vec![target("", medians[0], medians[1]), target(", mixed", medians[2], medians[3])];
-    Ok((text, targets))
+    vec![target("", 0, 1), target(", mixed", 2, 3)]
 }
 
 /// Returns the microseconds of wall time and of this process's CPU time per message.

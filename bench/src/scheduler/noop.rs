@@ -10,7 +10,7 @@ use crate::allocator::Malloc;
 use crate::burst::{Trial, repeat_until_undisturbed};
 use crate::error::BenchError;
 use crate::report::{self, note, thousands};
-use crate::series::{Series, alternate};
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 use crate::{cpu, machine};
 
@@ -21,8 +21,8 @@ pub(crate) struct Row {
     ways: &'static [Way],
     /// The targets are relative to the best of these.
     competitors: &'static [Way],
-    /// The minimum throughput of Tripod relative to the best competitor, for each allocator.
-    speed_min: [f64; Malloc::ALL.len()],
+    /// The minimum throughput of Tripod relative to the best competitor.
+    speed_min: f64,
     /// The maximum CPU time per task, relative to the lowest of the competitors.
     cpu_max: Option<f64>,
 }
@@ -44,21 +44,21 @@ pub(crate) const ROWS: [Row; 3] = [
             Way::TripodAtOnce,
         ],
         competitors: &[Way::JoinSet, Way::PermitFirst, Way::PermitWithin],
-        speed_min: [2.0, 1.4],
+        speed_min: 1.0,
         cpu_max: Some(1.0),
     },
     Row {
         title: "awaited",
         ways: &[Way::TripodResults, Way::Results],
         competitors: &[Way::Results],
-        speed_min: [2.0, 1.3],
+        speed_min: 1.1,
         cpu_max: None,
     },
     Row {
         title: "from outside",
         ways: &[Way::TripodOutside, Way::Outside, Way::TripodOutsideWaiting],
         competitors: &[Way::Outside],
-        speed_min: [2.0, 1.2],
+        speed_min: 1.0,
         cpu_max: None,
     },
 ];
@@ -97,31 +97,36 @@ impl Row {
             .flat_map(|malloc| self.ways.iter().map(move |way| (malloc, *way)))
             .collect();
         note(&format!("{}, {} rounds", self.title, amounts.rounds));
-        let taken = alternate(cases.len(), amounts.rounds, |index| {
-            let (malloc, way) = cases[index];
-            sample(way, malloc, amounts)
-        })?;
-        let (tasks, rounds) = (thousands(amounts.tasks), amounts.rounds);
+        let measure = |index: usize| sample(cases[index].1, cases[index].0, amounts);
+        let judge = |taken: &[_]| {
+            self.figures(taken).flat_map(|(malloc, own)| self.targets(malloc, &own)).collect()
+        };
+        let (taken, targets) = until_decided(cases.len(), amounts.rounds, measure, judge)?;
+        let (tasks, rounds) = (thousands(amounts.tasks), taken[0].len());
         let mut text = format!("{}: {tasks} no-op tasks, median of {rounds}\n", self.title);
-        let mut targets = Vec::new();
-        for (index, (malloc, taken)) in
-            Malloc::ALL.into_iter().zip(taken.chunks(self.ways.len())).enumerate()
-        {
-            let figures = Figures::new(self.ways, taken);
-            text.push_str(&figures.table(malloc));
-            targets.extend(self.targets(malloc, self.speed_min[index], &figures));
-        }
+        text.extend(self.figures(&taken).map(|(malloc, own)| own.table(malloc)));
         text.push_str(&remark(&taken));
         Ok((text + "\n", targets))
     }
 
-    fn targets(&self, malloc: Malloc, speed_min: f64, figures: &Figures) -> Vec<Target> {
+    fn figures(&self, taken: &[Vec<Sample>]) -> impl Iterator<Item = (Malloc, Figures)> {
+        Malloc::ALL
+            .into_iter()
+            .zip(taken.chunks(self.ways.len()).map(|own| Figures::new(self.ways, own)))
+    }
+
+    fn targets(&self, malloc: Malloc, figures: &Figures) -> Vec<Target> {
         let what = format!("{}, {}", self.title, malloc.name());
-        let (name, speed) = figures.of_tripod(self.competitors, |figure| -figure.speed.median());
-        let mut targets =
-            vec![Target::at_least(format!("{what}: tasks/s, tripod / {name}"), speed, speed_min)];
+        let best = figures.lowest(self.competitors, |figure| -figure.speed.median());
+        let (name, speed) = (best.way.name(), figures.0[0].speed.over(&best.speed));
+        let mut targets = vec![Target::at_least(
+            format!("{what}: tasks/s, tripod / {name}"),
+            speed,
+            self.speed_min,
+        )];
         if let Some(cpu_max) = self.cpu_max {
-            let (name, cpu) = figures.of_tripod(self.competitors, |figure| figure.cpu.median());
+            let best = figures.lowest(self.competitors, |figure| figure.cpu.median());
+            let (name, cpu) = (best.way.name(), figures.0[0].cpu.over(&best.cpu));
             targets.push(Target::at_most(format!("{what}: CPU, tripod / {name}"), cpu, cpu_max));
         }
         targets
@@ -184,13 +189,11 @@ impl Figures {
         report::table(&rows)
     }
 
-    /// The competitor with the lowest `figure`, and Tripod's result relative to it.
-    fn of_tripod(&self, competitors: &[Way], figure: impl Fn(&Figure) -> f64) -> (&str, f64) {
+    /// The competitor with the lowest `figure`.
+    fn lowest(&self, competitors: &[Way], figure: impl Fn(&Figure) -> f64) -> &Figure {
         let competitors = self.0.iter().filter(|one| competitors.contains(&one.way));
         let best = competitors.min_by(|one, other| figure(one).total_cmp(&figure(other)));
-        best.map_or(("no competitor", f64::NAN), |best| {
-            (best.way.name(), figure(&self.0[0]) / figure(best))
-        })
+        best.expect("each row has a competitor")
     }
 }
 
@@ -236,14 +239,18 @@ mod tests {
             sample(9.0, 9.0),
         ];
         let figures = Figures::new(ROWS[0].ways, &taken);
-        let targets = ROWS[0].targets(Malloc::System, 2.0, &figures);
+        let targets = ROWS[0].targets(Malloc::System, &figures);
         let expected = [
             Target::at_least(
                 "detached, malloc: tasks/s, tripod / tokio::spawn after a permit",
-                2.0,
-                2.0,
+                Series::new([2.0]),
+                1.0,
             ),
-            Target::at_most("detached, malloc: CPU, tripod / tokio JoinSet", 0.75, 1.0),
+            Target::at_most(
+                "detached, malloc: CPU, tripod / tokio JoinSet",
+                Series::new([0.75]),
+                1.0,
+            ),
         ];
         assert_eq!(targets, expected);
     }

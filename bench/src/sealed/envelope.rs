@@ -33,16 +33,16 @@ pub(super) fn run(args: &SealedArgs, out: &mut impl Write) -> Result<Vec<Target>
         threads: &[1],
         contenders: vec![empty_envelope(), bare_keys()],
         unit: MICROS,
-        limits: vec![Limit::OfBestByRound { threads: 1, at_most: 2.0 }],
+        limit: Limit::OfBest(2.0),
     };
     // Seven tenths of the speed.
-    let limits = vec![Limit::OfBestByRound { threads: 1, at_most: 1.0 / 0.7 }];
+    let limit = Limit::OfBest(1.0 / 0.7);
     let export = Row {
         title: "1 MiB exported",
         threads: &[1],
         contenders: vec![export(), export_with_new_sealer(), bare_gcm()],
         unit: MICROS,
-        limits,
+        limit,
     };
     super::measure([keys, export], args, out)
 }

@@ -63,7 +63,7 @@ fn commit() -> Row {
         threads: &[1],
         contenders: vec![tripod, bare],
         unit: Unit::CPU_NANOS,
-        limits: vec![Limit::OfBest { threads: 1, at_most: 1.0 / 0.35 }],
+        limit: Limit::OfBest(1.0 / 0.35),
     }
 }
 
@@ -85,7 +85,7 @@ fn read() -> Row {
         threads: &[1],
         contenders: vec![tripod, bare],
         unit: Unit::CPU_NANOS,
-        limits: vec![Limit::OfBest { threads: 1, at_most: 1.0 / 0.8 }],
+        limit: Limit::OfBest(1.0 / 0.8),
     }
 }
 

@@ -59,8 +59,8 @@ fn rows() -> Vec<Row> {
 const WIPED: [&str; 2] = ["AEGIS-256X4, then wiped", "AES-256-GCM, then wiped"];
 
 fn row(title: &'static str, share: f64, contenders: Vec<Contender>) -> Row {
-    let limits = vec![Limit::OfBest { threads: 1, at_most: 1.0 / share }];
-    Row { title, threads: &[1, 2], contenders, unit: Unit::CPU_NANOS, limits }
+    let limit = Limit::OfBest(1.0 / share);
+    Row { title, threads: &[1, 2], contenders, unit: Unit::CPU_NANOS, limit }
 }
 
 fn vault(suite: Suite) -> (MemoryManager, Vault) {
@@ -230,7 +230,7 @@ fn shred() -> Row {
             of("tripod, 64 bytes", Side::Beside, 64),
         ],
         unit: Unit { name: "ns", ns: 1.0, operations_min: 200, warm_up: 0 },
-        limits: vec![Limit::Figure { threads: 1, at_most: 200.0 }],
+        limit: Limit::Figure(200.0),
     }
 }
 
