@@ -229,7 +229,7 @@ fn a_machine_that_fails_everything_or_never_comes_is_named_and_fails_no_command(
 fn why_the_report_and_the_live_page_show_machines() {
     let script = r#"
         mkfifo go; start tripod map --on ssh://3/: --metrics-addr 127.0.0.1:0 'cat go; : {}' ::: 1 2> said
-        await 'grep -qs started .tripod/runs/1/events.jsonl'; address=$(grep -o 'http.*#token=.*' said)
+        await 'grep -qs started .tripod/runs/1/events.jsonl && grep -q token= said'; address=$(grep -o 'http.*#token=.*' said)
         status() { curl -s -H "X-Tripod-Token: ${address#*=}" ${address%#*}v1/run; }; await 'status | grep -q ":: 1"'
         status | jq -c '[(.machines[] | .name, .state, .running, .jobs), .workload.running[].label]'
         curl -s ${address%#*}v1/run | jq -c '[.machines[].name]'; : > go; wait $client
