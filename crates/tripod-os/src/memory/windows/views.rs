@@ -101,11 +101,10 @@ pub(super) unsafe fn unmap_view(base: NonNull<u8>) {
 /// # Safety
 /// As on Unix.
 pub unsafe fn sync_file(start: NonNull<u8>, len: usize) -> io::Result<()> {
-    // SAFETY: the caller ensures it; the contents do not change.
-    if region_at(start).Type == MEM_MAPPED
-        && unsafe { FlushViewOfFile(start.as_ptr().cast(), len) } == 0
-    {
-        return Err(io::Error::last_os_error());
+    if region_at(start).Type != MEM_MAPPED {
+        return Ok(());
     }
-    Ok(())
+    // SAFETY: the caller ensures it; the contents do not change.
+    let is_flushed = unsafe { FlushViewOfFile(start.as_ptr().cast(), len) } != 0;
+    if is_flushed { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
