@@ -200,9 +200,7 @@ impl SpanTimesBuilder {
 impl SpanTimes {
     /// Returns a builder of a layer that records in `collector`.
     pub fn builder(collector: &MetricsCollector) -> SpanTimesBuilder {
-        let clock = quanta::Clock::new();
-        let start = clock.raw();
-        let elapsed = move || Duration::from_nanos(clock.delta_as_nanos(start, clock.raw()));
+        let elapsed = || Duration::from_nanos(tripod_os::fast_clock::now_ns());
         SpanTimesBuilder {
             collector: collector.clone(),
             prefix: "span".to_owned(),

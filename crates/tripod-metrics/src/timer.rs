@@ -2,11 +2,10 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::OnceLock;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quanta::Clock;
+use tripod_os::fast_clock::now_ns;
 
 use crate::histogram::Histogram;
 
@@ -49,7 +48,7 @@ impl Timer {
     /// Starts a measurement, which is recorded when the returned guard is dropped.
     #[inline]
     pub fn start(&self) -> TimerGuard<'_> {
-        TimerGuard { timer: self, started: now(), is_recorded: false }
+        TimerGuard { timer: self, started: now_ns(), is_recorded: false }
     }
 
     /// Runs `work` and records its duration, as cancelled if it panics.
@@ -169,7 +168,7 @@ impl<F: Future> Future for Timed<F> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         let this = self.project();
-        let started = *this.started.get_or_insert_with(now);
+        let started = *this.started.get_or_insert_with(now_ns);
         let result = this.future.poll(context);
         if result.is_ready() {
             *this.started = None;
@@ -185,22 +184,10 @@ impl<F> std::fmt::Debug for Timed<F> {
     }
 }
 
-fn clock() -> &'static Clock {
-    static CLOCK: OnceLock<Clock> = OnceLock::new();
-    CLOCK.get_or_init(Clock::new)
-}
-
-/// The current clock ticks.
-#[inline]
-fn now() -> u64 {
-    clock().raw()
-}
-
 /// Returns 0 if the clock went back when the thread moved to another processor.
 #[inline]
 fn nanoseconds_since(started: u64) -> u64 {
-    let clock = clock();
-    clock.delta_as_nanos(started, clock.raw())
+    now_ns().saturating_sub(started)
 }
 
 #[inline]

@@ -5,7 +5,7 @@
 //!
 //! | subject | modules |
 //! |---|---|
-//! | for the libraries too | [`memory`], [`cgroup`], [`own_process`], [`disk`], [`host`], [`portable`] |
+//! | for the libraries too | [`memory`], [`cgroup`], [`own_process`], [`disk`], [`fast_clock`], [`host`], [`portable`] |
 //! | processes | [`process`], with the [`Tree`](process::tree::Tree) of a command; [`exec`], [`signal`] |
 //! | the machine | [`capacity`], [`load`], [`clock`], [`random`], [`network`], [`systemd`] |
 //! | files that others must not reach | [`private`], [`secret`], [`socket`], [`user_dirs`] |
@@ -32,6 +32,7 @@ pub mod portable;
 
 pub mod cgroup;
 pub mod disk;
+pub mod fast_clock;
 pub mod host;
 mod kernel_file;
 #[cfg(feature = "memory")]

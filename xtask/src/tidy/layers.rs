@@ -15,7 +15,7 @@ const LAYERS: [(&str, &[&str]); 20] = [
     ("tripod-metrics", &["tripod-history", "tripod-os"]),
     ("tripod-memory", &["tripod-metrics", "tripod-os"]),
     ("tripod-model", &["tripod-os"]),
-    ("tripod-scheduler", &["tripod-metrics", "tripod-memory", "tripod-model"]),
+    ("tripod-scheduler", &["tripod-os", "tripod-metrics", "tripod-memory", "tripod-model"]),
     ("tripod-queue", &["tripod-metrics", "tripod-os", "tripod-scheduler"]),
     ("tripod-api", &[]),
     ("tripod-dashboard", &[]),

@@ -1,9 +1,11 @@
 //! The time of a scheduler, in nanoseconds since it was built.
 //!
-//! It is read for every poll, so it comes from the processor's time stamp counter where that is steady. This costs a
-//! third of the system clock. Once tokio's clock is paused, the scheduler follows that one, so that tests can advance it.
+//! It is read for every poll, so it comes from the [`fast_clock`]. Once tokio's clock is paused, the scheduler
+//! follows that one, so that tests can advance it.
 
 use std::time::{Duration, Instant, SystemTime};
+
+use tripod_os::fast_clock;
 
 use crate::queue::nanos;
 use crate::sync::{AtomicBool, Ordering};
@@ -22,8 +24,7 @@ pub(crate) struct Clock {
 #[derive(Debug)]
 enum Source {
     Counter {
-        clock: quanta::Clock,
-        begin: u64,
+        begin_ns: u64,
     },
     Tokio,
     /// Always returns the same time: a loom model must be deterministic, and Miri has no counter.
@@ -42,9 +43,7 @@ impl Source {
         if is_tokio_paused() {
             return Self::Tokio;
         }
-        let clock = quanta::Clock::new();
-        let begin = clock.raw();
-        Self::Counter { clock, begin }
+        Self::Counter { begin_ns: fast_clock::now_ns() }
     }
 }
 
@@ -63,7 +62,7 @@ impl Clock {
             Source::Counter { .. } if self.is_paused.load(Ordering::Relaxed) => {
                 nanos(self.tokio_epoch.elapsed())
             }
-            Source::Counter { clock, begin } => clock.delta_as_nanos(*begin, clock.raw()),
+            Source::Counter { begin_ns } => fast_clock::now_ns().saturating_sub(*begin_ns),
             Source::Tokio => nanos(self.tokio_epoch.elapsed()),
             #[cfg(any(loom, miri))]
             Source::Still => 0,
