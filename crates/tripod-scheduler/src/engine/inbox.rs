@@ -101,14 +101,14 @@ impl<P> Inbox<P> {
         !is_known(self.arrived.0.fetch_or(own | 1 << priority.index(), Ordering::SeqCst))
     }
 
-    /// Takes out all tasks, the oldest first. `supply` gets the unused IDs of each shard that had tasks, and adds new
-    /// ones. Called only under the lock of the scheduler state.
+    /// Takes out all tasks, the oldest first. `lacks_ids` gets each of their shards that has used many IDs, and their
+    /// number. The shard is not locked then, so its thread goes on submitting. Called only under the lock of the scheduler state.
     ///
     /// If it takes a task, it also takes every task that any thread submitted before it.
     pub(crate) fn take_all(
         &self,
         submissions: &mut Vec<Submission<P>>,
-        mut supply: impl FnMut(&mut VecDeque<TaskId>),
+        mut lacks_ids: impl FnMut(usize, usize),
     ) {
         let mut open: [Option<MutexGuard<'_, ShardContents<P>>>; SHARDS] = Default::default();
         let mut arrived = self.arrived.0.load(Ordering::SeqCst);
@@ -126,10 +126,21 @@ impl<P> Inbox<P> {
             }
         }
         let mut shards = 0;
-        for contents in open.iter_mut().flatten() {
-            submissions.append(&mut contents.submissions);
-            supply(&mut contents.ids);
+        let mut missing = [0; SHARDS];
+        for (contents, missing) in open.into_iter().zip(&mut missing) {
+            let Some(mut contents) = contents else { continue };
+            if submissions.is_empty() {
+                std::mem::swap(submissions, &mut contents.submissions);
+            } else {
+                submissions.append(&mut contents.submissions);
+            }
+            *missing = IDS_PER_SHARD.saturating_sub(contents.ids.len());
             shards += 1;
+        }
+        for (shard, missing) in missing.into_iter().enumerate() {
+            if missing > IDS_PER_SHARD / 4 {
+                lacks_ids(shard, missing);
+            }
         }
         if shards > 1 {
             submissions.sort_by_key(|submission| submission.at_ns);

@@ -12,6 +12,7 @@ mod query;
 mod run;
 mod submit;
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::hash::RandomState;
 use std::sync::Arc;
@@ -57,6 +58,8 @@ pub(crate) struct SchedulerState {
     pub(crate) effects: Vec<Effect<TaskPtr>>,
     /// Tasks that are about to enter the queue.
     submissions: Vec<Submission<TaskPtr>>,
+    /// IDs that are about to enter the inbox.
+    new_ids: VecDeque<TaskId>,
     /// When the alarm goes off.
     pub(crate) alarm_ns: u64,
     /// Whether a task that ends without having run is given back by the shutdown.
@@ -192,6 +195,7 @@ impl Shared {
             tally: Tally::default(),
             effects: Vec::new(),
             submissions: Vec::new(),
+            new_ids: VecDeque::new(),
             alarm_ns: NEVER,
             gives_back: false,
             heap: HeapState::default(),

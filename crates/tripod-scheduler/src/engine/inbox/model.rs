@@ -18,7 +18,7 @@ fn inbox() -> Arc<Inbox<u32>> {
 
 fn take(inbox: &Inbox<u32>) -> Vec<u32> {
     let mut submissions = Vec::new();
-    inbox.take_all(&mut submissions, |_| {});
+    inbox.take_all(&mut submissions, |_, _| {});
     submissions.iter().map(|submission| submission.payload).collect()
 }
 

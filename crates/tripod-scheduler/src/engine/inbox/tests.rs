@@ -22,7 +22,7 @@ fn tasks_come_out_in_the_order_in_which_they_came_whatever_their_shards() {
         leave(&inbox, shard, Normal, at_ns).unwrap();
     }
     let (mut submissions, mut left) = (Vec::new(), 0);
-    inbox.take_all(&mut submissions, |ids| left += ids.len());
+    inbox.take_all(&mut submissions, |_, missing| left += IDS_PER_SHARD - missing);
     assert_eq!(
         submissions.iter().map(|submission| submission.payload).collect::<Vec<_>>(),
         [1, 2, 3, 4]
@@ -36,7 +36,7 @@ fn a_driver_is_to_be_woken_for_what_is_more_urgent_than_all_that_is_there() {
     let told = [(0, Normal), (0, Normal), (1, Low), (1, High), (0, Normal)]
         .map(|(shard, priority)| leave(&inbox, shard, priority, 0).unwrap());
     assert_eq!(told, [true, false, false, true, false]);
-    inbox.take_all(&mut Vec::new(), |_| {});
+    inbox.take_all(&mut Vec::new(), |_, _| {});
     assert_eq!(leave(&inbox, 1, Low, 0), Some(true));
 }
 
@@ -50,6 +50,6 @@ fn without_an_id_nothing_is_left() {
     assert_eq!(recalled, 1);
     assert!(leave(&inbox, 1, Normal, 0).is_none());
     let mut submissions = Vec::new();
-    inbox.take_all(&mut submissions, |_| {});
+    inbox.take_all(&mut submissions, |_, _| {});
     assert_eq!(submissions.len(), 1, "what was left before the recall is still there");
 }

@@ -23,10 +23,13 @@ impl Shared {
         state
     }
 
-    /// Adds all tasks that have arrived, and reserves `ids` for each shard that had any.
+    /// Adds all tasks that have arrived, and reserves up to `ids` for each shard that lacks them.
     fn enter_submissions(&self, state: &mut SchedulerState, ids: usize) {
-        let SchedulerState { queue, submissions, .. } = state;
-        self.inbox.take_all(submissions, |left| queue.reserve_ids(left, ids));
+        let SchedulerState { queue, submissions, new_ids, .. } = state;
+        self.inbox.take_all(submissions, |shard, missing| {
+            queue.reserve_ids(new_ids, missing.min(ids));
+            self.inbox.supply_ids(shard, |left| left.append(new_ids));
+        });
         let mut counts = [0; Priority::COUNT];
         for (number, submission) in submissions.iter().enumerate() {
             if let Some(soon) = submissions.get(number + AHEAD) {
