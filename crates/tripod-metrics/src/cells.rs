@@ -239,9 +239,13 @@ pub(crate) fn try_add(slot: Slot, amount: u64) -> bool {
 /// Records a value in the block at `first`, if the calling thread has a chunk there.
 #[inline(always)]
 pub(crate) fn try_observe(first: Slot, bucket: usize, value: f64) -> bool {
-    local::with_chunk(first.group(), |chunk| {
-        Block::at(chunk, first.cell()).observe(bucket, value);
-    })
+    local::with_chunk(
+        first.group(),
+        #[inline(always)]
+        |chunk| {
+            Block::at(chunk, first.cell()).observe(bucket, value);
+        },
+    )
 }
 
 impl Drop for Cells {

@@ -157,7 +157,7 @@ pub(crate) fn observe_classic(shared: &Shared, bounds: &Bounds, slot: Slot, valu
 }
 
 /// Records a value in exponential buckets.
-#[inline]
+#[inline(never)]
 pub(crate) fn observe_exponential(shared: &Shared, series: &Exponential, value: f64) {
     let Some(summand) = summand(shared, value) else { return };
     series.observe(value, summand);
