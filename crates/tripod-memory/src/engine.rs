@@ -72,7 +72,10 @@ use registry::Registered;
 pub(crate) use sums::{ClassSums, Sums};
 
 /// The state that a manager shares with its budgets, reservations and buffers.
+///
+/// Aligned, so that a [hold](Self::hold) writes to no cache line that other threads read.
 #[derive(Debug)]
+#[repr(align(128))]
 pub(crate) struct Engine {
     own: Weak<Engine>,
     number: numbers::Number,

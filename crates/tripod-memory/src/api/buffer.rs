@@ -381,14 +381,19 @@ fn release_to_engine(slot: NonNull<u8>, packed: u64) {
         parts.clear();
         parts.spare_capacity().fill(0);
     }
-    let engine = mapping::header(slot).engine();
     let (class, node) = (parts.class(), parts.node());
-    let entry = local::entry(engine.number());
+    // The header is on a page of its own, which is seldom in the processor's caches.
+    let engine = || mapping::header(slot).engine();
+    let entry = match Buffer::entry(packed) {
+        local::NO_ENTRY | local::WIPING_ENTRY => local::entry(engine().number()),
+        entry => entry,
+    };
     let attempt = local::with_cache(entry, |cache| cache.release(class, slot, node));
     if attempt.is_some_and(|attempt| attempt.must_yield) {
-        local::yield_revoked(engine);
+        local::yield_revoked(entry);
     }
     if !attempt.is_some_and(|attempt| attempt.outcome) {
+        let engine = engine();
         // The last release ends the engine, which must happen here, after all its methods have returned.
         let _held = engine.hold();
         engine.release_slowly(slot, class, node);

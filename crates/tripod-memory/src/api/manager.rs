@@ -475,7 +475,8 @@ impl MemoryManager {
 }
 
 /// How long idle memory is kept by default.
-const TTL_DEFAULT: Duration = Duration::from_secs(30);
+/// As long as jemalloc keeps idle pages.
+const TTL_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Configures a manager before it is built; comes from [`MemoryManager::builder`].
 ///
@@ -485,7 +486,7 @@ const TTL_DEFAULT: Duration = Duration::from_secs(30);
 /// # use tripod_memory::MemoryManager;
 /// let memory = MemoryManager::builder()
 ///     .budget_bytes(1 << 30)
-///     .ttl(Duration::from_secs(10))
+///     .ttl(Duration::from_secs(60))
 ///     .background_collection(false)
 ///     .build()?;
 /// assert_eq!(memory.stats().budget_bytes, 1 << 30);
@@ -577,7 +578,7 @@ impl MemoryManagerBuilder {
         self
     }
 
-    /// Sets how long memory may be idle before it is returned to the system. Default: 30 s.
+    /// Sets how long memory may be idle before it is returned to the system. Default: 10 s.
     ///
     /// It is returned between five eighths of that time and all of it after the last use, or earlier if other
     /// requests need new memory. Zero is refused: call [`trim`](MemoryManager::trim) to keep nothing.

@@ -363,7 +363,7 @@ fn release_to_engine(record: RecordPtr, bytes: u64) {
     let Record { engine, entry, node, .. } = *record;
     let attempt = local::with_cache(entry, |cache| cache.unreserve(node, bytes));
     if attempt.is_some_and(|attempt| attempt.must_yield) {
-        local::yield_revoked(engine);
+        local::yield_revoked(entry);
     }
     if !attempt.is_some_and(|attempt| attempt.outcome) {
         // The last release ends the engine, which must happen here, after all its methods have returned.

@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 use crate::cache::Cache;
 use crate::engine::Engine;
-use crate::engine::pointers::EnginePtr;
 use crate::sys::heap::Shared;
 
 /// The highest engine number with an entry in the table. A buffer handle has 8 bits for it. Under Miri the limit is
@@ -66,8 +65,8 @@ pub(crate) fn with_cache<R>(entry: u8, work: impl FnOnce(&Cache) -> R) -> Option
 /// borrows neither.
 #[cold]
 #[inline(never)]
-pub(crate) fn yield_revoked(engine: EnginePtr) {
-    let held = OWNED.try_with(|owned| owned.try_borrow().ok()?.held(engine.as_ptr()));
+pub(crate) fn yield_revoked(entry: u8) {
+    let held = OWNED.try_with(|owned| owned.try_borrow().ok()?.held(entry.into()));
     if let Ok(Some((engine, cache))) = held {
         engine.yield_revoked(&cache, true);
     }
@@ -134,12 +133,13 @@ fn withdraw(engine: &Engine) {
 struct Owned(Vec<(Arc<Engine>, Shared<Cache>)>);
 
 impl Owned {
-    fn held(&self, engine: *const Engine) -> Option<(Arc<Engine>, Shared<Cache>)> {
-        self.0.iter().find(|(known, _)| Arc::as_ptr(known) == engine).cloned()
+    fn held(&self, number: u32) -> Option<(Arc<Engine>, Shared<Cache>)> {
+        self.0.iter().find(|(known, _)| known.number() == number).cloned()
     }
 
     fn find(&self, engine: &Engine) -> Option<Shared<Cache>> {
-        self.held(engine).map(|(_, cache)| cache)
+        let found = self.0.iter().find(|(known, _)| ptr::eq(&**known, engine));
+        found.map(|(_, cache)| cache.clone())
     }
 }
 

@@ -52,10 +52,6 @@ impl EnginePtr {
     pub(crate) fn new(engine: *const Engine) -> Self {
         Self(engine)
     }
-
-    pub(crate) fn as_ptr(self) -> *const Engine {
-        self.0
-    }
 }
 
 impl Deref for EnginePtr {

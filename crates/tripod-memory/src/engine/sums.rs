@@ -135,12 +135,15 @@ impl Engine {
 
     /// The bytes reserved and handed out through `node` and those below, and the highest value so far.
     pub(crate) fn node_bytes(&self, node: NodeId) -> (u64, u64) {
-        let peak = self.lock().ledger.node_peak(node);
-        if node == ROOT {
-            let sums = self.sums();
-            return (sums.reserved + sums.used, peak);
+        let state = self.lock();
+        let peak = state.ledger.node_peak(node);
+        if node != ROOT {
+            return (state.charged(node), peak);
         }
-        (self.lock().charged(node), peak)
+        let is_used = |class: &usize| state.arenas[*class].sums().taken_slots > 0;
+        let classes = (0..self.layouts.len()).filter(is_used);
+        let pooled: u64 = classes.map(|class| self.class_sums_of(&state, class).used).sum();
+        (state.reserved() + state.large.bytes + pooled, peak)
     }
 }
 
