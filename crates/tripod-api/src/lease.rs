@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 #[cfg(feature = "schema")]
 use crate::limits;
-use crate::{Priority, Time};
+use crate::{Priority, TaskAnswer, Time};
 
 /// Requests tasks to work on: `POST /v1/leases`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,6 +146,28 @@ pub struct Completions {
     /// The tasks.
     #[cfg_attr(feature = "schema", schemars(length(max = limits::CLAIMS_MAX)))]
     pub claims: Vec<Completion>,
+}
+
+/// Completes tasks and requests the next ones: `POST /v1/leases/next`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct NextRequest {
+    /// The tasks that have succeeded; default: none.
+    #[cfg_attr(feature = "schema", schemars(length(max = limits::CLAIMS_MAX)))]
+    pub complete: Vec<Completion>,
+    /// The tasks to lease.
+    pub lease: LeaseRequest,
+}
+
+/// What became of the completed tasks, and the next ones.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NextLeases {
+    /// The result for each task of `complete`, in its order. A refusal does not prevent the leases.
+    pub answers: Vec<TaskAnswer>,
+    /// The leased tasks; empty if there were none within the waiting time.
+    pub leases: Vec<Lease>,
 }
 
 /// Completes a task.

@@ -66,7 +66,7 @@ pub use filter::{BulkAction, Filter, QueryError, Rescheduling, Selection, TaskQu
 pub use incident::{Incident, IncidentKind, Incidents};
 pub use lease::{
     Claim, Completion, Completions, Failure, Failures, Heartbeat, Heartbeats, Lease, LeaseRequest,
-    Leases, Releases, Retry,
+    Leases, NextLeases, NextRequest, Releases, Retry,
 };
 pub use preview::{Overflow, Preview, PreviewRequest};
 pub use problem::{Problem, ProblemKind};

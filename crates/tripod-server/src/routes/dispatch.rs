@@ -14,7 +14,7 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use tripod_api::{Problem, ProblemKind};
 
-use super::{dashboard, history, tasks};
+use super::{dashboard, history};
 use crate::access::ListenerKind;
 use crate::http::linger::Lingering;
 use crate::http::route::{Route, refuse};
@@ -24,7 +24,8 @@ use crate::server::Server;
 pub(crate) struct RequestHandler {
     server: Arc<Server>,
     listener_kind: ListenerKind,
-    add: Arc<Route>,
+    /// The routes of `POST` whose paths have no parameter.
+    posts: Vec<Arc<Route>>,
     router: TowerToHyperService<Router>,
 }
 
@@ -34,26 +35,28 @@ impl RequestHandler {
         routes: &[Arc<Route>],
         listener_kind: ListenerKind,
     ) -> Self {
-        let add =
-            routes.iter().find(|route| route.method == Method::POST && route.path == tasks::PATH);
+        let posts =
+            routes.iter().filter(|route| route.method == Method::POST && !route.path.contains('{'));
         Self {
             server: Arc::clone(server),
             listener_kind,
-            add: Arc::clone(add.expect("tasks can be added")),
+            posts: posts.cloned().collect(),
             router: TowerToHyperService::new(router(server, routes, listener_kind)),
         }
     }
 
     /// Handles a request.
     ///
-    /// Adding tasks is the most frequent request. It bypasses the router, whose
-    /// layers are a noticeable part of the processor time of a small task.
+    /// Those that add, lease and end tasks are the most frequent. They bypass the router, whose layers are a noticeable
+    /// part of the processor time of a small task.
     pub(crate) async fn answer(&self, request: Request<Incoming>) -> Result<Response, Infallible> {
         let request = Lingering::wrap(request, &self.server);
-        if request.method() != Method::POST || request.uri().path() != tasks::PATH {
-            return self.router.call(request).await;
+        let path = request.uri().path();
+        match self.posts.iter().find(|route| route.path == path && route.method == request.method())
+        {
+            Some(route) => Ok(route.serve(&self.server, self.listener_kind, request).await),
+            None => self.router.call(request).await,
         }
-        Ok(self.add.serve(&self.server, self.listener_kind, request).await)
     }
 }
 

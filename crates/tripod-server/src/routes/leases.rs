@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tripod::queue::{self, Answers, Claim, QueueError, Refusal, Table, TaskId};
 use tripod_api::{
-    Completions, Failures, Heartbeats, LeaseRequest, Leases, ProblemKind, Releases, TaskAnswers,
-    is_command_queue,
+    Completion, Completions, Failures, Heartbeats, LeaseRequest, Leases, NextLeases, NextRequest,
+    ProblemKind, Releases, TaskAnswer, TaskAnswers, is_command_queue,
 };
 
 use super::tasks::{WAIT_LONGEST, WAIT_MAX, combine};
@@ -39,6 +39,13 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::post("/v1/leases/complete", Role::Work, complete)
             .about("Report tasks as succeeded.")
             .errors(CLAIM_ERRORS),
+        Route::post("/v1/leases/next", Role::Work, next)
+            .about(
+                "Report tasks as succeeded and lease the next ones, with one write. After an error, \
+                 the reports may have been saved; it is safe to send them again.",
+            )
+            .errors(&[ProblemKind::UnknownQueue])
+            .abortable(),
         Route::post("/v1/leases/fail", Role::Work, fail)
             .about("Report attempts as failed.")
             .errors(CLAIM_ERRORS),
@@ -49,7 +56,32 @@ pub(crate) fn routes() -> Vec<Route> {
     all.map(Route::only_writing).into()
 }
 
-async fn lease(call: AuthorizedCall, request: LeaseRequest) -> ApiResult<Leases> {
+async fn lease(mut call: AuthorizedCall, request: LeaseRequest) -> ApiResult<Leases> {
+    check(&request)?;
+    // The memory of the body is not needed while waiting for tasks.
+    call.memory = None;
+    let leases = wait_for_tasks(&call, &request).await?;
+    Ok(Leases { leases: leases.iter().map(wire::lease).collect() })
+}
+
+async fn next(mut call: AuthorizedCall, request: NextRequest) -> ApiResult<NextLeases> {
+    check(&request.lease)?;
+    let claims = Claims::new(&call, &request.complete, |held| (held.task, held.token)).await?;
+    let memory = call.memory.take();
+    let completed = async {
+        let _memory = memory;
+        if claims.own.is_empty() {
+            return Ok(Vec::new());
+        }
+        claims.answers(vec![call.server.queue.complete_all(claims.results(request.complete)).await])
+    };
+    // The results are saved even if no task can be leased, as when the server stops.
+    let leased = async { Ok(wait_for_tasks(&call, &request.lease).await) };
+    let (answers, leases) = tokio::try_join!(biased; completed, leased)?;
+    Ok(NextLeases { answers, leases: leases?.iter().map(wire::lease).collect() })
+}
+
+fn check(request: &LeaseRequest) -> ApiResult<()> {
     let wait = Duration::from_millis(request.wait_ms);
     if request.queues.is_empty() || !(1..=TASKS_MAX).contains(&request.tasks_max) || wait > WAIT_MAX
     {
@@ -60,11 +92,17 @@ async fn lease(call: AuthorizedCall, request: LeaseRequest) -> ApiResult<Leases>
     if request.queues.iter().any(|queue| is_command_queue(queue)) {
         return Err(invalid("the queue `commands` is reserved for the server itself").into());
     }
+    Ok(())
+}
+
+async fn wait_for_tasks(
+    call: &AuthorizedCall,
+    request: &LeaseRequest,
+) -> ApiResult<Vec<queue::Lease>> {
     if call.server.is_stopping() {
         return Err(unavailable("the server is stopping; retry later").into());
     }
-    // The memory of the body is not needed while waiting for tasks.
-    drop(call.memory);
+    let wait = Duration::from_millis(request.wait_ms);
     let duration = Duration::from_millis(request.duration_ms);
     let queues = request.queues.iter().map(String::as_str);
     let mut wanted =
@@ -73,7 +111,7 @@ async fn lease(call: AuthorizedCall, request: LeaseRequest) -> ApiResult<Leases>
         wanted = wanted.owner(owner);
     }
     let queue = &call.server.queue;
-    let _waiting = call.server.demands.begin(queue, &request);
+    let _waiting = call.server.demands.begin(queue, request);
     // A cluster may take longer than a short wait to grant a task that is ready.
     let at_once = if wait.is_zero() || call.server.membership.is_some() {
         queue.try_lease(&wanted).await
@@ -89,8 +127,7 @@ async fn lease(call: AuthorizedCall, request: LeaseRequest) -> ApiResult<Leases>
             slept = call.server.sleep_while_connected(wait.min(WAIT_LONGEST)) => slept.map(|()| Ok(Vec::new()))?,
         }
     };
-    let leases = release_excess(&call.server, leases?).await?;
-    Ok(Leases { leases: leases.iter().map(wire::lease).collect() })
+    release_excess(&call.server, leases?).await
 }
 
 /// Releases the leases whose payloads do not fit in one response or in the memory for responses.
@@ -134,11 +171,7 @@ async fn heartbeat(call: AuthorizedCall, request: Heartbeats) -> ApiResult<TaskA
 
 async fn complete(call: AuthorizedCall, request: Completions) -> ApiResult<TaskAnswers> {
     let claims = Claims::new(&call, &request.claims, |held| (held.task, held.token)).await?;
-    let results = claims.own.iter().zip(request.claims).map(|(claim, held)| {
-        let result = held.result.map(|result| Box::<str>::from(result).into_string());
-        (*claim, result.unwrap_or_default().into_bytes())
-    });
-    claims.respond(vec![call.server.queue.complete_all(results.collect()).await])
+    claims.respond(vec![call.server.queue.complete_all(claims.results(request.claims)).await])
 }
 
 async fn fail(call: AuthorizedCall, request: Failures) -> ApiResult<TaskAnswers> {
@@ -187,7 +220,19 @@ impl Claims {
         Ok(Self { sent, own })
     }
 
+    fn results(&self, completions: Vec<Completion>) -> Vec<(Claim, Vec<u8>)> {
+        let results = self.own.iter().zip(completions).map(|(claim, held)| {
+            let result = held.result.map(|result| Box::<str>::from(result).into_string());
+            (*claim, result.unwrap_or_default().into_bytes())
+        });
+        results.collect()
+    }
+
     fn respond(&self, answers: Vec<Result<Answers, QueueError>>) -> ApiResult<TaskAnswers> {
+        combine(self.answers(answers)?)
+    }
+
+    fn answers(&self, answers: Vec<Result<Answers, QueueError>>) -> ApiResult<Vec<TaskAnswer>> {
         let answers: Result<Vec<_>, _> = answers.into_iter().collect();
         let answers = answers?.into_iter().flatten();
         let answers = self.sent.iter().zip(answers).map(|(claim, answer)| {
@@ -197,7 +242,7 @@ impl Claims {
             });
             wire::answer(claim.task, answer)
         });
-        combine(answers.collect())
+        Ok(answers.collect())
     }
 }
 

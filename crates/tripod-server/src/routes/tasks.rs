@@ -36,7 +36,7 @@ const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 static IDEMPOTENCY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The path to add and list tasks.
-pub(crate) const PATH: &str = "/v1/tasks";
+const PATH: &str = "/v1/tasks";
 
 /// How long an `Idempotency-Key` stays in use.
 const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
