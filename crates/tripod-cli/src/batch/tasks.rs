@@ -16,6 +16,7 @@ pub(crate) mod file;
 mod freshness;
 mod graph;
 mod job;
+mod positions;
 mod readiness;
 mod services;
 mod step;

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::job::Job;
+use super::positions::Positions;
 use super::step::{Effect, Step, Steps};
 use super::work::{NamedTask, TaskRole, index_of};
 
@@ -25,7 +26,7 @@ pub(crate) struct Dependencies {
 struct DependencyNode {
     is_service: bool,
     is_always: bool,
-    dependents: Vec<u64>,
+    dependents: Positions,
     /// How many dependencies have not ended, plus one if the task waits for the cleanup phase.
     missing: usize,
     /// Whether a dependency has run in this run, and not in one that it resumes.
@@ -35,18 +36,18 @@ struct DependencyNode {
 impl Dependencies {
     pub(crate) fn of(tasks: &[NamedTask]) -> Self {
         let mut nodes = Vec::<DependencyNode>::with_capacity(tasks.len());
-        for (task, number) in tasks.iter().zip(1..) {
+        for (position, task) in tasks.iter().enumerate() {
             let (is_service, is_always) = (task.service().is_some(), task.role == TaskRole::Always);
             let mut missing = usize::from(is_always);
-            for needed in &task.after {
-                let needed = &mut nodes[index_of(*needed)];
+            for needed in task.after.iter() {
+                let needed = &mut nodes[needed];
                 // The cleanup phase comes after all other tasks, however they have ended.
                 if needed.is_always == is_always {
-                    needed.dependents.push(number);
+                    needed.dependents.push(position);
                     missing += 1;
                 }
             }
-            let dependents = Vec::new();
+            let dependents = Positions::default();
             nodes.push(DependencyNode {
                 is_service,
                 is_always,
@@ -69,7 +70,7 @@ impl Dependencies {
 
     /// Releases the dependents of a service that could start now.
     pub(crate) fn offer(&mut self, service: u64, has_changed: bool, steps: &mut Steps) {
-        for dependent in self.nodes[index_of(service)].dependents.clone() {
+        for dependent in self.nodes[index_of(service)].dependents.clone().numbers() {
             self.count_down(dependent, has_changed, steps);
         }
     }
@@ -79,7 +80,7 @@ impl Dependencies {
         let Some(node) = self.nodes.get_mut(index_of(number)) else { return };
         let (is_service, is_always) = (node.is_service, node.is_always);
         self.open -= usize::from(!is_service && !is_always);
-        for dependent in std::mem::take(&mut node.dependents) {
+        for dependent in std::mem::take(&mut node.dependents).numbers() {
             match effect {
                 _ if is_always => self.count_down(dependent, false, steps),
                 Effect::Unblocks { .. } if is_service => {}

@@ -110,7 +110,7 @@ impl TaskList {
                 script_with_values: task.script_with_values(),
                 variables: task.variables(&self.preamble),
                 options: task.options,
-                after: task.needs.iter().map(|index| *index as u64 + 1).collect(),
+                after: task.needs.clone(),
                 role: task.role(),
                 may_fail: task.may_fail,
                 tracked: None,

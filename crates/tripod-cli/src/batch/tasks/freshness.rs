@@ -15,6 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 use tripod_text::printable::one_line;
 
+use super::positions::Positions;
 use crate::batch::log::change::{Change, ChangeKind};
 use digest::Snapshot;
 use file_set::Unreadable;
@@ -44,7 +45,7 @@ pub(crate) struct TaskSpec {
     pub(crate) inputs: FileSet,
     pub(crate) outputs: FileSet,
     /// The indexes of the dependencies, which are lower than that of the task.
-    pub(crate) after: Vec<usize>,
+    pub(crate) after: Positions,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,7 +145,7 @@ impl TrackedTask {
         for (position, spec) in specs.into_iter().enumerate() {
             let opaque = match spec.tracking {
                 Tracking::Recorded => None,
-                Tracking::Transparent => spec.after.iter().find_map(|need| nodes[*need].opaque),
+                Tracking::Transparent => spec.after.iter().find_map(|need| nodes[need].opaque),
                 Tracking::Opaque => Some(position),
             };
             nodes.push(TrackedNode { spec, is_needed: false, opaque, state: OnceLock::new() });
@@ -152,8 +153,8 @@ impl TrackedTask {
         for position in (0..nodes.len()).rev() {
             let (before, rest) = nodes.split_at_mut(position);
             if rest[0].is_checked() {
-                for need in &rest[0].spec.after {
-                    before[*need].is_needed = true;
+                for need in rest[0].spec.after.iter() {
+                    before[need].is_needed = true;
                 }
             }
         }
@@ -250,7 +251,7 @@ impl TrackedTask {
 
     /// A file that an earlier task has read, and that has changed since. Those in `own` do not count.
     fn change_upstream(&self, own: &TaskScan) -> Option<PathBuf> {
-        let (mut open, mut seen) = (self.node().spec.after.clone(), HashSet::new());
+        let (mut open, mut seen) = (Vec::from_iter(self.node().spec.after.iter()), HashSet::new());
         while let Some(position) = open.pop() {
             let node = &self.graph.nodes[position];
             let files = node.state.get().into_iter().flat_map(|state| &state.inputs);
@@ -258,7 +259,7 @@ impl TrackedTask {
             if let Some((path, _)) = files.find(|(path, file)| !file.is_still_at(path)) {
                 return Some(path.clone());
             }
-            open.extend(node.spec.after.iter().filter(|need| seen.insert(**need)));
+            open.extend(node.spec.after.iter().filter(|need| seen.insert(*need)));
         }
         None
     }
@@ -268,7 +269,7 @@ impl TrackedTask {
     }
 
     fn dependencies(&self) -> impl Iterator<Item = &TrackedNode> {
-        self.node().spec.after.iter().map(|need| &self.graph.nodes[*need])
+        self.node().spec.after.iter().map(|need| &self.graph.nodes[need])
     }
 
     fn warn(&self, updated: std::io::Result<()>) {

@@ -62,11 +62,11 @@ impl Services {
         let mut all = Self::default();
         for (task, number) in tasks.iter().zip(1..) {
             let mut services = Vec::new();
-            for needed in &task.after {
-                let Some(node) = all.nodes.get_mut(needed) else { continue };
+            for needed in task.after.numbers() {
+                let Some(node) = all.nodes.get_mut(&needed) else { continue };
                 node.users.insert(number);
                 (node.is_standalone, node.is_persistent) = (false, false);
-                services.push(*needed);
+                services.push(needed);
             }
             if !services.is_empty() {
                 let is_always = task.role == TaskRole::Always;

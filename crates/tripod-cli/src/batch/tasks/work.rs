@@ -12,6 +12,7 @@ use tripod_machine::resources::Uses;
 use tripod_runner::command::Program;
 
 use super::freshness::TrackedTask;
+use super::positions::Positions;
 use super::readiness::Readiness;
 use crate::batch::log::event::TaskFlags;
 use crate::batch::log::journal::Naming;
@@ -53,8 +54,8 @@ pub(crate) struct NamedTask {
     pub(crate) variables: Vec<(OsString, OsString)>,
     pub(crate) options: CommandOptions,
     pub(crate) kind: Kind,
-    /// The numbers of its dependencies.
-    pub(crate) after: Vec<u64>,
+    /// Its dependencies.
+    pub(crate) after: Positions,
     pub(crate) role: TaskRole,
     /// Whether the run goes on after its failure as after a success.
     pub(crate) may_fail: bool,
@@ -109,8 +110,8 @@ impl Work {
     }
 
     pub(crate) fn uses_service(&self, number: u64) -> bool {
-        let mut after = self.task(number).into_iter().flat_map(|task| &task.after);
-        after.any(|number| task(self.tasks(), *number).service().is_some())
+        let mut after = self.task(number).into_iter().flat_map(|task| task.after.numbers());
+        after.any(|number| task(self.tasks(), number).service().is_some())
     }
 
     pub(crate) fn flags(&self, number: u64) -> TaskFlags {
@@ -126,8 +127,8 @@ impl Work {
     }
 
     pub(crate) fn dependency_names(&self, number: u64) -> Vec<String> {
-        let numbers = self.task(number).into_iter().flat_map(|task| &task.after);
-        numbers.map(|number| task(self.tasks(), *number).name.clone()).collect()
+        let numbers = self.task(number).into_iter().flat_map(|task| task.after.numbers());
+        numbers.map(|number| task(self.tasks(), number).name.clone()).collect()
     }
 
     /// What identifies a command in the run log.

@@ -49,7 +49,7 @@ fn skips(tasks: &[NamedTask]) -> Vec<Option<Skip>> {
     let mut is_settled = Vec::<bool>::new();
     for task in tasks {
         let is_current = || task.tracked.as_ref().is_some_and(|task| task.is_up_to_date());
-        let follows_settled = task.after.iter().all(|needed| is_settled[index_of(*needed)]);
+        let follows_settled = task.after.iter().all(|needed| is_settled[needed]);
         is_settled.push(follows_settled && (is_current() || task.service().is_some()));
     }
     // For each task, whether one of its dependents runs; `None` if it has none.
@@ -60,8 +60,8 @@ fn skips(tasks: &[NamedTask]) -> Vec<Option<Skip>> {
             Some(_) => (is_needed[position] == Some(false)).then_some(Skip::NotNeeded),
             None => is_settled[position].then_some(Skip::UpToDate),
         };
-        for needed in &task.after {
-            *is_needed[index_of(*needed)].get_or_insert(false) |= skips[position].is_none();
+        for needed in task.after.iter() {
+            *is_needed[needed].get_or_insert(false) |= skips[position].is_none();
         }
     }
     skips

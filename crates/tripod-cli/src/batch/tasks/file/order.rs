@@ -1,11 +1,12 @@
 //! Sorts tasks so that each one comes after its dependencies, and selects those of a run.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BinaryHeap};
 
 use super::error::{PROBLEMS_MAX, Problem, TaskFileError};
 use super::hint::suggest;
 use super::task::FileTask;
+use crate::batch::tasks::positions::Positions;
 
 /// Sorts `tasks` topologically, by Kahn's algorithm. Otherwise they keep their order, except that those that always
 /// run come last.
@@ -14,23 +15,23 @@ use super::task::FileTask;
 /// All duplicate and unknown names, or else a cycle.
 pub(super) fn sort(mut tasks: Vec<FileTask>) -> Result<Vec<FileTask>, Vec<Problem>> {
     let needs = needs(&tasks)?;
-    let mut dependents = vec![Vec::new(); tasks.len()];
+    let mut dependents = vec![Positions::default(); tasks.len()];
     for (task, needs) in needs.iter().enumerate() {
-        for need in needs {
-            dependents[*need].push(task);
+        for need in needs.iter() {
+            dependents[need].push(task);
         }
     }
-    let mut missing: Vec<usize> = needs.iter().map(BTreeSet::len).collect();
+    let mut missing: Vec<usize> = needs.iter().map(Positions::len).collect();
     let rank = |task: usize| Reverse((tasks[task].is_always, task));
     let mut ready: BinaryHeap<_> =
         (0..tasks.len()).filter(|it| missing[*it] == 0).map(rank).collect();
     let mut order = Vec::new();
     while let Some(Reverse((_, task))) = ready.pop() {
         order.push(task);
-        for dependent in &dependents[task] {
-            missing[*dependent] -= 1;
-            if missing[*dependent] == 0 {
-                ready.push(rank(*dependent));
+        for dependent in dependents[task].iter() {
+            missing[dependent] -= 1;
+            if missing[dependent] == 0 {
+                ready.push(rank(dependent));
             }
         }
     }
@@ -38,7 +39,7 @@ pub(super) fn sort(mut tasks: Vec<FileTask>) -> Result<Vec<FileTask>, Vec<Proble
         return Err(vec![cycle(&tasks, &needs, &missing, first)]);
     }
     for (task, needs) in tasks.iter_mut().zip(needs) {
-        task.needs.extend(needs);
+        task.needs = needs;
     }
     let mut tasks = rearrange(tasks, &order);
     flatten_groups(&mut tasks);
@@ -47,10 +48,11 @@ pub(super) fn sort(mut tasks: Vec<FileTask>) -> Result<Vec<FileTask>, Vec<Proble
 
 /// Keeps the tasks at the positions in `order`, in that order, and renumbers the dependencies among them.
 fn rearrange(tasks: Vec<FileTask>, order: &[usize]) -> Vec<FileTask> {
-    let new: BTreeMap<usize, usize> = order.iter().copied().zip(0..).collect();
+    let mut new = vec![None; tasks.len()];
+    order.iter().zip(0..).for_each(|(old, position)| new[*old] = Some(position));
     let mut tasks: Vec<_> = tasks.into_iter().map(Some).collect();
     let renumber = |mut task: FileTask| {
-        task.needs = task.needs.iter().filter_map(|need| new.get(need).copied()).collect();
+        task.needs = task.needs.iter().filter_map(|need| new[need]).collect();
         task
     };
     order.iter().filter_map(|old| tasks[*old].take()).map(renumber).collect()
@@ -59,12 +61,12 @@ fn rearrange(tasks: Vec<FileTask>, order: &[usize]) -> Vec<FileTask> {
 /// Replaces each dependency that has no command with its own dependencies, so that a task can use the services in a
 /// group.
 fn flatten_groups(tasks: &mut [FileTask]) {
+    let is_group = Vec::from_iter(tasks.iter().map(|task| task.is_group));
     for position in 0..tasks.len() {
-        let members = |&need: &usize| {
-            if tasks[need].is_group { tasks[need].needs.clone() } else { vec![need] }
-        };
-        let needs: BTreeSet<usize> = tasks[position].needs.iter().flat_map(members).collect();
-        tasks[position].needs = needs.into_iter().collect();
+        let needs = || tasks[position].needs.iter();
+        let members =
+            needs().filter(|need| is_group[*need]).flat_map(|group| tasks[group].needs.iter());
+        tasks[position].needs = needs().filter(|need| !is_group[*need]).chain(members).collect();
     }
 }
 
@@ -95,18 +97,18 @@ fn duplicates(tasks: &[FileTask], positions: &BTreeMap<&str, Vec<usize>>) -> Vec
 }
 
 /// The dependencies of each task, as positions in the file.
-fn needs(tasks: &[FileTask]) -> Result<Vec<BTreeSet<usize>>, Vec<Problem>> {
+fn needs(tasks: &[FileTask]) -> Result<Vec<Positions>, Vec<Problem>> {
     let positions = positions(tasks);
     let (mut needs, mut problems) = (Vec::new(), duplicates(tasks, &positions));
     for task in tasks {
-        let mut found = BTreeSet::new();
+        let mut found = Vec::new();
         for need in &task.after {
             let reason = match positions.get(need.as_str()) {
                 Some(positions) if tasks[positions[0]].is_always && !task.is_always => {
                     format!("`{need}` runs at the very end; add always = true here as well")
                 }
                 Some(positions) => {
-                    found.extend(positions);
+                    found.push(positions);
                     continue;
                 }
                 // Each suggestion compares all names, so only the errors that are shown get one.
@@ -119,18 +121,18 @@ fn needs(tasks: &[FileTask]) -> Result<Vec<BTreeSet<usize>>, Vec<Problem>> {
             let text = format!("task `{}`: after: {reason}", task.written_name());
             problems.push(Problem { line: task.after_line, text });
         }
-        needs.push(found);
+        needs.push(found.into_iter().flatten().copied().collect());
     }
     if problems.is_empty() { Ok(needs) } else { Err(problems) }
 }
 
 /// Follows unmet dependencies from `task` on, until a task appears again.
-fn cycle(tasks: &[FileTask], needs: &[BTreeSet<usize>], missing: &[usize], task: usize) -> Problem {
+fn cycle(tasks: &[FileTask], needs: &[Positions], missing: &[usize], task: usize) -> Problem {
     let mut path = vec![task];
     let start = loop {
         let last = path[path.len() - 1];
-        let next = needs[last].iter().find(|need| missing[**need] > 0);
-        let next = *next.expect("a task that is not ready has a dependency that is not");
+        let next = needs[last].iter().find(|need| missing[*need] > 0);
+        let next = next.expect("a task that is not ready has a dependency that is not");
         if let Some(start) = path.iter().position(|task| *task == next) {
             break start;
         }
@@ -155,12 +157,12 @@ pub(super) fn select(
     }
     // Every dependency comes before the tasks that need it.
     for (position, task) in tasks.iter().enumerate().rev() {
-        for need in &task.needs {
-            is_wanted[*need] |= is_wanted[position];
+        for need in task.needs.iter() {
+            is_wanted[need] |= is_wanted[position];
         }
     }
     for (position, task) in tasks.iter().enumerate() {
-        let follows = task.needs.is_empty() || task.needs.iter().any(|need| is_wanted[*need]);
+        let follows = task.needs.is_empty() || task.needs.iter().any(|need| is_wanted[need]);
         is_wanted[position] =
             !task.is_group && (is_wanted[position] || (task.is_always && follows));
     }
@@ -178,7 +180,7 @@ fn asked_for(tasks: &[FileTask], names: &[String]) -> Result<Vec<usize>, TaskFil
             suggestion: suggest(name, named.keys().copied()),
         })?;
         let groups = positions.iter().map(|position| &tasks[*position]).filter(|it| it.is_group);
-        asked.extend(positions.iter().chain(groups.flat_map(|group| &group.needs)));
+        asked.extend(positions.iter().copied().chain(groups.flat_map(|group| group.needs.iter())));
     }
     Ok(asked)
 }

@@ -17,6 +17,7 @@ use super::value::{self, Pairs, switch, text, texts};
 use super::vars::Scope;
 use super::{hint, matrix};
 use crate::batch::tasks::freshness::{FileSet, TaskSpec, Tracking, without_dots};
+use crate::batch::tasks::positions::Positions;
 use crate::batch::tasks::readiness::Readiness;
 use crate::batch::tasks::work::{CommandOptions, NamedTask, Service, TaskRole};
 use crate::batch::template::Shell;
@@ -65,7 +66,7 @@ pub(super) struct FileTask {
     pub(super) after: Vec<String>,
     pub(super) after_line: usize,
     /// The positions of its dependencies, once the tasks are [sorted](super::order::sort).
-    pub(super) needs: Vec<usize>,
+    pub(super) needs: Positions,
     pub(super) options: CommandOptions,
     pub(super) description: String,
     /// Whether the task has no command, and so only stands for its dependencies.
