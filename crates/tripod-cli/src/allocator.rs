@@ -1,7 +1,7 @@
 //! The allocator of the process: mimalloc, except for `tripod share`.
 //!
 //! The threads of a server free most of their memory on other threads than they allocated it on, which costs a quarter
-//! of the time with the system's allocator. But mimalloc takes 11 MiB at its start, and a thousand callers of `tripod
+//! of the time with the system's allocator. But mimalloc takes up to 11 MiB at its start, and a thousand callers of `tripod
 //! share` may be waiting for memory at once, through shims that were written before `tripod-share` existed.
 #![allow(unsafe_code, reason = "an allocator is an unsafe trait")]
 

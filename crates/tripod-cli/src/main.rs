@@ -12,12 +12,12 @@ use std::env;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{Command, CommandFactory, FromArgMatches, Parser};
+use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
 use tripod_text::console::{EXIT_USAGE, say};
 use tripod_text::failure::Failure;
 
 use crate::settings::SettingsError;
-use crate::verbs::{Verb, map, parallel, xargs};
+use crate::verbs::{Verb, map, parallel, run, xargs};
 
 mod allocator;
 mod batch;
@@ -53,27 +53,44 @@ impl Cli {
             .mut_subcommand(RUN, settings::can_be_overridden)
     }
 
+    /// Parses `words`. A valid call of `map` or `run` does not wait for the definitions of all other verbs.
+    fn matches(words: &[OsString]) -> ArgMatches {
+        let verb = match words.get(1).and_then(|verb| verb.to_str()) {
+            Some(MAP) => Some(map::args::MapArgs::augment_args(Command::new(MAP))),
+            Some(RUN) => Some(run::RunArgs::augment_args(Command::new(RUN))),
+            _ => None,
+        };
+        let alone =
+            verb.map(|verb| Command::new("tripod").subcommand(settings::can_be_overridden(verb)));
+        if let Some(Ok(matches)) = alone.map(|definition| definition.try_get_matches_from(words)) {
+            return matches;
+        }
+        let mut definition = Self::definition();
+        if words.iter().any(|word| word == "-h") {
+            definition = definition.mut_subcommand(MAP, help::compact);
+        }
+        definition
+            .try_get_matches_from(words)
+            .unwrap_or_else(|error| exit_with_usage_error(error, words))
+    }
+
     /// Reads the command line, preceded by the settings for verbs that run commands.
     ///
     /// Ends the process after `--help` and after usage errors, even if the settings are invalid.
     fn read() -> Result<Self, SettingsError> {
         let mut words: Vec<OsString> = env::args_os().collect();
-        let mut definition = Self::definition();
-        if words.iter().any(|word| word == "-h") {
-            definition = definition.mut_subcommand(MAP, help::compact);
-        }
-        let mut matches = definition
-            .try_get_matches_from(&words)
-            .unwrap_or_else(|error| exit_with_usage_error(error, &words));
+        let mut matches = Self::matches(&words);
         if matches.subcommand_name().is_some_and(|verb| [MAP, RUN].contains(&verb)) {
             let options = verbs::settable_options();
             let flags = settings::flags(&options, &settings::load(&options)?)?;
             for warning in settings::misspelt(&options) {
                 say(warning);
             }
-            // After the names of the program and the verb, so that the options of the user override them.
-            words.splice(2..2, flags);
-            matches = Self::definition().get_matches_from(words);
+            if !flags.is_empty() {
+                // After the names of the program and the verb, so that the options of the user override them.
+                words.splice(2..2, flags);
+                matches = Self::matches(&words);
+            }
         }
         Ok(Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
     }

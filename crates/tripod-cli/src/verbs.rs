@@ -57,7 +57,7 @@ mod reschedule;
 mod resume;
 #[cfg(feature = "serve")]
 mod retry;
-mod run;
+pub(crate) mod run;
 #[cfg(feature = "serve")]
 mod schedules;
 #[cfg(feature = "seal")]

@@ -23,6 +23,9 @@ const MEASUREMENTS_MAX: usize = 10_000;
 /// `tripod why` shows the estimates from this number of commands on.
 const SHOWN_FROM_RUNS: u32 = 4;
 
+/// While commands are shorter on average, new forecasts for all that wait would cost more than a better order gains.
+const SHORT: Duration = Duration::from_millis(3);
+
 /// A command that has ended.
 #[derive(Debug)]
 pub struct Measurement {
@@ -39,6 +42,8 @@ pub struct Learning {
     file: Option<PathBuf>,
     measurements: Vec<Measurement>,
     count: u32,
+    /// The time of all commands together.
+    ran: Duration,
 }
 
 /// Results that are not yet saved.
@@ -100,7 +105,7 @@ impl Learning {
             }
             None => Learner::new(),
         };
-        Self { learner, file, measurements: Vec::new(), count: 0 }
+        Self { learner, file, measurements: Vec::new(), count: 0, ran: Duration::ZERO }
     }
 
     /// The forecast for a command, based only on commands of the same kind.
@@ -112,11 +117,12 @@ impl Learning {
     /// Learns from a command that has ended by itself. Returns whether forecasts may have changed much.
     pub fn add(&mut self, measurement: Measurement) -> bool {
         measurement.teach(&self.learner);
+        self.ran = self.ran.saturating_add(measurement.ran);
         if self.file.is_some() && self.measurements.len() < MEASUREMENTS_MAX {
             self.measurements.push(measurement);
         }
         self.count += 1;
-        self.count.is_power_of_two()
+        self.count == 1 || (self.count.is_power_of_two() && self.ran / self.count >= SHORT)
     }
 
     /// Takes the results that other runs should learn from.

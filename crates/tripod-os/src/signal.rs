@@ -4,11 +4,31 @@
     reason = "signal masks and real-time signals are not offered by a safe crate"
 )]
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 pub use libc::{
     SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGPIPE, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP,
     SIGTTIN, SIGTTOU, SIGWINCH,
 };
 pub use rustix::process::Signal;
+
+/// A bit for each signal that ever had an [`Action`] with a handler.
+static HANDLED: AtomicU64 = AtomicU64::new(0);
+
+fn bit(signal: i32) -> u64 {
+    1_u64.rotate_left(signal.cast_unsigned())
+}
+
+/// Removes the handlers of all [`Action`]s, as an exec would. It writes to no memory but its stack.
+#[cfg(target_os = "linux")]
+pub(crate) fn reset_handlers() {
+    let handled = HANDLED.load(Ordering::SeqCst);
+    for signal in numbers().filter(|signal| handled & bit(*signal) != 0) {
+        if reset(signal).0.sa_sigaction == libc::SIG_IGN {
+            ignore(signal);
+        }
+    }
+}
 
 /// Sends any signal, real-time ones too, to a process, or to a process group if `target` is negative. The target may
 /// have ended, so errors are ignored.
@@ -62,6 +82,9 @@ impl Action {
 
     /// Returns the previous action. SIGKILL and SIGSTOP keep theirs.
     pub(crate) fn install(&self, signal: i32) -> Self {
+        if ![libc::SIG_DFL, libc::SIG_IGN].contains(&self.0.sa_sigaction) {
+            HANDLED.fetch_or(bit(signal), Ordering::SeqCst);
+        }
         let mut previous = Self::of(libc::SIG_DFL, 0);
         // SAFETY: both pointers are valid for the length of the call, and a handler is safe to run.
         unsafe { libc::sigaction(signal, &raw const self.0, &raw mut previous.0) };

@@ -1,6 +1,6 @@
 //! Starts a child process from async code.
 
-use std::{io, process};
+use std::io;
 
 use tokio::sync::oneshot;
 use tripod_os::process::reaper::{Exit, Leftovers, Reaper};
@@ -21,22 +21,30 @@ impl Child {
     /// `on_start` receives the process ID at once, on that thread, because the caller may be delayed when all
     /// processors are in use.
     ///
+    /// The caller is not woken for the start before `is_wanted` completes or the child ends.
+    ///
     /// # Errors
     /// If the program cannot be started: an argument list that is too long, no processes left.
     pub async fn start(
         reaper: &Reaper,
-        spawn: impl FnOnce() -> io::Result<process::Child> + Send + 'static,
+        spawn: impl FnOnce() -> io::Result<i32> + Send + 'static,
         leftovers: Leftovers,
         on_start: impl FnOnce(i32) + Send + 'static,
+        is_wanted: impl Future<Output = ()>,
     ) -> io::Result<Self> {
         let start = reaper.begin();
+        let (alive, gone) = oneshot::channel::<()>();
         let started = tokio::task::spawn_blocking(move || {
             let (sender, exit) = oneshot::channel();
             // The receiver is gone while the run shuts down.
-            let pid = start.finish(spawn(), leftovers, |exit| _ = sender.send(exit))?;
+            let pid = start.finish(spawn(), leftovers, |exit| drop((sender.send(exit), alive)))?;
             on_start(pid);
             Ok(Self { pid, exit })
         });
+        tokio::select! {
+            () = is_wanted => {}
+            _ = gone => {}
+        }
         started.await.map_err(io::Error::other)?
     }
 }

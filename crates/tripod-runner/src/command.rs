@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::pin::pin;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -15,8 +15,9 @@ use tokio::sync::{Notify, oneshot};
 use tripod::{MemoryManager, Priority, StopReason, TaskContext};
 use tripod_machine::resources::Uses;
 use tripod_machine::rules::{Entry, State};
-use tripod_os::process::cgroup::CommandGroups;
+use tripod_os::process::cgroup::{CommandGroup, CommandGroups};
 use tripod_os::process::groups;
+use tripod_os::process::launch::{Redirected, id_of};
 use tripod_os::process::oom::KillCounter;
 use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
 use tripod_os::process::terminal::Terminal;
@@ -179,41 +180,62 @@ async fn start(
     let marker = own_marker(spec.shown_number.unwrap_or(spec.number), spec.attempt);
     let group =
         shared.groups.as_ref().and_then(|groups| tripod_machine::cgroups::take(groups, &entry));
-    let mut command = spec.program.command();
-    if let Some(directory) = &spec.directory {
-        command.current_dir(directory);
-    }
-    for name in spec.withheld {
-        command.env_remove(name);
-    }
     let slot = shared.slots.take();
-    let variables = spec.variables.iter().map(|(name, value)| (name, value));
-    command.env(SLOT, slot.number().to_string()).envs(variables).env(MARKER, &marker);
-    if !spec.starter.as_ref().is_some_and(|starter| starter.shares_process_group()) {
-        command.process_group(0);
-    }
+    let mut variables = vec![(SLOT.into(), slot.number().to_string().into())];
+    variables.extend(spec.variables.iter().cloned().chain([(MARKER.into(), (&marker).into())]));
     let stdin = match &spec.terminal {
         Some(terminal) => Some(terminal.input()?),
         None => spec.stdin.as_deref().map(File::try_clone).transpose()?,
     };
-    command.stdin(stdin.map_or_else(Stdio::null, Stdio::from));
-    command.stdout(out_writer).stderr(err_writer);
-    if let Some(terminal) = &spec.terminal {
-        terminal.give_to(&mut command);
-    }
-    if let Some(group) = &group {
-        group.enter_on_exec(&mut command)?;
-    }
+    let child = Redirected {
+        words: spec.program.words(),
+        name: spec.program.name().into(),
+        variables,
+        withheld: spec.withheld,
+        directory: spec.directory.clone(),
+        stdin,
+        stdout: out_writer,
+        stderr: err_writer,
+        group: group.as_ref().map(CommandGroup::entrance).transpose()?,
+    };
     let monitor = shared.monitor.add(NewCommand { entry, marker, context: context.clone(), group });
     let in_order = shared.gate.start().await;
-    let starter = spec.starter.clone();
-    let spawn = move || match starter {
-        Some(starter) => starter.spawn(command),
-        None => command.spawn(),
+    let (starter, terminal) = (spec.starter.clone(), spec.terminal.clone());
+    let spawn = move || spawn(child, starter.as_deref(), terminal.as_deref());
+    let is_wanted = async {
+        tokio::select! {
+            () = async {}, if in_order.is_some() => {}
+            () = context.cancelled() => {}
+            _ = out.readable() => {}
+            _ = err.readable() => {}
+        }
     };
-    let child = Child::start(&shared.reaper, spawn, Leftovers::Spared, monitor.on_start()).await?;
+    let child =
+        Child::start(&shared.reaper, spawn, Leftovers::Spared, monitor.on_start(), is_wanted)
+            .await?;
     drop(in_order);
     Ok(RunningProcess { child, monitor, out, err, slot })
+}
+
+fn spawn(
+    child: Redirected,
+    starter: Option<&dyn Starter>,
+    terminal: Option<&Terminal>,
+) -> io::Result<i32> {
+    if starter.is_none() && terminal.is_none() {
+        return child.spawn();
+    }
+    let mut command = child.into_command();
+    if !starter.is_some_and(Starter::shares_process_group) {
+        command.process_group(0);
+    }
+    if let Some(terminal) = terminal {
+        terminal.give_to(&mut command);
+    }
+    id_of(match starter {
+        Some(starter) => starter.spawn(command),
+        None => command.spawn(),
+    })
 }
 
 fn start_error(spec: &Spec, error: &io::Error) -> CommandError {

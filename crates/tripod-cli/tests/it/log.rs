@@ -253,10 +253,23 @@ fn of_fifty_one_runs_the_oldest_goes_unless_it_is_alive() {
     }
     let alive = File::open(run(1).join("lock")).unwrap();
     alive.lock().unwrap();
-    // The run lasts until it is done: it is no part of what a run has to wait for.
+    // The run lasts until it is done: a run waits for it only briefly.
     let program = "while [ -e .tripod/runs/{} ]; do sleep 0.01; done";
     assert!(bench.run(&[program, ":::", "2", "3"], b"").status.success());
     assert!(run(1).exists() && run(4).exists() && run(53).exists());
+}
+
+#[test]
+fn runs_without_commands_remove_old_ones_too() {
+    let bench = Bench::new();
+    let run = |number: u32| bench.path().join(format!(".tripod/runs/{number}"));
+    for number in 1..=50 {
+        fs::create_dir_all(run(number).join("output")).unwrap();
+    }
+    // Adding these up takes longer than such a run.
+    (0..10_000).for_each(|name| drop(File::create(run(50).join(name.to_string())).unwrap()));
+    // On a busy machine, one run may not be enough.
+    assert!((0..40).any(|_| bench.run(&["true"], b"").status.success() && !run(1).exists()));
 }
 
 #[test]

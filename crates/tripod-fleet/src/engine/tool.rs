@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
+use tripod_os::process::launch::id_of;
 use tripod_os::process::reaper::{ExitStatus, Leftovers, Reaper};
 use tripod_os::{files, signal};
 use tripod_runner::child::Child;
@@ -75,7 +76,9 @@ pub(crate) async fn start(reaper: &Reaper, mut command: Command) -> Result<Child
     static STARTS: Semaphore = Semaphore::const_new(4);
     let _turn = STARTS.acquire().await;
     let program = command.get_program().to_owned();
-    let started = Child::start(reaper, move || command.spawn(), Leftovers::Spared, drop).await;
+    let started =
+        Child::start(reaper, move || id_of(command.spawn()), Leftovers::Spared, drop, async {})
+            .await;
     started.map_err(|error| format!("cannot start {}: {error}", program.display()))
 }
 

@@ -11,13 +11,10 @@
 //! files are cached for it. A run that is killed by SIGKILL leaves empty groups, which the next run there removes.
 //!
 //! `cargo xtask verify guest` checks all of this under systemd.
-#![allow(unsafe_code, reason = "entering a group before exec needs a hook in the forked child")]
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -222,14 +219,6 @@ impl Drop for RunGroup {
 }
 
 impl CommandGroup {
-    /// Makes the child of `command` enter the group before it becomes the program.
-    pub fn enter_on_exec(&self, command: &mut Command) -> io::Result<()> {
-        let entrance = self.entrance()?;
-        // SAFETY: between fork and exec only `write` is called, which is async-signal-safe.
-        unsafe { command.pre_exec(move || enter(&entrance)) };
-        Ok(())
-    }
-
     /// The file with which a process can [`enter`] the group.
     pub fn entrance(&self) -> io::Result<File> {
         File::options().write(true).open(self.directory.join("cgroup.procs"))

@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{fmt, io, process};
+use std::{fmt, io};
 
 use rustix::process::{
     Pid, Signal, WaitOptions, getppid, kill_process, kill_process_group, test_kill_process_group,
@@ -127,14 +127,14 @@ impl PendingStart {
     /// child has ended.
     pub fn finish(
         self,
-        spawned: io::Result<process::Child>,
+        spawned: io::Result<i32>,
         leftovers: Leftovers,
         on_exit: impl FnOnce(Exit) + Send + 'static,
     ) -> io::Result<i32> {
         let mut children = self.registry.lock();
         children.starting.remove(&self.number);
         self.registry.settled.notify_one();
-        let pid = i32::try_from(spawned?.id()).expect("a process id fits");
+        let pid = spawned?;
         super::table::marks::note(pid);
         let known = KnownChild { on_exit: Box::new(on_exit), leftovers, wanted_terminal: false };
         children.known.insert(pid, known);

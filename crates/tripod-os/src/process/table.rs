@@ -220,9 +220,7 @@ pub fn may_have_adopted() -> bool {
     if is_portable() {
         return snapshot::scan().is_err() || !snapshot::adopted().is_empty();
     }
-    let (pid, mut children) = (own_id(), Vec::new());
-    procfs::append_children_of_thread(pid, &pid.to_string(), &mut children).is_err()
-        || !children.is_empty()
+    procfs::main_thread_has_children().unwrap_or(true)
 }
 
 /// Whether `pid` ignores SIGINT, as a process does that a script has started with `&`. Only Linux tells.

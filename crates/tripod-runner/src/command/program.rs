@@ -17,33 +17,30 @@ pub enum Program {
 
 impl Program {
     pub fn command(&self) -> Command {
-        match self {
+        let words = self.words();
+        let mut command = Command::new(&words[0]);
+        command.arg0(self.name()).args(&words[1..]);
+        command
+    }
+
+    /// The file to execute, and its arguments.
+    pub(crate) fn words(&self) -> Vec<OsString> {
+        let (first, rest): (&[&OsStr], _) = match self {
             Self::Script { shell, text, parameters } => {
-                let mut command = Command::new(shell);
-                command.args(["-c", "--"]).arg(text).arg("sh").args(parameters);
-                command
+                (&[shell, "-c".as_ref(), "--".as_ref(), text, "sh".as_ref()], parameters)
             }
             Self::Words { name, found, arguments } => {
-                let mut command = match found {
-                    Some(path) => Command::new(&**path),
-                    None => Command::new(name),
-                };
-                command.arg0(name).args(arguments);
-                command
+                (&[found.as_deref().map_or(&**name, Path::as_os_str)], arguments)
             }
-        }
+        };
+        first.iter().map(OsString::from).chain(rest.iter().cloned()).collect()
     }
 
     /// Lowers its priority by `niceness`.
     pub fn with_niceness(self, niceness: u8) -> Self {
         let options = ["-n".into(), niceness.to_string().into()].into_iter();
-        let program: Vec<OsString> = match self {
-            Self::Script { shell, text, parameters } => {
-                let words = [(*shell).into(), "-c".into(), "--".into(), text, "sh".into()];
-                words.into_iter().chain(parameters).collect()
-            }
-            Self::Words { name, arguments, .. } => std::iter::once(name).chain(arguments).collect(),
-        };
+        let mut program = self.words();
+        program[0] = self.name().into();
         let arguments = options.chain(program).collect();
         Self::Words { name: "nice".into(), found: None, arguments }
     }

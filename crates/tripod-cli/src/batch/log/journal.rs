@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use tokio::sync::Notify;
 use tripod::MemoryManager;
 use tripod::scheduler::adaptive::Forecast;
 use tripod_fleet::client::WorkerRecord;
@@ -43,6 +44,9 @@ mod previous_run;
 pub(crate) mod variables;
 mod writer;
 
+/// How long the end of a run waits for the removal of old ones. Without that, the logs of short runs would pile up.
+const REMOVAL_GRACE: Duration = Duration::from_millis(200);
+
 /// How many reasons to log why a task is not up to date.
 const CHANGES_MAX: usize = 20;
 
@@ -68,6 +72,8 @@ struct OpenLog {
     is_resumed: bool,
     /// The highest number of a command. Only the thread that runs commands changes it.
     last_number: AtomicU64,
+    /// Notified when old runs were removed.
+    removed: Option<Arc<Notify>>,
 }
 
 /// Identifies an attempt in the log.
@@ -277,6 +283,9 @@ impl Journal {
         log.writer.close().await;
         // Otherwise a run on another machine only waits a little longer.
         let _ = log.log_dir.lock.release();
+        if let Some(removed) = &log.removed {
+            let _ = tokio::time::timeout(REMOVAL_GRACE, removed.notified()).await;
+        }
     }
 }
 
@@ -289,6 +298,15 @@ impl OpenLog {
         sampler: Sampler,
         stderr: &ConsoleWriter,
     ) -> io::Result<Self> {
+        let removed = log_dir.remove_old_runs().map(|remove| {
+            let removed = Arc::new(Notify::new());
+            let done = Arc::clone(&removed);
+            tokio::task::spawn_blocking(move || {
+                remove();
+                done.notify_one();
+            });
+            removed
+        });
         let folder = log_dir.files();
         PrivateFolder::open(&folder.join(OUTPUT)).map_err(io::Error::other)?;
         let mut files = LogFiles::open(&folder)?;
@@ -312,10 +330,8 @@ impl OpenLog {
             files.append(Event::Lost { number: *number }, at_ms)?;
         }
         let writer = LogWriter::start(files, at_ms, earlier.unfinished(), sampler, stderr)?;
-        if let Some(remove) = log_dir.remove_old_runs() {
-            tokio::task::spawn_blocking(remove);
-        }
         Ok(Self {
+            removed,
             own: path::absolute(&log_dir.path).unwrap_or_default(),
             log_dir,
             writer,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
+use tripod_os::process::launch::id_of;
 use tripod_os::process::reaper::{ExitStatus, Leftovers, Reaper};
 use tripod_os::signal::{self, SIGKILL};
 use tripod_runner::child::Child;
@@ -130,7 +131,9 @@ async fn run(
     let mut command = program.command();
     command.envs(variables.iter().map(|(name, value)| (name, value))).process_group(0);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let child = Child::start(reaper, move || command.spawn(), Leftovers::Killed, |_| {}).await;
+    let child =
+        Child::start(reaper, move || id_of(command.spawn()), Leftovers::Killed, drop, async {})
+            .await;
     let child = child.map_err(CheckError::Start)?;
     let mut unfinished = KillOnDrop(Some(child.pid));
     let exit = child.exit.await;

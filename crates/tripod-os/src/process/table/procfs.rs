@@ -1,8 +1,11 @@
 //! Reads a process from /proc.
 
 use std::fs;
+use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use super::{Stat, Usage, is_own_namespace};
@@ -52,6 +55,18 @@ pub(super) fn append_children_of_thread(
     let list = list.unwrap_or_default();
     children.extend(list.split_ascii_whitespace().filter_map(|id| id.parse::<i32>().ok()));
     Ok(())
+}
+
+/// The file stays open, since this is asked after every command.
+pub(super) fn main_thread_has_children() -> io::Result<bool> {
+    static LIST: Mutex<Option<(i32, File)>> = Mutex::new(None);
+    let pid = crate::process::own_id();
+    let mut list = LIST.lock().unwrap_or_else(PoisonError::into_inner);
+    if list.as_ref().is_none_or(|(of, _)| *of != pid) {
+        let opened = unless_shortage(File::open(format!("/proc/{pid}/task/{pid}/children")))?;
+        *list = opened.map(|file| (pid, file));
+    }
+    list.as_ref().map_or(Ok(false), |(_, file)| Ok(file.read_at(&mut [0], 0)? > 0))
 }
 
 /// The contents; `None` if the process or the file is gone, or access is denied for good.
