@@ -129,7 +129,9 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         of_bench("tests", &["test"], &[]),
         datafusion(),
         miri_of_allocator(),
-        heap_bench(),
+        small_bench("heap"),
+        small_bench("scaling"),
+        hot_paths(),
         Check::new("models", Load::Machine, cargo(&["xtask", "models"])),
         rustdoc(),
         packages(),
@@ -390,10 +392,18 @@ fn miri_of_allocator() -> Check {
     }
 }
 
-/// The comparison of allocators is a workspace of its own.
-fn heap_bench() -> Check {
-    let command = "clippy --manifest-path=bench/heap/Cargo.toml --locked -- -D warnings";
-    Check::new("heap-bench", Load::Machine, cargo(&Vec::from_iter(command.split(' '))))
+/// Lints a workspace within `bench`.
+fn small_bench(name: &str) -> Check {
+    let command = format!("clippy --manifest-path=bench/{name}/Cargo.toml --locked -- -D warnings");
+    Check::new(&format!("{name}-bench"), Load::Machine, cargo(&Vec::from_iter(command.split(' '))))
+}
+
+/// The hot paths take as many instructions, shared cache lines and locks as are stored.
+fn hot_paths() -> Check {
+    Check {
+        tool: Some(Tool { probe: words("valgrind --version"), remedy: "apt-get install valgrind" }),
+        ..Check::new("hot-paths", Load::Machine, words("bench/scaling/paths.py"))
+    }
 }
 
 /// The documentation of all items builds, and its links lead somewhere.
