@@ -32,6 +32,10 @@ pub(crate) struct ClusterArgs {
     /// Measure once, and let a member miss a tenth as much; the results are not reliable
     #[arg(long)]
     quick: bool,
+
+    /// The binary to measure [default: the release build, which is built first]
+    #[arg(long, value_name = "PATH")]
+    tripod: Option<PathBuf>,
 }
 
 /// Prints the figures, and returns the targets.
@@ -42,7 +46,7 @@ pub(crate) fn run(args: &ClusterArgs, out: &mut impl Write) -> Result<Vec<Target
     let (rounds, missed) = if args.quick { (1, 100_000) } else { (6, 1_000_000) };
     let version = server::version(Path::new("etcd"), "etcd-server")?;
     let runtime = Runtime::new().map_err(BenchError::prepare("start a runtime"))?;
-    let bench = Bench { tripod: map::build_tripod()?, runtime };
+    let bench = Bench { tripod: map::find_tripod(args.tripod.as_deref())?, runtime };
     writeln!(
         out,
         "{}\n{version}; median, least and most of {rounds} or more\n",

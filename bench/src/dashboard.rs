@@ -1,9 +1,11 @@
 //! Subject `dashboard`: what the page costs its server and its browser, and how quick it is.
 //!
-//! Every page is open in a real Chromium, in a profile of its own. The browser shares the processors with the server.
+//! Except in [`pages`], every page is open in a real Chromium, in a profile of its own.
+//! The browser shares the processors with the server.
 
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,6 +19,7 @@ use browser::Browser;
 #[allow(dead_code, clippy::unwrap_used, reason = "it is the driver of the tests")]
 #[path = "../../crates/tripod-cli/tests/it/browser.rs"]
 mod browser;
+mod pages;
 mod server;
 mod service;
 
@@ -28,6 +31,10 @@ pub(crate) struct DashboardArgs {
     /// Measure for a shorter time; the results are not reliable
     #[arg(long)]
     quick: bool,
+
+    /// The binary to measure [default: the release build, which is built first]
+    #[arg(long, value_name = "PATH")]
+    tripod: Option<PathBuf>,
 }
 
 /// Measures a task server and a service with many series, and returns the targets.
@@ -37,12 +44,12 @@ pub(crate) struct DashboardArgs {
 pub(crate) fn run(args: &DashboardArgs, out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
     let (rounds, span) =
         if args.quick { (3, Duration::from_secs(5)) } else { (9, Duration::from_secs(20)) };
-    let tripod = map::build_tripod()?;
+    let tripod = map::find_tripod(args.tripod.as_deref())?;
     writeln!(out, "{}\nmedians of {rounds}; processor time over {span:?}\n", machine::describe())
         .map_err(BenchError::Output)?;
     let mut targets = server::first_visit(&tripod, rounds)?;
     targets.extend(server::idle(&tripod, span)?);
-    targets.push(server::throughput(&tripod, rounds)?);
+    targets.extend(pages::throughput(&tripod, rounds)?);
     targets.extend(server::many_tasks(&tripod, rounds)?);
     targets.extend(service::cost(span)?);
     targets.extend(service::memory()?);
@@ -83,9 +90,7 @@ fn percent(span: Duration, mut clock: impl FnMut() -> Duration) -> f64 {
 /// Follows the live stream, and returns the length of frame number `last`, from 0.
 fn frame_bytes(address: SocketAddr, last: usize) -> Result<f64, BenchError> {
     let read = || {
-        let mut stream = TcpStream::connect(address)?;
-        // The answer to this version has no chunks.
-        stream.write_all(b"GET /metrics/live HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
+        let mut stream = pages::get(address, "/metrics/live")?;
         let mut bytes = [0; 4];
         while &bytes != b"\r\n\r\n" {
             bytes.rotate_left(1);

@@ -99,7 +99,7 @@ pub(crate) fn run(args: &DurableArgs, out: &mut impl Write) -> Result<Vec<Target
 
     let mut contenders = tripod::contenders(&runtime);
     if args.wants(Row::Enqueue.title()) || args.wants(Row::WholeLife.title()) {
-        let tripod = args.tripod.clone().map_or_else(map::build_tripod, Ok)?;
+        let tripod = map::find_tripod(args.tripod.as_deref())?;
         contenders.extend(http::contenders(&runtime, &tripod));
     }
     contenders.extend(postgres::contenders(&postgres));

@@ -13,7 +13,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::error::BenchError;
 use crate::report::{self, note};
-use crate::series::{Series, alternate};
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 use crate::{machine, map, process};
 use cases::{Case, Figure, Line};
@@ -28,8 +28,8 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Needs root, what the scripts in xtask/engines name, and a python3 with the packages hyperqueue, ray and distributed.
 #[derive(Debug, Args)]
 pub(crate) struct FleetArgs {
-    /// Rounds of each case
-    #[arg(long, value_name = "N", default_value = "5")]
+    /// Rounds of each case; 6 or more are doubled while a target is undecided
+    #[arg(long, value_name = "N", default_value = "6")]
     rounds: NonZeroU32,
 
     /// Measure only these cases
@@ -57,8 +57,7 @@ pub(crate) enum Task {
 }
 
 pub(crate) fn run(args: &FleetArgs, out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
-    let tripod = args.tripod.clone().map_or_else(map::build_tripod, Ok)?;
-    let tripod = fs::canonicalize(tripod).map_err(BenchError::prepare("find the binary"))?;
+    let tripod = map::find_tripod(args.tripod.as_deref())?;
     let own = env::current_exe().map_err(BenchError::prepare("find this program"))?;
     writeln!(out, "{}", machine::describe()).map_err(BenchError::Output)?;
     let (rounds, mut targets) = (args.rounds.get(), Vec::new());
@@ -70,15 +69,15 @@ pub(crate) fn run(args: &FleetArgs, out: &mut impl Write) -> Result<Vec<Target>,
         command.env("TRIPOD", &tripod).env("BENCH", &own);
         command.env("RIVALS", Path::new(ROOT).join("bench/src/fleet/rivals.py"));
         let figures = numbers(plan.title, &succeed(plan.title, &mut command)?.stdout)?;
-        let all =
-            Vec::from_iter(figures.chunks(rounds as usize).map(|it| Series::new(it.to_vec())));
+        let rounds = figures.len() / plan.lines.len();
+        let all = Vec::from_iter(figures.chunks(rounds).map(|it| Series::new(it.to_vec())));
         let mut rows = vec![["", "median", "min", "max", "spread"].map(str::to_owned).to_vec()];
         for (line, series) in plan.lines.iter().zip(&all) {
             rows.push([line.name.to_owned()].into_iter().chain(report::cells(series, 3)).collect());
         }
         writeln!(out, "{}, median of {rounds}\n{}", plan.title, report::table(&rows))
             .map_err(BenchError::Output)?;
-        targets.extend((plan.targets)(&Vec::from_iter(all.iter().map(Series::median))));
+        targets.extend((plan.targets)(&all));
     }
     Ok(targets)
 }
@@ -108,7 +107,7 @@ fn measure(case: Case, rounds: u32) -> Result<Vec<f64>, BenchError> {
         succeed(name, bash.env("XDG_DATA_HOME", directory.path()).env("PARALLEL_SHELL", "/bin/sh"))
     };
     run(plan.title, plan.setup)?;
-    let taken = alternate(plan.lines.len(), rounds, |index| {
+    let measure = |index: usize| {
         let Line { name, script, figure } = plan.lines[index];
         let before = processor_seconds();
         let run = run(name, script)?;
@@ -119,8 +118,11 @@ fn measure(case: Case, rounds: u32) -> Result<Vec<f64>, BenchError> {
             }
             Figure::Printed => numbers(name, run.stdout.lines().last().unwrap_or("nothing"))?[0],
         })
-    })?;
-    Ok(taken.concat())
+    };
+    let judge = |taken: &[Vec<f64>]| {
+        (plan.targets)(&Vec::from_iter(taken.iter().cloned().map(Series::new)))
+    };
+    until_decided(plan.lines.len(), rounds, measure, judge).map(|(taken, _)| taken.concat())
 }
 
 fn succeed(name: &str, command: &mut Command) -> Result<process::Run, BenchError> {
@@ -172,7 +174,7 @@ mod tests {
     #[test]
     fn every_target_is_computed_from_the_lines_of_its_case() {
         for plan in Case::value_variants().iter().map(|case| case.plan()) {
-            let targets = (plan.targets)(&vec![1.0; plan.lines.len()]);
+            let targets = (plan.targets)(&vec![Series::new([1.0]); plan.lines.len()]);
             assert!(
                 !targets.is_empty() && targets.iter().all(|it| it.figure() == 1.0),
                 "{}",

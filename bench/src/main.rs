@@ -85,6 +85,7 @@ enum Alone {
     Durable(durable::Task),
     #[command(subcommand)]
     Fleet(fleet::Task),
+    Map(map::Floor),
     #[command(subcommand)]
     Memory(memory::Task),
     #[command(subcommand)]
@@ -119,6 +120,7 @@ fn run(subject: &Subject, out: &mut impl Write) -> Result<Vec<Target>, BenchErro
             let figures = match task {
                 Alone::Durable(task) => task.measure()?,
                 Alone::Fleet(task) => task.measure()?,
+                Alone::Map(floor) => return floor.run(out).map(|()| Vec::new()),
                 Alone::Memory(task) => task.measure()?,
                 Alone::Scheduler(task) => task.measure()?,
                 Alone::Service(task) => task.measure()?,

@@ -24,10 +24,12 @@ use crate::report::{self, Row, note, thousands};
 use crate::series::{Measurement, Series, until_decided};
 use crate::target::Target;
 use files::Files;
-pub(crate) use tools::build_tripod;
+pub(crate) use floor::Floor;
+pub(crate) use tools::find_tripod;
 use tools::{Contender, Tools};
 
 mod files;
+mod floor;
 mod mixed;
 mod pipe;
 mod tools;
@@ -193,7 +195,7 @@ fn start(tools: &Tools, rounds: u32) -> Result<(String, Vec<Target>), BenchError
         )]
     };
     let taken = measure(&contenders, &list(&lines)?, rounds, targets, |contender, run| {
-        check_lines(contender, run, if contender.name == tools::TRIPOD { &lines } else { &[] })
+        check_lines(contender, run, if contender.name == "true" { &[] } else { &lines })
     })?;
     let (rows, rounds) = (rows(&contenders, &taken, |seconds| seconds * 1e3), taken[0].len());
     let (table, commands) = (report::comparison(&rows, 2), command_lines(&contenders));

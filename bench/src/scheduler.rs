@@ -86,7 +86,7 @@ impl Amounts {
                 rounds: 7,
                 tasks: 1_000_000,
                 again: 2,
-                probe_rounds: 5,
+                probe_rounds: 6,
                 probes: 60,
                 waiting: 1_000_000,
                 idle: Duration::from_secs(10),

@@ -45,6 +45,8 @@ pub(crate) enum By {
     /// Reservations for buffers of the allocator.
     Reserved,
     Glued,
+    /// Buffers of its pools, with a size class for each number of pages.
+    Paged,
 }
 
 /// A measurement in a process of its own.
@@ -87,6 +89,7 @@ pub(crate) fn run(args: &ServiceArgs, out: &mut impl Write) -> Result<Vec<Target
         ("tripod", "tripod, pooled buffers"),
         ("reserved", "tripod, reservations"),
         ("glued", "tokio, semaphore, bytes, prometheus"),
+        ("paged", "(tripod, a size class for every 4 KiB)"),
     ];
     let measure = |index: usize| {
         let words =

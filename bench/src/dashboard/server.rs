@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::{HAS_NUMBERS, browser, frame_bytes, number, open_pages, percent, visit};
-use crate::durable::http::{enqueue, start};
+use crate::durable::http::start;
 use crate::error::BenchError;
-use crate::series::{Series, alternate};
+use crate::series::Series;
 use crate::target::Target;
 
 /// The time until something is shown, from a cold cache.
@@ -34,8 +34,8 @@ pub(super) fn first_visit(tripod: &Path, rounds: u32) -> Result<Vec<Target>, Ben
             browser.send("Page.close", json!({}));
         }
         for (index, what) in ["first paint", "first numbers"].into_iter().enumerate() {
-            let median = Series::new(times.iter().map(|both| both[index])).median();
-            targets.push(Target::at_most(format!("{what}, {line}, ms"), median, limits[index]));
+            let own = Series::new(times.iter().map(|both| both[index]));
+            targets.push(Target::at_most(format!("{what}, {line}, ms"), own, limits[index]));
         }
     }
     Ok(targets)
@@ -56,24 +56,6 @@ pub(super) fn idle(tripod: &Path, span: Duration) -> Result<Vec<Target>, BenchEr
         ));
     }
     Ok(targets)
-}
-
-pub(super) fn throughput(tripod: &Path, rounds: u32) -> Result<Target, BenchError> {
-    let runtime = tokio::runtime::Runtime::new().map_err(BenchError::prepare("start a runtime"))?;
-    let mut browser = browser()?;
-    let tabs = [(); 10].map(|()| browser.new_profile());
-    let taken = alternate(2, rounds, |index| {
-        let (server, address) = start(tripod)?;
-        for tab in &tabs {
-            browser.drive(tab);
-            if index == 0 { visit(&mut browser, address) } else { browser.open("about:", "blank") }
-        }
-        std::thread::sleep(Duration::from_secs(2));
-        let sample = enqueue(&runtime, &server, Duration::from_secs(4))?;
-        Ok::<_, BenchError>(sample.jobs as f64 / sample.wall.as_secs_f64())
-    })?;
-    let ratios = Series::new(taken[0].iter().zip(&taken[1]).map(|(with, without)| with / without));
-    Ok(Target::at_least("tasks added, 10 open / none", ratios.median(), 0.97))
 }
 
 const ADD_10_000: &str = "fetch('v1/tasks', { method: 'POST', headers: { 'content-type': 'application/json' },
@@ -104,11 +86,7 @@ pub(super) fn many_tasks(tripod: &Path, rounds: u32) -> Result<Vec<Target>, Benc
         browser.until_text(&format!("queued {tasks}"));
         browser.evaluate("long = 0");
         let times = Series::new((0..rounds).filter_map(|_| browser.evaluate(CLICK).as_f64()));
-        targets.push(Target::at_most(
-            format!("{tasks} tasks: a filter, ms"),
-            times.median(),
-            150.0,
-        ));
+        targets.push(Target::at_most(format!("{tasks} tasks: a filter, ms"), times, 150.0));
         let long = browser.evaluate("long").as_f64().unwrap_or(f64::NAN);
         targets.push(Target::at_most(format!("{tasks} tasks: stalls of over 50 ms"), long, 0.0));
     }

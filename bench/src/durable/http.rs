@@ -6,7 +6,6 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -19,18 +18,25 @@ use super::{PAYLOAD, server};
 use crate::error::BenchError;
 use server::Server;
 
-/// A separate server, with one connection per caller.
-pub(super) fn contenders(runtime: &Rc<Runtime>, tripod: &Path) -> [Contender; 2] {
-    [(Row::Enqueue, Load::ENQUEUE), (Row::WholeLife, Load::WHOLE_LIFE)].map(|(row, load)| {
+mod shared;
+
+/// A separate server for each turn.
+pub(super) fn contenders(runtime: &Rc<Runtime>, tripod: &Path) -> [Contender; 3] {
+    let ways = [
+        (Row::Enqueue, Load::ENQUEUE, Whose::TripodHttp),
+        (Row::Enqueue, Load::ENQUEUE, Whose::TripodShared),
+        (Row::WholeLife, Load::WHOLE_LIFE, Whose::TripodHttp),
+    ];
+    ways.map(|(row, load, whose)| {
         let (runtime, tripod) = (Rc::clone(runtime), tripod.to_owned());
-        Contender::new("tripod over HTTP", row, Whose::TripodHttp, move |time| {
+        Contender::new(whose.to_string(), row, whose, move |time| {
             let (server, _) = start(&tripod)?;
-            load.measure(
-                &runtime,
-                Some(&server),
-                runtime.block_on(Callers::connect(&server))?,
-                time,
-            )
+            let callers = runtime.block_on(Callers::connect(&server))?;
+            if whose == Whose::TripodHttp {
+                return load.measure(&runtime, Some(&server), callers, time);
+            }
+            let shared = runtime.block_on(async { shared::Shared::new(callers) });
+            load.measure(&runtime, Some(&server), shared, time)
         })
     })
 }
@@ -75,6 +81,8 @@ pub(crate) struct Callers {
     connections: Vec<Mutex<Connection>>,
     /// The request that adds a job.
     request: Vec<u8>,
+    /// The claim of each worker as JSON; empty if it has no job.
+    held: [Mutex<String>; PRODUCERS_MAX],
 }
 
 impl Callers {
@@ -85,8 +93,8 @@ impl Callers {
             let stream = stream.map_err(BenchError::prepare("connect to tripod"))?;
             connections.push(Mutex::new(BufReader::new(stream)));
         }
-        let body = format!("{{\"payload\":\"{}\"}}", String::from_utf8_lossy(&PAYLOAD));
-        Ok(Self { connections, request: post("/v1/tasks", &body) })
+        let held = std::array::from_fn(|_| Mutex::default());
+        Ok(Self { connections, request: post("/v1/tasks", &job()), held })
     }
 
     /// Sends a request and returns the body of the response, which must have `status`.
@@ -104,6 +112,15 @@ impl Callers {
     }
 }
 
+fn job() -> String {
+    format!("{{\"payload\":\"{}\"}}", String::from_utf8_lossy(&PAYLOAD))
+}
+
+/// The number after the first `name`, which includes its quotes and colon.
+fn number(json: &str, name: &str) -> Option<u64> {
+    json.split_once(name)?.1.split(|byte: char| !byte.is_ascii_digit()).next()?.parse().ok()
+}
+
 fn post(path: &str, body: &str) -> Vec<u8> {
     let head = "Host: localhost\r\nContent-Type: application/json";
     format!("POST {path} HTTP/1.1\r\n{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
@@ -112,7 +129,7 @@ fn post(path: &str, body: &str) -> Vec<u8> {
 
 /// Reads a response: its headers, and the body with the length given there.
 async fn read(connection: &mut Connection) -> std::io::Result<(String, String)> {
-    let mut head = String::new();
+    let mut head = String::with_capacity(256);
     let mut length = 0;
     loop {
         let start = head.len();
@@ -138,20 +155,28 @@ impl Queue for Callers {
     }
 
     async fn work(&self, worker: usize) -> Result<u64, BenchError> {
-        let caller = PRODUCERS_MAX + worker;
-        let leases = self.ask(caller, &post("/v1/leases", "{}"), "200").await?;
-        let leases: Value = serde_json::from_str(&leases).unwrap_or_default();
-        let Some(lease) = leases["leases"].get(0) else { return Ok(0) };
-        let claims = json!({ "claims": [{ "task": lease["task"], "token": lease["token"] }] });
-        self.ask(caller, &post("/v1/leases/complete", &claims.to_string()), "200").await.map(|_| 1)
+        let mut held = self.held[worker].lock().await;
+        let request = post("/v1/leases/next", &format!("{{\"complete\":[{held}]}}"));
+        let answer = self.ask(PRODUCERS_MAX + worker, &request, "200").await?;
+        let (_, leases) = answer.split_once("\"leases\":").unwrap_or_default();
+        let claim = number(leases, "\"task\":").zip(number(leases, "\"token\":"));
+        let json = |(task, token)| format!("{{\"task\":{task},\"token\":{token}}}");
+        *held = claim.map(json).unwrap_or_default();
+        Ok(claim.is_some().into())
+    }
+
+    async fn finish(&self, worker: usize) -> Result<(), BenchError> {
+        let body = format!("{{\"claims\":[{}]}}", self.held[worker].lock().await);
+        self.ask(PRODUCERS_MAX + worker, &post("/v1/leases/complete", &body), "200").await.map(drop)
     }
 
     async fn left(&self) -> Result<u64, BenchError> {
         let request = b"GET /v1/queues/default HTTP/1.1\r\nHost: localhost\r\n\r\n";
         let queue = self.ask(0, request, "200").await?;
-        let queued = queue.split_once("\"queued\":").map(|(_, rest)| rest);
-        let digits = queued.and_then(|rest| rest.split(|byte: char| !byte.is_ascii_digit()).next());
-        let count = digits.and_then(|digits| digits.parse().ok());
+        let count = ["\"queued\":", "\"running\":"]
+            .iter()
+            .map(|name| number(&queue, name))
+            .sum::<Option<u64>>();
         count.ok_or(BenchError::Differs { command: "tripod serve".to_owned(), how: queue })
     }
 }

@@ -24,6 +24,11 @@ pub(crate) trait Queue: Send + Sync + 'static {
     /// number.
     fn work(&self, caller: usize) -> impl Future<Output = Result<u64, BenchError>> + Send;
 
+    /// Finishes the last job of a worker that finishes each together with taking the next.
+    fn finish(&self, _worker: usize) -> impl Future<Output = Result<(), BenchError>> + Send {
+        async { Ok(()) }
+    }
+
     /// Counts the jobs that have not ended.
     fn left(&self) -> impl Future<Output = Result<u64, BenchError>> + Send;
 }
@@ -143,6 +148,7 @@ impl Load {
             }
             turns.end();
         }
+        queue.finish(caller).await?;
         Ok(jobs)
     }
 }

@@ -1,8 +1,10 @@
 //! A queue in a Redis list, with an append-only file that is synced before each response.
 
+use std::collections::HashMap;
 use std::path::Path;
 use std::process::Command;
 use std::rc::Rc;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
@@ -65,7 +67,7 @@ impl Redis {
                 sessions.push(connect(&self.client).await?);
             }
             redis::cmd("FLUSHALL").exec_async(&mut sessions[0].clone()).await?;
-            Ok(List { sessions })
+            Ok(List { sessions, held: Mutex::default() })
         };
         let list = self.runtime.block_on(list).map_err(|error| failed(&error))?;
         load.measure(&self.runtime, Some(&self.server), list, time)
@@ -83,6 +85,8 @@ fn failed(error: &RedisError) -> BenchError {
 
 struct List {
     sessions: Vec<MultiplexedConnection>,
+    /// The running job of each worker.
+    held: Mutex<HashMap<usize, Vec<u8>>>,
 }
 
 impl List {
@@ -90,14 +94,24 @@ impl List {
         self.sessions[caller % self.sessions.len()].clone()
     }
 
-    /// Moves the oldest job to the list of running ones, and removes it from there.
-    async fn take(&self, caller: usize) -> Result<u64, RedisError> {
-        let mut session = self.session(caller);
-        let mut take = redis::cmd("LMOVE");
-        take.arg("waiting").arg("running").arg("RIGHT").arg("LEFT");
-        let job: Option<Vec<u8>> = take.query_async(&mut session).await?;
-        let Some(job) = job else { return Ok(0) };
-        redis::cmd("LREM").arg("running").arg(1).arg(job).query_async(&mut session).await
+    /// The command that removes the job of a worker from the list of running ones, if it has one.
+    fn removal(&self, worker: usize) -> redis::Pipeline {
+        let mut commands = redis::pipe();
+        if let Some(job) = self.held.lock().expect("nobody panics").remove(&worker) {
+            commands.cmd("LREM").arg("running").arg(1).arg(job).ignore();
+        }
+        commands
+    }
+
+    /// Finishes the last job, and moves the oldest one to the list of running ones, in one round trip.
+    async fn take(&self, worker: usize) -> Result<u64, RedisError> {
+        let mut commands = self.removal(worker);
+        commands.cmd("LMOVE").arg("waiting").arg("running").arg("RIGHT").arg("LEFT");
+        let (Some(job),) = commands.query_async(&mut self.session(worker)).await? else {
+            return Ok(0);
+        };
+        self.held.lock().expect("nobody panics").insert(worker, job);
+        Ok(1)
     }
 
     async fn count(&self) -> Result<u64, RedisError> {
@@ -120,6 +134,14 @@ impl Queue for List {
         self.take(caller).await.map_err(|error| failed(&error))
     }
 
+    async fn finish(&self, worker: usize) -> Result<(), BenchError> {
+        let removal = self.removal(worker);
+        if removal.is_empty() {
+            return Ok(());
+        }
+        removal.exec_async(&mut self.session(worker)).await.map_err(|error| failed(&error))
+    }
+
     async fn left(&self) -> Result<u64, BenchError> {
         self.count().await.map_err(|error| failed(&error))
     }
@@ -132,7 +154,8 @@ pub(crate) fn contenders(redis: &Rc<Redis>) -> Vec<Contender> {
     let contender = |((row, load), connections)| {
         let redis = Rc::clone(redis);
         let name = format!("Redis, {}", crate::report::counted(connections, "connection"));
-        Contender::new(name, row, Whose::Redis, move |time| redis.measure(load, connections, time))
+        let whose = if connections == 1 { Whose::RedisShared } else { Whose::Redis };
+        Contender::new(name, row, whose, move |time| redis.measure(load, connections, time))
     };
     ways.map(contender).collect()
 }

@@ -79,6 +79,9 @@ pub(crate) enum Whose {
     TripodHttp,
     PostgreSql,
     Redis,
+    /// With these two, all callers share one connection, on which their jobs travel together.
+    TripodShared,
+    RedisShared,
     /// The limit set by the disk.
     File,
 }
@@ -90,6 +93,8 @@ impl fmt::Display for Whose {
             Self::TripodHttp => "tripod over HTTP",
             Self::PostgreSql => "PostgreSQL",
             Self::Redis => "Redis",
+            Self::TripodShared => "tripod on one connection",
+            Self::RedisShared => "Redis on one connection",
             Self::File => "bare file",
         })
     }
@@ -177,9 +182,10 @@ struct Promise {
     times_min: f64,
 }
 
-const PROMISES: [Promise; 6] = [
+const PROMISES: [Promise; 7] = [
     promise(Row::Enqueue, Whose::TripodHttp, Whose::PostgreSql, 1.0),
     promise(Row::Enqueue, Whose::TripodHttp, Whose::Redis, 1.2),
+    promise(Row::Enqueue, Whose::TripodShared, Whose::RedisShared, 1.2),
     promise(Row::WholeLife, Whose::TripodHttp, Whose::PostgreSql, 1.0),
     promise(Row::WholeLife, Whose::TripodHttp, Whose::Redis, 1.0),
     promise(Row::Bulk, Whose::Tripod, Whose::PostgreSql, 1.0),

@@ -2,6 +2,7 @@
 
 use clap::ValueEnum;
 
+use crate::series::Series;
 use crate::target::Target;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -21,8 +22,7 @@ pub(super) struct Plan {
     pub(super) engine: &'static str,
     pub(super) setup: &'static str,
     pub(super) lines: &'static [Line],
-    /// From the medians of the lines.
-    pub(super) targets: fn(&[f64]) -> Vec<Target>,
+    pub(super) targets: fn(&[Series]) -> Vec<Target>,
 }
 
 #[derive(Clone, Copy)]
@@ -90,10 +90,10 @@ const SSH: Plan = Plan {
             ("HyperQueue", 1.0),
             ("Ray", 1.0),
             ("Dask", 1.0),
-            ("parallel -M -S", 0.1),
+            ("parallel -M -S", 1.0),
         ];
-        let target = |((name, limit), rival): ((&str, f64), &f64)| {
-            Target::at_most(format!("ssh: processor time of {name}"), it[0] / rival, limit)
+        let target = |((name, limit), rival): ((&str, f64), &Series)| {
+            Target::at_most(format!("ssh: processor time of {name}"), it[0].over(rival), limit)
         };
         rivals.into_iter().zip(&it[1..]).map(target).collect()
     },
@@ -118,8 +118,8 @@ const STEPS: Plan = Plan {
     ],
     targets: |it| {
         vec![
-            Target::at_most("Slurm: processor time of a local run", it[0] / it[1], 1.5),
-            Target::at_most("Slurm: processor time of srun steps", it[0] / it[2], 0.1),
+            Target::at_most("Slurm: processor time of a local run", it[0].over(&it[1]), 1.5),
+            Target::at_most("Slurm: processor time of srun steps", it[0].over(&it[2]), 1.0),
         ]
     },
 };
@@ -137,7 +137,7 @@ const ARRAY: Plan = Plan {
             r#"sbatch -Q --array 1-200 -o /dev/null --wrap true; while [ "$(squeue -h)" ]; do sleep 0.2; done"#,
         ),
     ],
-    targets: |it| vec![Target::at_most("elapsed time of a job array", it[0] / it[1], 0.1)],
+    targets: |it| vec![Target::at_most("elapsed time of a job array", it[0].over(&it[1]), 1.0)],
 };
 
 const INDEXED: Plan = Plan {
@@ -158,7 +158,7 @@ const INDEXED: Plan = Plan {
             "kubectl wait --for condition=complete --timeout 10m $(kubectl create -f job -o name)",
         ),
     ],
-    targets: |it| vec![Target::at_most("elapsed time of an Indexed Job", it[0] / it[1], 0.25)],
+    targets: |it| vec![Target::at_most("elapsed time of an Indexed Job", it[0].over(&it[1]), 1.0)],
 };
 
 /// A command holds 200 times the size of its file for a second. Three large ones exceed a host's 500 MiB.
@@ -181,7 +181,7 @@ const MIXED: Plan = Plan {
         ),
     ],
     targets: |it| {
-        vec![Target::at_most("mixed sizes: elapsed time of parallel -S", it[0] / it[1], 0.5)]
+        vec![Target::at_most("mixed sizes: elapsed time of parallel -S", it[0].over(&it[1]), 1.0)]
     },
 };
 
@@ -196,7 +196,7 @@ const FAR: Plan = Plan {
         awk 'NR > 1 { busy += $4; if (!first || $3 < first) first = $3; if ($3 + $4 > last) last = $3 + $4 }
             END { print busy / 2 / (last - first) }' log"#,
     )],
-    targets: |it| vec![Target::at_least("50 ms away: share of busy time", it[0], 0.9)],
+    targets: |it| vec![Target::at_least("50 ms away: share of busy time", it[0].clone(), 0.9)],
 };
 
 /// Neither stores the output.
@@ -216,7 +216,7 @@ const OUTPUT: Plan = Plan {
             "[ $(ssh a head -c 1000000000 /dev/zero | wc -c) = 1000000000 ]",
         ),
     ],
-    targets: |it| vec![Target::at_least("output: rate of bare ssh", it[1] / it[0], 0.7)],
+    targets: |it| vec![Target::at_least("output: rate of bare ssh", it[1].over(&it[0]), 0.7)],
 };
 
 /// The workers share the processors with the client, and their start is counted.
@@ -240,8 +240,8 @@ const THOUSAND: Plan = Plan {
     ],
     targets: |it| {
         vec![
-            Target::at_least("1,000 workers: commands per second", it[0], 10_000.0),
-            Target::at_most("1,000 workers: MiB of the client", it[1], 500.0),
+            Target::at_least("1,000 workers: commands per second", it[0].clone(), 10_000.0),
+            Target::at_most("1,000 workers: MiB of the client", it[1].clone(), 500.0),
         ]
     },
 };

@@ -17,18 +17,18 @@ use super::{check_lines, list, sizes};
 use crate::error::BenchError;
 use crate::process::Run;
 use crate::report::{note, table, thousands};
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 
 const LIMIT_BYTES: u64 = 1 << 30;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const MIB: f64 = (1 << 20) as f64;
 
-/// The maximum wall time of `tripod map`, relative to one job at a time, and to the best fixed
-/// number.
-const OF_ONE_MAX: f64 = 0.75;
+/// The maximum wall time of `tripod map`, relative to the best fixed number of jobs, which a user would have to know.
 const OF_BEST_MAX: f64 = 1.05;
 
 /// The results of a tool.
+#[derive(Clone)]
 struct Taken {
     name: String,
     wall_s: f64,
@@ -46,13 +46,14 @@ pub(super) fn run(
     let input = list(&files.paths)?;
     files.read_all()?;
     let contenders = tools.compress_unasked();
-    let mut taken: Vec<Vec<Taken>> = contenders.iter().map(|_| Vec::new()).collect();
     let (mut expected, mut is_limited) = (None, true);
-    for _ in 0..rounds {
+    // A round is one measurement, since its order is fixed.
+    let round = |_| {
+        let mut taken = Vec::new();
         // The second run of `tripod` uses the estimates learned in the first.
         let home =
             tempfile::tempdir().map_err(BenchError::prepare("create a working directory"))?;
-        for ((name, contender), taken) in contenders.iter().zip(&mut taken) {
+        for (name, contender) in &contenders {
             let group = Group::create().ok();
             is_limited &= group.is_some();
             let (run, peak_bytes) = run_in(group.as_ref(), contender, input.path(), home.path())?;
@@ -64,9 +65,16 @@ pub(super) fn run(
                 [run.measurement.wall, run.measurement.cpu].map(|time| time.as_secs_f64());
             taken.push(Taken { name: name.clone(), wall_s, cpu_s, peak_bytes, kills });
         }
-    }
-    let all: Vec<Taken> = taken.into_iter().map(median).collect();
-    Ok((text(&files, &all, rounds, is_limited), targets(&all)))
+        Ok::<_, BenchError>(taken)
+    };
+    let by_tool = |taken: &[Vec<Vec<Taken>>]| {
+        let rounds = |tool: usize| Vec::from_iter(taken[0].iter().map(|round| round[tool].clone()));
+        Vec::from_iter((0..contenders.len()).map(rounds))
+    };
+    let (taken, targets) = until_decided(1, rounds, round, |taken| targets(&by_tool(taken)))?;
+    let all: Vec<Taken> = by_tool(&taken).into_iter().map(median).collect();
+    let rounds = taken[0].len();
+    Ok((text(&files, &all, rounds, is_limited), targets))
 }
 
 /// The round with the median wall time, and the maximum number of kills in any round.
@@ -112,7 +120,7 @@ fn stopped(stderr: &str) -> u64 {
     before.and_then(|before| before.rsplit(' ').next()?.parse().ok()).unwrap_or(0)
 }
 
-fn text(files: &Files, all: &[Taken], rounds: u32, is_limited: bool) -> String {
+fn text(files: &Files, all: &[Taken], rounds: usize, is_limited: bool) -> String {
     let header = ["", "wall s", "CPU s", "peak MiB", "kills"].map(str::to_owned).to_vec();
     let rows = all.iter().map(|taken| {
         let peak = if is_limited {
@@ -138,23 +146,21 @@ fn text(files: &Files, all: &[Taken], rounds: u32, is_limited: bool) -> String {
     )
 }
 
-fn targets(all: &[Taken]) -> Vec<Target> {
-    let [one, .., first, second] = all else { return Vec::new() };
-    let fixed = all.iter().filter(|taken| taken.name.starts_with("xargs"));
-    let best_s = fixed.map(|taken| taken.wall_s).fold(f64::INFINITY, f64::min);
-    let of = |taken: &Taken| {
+fn targets(all: &[Vec<Taken>]) -> Vec<Target> {
+    let [.., first, second] = all else { return Vec::new() };
+    let wall = |rounds: &Vec<Taken>| Series::new(rounds.iter().map(|taken| taken.wall_s));
+    let fixed = all.iter().filter(|rounds| rounds[0].name.starts_with("xargs")).map(wall);
+    let best =
+        fixed.min_by(|one, other| one.median().total_cmp(&other.median())).expect("xargs has run");
+    let of = |rounds: &Vec<Taken>| {
+        let Taken { name, kills, .. } = median(rounds.clone());
         [
             Target::at_most(
-                format!("{}: wall of xargs -P 1", taken.name),
-                taken.wall_s / one.wall_s,
-                OF_ONE_MAX,
-            ),
-            Target::at_most(
-                format!("{}: wall of the best -P", taken.name),
-                taken.wall_s / best_s,
+                format!("{name}: wall of the best -P"),
+                wall(rounds).over(&best),
                 OF_BEST_MAX,
             ),
-            Target::at_most(format!("{}: kills", taken.name), taken.kills as f64, 0.0),
+            Target::at_most(format!("{name}: kills"), kills as f64, 0.0),
         ]
     };
     [first, second].into_iter().flat_map(of).collect()

@@ -16,6 +16,8 @@ pub(super) const XARGS: &str = "xargs";
 pub(super) const XARGS_SHELL: &str = "xargs, sh";
 pub(super) const PARALLEL: &str = "parallel";
 pub(super) const TRIPOD: &str = "tripod";
+const FORGETFUL: &str = "(tripod, storing nothing)";
+const FLOOR: &str = "(a bare loop)";
 
 /// The shell for all commands; parallel would use the user's shell, which may be slower.
 const SHELL: &str = "/bin/sh";
@@ -51,11 +53,7 @@ impl Tools {
             version("parallel", "GNU parallel", "parallel")?,
             version("xz", "XZ Utils", "xz-utils")?,
         ];
-        let tripod = match tripod {
-            // An absolute path, since some tools run in another directory.
-            Some(path) => path.canonicalize().unwrap_or(path),
-            None => build_tripod()?,
-        };
+        let tripod = find_tripod(tripod.as_deref())?;
         versions.insert(0, first_line(&tripod, "--version")?);
         Ok(Self { tripod, jobs: machine::processors(), versions: versions.join("; ") })
     }
@@ -69,20 +67,26 @@ impl Tools {
     }
 
     /// Runs `word ARGUMENT` for each line. The rows with a shell use the `true` and `echo` that are built into it.
-    pub(super) fn each_argument(&self, word: &str) -> [Contender; 4] {
+    pub(super) fn each_argument(&self, word: &str) -> [Contender; 5] {
         let jobs = self.jobs.to_string();
         let script = format!("{word} \"$1\"");
         [
             self.contender(XARGS, &["-P", &jobs, "-n1", word]),
             self.contender(XARGS_SHELL, &["-P", &jobs, "-n1", SHELL, "-c", &script, "sh"]),
             self.contender(PARALLEL, &["--plain", "-j", &jobs, word]),
-            self.contender(TRIPOD, &["map", "--jobs", &jobs, "--progress", "none", "-q", word]),
+            self.contender(TRIPOD, &["map", word]),
+            self.contender(FLOOR, &["alone", "map", &jobs, &format!("/usr/bin/{word}")]),
         ]
     }
 
-    /// The least that a program takes, and `map` with its defaults.
-    pub(super) fn one_command(&self) -> [Contender; 2] {
-        [self.contender("true", &[]), self.contender(TRIPOD, &["map", "echo"])]
+    /// The least that a program takes, `map` with its defaults, and what lies between.
+    pub(super) fn one_command(&self) -> [Contender; 4] {
+        [
+            self.contender("true", &[]),
+            self.contender(TRIPOD, &["map", "echo"]),
+            self.contender(FORGETFUL, &["map", "--no-log", "--no-learn", "echo"]),
+            self.contender(XARGS, &["echo"]),
+        ]
     }
 
     /// Compresses each file and prints its new size.
@@ -126,8 +130,12 @@ impl Tools {
     }
 
     fn contender(&self, name: &'static str, arguments: &[&str]) -> Contender {
-        let tool = if name == XARGS_SHELL { XARGS } else { name };
-        let program = if tool == TRIPOD { self.tripod.clone() } else { PathBuf::from(tool) };
+        let (tool, program) = match name {
+            XARGS_SHELL => (XARGS, XARGS.into()),
+            TRIPOD | FORGETFUL => (TRIPOD, self.tripod.clone()),
+            FLOOR => ("tripod-bench", env::current_exe().unwrap_or_default()),
+            _ => (name, name.into()),
+        };
         let arguments = arguments.iter().map(|word| (*word).to_owned()).collect();
         Contender { name, tool, program, arguments }
     }
@@ -205,8 +213,13 @@ fn first_line(program: &Path, argument: &str) -> Result<String, BenchError> {
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 
+/// The absolute path of the `given` binary, since some tools run in another directory, or that of a new build.
+pub(crate) fn find_tripod(given: Option<&Path>) -> Result<PathBuf, BenchError> {
+    given.map_or_else(build_tripod, |path| Ok(path.canonicalize().unwrap_or_else(|_| path.into())))
+}
+
 /// Builds the release binary in the target directory of this program, and returns its path.
-pub(crate) fn build_tripod() -> Result<PathBuf, BenchError> {
+fn build_tripod() -> Result<PathBuf, BenchError> {
     let own = env::current_exe().map_err(BenchError::prepare("find the target folder"))?;
     let no_folder = || std::io::Error::other("this program lies in no target folder");
     let target = own.ancestors().nth(2).ok_or_else(no_folder);

@@ -18,7 +18,7 @@ pub(crate) enum Task {
     /// Measure a collection concurrent with a thread that acquires buffers
     Collect { alone_ms: u64 },
     /// Measure the memory while a trace is replayed
-    Replay { trace: replay::Which, of: Of },
+    Replay { trace: replay::Which, of: Of, ttl_ms: u64 },
 }
 
 impl Task {
@@ -29,7 +29,9 @@ impl Task {
                 words(&[&"idle", &of.word(), &len, &ttl_ms, &wait_ms])
             }
             Self::Collect { alone_ms } => words(&[&"collect", &alone_ms]),
-            Self::Replay { trace, of } => words(&[&"replay", &trace.word(), &of.word()]),
+            Self::Replay { trace, of, ttl_ms } => {
+                words(&[&"replay", &trace.word(), &of.word(), &ttl_ms])
+            }
         }
     }
 
@@ -46,7 +48,10 @@ impl Task {
             Self::Collect { alone_ms } => {
                 collect::run(Duration::from_millis(alone_ms)).map(|figures| figures.to_vec())
             }
-            Self::Replay { trace, of } => replay::run(trace, of).map(|figures| figures.to_vec()),
+            Self::Replay { trace, of, ttl_ms } => {
+                replay::run(trace, of, Duration::from_millis(ttl_ms))
+                    .map(|figures| figures.to_vec())
+            }
         }
     }
 }
@@ -77,7 +82,7 @@ mod tests {
         for task in [
             Task::Idle { of: Of::Jemalloc, len: 65_536, ttl_ms: 2_000, wait_ms: 3_000 },
             Task::Collect { alone_ms: 300 },
-            Task::Replay { trace: replay::Which::Recorded, of: Of::Tripod },
+            Task::Replay { trace: replay::Which::Recorded, of: Of::Tripod, ttl_ms: 7 },
         ] {
             let words = std::iter::once("memory".to_owned()).chain(task.words());
             assert_eq!(Cli::try_parse_from(words).expect("a good line").task, task);

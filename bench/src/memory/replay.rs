@@ -30,7 +30,9 @@ use crate::series::Series;
 use crate::target::Target;
 
 /// The default of the crate.
-const TTL: Duration = Duration::from_secs(30);
+const TTL: Duration = Duration::from_secs(10);
+/// Shows what it costs to keep idle buffers for longer.
+const LONG_TTL: Duration = Duration::from_secs(30);
 const TTL_SECONDS: usize = TTL.as_secs() as usize;
 
 const COMMITTED_OF_USED_MAX: f64 = 1.15;
@@ -127,10 +129,10 @@ pub(crate) const FIGURES: usize = 7;
 ///
 /// # Errors
 /// Currently none.
-pub(crate) fn run(which: Which, of: Of) -> Result<[f64; FIGURES], BenchError> {
+pub(crate) fn run(which: Which, of: Of, ttl: Duration) -> Result<[f64; FIGURES], BenchError> {
     let events = which.events();
     let seconds = match of {
-        Of::Tripod => replay(&events, || tripod::manager_without_background(TTL)),
+        Of::Tripod => replay(&events, || tripod::manager_without_background(ttl)),
         Of::Malloc => replay(&events, || Any(std::alloc::System)),
         Of::Mimalloc => replay(&events, || Any(MiMalloc)),
         Of::Jemalloc => replay(&events, || Any(Jemalloc)),
@@ -230,11 +232,18 @@ pub(crate) fn measure() -> Result<(String, Vec<Target>), BenchError> {
     for trace in Which::ALL {
         note(&format!("replay of the {} trace", trace.word()));
         // Concurrently, since nothing is timed.
-        let children = Of::ALL.map(|of| alone::start(Task::Replay { trace, of }));
+        let start = |of, ttl: Duration| {
+            alone::start(Task::Replay { trace, of, ttl_ms: ttl.as_millis() as u64 })
+        };
+        let children = Of::ALL.map(|of| start(of, TTL));
+        let [_, _, longer, _, _, resident, _] = start(Of::Tripod, LONG_TTL)?.figures()?;
         let children: Vec<Alone> = children.into_iter().collect::<Result<_, _>>()?;
         let figures = children.into_iter().map(Alone::figures);
         let figures: Vec<[f64; FIGURES]> = figures.collect::<Result<_, _>>()?;
         text.push_str(&table(trace, &figures));
+        text += &format!(
+            "   With a TTL of {LONG_TTL:?}, tripod has {longer:.3} committed / in use, and {resident:.3} resident / requested.\n\n"
+        );
         let [_, _, committed, .., after] = figures[0];
         let what = |what: &str| format!("{} trace: {what}", trace.word());
         let in_steady_state = what("committed / in use");

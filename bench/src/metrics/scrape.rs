@@ -123,7 +123,7 @@ struct Figures {
     nanos: [f64; 3],
     /// Relative to the result without concurrent work in the same round, because the speed of a
     /// machine drifts.
-    ratios: [f64; 3],
+    ratios: [Series; 3],
 }
 
 impl Figures {
@@ -131,7 +131,7 @@ impl Figures {
         let median = |beside: usize| Series::new(taken[beside].iter().copied()).median();
         let ratio = |beside: usize| {
             let rounds = taken[beside].iter().zip(&taken[0]);
-            Series::new(rounds.map(|(own, alone)| own / alone)).median()
+            Series::new(rounds.map(|(own, alone)| own / alone))
         };
         Self { nanos: [0, 1, 2].map(median), ratios: [0, 1, 2].map(ratio) }
     }
@@ -144,7 +144,7 @@ fn table(made: &[Made], figures: &[Figures]) -> String {
     for (made, Figures { nanos, ratios }) in made.iter().zip(figures) {
         let mut cells = vec![made.page.name.to_owned()];
         cells.extend(nanos.map(|ns| format!("{ns:.2}")));
-        cells.extend(ratios[1..].iter().map(|ratio| format!("{ratio:.2}")));
+        cells.extend(ratios[1..].iter().map(|ratio| format!("{:.2}", ratio.median())));
         rows.push(cells);
     }
     report::table(&rows)
@@ -152,7 +152,7 @@ fn table(made: &[Made], figures: &[Figures]) -> String {
 
 fn target(made: &[Made], figures: &[Figures]) -> Target {
     let tripod = made.iter().position(|made| made.page.side == Side::Tripod);
-    let ratio = tripod.map_or(f64::NAN, |place| figures[place].ratios[2]);
+    let ratio = figures[tripod.expect("Tripod is among them")].ratios[2].clone();
     Target::at_most("recording beside scrapes / alone", ratio, SCRAPED_PER_ALONE_MAX)
 }
 
@@ -164,7 +164,7 @@ mod tests {
     fn a_drift_of_the_machine_is_not_the_scrapes() {
         let figures = Figures::of(&[vec![1.0, 1.0, 2.0], vec![1.0, 2.0, 2.0], vec![1.1, 1.1, 2.2]]);
         assert_eq!(figures.nanos, [1.0, 2.0, 1.1]);
-        assert!((figures.ratios[2] - 1.1).abs() < 1e-12, "{:?}", figures.ratios);
-        assert!((figures.ratios[1] - 1.0).abs() < 1e-12, "{:?}", figures.ratios);
+        assert!((figures.ratios[2].median() - 1.1).abs() < 1e-12, "{:?}", figures.ratios);
+        assert!((figures.ratios[1].median() - 1.0).abs() < 1e-12, "{:?}", figures.ratios);
     }
 }

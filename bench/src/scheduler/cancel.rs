@@ -46,7 +46,7 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
         amounts.rounds,
         report::table(&rows)
     );
-    let target = Target::at_most(format!("{TITLE}: us for each call"), call.median(), CALL_US_MAX);
+    let target = Target::at_most(format!("{TITLE}: us for each call"), call, CALL_US_MAX);
     Ok((text, vec![target]))
 }
 

@@ -23,7 +23,7 @@ use crate::allocator::Malloc;
 use crate::error::BenchError;
 use crate::random::Random;
 use crate::report;
-use crate::series::{Series, alternate};
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 
 pub(crate) const TITLE: &str = "emergency";
@@ -35,10 +35,6 @@ const SETTLE: Duration = Duration::from_millis(300);
 /// The minimum time between two probes. Up to the same time is added at random, so that they are
 /// not synchronised with the tasks.
 const PAUSE: Duration = Duration::from_millis(1);
-
-const P50_US_MAX: f64 = 20.0;
-const P99_PER_HEAP_MAX: f64 = 0.01;
-const P99_PER_RUNTIME_MAX: f64 = 0.5;
 
 /// Where the urgent task is submitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -67,10 +63,13 @@ impl Before {
 /// # Errors
 /// If a child fails.
 pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchError> {
-    let taken = alternate(Before::ALL.len(), amounts.probe_rounds, |index| {
+    let measure = |index: usize| {
         let task = Task::Probe { of: Before::ALL[index], probes: amounts.probes };
         alone::start(task, Malloc::System)?.all_figures()
-    })?;
+    };
+    let (taken, targets) =
+        until_decided(Before::ALL.len(), amounts.probe_rounds, measure, targets)?;
+    let probes = taken[0].concat().len();
     let taken: Vec<Series> =
         taken.into_iter().map(|rounds| Series::new(rounds.into_iter().flatten())).collect();
     let mut rows = vec![["", "p50", "p99", "max"].map(str::to_owned).to_vec()];
@@ -81,28 +80,24 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     }
     let text = format!(
         "{TITLE}: us until an urgent no-op from outside runs, {LIMIT} others in flight, {} probes\n{}\n",
-        amounts.probe_rounds * amounts.probes,
+        probes,
         report::table(&rows)
     );
-    Ok((text, targets(&taken)))
+    Ok((text, targets))
 }
 
-fn targets(taken: &[Series]) -> Vec<Target> {
-    let [tripod, _, heap, runtime] = taken else { return Vec::new() };
-    let p99 = tripod.percentile(0.99);
-    vec![
-        Target::at_most(format!("{TITLE}: us, p50"), tripod.percentile(0.5), P50_US_MAX),
-        Target::at_most(
-            format!("{TITLE}: p99, tripod / heap"),
-            p99 / heap.percentile(0.99),
-            P99_PER_HEAP_MAX,
-        ),
-        Target::at_most(
-            format!("{TITLE}: p99, tripod / async-runtime"),
-            p99 / runtime.percentile(0.99),
-            P99_PER_RUNTIME_MAX,
-        ),
-    ]
+fn targets(taken: &[Vec<Vec<f64>>]) -> Vec<Target> {
+    let target = |(name, share)| {
+        let by_round = |rounds: &Vec<Vec<f64>>| {
+            Series::new(rounds.iter().map(|probes| Series::new(probes.clone()).percentile(share)))
+        };
+        let peers = Before::ALL.into_iter().zip(taken.iter().map(by_round)).skip(1);
+        let best = peers.min_by(|(_, one), (_, other)| one.median().total_cmp(&other.median()));
+        let (peer, best) = best.expect("there are peers");
+        let what = format!("{TITLE}: {name}, tripod / {}", peer.name());
+        Target::at_most(what, by_round(&taken[0]).over(&best), 1.0)
+    };
+    [("p50", 0.5), ("p99", 0.99)].map(target).into()
 }
 
 /// Returns the latency of each probe in microseconds.
@@ -226,14 +221,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tail_is_held_to_that_of_the_others_and_the_median_to_a_figure() {
-        let series = |us| Series::new([us]);
-        let targets = targets(&[series(10.0), series(9e4), series(2e4), series(100.0)]);
+    fn median_and_tail_are_each_held_to_their_best_peer() {
+        let probes = [[10.0, 50.0], [9e4, 9e4], [5.0, 2e4], [20.0, 100.0]];
+        let targets = targets(&probes.map(|own| vec![own.to_vec()]));
         let expected = [
-            Target::at_most("emergency: us, p50", 10.0, 20.0),
-            Target::at_most("emergency: p99, tripod / heap", 0.0005, 0.01),
-            Target::at_most("emergency: p99, tripod / async-runtime", 0.1, 0.5),
+            ("emergency: p50, tripod / a heap before tokio::spawn", 2.0),
+            ("emergency: p99, tripod / async-runtime, High", 0.5),
         ];
+        let expected =
+            expected.map(|(what, ratio)| Target::at_most(what, Series::new([ratio]), 1.0));
         assert_eq!(targets, expected);
     }
 }

@@ -20,7 +20,7 @@ use super::{Amounts, competitors, done};
 use crate::allocator::Malloc;
 use crate::error::BenchError;
 use crate::report::{self, thousands};
-use crate::series::{Series, alternate};
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 
 pub(crate) const TITLE: &str = "waiting";
@@ -42,28 +42,32 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     let many = amounts.waiting;
     let cases =
         [(Where::Tripod, FEW), (Where::Tripod, many), (Where::Tokio, FEW), (Where::Tokio, many)];
-    let taken = alternate(cases.len(), amounts.rounds, |index| {
+    let measure = |index: usize| {
         let (at, waiting) = cases[index];
         let task = Task::Waiting { at, waiting, tasks: amounts.tasks };
         alone::start(task, Malloc::System)?.figures::<1>()
-    })?;
+    };
+    let what =
+        format!("{TITLE}: time per dispatch, {} waiting / {}", thousands(many), thousands(FEW));
+    let judge = |taken: &[Vec<[f64; 1]>]| {
+        let ratio = Series::new(taken[1].concat()).over(&Series::new(taken[0].concat()));
+        vec![Target::at_most(&what, ratio, MANY_PER_FEW_MAX)]
+    };
+    let (taken, targets) = until_decided(cases.len(), amounts.rounds, measure, judge)?;
+    let rounds = taken[0].len();
     let mut rows = vec![["", "waiting", "ns", "min", "max", "spread"].map(str::to_owned).to_vec()];
-    let mut medians = Vec::new();
     for ((at, waiting), samples) in cases.into_iter().zip(taken) {
         let series = Series::new(samples.into_iter().flatten());
-        medians.push(series.median());
         let name = if at == Where::Tripod { "tripod" } else { "tokio::spawn" };
         let cells = [name.to_owned(), thousands(waiting)];
         rows.push(cells.into_iter().chain(report::cells(&series, 0)).collect());
     }
     let text = format!(
         "{TITLE}: wall time from one dispatch to the next while so many tasks wait, median of {}\n{}\n",
-        amounts.rounds,
+        rounds,
         report::table(&rows)
     );
-    let what =
-        format!("{TITLE}: time per dispatch, {} waiting / {}", thousands(many), thousands(FEW));
-    Ok((text, vec![Target::at_most(what, medians[1] / medians[0], MANY_PER_FEW_MAX)]))
+    Ok((text, targets))
 }
 
 /// Returns the wall time per task in nanoseconds, over at least this many tasks.

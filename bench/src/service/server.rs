@@ -55,8 +55,7 @@ pub(super) fn run(by: By, requests: u64) -> Result<Figures, BenchError> {
     let runtime = runtime.map_err(BenchError::prepare("start a runtime"))?;
     runtime.block_on(async {
         match by {
-            By::Tripod => measure(Built::new(true)?, requests).await,
-            By::Reserved => measure(Built::new(false)?, requests).await,
+            By::Tripod | By::Reserved | By::Paged => measure(Built::new(by)?, requests).await,
             By::Glued => measure(Glued::new()?, requests).await,
         }
     })

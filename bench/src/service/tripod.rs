@@ -4,10 +4,10 @@ use std::num::NonZeroUsize;
 use std::time::Instant;
 
 use tripod::metrics::{Counter, Family, Histogram};
-use tripod::{Task, Tripod};
+use tripod::{MemoryManager, MetricsCollector, Task, Tripod};
 
 use super::server::{Service, TIMEOUT, work};
-use super::{BUDGET_BYTES, CONNECTIONS};
+use super::{BUDGET_BYTES, BYTES_MAX, By, CONNECTIONS};
 use crate::error::BenchError;
 
 /// The service: a task for each request.
@@ -20,15 +20,24 @@ pub(super) struct Built {
 }
 
 impl Built {
-    pub(super) fn new(is_pooled: bool) -> Result<Self, BenchError> {
+    pub(super) fn new(by: By) -> Result<Self, BenchError> {
         let concurrency = NonZeroUsize::new(CONNECTIONS).expect("there are connections");
-        let tripod = Tripod::builder().memory_budget_bytes(BUDGET_BYTES).concurrency(concurrency);
+        let metrics = MetricsCollector::new();
+        let mut memory = MemoryManager::builder().metrics(&metrics).budget_bytes(BUDGET_BYTES);
+        if by == By::Paged {
+            memory =
+                memory.size_classes((4096..=BYTES_MAX as usize).step_by(4096)).map_err(refused)?;
+        }
+        let tripod = Tripod::builder()
+            .metrics(metrics)
+            .memory(memory.build().map_err(refused)?)
+            .concurrency(concurrency);
         let tripod = tripod.build().map_err(refused)?;
         let metrics = tripod.metrics();
         let requests = metrics.counter("requests_total", "Requests.").labels(["status"]).register();
         let seconds = metrics.histogram("request_seconds", "Times.").register();
         let (requests, seconds) = (requests.map_err(refused)?, seconds.map_err(refused)?.plain());
-        Ok(Self { tripod, is_pooled, requests, seconds })
+        Ok(Self { tripod, is_pooled: by != By::Reserved, requests, seconds })
     }
 
     async fn sum(&self, bytes: usize) -> Option<u64> {
