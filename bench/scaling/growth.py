@@ -38,6 +38,7 @@ PARTS = {
     "queue": (10_000, '"$GROWTH" queue $N'),
     "history": (3_600, '"$GROWTH" history $N'),
     "run": (500, 'seq $N | "$TRIPOD" map -q --progress none true'),
+    "jobs": (10, 'seq $N | "$TRIPOD" map -q --progress none --task-mem 2M -j $N -n0 sleep 2'),
     "callers": (10, CALLERS),
     "matrices": (50, MATRICES.replace("AFTER", "build")),
     "pairs": (50, MATRICES.replace("AFTER", "build:${n}")),

@@ -48,6 +48,8 @@ pub const TERMINATE_GRACE: Duration = Duration::from_secs(1);
 /// How often, and for how long, to check whether the background processes of a command have ended.
 const GROUP_GRACE: Duration = Duration::from_secs(5);
 const GROUP_POLL_EVERY: Duration = Duration::from_millis(1);
+/// How long to wait for the exit of a process that looks ended. It also does if only its first thread has ended.
+const REAP_GRACE: Duration = Duration::from_millis(500);
 /// How often to repeat SIGKILL, for processes that were forked during the scan.
 const KILL_AGAIN_AFTER: Duration = Duration::from_millis(20);
 
@@ -141,7 +143,8 @@ pub(crate) async fn run<O: Output>(
     let mut finished = Finished::without_a_run(output, Outcome::Killed);
     let clock = Instant::now();
     if let Some(timeout) = spec.timeout {
-        context.set_timeout(timeout);
+        // For a start that hangs. The timeout itself begins when the process exists.
+        context.set_timeout(timeout.saturating_add(STOP_GRACE));
     }
     finished.outcome = match start(shared, &spec, entry, context).await {
         Ok(started) => supervise(shared, started, &spec, context, &mut finished).await,
@@ -202,6 +205,12 @@ async fn start(
     let in_order = shared.gate.start().await;
     let (starter, terminal) = (spec.starter.clone(), spec.terminal.clone());
     let spawn = move || spawn(child, starter.as_deref(), terminal.as_deref());
+    let (timed, register) =
+        (spec.timeout.map(|timeout| (context.clone(), timeout)), monitor.on_start());
+    let on_start = move |pid| {
+        timed.inspect(|(context, timeout)| context.set_timeout(*timeout));
+        register(pid);
+    };
     let is_wanted = async {
         tokio::select! {
             () = async {}, if in_order.is_some() => {}
@@ -210,9 +219,7 @@ async fn start(
             _ = err.readable() => {}
         }
     };
-    let child =
-        Child::start(&shared.reaper, spawn, Leftovers::Spared, monitor.on_start(), is_wanted)
-            .await?;
+    let child = Child::start(&shared.reaper, spawn, Leftovers::Spared, on_start, is_wanted).await?;
     drop(in_order);
     Ok(RunningProcess { child, monitor, out, err, slot })
 }
@@ -401,6 +408,13 @@ async fn wait_or_stop(
         exit = &mut *exit => return exit.map(|exit| End::of(exit, None)).map_err(|_| CommandError::Lost),
         () = context.cancelled() => context.stop_reason(),
     };
+    // This process may be late itself, and a command that has done its work must not be retried.
+    if reason == Some(StopReason::TimedOut)
+        && !table::is_alive(pid)
+        && let Ok(exit) = tokio::time::timeout(REAP_GRACE, &mut *exit).await
+    {
+        return exit.map(|exit| End::of(exit, None)).map_err(|_| CommandError::Lost);
+    }
     if let Some(grace) = reason.and_then(|reason| spec.grace(reason)) {
         let mut ended = None;
         let terminated = until_ended(pid, exit, &mut ended);

@@ -19,7 +19,7 @@ use tripod_os::process::{descriptor_table, table, thread_priority};
 use tripod_os::signal::Signal;
 
 use command::MonitoredCommand;
-use commands::{Commands, SAMPLE_INTERVAL_MIN};
+use commands::Commands;
 
 mod command;
 mod commands;
@@ -43,6 +43,8 @@ struct Shared {
     commands: Commands,
     /// When the next sample is due; `None` while nothing runs.
     sample_due: Option<Instant>,
+    /// No sample begins before this time.
+    rested: Instant,
 }
 
 /// The memory of all commands together, as of the last sample.
@@ -104,7 +106,11 @@ impl MemoryMonitor {
 
     /// A monitor without a thread.
     pub(crate) fn idle(budget: Budget) -> Arc<Self> {
-        let shared = Mutex::new(Shared { commands: Commands::new(budget), sample_due: None });
+        let shared = Mutex::new(Shared {
+            commands: Commands::new(budget),
+            sample_due: None,
+            rested: Instant::now(),
+        });
         Arc::new(Self { shared, rescheduled: Condvar::new() })
     }
 
@@ -121,8 +127,9 @@ impl MemoryMonitor {
         MonitorHandle { monitor: Arc::clone(self), id }
     }
 
-    /// Makes the next sample due at `due` at the latest.
+    /// Makes the next sample due at `due` at the latest, or after the rest that follows a sample.
     fn sample_by(&self, shared: &mut Shared, due: Instant) {
+        let due = due.max(shared.rested);
         if shared.sample_due.is_none_or(|planned| due < planned) {
             shared.sample_due = Some(due);
             self.rescheduled.notify_one();
@@ -142,9 +149,8 @@ impl MemoryMonitor {
                 }
                 Some(_) => {
                     let wait = shared.commands.sample(now);
-                    // Even after a slow sample, leave the processor and the lock to others for a
-                    // moment.
-                    let earliest = Instant::now() + SAMPLE_INTERVAL_MIN;
+                    let earliest = Instant::now() + shared.commands.rest_after(now.elapsed());
+                    shared.rested = earliest;
                     shared.sample_due = wait.map(|wait| earliest.max(now + wait));
                     shared
                 }

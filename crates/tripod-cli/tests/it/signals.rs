@@ -326,3 +326,24 @@ fn the_wait_for_a_reader_ends_at_the_timeout() {
         with_leftovers(&Bench::new(), &["--timeout", "0.2s"], "echo {} > >(sleep 1000)");
     assert!(code == Some(1) && said.contains("timed out"), "{said}");
 }
+
+#[test]
+fn a_command_that_ends_in_time_succeeds_although_the_runner_is_late() {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(4);
+    let bench = Bench::new();
+    let fifo = bench.fifo();
+    let script =
+        format!("exec 3>{}; echo {{}} >&3; until [ -e go ]; do sleep 0.01; done", fifo.display());
+    let mut command = bench.map(&["-j6", "--task-mem=8M", "--timeout=4s", &script, ":::"]);
+    let child = command.args(["up"; 6]).stderr(Stdio::piped()).spawn().unwrap();
+    let (alive, _) = Ears::open(&fifo).lines(6);
+    let runner = crate::harness::runner_of(child.id()).unwrap();
+    send("-STOP", runner);
+    std::fs::write(bench.path().join("go"), "").unwrap();
+    alive.until_all_are_gone();
+    // The deadline itself has to pass.
+    std::thread::sleep(TIMEOUT);
+    send("-CONT", runner);
+    let output = wait(child);
+    assert!(output.status.success(), "{}", stderr(&output));
+}

@@ -201,6 +201,11 @@ pub(super) fn own_descriptors() -> Vec<i32> {
 /// # Errors
 /// If the system lacks a resource.
 pub fn own_children() -> io::Result<Vec<i32>> {
+    own_children_except(|_| false)
+}
+
+/// As [`own_children`], but reads nothing about those that are known.
+pub fn own_children_except(is_known: impl Fn(i32) -> bool) -> io::Result<Vec<i32>> {
     if is_portable() {
         snapshot::scan()?;
     }
@@ -208,7 +213,7 @@ pub fn own_children() -> io::Result<Vec<i32>> {
     append_children(own_id(), u64::MAX, &mut children)?;
     let mut alive = Vec::with_capacity(children.len());
     for pid in children {
-        if read_stat(pid)?.is_some_and(|stat| !stat.is_zombie) {
+        if !is_known(pid) && read_stat(pid)?.is_some_and(|stat| !stat.is_zombie) {
             alive.push(pid);
         }
     }

@@ -1,11 +1,14 @@
 //! A monitored command: its processes, its reservation, and what the rules have decided for it.
 
+use std::collections::HashSet;
+use std::io;
 use std::time::Instant;
 
 use tripod::{Reservation, TaskContext};
 use tripod_machine::rules::cap::Reserved;
 use tripod_machine::rules::{Entry, State};
 use tripod_os::clock;
+use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
 
 use super::NewCommand;
@@ -29,7 +32,7 @@ pub(super) struct MonitoredCommand {
 }
 
 /// The life cycle of a command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Phase {
     /// Its process may exist, but the ID is not known yet.
     Starting,
@@ -38,6 +41,12 @@ pub(super) enum Phase {
     Finishing(i32),
     /// The process was reaped; processes that it left behind may still be ending.
     Ended,
+}
+
+/// The children of this process that are not known as the first process of a command.
+pub(super) fn unknown_children(commands: &[MonitoredCommand]) -> io::Result<Vec<i32>> {
+    let phases: HashSet<Phase> = commands.iter().map(MonitoredCommand::phase).collect();
+    table::own_children_except(|pid| phases.contains(&Phase::Running(pid)))
 }
 
 impl MonitoredCommand {
@@ -63,6 +72,11 @@ impl MonitoredCommand {
 
     pub(super) fn phase(&self) -> Phase {
         self.phase
+    }
+
+    /// Whether it runs, and has stopped growing.
+    pub(super) fn is_steady(&self) -> bool {
+        self.entry.state == State::Running && self.tree.time_to_limit().is_none()
     }
 
     /// Names the first process, unless it was already reaped.

@@ -21,6 +21,9 @@ pub(super) const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 /// The longest interval while a command may be growing.
 const GROWING_SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
+/// With more commands, a sample takes milliseconds, in which none can start or end.
+const CROWD: usize = 64;
+
 #[derive(Debug)]
 pub(super) struct Commands {
     /// The cap of the run, against which the reservations count.
@@ -30,6 +33,8 @@ pub(super) struct Commands {
     /// In the order in which they were started.
     pub(super) all: Vec<MonitoredCommand>,
     started: u64,
+    /// When the steady commands of a crowd are measured next.
+    steady_due: Instant,
     pub(super) totals: Totals,
     pub(super) orphans: Orphans,
     shared_pages: SharedPageCounter,
@@ -44,6 +49,7 @@ impl Commands {
             raised_bytes: 0,
             all: Vec::new(),
             started: 0,
+            steady_due: Instant::now(),
             totals: Totals::default(),
             orphans: Orphans::default(),
             shared_pages: SharedPageCounter::default(),
@@ -114,6 +120,15 @@ impl Commands {
         if is_settled { self.next_sample() } else { Some(SAMPLE_INTERVAL_MIN) }
     }
 
+    /// How long to leave the processor and the lock to others, after a sample that `took` so long.
+    pub(super) fn rest_after(&self, took: Duration) -> Duration {
+        if self.all.len() > CROWD {
+            took.clamp(SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX)
+        } else {
+            SAMPLE_INTERVAL_MIN
+        }
+    }
+
     /// How long the commands may go on before one can use up its reservation and its part of the free room.
     pub(super) fn next_sample(&mut self) -> Option<Duration> {
         let part_bytes = self.room_bytes().checked_div(self.all.len() as u64)?;
@@ -134,8 +149,17 @@ impl Commands {
 
     /// Measures the commands, and carries out the verdicts. Returns false if another sample has to follow at once.
     fn enforce_cap(&mut self, now: Instant) -> bool {
-        let are_measured: Vec<bool> =
-            self.all.iter_mut().map(|command| command.tree.measure(now).is_ok()).collect();
+        // A verdict on a paused command needs current figures of all.
+        let is_whole = self.all.len() <= CROWD
+            || now >= self.steady_due
+            || self.paused_by_cap().next().is_some();
+        if is_whole {
+            self.steady_due = now + SAMPLE_INTERVAL_MAX;
+        }
+        let measure = |command: &mut MonitoredCommand| {
+            (!is_whole && command.is_steady()) || command.tree.measure(now).is_ok()
+        };
+        let are_measured: Vec<bool> = self.all.iter_mut().map(measure).collect();
         if self.is_suspended {
             return true;
         }
@@ -239,6 +263,33 @@ mod tests {
         }
         assert_eq!((waits[0], waits[3]), (SAMPLE_INTERVAL_MIN, GROWING_SAMPLE_INTERVAL_MAX));
         assert!(waits.is_sorted_by(|one, next| one < next), "{waits:?}");
+    }
+
+    #[tokio::test]
+    async fn a_steady_command_in_a_crowd_is_not_measured_for_the_sake_of_others() {
+        // The portable code keeps a scan for a while.
+        if tripod_os::portable::is_selected() {
+            return;
+        }
+        for (others, is_noticed_at_once) in [(1, true), (CROWD as u64, false)] {
+            let tripod = tripod(1 << 30);
+            let (context, mut shell) = (context(&tripod, 1 << 29).await, waiting_shell());
+            let mut commands = Commands::new(tripod.memory().root().clone());
+            commands.all.push(command(0, &context, Phase::Running(shell.id().cast_signed())));
+            commands.all.extend((1..=others).map(|id| command(id, &context, Phase::Starting)));
+            let mut now = Instant::now();
+            while !commands.all[0].is_steady() {
+                now += Duration::from_secs(1);
+                commands.enforce_cap(now);
+            }
+            shell.wait().unwrap();
+            let is_noticed = [SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX].map(|later| {
+                commands.enforce_cap(now + later);
+                commands.all[0].tree.used_bytes() == 0
+            });
+            assert_eq!(is_noticed, [is_noticed_at_once, true], "beside {others}");
+            tripod.shutdown(Drain::Now).await;
+        }
     }
 
     // If shared pages were counted again after 100 ms, and counting them for all commands took longer than that, all

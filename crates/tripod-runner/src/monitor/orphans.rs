@@ -5,13 +5,13 @@
 //! be in the process group of a command, or have been in its tree at an earlier scan. Otherwise it can only belong to a
 //! command that was started before that.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Instant;
 
 use tripod_os::process::table;
 use tripod_os::signal::Signal;
 
-use super::command::{MonitoredCommand, Phase};
+use super::command::{MonitoredCommand, Phase, unknown_children};
 use super::commands::SAMPLE_INTERVAL_MAX;
 use super::{MARKER, is_own};
 
@@ -43,7 +43,7 @@ impl Orphans {
     /// Gives adopted processes to their commands, and kills those whose command has ended. Processes that cannot be
     /// read for lack of resources are left for the next scan.
     pub(super) fn scan(&mut self, now: Instant, commands: &mut [MonitoredCommand], started: u64) {
-        let Ok(children) = table::own_children() else { return };
+        let Ok(children) = unknown_children(commands) else { return };
         self.scanned = Some(now);
         for command in &*commands {
             let marked = command.tree.pids().iter().map(|pid| (*pid, command.marker.clone()));
@@ -51,9 +51,6 @@ impl Orphans {
         }
         let mut known = HashMap::new();
         for pid in children {
-            if commands.iter().any(|command| command.phase() == Phase::Running(pid)) {
-                continue;
-            }
             let owner = self.owner(pid, commands, started);
             match belongs_to(&owner, commands) {
                 // It may be the main process of a command that is just starting.
@@ -68,9 +65,9 @@ impl Orphans {
             }
             known.insert(pid, owner);
         }
-        let is_current =
-            |pid: &i32| commands.iter().any(|command| command.tree.pids().contains(pid));
-        self.members.retain(|pid, _| known.contains_key(pid) || is_current(pid));
+        let current: HashSet<&i32> =
+            commands.iter().flat_map(|command| command.tree.pids()).collect();
+        self.members.retain(|pid, _| known.contains_key(pid) || current.contains(pid));
         self.known = known;
         for command in commands {
             command.tree.set_orphans(self.of(&command.marker).collect());

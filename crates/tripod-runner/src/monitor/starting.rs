@@ -8,7 +8,7 @@
 use tripod_os::process::table;
 
 use super::MARKER;
-use super::command::{MonitoredCommand, Phase};
+use super::command::{MonitoredCommand, Phase, unknown_children};
 
 /// Finds the processes of commands that are being started.
 ///
@@ -20,10 +20,7 @@ pub(super) fn find(commands: &mut [MonitoredCommand]) {
         return;
     }
     // Processes that cannot be read for lack of resources are left for the next sample.
-    for pid in table::own_children().unwrap_or_default() {
-        if commands.iter().any(|command| command.phase() == Phase::Running(pid)) {
-            continue;
-        }
+    for pid in unknown_children(commands).unwrap_or_default() {
         let Some(marker) = table::environment_variable(pid, MARKER) else { continue };
         let mut starting = commands.iter_mut().filter(|command| is_starting(command));
         if let Some(command) = starting.find(|command| command.marker == marker) {
