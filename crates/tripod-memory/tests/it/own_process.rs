@@ -37,9 +37,9 @@ pub(crate) fn resident_bytes() -> u64 {
 }
 
 /// The resident memory of this process in bytes, from the kernel's counter: a snapshot, with an error of some hundred
-/// KiB.
+/// KiB. Pages of files are left out, since the code of the test is loaded as it runs.
 pub(crate) fn resident_at_once() -> u64 {
-    statm(1)
+    statm(1) - statm(2)
 }
 
 /// The address space of this process in bytes.
