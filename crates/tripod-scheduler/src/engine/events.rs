@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{Notify, broadcast};
 
@@ -25,20 +25,12 @@ impl Drop for Listener {
 }
 
 /// The listeners of a scheduler.
+#[derive(Default)]
 pub(crate) struct Events {
     listeners: Arc<AtomicUsize>,
-    sender: broadcast::Sender<TaskEvent>,
+    /// Created for the first listener, since it takes 600 KiB.
+    sender: OnceLock<broadcast::Sender<TaskEvent>>,
     watches: Mutex<HashMap<TaskId, Arc<Notify>>>,
-}
-
-impl Default for Events {
-    fn default() -> Self {
-        Self {
-            listeners: Arc::default(),
-            sender: broadcast::Sender::new(EVENTS_MAX),
-            watches: Mutex::default(),
-        }
-    }
 }
 
 impl Events {
@@ -53,7 +45,7 @@ impl Events {
     }
 
     pub(crate) fn subscribe(&self) -> broadcast::Receiver<TaskEvent> {
-        self.sender.subscribe()
+        self.sender.get_or_init(|| broadcast::Sender::new(EVENTS_MAX)).subscribe()
     }
 
     pub(crate) fn watch(&self, id: TaskId) -> Arc<Notify> {
@@ -71,7 +63,7 @@ impl Events {
     pub(crate) fn send(&self, event: TaskEvent) {
         let watch = lock(&self.watches).get(&event.id).cloned();
         // Fails if there are no listeners for all tasks.
-        let _ = self.sender.send(event);
+        let _ = self.sender.get().map(|sender| sender.send(event).is_ok());
         if let Some(changed) = watch {
             changed.notify_waiters();
         }
