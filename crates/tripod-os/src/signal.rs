@@ -19,13 +19,14 @@ fn bit(signal: i32) -> u64 {
     1_u64.rotate_left(signal.cast_unsigned())
 }
 
-/// Removes the handlers of all [`Action`]s, as an exec would. It writes to no memory but its stack.
+/// Removes the handlers of all [`Action`]s, as an exec would, and discards their pending signals: a child gets those of
+/// the terminal until it has left the process group. It writes to no memory but its stack.
 #[cfg(target_os = "linux")]
 pub(crate) fn reset_handlers() {
     let handled = HANDLED.load(Ordering::SeqCst);
     for signal in numbers().filter(|signal| handled & bit(*signal) != 0) {
-        if reset(signal).0.sa_sigaction == libc::SIG_IGN {
-            ignore(signal);
+        if Action::of(libc::SIG_IGN, 0).install(signal).0.sa_sigaction != libc::SIG_IGN {
+            reset(signal);
         }
     }
 }

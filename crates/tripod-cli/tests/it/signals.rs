@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, ChildStderr, Command, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
 use crate::harness::{
     Bench, Ears, heed_signals, records, runner_of, send, stderr, wait, within_deadline,
@@ -346,4 +346,29 @@ fn a_command_that_ends_in_time_succeeds_although_the_runner_is_late() {
     send("-CONT", runner);
     let output = wait(child);
     assert!(output.status.success(), "{}", stderr(&output));
+}
+
+#[test]
+fn ctrl_z_and_fg_leave_no_command_stopped_in_its_start() {
+    const PRESSES: usize = 30;
+    for verb in ["map", "parallel"] {
+        let bench = Bench::new();
+        let mut command = bench.tripod(verb);
+        command.args(["-j8", "echo", ":::"]).args(["a"; 10 * PRESSES]);
+        let mut child = command.process_group(0).stdout(Stdio::piped()).spawn().unwrap();
+        let (pid, out) = (Pid::from_child(&child), BufReader::new(child.stdout.take().unwrap()));
+        let press = move |(number, _): &(usize, _)| {
+            if number % 10 == 0 {
+                let _ = kill_process_group(pid, Signal::TSTP);
+                waitid(
+                    WaitId::Pid(pid),
+                    WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
+                )
+                .unwrap();
+                let _ = kill_process_group(pid, Signal::CONT);
+            }
+        };
+        let lines = within_deadline(move || out.lines().enumerate().inspect(press).count());
+        assert_eq!((lines, wait(child).status.code()), (10 * PRESSES, Some(0)), "{verb}");
+    }
 }

@@ -10,8 +10,9 @@ use tripod_machine::rules::State;
 use tripod_machine::rules::cap::{self, Verdict};
 use tripod_os::process::table::Processes;
 use tripod_os::process::tree::SharedPageCounter;
+use tripod_os::signal::{self, SIGCONT};
 
-use super::command::{MonitoredCommand, Phase};
+use super::command::{MonitoredCommand, Phase, unknown_children};
 use super::orphans::Orphans;
 use super::{NewCommand, Totals, starting};
 
@@ -91,7 +92,13 @@ impl Commands {
 
     /// Pauses or resumes all commands, for Ctrl-Z and `fg`.
     pub(super) fn set_suspended(&mut self, is_suspended: bool, now: Instant) {
-        self.is_suspended = is_suspended;
+        if std::mem::replace(&mut self.is_suspended, is_suspended) && !is_suspended {
+            // Ctrl-Z also reaches a child that has not left this process group yet. It then stops in its new group,
+            // before its start returns, and `fg` misses it.
+            let is_of_command = |pid: &i32| self.all.iter().any(|it| it.tree.pids().contains(pid));
+            let others = unknown_children(&self.all).unwrap_or_default().into_iter();
+            others.filter(|pid| !is_of_command(pid)).for_each(|pid| signal::send(pid, SIGCONT));
+        }
         for command in &mut self.all {
             if is_suspended {
                 // A process that this misses keeps running: this program stops as well, and cannot repeat the signal.
