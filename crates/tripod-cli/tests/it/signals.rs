@@ -335,15 +335,14 @@ fn a_command_that_ends_in_time_succeeds_although_the_runner_is_late() {
     let script =
         format!("exec 3>{}; echo {{}} >&3; until [ -e go ]; do sleep 0.01; done", fifo.display());
     let mut command = bench.map(&["-j6", "--task-mem=8M", "--timeout=4s", &script, ":::"]);
-    let child = command.args(["up"; 6]).stderr(Stdio::piped()).spawn().unwrap();
+    let child = command.args(["up"; 6]).process_group(0).stderr(Stdio::piped()).spawn().unwrap();
     let (alive, _) = Ears::open(&fifo).lines(6);
-    let runner = crate::harness::runner_of(child.id()).unwrap();
-    send("-STOP", runner);
+    kill_process_group(Pid::from_child(&child), Signal::STOP).unwrap();
     std::fs::write(bench.path().join("go"), "").unwrap();
     alive.until_all_are_gone();
     // The deadline itself has to pass.
     std::thread::sleep(TIMEOUT);
-    send("-CONT", runner);
+    kill_process_group(Pid::from_child(&child), Signal::CONT).unwrap();
     let output = wait(child);
     assert!(output.status.success(), "{}", stderr(&output));
 }
