@@ -84,7 +84,7 @@ impl Task {
 /// # Errors
 /// If a service fails, or the output cannot be written.
 pub(crate) fn run(args: &ServiceArgs, out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
-    let (rounds, requests) = if args.quick { (2, 2_000) } else { (9, 40_000) };
+    let (rounds, requests) = if args.quick { (2, 2_000) } else { (9, 10_000) };
     let services = [
         ("tripod", "tripod, pooled buffers"),
         ("reserved", "tripod, reservations"),

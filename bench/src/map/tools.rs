@@ -266,7 +266,8 @@ mod tests {
                 "xargs -P 3 -n1 true",
                 "xargs -P 3 -n1 /bin/sh -c 'true \"$1\"' sh",
                 "parallel --plain -j 3 true",
-                "tripod map --jobs 3 --progress none -q true",
+                "tripod map true",
+                "tripod-bench alone map 3 /usr/bin/true",
             ]
         );
         let lines = Tools::of_names().compress().map(|contender| contender.command_line());

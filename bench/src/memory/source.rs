@@ -36,8 +36,9 @@ pub(crate) trait Held {
     /// page would compete for one set of the processor's cache, which no program that fills its buffers does.
     #[inline(always)]
     fn touch(&mut self, len: usize) {
+        let skew = self.start().addr() % PAGE;
         for at in (0..len).step_by(PAGE) {
-            self.put((at + at / PAGE * 64 % PAGE).min(len - 1), 1);
+            self.put((at + at / PAGE * 64 % PAGE).saturating_sub(skew).min(len - 1), 1);
         }
         black_box(self.start());
     }
