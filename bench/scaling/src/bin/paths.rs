@@ -97,7 +97,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     let line = format!("mark {:p}\n", &TURN_MARK);
     eprint!("{line}");
     let metrics = MetricsCollector::new();
-    let memory = MemoryManager::builder().budget_bytes(1 << 30).metrics(&metrics).build()?;
+    // The collector would get a turn in some runs, and not in others.
+    let memory = MemoryManager::builder()
+        .background_collection(false)
+        .budget_bytes(1 << 30)
+        .metrics(&metrics)
+        .build()?;
     match name.as_str() {
         "counter" => {
             plan.repeat(metrics.counter("a_total", "A.").register()?.plain(), |it| it.inc())
