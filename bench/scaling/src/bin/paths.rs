@@ -66,7 +66,10 @@ impl Plan {
             }
         };
         thread::scope(|scope| {
-            (0..self.threads).for_each(|own| drop(scope.spawn(move || work(own))))
+            // Unlike the scope, this waits for the destructors of their caches, which would race with the exit.
+            let threads =
+                Vec::from_iter((0..self.threads).map(|own| scope.spawn(move || work(own))));
+            threads.into_iter().for_each(|thread| thread.join().expect("it does not panic"));
         });
     }
 
@@ -97,7 +100,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let line = format!("mark {:p}\n", &TURN_MARK);
     eprint!("{line}");
     let metrics = MetricsCollector::new();
-    // The collector would get a turn in some runs, and not in others.
+    // The collector could get a turn in some runs, and not in others.
     let memory = MemoryManager::builder()
         .background_collection(false)
         .budget_bytes(1 << 30)
