@@ -22,7 +22,7 @@ for target in aarch64-apple-darwin x86_64-unknown-freebsd; do
 done
 
 # What `process/freebsd.rs` assumes, by the headers of FreeBSD that come with zig.
-cargo-zigbuild zig cc -- -target x86_64-freebsd -x c -S -o - - >/dev/null <<'END'
+cargo-zigbuild zig cc -- -target x86_64-freebsd -x c -S -o "$(mktemp -d)/layout.s" - <<'END'
 #include <stddef.h>
 #include <sys/param.h>
 #include <sys/user.h>
