@@ -97,18 +97,11 @@ impl Series {
 /// Each round starts with the second contender of the previous one, so that a drift of the machine
 /// and the position in a round affect all equally. Returns one list per contender.
 ///
+/// It doubles the rounds while a target of `judge` is undecided, and returns those too. A run with too few rounds for an
+/// interval is meant to be quick, and gets no more.
+///
 /// # Errors
 /// The first error of `measure`, which ends the measurement.
-pub(crate) fn alternate<M, E>(
-    competitors: usize,
-    rounds: u32,
-    measure: impl FnMut(usize) -> Result<M, E>,
-) -> Result<Vec<Vec<M>>, E> {
-    until_decided(competitors, rounds, measure, |_| Vec::new()).map(|(taken, _)| taken)
-}
-
-/// As [`alternate`], but doubles the rounds while a target of `judge` is undecided, and returns those too. A run with
-/// too few rounds for an interval is meant to be quick, and gets no more.
 pub(crate) fn until_decided<M, E>(
     competitors: usize,
     rounds: u32,
@@ -135,6 +128,14 @@ pub(crate) fn until_decided<M, E>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn alternate<M, E>(
+        competitors: usize,
+        rounds: u32,
+        measure: impl FnMut(usize) -> Result<M, E>,
+    ) -> Result<Vec<Vec<M>>, E> {
+        until_decided(competitors, rounds, measure, |_| Vec::new()).map(|(taken, _)| taken)
+    }
 
     #[track_caller]
     fn check(samples: &[f64], median: f64, min: f64, max: f64, spread: f64) {

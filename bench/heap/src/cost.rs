@@ -6,32 +6,32 @@ use std::time::Instant;
 use tripod_memory::MemoryManager;
 use tripod_scheduler::{Task, TaskScheduler};
 
-use crate::{Result, allocator, median, orders, peak_mib};
+use crate::series::{Series, until_decided};
+use crate::target::Estimate;
+use crate::{Result, allocator, orders, peak_mib};
 
-const ROUNDS: usize = 11;
+const ROUNDS: u32 = 9;
 const PAIRS: usize = 1_000_000;
 
 pub fn compare() -> Result<()> {
-    println!("allocator   pair, ns: bare counted   JSON: time memory   regex: time memory");
     for (inner, name) in allocator::NAMES.into_iter().enumerate() {
-        print!("{name:18}");
         for work in ["pairs", "json", "regex"] {
-            let round = |_| Ok([measure(inner, false, work)?, measure(inner, true, work)?]);
-            let rounds = (0..ROUNDS).map(round).collect::<Result<Vec<_>>>()?;
-            // Other programs only ever add time.
-            let [bare, counted] =
-                [0, 1].map(|side| rounds.iter().map(|it| it[side].0).fold(f64::MAX, f64::min));
+            // The bare allocator promises less, so it is no target.
+            let (taken, _) =
+                until_decided(2, ROUNDS, |side| measure(inner, side == 1, work), |_| Vec::new())?;
+            let each_round = |figure: fn((f64, f64), (f64, f64)) -> f64| {
+                let rounds = taken[0].iter().zip(&taken[1]);
+                Estimate::from(Series::new(rounds.map(|(bare, counted)| figure(*bare, *counted))))
+            };
             if work == "pairs" {
-                print!("{:8.1}{:8.1}", bare / PAIRS as f64, counted / PAIRS as f64);
+                let more = each_round(|bare, counted| (counted.0 - bare.0) / PAIRS as f64);
+                println!("{name}, a pair: ns more {more}");
             } else {
-                print!(
-                    "{:13.3}{:7.3}",
-                    counted / bare,
-                    median(rounds.iter().map(|it| it[1].1 / it[0].1))
-                );
+                let time = each_round(|bare, counted| counted.0 / bare.0);
+                let memory = each_round(|bare, counted| counted.1 / bare.1);
+                println!("{name}, {work}: time {time}, memory {memory}");
             }
         }
-        println!();
     }
     Ok(())
 }

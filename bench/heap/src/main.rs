@@ -3,27 +3,38 @@
 
 mod allocator;
 mod cost;
+#[allow(dead_code, reason = "it belongs to tripod-bench")]
+#[path = "../../src/series.rs"]
+mod series;
 mod server;
 mod service;
+#[allow(dead_code, reason = "it belongs to tripod-bench")]
+#[path = "../../src/target.rs"]
+mod target;
 
 use std::error::Error;
+use std::num::NonZeroU32;
+
+/// Doubled while a target is undecided.
+const ROUNDS: u32 = 6;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 fn main() -> Result<()> {
     let arguments = Vec::from_iter(std::env::args().skip(1));
+    let inner =
+        |name| allocator::NAMES.iter().position(|known| *known == name).ok_or("no such allocator");
     match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
         ["cost"] => cost::compare(),
-        ["service"] => service::compare(0),
-        ["service", allocator] => service::compare(
-            allocator::NAMES
-                .iter()
-                .position(|name| *name == allocator)
-                .ok_or("no such allocator")?,
-        ),
+        ["service"] => service::compare(0, ROUNDS),
+        ["service", name] => service::compare(inner(name)?, ROUNDS),
+        ["service", name, rounds] => {
+            service::compare(inner(name)?, rounds.parse::<NonZeroU32>()?.get())
+        }
         ["work", work] => cost::work(work),
         ["serve", limit, number] => server::serve(limit, number.parse()?),
-        _ => Err("usage: tripod-bench-heap cost | service [malloc | mimalloc | jemalloc]".into()),
+        _ => Err("usage: tripod-bench-heap cost | service [malloc | mimalloc | jemalloc] [ROUNDS]"
+            .into()),
     }
 }
 
@@ -42,12 +53,6 @@ fn orders(bytes: usize) -> String {
         text.push(',');
     }
     text + "]"
-}
-
-fn median(values: impl Iterator<Item = f64>) -> f64 {
-    let mut values = Vec::from_iter(values);
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
 /// The most memory that a process has had resident.

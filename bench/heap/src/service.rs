@@ -11,13 +11,14 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use crate::{Result, allocator, median, orders, peak_mib};
+use crate::series::{Series, until_decided};
+use crate::target::Target;
+use crate::{Result, allocator, orders, peak_mib};
 
 const CLIENTS: usize = 256;
 const REQUESTS: usize = 512;
 /// The sizes of the uploads in KiB, and how many of a hundred have each.
 const UPLOADS: [(usize, usize); 4] = [(4, 45), (64, 30), (512, 20), (4096, 5)];
-const ROUNDS: usize = 5;
 /// The part of the control group that Tripod gets as its budget, whatever the load and the allocator.
 const BUDGET_PERCENT: f64 = 80.0;
 
@@ -31,7 +32,7 @@ struct Lab {
 /// The requests per second and the peak in MiB; `None` if the kernel has killed the server.
 type Outcome = Option<(f64, f64)>;
 
-pub fn compare(inner: usize) -> Result<()> {
+pub fn compare(inner: usize, rounds: u32) -> Result<()> {
     let own = fs::read_to_string("/proc/self/cgroup")?;
     let own = own.lines().find_map(|line| Some(line.split_once(":memory:")?.1)).unwrap_or_default();
     let parent = std::env::var("TRIPOD_GROUP").unwrap_or(format!("/sys/fs/cgroup/memory{own}"));
@@ -39,7 +40,7 @@ pub fn compare(inner: usize) -> Result<()> {
     fs::create_dir(&group)?;
     let lab =
         Lab { inner, group, uploads: UPLOADS.iter().map(|(kib, _)| upload(kib << 10)).collect() };
-    let compared = lab.compare();
+    let compared = lab.compare(rounds);
     fs::remove_dir(&lab.group)?;
     compared
 }
@@ -53,11 +54,19 @@ fn upload(bytes: usize) -> (Vec<u8>, String) {
     ((head + &body).into_bytes(), format!("\r\n{}", body.matches("\"id\"").count()))
 }
 
+/// Compares the rounds that both have survived, which favours a rival that is sometimes killed.
+fn target(name: &str, tripod: &[Outcome], rival: &[Outcome]) -> Option<Target> {
+    let both = tripod.iter().zip(rival).filter_map(|(own, other)| own.zip(*other));
+    let ratios = Vec::from_iter(both.map(|(own, other)| own.0 / other.0));
+    (!ratios.is_empty())
+        .then(|| Target::at_least(format!("requests/s, tripod / {name}"), Series::new(ratios), 1.0))
+}
+
 impl Lab {
-    fn compare(&self) -> Result<()> {
+    fn compare(&self, rounds: u32) -> Result<()> {
         let wanted = (0..3)
             .map(|_| Ok(self.run("none", 0)?.ok_or("the load does not fit into the machine")?.1));
-        let limit_mib = median(wanted.collect::<Result<Vec<_>>>()?.into_iter()) / 5.0;
+        let limit_mib = Series::new(wanted.collect::<Result<Vec<_>>>()?).median() / 5.0;
         println!("{}, in a control group of {limit_mib:.0} MiB", allocator::NAMES[self.inner]);
         let bytes = ((limit_mib as u64) << 20).to_string();
         for (file, value) in [
@@ -78,16 +87,25 @@ impl Lab {
             ("tripod", budget_mib),
             ("tripod-32-workers", budget_mib),
         ];
-        let round =
-            |_| competitors.iter().map(|(limit, number)| self.run(limit, *number)).collect();
-        let rounds: Vec<Vec<Outcome>> = (0..ROUNDS).map(round).collect::<Result<_>>()?;
-        for (index, (limit, number)) in competitors.into_iter().enumerate() {
-            let ended = Vec::from_iter(rounds.iter().filter_map(|round| round[index]));
-            let (rate, killed) = (median(ended.iter().map(|it| it.0)), ROUNDS - ended.len());
-            let peak = ended.iter().map(|it| it.1).fold(0.0, f64::max);
-            println!(
-                "median of {limit} {number}: {rate:.0} requests/s, peak {peak:.0} MiB, killed in {killed} of {ROUNDS}"
-            );
+        let measure = |index: usize| self.run(competitors[index].0, competitors[index].1);
+        let judge = |taken: &[Vec<Outcome>]| {
+            [0, 1]
+                .into_iter()
+                .filter_map(|rival| target(competitors[rival].0, &taken[2], &taken[rival]))
+                .collect()
+        };
+        let (taken, targets) = until_decided(competitors.len(), rounds, measure, judge)?;
+        for target in targets {
+            println!("{}", target.cells().join("  "));
+        }
+        for ((limit, number), outcomes) in competitors.into_iter().zip(taken) {
+            let (rates, peaks): (Vec<_>, Vec<_>) = outcomes.iter().flatten().copied().unzip();
+            let killed = outcomes.len() - rates.len();
+            println!("{limit} {number}: killed in {killed} of {}", outcomes.len());
+            if !rates.is_empty() {
+                let (rate, peak) = (Series::new(rates).median(), Series::new(peaks).max());
+                println!("{limit} {number}: a median of {rate:.0} requests/s, peak {peak:.0} MiB");
+            }
             if limit.starts_with("tripod") && killed > 0 {
                 return Err("the kernel has killed the server with Tripod".into());
             }

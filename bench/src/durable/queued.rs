@@ -15,7 +15,7 @@ use crate::alone;
 use crate::error::BenchError;
 use crate::machine::resident_bytes;
 use crate::report::{self, note, thousands};
-use crate::series::{Series, alternate};
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 
 pub(super) const TITLE: &str = "queued";
@@ -70,24 +70,26 @@ pub(super) fn measure(
 ) -> Result<(String, Vec<Target>), BenchError> {
     note(TITLE);
     let numbers = [FEW, many];
-    let mut figures = Vec::new();
     let folders = numbers.map(|number| fill(runtime, number));
     let folders = folders.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let opened = alternate(2, rounds, |index| reopen(folders[index].path(), numbers[index]))?;
-    let leased = alternate(2, rounds, |index| lease(runtime, folders[index].path()))?;
-    for (opened, leased) in opened.iter().zip(leased) {
-        figures.push(Figures {
-            recovery_s: Series::new(opened.iter().map(|[seconds, _]| *seconds)),
-            task_bytes: Series::new(opened.iter().map(|[_, bytes]| *bytes)),
-            lease_us: Series::new(leased),
-        });
-    }
+    let measure = |index: usize| {
+        let [seconds, bytes] = reopen(folders[index].path(), numbers[index])?;
+        Ok::<_, BenchError>([seconds, bytes, lease(runtime, folders[index].path())?])
+    };
+    let figures = |taken: &[[f64; 3]]| {
+        let [recovery_s, task_bytes, lease_us] =
+            [0, 1, 2].map(|index| Series::new(taken.iter().map(|round| round[index])));
+        Figures { recovery_s, task_bytes, lease_us }
+    };
+    let judge = |taken: &[Vec<[f64; 3]>]| targets(&figures(&taken[0]), &figures(&taken[1]));
+    let (taken, targets) = until_decided(2, rounds, measure, judge)?;
     let text = format!(
         "{TITLE}: a directory is opened again, and one worker leases a task at a time, median of \
-         {rounds}\n{}\n",
-        table(&numbers, &figures)
+         {}\n{}\n",
+        taken[0].len(),
+        table(&numbers, &[figures(&taken[0]), figures(&taken[1])])
     );
-    Ok((text, targets(&figures[0], &figures[1])))
+    Ok((text, targets))
 }
 
 /// Creates a directory with a closed queue of this many tasks.

@@ -10,7 +10,7 @@ use crate::contender::Side;
 use crate::cpu;
 use crate::error::BenchError;
 use crate::report::{self, note, thousands};
-use crate::series::{Series, alternate};
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 
 /// The maximum number of allocations per series while encoding; a few for the whole page are fine.
@@ -143,22 +143,28 @@ pub(crate) fn measure(
     for (Made { page, .. }, text) in made.iter().zip(&mut texts) {
         page.encode(text);
     }
-    let taken = alternate(made.len(), amount.of_row.rounds, |index| {
+    let page_bytes = Vec::from_iter(texts.iter().map(Vec::len));
+    let measure = |index: usize| {
         note(&format!("{}: writing", made[index].page.name));
         Ok::<_, BenchError>(write_once(&made[index].page, &mut texts[index], series))
-    })?;
-    let row = |index: usize| PageRow::new(&made[index], &taken[index], &texts[index], series);
-    let rows: Vec<PageRow> = (0..made.len()).map(row).collect();
+    };
+    let rows = |taken: &[Vec<(f64, f64)>]| {
+        let row =
+            |index: usize| PageRow::new(&made[index], &taken[index], page_bytes[index], series);
+        Vec::from_iter((0..made.len()).map(row))
+    };
+    let (taken, targets) =
+        until_decided(made.len(), amount.of_row.rounds, measure, |taken| targets(&rows(taken)))?;
     let text = format!(
         "text encode and memory, {} counters with 2 labels: per series, median of {}\n{}   \
          The buffer is used again, as a server would. Memory is what making the series left on\n   \
          the heap of one thread that incremented each; each further thread that increments\n   \
          all of them costs tripod {further_thread_bytes:.1} bytes per series.\n\n",
         thousands(series as u64),
-        amount.of_row.rounds,
-        table(&rows),
+        taken[0].len(),
+        table(&rows(&taken)),
     );
-    Ok((text, targets(&rows)))
+    Ok((text, targets))
 }
 
 fn write_once(page: &Page, text: &mut Vec<u8>, series: usize) -> (f64, f64) {
@@ -178,14 +184,14 @@ struct PageRow {
 }
 
 impl PageRow {
-    fn new(made: &Made, taken: &[(f64, f64)], text: &[u8], series: usize) -> Self {
+    fn new(made: &Made, taken: &[(f64, f64)], page_bytes: usize, series: usize) -> Self {
         Self {
             name: made.page.name,
             side: made.page.side,
             encode_ns: Series::new(taken.iter().map(|(ns, _)| *ns)),
             allocations: Series::new(taken.iter().map(|(_, count)| *count)).median(),
             memory_bytes: made.bytes as f64 / series as f64,
-            line_bytes: text.len() as f64 / series as f64,
+            line_bytes: page_bytes as f64 / series as f64,
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::contender::Side;
 use crate::cpu;
 use crate::error::BenchError;
 use crate::report::{self, note, thousands};
-use crate::series::{Series, alternate};
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 
 /// The maximum slowdown of a recording thread during scrapes.
@@ -41,22 +41,25 @@ const ALL: [Beside; 3] = [Beside::Nothing, Beside::Numbers, Beside::Scrapes];
 /// Currently none.
 pub(crate) fn measure(made: &[Made], amount: &Amount) -> Result<(String, Vec<Target>), BenchError> {
     let operations: Vec<u64> = made.iter().map(|made| operations(&made.page, amount)).collect();
-    let taken = alternate(made.len() * ALL.len(), amount.of_row.rounds, |turn| {
+    let measure = |turn: usize| {
         let (index, beside) = (turn / ALL.len(), ALL[turn % ALL.len()]);
         let page = &made[index].page;
         note(&format!("{}: recording beside {beside:?}", page.name));
         let make = || Ok::<_, BenchError>(record_beside(page, beside, operations[index]));
         repeat_until_undisturbed(DISTURBED_MAX, make).map(|(took, _)| took.ns)
-    })?;
-    let figures: Vec<Figures> = taken.chunks(ALL.len()).map(Figures::of).collect();
+    };
+    let figures = |taken: &[Vec<f64>]| Vec::from_iter(taken.chunks(ALL.len()).map(Figures::of));
+    let judge = |taken: &[Vec<f64>]| vec![target(made, &figures(taken))];
+    let (taken, targets) =
+        until_decided(made.len() * ALL.len(), amount.of_row.rounds, measure, judge)?;
     let text = format!(
         "recording beside a scrape of {} series in a loop: ns of CPU time per increment of one\n\
          of 64 counters in turn, median of {}; a ratio is the median of those of each round\n{}\n",
         thousands(amount.page_series as u64),
-        amount.of_row.rounds,
-        table(made, &figures),
+        taken[0].len(),
+        table(made, &figures(&taken)),
     );
-    Ok((text, vec![target(made, &figures)]))
+    Ok((text, targets))
 }
 
 fn operations(page: &Page, amount: &Amount) -> u64 {
