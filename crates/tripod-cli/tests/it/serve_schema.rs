@@ -25,10 +25,16 @@ negative_data_rejection.expected-statuses = ["400", "401", "403", "404", "405", 
 const PATIENCE: &str = r#"
 import schemathesis
 
+def end_waits(value):
+    if isinstance(value, dict):
+        if value.get("wait_ms") in range(60_001):
+            value["wait_ms"] = 0
+        for field in value.values():
+            end_waits(field)
+
 @schemathesis.hook
 def before_call(context, case, kwargs):
-    if isinstance(case.body, dict) and case.body.get("wait_ms") in range(60_001):
-        case.body["wait_ms"] = 0
+    end_waits(case.body)
 "#;
 
 /// Sends about 3,000 requests within 20 s; `TRIPOD_SCHEMA_SECONDS` changes the time.
