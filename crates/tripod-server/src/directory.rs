@@ -6,16 +6,22 @@
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use tripod::queue::cluster::{FOLDER, is_member};
 use tripod_os::private::{self, open_folder, open_plain, path_of};
-use tripod_os::process::table;
+use tripod_os::process::{own_id, table};
 
 use crate::access::tokens;
 use crate::commands::output_log;
 
 /// The folder with the output of commands.
 pub(crate) const OUTPUT: &str = "output";
+
+/// How long the system may take to release the lock of a process that has ended.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a server may take to answer its requests, stop its commands and write a snapshot.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why the directory of a stopped server cannot be changed or read.
 #[derive(Debug, thiserror::Error)]
@@ -38,9 +44,15 @@ pub(crate) fn last_server(directory: &Path) -> Option<i32> {
     fs::read_to_string(directory.join("log.lock")).ok()?.trim().parse().ok()
 }
 
-/// Whether the last server has ended, but the system has not released its lock yet.
-pub(crate) fn is_ending(directory: &Path) -> bool {
-    last_server(directory).is_none_or(|server| !table::is_alive(server))
+/// How long to wait for the lock of the last server; zero if that server is not about to end.
+pub(crate) fn lock_timeout(directory: &Path) -> Duration {
+    let Some(server) = last_server(directory).filter(|server| table::is_alive(*server)) else {
+        return RELEASE_TIMEOUT;
+    };
+    // The lock belongs to the runner process, a fork of the supervisor. It stops when it loses that parent.
+    let (name, parent) = (table::name(server), table::ancestors(server).next());
+    let is_orphan = name == table::name(own_id()) && name != parent.and_then(table::name);
+    if is_orphan { STOP_TIMEOUT } else { Duration::ZERO }
 }
 
 /// Refuses a directory that is in use, and that of another user, whose server could not read new files.

@@ -42,8 +42,7 @@ use listeners::{ConnectionContext, Listeners, listener_kind};
 mod joining;
 mod listeners;
 
-/// How long to wait for the lock of a killed server, and between two attempts.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time between two attempts to get the lock of a killed server.
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long open requests may take when the server stops.
@@ -115,10 +114,14 @@ struct OpenedQueue {
     metrics: MetricsCollector,
 }
 
-/// Opens the queue in a directory. A server that was just killed may still hold the lock for a moment.
+/// Opens the queue in a directory. A server that was just killed may still hold the lock.
 fn open_queue(options: &Options) -> Result<OpenedQueue, ServeError> {
     let directory = &options.directory;
-    let start = Instant::now();
+    let (start, mut timeout) = (Instant::now(), Duration::ZERO);
+    let mut may_wait = || {
+        timeout = timeout.max(directory::lock_timeout(directory));
+        start.elapsed() < timeout
+    };
     let memory_bytes_max =
         options.queue_memory_bytes.or_else(|| Some(capacity::own_memory_bytes()? / 2));
     let memory_bytes_max = memory_bytes_max.unwrap_or(u64::MAX);
@@ -127,9 +130,7 @@ fn open_queue(options: &Options) -> Result<OpenedQueue, ServeError> {
         let queue = DurableQueue::builder(directory).metrics(&metrics);
         let queue = queue.election_timeout(options.member.election_timeout);
         match Membership::open(directory, queue.memory_bytes_max(memory_bytes_max)) {
-            Err(MemberError::Open(OpenError::Log(LogError::InUse { .. })))
-                if directory::is_ending(directory) && start.elapsed() < LOCK_TIMEOUT =>
-            {
+            Err(MemberError::Open(OpenError::Log(LogError::InUse { .. }))) if may_wait() => {
                 std::thread::sleep(LOCK_PAUSE);
             }
             opened => {

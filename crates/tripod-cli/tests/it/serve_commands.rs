@@ -62,6 +62,24 @@ fn leftover_commands_are_stopped_before_they_run_again() {
 }
 
 #[test]
+fn a_new_server_waits_for_the_rest_of_a_killed_one() {
+    let bench = Bench::new();
+    let fifo = bench.fifo();
+    let server = Server::start(&bench, &[]);
+    add_sleeper(&server);
+    let (_, pids) = Ears::open(&fifo).lines(1);
+    // This kills only the supervisor, and the runner process gives the command some seconds.
+    drop(server);
+
+    let next = Server::start(&bench, &[]);
+    assert!(!is_alive(&pids[0]));
+    let (_, again) = Ears::open(&fifo).lines(1);
+    assert_ne!(again, pids);
+    let task = next.get("/v1/tasks/1").body;
+    assert_eq!((&task["state"], &task["attempts"]), (&json!("running"), &json!(1)), "{task}");
+}
+
+#[test]
 fn commands_do_not_inherit_the_variables_of_systemd() {
     let bench = Bench::new();
     let mut serve = bench.tripod("serve");
