@@ -89,7 +89,7 @@ pub struct Spec {
     pub stdin: Option<Arc<File>>,
     /// The terminal to use, if it may ask the user for something.
     pub terminal: Option<Arc<Terminal>>,
-    /// The working directory, if not that of this process.
+    /// The working directory, if not that of this process. `PWD` then names it, unless `variables` have that name.
     pub directory: Option<PathBuf>,
     /// Variables to add to the environment of this process.
     pub variables: Vec<(OsString, OsString)>,
@@ -225,10 +225,14 @@ async fn start(
 }
 
 fn spawn(
-    child: Redirected,
+    mut child: Redirected,
     starter: Option<&dyn Starter>,
     terminal: Option<&Terminal>,
 ) -> io::Result<i32> {
+    // A shell would correct the variable, but programs such as make trust it.
+    if let Some(Ok(path)) = child.directory.as_ref().map(|directory| directory.canonicalize()) {
+        child.variables.insert(0, ("PWD".into(), path.into()));
+    }
     if starter.is_none() && terminal.is_none() {
         return child.spawn();
     }

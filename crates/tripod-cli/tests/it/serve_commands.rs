@@ -80,6 +80,23 @@ fn a_new_server_waits_for_the_rest_of_a_killed_one() {
 }
 
 #[test]
+fn pwd_names_the_directory_of_a_command_unless_its_task_sets_it() {
+    let bench = Bench::new();
+    let project = bench.path().canonicalize().unwrap().join("project");
+    fs::create_dir(&project).unwrap();
+    let server = Server::start(&bench, &[]);
+    let cases = [(1, json!({}), project.to_str().unwrap()), (2, json!({ "PWD": "/set" }), "/set")];
+    for (id, environment, expected) in cases {
+        let argv = ["awk", r#"BEGIN { printf "%s", ENVIRON["PWD"] > "pwd" }"#];
+        let command = json!({ "argv": argv, "directory": project, "environment": environment });
+        server.post_at_socket("/v1/tasks", &json!({ "command": command }));
+        let task = server.ask_at_socket("GET", &format!("/v1/tasks/{id}/wait")).body;
+        assert_eq!(task["state"], "succeeded", "{task}");
+        assert_eq!(fs::read_to_string(project.join("pwd")).unwrap(), expected);
+    }
+}
+
+#[test]
 fn commands_do_not_inherit_the_variables_of_systemd() {
     let bench = Bench::new();
     let mut serve = bench.tripod("serve");

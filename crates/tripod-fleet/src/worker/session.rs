@@ -49,6 +49,8 @@ pub(super) struct Session {
     uses: Uses,
     place: FilePlace,
     scratch: PathBuf,
+    /// Whether the worker has changed its directory, so that its `PWD` is wrong for commands.
+    has_moved: bool,
     /// By the ticket of the command that it is for.
     luggage: HashMap<Option<Ticket>, Luggage>,
     /// The files for all commands, once they have arrived.
@@ -81,6 +83,7 @@ impl Session {
         outbox: Arc<Outbox>,
     ) -> Result<Self, Unfit> {
         let round_trip = clock::with_sleep().saturating_sub(greeted);
+        let first_directory = std::env::current_dir().ok();
         if let Some(directory) = &setup.directory {
             machine::enter(directory).await?;
         }
@@ -117,6 +120,7 @@ impl Session {
             uses,
             place: setup.files,
             scratch: scratch.to_owned(),
+            has_moved: std::env::current_dir().ok() != first_directory,
             luggage: HashMap::new(),
             common: None,
             submitted: HashMap::new(),
@@ -346,7 +350,7 @@ impl Session {
                 .fold(program, |it, niceness| it.with_niceness(niceness)),
             stdin: workspace.input.take().map(Arc::new),
             terminal: None,
-            directory: workspace.directory.clone(),
+            directory: workspace.directory.clone().or_else(|| self.has_moved.then(|| ".".into())),
             variables: self.variables.iter().cloned().chain(variables).collect(),
             withheld: &LOCALE,
             joins_streams: false,

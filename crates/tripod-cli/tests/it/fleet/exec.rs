@@ -32,6 +32,16 @@ fn the_options_of_map_do_there_what_they_do_here() {
 }
 
 #[test]
+fn pwd_names_the_directory_of_a_command_without_a_shell() {
+    let script = r#"
+        cd -P .; mkdir a; machine far 'cd /'
+        for how in '--wd a' '--on exec:./far' '--on exec:./far --wd a'; do
+            tripod map -q $how printenv ::: PWD | sed "s|^$PWD|here|"
+        done"#;
+    check(script, "here/a\nhere\nhere/a\n");
+}
+
+#[test]
 fn jobs_memory_and_resources_hold_for_each_worker_and_needs_are_learned() {
     let script = r#"
         mkdir $XDG_CONFIG_HOME/tripod; printf '[share.resources]\ngpu = ["x"]' > $XDG_CONFIG_HOME/tripod/config.toml
