@@ -72,8 +72,7 @@ pub(crate) fn run(args: &ClusterArgs, out: &mut impl Write) -> Result<Vec<Target
         Ok::<_, BenchError>(sample.jobs as f64 / sample.wall.as_secs_f64())
     };
     let (rates, mut targets) = until_decided(3, rounds, measure, rate_targets)?;
-    let all @ [.., failover] =
-        &[&rates[0], &rates[1], &rates[2], &failovers].map(|own| Series::new(own.clone()));
+    let all = &[&rates[0], &rates[1], &rates[2], &failovers].map(|own| Series::new(own.clone()));
     for (name, own) in [
         "tripod, enqueues/s",
         "tripod, whole lives/s",
@@ -89,7 +88,7 @@ pub(crate) fn run(args: &ClusterArgs, out: &mut impl Write) -> Result<Vec<Target
     targets.extend([
         Target::at_most(
             "leader killed: seconds to an acknowledgement",
-            failover.median() / 1e3,
+            Series::new(failovers.iter().map(|ms| ms / 1e3)),
             2.0,
         ),
         Target::at_most(

@@ -14,18 +14,18 @@
 use std::env;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::allocator::{self, Malloc};
 use crate::error::BenchError;
 use crate::target::Target;
 use crate::{machine, map};
-pub(crate) use queued::Task;
 use row::{Contender, Row};
 
 mod file;
@@ -60,7 +60,7 @@ pub(crate) struct DurableArgs {
 
     /// The program to measure [default: a release build of this checkout]
     #[arg(long, value_name = "PATH")]
-    tripod: Option<std::path::PathBuf>,
+    tripod: Option<PathBuf>,
 }
 
 impl DurableArgs {
@@ -76,6 +76,28 @@ impl DurableArgs {
     /// The duration of a turn.
     fn turn(&self) -> Duration {
         if self.quick { Duration::from_millis(300) } else { Duration::from_secs(3) }
+    }
+}
+
+/// What runs in a process of its own.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Task {
+    /// Measure the time to open a queue, and its memory
+    Open { folder: PathBuf },
+    /// Be a bare HTTP server
+    Floor { folder: PathBuf },
+}
+
+impl Task {
+    /// # Errors
+    /// If the queue cannot be opened, or the server fails.
+    pub(crate) fn measure(&self) -> Result<Vec<f64>, BenchError> {
+        match self {
+            Self::Open { folder } => queued::measure_opening(folder),
+            Self::Floor { folder } => http::floor::serve(folder)
+                .map(|()| Vec::new())
+                .map_err(BenchError::prepare("serve")),
+        }
     }
 }
 

@@ -41,6 +41,11 @@ impl Series {
         Self { by_round, sorted: samples }
     }
 
+    /// One series for each figure of the rounds.
+    pub(crate) fn each<const N: usize>(rounds: &[[f64; N]]) -> [Self; N] {
+        std::array::from_fn(|index| Self::new(rounds.iter().map(|round| round[index])))
+    }
+
     /// The ratio in each round, which a drift of the machine does not change.
     pub(crate) fn over(&self, other: &Self) -> Self {
         Self::new(self.by_round.iter().zip(&other.by_round).map(|(own, other)| own / other))

@@ -131,11 +131,7 @@ pub(crate) fn run(args: &ServiceArgs, out: &mut impl Write) -> Result<Vec<Target
 }
 
 fn targets(taken: &[Vec<[f64; 5]>]) -> Vec<Target> {
-    let series = |service: usize| {
-        std::array::from_fn(|index| {
-            Series::new(taken[service].iter().map(|figures| figures[index]))
-        })
-    };
+    let series = |service: usize| Series::each(&taken[service]);
     let [glued_rate, _, glued_p99, _, _] = series(2);
     let of_service = |(service, how)| {
         let [rate, _, p99, refused, peak] = series(service);

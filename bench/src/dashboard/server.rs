@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{HAS_NUMBERS, browser, frame_bytes, number, open_pages, percent, visit};
 use crate::durable::http::start;
 use crate::error::BenchError;
-use crate::series::Series;
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 
 /// The time until something is shown, from a cold cache.
@@ -18,8 +18,7 @@ pub(super) fn first_visit(tripod: &Path, rounds: u32) -> Result<Vec<Target>, Ben
     for (line, bytes_per_second, latency_ms, limits) in
         [("loopback", 0, 0, [200.0, 500.0]), ("1.6 Mbit/s", 200_000, 150, [1_000.0, 3_000.0])]
     {
-        let mut times = Vec::new();
-        for _ in 0..rounds {
+        let measure = |_| {
             browser.new_profile();
             // The window is still being built.
             std::thread::sleep(Duration::from_secs(1));
@@ -30,13 +29,17 @@ pub(super) fn first_visit(tripod: &Path, rounds: u32) -> Result<Vec<Target>, Ben
                 &mut browser,
                 "performance.getEntriesByName('first-contentful-paint')[0].startTime",
             );
-            times.push([paint, numbers]);
             browser.send("Page.close", json!({}));
-        }
-        for (index, what) in ["first paint", "first numbers"].into_iter().enumerate() {
-            let own = Series::new(times.iter().map(|both| both[index]));
-            targets.push(Target::at_most(format!("{what}, {line}, ms"), own, limits[index]));
-        }
+            Ok::<_, BenchError>([paint, numbers])
+        };
+        let judge = |taken: &[Vec<[f64; 2]>]| {
+            let [paint, numbers] = Series::each(&taken[0]);
+            vec![
+                Target::at_most(format!("first paint, {line}, ms"), paint, limits[0]),
+                Target::at_most(format!("first numbers, {line}, ms"), numbers, limits[1]),
+            ]
+        };
+        targets.extend(until_decided(1, rounds, measure, judge)?.1);
     }
     Ok(targets)
 }
@@ -85,8 +88,12 @@ pub(super) fn many_tasks(tripod: &Path, rounds: u32) -> Result<Vec<Target>, Benc
         (0..batches).for_each(|_| drop(browser.evaluate(ADD_10_000)));
         browser.until_text(&format!("queued {tasks}"));
         browser.evaluate("long = 0");
-        let times = Series::new((0..rounds).filter_map(|_| browser.evaluate(CLICK).as_f64()));
-        targets.push(Target::at_most(format!("{tasks} tasks: a filter, ms"), times, 150.0));
+        let measure = |_| Ok::<_, BenchError>(browser.evaluate(CLICK).as_f64().expect("a time"));
+        let judge = |taken: &[Vec<f64>]| {
+            let times = Series::new(taken[0].clone());
+            vec![Target::at_most(format!("{tasks} tasks: a filter, ms"), times, 150.0)]
+        };
+        targets.extend(until_decided(1, rounds, measure, judge)?.1);
         let long = browser.evaluate("long").as_f64().unwrap_or(f64::NAN);
         targets.push(Target::at_most(format!("{tasks} tasks: stalls of over 50 ms"), long, 0.0));
     }

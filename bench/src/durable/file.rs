@@ -14,7 +14,7 @@ use crate::error::BenchError;
 /// The number of records per sync.
 pub(super) const GROUP: usize = 64;
 /// The size of the file, which is overwritten from the beginning when it is full.
-const FILE_BYTES: usize = 64 << 20;
+pub(super) const FILE_BYTES: usize = 64 << 20;
 
 pub(crate) fn contender() -> Contender {
     Contender::new("bare file, zeroed before", Row::Append, Whose::File, |time| {
@@ -23,12 +23,17 @@ pub(crate) fn contender() -> Contender {
     })
 }
 
-/// Appends groups of records for this time. The file has its full length from the start, so that
-/// only data is written.
-fn append(folder: &Path, time: Duration) -> io::Result<Sample> {
-    let mut file = File::create(folder.join("log"))?;
+/// Creates a file that has its full length from the start, so that a sync writes only data.
+pub(super) fn zeroed(path: &Path) -> io::Result<File> {
+    let mut file = File::create(path)?;
     file.write_all(&vec![0; FILE_BYTES])?;
     file.sync_all()?;
+    Ok(file)
+}
+
+/// Appends groups of records for this time.
+fn append(folder: &Path, time: Duration) -> io::Result<Sample> {
+    let file = zeroed(&folder.join("log"))?;
     let group = PAYLOAD.repeat(GROUP);
     let groups_max = FILE_BYTES / group.len();
     let (begin, cpu_before) = (Instant::now(), cpu::thread_time());

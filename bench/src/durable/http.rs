@@ -18,21 +18,23 @@ use super::{PAYLOAD, server};
 use crate::error::BenchError;
 use server::Server;
 
+pub(super) mod floor;
 mod shared;
 
 /// A separate server for each turn.
-pub(super) fn contenders(runtime: &Rc<Runtime>, tripod: &Path) -> [Contender; 3] {
+pub(super) fn contenders(runtime: &Rc<Runtime>, tripod: &Path) -> [Contender; 4] {
     let ways = [
         (Row::Enqueue, Load::ENQUEUE, Whose::TripodHttp),
         (Row::Enqueue, Load::ENQUEUE, Whose::TripodShared),
+        (Row::Enqueue, Load::ENQUEUE, Whose::BareHttp),
         (Row::WholeLife, Load::WHOLE_LIFE, Whose::TripodHttp),
     ];
     ways.map(|(row, load, whose)| {
         let (runtime, tripod) = (Rc::clone(runtime), tripod.to_owned());
         Contender::new(whose.to_string(), row, whose, move |time| {
-            let (server, _) = start(&tripod)?;
+            let server = if whose == Whose::BareHttp { floor::start()? } else { start(&tripod)?.0 };
             let callers = runtime.block_on(Callers::connect(&server))?;
-            if whose == Whose::TripodHttp {
+            if whose != Whose::TripodShared {
                 return load.measure(&runtime, Some(&server), callers, time);
             }
             let shared = runtime.block_on(async { shared::Shared::new(callers) });
@@ -127,7 +129,7 @@ fn post(path: &str, body: &str) -> Vec<u8> {
         .into_bytes()
 }
 
-/// Reads a response: its headers, and the body with the length given there.
+/// Reads a request or a response: its headers, and the body with the length given there.
 async fn read(connection: &mut Connection) -> std::io::Result<(String, String)> {
     let mut head = String::with_capacity(256);
     let mut length = 0;

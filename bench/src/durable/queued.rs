@@ -1,10 +1,9 @@
 //! The cost of a long queue: the time to reopen its directory, its memory, and how long a worker
 //! waits for a task.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Instant;
 
-use clap::Subcommand;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tripod_queue::{Durability, DurableQueue, QueueError};
@@ -27,26 +26,13 @@ const RECOVERY_S_MAX: f64 = 2.0;
 const TASK_BYTES_MAX: f64 = 400.0;
 const LEASE_RATIO_MAX: f64 = 2.0;
 
-/// Measurements in a separate process.
-#[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
-pub(crate) enum Task {
-    /// Measure the time to open a queue, and its memory
-    Open { folder: PathBuf },
-}
-
-impl Task {
-    /// Runs the measurement in this new process.
-    ///
-    /// # Errors
-    /// If the queue cannot be opened.
-    pub(crate) fn measure(&self) -> Result<Vec<f64>, BenchError> {
-        let Self::Open { folder } = self;
-        let (begin, before) = (Instant::now(), resident_bytes());
-        let queue = open(folder)?;
-        let seconds = begin.elapsed().as_secs_f64();
-        let bytes = resident_bytes().saturating_sub(before) as f64;
-        Ok(vec![seconds, bytes, tripod::unfinished(&queue) as f64])
-    }
+/// Returns the seconds to open a queue in this new process, its memory, and its number of tasks.
+pub(super) fn measure_opening(folder: &Path) -> Result<Vec<f64>, BenchError> {
+    let (begin, before) = (Instant::now(), resident_bytes());
+    let queue = open(folder)?;
+    let seconds = begin.elapsed().as_secs_f64();
+    let bytes = resident_bytes().saturating_sub(before) as f64;
+    Ok(vec![seconds, bytes, tripod::unfinished(&queue) as f64])
 }
 
 /// The results for one queue.
@@ -77,8 +63,7 @@ pub(super) fn measure(
         Ok::<_, BenchError>([seconds, bytes, lease(runtime, folders[index].path())?])
     };
     let figures = |taken: &[[f64; 3]]| {
-        let [recovery_s, task_bytes, lease_us] =
-            [0, 1, 2].map(|index| Series::new(taken.iter().map(|round| round[index])));
+        let [recovery_s, task_bytes, lease_us] = Series::each(taken);
         Figures { recovery_s, task_bytes, lease_us }
     };
     let judge = |taken: &[Vec<[f64; 3]>]| targets(&figures(&taken[0]), &figures(&taken[1]));
@@ -156,11 +141,11 @@ fn table(numbers: &[u32], figures: &[Figures]) -> String {
 }
 
 fn targets(few: &Figures, many: &Figures) -> Vec<Target> {
-    let ratio = many.lease_us.median() / few.lease_us.median();
+    let ratio = many.lease_us.over(&few.lease_us);
     let target = |what, figure, limit| Target::at_most(format!("{TITLE}: {what}"), figure, limit);
     vec![
-        target("seconds to open many", many.recovery_s.median(), RECOVERY_S_MAX),
-        target("bytes of each beyond its payload", many.task_bytes.median(), TASK_BYTES_MAX),
+        target("seconds to open many", many.recovery_s.clone(), RECOVERY_S_MAX),
+        target("bytes of each beyond its payload", many.task_bytes.clone(), TASK_BYTES_MAX),
         target("lease p99, many / few", ratio, LEASE_RATIO_MAX),
     ]
 }
@@ -179,5 +164,6 @@ mod tests {
         let targets = targets(&figures(9.0, 9_000.0, 100.0), &figures(1.5, 300.0, 250.0));
         assert_eq!(targets.iter().map(Target::figure).collect::<Vec<_>>(), [1.5, 300.0, 2.5]);
         assert_eq!(targets.iter().map(Target::is_met).collect::<Vec<_>>(), [true, true, false]);
+        assert!(!targets.iter().any(Target::is_decided), "one round decides nothing");
     }
 }

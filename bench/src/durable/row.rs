@@ -84,6 +84,8 @@ pub(crate) enum Whose {
     RedisShared,
     /// The limit set by the disk.
     File,
+    /// The limit set by HTTP and the disk.
+    BareHttp,
 }
 
 impl fmt::Display for Whose {
@@ -96,6 +98,7 @@ impl fmt::Display for Whose {
             Self::TripodShared => "tripod on one connection",
             Self::RedisShared => "Redis on one connection",
             Self::File => "bare file",
+            Self::BareHttp => "(a bare HTTP server)",
         })
     }
 }

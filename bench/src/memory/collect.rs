@@ -14,7 +14,7 @@ use super::source::{Held, Source};
 use super::tripod::{self, Pool};
 use crate::error::BenchError;
 use crate::report::{self, note, thousands};
-use crate::series::Series;
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 use crate::{cpu, machine};
 
@@ -40,14 +40,11 @@ pub(crate) fn measure(rounds: u32, alone: Duration) -> Result<(String, Vec<Targe
             vec![],
         ));
     }
-    let mut taken: [Vec<f64>; FIGURES] = Default::default();
-    for round in 0..rounds {
-        note(&format!("collection, round {round}"));
-        let task = Task::Collect { alone_ms: alone.as_millis() as u64 };
-        let figures: [f64; FIGURES] = alone::start(task)?.figures()?;
-        taken.iter_mut().zip(figures).for_each(|(taken, figure)| taken.push(figure));
-    }
-    let [longest, steps, total, alone, beside] = taken.map(Series::new);
+    note("collection");
+    let measure = |_| alone::start(Task::Collect { alone_ms: alone.as_millis() as u64 })?.figures();
+    let (taken, targets) = until_decided(1, rounds, measure, |taken| targets(&taken[0]))?;
+    let (rounds, [longest, steps, total, alone, beside]) =
+        (taken[0].len(), Series::each(&taken[0]));
     let row = |name: &str, series: &Series, decimals: usize| {
         std::iter::once(name.to_owned()).chain(report::cells(series, decimals)).collect()
     };
@@ -65,16 +62,20 @@ pub(crate) fn measure(rounds: u32, alone: Duration) -> Result<(String, Vec<Targe
         thousands(IDLE_LEN as u64),
         report::table(&rows)
     );
-    let ratio = beside.median() / alone.median();
-    let targets = vec![
+    Ok((text, targets))
+}
+
+fn targets(rounds: &[[f64; FIGURES]]) -> Vec<Target> {
+    let [longest, _, _, alone, beside] = Series::each(rounds);
+    let ratio = beside.over(&alone);
+    vec![
         Target::at_most("collection: ms of the longest step", longest.max(), STEP_MS_MAX),
         Target::at_most(
             "collection: p99.9 of acquire, beside / alone",
             ratio,
             BESIDE_PER_ALONE_MAX,
         ),
-    ];
-    Ok((text, targets))
+    ]
 }
 
 const FIGURES: usize = 5;

@@ -13,7 +13,7 @@ use super::{Amounts, done};
 use crate::allocator::Malloc;
 use crate::error::BenchError;
 use crate::report::{self, thousands};
-use crate::series::Series;
+use crate::series::{Series, until_decided};
 use crate::target::Target;
 
 pub(crate) const TITLE: &str = "cancelling";
@@ -25,13 +25,13 @@ const CALL_US_MAX: f64 = 1.0;
 /// # Errors
 /// If a child fails.
 pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchError> {
-    let mut taken = [Vec::new(), Vec::new()];
-    for _ in 0..amounts.rounds {
-        let figures =
-            alone::start(Task::Cancel { tasks: TASKS }, Malloc::System)?.figures::<2>()?;
-        taken.iter_mut().zip(figures).for_each(|(taken, figure)| taken.push(figure));
-    }
-    let [call, all] = taken.map(Series::new);
+    let measure = |_| alone::start(Task::Cancel { tasks: TASKS }, Malloc::System)?.figures::<2>();
+    let judge = |taken: &[Vec<[f64; 2]>]| {
+        let [call, _] = Series::each(&taken[0]);
+        vec![Target::at_most(format!("{TITLE}: us for each call"), call, CALL_US_MAX)]
+    };
+    let (taken, targets) = until_decided(1, amounts.rounds, measure, judge)?;
+    let [call, all] = Series::each(&taken[0]);
     let row = |name: &str, series| {
         std::iter::once(name.to_owned()).chain(report::cells(series, 3)).collect()
     };
@@ -43,11 +43,10 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     let text = format!(
         "{TITLE}: each of {} queued tasks, median of {}\n{}\n",
         thousands(TASKS),
-        amounts.rounds,
+        taken[0].len(),
         report::table(&rows)
     );
-    let target = Target::at_most(format!("{TITLE}: us for each call"), call, CALL_US_MAX);
-    Ok((text, vec![target]))
+    Ok((text, targets))
 }
 
 /// Returns the microseconds per task: for the call, and until the end of the scheduler.
