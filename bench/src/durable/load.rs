@@ -2,12 +2,13 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::row::Sample;
 use super::server::Server;
@@ -47,6 +48,8 @@ pub(crate) struct Load {
 /// The maximum backlog of the workers in calls: enough that none is idle, and few enough that both
 /// sides are always busy.
 const BEHIND_MAX: usize = 1_000;
+/// How long the workers may take for that backlog. They would ask for a lost job for ever.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 impl Load {
     pub(crate) const ENQUEUE: Self = Self { producers: 64, workers: 0, enqueued: 1, taken: 1 };
@@ -69,7 +72,11 @@ impl Load {
         let queue = Arc::new(queue);
         let cpu_time = || cpu::process_time() + server.map_or(Duration::ZERO, Server::cpu_time);
         let (begin, cpu_before) = (Instant::now(), cpu_time());
-        let jobs = runtime.block_on(self.run(&queue, begin + time))?;
+        let run = async { timeout(time + PATIENCE, self.run(&queue, begin + time)).await };
+        let jobs = runtime.block_on(run).map_err(|_| BenchError::Differs {
+            command: "a queue".to_owned(),
+            how: format!("its jobs had not ended {PATIENCE:?} after its turn"),
+        })??;
         let (wall, cpu) = (begin.elapsed(), cpu_time().saturating_sub(cpu_before));
         let expected = if self.has_workers() { 0 } else { jobs };
         let left = runtime.block_on(queue.left())?;
@@ -123,6 +130,7 @@ impl Load {
             turns.room_for(self.turns()).await;
             queue.enqueue(caller).await?;
             calls += 1;
+            turns.waiting.fetch_add(self.enqueued.into(), Ordering::SeqCst);
             turns.add(self.turns());
             if Instant::now() >= end {
                 return Ok(calls);
@@ -140,9 +148,10 @@ impl Load {
         let mut jobs = 0;
         while turns.next().await {
             let mut missing = u64::from(self.taken);
-            while missing > 0 {
-                // Other workers may have taken some of these jobs, and left some of theirs.
+            // A worker that got a short batch takes a whole one next, so none may be left for the last.
+            while missing > 0 && turns.waiting.load(Ordering::SeqCst) > 0 {
                 let finished = queue.work(caller).await?;
+                turns.waiting.fetch_sub(finished.cast_signed(), Ordering::SeqCst);
                 missing = missing.saturating_sub(finished);
                 jobs += finished;
             }
@@ -171,6 +180,8 @@ struct Turns {
     ready: Semaphore,
     room: Semaphore,
     taken: AtomicU64,
+    /// Jobs that were added and not taken; negative if a worker was faster than the answer to the producer.
+    waiting: AtomicI64,
     /// The total number of turns; known once the producers have finished.
     all: AtomicU64,
 }
@@ -181,6 +192,7 @@ impl Turns {
             ready: Semaphore::new(0),
             room: Semaphore::new(waiting_max),
             taken: AtomicU64::new(0),
+            waiting: AtomicI64::new(0),
             all: AtomicU64::new(u64::MAX),
         }
     }
@@ -240,9 +252,11 @@ mod tests {
             Ok(())
         }
 
-        async fn work(&self, _: usize) -> Result<u64, BenchError> {
+        async fn work(&self, worker: usize) -> Result<u64, BenchError> {
+            tokio::task::yield_now().await;
             let mut waiting = self.waiting.lock().expect("no panic");
-            let taken = u64::from(self.load.taken).min(*waiting);
+            // Some get short batches, as with `SKIP LOCKED`.
+            let taken = u64::from(self.load.taken).div_ceil(1 + worker as u64).min(*waiting);
             *waiting -= taken;
             Ok(taken)
         }
@@ -254,7 +268,7 @@ mod tests {
 
     #[track_caller]
     fn run(load: Load, loses: u64) -> Result<Sample, BenchError> {
-        let runtime = Builder::new_current_thread().build().expect("a runtime");
+        let runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
         let (waiting, put_in) = (Mutex::new(0), AtomicU64::new(0));
         let queue = Leaky { load, loses, waiting, put_in };
         load.measure(&runtime, None, queue, Duration::from_millis(2))
