@@ -13,7 +13,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::error::BenchError;
 use crate::report::{self, note};
-use crate::series::{Series, until_decided};
+use crate::series::{Series, rounds_of, until_decided};
 use crate::target::Target;
 use crate::{machine, map, process};
 use cases::{Case, Figure, Line};
@@ -69,8 +69,9 @@ pub(crate) fn run(args: &FleetArgs, out: &mut impl Write) -> Result<Vec<Target>,
         command.env("TRIPOD", &tripod).env("BENCH", &own);
         command.env("RIVALS", Path::new(ROOT).join("bench/src/fleet/rivals.py"));
         let figures = numbers(plan.title, &succeed(plan.title, &mut command)?.stdout)?;
-        let rounds = figures.len() / plan.lines.len();
-        let all = Vec::from_iter(figures.chunks(rounds).map(|it| Series::new(it.to_vec())));
+        let taken = Vec::from_iter(figures.split(|figure| figure.is_nan()).map(<[f64]>::to_vec));
+        let rounds = rounds_of(&taken);
+        let all = Vec::from_iter(taken.into_iter().map(Series::new));
         let mut rows = vec![["", "median", "min", "max", "spread"].map(str::to_owned).to_vec()];
         for (line, series) in plan.lines.iter().zip(&all) {
             rows.push([line.name.to_owned()].into_iter().chain(report::cells(series, 3)).collect());
@@ -97,7 +98,7 @@ impl Task {
     }
 }
 
-/// The figures of all rounds, line by line.
+/// The figures of all rounds, line by line, with NaN between the lines.
 fn measure(case: Case, rounds: u32) -> Result<Vec<f64>, BenchError> {
     let plan = case.plan();
     let directory = tempfile::tempdir().map_err(BenchError::prepare("create a directory"))?;
@@ -122,7 +123,7 @@ fn measure(case: Case, rounds: u32) -> Result<Vec<f64>, BenchError> {
     let judge = |taken: &[Vec<f64>]| {
         (plan.targets)(&Vec::from_iter(taken.iter().cloned().map(Series::new)))
     };
-    until_decided(plan.lines.len(), rounds, measure, judge).map(|(taken, _)| taken.concat())
+    until_decided(plan.lines.len(), rounds, measure, judge).map(|(taken, _)| taken.join(&f64::NAN))
 }
 
 fn succeed(name: &str, command: &mut Command) -> Result<process::Run, BenchError> {

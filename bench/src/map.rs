@@ -21,7 +21,7 @@ use crate::error::BenchError;
 use crate::machine;
 use crate::process::Run;
 use crate::report::{self, Row, note, thousands};
-use crate::series::{Measurement, Series, until_decided};
+use crate::series::{Measurement, Series, rounds_of, until_decided};
 use crate::target::Target;
 use files::Files;
 pub(crate) use floor::Floor;
@@ -149,7 +149,7 @@ fn overhead(tools: &Tools, amount: &Amount) -> Result<(String, Vec<Target>), Ben
          after one that is not counted; before it, each tool proved with `echo` that it runs\n   \
          every command. All shells are /bin/sh, that of parallel too (by PARALLEL_SHELL).\n\n",
         thousands(amount.trues.into()),
-        taken[0].len(),
+        rounds_of(&taken),
         report::comparison(&rows, 3),
         command_lines(&contenders),
     );
@@ -176,7 +176,7 @@ fn work(tools: &Tools, amount: &Amount) -> Result<(String, Vec<Target>), BenchEr
          All tools reported the same sizes.\n   tripod also held its default memory budget.\n\n",
         files.paths.len(),
         thousands(files.bytes),
-        taken[0].len(),
+        rounds_of(&taken),
         report::comparison(&rows, 2),
         command_lines(&contenders),
         files::WHERE,
@@ -197,7 +197,7 @@ fn start(tools: &Tools, rounds: u32) -> Result<(String, Vec<Target>), BenchError
     let taken = measure(&contenders, &list(&lines)?, rounds, targets, |contender, run| {
         check_lines(contender, run, if contender.name == "true" { &[] } else { &lines })
     })?;
-    let (rows, rounds) = (rows(&contenders, &taken, |seconds| seconds * 1e3), taken[0].len());
+    let (rows, rounds) = (rows(&contenders, &taken, |seconds| seconds * 1e3), rounds_of(&taken));
     let (table, commands) = (report::comparison(&rows, 2), command_lines(&contenders));
     Ok((
         format!("5. One command: ms from start to end, median of {rounds}\n{table}\n{commands}\n"),

@@ -7,7 +7,7 @@ use crate::burst::Burst;
 use crate::contender::{Contender, Sample, Side};
 use crate::error::BenchError;
 use crate::report::{self, note};
-use crate::series::{Series, until_decided};
+use crate::series::{Series, rounds_of, until_decided};
 use crate::target::Target;
 
 /// The maximum number of operations per burst, so that very cheap ones also end.
@@ -89,8 +89,8 @@ impl Row {
             note(&format!("{}, {threads} thread(s)", self.title));
             columns.push(Column::new(*threads, self.take(*threads, amount)?, self.unit));
         }
-        let rounds = Vec::from_iter(columns.iter().map(|column| column.taken[0].len().to_string()))
-            .join(" and ");
+        let rounds =
+            Vec::from_iter(columns.iter().map(|column| rounds_of(&column.taken))).join(" and ");
         let heading = format!("{}: {}, median of {rounds}", self.title, self.unit.name);
         let text = format!("{heading}\n{}{}\n", self.table(&columns), self.remarks(&columns));
         let targets = columns.iter().map(|column| self.target(column)).collect();

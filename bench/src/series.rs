@@ -102,8 +102,8 @@ impl Series {
 /// Each round starts with the second contender of the previous one, so that a drift of the machine
 /// and the position in a round affect all equally. Returns one list per contender.
 ///
-/// It doubles the rounds while a target of `judge` is undecided, and returns those too. A run with too few rounds for an
-/// interval is meant to be quick, and gets no more.
+/// While a target of `judge` is undecided, it doubles the rounds of the contenders on which that target depends. A run with
+/// too few rounds for an interval is meant to be quick, and gets no more. Returns the targets too.
 ///
 /// # Errors
 /// The first error of `measure`, which ends the measurement.
@@ -114,11 +114,11 @@ pub(crate) fn until_decided<M, E>(
     judge: impl Fn(&[Vec<M>]) -> Vec<Target>,
 ) -> Result<(Vec<Vec<M>>, Vec<Target>), E> {
     let mut taken: Vec<Vec<M>> = (0..competitors).map(|_| Vec::new()).collect();
-    let mut next = 0..rounds as usize;
+    let (mut next, mut active) = (0..rounds as usize, Vec::from_iter(0..competitors));
     let rounds_max = if rounds < ROUNDS_MIN { next.end } else { next.end << DOUBLINGS_MAX };
     loop {
         for round in next.clone() {
-            for competitor in (0..competitors).map(|turn| (round + turn) % competitors) {
+            for competitor in (0..active.len()).map(|turn| active[(round + turn) % active.len()]) {
                 taken[competitor].push(measure(competitor)?);
             }
         }
@@ -126,8 +126,22 @@ pub(crate) fn until_decided<M, E>(
         if next.end == rounds_max || targets.iter().all(Target::is_decided) {
             return Ok((taken, targets));
         }
+        // A target depends on a contender if it changes without the later samples of that one.
+        active.retain(|&competitor| {
+            let later = taken[competitor].split_off(1);
+            let without = judge(&taken);
+            taken[competitor].extend(later);
+            targets.iter().any(|target| !target.is_decided() && !without.contains(target))
+        });
         next = next.end..2 * next.end;
     }
+}
+
+/// How many rounds the contenders had, as in "6" or "6 to 24".
+pub(crate) fn rounds_of<M>(taken: &[Vec<M>]) -> String {
+    let counts = || taken.iter().map(Vec::len);
+    let (least, most) = (counts().min().unwrap_or(0), counts().max().unwrap_or(0));
+    if least == most { most.to_string() } else { format!("{least} to {most}") }
 }
 
 #[cfg(test)]
@@ -182,6 +196,20 @@ mod tests {
         assert_eq!(run(6, &[9.0, 0.5, 0.5, 0.5, 0.5, 0.5]), "12: 0.500 (0.500 to 0.500) met");
         assert_eq!(run(6, &[0.7, 1.1]), "24: 0.900 (0.700 to 1.100) undecided");
         assert_eq!(run(3, &[0.5]), "3: 0.500 (few rounds) undecided");
+    }
+
+    #[test]
+    fn only_the_contenders_of_an_undecided_target_get_more_rounds() {
+        let mut samples =
+            [[9.0, 8.0], [0.9, 1.1], [1.0, 1.0], [5.0, 6.0]].map(|it| it.into_iter().cycle());
+        let judge = |taken: &[Vec<f64>]| {
+            let series = |index: usize| Series::new(taken[index].clone());
+            [0, 2].map(|rival| Target::at_most("x", series(1).over(&series(rival)), 1.0)).into()
+        };
+        let (taken, _) =
+            until_decided(4, 6, |index| samples[index].next().ok_or(()), judge).unwrap();
+        assert_eq!(Vec::from_iter(taken.iter().map(Vec::len)), [6, 24, 24, 6]);
+        assert_eq!([rounds_of(&taken), rounds_of(&taken[..1])], ["6 to 24", "6"]);
     }
 
     #[test]

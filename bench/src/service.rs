@@ -12,7 +12,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use crate::allocator::Malloc;
 use crate::alone;
 use crate::error::BenchError;
-use crate::series::{Series, until_decided};
+use crate::series::{Series, rounds_of, until_decided};
 use crate::target::Target;
 use crate::{machine, report};
 
@@ -97,7 +97,7 @@ pub(crate) fn run(args: &ServiceArgs, out: &mut impl Write) -> Result<Vec<Target
         alone::start(&words, Malloc::System)?.figures::<5>()
     };
     let (taken, targets) = until_decided(services.len(), rounds, measure, targets)?;
-    let rounds = taken[0].len();
+    let rounds = rounds_of(&taken);
     let header = ["", "requests/s", "median ms", "p99 ms", "refused", "peak of budget"];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
     for ((_, name), samples) in services.iter().zip(taken) {

@@ -14,7 +14,7 @@ use crate::alone;
 use crate::error::BenchError;
 use crate::machine::resident_bytes;
 use crate::report::{self, note, thousands};
-use crate::series::{Series, until_decided};
+use crate::series::{Series, rounds_of, until_decided};
 use crate::target::Target;
 
 pub(super) const TITLE: &str = "queued";
@@ -71,7 +71,7 @@ pub(super) fn measure(
     let text = format!(
         "{TITLE}: a directory is opened again, and one worker leases a task at a time, median of \
          {}\n{}\n",
-        taken[0].len(),
+        rounds_of(&taken),
         table(&numbers, &[figures(&taken[0]), figures(&taken[1])])
     );
     Ok((text, targets))

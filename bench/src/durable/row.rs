@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::error::BenchError;
 use crate::report::{self, note};
-use crate::series::{Series, until_decided};
+use crate::series::{Series, rounds_of, until_decided};
 use crate::target::Target;
 
 /// An operation on jobs.
@@ -59,7 +59,7 @@ impl Row {
         let (taken, targets) = until_decided(contenders.len(), rounds, measure, |taken| {
             targets(self, &figures(taken))
         })?;
-        let (figures, rounds) = (figures(&taken), taken[0].len());
+        let (figures, rounds) = (figures(&taken), rounds_of(&taken));
         let text = format!(
             "{}: {}, median of {rounds}\n{}\n",
             self.title(),

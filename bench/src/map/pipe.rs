@@ -10,6 +10,7 @@ use super::{command_lines, measure, named, rows};
 use crate::error::BenchError;
 use crate::process::Run;
 use crate::report::{self, note, thousands};
+use crate::series::rounds_of;
 use crate::target::Target;
 
 const LINE: &str = "2026-01-02T03:04:05Z GET /a/path/of/some/length 200 1234\n";
@@ -28,7 +29,7 @@ pub(super) fn run(
         check_sum(contender, run, lines)
     })?;
     let rows = rows(&contenders, &taken, |seconds| seconds);
-    let rounds = taken[0].len();
+    let rounds = rounds_of(&taken);
     let text = format!(
         "4. `wc -l` of {} bytes on standard input: s per run, median of {rounds}\n{}\n{}   \
          The counts of all blocks add up to the lines of the input.\n\n",

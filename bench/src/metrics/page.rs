@@ -10,7 +10,7 @@ use crate::contender::Side;
 use crate::cpu;
 use crate::error::BenchError;
 use crate::report::{self, note, thousands};
-use crate::series::{Series, until_decided};
+use crate::series::{Series, rounds_of, until_decided};
 use crate::target::Target;
 
 /// The maximum number of allocations per series while encoding; a few for the whole page are fine.
@@ -161,7 +161,7 @@ pub(crate) fn measure(
          the heap of one thread that incremented each; each further thread that increments\n   \
          all of them costs tripod {further_thread_bytes:.1} bytes per series.\n\n",
         thousands(series as u64),
-        taken[0].len(),
+        rounds_of(&taken),
         table(&rows(&taken)),
     );
     Ok((text, targets))

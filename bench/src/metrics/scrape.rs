@@ -16,7 +16,7 @@ use crate::contender::Side;
 use crate::cpu;
 use crate::error::BenchError;
 use crate::report::{self, note, thousands};
-use crate::series::{Series, until_decided};
+use crate::series::{Series, rounds_of, until_decided};
 use crate::target::Target;
 
 /// The maximum slowdown of a recording thread during scrapes.
@@ -56,7 +56,7 @@ pub(crate) fn measure(made: &[Made], amount: &Amount) -> Result<(String, Vec<Tar
         "recording beside a scrape of {} series in a loop: ns of CPU time per increment of one\n\
          of 64 counters in turn, median of {}; a ratio is the median of those of each round\n{}\n",
         thousands(amount.page_series as u64),
-        taken[0].len(),
+        rounds_of(&taken),
         table(made, &figures(&taken)),
     );
     Ok((text, targets))

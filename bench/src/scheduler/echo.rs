@@ -21,7 +21,7 @@ use super::waiting::Where;
 use super::{Amounts, competitors, done};
 use crate::allocator::Malloc;
 use crate::error::BenchError;
-use crate::series::{Series, until_decided};
+use crate::series::{Series, rounds_of, until_decided};
 use crate::target::Target;
 use crate::{cpu, report};
 
@@ -72,7 +72,7 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     let text = format!(
         "{TITLE}: each message of {} connections, processor time without the clients', median of {}\n{}\n",
         report::thousands(amounts.connections),
-        taken[0].len(),
+        rounds_of(&taken),
         report::table(&rows)
     );
     Ok((text, targets))

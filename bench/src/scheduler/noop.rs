@@ -10,7 +10,7 @@ use crate::allocator::Malloc;
 use crate::burst::{Trial, repeat_until_undisturbed};
 use crate::error::BenchError;
 use crate::report::{self, note, thousands};
-use crate::series::{Series, until_decided};
+use crate::series::{Series, rounds_of, until_decided};
 use crate::target::Target;
 use crate::{cpu, machine};
 
@@ -102,7 +102,7 @@ impl Row {
             self.figures(taken).flat_map(|(malloc, own)| self.targets(malloc, &own)).collect()
         };
         let (taken, targets) = until_decided(cases.len(), amounts.rounds, measure, judge)?;
-        let (tasks, rounds) = (thousands(amounts.tasks), taken[0].len());
+        let (tasks, rounds) = (thousands(amounts.tasks), rounds_of(&taken));
         let mut text = format!("{}: {tasks} no-op tasks, median of {rounds}\n", self.title);
         text.extend(self.figures(&taken).map(|(malloc, own)| own.table(malloc)));
         text.push_str(&remark(&taken));

@@ -20,7 +20,7 @@ use super::{Amounts, competitors, done};
 use crate::allocator::Malloc;
 use crate::error::BenchError;
 use crate::report::{self, thousands};
-use crate::series::{Series, until_decided};
+use crate::series::{Series, rounds_of, until_decided};
 use crate::target::Target;
 
 pub(crate) const TITLE: &str = "waiting";
@@ -54,7 +54,7 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
         vec![Target::at_most(&what, ratio, MANY_PER_FEW_MAX)]
     };
     let (taken, targets) = until_decided(cases.len(), amounts.rounds, measure, judge)?;
-    let rounds = taken[0].len();
+    let rounds = rounds_of(&taken);
     let mut rows = vec![["", "waiting", "ns", "min", "max", "spread"].map(str::to_owned).to_vec()];
     for ((at, waiting), samples) in cases.into_iter().zip(taken) {
         let series = Series::new(samples.into_iter().flatten());
