@@ -69,7 +69,7 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     };
     let (taken, targets) =
         until_decided(Before::ALL.len(), amounts.probe_rounds, measure, targets)?;
-    let probes = taken[0].concat().len();
+    let probes = taken.iter().map(|rounds| rounds.concat().len()).min().unwrap_or(0);
     let taken: Vec<Series> =
         taken.into_iter().map(|rounds| Series::new(rounds.into_iter().flatten())).collect();
     let mut rows = vec![["", "p50", "p99", "max"].map(str::to_owned).to_vec()];
@@ -79,7 +79,7 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
         rows.push(std::iter::once(of.name().to_owned()).chain(cells).collect());
     }
     let text = format!(
-        "{TITLE}: us until an urgent no-op from outside runs, {LIMIT} others in flight, {} probes\n{}\n",
+        "{TITLE}: us until an urgent no-op from outside runs, {LIMIT} others in flight, {} probes or more\n{}\n",
         probes,
         report::table(&rows)
     );
