@@ -1,31 +1,32 @@
 //! The bounds of classic buckets, and the search for the bucket of a value.
 //!
 //! Positive floats have the same order as their bits. So the highest bits of a value select a
-//! *slice* of the range, and a table holds the number of bounds below each slice. Slices are so
-//! narrow that each contains at most one bound; one comparison decides. If bounds are too close to
-//! each other for a small table, binary search is used.
+//! *slice* of the range. Slices are so narrow that each contains at most one bound. A table has a
+//! number for each slice which, added to a value, replaces its highest bits by the count of bounds
+//! below the slice. The lower bits carry over exactly if the value is above the slice's own bound.
+//! So a search takes one load and no branch. If bounds are too close to each other for a small
+//! table, binary search is used.
 
-/// The maximum number of slices: the table takes two bytes for each, per family.
-const SLICES_MAX: usize = 4096;
+/// The maximum number of slices: the table takes eight bytes for each, per family.
+const SLICES_MAX: u64 = 4096;
 
 /// Upper bounds, finite and strictly ascending; the bucket up to +Inf is implied.
 #[derive(Debug, Clone)]
 pub(crate) struct Bounds {
     finite: Vec<f64>,
-    /// The same, followed by +Inf.
-    padded: Vec<f64>,
-    slices: Option<Slices>,
+    slices: Slices,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 struct Slices {
+    /// The highest value of the first bucket, and the lowest of the last.
+    range: (f64, f64),
     /// The number of bits below those that select a slice.
     shift: u32,
     /// The highest bits of the first slice.
-    first: i64,
-    /// The number of bounds below each slice, including one slice before the first bound and one
-    /// after the last.
-    below: Vec<u16>,
+    first: u64,
+    /// The table; empty if there is none.
+    addends: Box<[u64]>,
 }
 
 impl PartialEq for Bounds {
@@ -37,10 +38,7 @@ impl PartialEq for Bounds {
 impl Bounds {
     /// `finite` must be strictly ascending.
     pub(crate) fn new(finite: Vec<f64>) -> Self {
-        let mut padded = finite.clone();
-        padded.push(f64::INFINITY);
-        let slices = Slices::new(&finite);
-        Self { finite, padded, slices }
+        Self { slices: Slices::new(&finite).unwrap_or_default(), finite }
     }
 
     /// The bounds without +Inf.
@@ -50,20 +48,23 @@ impl Bounds {
 
     /// The number of buckets, including the one up to +Inf.
     pub(crate) fn buckets(&self) -> usize {
-        self.padded.len()
+        self.finite.len() + 1
     }
 
     /// The first bucket whose bound is not less than `value`, which is not NaN.
     #[inline]
     pub(crate) fn bucket_of(&self, value: f64) -> usize {
-        let Some(slices) = &self.slices else {
-            return self.finite.partition_point(|bound| *bound < value);
-        };
-        // Negative values have negative bits, which are below every slice.
-        let slice = (value.to_bits().cast_signed() >> slices.shift) - slices.first;
-        let last = slices.below.len() - 1;
-        let below = usize::from(slices.below[(slice.max(0) as usize).min(last)]);
-        below + usize::from(self.padded[below] < value)
+        let Slices { range: (low, high), shift, first, ref addends } = self.slices;
+        // One instruction each, which `max` and `min` are not.
+        let clamped = if value > low { value } else { low };
+        let bits = if clamped < high { clamped } else { high }.to_bits();
+        match addends.get(((bits >> shift) - first) as usize) {
+            Some(addend) => (bits.wrapping_add(*addend) >> shift) as usize,
+            None => {
+                std::hint::cold_path();
+                self.finite.partition_point(|bound| *bound < value)
+            }
+        }
     }
 }
 
@@ -71,23 +72,21 @@ impl Slices {
     /// `None` if a bound is not positive, or the table would be too long.
     fn new(bounds: &[f64]) -> Option<Self> {
         const MANTISSA_BITS: u32 = 52;
-        let (first, last) = (*bounds.first()?, *bounds.last()?);
-        if first <= 0.0 {
-            return None;
-        }
+        let range = (*bounds.first().filter(|first| **first > 0.0)?, bounds.last()?.next_up());
         (0..=MANTISSA_BITS).rev().find_map(|shift| {
-            let slice = |bound: f64| (bound.to_bits() >> shift).cast_signed();
-            let length = usize::try_from(slice(last) - slice(first)).ok()?.checked_add(3)?;
+            let slice = |bound: f64| bound.to_bits() >> shift;
+            let (first, last) = (slice(range.0), slice(range.1));
             let is_apart = bounds.windows(2).all(|pair| slice(pair[0]) < slice(pair[1]));
-            if !is_apart || length > SLICES_MAX {
+            if !is_apart || last - first >= SLICES_MAX {
                 return None;
             }
-            let first = slice(first) - 1;
-            let below = (0..length).map(|place| {
-                let own = first + place as i64;
-                bounds.partition_point(|bound| slice(*bound) < own) as u16
+            let end_of = |high_bits: u64| ((high_bits + 1) << shift) - 1;
+            let addends = (first..=last).map(|own| {
+                let below = bounds.partition_point(|bound| slice(*bound) < own);
+                let bound = bounds.get(below).map_or(u64::MAX, |bound| bound.to_bits());
+                end_of(below as u64).wrapping_sub(bound.min(end_of(own)))
             });
-            Some(Self { shift, first, below: below.collect() })
+            Some(Self { range, shift, first, addends: addends.collect() })
         })
     }
 }
@@ -120,14 +119,27 @@ mod tests {
 
     #[test]
     fn usual_bounds_have_a_small_table_and_odd_ones_have_none() {
-        let length = |bounds: &[f64]| Slices::new(bounds).map(|slices| slices.below.len());
+        let length = |bounds: &[f64]| Slices::new(bounds).map(|slices| slices.addends.len());
         assert!(length(&crate::DEFAULT_BUCKETS).is_some_and(|length| length < 100));
-        assert_eq!(length(&[1.0, 1.0_f64.next_up()]), Some(4));
+        assert_eq!(length(&[1.0, 1.0_f64.next_up()]), Some(3));
         assert_eq!(length(&[1.0, 1.0_f64.next_up(), 1e300]), None);
         assert_eq!(length(&[-1.0, 1.0]), None);
     }
 
     proptest! {
+        #[test]
+        fn values_at_bounds_that_have_a_table(
+            mut bounds in proptest::collection::vec(0.001..1000.0_f64, 1..12),
+            scale in proptest::sample::select(vec![1e-320, 1.0, 1e305]),
+            between in 0.0..1100.0_f64,
+        ) {
+            bounds.iter_mut().for_each(|bound| *bound *= scale);
+            bounds.sort_by(f64::total_cmp);
+            bounds.dedup();
+            let about = bounds.iter().flat_map(|b| [b.next_down(), *b, b.next_up()]);
+            about.chain([between * scale]).for_each(|value| check(&bounds, value));
+        }
+
         #[test]
         fn any_value_among_any_bounds(
             mut bounds in proptest::collection::vec(proptest::num::f64::NORMAL, 1..40),

@@ -169,6 +169,7 @@ fn summand(shared: &Shared, value: f64) -> Option<f64> {
     if value.is_finite() {
         return Some(value);
     }
+    std::hint::cold_path();
     if value.is_nan() {
         shared.drop_nan();
         return None;
