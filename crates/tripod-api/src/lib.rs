@@ -44,11 +44,13 @@ mod preview;
 mod problem;
 mod queue;
 mod rate;
+mod step;
 mod submission;
 mod summary;
 mod task;
 mod time;
 mod why;
+pub mod work;
 mod worker;
 mod workload;
 
@@ -64,10 +66,11 @@ pub use event::{EventFilter, Missed, TaskEvent};
 pub use filter::replaced::Search;
 pub use filter::{BulkAction, Filter, QueryError, Rescheduling, Selection, TaskQuery};
 pub use incident::{Incident, IncidentKind, Incidents};
-pub use lease::{
-    Claim, Completion, Completions, Failure, Failures, Heartbeat, Heartbeats, Lease, LeaseRequest,
-    Leases, NextLeases, NextRequest, Releases, Retry,
+#[expect(deprecated, reason = "they stay for released programs")]
+pub use lease::replaced::{
+    Failure, Failures, Heartbeat, Heartbeats, Lease, LeaseRequest, Leases, Releases,
 };
+pub use lease::{Claim, Completion, Completions, Retry};
 pub use preview::{Overflow, Preview, PreviewRequest};
 pub use problem::{Problem, ProblemKind};
 pub use queue::{
@@ -76,6 +79,7 @@ pub use queue::{
 };
 pub use rate::ParseRateError;
 pub use serde_json::value::{RawValue, to_raw_value as to_raw};
+pub use step::{Child, Outcome, Outcomes, Step, Steps};
 pub use submission::{Added, AddedTasks, NewTasks, Submission};
 pub use summary::{ErrorCount, ReasonCount, Summary};
 pub use task::{

@@ -11,7 +11,7 @@
 /// The maximum length of the name of a queue or schedule.
 pub const QUEUE_CHARS_MAX: usize = 100;
 
-/// The maximum length of the name of a worker, a kind, a key, and the name or value of a label.
+/// The maximum length of the name of a worker, a step, a kind, a key, and the name or value of a label.
 pub const NAME_CHARS_MAX: usize = 1_024;
 
 /// The maximum number of labels of a task or filter.
@@ -19,6 +19,12 @@ pub const LABELS_MAX: usize = 1_000;
 
 /// The maximum number of queues in a lease request: as many as a server can have.
 pub const QUEUES_MAX: usize = 10_000;
+
+/// The maximum number of kinds in a lease request.
+pub const KINDS_MAX: usize = 1_000;
+
+/// The maximum number of steps of a task.
+pub const STEPS_MAX: usize = 10_000;
 
 /// The maximum number of tasks that one request adds or changes.
 pub const TASKS_MAX: usize = 10_000;
@@ -60,7 +66,7 @@ pub const TIME_CHARS_MAX: usize = 100;
 pub const BODY_BYTES_MAX: usize = 16 << 20;
 
 #[cfg(feature = "schema")]
-pub(crate) use schema::{environment, json, labels};
+pub(crate) use schema::{children, environment, json, labels, steps};
 
 /// The limits for which `schemars` has no attribute.
 #[cfg(feature = "schema")]
@@ -69,7 +75,8 @@ mod schema {
     use serde_json::json;
 
     use super::{
-        JSON_BYTES_MAX, JSON_DEPTH_MAX, LABELS_MAX, NAME_CHARS_MAX, WORD_CHARS_MAX, WORDS_MAX,
+        JSON_BYTES_MAX, JSON_DEPTH_MAX, LABELS_MAX, NAME_CHARS_MAX, STEPS_MAX, TASKS_MAX,
+        WORD_CHARS_MAX, WORDS_MAX,
     };
 
     /// Limits a map from names to names.
@@ -82,6 +89,22 @@ mod schema {
     /// Limits a map from names to words.
     pub(crate) fn environment(schema: &mut Schema) {
         map(schema, WORDS_MAX, WORD_CHARS_MAX);
+    }
+
+    /// Limits a map from names to any JSON.
+    pub(crate) fn steps(schema: &mut Schema) {
+        map(schema, STEPS_MAX, NAME_CHARS_MAX);
+        let mut value = Schema::default();
+        json(&mut value);
+        schema.insert("additionalProperties".to_owned(), value.to_value());
+    }
+
+    /// Limits a map from names to lists of tasks.
+    pub(crate) fn children(schema: &mut Schema) {
+        map(schema, STEPS_MAX, NAME_CHARS_MAX);
+        if let Some(list) = schema.get_mut("additionalProperties") {
+            list["maxItems"] = TASKS_MAX.into();
+        }
     }
 
     fn map(schema: &mut Schema, entries_max: usize, name_chars_max: usize) {

@@ -31,7 +31,7 @@ named_enum! {
 named_enum! {
     /// The state of a task.
     TaskState {
-        /// It depends on tasks that have not succeeded yet.
+        /// It depends on tasks that have not succeeded yet, or waits for its children.
         Blocked = "blocked",
         /// It waits for its start time, for a limit of its queue, or for a worker.
         Queued = "queued",

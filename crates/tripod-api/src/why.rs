@@ -44,7 +44,7 @@ impl fmt::Display for Reason {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum ReasonKind {
-    /// It depends on a task that has not succeeded.
+    /// It depends on a task that has not succeeded, or waits for its children.
     After,
     /// Its start time, or that of its next attempt, has not come.
     NotDue,

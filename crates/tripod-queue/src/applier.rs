@@ -50,7 +50,8 @@ impl Applier {
         }
         let leases = effects.iter().filter_map(|effect| {
             let Effect::Leased(id) = effect else { return None };
-            Some(Lease { claim: Claim { task: *id, token: index }, task: state.table.task(*id)? })
+            let (task, steps) = (state.table.task(*id)?, state.table.steps(*id)?.to_vec());
+            Some(Lease { claim: Claim { task: *id, token: index }, task, steps })
         });
         Some(Grant { leases: leases.collect(), engine: Arc::clone(&self.engine) })
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::codec::{Decode, DecodeError, Encode, Variants, record, variants};
+use crate::step::{AfterSave, Results};
 use crate::task::{NewTask, TaskId, whole_ms};
 use crate::time::Timestamp;
 
@@ -138,8 +139,30 @@ pub(crate) enum Action {
         name: Arc<str>,
         paused: bool,
     },
+    /// Saves steps, and then renews or ends the attempt.
+    Save {
+        held: Claim,
+        results: Results,
+        then: Box<AfterSave>,
+    },
+    /// As [`Lease`](Self::Lease), but only tasks of these kinds.
+    LeaseKinds {
+        queues: Vec<Arc<str>>,
+        kinds: Vec<Arc<str>>,
+        worker: Arc<str>,
+        tasks_max: u32,
+        duration_ms: u64,
+    },
     /// An action of level 2, by the rules of level 1. Only [`Action::lowered`] makes one.
     Lowered(Box<Action>),
+}
+
+/// The tasks that a worker can take.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Wanted {
+    pub(crate) queues: Vec<Arc<str>>,
+    /// `None` for all kinds.
+    pub(crate) kinds: Option<Vec<Arc<str>>>,
 }
 
 /// The byte before the number of an action of level 2. No action has this number.
@@ -150,7 +173,8 @@ impl Action {
     ///
     /// A log must always give the same table, so the rules of a level never change. Level 2 keeps
     /// the tasks that others need, and retries none whose dependency is lost. It concerns all
-    /// actions that can end a task, since each end applies the retention.
+    /// actions that can end a task, since each end applies the retention. Level 3 has steps,
+    /// children and leases by kind. It changes nothing for tasks without steps or a parent.
     pub(crate) const fn level(&self) -> u8 {
         match self {
             Self::Complete { .. }
@@ -162,13 +186,34 @@ impl Action {
             | Self::Tick {}
             | Self::EndLeases {}
             | Self::Abandon { .. } => 2,
+            Self::Save { .. } | Self::LeaseKinds { .. } => 3,
             _ => 1,
         }
     }
 
-    /// The same request at level 1, which every version can read.
+    /// The same request at level 1, which every version can read. Those of level 3 have no such form, and stay.
     pub(crate) fn lowered(self) -> Self {
-        if self.level() == 1 { self } else { Self::Lowered(Box::new(self)) }
+        if self.level() == 2 { Self::Lowered(Box::new(self)) } else { self }
+    }
+
+    /// What it asks for, if it is a request for tasks.
+    pub(crate) fn wanted(&self) -> Option<Wanted> {
+        let (queues, kinds) = match self {
+            Self::Lease { queues, .. } => (queues, None),
+            Self::LeaseKinds { queues, kinds, .. } => (queues, Some(kinds)),
+            _ => return None,
+        };
+        Some(Wanted { queues: queues.clone(), kinds: kinds.cloned() })
+    }
+
+    /// The number of tasks that it asks for.
+    pub(crate) fn tasks_max(&self) -> usize {
+        match self {
+            Self::Lease { tasks_max, .. } | Self::LeaseKinds { tasks_max, .. } => {
+                *tasks_max as usize
+            }
+            _ => 0,
+        }
     }
 }
 
@@ -218,6 +263,8 @@ variants!(only Action {
     22 => RemoveQueue { queue },
     23 => Shed { tasks },
     24 => PauseSchedule { name, paused },
+    26 => Save { held, results, then },
+    27 => LeaseKinds { queues, kinds, worker, tasks_max, duration_ms },
 } inside Lowered);
 
 /// What happens to a task after a failed attempt.
@@ -269,7 +316,7 @@ impl Rate {
 /// How long ended tasks are kept: at most `tasks_max` of them, and none longer than its `age`.
 ///
 /// A task stays, and is not counted, while an unfinished or dead one comes
-/// [after](crate::NewTask::after) it.
+/// [after](crate::NewTask::after) it or is its parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// The maximum number of tasks; the oldest are removed first.

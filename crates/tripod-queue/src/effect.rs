@@ -154,4 +154,58 @@ pub enum Refusal {
         /// The first such task.
         by: TaskId,
     },
+    /// The task has another step of this name.
+    #[error("the task already has another step {step:?}; give each step a name of its own")]
+    StepTaken {
+        /// The name.
+        step: Arc<str>,
+    },
+    /// A step exceeds a limit, alone or with the others of its task.
+    #[error("cannot save step {step:?}: {reason}")]
+    StepTooLarge {
+        /// Its name.
+        step: Arc<str>,
+        /// The limit, as a phrase.
+        reason: Arc<str>,
+    },
+    /// A child has a unique key or dependencies.
+    #[error("cannot save step {step:?}: a child can have no unique key and no dependencies")]
+    InvalidChild {
+        /// The name of its step.
+        step: Arc<str>,
+    },
+    /// The task cannot be retried, because the outcome of a child is gone.
+    #[error(
+        "task {task} needs its child, task {child}, which is no longer kept; add the task anew"
+    )]
+    ChildLost {
+        /// The task.
+        task: TaskId,
+        /// The first such child.
+        child: TaskId,
+    },
+    /// The task cannot be retried yet, because a cancelled child still has its worker.
+    #[error("task {child}, a child of task {task}, is still stopping; retry once it has ended")]
+    ChildStops {
+        /// The task.
+        task: TaskId,
+        /// The first such child.
+        child: TaskId,
+    },
+    /// The task cannot be retried while its parent reads its outcome.
+    #[error("task {task} cannot be retried while its parent, task {parent}, is running")]
+    ParentRuns {
+        /// The task.
+        task: TaskId,
+        /// Its parent.
+        parent: TaskId,
+    },
+    /// The task cannot be removed, because its parent is unfinished or dead.
+    #[error("task {task} is kept for its parent, task {parent}; let that end, or cancel it")]
+    ParentNeeds {
+        /// The task.
+        task: TaskId,
+        /// Its parent.
+        parent: TaskId,
+    },
 }

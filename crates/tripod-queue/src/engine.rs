@@ -14,6 +14,7 @@ use crate::effect::Effect;
 use crate::error::QueueError;
 use crate::inbox::Inbox;
 use crate::memory::Memory;
+use crate::step::Step;
 use crate::table::Table;
 use crate::task::{TaskId, TaskInfo, TaskState};
 use crate::time::Timestamp;
@@ -79,6 +80,8 @@ pub struct Lease {
     pub claim: Claim,
     /// The task.
     pub task: TaskInfo,
+    /// The steps that earlier attempts have saved, in that order. All their children have ended.
+    pub steps: Vec<Step>,
 }
 
 /// Leases on their way to the worker. If the worker is gone, they are released.

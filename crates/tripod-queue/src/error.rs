@@ -39,8 +39,8 @@ pub enum QueueError {
     /// The memory limit for tasks is reached. Nothing has changed, and workers can still end their
     /// tasks.
     #[error(
-        "tasks take {bytes} bytes of memory, and the limit is {bytes_max}; wait until some have ended, or prune \
-         dead ones"
+        "tasks take {bytes} bytes of memory, and the limit is {bytes_max}; wait until some have ended, prune \
+         dead ones, or raise the limit"
     )]
     MemoryFull {
         /// The memory of all tasks, in bytes.
@@ -74,6 +74,12 @@ pub enum QueueError {
     /// The cluster has not confirmed the change in time.
     #[error("the cluster has not confirmed this change, so it may or may not have been saved")]
     Unconfirmed,
+    /// Not all members of the cluster have reported that they know this request; nothing has changed.
+    #[error(
+        "steps, children, sleeping and leases by kind work once every member of the cluster has been up with a version \
+         that has them; start, upgrade or remove the others"
+    )]
+    NotUpgraded,
 }
 
 /// Why a queue could not be opened. The data on disk has not changed.

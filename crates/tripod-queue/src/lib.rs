@@ -25,6 +25,7 @@ mod open;
 mod queue;
 pub mod snapshot;
 mod snapshots;
+mod step;
 mod sync;
 mod syncer;
 pub mod table;
@@ -42,6 +43,7 @@ pub use effect::{Effect, Refusal};
 pub use engine::{Change, Durability, Lease};
 pub use error::{OpenError, QueueError};
 pub use queue::{Answers, DurableQueue, DurableQueueBuilder, Enqueued, LeaseRequest, Reach};
+pub use step::{AfterSave, Step, StepContent};
 pub use table::{
     ErrorCount, FailedAttempt, Filter, Obstacle, Page, QueueInfo, Reason, ScheduleInfo, Search,
     Summary, Table, Trouble, headline,

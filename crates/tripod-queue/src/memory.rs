@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::command::Action;
+use crate::effect::Refusal;
 use crate::error::QueueError;
 use crate::table::{TASK_BYTES, Table, Trouble};
 use crate::task::{NewTask, TaskId};
@@ -22,11 +23,18 @@ pub(crate) struct Memory {
     bytes: AtomicU64,
     /// The size of the last tasks that were refused, until there is room for them. Relaxed as well.
     refused_bytes: AtomicU64,
+    /// The root of the family that may use the last reserve. Only accessed under the lock of the table.
+    favoured: AtomicU64,
 }
 
 impl Memory {
     pub(crate) fn new(bytes_max: u64, table: &Table) -> Self {
-        Self { bytes_max, bytes: AtomicU64::new(table.bytes()), refused_bytes: AtomicU64::new(0) }
+        Self {
+            bytes_max,
+            bytes: AtomicU64::new(table.bytes()),
+            refused_bytes: AtomicU64::new(0),
+            favoured: AtomicU64::new(0),
+        }
     }
 
     /// Publishes the memory of the tasks in `table`.
@@ -77,11 +85,70 @@ impl Memory {
         &self,
         table: &Table,
         task: TaskId,
-        result: &[u8],
+        bytes: usize,
     ) -> Result<(), QueueError> {
+        if bytes <= RESULT_BYTES_MAX_IF_FULL || !table.is_needed(task) {
+            Ok(())
+        } else if table.root(task) == task {
+            self.admit_beyond(table, 0, 4)
+        } else {
+            self.admit_steps(table, task, bytes)
+        }
+    }
+
+    /// The same for the results of steps.
+    pub(crate) fn admit_steps(
+        &self,
+        table: &Table,
+        task: TaskId,
+        bytes: usize,
+    ) -> Result<(), QueueError> {
+        if bytes <= RESULT_BYTES_MAX_IF_FULL {
+            return Ok(());
+        }
+        self.admit_beyond(table, 0, 4).or_else(|full| self.favour(table, task, 0, full))
+    }
+
+    /// Children may exceed the limit by an eighth, so that parents can end while producers keep the queue full.
+    pub(crate) fn admit_children(
+        &self,
+        table: &Table,
+        task: TaskId,
+        step: &str,
+        bytes: u64,
+    ) -> Result<(), QueueError> {
+        if bytes > self.bytes_max {
+            let most = self.bytes_max;
+            let reason = format!(
+                "its children need {bytes} bytes of memory, and the limit for all tasks is {most}"
+            );
+            return Err(Refusal::StepTooLarge { step: step.into(), reason: reason.into() }.into());
+        }
+        self.admit_beyond(table, bytes, 8).or_else(|full| self.favour(table, task, bytes, full))
+    }
+
+    /// Lets one family at a time exceed the limit by half. Otherwise, many could each hold a part of what they need, and
+    /// wait for the rest.
+    fn favour(
+        &self,
+        table: &Table,
+        task: TaskId,
+        bytes: u64,
+        full: QueueError,
+    ) -> Result<(), QueueError> {
+        let (root, favoured) =
+            (table.root(task), TaskId::new(self.favoured.load(Ordering::Relaxed)));
+        if root != favoured && table.is_unfinished(favoured) {
+            return Err(full);
+        }
+        self.admit_beyond(table, bytes, 2)
+            .map(|()| self.favoured.store(root.get(), Ordering::Relaxed))
+    }
+
+    /// Refuses if the tasks that cannot be forgotten would exceed the limit by more than one of so many `parts` of it.
+    fn admit_beyond(&self, table: &Table, new_bytes: u64, parts: u64) -> Result<(), QueueError> {
         let (bytes, bytes_max) = (table.bytes(), self.bytes_max);
-        let is_far_over = bytes - table.history_bytes() > bytes_max.saturating_add(bytes_max / 4);
-        if is_far_over && result.len() > RESULT_BYTES_MAX_IF_FULL && table.is_needed(task) {
+        if bytes - table.history_bytes() + new_bytes > bytes_max.saturating_add(bytes_max / parts) {
             Err(QueueError::MemoryFull { bytes, bytes_max })
         } else {
             Ok(())

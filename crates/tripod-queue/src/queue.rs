@@ -1,9 +1,11 @@
 //! The handle to a directory of durable tasks.
 
 mod inspect;
+mod save;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
@@ -305,6 +307,7 @@ pub type Answers = Vec<Result<TaskState, Refusal>>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseRequest {
     queues: Vec<Arc<str>>,
+    kinds: Option<Vec<Arc<str>>>,
     worker: Arc<str>,
     owner: Option<u64>,
     tasks_max: u32,
@@ -322,7 +325,7 @@ impl LeaseRequest {
     ) -> Self {
         let queues = queues.into_iter().map(Into::into).collect();
         let duration_ms = whole_ms(duration).max(1);
-        Self { queues, worker: worker.into(), owner: None, tasks_max: 1, duration_ms }
+        Self { queues, kinds: None, worker: worker.into(), owner: None, tasks_max: 1, duration_ms }
     }
 
     /// Sets the maximum number of tasks; default: 1, and 0 counts as 1.
@@ -343,12 +346,20 @@ impl LeaseRequest {
         self
     }
 
+    /// Requests only tasks of these kinds; default: all. Tasks of other kinds stay in line for other workers.
+    #[must_use]
+    pub fn kinds(mut self, kinds: impl IntoIterator<Item = impl Into<Arc<str>>>) -> Self {
+        let kinds: BTreeSet<_> = kinds.into_iter().map(Into::into).collect();
+        self.kinds = Some(kinds.into_iter().collect());
+        self
+    }
+
     pub(crate) fn action(&self) -> Action {
-        Action::Lease {
-            queues: self.queues.clone(),
-            worker: holder::join(&self.worker, self.owner),
-            tasks_max: self.tasks_max,
-            duration_ms: self.duration_ms,
+        let Self { queues, kinds, worker, owner, tasks_max, duration_ms } = self.clone();
+        let worker = holder::join(&worker, owner);
+        match kinds {
+            None => Action::Lease { queues, worker, tasks_max, duration_ms },
+            Some(kinds) => Action::LeaseKinds { queues, kinds, worker, tasks_max, duration_ms },
         }
     }
 }
@@ -526,11 +537,7 @@ impl DurableQueue {
         error: &str,
         retry: AfterFailure,
     ) -> Result<TaskState, QueueError> {
-        let error = if self.inner.engine.memory.is_over() {
-            shortened(error, ERROR_BYTES_MAX_IF_FULL)
-        } else {
-            shortened(error, ERROR_BYTES_MAX)
-        };
+        let error = self.stored_error(error);
         self.one(Action::Fail { held: claim, error, retry }).await
     }
 
@@ -553,7 +560,7 @@ impl DurableQueue {
     }
 
     /// Cancels tasks. Leased ones are cancelled when their workers have stopped, all others at
-    /// once. Returns a result for each.
+    /// once. So are their unfinished children. Returns a result for each.
     ///
     /// # Errors
     /// As [`heartbeat`](Self::heartbeat).
@@ -564,7 +571,8 @@ impl DurableQueue {
     /// Requeues dead and cancelled tasks with a fresh set of attempts; returns a result for each.
     ///
     /// Each waits again for its dependencies. It is refused if one of them had not succeeded and is
-    /// no longer kept.
+    /// no longer kept. Saved steps stay, and so does the rest of a sleep. Dead and cancelled children are
+    /// retried too, unless the task has saved a step after them.
     ///
     /// # Errors
     /// As [`heartbeat`](Self::heartbeat).
@@ -876,6 +884,11 @@ impl DurableQueue {
 
     /// Refuses tasks that exceed a size limit.
     fn check(&self, tasks: &[NewTask]) -> Result<(), QueueError> {
+        self.inner.engine.memory.admit(tasks, self.text_bytes(tasks)?)
+    }
+
+    /// The length of all payloads and names, if each is within its limit.
+    fn text_bytes(&self, tasks: &[NewTask]) -> Result<usize, QueueError> {
         let mut all_bytes = 0;
         for task in tasks {
             self.limit("payload", task.payload.len())?;
@@ -885,14 +898,18 @@ impl DurableQueue {
             }
             all_bytes += task.payload.len() + 10 * task.after.len();
         }
-        limit("batch", all_bytes, BATCH_BYTES_MAX)?;
-        self.inner.engine.memory.admit(tasks, all_bytes)
+        limit("batch", all_bytes, BATCH_BYTES_MAX).map(|()| all_bytes)
+    }
+
+    fn stored_error(&self, error: &str) -> Arc<str> {
+        let is_over = self.inner.engine.memory.is_over();
+        shortened(error, if is_over { ERROR_BYTES_MAX_IF_FULL } else { ERROR_BYTES_MAX })
     }
 
     fn checked_result(&self, claim: Claim, result: &[u8]) -> Result<Arc<[u8]>, QueueError> {
         let (bounded, memory) = (self.bounded("result", result)?, &self.inner.engine.memory);
         if memory.is_over() {
-            self.look(|table| memory.admit_result(table, claim.task, result))?;
+            self.look(|table| memory.admit_result(table, claim.task, result.len()))?;
         }
         Ok(bounded)
     }

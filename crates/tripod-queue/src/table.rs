@@ -7,9 +7,11 @@
 
 mod enqueue;
 mod failures;
+mod family;
 mod finish;
 mod headline;
 mod image;
+mod kind_index;
 mod lease;
 mod manage;
 mod needle;
@@ -23,6 +25,7 @@ mod record;
 mod search;
 mod set_back;
 mod shelf;
+mod steps;
 mod summary;
 mod tasks;
 #[cfg(test)]
@@ -44,10 +47,10 @@ pub(crate) use summary::Summarizer;
 pub use summary::{ErrorCount, Summary};
 pub(crate) use trouble::Survey;
 pub use trouble::Trouble;
-pub(crate) use weight::TASK_BYTES;
+pub(crate) use weight::{TASK_BYTES, TEXT_BYTES};
 pub use why::{Obstacle, Reason};
 
-use crate::command::{Action, Command, QueueSettings, Schedule};
+use crate::command::{Action, Command, QueueSettings, Schedule, Wanted};
 use crate::effect::{Effect, Refusal};
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
@@ -140,7 +143,9 @@ impl Table {
     pub fn apply(&mut self, index: u64, command: Command) -> Vec<Effect> {
         self.now = self.now.max(command.now);
         self.unkept.clear();
-        self.needs = if command.action.level() == 1 { Needs::Ignored } else { Needs::Kept };
+        // A member may still propose at level 1 just after another has added children.
+        let is_old = command.action.level() == 1 && !self.need_index.has_children();
+        self.needs = if is_old { Needs::Ignored } else { Needs::Kept };
         let effects = self.carry_out(index, command.action);
         self.tasks.weigh(&self.need_index);
         effects
@@ -150,8 +155,13 @@ impl Table {
         match action {
             Action::Enqueue { tasks } => self.enqueue(tasks),
             Action::Lease { queues, worker, tasks_max, duration_ms } => {
-                self.lease(index, &queues, &worker, tasks_max, duration_ms)
+                self.lease(index, &Wanted { queues, kinds: None }, &worker, tasks_max, duration_ms)
             }
+            Action::LeaseKinds { queues, kinds, worker, tasks_max, duration_ms } => {
+                let wanted = Wanted { queues, kinds: Some(kinds) };
+                self.lease(index, &wanted, &worker, tasks_max, duration_ms)
+            }
+            Action::Save { held, results, then } => self.save(held, results, *then),
             Action::Heartbeat { held, duration_ms } => self.heartbeat(held, duration_ms),
             Action::Complete { held } => self.complete(held),
             Action::Fail { held, error, retry } => self.fail(held, error, retry),

@@ -49,7 +49,7 @@ impl Decode for TaskId {
 /// The state of a task; `docs/task-lifecycle.md` lists the transitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TaskState {
-    /// It depends on tasks that have not succeeded yet.
+    /// It depends on tasks that have not succeeded yet, or waits for its children.
     Blocked,
     /// It waits until it is due, for a limit, or for a worker.
     Queued,
@@ -81,6 +81,10 @@ impl TaskState {
     #[must_use]
     pub const fn is_final(self) -> bool {
         matches!(self, Self::Succeeded | Self::Dead | Self::Cancelled)
+    }
+
+    pub(crate) const fn can_be_retried(self) -> bool {
+        matches!(self, Self::Dead | Self::Cancelled)
     }
 
     /// Returns whether a worker has leased the task.
@@ -360,7 +364,7 @@ pub struct TaskInfo {
     pub added_at: Timestamp,
     /// The earliest start.
     pub run_at: Timestamp,
-    /// The number of attempts started.
+    /// The number of attempts started, counted from the one that saved the last step.
     pub attempts: u32,
     /// The maximum number of attempts.
     pub attempts_max: u32,
@@ -378,6 +382,8 @@ pub struct TaskInfo {
     pub after: Vec<TaskId>,
     /// Its labels.
     pub labels: Vec<(Arc<str>, Arc<str>)>,
+    /// The task that has added it as a child.
+    pub parent: Option<TaskId>,
 }
 
 /// The lease of a task.

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use crate::applier::Applier;
 use crate::clock::Watch;
 use crate::codec::Encode;
-use crate::command::Action;
+use crate::command::{Action, Wanted};
 use crate::engine::{Answer, Ask, Durability, Engine, PANICKED, Reply, Request};
 use crate::error::QueueError;
 use crate::log::{Batch, Log, LogError};
@@ -34,10 +34,7 @@ const PATIENCE_MAX: Duration = Duration::from_secs(3_600);
 const PATIENCE_MIN: Duration = Duration::from_millis(1);
 const CLOCK_PATIENCE: Duration = Duration::from_secs(10);
 
-/// The names of some queues.
-type Queues = Vec<Arc<str>>;
-
-/// Workers that wait for tasks of the same queues, first come, first served.
+/// Workers that wait for the same tasks, first come, first served.
 type Workers = VecDeque<(Ask, bool)>;
 
 pub(crate) struct Writer {
@@ -46,7 +43,7 @@ pub(crate) struct Writer {
     watch: Box<dyn Watch>,
     timekeeper: Timekeeper,
     batch: Batch,
-    waiting: BTreeMap<Queues, Workers>,
+    waiting: BTreeMap<Wanted, Workers>,
     /// Responses to send immediately, and those to send when everything is durable.
     early: Vec<(Reply, Answer)>,
     late: Group,
@@ -245,26 +242,26 @@ impl Writer {
 
     /// Adds a worker to those waiting for tasks.
     fn queue_up(&mut self, ask: Ask, waits: bool) {
-        let Action::Lease { queues, .. } = &ask.action else { return };
-        let known = self.engine.state().table.ready_at(queues);
+        let Some(wanted) = ask.action.wanted() else { return };
+        let known = self.engine.state().table.ready_for(&wanted);
         if let Err(refusal) = known {
             let _ = ask.reply.send(Err(refusal.into()));
             return;
         }
-        self.waiting.entry(queues.clone()).or_default().push_back((ask, waits));
+        self.waiting.entry(wanted).or_default().push_back((ask, waits));
     }
 
     /// Leases tasks to waiting workers.
     fn serve(&mut self, now: Timestamp) -> Result<(), LogError> {
         let mut waiting = std::mem::take(&mut self.waiting);
-        for (queues, workers) in &mut waiting {
+        for (wanted, workers) in &mut waiting {
             // A queue may have been removed in the meantime.
-            if let Err(refusal) = self.engine.state().table.ready_at(queues) {
+            if let Err(refusal) = self.engine.state().table.ready_for(wanted) {
                 for (ask, _) in workers.drain(..) {
                     let _ = ask.reply.send(Err(refusal.clone().into()));
                 }
             }
-            while self.serve_some(now, queues, workers)? {}
+            while self.serve_some(now, wanted, workers)? {}
             while let Some(place) = workers.iter().position(|(_, waits)| !waits) {
                 if let Some((ask, _)) = workers.remove(place) {
                     give(ask.reply, Answer { effects: Vec::new(), grant: None });
@@ -280,17 +277,17 @@ impl Writer {
     fn serve_some(
         &mut self,
         now: Timestamp,
-        queues: &[Arc<str>],
+        wanted: &Wanted,
         workers: &mut Workers,
     ) -> Result<bool, LogError> {
         workers.retain(|(ask, _)| !ask.reply.is_closed());
-        let wanted = workers.iter().map(|(ask, _)| tasks_max(&ask.action)).sum();
-        let mut ready = self.engine.state().table.count_ready(queues, now, wanted);
+        let most = workers.iter().map(|(ask, _)| ask.action.tasks_max()).sum();
+        let mut ready = self.engine.state().table.count_ready(wanted, now, most);
         let mut served = Vec::new();
         while ready > 0
             && let Some(first) = workers.pop_front()
         {
-            ready = ready.saturating_sub(tasks_max(&first.0.action));
+            ready = ready.saturating_sub(first.0.action.tasks_max());
             served.push(first);
         }
         if served.is_empty() {
@@ -349,7 +346,7 @@ impl Writer {
         if self.engine.memory.relief(&state.table).is_some() {
             return PATIENCE_MIN;
         }
-        let ready = self.waiting.keys().filter_map(|queues| state.table.ready_at(queues).ok()?);
+        let ready = self.waiting.keys().filter_map(|wanted| state.table.ready_for(wanted).ok()?);
         let steady = self.watch.read().steady;
         let next = ready.chain(self.timekeeper.next_duty(steady, &state.table)).min();
         let until_next = match next {
@@ -361,13 +358,5 @@ impl Writer {
             .unsynced_since
             .map_or(PATIENCE_MAX, |since| SYNC_AFTER.saturating_sub(since.elapsed()));
         until_next.min(until_sync).clamp(PATIENCE_MIN, PATIENCE_MAX)
-    }
-}
-
-/// The number of tasks that a worker requests.
-pub(crate) fn tasks_max(action: &Action) -> usize {
-    match action {
-        Action::Lease { tasks_max, .. } => *tasks_max as usize,
-        _ => 0,
     }
 }

@@ -5,7 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use tripod::queue::DurableQueue;
-use tripod_api::{Demand, LeaseRequest, Time, Workers};
+use tripod_api::work::LeaseRequest;
+use tripod_api::{Demand, Time, Workers};
 
 /// How many names of workers to keep for each queue.
 pub(crate) const WORKERS_MAX: usize = 10;

@@ -56,7 +56,12 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> Problem {
         Refusal::NeedsCancelled { .. }
         | Refusal::NeedsLost { .. }
         | Refusal::StillNeeded { .. }
+        | Refusal::ChildStops { .. }
+        | Refusal::ChildLost { .. }
+        | Refusal::ParentRuns { .. }
+        | Refusal::ParentNeeds { .. }
         | Refusal::WrongState { .. } => ProblemKind::WrongState,
+        Refusal::StepTooLarge { .. } => ProblemKind::TooLarge,
         Refusal::Cluster { .. } => ProblemKind::Membership,
         Refusal::UnknownSchedule { .. } => ProblemKind::UnknownSchedule,
         _ => ProblemKind::Invalid,

@@ -37,7 +37,9 @@ mod members;
 mod output;
 mod preview;
 mod queues;
+mod reports;
 mod schedules;
+mod steps;
 mod tasks;
 mod why;
 mod workers;
@@ -46,6 +48,8 @@ pub(crate) fn all() -> Vec<Arc<Route>> {
     let all = [
         tasks::routes(),
         leases::routes(),
+        reports::routes(),
+        steps::routes(),
         queues::routes(),
         schedules::routes(),
         health::routes(),

@@ -12,8 +12,9 @@ use tripod::queue::{
     self, AfterFailure, EndInfo, LeaseInfo, QueueInfo, Refusal, ScheduleInfo, TaskId, TaskInfo,
     Timestamp,
 };
+use tripod_api::work::Lease;
 use tripod_api::{
-    Added, Backoff, Durability, End, Filter, Holder, Lease, NewTask, Priority, Queue,
+    Added, Backoff, Child, Durability, End, Filter, Holder, NewTask, Outcomes, Priority, Queue,
     QueueSettings, Rate, RawValue, Retention, Retry, ScheduleState, StateCounts, Task, TaskAnswer,
     TaskState, Time, Unique,
 };
@@ -80,6 +81,35 @@ pub(crate) fn new_task(task: &NewTask) -> queue::NewTask {
     labels.iter().fold(new, |new, (name, value)| new.label(name.as_str(), value.as_str()))
 }
 
+/// Converts a child. The queue adds the key and labels of its parent.
+pub(crate) fn child(child: Child, parent: &TaskInfo) -> queue::NewTask {
+    let Child {
+        queue,
+        kind,
+        payload,
+        priority: own,
+        delay_ms,
+        attempts,
+        backoff,
+        timeout_ms,
+        key,
+        labels,
+    } = child;
+    new_task(&NewTask {
+        queue: queue.unwrap_or_else(|| parent.queue.to_string()),
+        kind,
+        payload,
+        priority: own.unwrap_or(priority(parent.priority)),
+        delay_ms: delay_ms.unwrap_or(0),
+        attempts,
+        backoff,
+        timeout_ms,
+        key,
+        labels,
+        ..NewTask::default()
+    })
+}
+
 /// A task with all its details.
 pub(crate) fn task(info: &TaskInfo) -> Task {
     let stored = stored_command(info);
@@ -144,7 +174,13 @@ fn end(end: &EndInfo) -> End {
     End { at: time(end.at), result: None, error }
 }
 
-pub(crate) fn lease(lease: &queue::Lease) -> Lease {
+/// Converts a lease, which has all its `outcomes` or none.
+pub(crate) fn lease(lease: &queue::Lease, outcomes: Option<Outcomes>) -> Lease {
+    let omits_outcomes = outcomes.is_none();
+    let Outcomes { inputs, children, next: _ } = outcomes.unwrap_or_default();
+    let steps = lease.steps.iter();
+    let steps =
+        steps.filter_map(|step| Some((step.name.to_string(), json_or_null(step.result()?))));
     let task = &lease.task;
     Lease {
         task: task.id.get(),
@@ -152,14 +188,23 @@ pub(crate) fn lease(lease: &queue::Lease) -> Lease {
         until: task.lease.as_ref().map_or(Time::default(), |lease| time(lease.until)),
         queue: task.queue.to_string(),
         kind: task.kind.to_string(),
-        payload: json(&task.payload).unwrap_or_else(|| RawValue::NULL.to_owned()),
+        payload: json_or_null(&task.payload),
         priority: priority(task.priority),
         attempt: task.attempts,
         attempts_max: task.attempts_max,
         timeout_ms: task.timeout.map(whole_ms),
         key: task.key.as_deref().map(str::to_owned),
         labels: task.labels.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect(),
+        parent: task.parent.map(TaskId::get),
+        steps: steps.collect(),
+        children,
+        inputs,
+        omits_outcomes,
     }
+}
+
+pub(crate) fn json_or_null(bytes: &[u8]) -> Box<RawValue> {
+    json(bytes).unwrap_or_else(|| RawValue::NULL.to_owned())
 }
 
 /// Payloads that were sent through this API are JSON, but another program may have written others to the directory.

@@ -1,4 +1,5 @@
 //! What clients of release 0.1.0 send is still read, and what is public is still there, as a [list](lists).
+#![expect(deprecated, reason = "released programs use them")]
 
 #[macro_use]
 #[path = "../../../tripod/tests/it/released/lists.rs"]
@@ -30,7 +31,6 @@ fn a_client_writes_tasks_and_reads_answers() {
 }
 
 #[test]
-#[expect(deprecated, reason = "released programs use it")]
 fn a_search_is_still_written_and_read() {
     let search = Search { filter: Filter::default(), text: "no route".to_owned() };
     assert_eq!(search.to_query(), "search=no+route");

@@ -69,6 +69,16 @@ const PAGES: &[Page] = &[
         prints: &["rows"],
     },
     Page {
+        name: "steps",
+        setup: "",
+        changes: &[],
+        prints: &[
+            "waits for 2 of its 2 children",
+            r#"[{"title":"Report"},["text","unreadable"]]"#,
+            "starts in ",
+        ],
+    },
+    Page {
         name: "serve",
         setup: "
             echo '{}' > letter.json; printf 'backup:\n' > Makefile

@@ -48,6 +48,7 @@ mod serve_kill;
 mod serve_limits;
 mod serve_problems;
 mod serve_schema;
+mod serve_steps;
 mod serve_worker;
 mod settings;
 mod share;

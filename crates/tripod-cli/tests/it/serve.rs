@@ -120,7 +120,7 @@ impl Server {
     }
 
     /// Adds a task, and returns its ID.
-    fn add(&self, task: &Value) -> u64 {
+    pub(crate) fn add(&self, task: &Value) -> u64 {
         let reply = self.post("/v1/tasks", task);
         assert_eq!(reply.status, 201, "{reply:?}");
         reply.body["tasks"][0]["id"].as_u64().unwrap()

@@ -18,11 +18,10 @@ use super::message::Message;
 use super::node::{Node, PATIENCE};
 use super::{contacts, locked};
 use crate::codec::Encode;
-use crate::command::Action;
+use crate::command::Wanted;
 use crate::engine::{Answer, Ask, Reply, Request};
 use crate::error::QueueError;
 use crate::group_commit::GroupCommit;
-use crate::writer::tasks_max;
 
 /// A proposal takes no further request once it has this size.
 const PROPOSAL_BYTES: usize = 1 << 20;
@@ -39,8 +38,8 @@ struct Front {
     node: Arc<Node>,
     operations: mpsc::UnboundedReceiver<(Operation, Reply)>,
     next: VecDeque<Caller>,
-    /// Workers by their queues, first come, first served.
-    waiting: BTreeMap<Vec<Arc<str>>, VecDeque<Caller>>,
+    /// Workers by what they want, first come, first served.
+    waiting: BTreeMap<Wanted, VecDeque<Caller>>,
     group_commit: GroupCommit,
     last_number: u64,
 }
@@ -121,8 +120,12 @@ impl Front {
                 unreachable!("only the snapshots of a single queue ask for that")
             }
         };
+        let action = self.node.fit(action);
+        if action.level() > self.node.level() {
+            return drop(reply.send(Err(QueueError::NotUpgraded)));
+        }
         self.next.push_back(Caller {
-            operation: Operation::Act { action: self.node.fit(action) },
+            operation: Operation::Act { action },
             reply,
             waits,
             since: Instant::now(),
@@ -131,19 +134,19 @@ impl Front {
 
     /// Lets as many workers ask as there are tasks, and returns the time until more are due.
     fn wake_workers(&mut self) -> Duration {
-        let wanted = |caller: &Caller| match &caller.operation {
-            Operation::Act { action } => tasks_max(action),
+        let tasks_max = |caller: &Caller| match &caller.operation {
+            Operation::Act { action } => action.tasks_max(),
             _ => 0,
         };
         let (now, mut patience) = (self.node.replica.now(), Duration::from_secs(3_600));
-        for (queues, workers) in &mut self.waiting {
+        for (wanted, workers) in &mut self.waiting {
             workers.retain(|worker| !worker.reply.is_closed());
             let table = &self.node.replica.engine.state().table;
-            let mut ready = match table.ready_at(queues) {
+            let mut ready = match table.ready_for(wanted) {
                 Ok(None) => 0,
                 Ok(Some(at)) => {
                     patience = patience.min(at.since(now));
-                    table.count_ready(queues, now, workers.iter().map(wanted).sum())
+                    table.count_ready(wanted, now, workers.iter().map(tasks_max).sum())
                 }
                 // A queue was removed, and all have to hear of it.
                 Err(_) => usize::MAX,
@@ -151,7 +154,7 @@ impl Front {
             while ready > 0
                 && let Some(worker) = workers.pop_front()
             {
-                ready = ready.saturating_sub(wanted(&worker));
+                ready = ready.saturating_sub(tasks_max(&worker));
                 self.next.push_back(worker);
             }
         }
@@ -187,15 +190,15 @@ impl Front {
     }
 
     fn answer(&mut self, caller: Caller, answer: Answer) {
-        match &caller.operation {
-            Operation::Act { action: Action::Lease { queues, .. } }
-                if caller.waits && answer.effects.is_empty() =>
-            {
-                let workers = self.waiting.entry(queues.clone()).or_default();
-                workers
-                    .insert(workers.partition_point(|other| other.since <= caller.since), caller);
-            }
-            _ => drop(caller.reply.send(Ok(answer))),
+        if caller.waits
+            && answer.effects.is_empty()
+            && let Operation::Act { action } = &caller.operation
+            && let Some(wanted) = action.wanted()
+        {
+            let workers = self.waiting.entry(wanted).or_default();
+            workers.insert(workers.partition_point(|other| other.since <= caller.since), caller);
+        } else {
+            drop(caller.reply.send(Ok(answer)));
         }
     }
 

@@ -233,7 +233,7 @@ impl Node {
         self.store.confirmed.promises().level.max(1)
     }
 
-    /// The same request by those rules.
+    /// The same request by those rules, if it has such a form.
     pub(super) fn fit(&self, action: Action) -> Action {
         if action.level() > self.level() { action.lowered() } else { action }
     }

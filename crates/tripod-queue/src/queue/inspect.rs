@@ -13,7 +13,7 @@ use crate::task::{TaskId, TaskState};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reach {
-    /// The number of other tasks that wait for them, directly or not, and would be cancelled.
+    /// The number of other tasks that wait for them or are their children, directly or not, and would be cancelled.
     pub dependents: u32,
     /// The number of tasks and dependents in each queue.
     pub queues: BTreeMap<Arc<str>, u32>,
@@ -71,6 +71,12 @@ impl DurableQueue {
                                 && own.binary_search(id).is_err()
                                 && dependents.insert(*id)
                         }));
+                        let children = table.children_to_cancel(id);
+                        open.extend(
+                            children.into_iter().filter(|id| {
+                                own.binary_search(id).is_err() && dependents.insert(*id)
+                            }),
+                        );
                     }
                 }
             });

@@ -93,9 +93,19 @@ impl Table {
         if let Some(existing) = new.unique.as_ref().and_then(|unique| self.find(queue, unique)) {
             return Effect::Existing(existing);
         }
+        let due = new.due(self.now);
+        Effect::Added(self.add_new(queue, new, due, earlier))
+    }
+
+    pub(super) fn add_new(
+        &mut self,
+        queue: u32,
+        new: NewTask,
+        due: Timestamp,
+        earlier: &[TaskId],
+    ) -> TaskId {
         self.last_id += 1;
         let id = TaskId::new(self.last_id);
-        let due = new.due(self.now);
         let cold = self.cold(id, &new, earlier);
         let is_blocked = cold.as_ref().is_some_and(|cold| !cold.waits_for.is_empty());
         let task = Task {
@@ -119,10 +129,10 @@ impl Table {
             queue.unique.insert(Arc::clone(&unique.key), id);
         }
         if !is_blocked {
-            queue.insert(self.now, task.priority, (due, id), task.key());
+            queue.insert(self.now, id, &task);
         }
         self.tasks.insert(id, task);
-        Effect::Added(id)
+        id
     }
 
     /// The existing task with the same unique key.

@@ -34,6 +34,8 @@ impl Table {
     ) {
         let (at, needs) = (end.at, self.needs);
         let (task, queue) = self.task_mut(id).expect("the ending task exists");
+        // A dead task ends a second time if it is cancelled.
+        let parent = task.parent().filter(|_| !task.state.is_final());
         Self::set_state(queue, task, state);
         task.end = Some(Box::new(end));
         let needed_by = task.cold.as_mut().map(|cold| match state {
@@ -43,7 +45,7 @@ impl Table {
             TaskState::Cancelled if needs == Needs::Kept => cold.needed_by.clone(),
             _ => std::mem::take(&mut cold.needed_by),
         });
-        let unneeded = if task.has_needs() { Vec::new() } else { task.after().to_vec() };
+        let unneeded = if task.has_needs() { Vec::new() } else { task.needed() };
         let queue = task.queue;
         self.shelve(id, queue, state, at);
         for waiting in needed_by.into_iter().flatten() {
@@ -52,6 +54,9 @@ impl Table {
             } else {
                 self.doomed.push_back((waiting, id));
             }
+        }
+        if let Some(parent) = parent {
+            self.child_has_ended(parent, consequences);
         }
         self.end_needs(id, &unneeded, consequences);
         self.keep_at_most(queue, state, consequences);
@@ -72,7 +77,7 @@ impl Table {
         let Some(task) = self.tasks.get_mut(id) else { return };
         let Some(cold) = &mut task.cold else { return };
         cold.waits_for.remove(&needed);
-        if task.state == TaskState::Blocked && cold.waits_for.is_empty() {
+        if task.state == TaskState::Blocked && !task.waits() {
             self.put_in_line(id);
             consequences.push(Effect::Moved(id, TaskState::Queued));
         }
@@ -126,19 +131,19 @@ impl Table {
             self.forget_alone(id, effects);
             return;
         }
+        let needed = task.needed();
         task.payload = Arc::clone(&no_bytes);
         if let Some(end) = &mut task.end {
             (end.result, end.error) = (no_bytes, no_text);
         }
         if let Some(cold) = &mut task.cold {
             cold.is_stub = true;
-            cold.failures = Vec::new();
+            (cold.failures, cold.family) = (Vec::new(), None);
             let waiting = std::mem::take(&mut cold.needed_by);
             self.doomed.extend(waiting.into_iter().map(|waiting| (waiting, id)));
         }
-        let after = task.after().to_vec();
         self.stubs.insert((until, id));
-        self.end_needs(id, &after, effects);
+        self.end_needs(id, &needed, effects);
     }
 
     /// Removes an ended task that is no longer in a retention list, and cancels the tasks that can
@@ -158,10 +163,11 @@ impl Table {
             queue.unique.remove(&unique.key);
         }
         effects.push(Effect::Forgotten(id));
+        let needed = task.needed();
         let Some(cold) = task.cold else { return };
         // Tasks that still wait for this one would do so for ever, since it cannot be retried.
         self.doomed.extend(cold.needed_by.into_iter().map(|waiting| (waiting, id)));
-        self.end_needs(id, &cold.after, effects);
+        self.end_needs(id, &needed, effects);
     }
 
     pub(super) fn tick(&mut self) -> Vec<Effect> {

@@ -151,11 +151,15 @@ impl Table {
             let mut task = Task::decode(&mut block)?;
             let is_known = (task.queue as usize) < self.queues.len();
             let is_new = id.get() <= self.last_id && self.tasks.get(id).is_none();
-            if !(is_known && task.is_whole() && is_new) {
+            if !(is_known && task.is_whole() && task.has_possible_family(id) && is_new) {
                 return Err(DecodeError::Invalid("task"));
             }
             task.kind = self.kind(task.kind);
             self.find_place(id, &task);
+            if task.parent().is_some() {
+                // Its parent was loaded first, and may need it.
+                self.tasks.touch(id);
+            }
             self.tasks.insert(id, task);
         }
         self.tasks.weigh(&self.need_index);
@@ -177,7 +181,7 @@ impl Table {
     /// Adds a task to the indexes for its state.
     fn find_place(&mut self, id: TaskId, task: &Task) {
         if task.has_needs() {
-            self.begin_needs(id, task.after());
+            self.begin_needs(id, &task.needed());
         }
         let now = self.now;
         let queue = &mut self.queues[task.queue as usize];
@@ -186,7 +190,7 @@ impl Table {
             queue.unique.insert(Arc::clone(&unique.key), id);
         }
         match (task.state, &task.lease, &task.end) {
-            (TaskState::Queued, ..) => queue.insert(now, task.priority, (task.due, id), task.key()),
+            (TaskState::Queued, ..) => queue.insert(now, id, task),
             (_, Some(lease), _) => {
                 self.leases.insert((lease.until, id));
                 queue.resume_running(now, task.key());

@@ -3,13 +3,17 @@
 //! A lease is identified by its token, the index of the log entry that granted it. Requests with
 //! any other token are refused, because that worker has lost the task.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tripod_scheduler::Retry;
 
+use super::kind_index::KindIndex;
+use super::queue::Kinds;
 use super::{TICK_TASKS_MAX, Table};
-use crate::command::{AfterFailure, Claim};
+use crate::command::{AfterFailure, Claim, Wanted};
 use crate::effect::{Effect, Refusal};
 use crate::holder;
 use crate::task::{Attempts, EndInfo, LeaseInfo, TaskId, TaskState};
@@ -19,12 +23,13 @@ impl Table {
     pub(super) fn lease(
         &mut self,
         token: u64,
-        names: &[Arc<str>],
+        wanted: &Wanted,
         holder: &Arc<str>,
         tasks_max: u32,
         duration_ms: u64,
     ) -> Vec<Effect> {
-        let queues: Result<Vec<u32>, _> = names.iter().map(|name| self.queue_id(name)).collect();
+        let queues: Result<Vec<u32>, _> =
+            wanted.queues.iter().map(|name| self.queue_id(name)).collect();
         let queues = match queues {
             Ok(queues) => queues,
             Err(refusal) => return vec![Effect::Refused(refusal)],
@@ -32,10 +37,13 @@ impl Table {
         for queue in &queues {
             self.queues[*queue as usize].wake(self.now);
         }
+        if wanted.kinds.is_some() {
+            self.index_kinds(&queues);
+        }
         let (worker, owner) = holder::split(holder);
         let mut effects = Vec::new();
         while effects.len() < tasks_max as usize {
-            let Some(id) = self.first_due(&queues) else { break };
+            let Some(id) = self.first_due(&queues, wanted.kinds.as_deref()) else { break };
             self.start(id, token, (&worker, owner), duration_ms);
             effects.push(Effect::Leased(id));
         }
@@ -43,12 +51,31 @@ impl Table {
     }
 
     /// The next task to start in any of `queues`.
-    fn first_due(&self, queues: &[u32]) -> Option<TaskId> {
-        let firsts =
-            queues.iter().filter_map(|queue| self.queues[*queue as usize].first_due(self.now));
-        let first =
-            firsts.max_by_key(|(priority, place)| (*priority, std::cmp::Reverse(*place)))?;
-        Some(first.1.1)
+    fn first_due(&self, queues: &[u32], kinds: Kinds<'_>) -> Option<TaskId> {
+        let firsts = queues
+            .iter()
+            .filter_map(|queue| self.queues[*queue as usize].first_due(self.now, kinds));
+        firsts.max().map(|(_, Reverse((_, id)))| id)
+    }
+
+    /// Builds the index by kind for those of `queues` that have none.
+    fn index_kinds(&mut self, queues: &[u32]) {
+        let lacking = queues.iter().filter(|queue| self.queues[**queue as usize].by_kind.is_none());
+        let mut indexes: BTreeMap<_, _> =
+            lacking.map(|queue| (*queue, KindIndex::default())).collect();
+        if indexes.is_empty() {
+            return;
+        }
+        for (id, task) in self.tasks.from(0).filter(|(_, task)| task.state == TaskState::Queued) {
+            if let Some(index) = indexes.get_mut(&task.queue) {
+                index.insert(id, task);
+            }
+        }
+        for (place, index) in indexes {
+            let queue = &mut self.queues[place as usize];
+            queue.by_kind = Some(index);
+            queue.show_all(self.now);
+        }
     }
 
     fn start(
@@ -61,7 +88,7 @@ impl Table {
         let now = self.now;
         let progress = Arc::clone(&self.no_bytes);
         let (task, queue) = self.task_mut(id).expect("a queued task exists");
-        queue.remove(now, task.priority, (task.due, id), task.key());
+        queue.remove(now, id, task);
         queue.started(now, task.key());
         Self::set_state(queue, task, TaskState::Running);
         task.attempts = task.attempts.saturating_add(1);
@@ -193,8 +220,7 @@ impl Table {
         };
         task.due = now.plus_ms(delay_ms);
         task.end = Some(Box::new(end));
-        self.put_in_line(id);
-        TaskState::Queued
+        self.put_in_line(id)
     }
 
     pub(super) fn release(&mut self, held: &[Claim]) -> Vec<Effect> {
@@ -222,8 +248,7 @@ impl Table {
             self.cancel_now(held.task, consequences);
             return Ok(TaskState::Cancelled);
         }
-        self.put_in_line(held.task);
-        Ok(TaskState::Queued)
+        Ok(self.put_in_line(held.task))
     }
 
     /// Ends the lease of a task; returns its token and the previous state. The caller sets the new
@@ -240,12 +265,17 @@ impl Table {
         (lease.token, state)
     }
 
-    /// Queues a task that can start.
-    pub(super) fn put_in_line(&mut self, id: TaskId) {
+    /// Queues a task, or blocks it if it waits for others; returns that state.
+    pub(super) fn put_in_line(&mut self, id: TaskId) -> TaskState {
         let now = self.now;
         let (task, queue) = self.task_mut(id).expect("it is there");
-        Self::set_state(queue, task, TaskState::Queued);
-        queue.insert(now, task.priority, (task.due, id), task.key());
+        if task.waits() {
+            Self::set_state(queue, task, TaskState::Blocked);
+        } else {
+            Self::set_state(queue, task, TaskState::Queued);
+            queue.insert(now, id, task);
+        }
+        task.state
     }
 
     /// Ends expired leases as failed attempts.
@@ -302,7 +332,7 @@ impl Table {
     }
 }
 
-fn lost(held: Claim) -> Refusal {
+pub(super) fn lost(held: Claim) -> Refusal {
     Refusal::LeaseLost { task: held.task, token: held.token }
 }
 

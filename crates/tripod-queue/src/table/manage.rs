@@ -23,7 +23,7 @@ impl Table {
                 Self::set_state(queue, task, TaskState::Stopping);
                 return Ok(TaskState::Stopping);
             }
-            TaskState::Queued => queue.remove(now, task.priority, (task.due, id), task.key()),
+            TaskState::Queued => queue.remove(now, id, task),
             TaskState::Blocked => {}
             // As for a retry.
             TaskState::Dead if task.is_stub() => return Err(Refusal::UnknownTask { task: id }),
@@ -34,18 +34,29 @@ impl Table {
             TaskState::Cancelled => return Ok(TaskState::Cancelled),
             state @ TaskState::Succeeded => return Err(Refusal::WrongState { task: id, state }),
         }
+        let children = self.children_to_cancel(id);
         self.cancel_now(id, consequences);
+        for child in children {
+            let state = self.cancel(child, consequences);
+            consequences.extend(state.map(|state| Effect::Moved(child, state)));
+        }
         Ok(TaskState::Cancelled)
     }
 
     /// Requeues a dead or cancelled task.
-    pub(super) fn retry(&mut self, id: TaskId, _: &mut Vec<Effect>) -> Result<TaskState, Refusal> {
-        let now = self.now;
+    pub(super) fn retry(
+        &mut self,
+        id: TaskId,
+        consequences: &mut Vec<Effect>,
+    ) -> Result<TaskState, Refusal> {
         let (task, _) = self.task_mut(id)?;
         let (state, queue, unique) = (task.state, task.queue, task.unique().cloned());
         let is_stub = task.is_stub();
-        if !matches!(state, TaskState::Dead | TaskState::Cancelled) {
-            return Err(Refusal::WrongState { task: id, state });
+        if !state.can_be_retried() {
+            // The same command may have retried it with its parent.
+            let is_done =
+                task.parent().is_some() && consequences.contains(&Effect::Moved(id, state));
+            return if is_done { Ok(state) } else { Err(Refusal::WrongState { task: id, state }) };
         }
         let holder = unique.as_ref().and_then(|unique| self.find(queue, unique));
         if let Some(task) = holder.filter(|holder| *holder != id) {
@@ -56,27 +67,40 @@ impl Table {
             return Err(Refusal::UnknownTask { task: id });
         }
         self.may_retry(id)?;
-        let (task, queue) = self.task_mut(id)?;
-        take_from_shelf(queue, state, task.end.as_ref().map(|end| end.at), id);
-        if let Some(unique) = unique {
-            queue.unique.insert(unique.key, id);
+        self.may_retry_family(id)?;
+        Ok(self.revive(id, consequences))
+    }
+
+    /// Retries a checked task, with the children that it has failed on.
+    fn revive(&mut self, id: TaskId, consequences: &mut Vec<Effect>) -> TaskState {
+        for child in self.children_to_retry(id) {
+            let state = self.revive(child, consequences);
+            consequences.push(Effect::Moved(child, state));
+        }
+        let now = self.now;
+        let (task, queue) = self.task_mut(id).expect("it was checked");
+        take_from_shelf(queue, task.state, task.end.as_ref().map(|end| end.at), id);
+        if let Some(unique) = task.unique() {
+            queue.unique.insert(Arc::clone(&unique.key), id);
         }
         task.attempts = 0;
-        task.due = now;
-        let after = task.after().to_vec();
-        self.begin_needs(id, &after);
+        // The step of a sleep is saved when it begins, so the task would not sleep again.
+        if task.due <= now || !task.has_slept_last() {
+            task.due = now;
+            if task.family().is_some() {
+                task.family_mut().slept_at = Timestamp::default();
+            }
+        }
+        let (after, needed, parent) = (task.after().to_vec(), task.needed(), task.parent());
+        self.begin_needs(id, &needed);
         let waits_for = self.wait_for(id, &after);
-        let is_blocked = !waits_for.is_empty();
-        let (task, queue) = self.task_mut(id)?;
-        if let Some(cold) = &mut task.cold {
+        if let Some(cold) = self.tasks.get_mut(id).and_then(|task| task.cold.as_mut()) {
             cold.waits_for = waits_for;
         }
-        if is_blocked {
-            Self::set_state(queue, task, TaskState::Blocked);
-            return Ok(TaskState::Blocked);
+        if let Some(parent) = parent {
+            self.child_is_retried(parent, consequences);
         }
-        self.put_in_line(id);
-        Ok(TaskState::Queued)
+        self.put_in_line(id)
     }
 
     /// Changes the earliest start of a task that has not started.
@@ -91,9 +115,9 @@ impl Table {
         match task.state {
             TaskState::Blocked => task.due = due,
             TaskState::Queued => {
-                queue.remove(now, task.priority, (task.due, id), task.key());
+                queue.remove(now, id, task);
                 task.due = due;
-                queue.insert(now, task.priority, (due, id), task.key());
+                queue.insert(now, id, task);
             }
             state => return Err(Refusal::WrongState { task: id, state }),
         }
@@ -107,6 +131,7 @@ impl Table {
         all: &[TaskId],
         consequences: &mut Vec<Effect>,
     ) -> Result<TaskState, Refusal> {
+        self.may_prune_child(id, all)?;
         self.may_prune(id, all)?;
         let (task, queue) = self.task_mut(id)?;
         let state = task.state;

@@ -1,6 +1,6 @@
 //! Keeps the tasks that others need.
 //!
-//! A task needs all that it comes after, since it may read their results. That lasts while it is
+//! A task needs its children and all that it comes after, since it may read their results. That lasts while it is
 //! unfinished, and while it is dead and can be retried. The index follows from the tasks alone, so
 //! snapshots do not contain it, and it is maintained under commands of every level.
 
@@ -13,18 +13,37 @@ use super::shelf::Needs;
 use crate::effect::{Effect, Refusal};
 use crate::task::{TaskId, TaskState};
 
-/// Pairs of a task and one that needs it.
 #[derive(Debug, Default)]
-pub(super) struct NeedIndex(BTreeSet<(TaskId, TaskId)>);
+pub(super) struct NeedIndex {
+    /// Pairs of a task and one that needs it.
+    pairs: BTreeSet<(TaskId, TaskId)>,
+    /// How many of them are a child and its parent. Only there is the first task the younger one.
+    children: usize,
+}
 
 impl NeedIndex {
     /// The tasks that need this one.
     fn of(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
-        self.0.range((id, TaskId::new(0))..=(id, TaskId::new(u64::MAX))).map(|(_, by)| *by)
+        self.pairs.range((id, TaskId::new(0))..=(id, TaskId::new(u64::MAX))).map(|(_, by)| *by)
     }
 
     pub(super) fn has(&self, id: TaskId) -> bool {
         self.of(id).next().is_some()
+    }
+
+    pub(super) fn has_children(&self) -> bool {
+        self.children > 0
+    }
+
+    fn insert(&mut self, id: TaskId, by: TaskId) {
+        self.children += usize::from(self.pairs.insert((id, by)) && id > by);
+    }
+
+    /// Returns whether the pair was there.
+    fn remove(&mut self, id: TaskId, by: TaskId) -> bool {
+        let was_there = self.pairs.remove(&(id, by));
+        self.children -= usize::from(was_there && id > by);
+        was_there
     }
 }
 
@@ -33,7 +52,12 @@ impl Task {
         self.cold.as_ref().map_or(&[], |cold| &cold.after)
     }
 
-    /// Whether it needs the tasks that it comes after.
+    /// The tasks whose results it may read.
+    pub(super) fn needed(&self) -> Vec<TaskId> {
+        self.after().iter().copied().chain(self.children()).collect()
+    }
+
+    /// Whether it still needs them.
     pub(super) fn has_needs(&self) -> bool {
         !self.state.is_final() || (self.state == TaskState::Dead && !self.is_stub())
     }
@@ -45,19 +69,19 @@ impl Table {
         self.need_index.has(id)
     }
 
-    /// Notes that task `by` needs those in `after`.
-    pub(super) fn begin_needs(&mut self, by: TaskId, after: &[TaskId]) {
-        for id in after {
-            self.need_index.0.insert((*id, by));
+    /// Notes that task `by` needs these tasks.
+    pub(super) fn begin_needs(&mut self, by: TaskId, tasks: &[TaskId]) {
+        for id in tasks {
+            self.need_index.insert(*id, by);
             self.reshelve(*id);
         }
     }
 
-    /// Notes that task `by` no longer needs those in `after`, and applies their retention.
-    pub(super) fn end_needs(&mut self, by: TaskId, after: &[TaskId], effects: &mut Vec<Effect>) {
+    /// Notes that task `by` no longer needs these tasks, and applies their retention.
+    pub(super) fn end_needs(&mut self, by: TaskId, tasks: &[TaskId], effects: &mut Vec<Effect>) {
         let mut shelves = Vec::new();
-        for id in after {
-            if self.need_index.0.remove(&(*id, by)) && !self.is_needed(*id) {
+        for id in tasks {
+            if self.need_index.remove(*id, by) && !self.is_needed(*id) {
                 shelves.extend(self.reshelve(*id));
             }
         }

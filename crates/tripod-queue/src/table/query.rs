@@ -10,9 +10,9 @@ use super::Table;
 use super::queue::Queue;
 use super::record::Task;
 use super::search::Search;
-use crate::command::{Action, Claim, QueueSettings, Schedule};
+use crate::command::{Action, Claim, QueueSettings, Schedule, Wanted};
 use crate::effect::Refusal;
-use crate::task::{LeaseInfo, NewTask, TaskId, TaskInfo, TaskState};
+use crate::task::{EndInfo, LeaseInfo, NewTask, TaskId, TaskInfo, TaskState};
 use crate::time::Timestamp;
 
 /// Selects tasks that match all given criteria.
@@ -159,6 +159,13 @@ impl Table {
         Some((&self.queues[task.queue as usize].name, task.state))
     }
 
+    /// Returns the state of a task, and its result or error if it has ended; `None` if these are no longer kept.
+    #[must_use]
+    pub fn outcome(&self, id: TaskId) -> Option<(TaskState, Option<EndInfo>)> {
+        let task = self.tasks.get(id).filter(|task| !task.is_stub())?;
+        Some((task.state, task.end.as_deref().filter(|_| task.state.is_final()).cloned()))
+    }
+
     /// Returns the first `tasks_max` tasks that wait for this one, by ID.
     #[must_use]
     pub fn needed_by(&self, id: TaskId, tasks_max: usize) -> Vec<TaskId> {
@@ -239,19 +246,26 @@ impl Table {
     /// # Errors
     /// [`Refusal::UnknownQueue`] if a queue does not exist.
     pub fn ready_at(&self, queues: &[Arc<str>]) -> Result<Option<Timestamp>, Refusal> {
+        self.ready_for(&Wanted { queues: queues.to_vec(), kinds: None })
+    }
+
+    /// The same for a worker that may know only some kinds. The time may be too early until it has tried.
+    pub(crate) fn ready_for(&self, wanted: &Wanted) -> Result<Option<Timestamp>, Refusal> {
         let mut earliest = None;
-        for name in queues {
-            let ready_at = self.queues[self.queue_id(name)? as usize].ready_at();
+        for name in &wanted.queues {
+            let ready_at =
+                self.queues[self.queue_id(name)? as usize].ready_at(wanted.kinds.as_deref());
             earliest = [earliest, ready_at].into_iter().flatten().min();
         }
         Ok(earliest)
     }
 
-    /// The number of tasks in `queues` that could be leased now, up to `most`. Limits per key may
+    /// The number of wanted tasks that could be leased now, up to `most`. Limits per key may
     /// reduce it.
-    pub(crate) fn count_ready(&self, queues: &[Arc<str>], now: Timestamp, most: usize) -> usize {
-        let places = queues.iter().filter_map(|name| self.names.get(name));
-        let counts = places.map(|place| self.queues[*place as usize].count_ready(now, most));
+    pub(crate) fn count_ready(&self, wanted: &Wanted, now: Timestamp, most: usize) -> usize {
+        let kinds = wanted.kinds.as_deref();
+        let places = wanted.queues.iter().filter_map(|name| self.names.get(name));
+        let counts = places.map(|place| self.queues[*place as usize].count_ready(now, kinds, most));
         counts.sum::<usize>().min(most)
     }
 
@@ -319,6 +333,7 @@ impl Table {
             unique_key: task.unique().map(|unique| Arc::clone(&unique.key)),
             after: cold.map(|cold| cold.after.clone()).unwrap_or_default(),
             labels: cold.map(|cold| cold.labels.clone()).unwrap_or_default(),
+            parent: task.parent(),
         }
     }
 }
@@ -330,6 +345,6 @@ fn queue_info(queue: &Queue) -> QueueInfo {
         paused: queue.paused,
         closed: queue.closed,
         counts: TaskState::ALL.map(|state| (state, queue.count(state))),
-        ready_at: queue.ready_at(),
+        ready_at: queue.ready_at(None),
     }
 }

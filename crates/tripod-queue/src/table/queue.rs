@@ -4,18 +4,24 @@
 //! main ready queue, and only while the key is below its limits. So a key at its limit does not
 //! block others, however many of its tasks wait.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tripod_scheduler::Priority;
 
+use super::kind_index::KindIndex;
 use super::rate_limiter::RateLimiter;
-use super::ready_queue::{ReadyKey, ReadyQueue};
+use super::ready_queue::{KeyLine, ReadyKey, ReadyQueue};
+use super::record::Task;
 use super::shelf::Shelf;
 use super::why::Reason;
 use crate::command::{QueueSettings, Rate};
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
+
+/// The kinds that a worker knows; `None` for all.
+pub(super) type Kinds<'a> = Option<&'a [Arc<str>]>;
 
 #[derive(Debug)]
 pub(super) struct Queue {
@@ -26,6 +32,8 @@ pub(super) struct Queue {
     pub(super) rate_limiter: RateLimiter,
     pub(super) keys: BTreeMap<Arc<str>, Key>,
     ready: ReadyQueue,
+    /// Present once a worker has named kinds.
+    pub(super) by_kind: Option<KindIndex>,
     /// When to check a key again, by reason.
     wakes: [BTreeSet<(Timestamp, Arc<str>)>; 2],
     /// The task with each unique key, which may no longer be in effect.
@@ -41,9 +49,7 @@ pub(super) struct Queue {
 pub(super) struct Key {
     pub(super) running: u32,
     pub(super) rate_limiter: RateLimiter,
-    ready: ReadyQueue,
-    /// The tasks of this key that are in the main ready queue, by priority.
-    shown: [Option<ReadyKey>; Priority::ALL.len()],
+    line: KeyLine,
     wake: Option<(Wake, Timestamp)>,
 }
 
@@ -66,6 +72,7 @@ impl Queue {
             rate_limiter: RateLimiter::default(),
             keys: BTreeMap::new(),
             ready: ReadyQueue::default(),
+            by_kind: None,
             wakes: [BTreeSet::new(), BTreeSet::new()],
             unique: BTreeMap::new(),
             counts: [0; TaskState::ALL.len()],
@@ -95,35 +102,31 @@ impl Queue {
     }
 
     /// Queues a task.
-    pub(super) fn insert(
-        &mut self,
-        now: Timestamp,
-        priority: Priority,
-        place: ReadyKey,
-        key: Option<&Arc<str>>,
-    ) {
-        match key {
+    pub(super) fn insert(&mut self, now: Timestamp, id: TaskId, task: &Task) {
+        if let Some(by_kind) = &mut self.by_kind {
+            by_kind.insert(id, task);
+        }
+        let (priority, place) = (task.priority, (task.due, id));
+        match task.key() {
             None => self.ready.insert(priority, place),
             Some(name) => {
-                self.keys.entry(Arc::clone(name)).or_default().ready.insert(priority, place);
+                self.keys.entry(Arc::clone(name)).or_default().line.ready.insert(priority, place);
                 self.show(name, now);
             }
         }
     }
 
     /// Removes a queued task.
-    pub(super) fn remove(
-        &mut self,
-        now: Timestamp,
-        priority: Priority,
-        place: ReadyKey,
-        key: Option<&Arc<str>>,
-    ) {
-        match key {
+    pub(super) fn remove(&mut self, now: Timestamp, id: TaskId, task: &Task) {
+        if let Some(by_kind) = &mut self.by_kind {
+            by_kind.remove(id, task);
+        }
+        let (priority, place) = (task.priority, (task.due, id));
+        match task.key() {
             None => self.ready.remove(priority, place),
             Some(name) => {
                 if let Some(key) = self.keys.get_mut(name) {
-                    key.ready.remove(priority, place);
+                    key.line.ready.remove(priority, place);
                 }
                 self.show(name, now);
             }
@@ -169,13 +172,28 @@ impl Queue {
         }
     }
 
-    /// The next task to start, if one can start now.
-    pub(super) fn first_due(&self, now: Timestamp) -> Option<(Priority, ReadyKey)> {
-        (self.open_at()? <= now).then(|| self.ready.first_due(now)).flatten()
+    /// The lines with the tasks of these kinds. Until a lease has built the index, that is the line of all.
+    fn lines(&self, kinds: Kinds<'_>) -> impl Iterator<Item = &ReadyQueue> {
+        let known = self.by_kind.as_ref().zip(kinds);
+        let own = known
+            .into_iter()
+            .flat_map(|(index, kinds)| kinds.iter().filter_map(|kind| index.ready(kind)));
+        known.is_none().then_some(&self.ready).into_iter().chain(own)
+    }
+
+    /// The next task to start, if one can start now. Among several queues, the greatest goes first.
+    pub(super) fn first_due(
+        &self,
+        now: Timestamp,
+        kinds: Kinds<'_>,
+    ) -> Option<(Priority, Reverse<ReadyKey>)> {
+        self.open_at().filter(|at| *at <= now)?;
+        let firsts = self.lines(kinds).filter_map(|line| line.first_due(now));
+        firsts.map(|(priority, place)| (priority, Reverse(place))).max()
     }
 
     /// The number of tasks that can start now, up to `most`. Limits per key may reduce it.
-    pub(super) fn count_ready(&self, now: Timestamp, most: usize) -> usize {
+    pub(super) fn count_ready(&self, now: Timestamp, kinds: Kinds<'_>, most: usize) -> usize {
         if self.open_at().is_none_or(|at| at > now) {
             return 0;
         }
@@ -185,7 +203,8 @@ impl Queue {
         let room = usize::try_from(rate_limiter.min(room.into())).unwrap_or(usize::MAX);
         // Each key that is due by now has at least one task.
         let woken = self.wakes[Wake::Open as usize].iter().take_while(|(at, _)| *at <= now);
-        (self.ready.count_due(now, most) + woken.take(most).count()).min(room)
+        let due: usize = self.lines(kinds).map(|line| line.count_due(now, most)).sum();
+        (due + woken.take(most).count()).min(room)
     }
 
     /// Adds the limits that block all tasks of the queue, or all with this key.
@@ -232,10 +251,10 @@ impl Queue {
     }
 
     /// When a task can start, if time is all that is missing.
-    pub(super) fn ready_at(&self) -> Option<Timestamp> {
+    pub(super) fn ready_at(&self, kinds: Kinds<'_>) -> Option<Timestamp> {
         let open_at = self.open_at()?;
         let woken = self.wakes[Wake::Open as usize].first().map(|(at, _)| *at);
-        let due = [self.ready.next_due(), woken].into_iter().flatten().min()?;
+        let due = self.lines(kinds).filter_map(ReadyQueue::next_due).chain(woken).min()?;
         Some(due.max(open_at))
     }
 
@@ -265,7 +284,7 @@ impl Queue {
         self.show_all(now);
     }
 
-    fn show_all(&mut self, now: Timestamp) {
+    pub(super) fn show_all(&mut self, now: Timestamp) {
         let names: Vec<_> = self.keys.keys().cloned().collect();
         names.iter().for_each(|name| self.show(name, now));
     }
@@ -288,21 +307,12 @@ impl Queue {
             .key_rate
             .map_or(Timestamp::default(), |rate| key.rate_limiter.open_at(rate));
         let is_open = has_room && open_at <= now;
-        for priority in Priority::ALL {
-            let wanted = is_open.then(|| key.ready.first_of(priority)).flatten();
-            let shown = std::mem::replace(&mut key.shown[priority as usize], wanted);
-            if shown == wanted {
-                continue;
-            }
-            if let Some(place) = shown {
-                self.ready.remove(priority, place);
-            }
-            if let Some(place) = wanted {
-                self.ready.insert(priority, place);
-            }
+        key.line.show(is_open, &mut self.ready);
+        if let Some(by_kind) = &mut self.by_kind {
+            by_kind.show(name, is_open);
         }
-        let is_idle = key.running == 0 && key.ready.is_empty();
-        let wake = match (is_idle, key.ready.next_due()) {
+        let is_idle = key.running == 0 && key.line.ready.is_empty();
+        let wake = match (is_idle, key.line.ready.next_due()) {
             (true, _) => Some((Wake::Idle, key.rate_limiter.idle_at())),
             // At its limit, the key is checked again when one of its tasks stops.
             (_, Some(due)) if has_room && open_at > now => Some((Wake::Open, open_at.max(due))),

@@ -70,3 +70,29 @@ impl ReadyQueue {
         self.levels.iter().all(BTreeSet::is_empty)
     }
 }
+
+/// The tasks of a key. Only the first of each priority is also in the line that all keys share.
+#[derive(Debug, Default)]
+pub(super) struct KeyLine {
+    pub(super) ready: ReadyQueue,
+    shown: [Option<ReadyKey>; Priority::ALL.len()],
+}
+
+impl KeyLine {
+    /// Puts its first tasks into `shared` if the key is below its limits, and takes all others out.
+    pub(super) fn show(&mut self, is_open: bool, shared: &mut ReadyQueue) {
+        for priority in Priority::ALL {
+            let wanted = is_open.then(|| self.ready.first_of(priority)).flatten();
+            let shown = std::mem::replace(&mut self.shown[priority as usize], wanted);
+            if shown == wanted {
+                continue;
+            }
+            if let Some(place) = shown {
+                shared.remove(priority, place);
+            }
+            if let Some(place) = wanted {
+                shared.insert(priority, place);
+            }
+        }
+    }
+}

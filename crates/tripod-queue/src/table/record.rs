@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tripod_scheduler::Priority;
 
 use super::failures::FailedAttempt;
+use super::family::Family;
 use crate::codec::{Decode, DecodeError, Encode, record};
 use crate::task::{Attempts, EndInfo, LeaseInfo, TaskId, TaskState, Unique};
 use crate::time::Timestamp;
@@ -61,22 +62,31 @@ pub(super) struct ColdFields {
     /// The task has ended, and only its unique key is kept.
     pub(super) is_stub: bool,
     pub(super) failures: Vec<FailedAttempt>,
+    pub(super) family: Option<Box<Family>>,
 }
 
 /// What follows the other cold fields. Snapshots of version 1 have a flag there, so only the first two.
 const NOTHING: u8 = 0;
 const STUB: u8 = 1;
 const FAILURES: u8 = 2;
+/// The failures, and then the family. Only commands of level 3 lead to it.
+const FAMILY: u8 = 3;
 
 impl Encode for ColdFields {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self { key, unique, labels, after, waits_for, needed_by, is_stub, failures } = self;
+        let Self { key, unique, labels, after, waits_for, needed_by, is_stub, failures, family } =
+            self;
         let fields: [&dyn Encode; 6] = [key, unique, labels, after, waits_for, needed_by];
         fields.iter().for_each(|field| field.encode(out));
-        match (is_stub, failures.is_empty()) {
-            (true, _) => out.push(STUB),
-            (false, true) => out.push(NOTHING),
-            (false, false) => {
+        match family {
+            _ if *is_stub => out.push(STUB),
+            Some(family) => {
+                out.push(FAMILY);
+                failures.encode(out);
+                family.encode(out);
+            }
+            None if failures.is_empty() => out.push(NOTHING),
+            None => {
                 out.push(FAILURES);
                 failures.encode(out);
             }
@@ -89,25 +99,31 @@ impl Decode for ColdFields {
         let (key, unique) = Decode::decode(input)?;
         let (labels, after) = Decode::decode(input)?;
         let (waits_for, needed_by) = Decode::decode(input)?;
-        let (is_stub, failures) = match u8::decode(input)? {
-            NOTHING => (false, Vec::new()),
-            STUB => (true, Vec::new()),
-            FAILURES => (false, Vec::decode(input)?),
+        let (is_stub, failures, family) = match u8::decode(input)? {
+            NOTHING => (false, Vec::new(), None),
+            STUB => (true, Vec::new(), None),
+            FAILURES => (false, Vec::decode(input)?, None),
+            FAMILY => (false, Vec::decode(input)?, Some(Box::decode(input)?)),
             _ => return Err(DecodeError::Invalid("task")),
         };
-        Ok(Self { key, unique, labels, after, waits_for, needed_by, is_stub, failures })
+        Ok(Self { key, unique, labels, after, waits_for, needed_by, is_stub, failures, family })
     }
 }
 
 impl Task {
     /// Whether its fields are consistent with its state.
     pub(super) fn is_whole(&self) -> bool {
-        let waits = self.cold.as_ref().is_some_and(|cold| !cold.waits_for.is_empty());
         self.lease.is_some() == self.state.is_leased()
             && (self.attempts > 0 || !self.state.is_leased())
             && (self.end.is_some() || !self.state.is_final())
-            && (waits || self.state != TaskState::Blocked)
+            && (self.waits() || self.state != TaskState::Blocked)
             && (self.state.is_final() || !self.is_stub())
+    }
+
+    /// Whether it waits for dependencies or children.
+    pub(super) fn waits(&self) -> bool {
+        self.cold.as_ref().is_some_and(|cold| !cold.waits_for.is_empty())
+            || self.unfinished_children() > 0
     }
 
     pub(super) fn key(&self) -> Option<&Arc<str>> {

@@ -15,24 +15,27 @@ pub(super) struct Stamps {
     pub(super) added_at: Timestamp,
     pub(super) due: Timestamp,
     pub(super) ended_at: Option<Timestamp>,
+    /// When it last saved a step, and when its last sleep began; 0 for never.
+    pub(super) saved_at: Timestamp,
+    pub(super) slept_at: Timestamp,
     /// The window of its unique key, counted from when the task was added; 0 without a key.
     pub(super) window_ms: u64,
     pub(super) is_final: bool,
-    /// Whether the task was requeued by a user.
-    pub(super) is_retried: bool,
+    /// Whether it was due when it was queued, because a user retried it or it has the place of its parent.
+    pub(super) was_due: bool,
 }
 
 impl Stamps {
     /// Returns the times after the clock has gone back by `by_ms`, to `now`.
     pub(super) fn set_back(self, now: Timestamp, by_ms: u64) -> Self {
         let back = |at: Timestamp| if at > now { at.minus_ms(by_ms) } else { at };
-        let touched_at = self.added_at.max(self.ended_at.unwrap_or_default());
+        let touched_at = self.added_at.max(self.ended_at.unwrap_or_default()).max(self.slept_at);
         // If it is further ahead than the clock was, it is not a delay but a date chosen by a user.
         let is_delay = touched_at > now
             && self.due >= touched_at
             && self.due.since(touched_at).as_millis() <= u128::from(by_ms);
         // The time of the retry is not recorded elsewhere.
-        let is_retry = self.is_retried && self.due > now && self.due <= now.plus_ms(by_ms);
+        let is_retry = self.was_due && self.due > now && self.due <= now.plus_ms(by_ms);
         let added_at = back(self.added_at);
         // A key whose window had ended may have been reused, so it stays free.
         let was_over = self.added_at.plus_ms(self.window_ms) <= now.plus_ms(by_ms);
@@ -45,6 +48,8 @@ impl Stamps {
             added_at,
             due: if is_delay || is_retry { self.due.minus_ms(by_ms) } else { self.due },
             ended_at: self.ended_at.map(back),
+            saved_at: back(self.saved_at),
+            slept_at: back(self.slept_at),
             window_ms,
             ..self
         }
@@ -91,7 +96,7 @@ impl Table {
         let queue = &mut self.queues[task.queue as usize];
         let is_queued = task.state == crate::task::TaskState::Queued;
         if is_queued {
-            queue.remove(now, task.priority, (task.due, id), task.key());
+            queue.remove(now, id, task);
         }
         let was_kept = match &task.end {
             Some(end) if stamps.is_final => shelf(queue, task.state).0.remove((end.at, id)),
@@ -106,11 +111,17 @@ impl Table {
         for failure in failures.filter(|failure| failure.at > now) {
             failure.at = failure.at.minus_ms(by_ms);
         }
+        if let Some(family) = task.cold.as_mut().and_then(|cold| cold.family.as_mut()) {
+            family.slept_at = stamps.slept_at;
+            for step in family.steps.iter_mut().filter(|step| step.saved_at > now) {
+                step.saved_at = step.saved_at.minus_ms(by_ms);
+            }
+        }
         if let Some(unique) = task.cold.as_mut().and_then(|cold| cold.unique.as_mut()) {
             unique.window_ms = stamps.window_ms;
         }
         if is_queued {
-            queue.insert(now, task.priority, (task.due, id), task.key());
+            queue.insert(now, id, task);
         }
         if let Some(end) = task.end.as_ref().filter(|_| was_kept) {
             shelf(queue, task.state).0.insert((end.at, id), self.need_index.has(id));
@@ -122,12 +133,16 @@ impl Table {
 }
 
 fn stamps(task: &Task) -> Stamps {
+    let slept_at = task.family().map(|family| family.slept_at).unwrap_or_default();
     Stamps {
         added_at: task.added_at,
         due: task.due,
         ended_at: task.end.as_ref().map(|end| end.at),
+        saved_at: task.steps().last().map(|step| step.saved_at).unwrap_or_default(),
+        slept_at,
         window_ms: task.unique().map_or(0, |unique| unique.window_ms),
         is_final: task.state.is_final(),
-        is_retried: task.attempts == 0 && task.end.is_some(),
+        was_due: (task.attempts == 0 && task.end.is_some() && !task.has_slept_last())
+            || (task.parent().is_some() && task.due < task.added_at),
     }
 }

@@ -1,3 +1,4 @@
+mod family;
 mod inspection;
 mod interleavings;
 mod model;
@@ -644,7 +645,8 @@ fn no_more_workers_are_asked_than_a_rate_lets_start() {
         fixture.add(task());
     }
     let ready = |fixture: &Fixture| {
-        fixture.table.count_ready(&[DEFAULT_QUEUE.into()], Timestamp::from_ms(fixture.now_ms), 10)
+        let wanted = Wanted { queues: vec![DEFAULT_QUEUE.into()], kinds: None };
+        fixture.table.count_ready(&wanted, Timestamp::from_ms(fixture.now_ms), 10)
     };
     assert_eq!(ready(&fixture), 3);
     assert_eq!(fixture.lease_all(10).len(), 3);

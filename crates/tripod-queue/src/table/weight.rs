@@ -14,7 +14,11 @@ pub(crate) const TASK_BYTES: u64 = 400;
 const FAILURE_BYTES: usize = 160;
 
 /// The overhead of a text.
-const TEXT_BYTES: usize = 24;
+pub(crate) const TEXT_BYTES: usize = 24;
+
+/// The memory of a family without its steps, with a share of the cold fields, and of a step without its texts.
+const FAMILY_BYTES: usize = 200;
+const STEP_BYTES: usize = 100;
 
 /// The memory of a task, and whether it belongs to the history: the tasks that succeeded or were cancelled,
 /// and that no other needs.
@@ -40,7 +44,9 @@ impl Weight {
             .failures()
             .iter()
             .map(|failure| FAILURE_BYTES + failure.worker.len() + failure.error.len());
-        let rest = lease.chain(end).chain(cold).chain(failures).sum::<usize>();
+        let steps = task.steps().iter().map(|step| STEP_BYTES + step.bytes());
+        let family = steps.chain(task.family().map(|_| FAMILY_BYTES));
+        let rest = lease.chain(end).chain(cold).chain(failures).chain(family).sum::<usize>();
         let bytes = task.payload.len() + task.kind.len() + rest;
         let bytes = u32::try_from(bytes as u64 + TASK_BYTES).unwrap_or(u32::MAX);
         let is_history = matches!(task.state, TaskState::Succeeded | TaskState::Cancelled);

@@ -63,13 +63,20 @@ pub enum Reason {
         /// The number of due tasks ahead of it, counted up to 100,000.
         ahead: usize,
     },
+    /// It waits for its children to end.
+    Children {
+        /// The number of those that have not ended.
+        unfinished: u32,
+        /// The number of all its children.
+        all: usize,
+    },
 }
 
 /// The first [`Reason`] of a waiting task, without its details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Obstacle {
-    /// See [`Reason::After`].
+    /// See [`Reason::After`] and [`Reason::Children`].
     After,
     /// See [`Reason::NotDue`].
     NotDue,
@@ -93,7 +100,7 @@ impl Reason {
     #[must_use]
     pub const fn obstacle(&self) -> Obstacle {
         match self {
-            Self::After { .. } => Obstacle::After,
+            Self::After { .. } | Self::Children { .. } => Obstacle::After,
             Self::NotDue { .. } => Obstacle::NotDue,
             Self::Paused { .. } => Obstacle::Paused,
             Self::Full { .. } => Obstacle::Full,
@@ -118,6 +125,9 @@ impl fmt::Display for Reason {
                     "has failed {failures} times; the next attempt starts in {}",
                     Seconds(*in_ms)
                 )
+            }
+            Self::Children { unfinished, all } => {
+                write!(f, "waits for {unfinished} of its {all} children")
             }
             Self::Paused { queue } => write!(f, "queue {queue:?} is paused"),
             Self::Full { queue, key, running_max } => {
@@ -184,6 +194,9 @@ impl Table {
                     let state = self.tasks.get(*needed)?.state;
                     Some(Reason::After { task: *needed, state })
                 }));
+                if let unfinished @ 1.. = task.unfinished_children() {
+                    reasons.push(Reason::Children { unfinished, all: task.child_count() });
+                }
             }
             TaskState::Queued if task.due > now => {
                 let in_ms = task.due.since(now).as_millis() as u64;

@@ -10,7 +10,7 @@ use crate::memory::{SMALL_BYTES, busy};
 use crate::problems::unavailable;
 
 /// The approximate maximum length of a list in a response. Clients get the rest with further requests.
-const LIST_BYTES_MAX: usize = 16 << 20;
+pub(crate) const LIST_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const BYTES: &str = "application/octet-stream";

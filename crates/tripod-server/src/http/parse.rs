@@ -128,7 +128,8 @@ fn split_string(text: &[u8]) -> (&[u8], &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use tripod_api::{Failures, Filter, ProblemKind, Submission};
+    use tripod_api::work::Failures;
+    use tripod_api::{Filter, ProblemKind, Submission};
 
     use super::*;
 

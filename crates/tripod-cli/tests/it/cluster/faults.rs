@@ -11,6 +11,7 @@ use super::lab::{Lab, Name, THREE, ip, until};
 use crate::book::{Book, Event};
 use crate::dice::Dice;
 use crate::harness::{runner_of, send};
+use crate::serve::Server;
 use crate::serve_kill::{Client, Worker, check, finish, produce};
 
 /// Stops a file system without writing what is cached (`EXT4_IOC_SHUTDOWN`), and mounts a copy of its image.
@@ -149,12 +150,20 @@ fn answers_hold_over_cuts_pauses_wrong_clocks_and_a_rolling_upgrade() {
         resume(&lab, leader);
         lab.mend();
     }
+    // An entry with kinds would stop every member of an older version.
+    let lease_by_kind =
+        |server: &Server| server.post("/v1/leases", &json!({ "kinds": ["none"] })).status;
     for name in THREE {
         lab.leader();
         assert_eq!(lab.take(name).stop().0, Some(0));
         load.goes_on();
         lab.start(name);
+        if name != "c" && std::env::var_os("TRIPOD_CLUSTER_FROM").is_some() {
+            lab.leader();
+            assert_eq!(lease_by_kind(&lab.servers[name]), 503);
+        }
     }
+    until(|| lab.servers.values().all(|server| lease_by_kind(server) == 200).then_some(()));
     load.end(&mut lab, "rm ?/ahead ?/behind");
 }
 

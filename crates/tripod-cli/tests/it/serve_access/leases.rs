@@ -97,3 +97,18 @@ fn workers_cannot_end_commands_of_the_server() {
     assert_eq!((&ended["state"], &ended["attempts"]), (&json!("succeeded"), &json!(1)));
     assert!(ended["end"]["result"]["wall_ms"].is_u64(), "{ended}");
 }
+
+#[test]
+fn a_worker_adds_children_only_to_its_own_task_and_queue() {
+    let bench = Bench::new();
+    let server = Server::start(&bench, &[]);
+    let [one, other] = ["one", "other"].map(|name| new_token(&bench, name, "work"));
+    until_status(&server, &other, 200);
+    add(&server, &json!({}));
+    let mut claim = lease(&server, &one);
+    claim["children"] = json!({ "pages": [{ "queue": "mail" }] });
+    assert_eq!(answer(&server, &one, "release", &claim).status, 403);
+    claim["children"] = json!({ "pages": [{}] });
+    check_lost(&answer(&server, &other, "release", &claim));
+    assert_eq!(answer(&server, &one, "release", &claim).body["answers"][0]["state"], "blocked");
+}

@@ -9,7 +9,7 @@ use super::clients::all_tasks;
 use super::world::{World, ms, simulate, until};
 use crate::cluster::Member;
 use crate::disk::simulated::Faults;
-use crate::{LeaseRequest, NewTask, QueueError, QueueSettings, TaskId};
+use crate::{AfterSave, LeaseRequest, NewTask, QueueError, QueueSettings, TaskId};
 
 pub(super) fn with_three(test: impl AsyncFn(&World)) {
     for seed in 0..if cfg!(debug_assertions) { 3 } else { 20 } {
@@ -239,5 +239,42 @@ fn members_agree_on_the_newest_rules_and_remember_them() {
         queue.complete(leases[0].claim, "").await.unwrap();
         sleep(ms(3_000)).await;
         assert!(queue.task(first).is_some(), "a result that a task needs is gone");
+    });
+}
+
+#[test]
+fn a_family_outlasts_its_leader_and_wakes_a_worker_of_another_member() {
+    with_three(async |world| {
+        let level = |at| world.process(at).cluster.node.level();
+        until("all know steps", async || (0..3).all(|at| level(at) >= 3)).await;
+        let request = |kind| LeaseRequest::new(["default"], "w", ms(600_000)).kinds([kind]);
+        let [first, second] = [1, 2].map(|at| world.process(at).queue);
+        add(world, 0).await.unwrap();
+        let parent = first.lease(&request("default")).await.unwrap().remove(0);
+        let children = vec![("pages".into(), vec![NewTask::new("default", "").kind("ocr")])];
+        let wait = AfterSave::Release { delay_ms: 50, children };
+        first.save(parent.claim, &[("split", b"1")], wait).await.unwrap();
+        world.kill(0);
+        let (woken, child) =
+            tokio::join!(async { second.lease(&request("default")).await }, async {
+                let child = first.lease(&request("ocr")).await.unwrap().remove(0).claim;
+                first.complete(child, "").await.map(|_| child.task)
+            });
+        let steps = woken.unwrap().remove(0).steps;
+        assert_eq!(steps[0].result(), Some(&b"1"[..]));
+        assert!(steps[1].children().eq([child.unwrap()]));
+    });
+}
+
+#[test]
+fn new_requests_wait_until_all_members_are_known_to_read_them() {
+    with_three(async |world| {
+        let (member, request) = (world.process(0), LeaseRequest::new(["default"], "w", ms(1_000)));
+        member.cluster.node.store.confirmed.change(|promises| promises.level = 2).unwrap();
+        let request = request.kinds(["ocr"]);
+        let early = member.queue.try_lease(&request).await;
+        assert!(matches!(early, Err(QueueError::NotUpgraded)), "{early:?}");
+        until("it has asked the others", async || member.queue.try_lease(&request).await.is_ok())
+            .await;
     });
 }

@@ -95,8 +95,12 @@ impl Model {
             Action::Lowered(action) => self.carry_out(index, *action),
             Action::Enqueue { tasks } => self.enqueue(&tasks),
             Action::Lease { queues, worker, tasks_max, duration_ms } => {
-                self.lease(index, &queues, &worker, tasks_max, duration_ms)
+                self.lease(index, &queues, None, &worker, tasks_max, duration_ms)
             }
+            Action::LeaseKinds { queues, kinds, worker, tasks_max, duration_ms } => {
+                self.lease(index, &queues, Some(&kinds), &worker, tasks_max, duration_ms)
+            }
+            Action::Save { .. } => unreachable!("families have their own random test"),
             Action::Heartbeat { held, duration_ms } => held
                 .into_iter()
                 .map(|(held, progress)| done(held.task, self.extend(held, progress, duration_ms)))
@@ -244,7 +248,9 @@ impl Model {
                 ended_at: info.end.as_ref().map(|end| end.at),
                 window_ms: unique_until.as_ms().saturating_sub(info.added_at.as_ms()),
                 is_final: info.state.is_final(),
-                is_retried: info.attempts == 0 && info.end.is_some(),
+                saved_at: Timestamp::default(),
+                slept_at: Timestamp::default(),
+                was_due: info.attempts == 0 && info.end.is_some(),
             };
             let stamps = stamps.set_back(self.now, by_ms);
             (info.added_at, info.run_at) = (stamps.added_at, stamps.due);
@@ -412,6 +418,7 @@ impl Model {
             let state = if waits_for.is_empty() { TaskState::Queued } else { TaskState::Blocked };
             let info = TaskInfo {
                 id,
+                parent: None,
                 queue: Arc::clone(&new.queue),
                 kind: Arc::clone(&new.kind),
                 state,
@@ -500,6 +507,7 @@ impl Model {
         &mut self,
         token: u64,
         queues: &[Arc<str>],
+        kinds: Option<&[Arc<str>]>,
         holder: &Arc<str>,
         tasks_max: u32,
         duration_ms: u64,
@@ -512,6 +520,7 @@ impl Model {
         for _ in 0..tasks_max {
             let ready = self.tasks.iter().filter(|task| {
                 queues.contains(&task.info.queue)
+                    && kinds.is_none_or(|kinds| kinds.contains(&task.info.kind))
                     && self.startable_at(task).is_some_and(|at| at <= now)
             });
             let ready = ready.map(|task| &task.info);

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::model::Model;
 use super::*;
+use crate::step::AfterSave;
 use crate::task::{After, Attempts, Unique};
 
 /// A command, and the time before it. Task IDs count back from the newest, and tokens are indexes
@@ -51,7 +52,7 @@ impl History {
             Action::Complete { held } => {
                 held.iter_mut().for_each(|(held, _)| *held = self.lease(*held));
             }
-            Action::Fail { held, .. } => *held = self.lease(*held),
+            Action::Fail { held, .. } | Action::Save { held, .. } => *held = self.lease(*held),
             Action::Release { held } => held.iter_mut().for_each(|held| *held = self.lease(*held)),
             _ => {}
         }
@@ -86,6 +87,10 @@ impl History {
 
 fn name() -> impl Strategy<Value = Arc<str>> {
     prop_oneof![8 => Just(DEFAULT_QUEUE), 4 => Just("b"), 1 => Just("unknown")].prop_map(Arc::from)
+}
+
+fn kind() -> impl Strategy<Value = Arc<str>> {
+    prop::sample::select(vec!["k", "l", "m"]).prop_map(Arc::from)
 }
 
 fn tasks() -> impl Strategy<Value = Vec<TaskId>> {
@@ -124,11 +129,11 @@ fn new_task() -> impl Strategy<Value = NewTask> {
     let after = prop_oneof![3 => Just(Vec::new()), 1 => prop::collection::vec(after(), 1..3)];
     let priority = prop::sample::select(Priority::ALL.to_vec());
     let plain = (name(), priority, delay_ms, attempts, timeout_ms);
-    let rest = (maybe(key()), maybe(unique), after, any::<bool>());
+    let rest = (maybe(key()), maybe(unique), after, any::<bool>(), kind());
     (plain, rest).prop_map(|((queue, priority, delay_ms, attempts, timeout_ms), rest)| {
-        let (key, unique, after, is_labelled) = rest;
+        let (key, unique, after, is_labelled, kind) = rest;
         let labels = if is_labelled { vec![("a".into(), "b".into())] } else { Vec::new() };
-        let plain = NewTask::new(queue, "payload").priority(priority);
+        let plain = NewTask::new(queue, "payload").priority(priority).kind(kind);
         NewTask { delay_ms, attempts, timeout_ms, key, unique, after, labels, ..plain }
     })
 }
@@ -160,11 +165,13 @@ fn action() -> impl Strategy<Value = Action> {
         1 => Just(AfterFailure::Never),
     ];
     let ms = || 0..40u64;
+    let kinds = prop::option::of(prop::collection::vec(kind(), 0..3));
     let often = prop_oneof![
         3 => prop::collection::vec(new_task(), 1..4).prop_map(|tasks| Action::Enqueue { tasks }),
-        3 => (prop::collection::vec(name(), 1..3), worker(), 1..4u32, ms()).prop_map(
-            |(queues, worker, tasks_max, duration_ms)| {
-                Action::Lease { queues, worker, tasks_max, duration_ms }
+        4 => (prop::collection::vec(name(), 1..3), kinds, worker(), 1..4u32, ms()).prop_map(
+            |(queues, kinds, worker, tasks_max, duration_ms)| match kinds {
+                None => Action::Lease { queues, worker, tasks_max, duration_ms },
+                Some(kinds) => Action::LeaseKinds { queues, kinds, worker, tasks_max, duration_ms },
             }
         ),
         2 => prop::collection::vec((claim(), bytes()), 1..3)
@@ -236,15 +243,56 @@ fn action_of_chains() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// Steps of either level, as a cluster has them during an upgrade.
+/// Actions on tasks that save steps, sleep and have children.
+fn action_of_families() -> impl Strategy<Value = Action> {
+    let name = || (0..20u8).prop_map(|number| Arc::<str>::from(number.to_string()));
+    let child =
+        new_task().prop_map(|task| NewTask { unique: None, after: Vec::new(), ..task }).boxed();
+    let children =
+        prop::collection::vec((name(), prop::collection::vec(child.clone(), 0..3)), 0..3);
+    let then = prop_oneof![
+        1 => Just(AfterSave::Renew { duration_ms: 30, progress: None }),
+        1 => Just(AfterSave::Fail { error: "no".into(), retry: AfterFailure::Backoff }),
+        6 => (maybe(1..20u64), children)
+            .prop_map(|(delay, children)| AfterSave::Release { delay_ms: delay.unwrap_or(0), children }),
+    ];
+    let results = prop::collection::vec((name(), (0..2u8).prop_map(|byte| [byte].into())), 0..2);
+    let request = LeaseRequest::new([DEFAULT_QUEUE, "b"], "w", Duration::from_millis(90));
+    prop_oneof![
+        1 => child.prop_map(|task| Action::Enqueue { tasks: vec![task] }),
+        3 => Just(request.tasks_max(3).kinds(["k", "l", "m"]).action()),
+        3 => (claim(), results, then)
+            .prop_map(|(held, results, then)| Action::Save { held, results, then: Box::new(then) }),
+        1 => tasks().prop_map(|tasks| Action::Cancel { tasks }),
+        1 => tasks().prop_map(|tasks| Action::Retry { tasks }),
+        // The writer sheds only tasks that nobody needs.
+        8 => action_of_chains().boxed().prop_filter("shed", |action| !matches!(action, Action::Shed { .. })),
+    ]
+}
+
+/// Steps of all levels, as a cluster has them during an upgrade.
+fn steps_of(action: BoxedStrategy<Action>, most: usize) -> BoxedStrategy<Vec<Step>> {
+    let pass_ms = prop_oneof![4 => Just(0), 4 => 1..5u64, 1 => 5..80u64];
+    let step = (pass_ms, action, prop::bool::weighted(0.25))
+        .prop_map(|(pass_ms, action, is_lowered)| Step { pass_ms, action, is_lowered });
+    prop::collection::vec(step, 1..most).boxed()
+}
+
+/// Steps that the naive model knows.
+fn plain_steps(most: usize) -> impl Strategy<Value = Vec<Step>> {
+    prop_oneof![steps_of(action().boxed(), most), keeping_few(action_of_chains().boxed(), most)]
+}
+
+pub(super) fn family_steps(most: usize) -> BoxedStrategy<Vec<Step>> {
+    keeping_few(action_of_families().boxed(), most)
+}
+
 pub(super) fn steps(most: usize) -> impl Strategy<Value = Vec<Step>> {
-    let of = |action: BoxedStrategy<Action>| {
-        let pass_ms = prop_oneof![4 => Just(0), 4 => 1..5u64, 1 => 5..80u64];
-        let step = (pass_ms, action, prop::bool::weighted(0.25))
-            .prop_map(|(pass_ms, action, is_lowered)| Step { pass_ms, action, is_lowered });
-        prop::collection::vec(step, 1..most)
-    };
-    let chains = (settings(), settings(), of(action_of_chains().boxed()));
+    prop_oneof![2 => plain_steps(most), 1 => family_steps(most)]
+}
+
+fn keeping_few(action: BoxedStrategy<Action>, most: usize) -> BoxedStrategy<Vec<Step>> {
+    let chains = (settings(), settings(), steps_of(action, most));
     let chains = chains.prop_map(|(first, second, steps)| {
         let queues = [(DEFAULT_QUEUE, first), ("b", second)].map(|(queue, drawn)| {
             let QueueSettings { history, dead, .. } = drawn;
@@ -254,7 +302,7 @@ pub(super) fn steps(most: usize) -> impl Strategy<Value = Vec<Step>> {
         });
         queues.into_iter().chain(steps).collect()
     });
-    prop_oneof![of(action().boxed()).boxed(), chains.boxed()]
+    chains.boxed()
 }
 
 /// Compares everything observable of a table with the model.
@@ -276,7 +324,8 @@ fn compare(table: &Table, model: &Model) -> Result<(), TestCaseError> {
         }
         let ready_at = queue.ready_at.map(|at| at.max(model.now));
         prop_assert_eq!(ready_at, model.ready_at(&queue.name), "{}", &queue.name);
-        let ready = table.count_ready(std::slice::from_ref(&queue.name), model.now, 10);
+        let wanted = Wanted { queues: vec![Arc::clone(&queue.name)], kinds: None };
+        let ready = table.count_ready(&wanted, model.now, 10);
         prop_assert_eq!(ready > 0, ready_at == Some(model.now), "{} are ready", ready);
     }
     // The next tick may be too early, but never too late.
@@ -287,7 +336,7 @@ fn compare(table: &Table, model: &Model) -> Result<(), TestCaseError> {
 }
 
 /// A small number of cases, or `PROPTEST_CASES`.
-fn config() -> ProptestConfig {
+pub(super) fn config() -> ProptestConfig {
     let default = ProptestConfig::default();
     let cases = if std::env::var_os("PROPTEST_CASES").is_some() { default.cases } else { 100 };
     // A failure prints its commands; add them as a separate test.
@@ -298,7 +347,7 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn it_does_what_the_naive_model_does(steps in steps(100)) {
+    fn it_does_what_the_naive_model_does(steps in plain_steps(100)) {
         let (mut table, mut model) = (Table::default(), Model::new());
         let mut history = History::default();
         for step in &steps {

@@ -1,0 +1,118 @@
+//! The steps of a task: results that outlast an attempt, and groups of children.
+
+use std::sync::Arc;
+
+use crate::codec::{record, variants};
+use crate::command::AfterFailure;
+use crate::task::{NewTask, TaskId};
+use crate::time::Timestamp;
+
+/// The results of steps, each after its name.
+pub(crate) type Results = Vec<(Arc<str>, Arc<[u8]>)>;
+
+/// Tasks to add as the children of another, after the name of their step.
+pub(crate) type Group = (Arc<str>, Vec<NewTask>);
+
+/// A part of a task that later attempts need not repeat.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Step {
+    /// Its name, which is unique within the task.
+    pub name: Arc<str>,
+    /// When it was saved.
+    pub saved_at: Timestamp,
+    /// What was saved.
+    pub content: StepContent,
+}
+
+record!(Step { name, saved_at, content });
+
+/// What a [`Step`] has left behind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StepContent {
+    /// A result, in a format of the worker's choice.
+    Result {
+        /// Its bytes.
+        bytes: Arc<[u8]>,
+    },
+    /// Children, which have consecutive IDs.
+    Children {
+        /// The ID of the first.
+        first: TaskId,
+        /// Their number, which can be 0.
+        count: u32,
+    },
+}
+
+variants!(StepContent { 0 => Result { bytes }, 1 => Children { first, count } });
+
+impl Step {
+    /// Returns its result; `None` if it has added children instead.
+    #[must_use]
+    pub fn result(&self) -> Option<&[u8]> {
+        match &self.content {
+            StepContent::Result { bytes } => Some(bytes),
+            StepContent::Children { .. } => None,
+        }
+    }
+
+    /// Returns its children, in the order in which they were given.
+    pub fn children(&self) -> impl ExactSizeIterator<Item = TaskId> + use<> {
+        let (first, count) = match self.content {
+            StepContent::Result { .. } => (0, 0),
+            StepContent::Children { first, count } => (first.get(), count),
+        };
+        (0..count).map(move |place| TaskId::new(first.saturating_add(place.into())))
+    }
+
+    /// Returns the length of its name and result.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.name.len() + self.result().map_or(0, <[u8]>::len)
+    }
+}
+
+/// What becomes of an attempt once [its steps are saved](crate::DurableQueue::save).
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum AfterSave {
+    /// It continues, and its lease is renewed.
+    Renew {
+        /// How long the lease lasts from now on, in milliseconds.
+        duration_ms: u64,
+        /// New progress, if there is any.
+        progress: Option<Arc<[u8]>>,
+    },
+    /// It has failed.
+    Fail {
+        /// The error.
+        error: Arc<str>,
+        /// Whether and when the task is retried.
+        retry: AfterFailure,
+    },
+    /// It ends without counting. The task starts again once the delay is over and all its children have ended, however
+    /// they end.
+    Release {
+        /// The delay in milliseconds.
+        delay_ms: u64,
+        /// Children to add, after the name of their step. They get the key and labels of their parent, except where they
+        /// have their own. They can have no unique key and no dependencies.
+        children: Vec<(Arc<str>, Vec<NewTask>)>,
+    },
+}
+
+variants!(AfterSave {
+    0 => Renew { duration_ms, progress },
+    1 => Fail { error, retry },
+    2 => Release { delay_ms, children },
+});
+
+impl AfterSave {
+    pub(crate) fn children(&self) -> &[Group] {
+        match self {
+            Self::Release { children, .. } => children,
+            Self::Renew { .. } | Self::Fail { .. } => &[],
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Parents and their children.
+//!
+//! A parent is neither queued nor leased while a child is unfinished, so its worker sees outcomes that do not change.
+//! It [needs](super::needs) all its children. A child has no dependencies and no unique key, so nothing outside its
+//! family can block it, and no wait is circular.
+
+use std::sync::Arc;
+
+use super::Table;
+use super::record::Task;
+use crate::codec::record;
+use crate::effect::{Effect, Refusal};
+use crate::step::{Group, Step, StepContent};
+use crate::task::{TaskId, TaskState};
+use crate::time::Timestamp;
+
+/// The most ancestors of a task. It ends a recursion without end, and bounds those in this module.
+const DEPTH_MAX: u32 = 100;
+
+/// The fields of a task that has steps or a parent, or has slept.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Family {
+    pub(super) parent: Option<TaskId>,
+    /// The number of its ancestors.
+    depth: u32,
+    pub(super) steps: Vec<Step>,
+    /// The number of steps before the last save. The task has seen their outcomes, and has gone on.
+    pub(super) settled: u32,
+    /// The number of its children that have not ended.
+    unfinished: u32,
+    /// When its last sleep began.
+    pub(super) slept_at: Timestamp,
+}
+
+record!(Family { parent, depth, steps, settled, unfinished, slept_at });
+
+impl Task {
+    pub(super) fn family(&self) -> Option<&Family> {
+        self.cold.as_ref()?.family.as_deref()
+    }
+
+    pub(super) fn family_mut(&mut self) -> &mut Family {
+        self.cold.get_or_insert_default().family.get_or_insert_default()
+    }
+
+    pub(super) fn parent(&self) -> Option<TaskId> {
+        self.family()?.parent
+    }
+
+    pub(super) fn steps(&self) -> &[Step] {
+        self.family().map_or(&[], |family| &family.steps)
+    }
+
+    pub(super) fn children(&self) -> impl Iterator<Item = TaskId> {
+        self.steps().iter().flat_map(Step::children)
+    }
+
+    pub(super) fn child_count(&self) -> usize {
+        self.steps().iter().map(|step| step.children().len()).sum()
+    }
+
+    pub(super) fn unfinished_children(&self) -> u32 {
+        self.family().map_or(0, |family| family.unfinished)
+    }
+
+    /// Whether it is due at the end of a sleep, rather than of a backoff.
+    pub(super) fn has_slept_last(&self) -> bool {
+        let slept_at = self.family().map(|family| family.slept_at).unwrap_or_default();
+        slept_at > Timestamp::default()
+            && self.failures().last().is_none_or(|failure| failure.at <= slept_at)
+    }
+
+    /// Whether its parent is older than `id`, its own, and its children are younger.
+    pub(super) fn has_possible_family(&self, id: TaskId) -> bool {
+        self.child_count() <= super::steps::CHILDREN_MAX
+            && self.parent().is_none_or(|parent| parent < id)
+            && self.children().all(|child| child > id)
+    }
+}
+
+impl Table {
+    /// Checks everything that could prevent children from being added.
+    ///
+    /// The parent's own queue takes them even if it is closed or full, or its tasks could never end.
+    pub(super) fn may_adopt(&self, parent: &Task, groups: &[Group]) -> Result<(), Refusal> {
+        let mut elsewhere = Vec::new();
+        for (step, tasks) in groups.iter().filter(|(_, tasks)| !tasks.is_empty()) {
+            let step = Arc::clone(step);
+            if parent.family().is_some_and(|family| family.depth >= DEPTH_MAX) {
+                let reason = format!("children can nest {DEPTH_MAX} levels deep").into();
+                return Err(Refusal::StepTooLarge { step, reason });
+            }
+            if tasks.iter().any(|task| task.unique.is_some() || !task.after.is_empty()) {
+                return Err(Refusal::InvalidChild { step });
+            }
+            let own = &self.queues[parent.queue as usize].name;
+            elsewhere.extend(tasks.iter().filter(|task| task.queue != *own).cloned());
+        }
+        self.may_enqueue(&elsewhere)
+    }
+
+    /// Adds checked children to a leased task.
+    ///
+    /// In its own queue they start just before its place in line. So a family that has begun ends before later ones
+    /// begin, and few of them take memory at a time.
+    pub(super) fn adopt(&mut self, id: TaskId, (name, tasks): Group) -> Vec<Effect> {
+        let (first, count) = (TaskId::new(self.last_id + 1), tasks.len() as u32);
+        self.push_step(id, name, StepContent::Children { first, count });
+        let parent = self.task(id).expect("a leased task exists");
+        let family = self.tasks.get_mut(id).expect("a leased task exists").family_mut();
+        family.unfinished += count;
+        let family = Family { parent: Some(id), depth: family.depth + 1, ..Family::default() };
+        let added = tasks.into_iter().map(|mut new| {
+            new.key = new.key.or_else(|| parent.key.clone());
+            let is_unset = |name: &Arc<str>| new.labels.iter().all(|(own, _)| own != name);
+            let inherited = parent.labels.iter().filter(|(name, _)| is_unset(name));
+            new.labels = inherited.chain(&new.labels).cloned().collect();
+            let due = match new.due(self.now) {
+                due if due > self.now || new.queue != parent.queue => due,
+                due => due.min(parent.run_at).minus_ms(1),
+            };
+            let child = self.add_new(self.names[&new.queue], new, due, &[]);
+            *self.tasks.get_mut(child).expect("it was added").family_mut() = family.clone();
+            self.begin_needs(id, &[child]);
+            Effect::Added(child)
+        });
+        added.collect()
+    }
+
+    /// Tells a parent that a child has ended, and wakes it after the last.
+    pub(super) fn child_has_ended(&mut self, id: TaskId, consequences: &mut Vec<Effect>) {
+        let parent = self.tasks.get_mut(id).filter(|parent| parent.unfinished_children() > 0);
+        let Some(parent) = parent else { return };
+        parent.family_mut().unfinished -= 1;
+        if parent.state == TaskState::Blocked && !parent.waits() {
+            self.put_in_line(id);
+            consequences.push(Effect::Moved(id, TaskState::Queued));
+        }
+    }
+
+    /// Tells a parent that a child is retried.
+    pub(super) fn child_is_retried(&mut self, id: TaskId, consequences: &mut Vec<Effect>) {
+        let Some(parent) = self.tasks.get_mut(id).filter(|parent| !parent.is_stub()) else {
+            return;
+        };
+        parent.family_mut().unfinished += 1;
+        if parent.state == TaskState::Queued {
+            self.queues[parent.queue as usize].remove(self.now, id, parent);
+            consequences.push(Effect::Moved(id, self.put_in_line(id)));
+        }
+    }
+
+    /// The oldest ancestor of a task, or the task itself.
+    pub(crate) fn root(&self, id: TaskId) -> TaskId {
+        std::iter::successors(Some(id), |id| self.tasks.get(*id)?.parent()).last().unwrap_or(id)
+    }
+
+    pub(crate) fn is_unfinished(&self, id: TaskId) -> bool {
+        self.tasks.get(id).is_some_and(|task| !task.state.is_final())
+    }
+
+    pub(crate) fn children_to_cancel(&self, id: TaskId) -> Vec<TaskId> {
+        let children = self.tasks.get(id).into_iter().flat_map(Task::children);
+        children.filter(|child| self.is_unfinished(*child)).collect()
+    }
+
+    /// The dead and cancelled children of the last save. A task may have made up for earlier ones in its later steps.
+    pub(super) fn children_to_retry(&self, id: TaskId) -> Vec<TaskId> {
+        let Some(family) = self.tasks.get(id).and_then(Task::family) else { return Vec::new() };
+        let children = family.steps.iter().skip(family.settled as usize).flat_map(Step::children);
+        children
+            .filter(|id| self.tasks.get(*id).is_some_and(|task| task.state.can_be_retried()))
+            .collect()
+    }
+
+    /// Refuses to retry a task whose outcome its parent is reading, or whose children could not all give theirs.
+    pub(super) fn may_retry_family(&self, id: TaskId) -> Result<(), Refusal> {
+        let Some(task) = self.tasks.get(id) else { return Ok(()) };
+        let is_leased =
+            |id: &TaskId| self.tasks.get(*id).is_some_and(|task| task.state.is_leased());
+        if let Some(parent) = task.parent().filter(is_leased) {
+            return Err(Refusal::ParentRuns { task: id, parent });
+        }
+        task.children().try_for_each(|child| {
+            match self.tasks.get(child).map(|task| task.state) {
+                None => Err(Refusal::ChildLost { task: id, child }),
+                Some(TaskState::Stopping) => Err(Refusal::ChildStops { task: id, child }),
+                Some(_) => Ok(()),
+            }
+        })?;
+        self.children_to_retry(id).into_iter().try_for_each(|child| self.may_retry_family(child))
+    }
+
+    /// Refuses to remove a child that its parent needs, unless that is dead and among `all` that are removed.
+    pub(super) fn may_prune_child(&self, id: TaskId, all: &[TaskId]) -> Result<(), Refusal> {
+        let task = self.tasks.get(id).filter(|task| task.state.is_final());
+        let Some(parent) = task.and_then(Task::parent) else { return Ok(()) };
+        match self.tasks.get(parent).filter(|task| task.has_needs()) {
+            None => Ok(()),
+            Some(task) if task.state.is_final() && all.contains(&parent) => {
+                self.may_prune_child(parent, all)
+            }
+            Some(_) => Err(Refusal::ParentNeeds { task: id, parent }),
+        }
+    }
+}

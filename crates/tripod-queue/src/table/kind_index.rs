@@ -1,0 +1,72 @@
+//! The queued tasks of a queue by kind, for workers that know only some kinds.
+//!
+//! Each kind has the same lines as the [whole queue](super::queue). The index is built when a worker first names
+//! kinds, so other queues do not pay for it. It is not part of the state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::ready_queue::{KeyLine, ReadyQueue};
+use super::record::Task;
+use crate::task::TaskId;
+
+/// The line of each kind that a key has. Most keys have one, for which a map would take kilobytes.
+type Lines = Vec<(Arc<str>, KeyLine)>;
+
+#[derive(Debug, Default)]
+pub(super) struct KindIndex {
+    ready: BTreeMap<Arc<str>, ReadyQueue>,
+    keys: BTreeMap<Arc<str>, Lines>,
+}
+
+impl KindIndex {
+    pub(super) fn ready(&self, kind: &str) -> Option<&ReadyQueue> {
+        self.ready.get(kind)
+    }
+
+    /// Adds a task. If it has a key, [`show`](Self::show) must follow.
+    pub(super) fn insert(&mut self, id: TaskId, task: &Task) {
+        self.change(task, |ready| ready.insert(task.priority, (task.due, id)));
+    }
+
+    /// Removes a task. If it has a key, [`show`](Self::show) must follow.
+    pub(super) fn remove(&mut self, id: TaskId, task: &Task) {
+        self.change(task, |ready| ready.remove(task.priority, (task.due, id)));
+    }
+
+    fn change(&mut self, task: &Task, change: impl FnOnce(&mut ReadyQueue)) {
+        let Some(key) = task.key() else { return change_kind(&mut self.ready, &task.kind, change) };
+        let lines = self.keys.entry(Arc::clone(key)).or_default();
+        let place = lines.iter().position(|(kind, _)| *kind == task.kind).unwrap_or_else(|| {
+            lines.reserve_exact(1);
+            lines.push((Arc::clone(&task.kind), KeyLine::default()));
+            lines.len() - 1
+        });
+        change(&mut lines[place].1.ready);
+    }
+
+    /// Updates the tasks of a key in the line of each kind.
+    pub(super) fn show(&mut self, key: &str, is_open: bool) {
+        let Some(lines) = self.keys.get_mut(key) else { return };
+        lines.retain_mut(|(kind, line)| {
+            change_kind(&mut self.ready, kind, |ready| line.show(is_open, ready));
+            !line.ready.is_empty()
+        });
+        if lines.is_empty() {
+            self.keys.remove(key);
+        }
+    }
+}
+
+/// Changes the line of a kind, which is kept only while it has tasks.
+fn change_kind(
+    all: &mut BTreeMap<Arc<str>, ReadyQueue>,
+    kind: &Arc<str>,
+    change: impl FnOnce(&mut ReadyQueue),
+) {
+    let ready = all.entry(Arc::clone(kind)).or_default();
+    change(ready);
+    if ready.is_empty() {
+        all.remove(kind);
+    }
+}

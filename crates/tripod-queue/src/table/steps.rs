@@ -1,0 +1,135 @@
+//! Saves the steps of a task: all of a request, or none.
+//!
+//! The limits here are rules of level 3, so they can only change with a new level.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::Table;
+use super::lease::lost;
+use super::record::Task;
+use crate::command::Claim;
+use crate::effect::{Effect, Refusal};
+use crate::step::{AfterSave, Group, Results, Step, StepContent};
+use crate::task::{TaskId, TaskState};
+
+/// The limits for all steps of a task together.
+const STEPS_MAX: usize = 10_000;
+const STEPS_BYTES_MAX: usize = 8 << 20;
+pub(super) const CHILDREN_MAX: usize = 100_000;
+
+impl Table {
+    /// Returns the steps of a task in the order in which they were saved; `None` if there is no such task.
+    #[must_use]
+    pub fn steps(&self, id: TaskId) -> Option<&[Step]> {
+        self.tasks.get(id).map(Task::steps)
+    }
+
+    pub(super) fn save(&mut self, held: Claim, results: Results, then: AfterSave) -> Vec<Effect> {
+        if let Some(task) = self.tasks.get(held.task).filter(|task| task.is_held_by(held.token)) {
+            let checked = unsaved(task, results, then.children()).and_then(|results| {
+                within_limits(task, &results, then.children())?;
+                self.may_adopt(task, then.children()).map(|()| results)
+            });
+            let results = match checked {
+                Ok(results) => results,
+                Err(refusal) => return vec![Effect::Refused(refusal)],
+            };
+            if !(results.is_empty() && then.children().is_empty()) {
+                let family = self.tasks.get_mut(held.task).expect("it is held").family_mut();
+                family.settled = family.steps.len() as u32;
+            }
+            for (name, bytes) in results {
+                self.push_step(held.task, name, StepContent::Result { bytes });
+            }
+        }
+        // Each of these answers for a lease that has ended.
+        match then {
+            AfterSave::Renew { duration_ms, progress } => {
+                self.heartbeat(vec![(held, progress)], duration_ms)
+            }
+            AfterSave::Fail { error, retry } => self.fail(held, error, retry),
+            AfterSave::Release { delay_ms, children } => self.suspend(held, delay_ms, children),
+        }
+    }
+
+    /// Adds a step to a leased task, whose attempts count from here.
+    pub(super) fn push_step(&mut self, id: TaskId, name: Arc<str>, content: StepContent) {
+        let task = self.tasks.get_mut(id).expect("a leased task exists");
+        task.attempts = 1;
+        task.family_mut().steps.push(Step { name, saved_at: self.now, content });
+    }
+
+    fn suspend(&mut self, held: Claim, delay_ms: u64, children: Vec<Group>) -> Vec<Effect> {
+        let Some(task) = self.tasks.get(held.task).filter(|task| task.is_held_by(held.token))
+        else {
+            return vec![Effect::Refused(lost(held))];
+        };
+        if task.state == TaskState::Stopping {
+            return self.release(&[held]);
+        }
+        let added =
+            Vec::from_iter(children.into_iter().flat_map(|group| self.adopt(held.task, group)));
+        if let Some(task) = self.tasks.get_mut(held.task).filter(|_| delay_ms > 0) {
+            task.due = self.now.plus_ms(delay_ms);
+            task.family_mut().slept_at = self.now;
+        }
+        let mut effects = self.release(&[held]);
+        effects.extend(added);
+        effects
+    }
+}
+
+/// Leaves out the results that were saved before, as happens when a worker repeats a request. Refuses any other use of
+/// a name that is taken.
+fn unsaved(task: &Task, mut results: Results, groups: &[Group]) -> Result<Results, Refusal> {
+    let taken = |name: &Arc<str>| Refusal::StepTaken { step: Arc::clone(name) };
+    let given = results.iter().map(|(name, bytes)| (name, Some(Arc::clone(bytes))));
+    let mut new = BTreeMap::new();
+    for (name, bytes) in given.chain(groups.iter().map(|(name, _)| (name, None))) {
+        if new.insert(Arc::clone(name), bytes).is_some() {
+            return Err(taken(name));
+        }
+    }
+    for step in task.steps() {
+        match new.remove(&step.name) {
+            None => {}
+            Some(Some(bytes)) if step.result() == Some(&bytes) => {}
+            Some(_) => return Err(taken(&step.name)),
+        }
+    }
+    results.retain(|(name, _)| new.contains_key(name));
+    Ok(results)
+}
+
+/// Refuses the first step that takes the task beyond a limit.
+fn within_limits(task: &Task, results: &Results, groups: &[Group]) -> Result<(), Refusal> {
+    let saved = task.steps().iter().map(|step| (&step.name, step.bytes(), step.children().len()));
+    let results = results.iter().map(|(name, bytes)| (name, name.len() + bytes.len(), 0));
+    let groups = groups.iter().map(|(name, tasks)| (name, name.len(), tasks.len()));
+    let all = saved.chain(results).chain(groups);
+    let (mut all_bytes, mut all_children) = (0, 0);
+    for (before, (name, bytes, children)) in all.clone().enumerate() {
+        (all_bytes, all_children) = (all_bytes + bytes, all_children + children);
+        let reason = if before >= STEPS_MAX {
+            format!("a task can have {STEPS_MAX} steps")
+        } else if all_children > CHILDREN_MAX {
+            format!("the task would have {all_children} children, and the limit is {CHILDREN_MAX}")
+        } else if all_bytes > STEPS_BYTES_MAX {
+            let mut largest = Vec::from_iter(all);
+            largest.sort_by_key(|(_, bytes, _)| Reverse(*bytes));
+            let largest =
+                largest.iter().take(3).map(|(name, bytes, _)| format!("{name:?} ({bytes})"));
+            format!(
+                "the steps of the task would have {all_bytes} bytes, and the limit is {STEPS_BYTES_MAX}; the largest \
+                 are {}",
+                Vec::from_iter(largest).join(", ")
+            )
+        } else {
+            continue;
+        };
+        return Err(Refusal::StepTooLarge { step: Arc::clone(name), reason: reason.into() });
+    }
+    Ok(())
+}
