@@ -300,6 +300,7 @@ proptest! {
         for _ in 0..2 {
             fixture.now_ms += 100_000;
             fixture.apply(Action::EndLeases {});
+            check(&fixture.table, &mut seen);
         }
         fixture.drain();
         for (id, task) in fixture.table.tasks.from(0).filter(|(_, task)| task.family().is_some()) {
