@@ -164,6 +164,18 @@ impl Table {
         children.filter(|child| self.is_unfinished(*child)).collect()
     }
 
+    /// Cancels the children of a task that has just been cancelled, and may be gone.
+    pub(super) fn cancel_children(
+        &mut self,
+        children: Vec<TaskId>,
+        consequences: &mut Vec<Effect>,
+    ) {
+        for child in children {
+            let state = self.cancel(child, consequences);
+            consequences.extend(state.map(|state| Effect::Moved(child, state)));
+        }
+    }
+
     /// The dead and cancelled children of the last save. A task may have made up for earlier ones in its later steps.
     pub(super) fn children_to_retry(&self, id: TaskId) -> Vec<TaskId> {
         let Some(family) = self.tasks.get(id).and_then(Task::family) else { return Vec::new() };

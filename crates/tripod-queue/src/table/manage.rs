@@ -36,10 +36,7 @@ impl Table {
         }
         let children = self.children_to_cancel(id);
         self.cancel_now(id, consequences);
-        for child in children {
-            let state = self.cancel(child, consequences);
-            consequences.extend(state.map(|state| Effect::Moved(child, state)));
-        }
+        self.cancel_children(children, consequences);
         Ok(TaskState::Cancelled)
     }
 

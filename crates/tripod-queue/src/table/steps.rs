@@ -66,17 +66,18 @@ impl Table {
         else {
             return vec![Effect::Refused(lost(held))];
         };
-        if task.state == TaskState::Stopping {
-            return self.release(&[held]);
-        }
+        // A cancelled task gets its sleep and children too, since a retry would otherwise skip them.
+        let is_cancelled = task.state == TaskState::Stopping;
         let added =
             Vec::from_iter(children.into_iter().flat_map(|group| self.adopt(held.task, group)));
         if let Some(task) = self.tasks.get_mut(held.task).filter(|_| delay_ms > 0) {
             task.due = self.now.plus_ms(delay_ms);
             task.family_mut().slept_at = self.now;
         }
+        let unwanted = if is_cancelled { self.children_to_cancel(held.task) } else { Vec::new() };
         let mut effects = self.release(&[held]);
         effects.extend(added);
+        self.cancel_children(unwanted, &mut effects);
         effects
     }
 }

@@ -159,6 +159,21 @@ fn a_retry_repeats_no_child_that_was_made_up_for_and_shortens_no_sleep() {
 }
 
 #[test]
+fn a_release_counts_in_whole_even_if_the_task_was_just_cancelled() {
+    let mut fixture = Fixture::new();
+    let parent = fixture.add(task());
+    let held = fixture.lease().unwrap();
+    fixture.apply(Action::Cancel { tasks: vec![parent] });
+    let wait = AfterSave::Release { delay_ms: 500, children: vec![("pages".into(), vec![task()])] };
+    assert_eq!(fixture.save(held, &[("waited", "")], wait), Ok(Cancelled));
+    assert_eq!(fixture.drain(), []);
+    fixture.apply(Action::Retry { tasks: vec![parent] });
+    assert_eq!(fixture.drain(), [TaskId::new(2)]);
+    fixture.now_ms += 500;
+    assert_eq!(fixture.drain(), [parent]);
+}
+
+#[test]
 fn cancelling_reaches_all_descendants_and_a_retry_needs_them() {
     let mut fixture = Fixture::new();
     let parent = fixture.add(task());
@@ -173,7 +188,7 @@ fn cancelling_reaches_all_descendants_and_a_retry_needs_them() {
     let retry = || Action::Retry { tasks: vec![parent] };
     assert!(fixture.answer(retry()).unwrap_err().contains("is still stopping"));
     assert_eq!(fixture.save(held, &[], wait_for("more", vec![task()])), Ok(Cancelled));
-    assert_eq!(fixture.table.len(), 4);
+    assert_eq!((fixture.table.len(), fixture.state(TaskId::new(5))), (5, Cancelled));
     fixture.apply(Action::Prune { tasks: vec![waiting] });
     assert!(fixture.answer(retry()).unwrap_err().contains("no longer kept"));
 }
