@@ -14,8 +14,8 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tripod_api::work::{Failures, Heartbeats, LeaseRequest, Releases};
-use tripod_api::{Completions, NewSchedule, QueueSettings, Rescheduling, Selection, Submission};
+use tripod_api::work::{Completions, Failures, Heartbeats, LeaseRequest, Releases};
+use tripod_api::{NewSchedule, QueueSettings, Rescheduling, Selection, Submission};
 
 use limits::SchemaLimits;
 

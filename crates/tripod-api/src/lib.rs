@@ -68,9 +68,10 @@ pub use filter::{BulkAction, Filter, QueryError, Rescheduling, Selection, TaskQu
 pub use incident::{Incident, IncidentKind, Incidents};
 #[expect(deprecated, reason = "they stay for released programs")]
 pub use lease::replaced::{
-    Failure, Failures, Heartbeat, Heartbeats, Lease, LeaseRequest, Leases, Releases,
+    Completion, Completions, Failure, Failures, Heartbeat, Heartbeats, Lease, LeaseRequest, Leases,
+    Releases,
 };
-pub use lease::{Claim, Completion, Completions, Retry};
+pub use lease::{Claim, Retry};
 pub use preview::{Overflow, Preview, PreviewRequest};
 pub use problem::{Problem, ProblemKind};
 pub use queue::{

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 #[cfg(feature = "schema")]
 use crate::limits;
-use crate::{Child, Claim, Completion, Outcome, Priority, Retry, TaskAnswer, Time};
+use crate::{Child, Claim, Outcome, Priority, Retry, TaskAnswer, Time};
 
 /// Requests tasks to work on: `POST /v1/leases`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,6 +154,34 @@ pub struct Heartbeat {
     pub steps: BTreeMap<String, Box<RawValue>>,
 }
 
+/// Completes tasks: `POST /v1/leases/complete`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Completions {
+    /// The tasks.
+    #[cfg_attr(feature = "schema", schemars(length(max = limits::CLAIMS_MAX)))]
+    pub claims: Vec<Completion>,
+}
+
+/// Completes a task.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Completion {
+    /// The ID of the task.
+    pub task: u64,
+    /// The token of the lease.
+    pub token: u64,
+    /// The result, for clients that read the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(transform = limits::json))]
+    pub result: Option<Box<RawValue>>,
+    /// The most memory that the task has used under this lease. It goes into the metrics of its kind, and is not stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_peak_bytes: Option<u64>,
+}
+
 /// Completes tasks and requests the next ones: `POST /v1/leases/next`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -206,6 +234,9 @@ pub struct Failure {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[cfg_attr(feature = "schema", schemars(transform = limits::steps))]
     pub steps: BTreeMap<String, Box<RawValue>>,
+    /// The most memory that the task has used under this lease. It goes into the metrics of its kind, and is not stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_peak_bytes: Option<u64>,
 }
 
 /// Returns tasks to their queues without using up an attempt: `POST /v1/leases/release`.
@@ -240,4 +271,7 @@ pub struct Release {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[cfg_attr(feature = "schema", schemars(transform = limits::children))]
     pub children: BTreeMap<String, Vec<Child>>,
+    /// The most memory that the task has used under this lease. It goes into the metrics of its kind, and is not stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_peak_bytes: Option<u64>,
 }

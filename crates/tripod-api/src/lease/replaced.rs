@@ -132,6 +132,33 @@ pub struct Heartbeat {
     pub progress: Option<Box<RawValue>>,
 }
 
+/// Completes tasks: `POST /v1/leases/complete`.
+#[deprecated(note = "use `work::Completions`, which can report memory")]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Completions {
+    /// The tasks.
+    #[cfg_attr(feature = "schema", schemars(length(max = limits::CLAIMS_MAX)))]
+    pub claims: Vec<Completion>,
+}
+
+/// Completes a task.
+#[deprecated(note = "use `work::Completion`, which can report memory")]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Completion {
+    /// The ID of the task.
+    pub task: u64,
+    /// The token of the lease.
+    pub token: u64,
+    /// The result, for clients that read the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(transform = limits::json))]
+    pub result: Option<Box<RawValue>>,
+}
+
 /// Reports failed attempts: `POST /v1/leases/fail`.
 #[deprecated(note = "use `work::Failures`, which knows steps, children and kinds")]
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -10,11 +10,8 @@ use futures_util::future::join_all;
 use tripod::queue::{
     AfterSave, Answers, Claim, DurableQueue, QueueError, Refusal, Table, TaskId, TaskState,
 };
-use tripod_api::work::{Failures, Heartbeats, Release, Releases};
-use tripod_api::{
-    Completion, Completions, Problem, ProblemKind, RawValue, TaskAnswer, TaskAnswers,
-    is_command_queue,
-};
+use tripod_api::work::{Completion, Completions, Failures, Heartbeats, Release, Releases};
+use tripod_api::{Problem, ProblemKind, RawValue, TaskAnswer, TaskAnswers, is_command_queue};
 
 use super::tasks::combine;
 use crate::access::tokens::Role;
