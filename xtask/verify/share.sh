@@ -69,22 +69,28 @@ done
 anonymous_mib() { awk '$1 == "anon" || $1 == "total_rss" { print int($2 / 1048576) }' "$group/memory.stat"; }
 
 # Runs all projects, so many at once and with these words in front. Sets `failed`, `peak_mib` and `seconds`.
+# What has not ended after 150 seconds has failed.
 contest() {
-    local title="$1" at_once="$2" before="$3" begin="$EPOCHREALTIME" runner now
-    rm -f ./*/failed
+    local title="$1" at_once="$2" before="$3" begin="$EPOCHREALTIME" deadline=$((SECONDS + 150)) runner now
+    touch "${projects[@]/%//failed}"
     touch ./*/src/lib.rs
     (
         echo "$BASHPID" >"$group/cgroup.procs"
         # The shell of each terminal expands these.
         # shellcheck disable=SC2016
         printf '%s\n' "${projects[@]}" | BEFORE="$before" xargs -P "$at_once" -I {} \
-            sh -c 'cd {} && script -qec "$BEFORE $(cat command)" output </dev/null >/dev/null || touch failed'
+            sh -c 'cd {} && script -qec "$BEFORE $(cat command)" output </dev/null >/dev/null && rm failed'
     ) &
     runner=$! peak_mib=0
     while kill -0 "$runner" 2>/dev/null; do
         now="$(anonymous_mib)"
         ((now <= peak_mib)) || peak_mib="$now"
+        # A group at its limit may page its programs in and out for hours before the kernel kills one.
+        ((SECONDS < deadline)) || xargs -r kill -KILL <"$group/cgroup.procs" 2>/dev/null || true
         sleep 0.05
+    done
+    while grep -q . "$group/cgroup.procs"; do
+        xargs -r kill -KILL <"$group/cgroup.procs" 2>/dev/null || true
     done
     failed="$(find . -maxdepth 2 -name failed | wc -l)"
     seconds="$(awk "BEGIN { printf \"%.1f\", ${EPOCHREALTIME/,/.} - ${begin/,/.} }")"
