@@ -1,4 +1,4 @@
-//! Runs commands under a memory budget, for `tripod map`, `tripod run` and `tripod serve`.
+//! Runs commands under a memory budget, for `tripod map`, `run`, `serve` and `work`.
 //!
 //! The [`Runner`] decides how much memory to reserve for a command, when to submit it, and whether to rerun it with
 //! more. The caller chooses the commands, handles retries and reports results. A command passes these modules:
@@ -11,6 +11,7 @@
 //! | [`command`], [`child`] | start its process, read its output, and wait for its end |
 //! | [`monitor`] | measures it, and carries out what the [rules](tripod_machine::rules) decide |
 //! | `leftovers` | decides which of its background processes may finish |
+//! | [`warm`] | changes its reservation, if it runs one task after the other |
 //!
 //! [`eta`], `workload` and `telemetry` report progress, and [`signals`] receives the signals that the supervisor forwards.
 //!
@@ -46,7 +47,7 @@ use command::{Finished, Outcome, Output, RunnerContext, Spec};
 pub use error::CommandError;
 use gate::Gate;
 use monitor::MemoryMonitor;
-pub use need::{Demand, Need};
+pub use need::{Demand, Need, SMALL_BYTES};
 use sharing::Sharing;
 use slots::Slots;
 use submitted::{Submitted, SubmittedCommand};
@@ -65,6 +66,7 @@ pub mod signals;
 pub mod slots;
 mod submitted;
 mod telemetry;
+pub mod warm;
 mod workload;
 
 /// The smallest reservation: less than any process needs.
@@ -98,6 +100,18 @@ impl Limits {
         let commands_bytes = budget_bytes - cap::spare_bytes(budget_bytes);
         let reservation_bytes = (commands_bytes / jobs.get() as u64).max(RESERVATION_BYTES_MIN);
         Self { jobs, budget_bytes, reservation_bytes, default_bytes: None }
+    }
+
+    /// The limits for `--jobs` and `--mem`, with their defaults; `None` if the budget is unknown or too small.
+    pub fn of_options(
+        jobs: Option<NonZeroUsize>,
+        given_bytes: Option<u64>,
+        ledger: &ledger::Settings,
+    ) -> Option<Self> {
+        let budget_bytes = given_bytes.or_else(|| default_budget_bytes(ledger));
+        let budget_bytes = budget_bytes.filter(|bytes| *bytes >= RESERVATION_BYTES_MIN)?;
+        let limits = Self::in_equal_shares(jobs.unwrap_or_else(capacity::processors), budget_bytes);
+        Some(Self { default_bytes: given_bytes.is_none().then_some(budget_bytes), ..limits })
     }
 
     /// Whether only one command runs at a time, so that commands keep their order.
@@ -193,6 +207,8 @@ pub struct Runner {
     is_stopping: bool,
     /// Since when all commands wait for the resources of services.
     stuck_since: Option<Instant>,
+    /// When the task of a warm command last waited for the ledger.
+    last_request: Option<Instant>,
 }
 
 impl Runner {
@@ -261,6 +277,7 @@ impl Runner {
             sample_due: Instant::now(),
             is_stopping: false,
             stuck_since: None,
+            last_request: None,
         })
     }
 

@@ -18,6 +18,7 @@ use tripod_os::process::cgroup::CommandGroup;
 use tripod_os::process::{descriptor_table, table, thread_priority};
 use tripod_os::signal::Signal;
 
+use super::warm::Usage;
 use command::MonitoredCommand;
 use commands::Commands;
 
@@ -205,6 +206,27 @@ impl MemoryMonitor {
         if has_changed {
             self.sample_by(&mut shared, now);
         }
+    }
+
+    /// Begins a task of a warm command with this reservation; false if there is no room, or the command is ending.
+    pub(crate) fn assign(&self, entry: Entry, reservation_bytes: u64) -> bool {
+        let now = Instant::now();
+        let mut shared = self.lock();
+        let is_free = shared.commands.paused_by_cap().next().is_none();
+        let command = shared.commands.numbered(entry.number).filter(|_| is_free);
+        if !command.is_some_and(|command| command.assign(entry, reservation_bytes, now)) {
+            return false;
+        }
+        if let Some(wait) = shared.commands.next_sample() {
+            self.sample_by(&mut shared, now + wait);
+        }
+        true
+    }
+
+    /// Ends the task of a warm command.
+    pub(crate) fn rest(&self, entry: Entry, was_instant: bool) -> Usage {
+        let commands = &mut self.lock().commands;
+        commands.numbered(entry.number).map(|it| it.rest(entry, was_instant)).unwrap_or_default()
     }
 
     /// Lets the commands grow beyond the cap by `bytes` together, unless they already may by more.

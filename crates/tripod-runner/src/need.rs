@@ -15,9 +15,9 @@ use super::{Limits, RESERVATION_BYTES_MIN};
 /// How often to kill a command for memory and double its reservation, before it runs alone.
 const DOUBLINGS_MAX: u32 = 3;
 /// The most that a command without an estimate asks of the machine's ledger. If that is too little, it is rerun.
-const GUESS_BYTES_MAX: u64 = 256 << 20;
+pub(super) const GUESS_BYTES_MAX: u64 = 256 << 20;
 /// Commands that are estimated to need less do not ask the ledger. A learned need includes a margin of 50 MiB.
-const SMALL_BYTES: u64 = 64 << 20;
+pub const SMALL_BYTES: u64 = 64 << 20;
 
 /// What is known of the memory of a command. It is kept across attempts.
 #[derive(Debug, Clone)]
@@ -51,7 +51,7 @@ pub struct Demand {
     duration_us: Option<u64>,
 }
 
-fn unless_small(bytes: u64) -> u64 {
+pub(super) fn unless_small(bytes: u64) -> u64 {
     if bytes < SMALL_BYTES { 0 } else { bytes }
 }
 

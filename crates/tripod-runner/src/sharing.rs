@@ -20,8 +20,11 @@ use tripod_machine::rules::{Entry, LedgerView, State};
 use tripod_os::capacity;
 use tripod_os::process::cgroup::CommandGroups;
 
-use super::CommandError;
 use super::monitor::MemoryMonitor;
+use super::{CommandError, SMALL_BYTES};
+
+/// The number of the entry that asks for more memory for a warm command.
+const REQUEST: u64 = u64::MAX;
 
 /// The run's membership in the ledger, for the runner and the tasks of its commands.
 #[derive(Debug)]
@@ -106,6 +109,44 @@ impl Sharing {
             admitted.await.unwrap_or(Ok(()))?;
         }
         Ok(admission)
+    }
+
+    /// Asks for more memory for a warm command, unless an earlier request covers it. Returns whether it is granted.
+    pub(super) fn request(&self, entry: &Entry) -> bool {
+        let membership = &mut self.lock().memory;
+        let need_bytes = entry.need_bytes.min(membership.beside_services_bytes());
+        let earlier = membership.member.entry(REQUEST);
+        if earlier.is_none_or(|earlier| earlier.need_bytes + SMALL_BYTES < need_bytes) {
+            membership.ask(&Entry { number: REQUEST, ..*entry });
+        }
+        !membership.waiting.contains_key(&REQUEST)
+    }
+
+    pub(super) fn request_waits(&self) -> bool {
+        self.lock().memory.waiting.contains_key(&REQUEST)
+    }
+
+    pub(super) fn withdraw_request(&self) {
+        // Others have to see the grant in the entry of its command first.
+        self.lock().memory.turn();
+        drop(Admission { sharing: self, number: REQUEST });
+    }
+
+    /// Replaces the entry of a warm command that begins or ends a task. Others see it after the next turn.
+    pub(super) fn renew(&self, entry: &Entry, used_bytes: u64) {
+        let (membership, now) = (&mut self.lock().memory, ledger::now());
+        let earlier = membership.member.entry(entry.number).copied().unwrap_or_default();
+        if membership.accounts && earlier.state != State::Evicted {
+            membership.member.add(Entry {
+                state: State::Running,
+                arrived: now,
+                started: now,
+                active: now,
+                budget_bytes: earlier.budget_bytes,
+                used_bytes,
+                ..*entry
+            });
+        }
     }
 
     /// Reports what the commands use, and admits, pauses, resumes and kills them as the rules for the machine say.

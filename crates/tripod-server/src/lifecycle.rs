@@ -23,7 +23,7 @@ use tripod_machine::ledger;
 use tripod_os::signal::SIGTSTP;
 use tripod_os::{capacity, private, systemd};
 use tripod_runner::signals::Signals;
-use tripod_runner::{Limits, RESERVATION_BYTES_MIN, monitor};
+use tripod_runner::{Limits, monitor};
 
 use crate::access::tokens::Tokens;
 use crate::access::{self, ListenerKind};
@@ -302,13 +302,8 @@ fn report_on_process(metrics: &MetricsCollector) -> Option<RuntimeMetrics> {
 /// The memory and concurrency limits for commands, and the ledger that they share.
 fn limits(options: &Options) -> Result<(Limits, ledger::Settings), ServeError> {
     let ledger = ledger::Settings::load()?;
-    let budget_bytes =
-        options.command_memory_bytes.or_else(|| tripod_runner::default_budget_bytes(&ledger));
-    let budget_bytes = budget_bytes.filter(|bytes| *bytes >= RESERVATION_BYTES_MIN);
-    let jobs = options.jobs.unwrap_or_else(capacity::processors);
-    let limits = Limits::in_equal_shares(jobs, budget_bytes.ok_or(ServeError::BudgetTooSmall)?);
-    let default_bytes = budget_bytes.filter(|_| options.command_memory_bytes.is_none());
-    Ok((Limits { default_bytes, ..limits }, ledger))
+    let limits = Limits::of_options(options.jobs, options.command_memory_bytes, &ledger);
+    Ok((limits.ok_or(ServeError::BudgetTooSmall)?, ledger))
 }
 
 /// Logs on drop whether other users had access to the tasks. So the warning follows the line with the address, which

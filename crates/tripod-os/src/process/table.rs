@@ -236,6 +236,24 @@ pub fn ignores_interrupt(pid: i32) -> Option<bool> {
     (!is_portable()).then(|| mask.is_some_and(|mask| mask & (1 << (libc::SIGINT - 1)) != 0))
 }
 
+/// How far the resident memory of `pid` is below its peak, which then begins anew (proc_pid_clear_refs(5)). Only Linux tells.
+pub(super) fn take_freed_bytes(pid: i32) -> Option<u64> {
+    let status =
+        kernel_file::read(format!("/proc/{pid}/status")).ok().filter(|_| !is_portable())?;
+    let kib = |name| -> Option<u64> {
+        status
+            .lines()
+            .find_map(|line| line.strip_prefix(name))?
+            .split_whitespace()
+            .next()?
+            .parse()
+            .ok()
+    };
+    let freed_kib = kib("VmHWM:")?.saturating_sub(kib("VmRSS:")?);
+    (freed_kib > 0 && fs::write(format!("/proc/{pid}/clear_refs"), "5").is_ok())
+        .then_some(freed_kib << 10)
+}
+
 /// The name of the program that `pid` runs.
 pub fn name(pid: i32) -> Option<String> {
     if is_portable() {

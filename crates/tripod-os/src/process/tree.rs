@@ -227,6 +227,24 @@ impl Tree {
         self.peak_bytes.max(largest_process_bytes.saturating_sub(file_bytes)).max(exceeded_bytes)
     }
 
+    /// Measures a command that goes on, and returns the most that it has needed since the last call.
+    pub fn take_peak_bytes(&mut self, now: Instant) -> u64 {
+        // After an error the earlier measurement stays valid.
+        let _ = self.measure(now);
+        let freed_bytes = self.pids().iter().filter_map(|pid| table::take_freed_bytes(*pid)).max();
+        let seen_bytes = std::mem::replace(&mut self.peak_bytes, self.confirmed_bytes);
+        // The kernel's figure includes files that were mapped meanwhile.
+        let file_bytes = self.processes.file_bytes_max;
+        let unmapped_bytes = std::mem::replace(&mut self.file_bytes_max, file_bytes) - file_bytes;
+        seen_bytes
+            .max(self.confirmed_bytes + freed_bytes.unwrap_or(0).saturating_sub(unmapped_bytes))
+    }
+
+    /// Takes the command for one that may grow fast from now on, as at its start.
+    pub fn expect_growth(&mut self, now: Instant) {
+        (self.growth_rate, self.measured) = (GrowthRate::FRESH, now);
+    }
+
     /// Whether the kernel or systemd-oomd has killed a process of the command; `None` without a control group.
     pub fn was_killed_for_memory(&self) -> Option<bool> {
         self.group.as_ref().map(CommandGroup::was_killed_for_memory)
@@ -312,7 +330,7 @@ impl Tree {
     /// Continues the processes after a pause. Does nothing once a measurement has seen them all run.
     pub fn resume(&mut self, now: Instant) {
         if self.run_state.is_paused() {
-            (self.growth_rate, self.measured) = (GrowthRate::FRESH, now);
+            self.expect_growth(now);
             self.run_state.resume();
         }
         self.send_due_signal();

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::io;
 use std::time::Instant;
 
-use tripod::{Reservation, TaskContext};
+use tripod::{Priority, Reservation, TaskContext};
 use tripod_machine::rules::cap::Reserved;
 use tripod_machine::rules::{Entry, State};
 use tripod_os::clock;
@@ -12,6 +12,8 @@ use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
 
 use super::NewCommand;
+use crate::RESERVATION_BYTES_MIN;
+use crate::warm::Usage;
 
 #[derive(Debug)]
 pub(super) struct MonitoredCommand {
@@ -104,6 +106,40 @@ impl MonitoredCommand {
 
     pub(super) fn reserved_bytes(&self) -> u64 {
         self.reservation().map_or(u64::MAX, |own| own.bytes() + self.raised_bytes)
+    }
+
+    /// Makes a warm command count as one that starts now, if its reservation can grow to `bytes`.
+    pub(super) fn assign(&mut self, entry: Entry, bytes: u64, now: Instant) -> bool {
+        let grows = |own: &Reservation| own.try_grow(bytes.saturating_sub(own.bytes())).is_ok();
+        let is_well = matches!(self.phase, Phase::Running(_)) && self.entry.state == State::Running;
+        let is_assigned = is_well && self.reservation().is_some_and(grows);
+        if is_assigned {
+            self.renew(entry, bytes);
+            self.tree.expect_growth(now);
+        }
+        is_assigned
+    }
+
+    /// Shrinks the reservation of a warm command to what it uses. It is the first to be killed if another needs room.
+    pub(super) fn rest(&mut self, entry: Entry, was_instant: bool) -> Usage {
+        let peak_bytes = if was_instant {
+            self.tree.confirmed_bytes()
+        } else {
+            self.tree.take_peak_bytes(Instant::now())
+        };
+        let kept_bytes = self.tree.used_bytes() + RESERVATION_BYTES_MIN;
+        if let Some(own) = self.context.memory() {
+            own.shrink(own.bytes().saturating_sub(kept_bytes));
+            self.raised_bytes = self.raised_bytes.min(kept_bytes - own.bytes());
+        }
+        self.renew(Entry { priority: Priority::Low, may_rerun: true, ..entry }, 0);
+        Usage { used_bytes: self.tree.confirmed_bytes(), peak_bytes }
+    }
+
+    fn renew(&mut self, entry: Entry, promised_bytes: u64) {
+        let now = clock::now();
+        self.entry = Entry { state: self.entry.state, started: now, active: now, ..entry };
+        self.first_reserved_bytes = promised_bytes;
     }
 
     /// The command as the rules for the cap see it. An ended one needs nothing more.

@@ -69,6 +69,10 @@ impl Commands {
         self.all.iter_mut().find(|command| command.id == id)
     }
 
+    pub(super) fn numbered(&mut self, number: u64) -> Option<&mut MonitoredCommand> {
+        self.all.iter_mut().find(|command| command.entry.number == number)
+    }
+
     /// Removes a command. Its reservation goes to the paused commands, before any that has not started.
     pub(super) fn remove(&mut self, id: u64) -> Option<MonitoredCommand> {
         let ended = self.all.remove(self.all.iter().position(|command| command.id == id)?);

@@ -1,0 +1,89 @@
+//! Commands that stay, and run one task after the other. Their reservation follows the task.
+
+use std::time::{Duration, Instant};
+
+use tripod::Priority;
+use tripod_machine::rules::Entry;
+
+use super::Runner;
+use super::need::{GUESS_BYTES_MAX, unless_small};
+
+/// How long memory that the ledger has granted waits for its task.
+const GRANT_LASTS: Duration = Duration::from_secs(2);
+
+/// The task that a warm command is about to run.
+#[derive(Debug, Clone, Copy)]
+pub struct Assignment {
+    /// What the command uses now.
+    pub used_bytes: u64,
+    pub reservation_bytes: u64,
+    /// Whether that is only an equal share of the budget.
+    pub is_guess: bool,
+    pub priority: Priority,
+    pub has_timeout: bool,
+}
+
+/// The memory of a warm command after a task.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Usage {
+    pub used_bytes: u64,
+    /// The most since its previous task.
+    pub peak_bytes: u64,
+}
+
+impl Runner {
+    /// Reserves memory for the next task of a warm command. Returns false if the cap or the machine has no room now.
+    /// In the second case, the request keeps [its place in the ledger](Self::waits_for_machine).
+    pub fn assign(&mut self, number: u64, task: Assignment) -> bool {
+        let more_bytes = task.reservation_bytes.saturating_sub(task.used_bytes);
+        let more_bytes = if task.is_guess { more_bytes.min(GUESS_BYTES_MAX) } else { more_bytes };
+        let request = Entry {
+            need_bytes: unless_small(more_bytes),
+            is_guess: task.is_guess,
+            priority: task.priority,
+            may_pause: !task.has_timeout,
+            may_rerun: true,
+            has_cap: true,
+            ..Entry::default()
+        };
+        let (sharing, asks) = (&self.environment.sharing, request.need_bytes > 0);
+        if asks {
+            self.last_request = Some(Instant::now());
+            if !sharing.request(&request) {
+                return false;
+            }
+        }
+        let entry = Entry { number, need_bytes: task.used_bytes + request.need_bytes, ..request };
+        let is_assigned = self.environment.monitor.assign(entry, task.reservation_bytes);
+        if is_assigned {
+            sharing.renew(&entry, task.used_bytes);
+        }
+        if asks {
+            self.last_request = None;
+            sharing.withdraw_request();
+        }
+        is_assigned
+    }
+
+    /// Returns what a warm command does not use of its reservation. It is measured first, unless its task `was_instant`.
+    pub fn rest(&self, number: u64, was_instant: bool) -> Usage {
+        // The ledger takes it for a service, for whose end nobody waits.
+        let entry = Entry { number, has_cap: true, ..Entry::default() };
+        let usage = self.monitor().rest(entry, was_instant);
+        self.environment.sharing.renew(&entry, usage.used_bytes);
+        usage
+    }
+
+    /// Whether a task still waits for the machine's ledger. Gives up a grant that no task has taken.
+    pub fn waits_for_machine(&mut self) -> bool {
+        let Some(since) = &mut self.last_request else { return false };
+        let waits = self.environment.sharing.request_waits();
+        if waits {
+            *since = Instant::now();
+        } else if since.elapsed() > GRANT_LASTS {
+            self.last_request = None;
+            self.environment.sharing.withdraw_request();
+        }
+        waits
+    }
+}
