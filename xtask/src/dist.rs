@@ -112,6 +112,9 @@ impl Release {
             }
         }
         files::remove(&staging)?;
+        if self.builds.iter().any(|build| !build.is_given) {
+            packages.push(wheel::python_package(self, folder)?);
+        }
         if let Some(repository) = &self.repository
             && self.builds.len() == Platform::ALL.len()
         {
@@ -127,7 +130,9 @@ impl Release {
 /// Fails before the builds, which take long.
 fn find_tools() -> Result<(), TaskError> {
     let python = "the tools of `pip install -r xtask/requirements.txt`";
-    for (program, what) in [("cargo-zigbuild", python), ("wheel", python), ("dpkg-deb", "dpkg")] {
+    for (program, what) in
+        [("cargo-zigbuild", python), ("wheel", python), ("uv", python), ("dpkg-deb", "dpkg")]
+    {
         output(Command::new(program).arg("--help")).map_err(|_| TaskError::Needs { what })?;
     }
     Ok(())

@@ -56,6 +56,14 @@ export UV_TOOL_DIR=$folder/uv/tools UV_TOOL_BIN_DIR=$folder/uv/bin UV_NO_CACHE=1
 install_as uv uv tool install --quiet --no-index --find-links "$packages" "tripod-cli==$version"
 try uv/bin
 
+uv venv --quiet python
+uv pip install --quiet --python python --no-index --find-links "$packages" "tripod-cli==$version" "tripod-tasks==$version"
+python/bin/tripod work --help >/dev/null
+python/bin/python -c 'import tripod.testing
+app = tripod.App()
+with tripod.testing.Queue(app):
+    assert app.task(lambda number: number + 1).add(1).result() == 2'
+
 export PIPX_HOME=$folder/pipx PIPX_BIN_DIR=$folder/pipx/bin PIPX_MAN_DIR=$folder/pipx/man
 install_as pipx pipx install --quiet "$packages/tripod_cli-$version"-*"$system"*"$(uname -m)".whl
 try pipx/bin

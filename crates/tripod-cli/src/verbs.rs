@@ -73,6 +73,8 @@ mod top;
 #[cfg(feature = "serve")]
 mod wait;
 mod why;
+#[cfg(feature = "serve")]
+mod work;
 pub(crate) mod xargs;
 
 #[derive(Debug, Subcommand)]
@@ -85,6 +87,8 @@ pub(crate) enum Verb {
     Replay(replay::ReplayArgs),
     #[cfg(feature = "serve")]
     Serve(serve::ServeArgs),
+    #[cfg(feature = "serve")]
+    Work(work::WorkArgs),
     #[cfg(feature = "serve")]
     Token(token::TokenArgs),
     #[cfg(feature = "serve")]
@@ -113,6 +117,8 @@ impl Verb {
         match &self {
             #[cfg(feature = "serve")]
             Self::Serve(args) => start_log(args.log_format, LevelFilter::INFO),
+            #[cfg(feature = "serve")]
+            Self::Work(args) => start_log(args.log_format, LevelFilter::INFO),
             _ => start_log(LogFormat::Text, LevelFilter::ERROR),
         }
         match self {
@@ -124,6 +130,8 @@ impl Verb {
             Self::Why(args) => why::run(&args),
             #[cfg(feature = "serve")]
             Self::Serve(args) => serve::run(args),
+            #[cfg(feature = "serve")]
+            Self::Work(args) => work::run(args),
             #[cfg(feature = "serve")]
             Self::Token(args) => remote::block_on(token::run(&args)),
             #[cfg(feature = "serve")]

@@ -53,8 +53,8 @@ fn packages_work_outside_the_checkout_and_are_the_same_each_time() {
     assert_eq!(sums, files::read(&second.join(CHECKSUMS)).unwrap());
     assert_eq!(
         sums.lines().count(),
-        11,
-        "four archives, four wheels, two Debian packages and the formula"
+        12,
+        "four archives, five wheels, two Debian packages and the formula"
     );
 
     let formula = files::read(&first.join(formula::FILE)).unwrap();
@@ -157,4 +157,10 @@ fn install_from_git_gives_a_program_that_runs() {
         text(wrapper.to_str().unwrap(), &["--no-learn", "echo", "ran"], folder.path()),
         "ran\n"
     );
+}
+
+#[test]
+fn the_python_package_has_the_version_of_the_programs() {
+    let project = files::read(&crate::workspace_root().join("python/pyproject.toml")).unwrap();
+    assert!(project.contains(&format!("\nversion = \"{VERSION}\"\n")));
 }

@@ -1,4 +1,5 @@
-//! The Python wheel, for `uv tool install` and `pipx`. The binaries are its scripts, so no Python starts when they run.
+//! The wheels. That of the programs is for `uv tool install` and `pipx`: the binaries are its scripts, so no Python starts
+//! when they run. That of the Python package suits every system.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -34,6 +35,17 @@ pub(super) fn package(
     command.args(["pack", "--dest-dir"]).arg(folder).arg(tree);
     output(command.env("SOURCE_DATE_EPOCH", &release.time))?;
     Ok(folder.join(format!("{name}-py3-none-{}.whl", tags.join("."))))
+}
+
+/// Makes the wheel of the folder `python`.
+pub(super) fn python_package(release: &Release, folder: &Path) -> Result<PathBuf, TaskError> {
+    let mut command = Command::new("uv");
+    command
+        .args(["build", "--wheel", "--no-create-gitignore", "--out-dir"])
+        .arg(folder)
+        .arg(release.root.join("python"));
+    output(command.env("SOURCE_DATE_EPOCH", &release.time))?;
+    Ok(folder.join(format!("tripod_tasks-{VERSION}-py3-none-any.whl")))
 }
 
 fn metadata(release: &Release) -> String {

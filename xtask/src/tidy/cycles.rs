@@ -18,6 +18,7 @@ pub(super) const CRATES: &[&str] = &[
     "tripod-share",
     "tripod-runner",
     "tripod-client",
+    "tripod-work",
     "tripod-server",
 ];
 

@@ -48,9 +48,22 @@ const LAYERS: [(&str, &[&str]); 20] = [
     ),
     ("tripod-client", &["tripod-api", "tripod-os", "tripod-text"]),
     (
+        "tripod-work",
+        &[
+            "tripod",
+            "tripod-api",
+            "tripod-client",
+            "tripod-machine",
+            "tripod-os",
+            "tripod-runner",
+            "tripod-text",
+        ],
+    ),
+    (
         "tripod-cli",
         &[
             "tripod-client",
+            "tripod-work",
             "tripod-server",
             "tripod-share",
             "tripod-fleet",

@@ -157,6 +157,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         fleet(),
         static_build(),
         real_builds(root),
+        Check::new("pipeline", Load::Machine, with_release(root, "pipeline.py")),
         Check::new("rolling-upgrade", Load::Machine, words("xtask/verify/upgrade.sh")),
         portable_command(),
         Check::new("slow-line", Load::Machine, ignored_test("crosses_a_slow_line")),
@@ -559,17 +560,22 @@ fn portable_command() -> Check {
     }
 }
 
+/// Runs a script of `xtask/verify` with the path of a release build.
+fn with_release(root: &Path, script: &str) -> Vec<String> {
+    let script =
+        format!(r#""$0" build --release --locked -p tripod-cli && xtask/verify/{script} "$1""#);
+    let tripod = build_folder(root).join("release/tripod").display().to_string();
+    [words("sh -c"), vec![script, cargo_program(), tripod]].concat()
+}
+
 /// Published projects, each alone and under the shims of a release build.
 fn real_builds(root: &Path) -> Check {
-    let script = r#""$0" build --release --locked -p tripod-cli && xtask/verify/builds.py "$1""#;
-    let tripod = build_folder(root).join("release/tripod").display().to_string();
-    let command = [words("sh -c"), vec![script.to_owned(), cargo_program(), tripod]].concat();
     Check {
         tool: Some(Tool {
             probe: words("micromamba --version"),
             remedy: "see the head of xtask/verify/builds.py",
         }),
-        ..Check::new("real-builds", Load::Machine, command)
+        ..Check::new("real-builds", Load::Machine, with_release(root, "builds.py"))
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each page has its own working and home directory. Its `sh` blocks run there in order, in bash,
 //! up to the first command that fails. A line that begins with `tripod serve` starts a server on a
-//! free loopback port, and `kill %1` stops it.
+//! free loopback port, and `kill %1` stops it. A block of Python or JavaScript is a file, which its first line names.
 
 use std::fs;
 use std::path::Path;
@@ -78,6 +78,13 @@ const PAGES: &[Page] = &[
             "starts in ",
         ],
     },
+    Page {
+        name: "python",
+        setup: "",
+        changes: &[],
+        prints: &["ONE TWO\n", "acme: data:", "tester: data:"],
+    },
+    Page { name: "work", setup: "", changes: &[], prints: &[r#""result": 14"#] },
     Page {
         name: "serve",
         setup: "
@@ -155,6 +162,7 @@ impl Reader {
         for name in ["CURL_HOME", "TRIPOD_KEYS", "TRIPOD_LOG", "TRIPOD_TOKEN", "TRIPOD_URL"] {
             bash.env_remove(name);
         }
+        crate::python::with_package(&mut bash);
         bash
     }
 
@@ -200,9 +208,9 @@ impl Reader {
     }
 }
 
-/// The `sh` blocks of a page.
-fn blocks(text: &str) -> impl Iterator<Item = &str> {
-    text.split("\n```sh\n").skip(1).map(|rest| rest.split("\n```").next().unwrap())
+/// The blocks of a page in this language.
+fn blocks<'a>(text: &'a str, language: &'a str) -> impl Iterator<Item = &'a str> {
+    text.split("\n```").filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
 }
 
 pub(crate) fn is_installed(program: &str) -> bool {
@@ -216,7 +224,10 @@ pub(crate) fn is_installed(program: &str) -> bool {
 
 #[test]
 fn the_commands_of_the_guides_succeed() {
-    if !["bash", "curl", "jq", "make", "openssl", "xz"].into_iter().all(is_installed) {
+    if !["bash", "curl", "jq", "make", "node", "openssl", "python3", "xz"]
+        .into_iter()
+        .all(is_installed)
+    {
         return;
     }
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guide");
@@ -224,18 +235,22 @@ fn the_commands_of_the_guides_succeed() {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let text = fs::read_to_string(&path).unwrap();
-        if blocks(&text).next().is_none() {
+        if blocks(&text, "sh").next().is_none() {
             continue;
         }
         let name = path.file_stem().unwrap().to_str().unwrap();
         let page = PAGES.iter().find(|page| page.name == name);
         let page = page.unwrap_or_else(|| panic!("{name}.md has commands: add it to PAGES"));
-        let mut commands: Vec<_> = blocks(&text).map(str::to_owned).collect();
+        let mut commands: Vec<_> = blocks(&text, "sh").map(str::to_owned).collect();
         for (from, to) in page.changes {
             assert!(commands.iter().any(|block| block.contains(from)), "{name}.md has no `{from}`");
             commands.iter_mut().for_each(|block| *block = block.replace(from, to));
         }
         let mut reader = Reader::new();
+        for file in blocks(&text, "python").chain(blocks(&text, "js")) {
+            let name = file.split_whitespace().nth(1).unwrap();
+            fs::write(reader.bench.path().join(name), file).unwrap();
+        }
         reader.enter(page.setup);
         for block in &commands {
             let (skipped, run): (Vec<_>, Vec<_>) = block

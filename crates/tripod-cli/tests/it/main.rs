@@ -30,6 +30,7 @@ mod output;
 mod parallel;
 mod printable;
 mod prompts;
+mod python;
 mod queue_files;
 mod released;
 mod replay;

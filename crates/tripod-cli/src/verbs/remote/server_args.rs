@@ -2,6 +2,7 @@
 //! socket of the user's own server.
 
 use std::env;
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -46,12 +47,25 @@ enum TokenFileError {
 
 impl ServerArgs {
     pub(crate) fn client(&self) -> Result<Client, Failure> {
+        Ok(self.client_and_variables()?.0)
+    }
+
+    /// Also returns the variables that lead another program to the same server.
+    pub(crate) fn client_and_variables(
+        &self,
+    ) -> Result<(Client, Vec<(OsString, OsString)>), Failure> {
         let addresses = match self.server.clone().or_else(|| variable("TRIPOD_URL")) {
             Some(text) => Address::parse_list(&text).map_err(Failure::usage)?,
             None => vec![Address::Socket(socket::client_path())],
         };
         let token = self.token().map_err(Failure::usage)?;
-        Client::new(addresses, token.as_deref(), self.stale).map_err(client_failure)
+        let client =
+            Client::new(addresses, token.as_deref(), self.stale).map_err(client_failure)?;
+        let variables = [("TRIPOD_URL", self.server.clone()), ("TRIPOD_TOKEN", token)].into_iter();
+        Ok((
+            client,
+            variables.filter_map(|(name, value)| Some((name.into(), value?.into()))).collect(),
+        ))
     }
 
     fn token(&self) -> Result<Option<String>, TokenFileError> {

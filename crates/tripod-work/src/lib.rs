@@ -1,0 +1,60 @@
+//! `tripod work`: leases the tasks that fit into a memory budget, and feeds them to warm processes of a program.
+//!
+//! Each process is a command of a [`Runner`](tripod_runner::Runner), which measures it and enforces the budget.
+//!
+//! | module | job |
+//! |---|---|
+//! | `worker` | the loop that joins the others |
+//! | `rules` | decides which task fits into which process |
+//! | `estimates` | learns the memory of each kind |
+//! | `process`, `protocol` | start a process, and exchange lines of JSON with it |
+//! | `server` | sends requests, renews leases, and delivers reports |
+#![allow(
+    missing_docs,
+    clippy::missing_errors_doc,
+    reason = "a part of the program `tripod`, without a stable API"
+)]
+
+use std::ffi::OsString;
+use std::io;
+use std::time::Duration;
+
+use tripod_client::{Client, ClientError};
+use tripod_machine::ledger;
+use tripod_runner::Limits;
+
+pub use worker::run;
+
+mod estimates;
+mod process;
+mod protocol;
+mod rules;
+mod server;
+mod worker;
+
+#[derive(Debug)]
+pub struct Options {
+    pub client: Client,
+    /// The program and its arguments; not empty.
+    pub words: Vec<OsString>,
+    /// What it gets besides the environment of this process.
+    pub variables: Vec<(OsString, OsString)>,
+    pub limits: Limits,
+    pub ledger: ledger::Settings,
+    /// Whether to use and update the estimates of earlier workers.
+    pub remembers: bool,
+    /// How long tasks may go on after a signal.
+    pub drain: Duration,
+    pub lease: Duration,
+}
+
+/// Why a worker has stopped by itself.
+#[derive(Debug, thiserror::Error)]
+pub enum WorkError {
+    #[error("cannot start: {0}")]
+    System(#[from] io::Error),
+    #[error("the program takes no tasks: {0}")]
+    Program(String),
+    #[error(transparent)]
+    Server(ClientError),
+}

@@ -1,0 +1,154 @@
+//! A process of the user's program, and the socket that is its standard input.
+//!
+//! Unlike a further descriptor, standard input passes through `npm`, `uv` and shell scripts. Standard output stays free
+//! for whatever the program prints.
+
+use std::io;
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::pin::pin;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::unix::OwnedReadHalf;
+use tokio::sync::mpsc::{self, UnboundedSender};
+use tripod::Priority;
+use tripod_machine::resources::Uses;
+use tripod_os::signal::Signal;
+use tripod_runner::command::{Finished, Output, Program, Spec, Starter, Stream};
+use tripod_runner::{Need, NoResult, Runner};
+
+use crate::Options;
+use crate::protocol::{self, Failure, LINE_BYTES_MAX, Message, VARIABLE};
+
+/// The time between SIGTERM and SIGKILL.
+pub(crate) const STOP_GRACE: Duration = Duration::from_secs(3);
+/// How long to wait for the last lines of an ended process, if a daemon still has its socket.
+const LAST_LINES_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) enum ProcessEvent {
+    Line(Result<Message, Failure>),
+    /// It comes after all lines.
+    Ended {
+        result: Result<Finished<Inherited>, NoResult>,
+        has_read_all: bool,
+    },
+}
+
+#[derive(Debug)]
+pub(crate) struct Channel {
+    socket: UnixStream,
+    pub(crate) lines: UnboundedSender<String>,
+}
+
+/// The output of a process goes straight to that of the worker.
+#[derive(Debug)]
+pub(crate) struct Inherited;
+
+impl Output for Inherited {
+    fn append(&mut self, _: Stream, _: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Starter for Inherited {
+    fn spawn(&self, mut command: Command) -> io::Result<Child> {
+        command.stdout(Stdio::inherit()).stderr(Stdio::inherit()).spawn()
+    }
+
+    fn shares_process_group(&self) -> bool {
+        false
+    }
+
+    fn stop_signals(&self) -> &[(Signal, Duration)] {
+        &[(Signal::TERM, STOP_GRACE)]
+    }
+}
+
+impl Channel {
+    /// Starts a process with this reservation.
+    pub(crate) fn open(
+        runner: &mut Runner,
+        options: &Options,
+        number: u64,
+        bytes: u64,
+        events: UnboundedSender<(u64, ProcessEvent)>,
+    ) -> io::Result<Self> {
+        let (socket, theirs) = UnixStream::pair()?;
+        socket.set_nonblocking(true)?;
+        let (reader, mut writer) =
+            tokio::net::UnixStream::from_std(socket.try_clone()?)?.into_split();
+        let need = Need::new(Arc::default(), None, Some(bytes), 0, options.limits);
+        let ended =
+            runner.submit(spec(options, number, theirs.into()), &need, Inherited, |_, _| {});
+        let ended = ended.map_err(io::Error::other)?;
+        let (lines, mut unsent) = mpsc::unbounded_channel::<String>();
+        tokio::spawn(async move {
+            while let Some(line) = unsent.recv().await
+                && writer.write_all(line.as_bytes()).await.is_ok()
+            {}
+        });
+        tokio::spawn(async move {
+            let tell = |event| drop(events.send((number, event)));
+            let (mut ended, mut read) = (pin!(ended), pin!(read_lines(reader, tell)));
+            let (result, read) = tokio::select! {
+                read = &mut read => (ended.await, Ok(read)),
+                result = &mut ended => (result, tokio::time::timeout(LAST_LINES_WITHIN, read).await),
+            };
+            // Linux resets a socket that is closed with unread data.
+            tell(ProcessEvent::Ended { result, has_read_all: !matches!(read, Ok(Err(_))) });
+        });
+        Ok(Self { socket, lines })
+    }
+
+    /// Lets the process read the end of its input. It can still write.
+    pub(crate) fn close(&self) {
+        let _ = self.socket.shutdown(Shutdown::Write);
+    }
+}
+
+async fn read_lines(reader: OwnedReadHalf, tell: impl Fn(ProcessEvent)) -> io::Result<()> {
+    let mut reader = BufReader::new(reader);
+    loop {
+        let mut line = Vec::new();
+        (&mut reader).take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line).await?;
+        let is_whole = line.ends_with(b"\n") || line.len() > LINE_BYTES_MAX;
+        let read = protocol::parse(&line).transpose();
+        let is_last = !is_whole || matches!(read, Some(Err(_)));
+        // A process can be killed in the middle of a line.
+        if let Some(read) = read.filter(|read| is_whole || read.is_ok()) {
+            tell(ProcessEvent::Line(read));
+        }
+        if is_last {
+            return Ok(());
+        }
+    }
+}
+
+fn spec(options: &Options, number: u64, input: OwnedFd) -> Spec {
+    let (name, arguments) = (options.words[0].clone(), options.words[1..].to_vec());
+    let version = (VARIABLE.0.into(), VARIABLE.1.into());
+    Spec {
+        number,
+        shown_number: None,
+        attempt: 1,
+        label: name.to_string_lossy().into_owned(),
+        program: Program::Words { name, found: None, arguments },
+        stdin: Some(Arc::new(input.into())),
+        terminal: None,
+        directory: None,
+        variables: options.variables.iter().cloned().chain([version]).collect(),
+        withheld: &[],
+        joins_streams: false,
+        // Until it has a task, it makes way for those that have one.
+        priority: Priority::Low,
+        uses: Uses::default(),
+        timeout: None,
+        cancel_grace: Some(STOP_GRACE),
+        starter: Some(Arc::new(Inherited)),
+    }
+}

@@ -1,0 +1,133 @@
+//! The lines of JSON between the worker and a process. They are the claims of the HTTP API, without task and token.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use tripod_api::{Child, RawValue, Retry};
+
+/// The variable that tells a program the version of the protocol.
+pub(crate) const VARIABLE: (&str, &str) = ("TRIPOD_WORK", "1");
+pub(crate) const LINE_BYTES_MAX: usize = tripod_api::limits::BODY_BYTES_MAX;
+
+pub(crate) type Steps = BTreeMap<String, Box<RawValue>>;
+
+/// A line from a process.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(crate) enum Message {
+    Ready(Abilities),
+    Heartbeat {
+        #[serde(default)]
+        steps: Steps,
+        progress: Option<Box<RawValue>>,
+    },
+    Complete {
+        result: Option<Box<RawValue>>,
+    },
+    Fail(Failure),
+    Release(Wait),
+}
+
+/// The tasks for which a process has code.
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Abilities {
+    pub(crate) queues: BTreeSet<String>,
+    pub(crate) kinds: BTreeSet<String>,
+}
+
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Failure {
+    pub(crate) error: String,
+    pub(crate) retry: Retry,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Wait {
+    pub(crate) steps: Steps,
+    pub(crate) delay_ms: Option<u64>,
+    pub(crate) children: BTreeMap<String, Vec<Child>>,
+}
+
+/// The answer to a heartbeat: nothing, or why its steps were refused.
+#[derive(Debug, Serialize)]
+pub(crate) struct Answer {
+    #[serde(flatten)]
+    pub(crate) refusal: Option<Failure>,
+}
+
+impl Failure {
+    pub(crate) fn new(error: String) -> Self {
+        Self { error, retry: Retry::Backoff }
+    }
+}
+
+/// Reads a line; `None` if it is blank.
+pub(crate) fn parse(line: &[u8]) -> Result<Option<Message>, Failure> {
+    let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii();
+    let invalid = |problem: String, retry| {
+        let start = String::from_utf8_lossy(&text[..text.len().min(120)]);
+        Failure {
+            error: format!(
+                "the program has sent an invalid line: {problem:.300}; it begins with {start}"
+            ),
+            retry,
+        }
+    };
+    if line.len() > LINE_BYTES_MAX {
+        return Err(invalid(format!("it has more than {LINE_BYTES_MAX} bytes"), Retry::Never));
+    }
+    match (!text.is_empty()).then(|| serde_json::from_slice(text)).transpose() {
+        Ok(Some(Message::Ready(ready))) if ready.queues.is_empty() || ready.kinds.is_empty() => {
+            Err(invalid("it needs at least one queue and one kind".to_owned(), Retry::Backoff))
+        }
+        read => read.map_err(|error| invalid(error.to_string(), Retry::Backoff)),
+    }
+}
+
+/// Writes a line. Payloads keep the line breaks of their authors, and some readers also break lines at those of Unicode.
+pub(crate) fn line(value: &impl Serialize) -> String {
+    let text = serde_json::to_string(value).expect("all keys are strings");
+    let breaks = [
+        ('\n', " "),
+        ('\r', " "),
+        ('\u{85}', r"\u0085"),
+        ('\u{2028}', r"\u2028"),
+        ('\u{2029}', r"\u2029"),
+    ];
+    let replace = |text: String, (from, to)| {
+        if text.contains::<char>(from) { text.replace(from, to) } else { text }
+    };
+    breaks.into_iter().fold(text, replace) + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_payload_with_line_breaks_stays_one_line() {
+        let payload = RawValue::from_string("[1,\r\n\"a\u{2028}\\n\"]".to_owned()).unwrap();
+        assert_eq!(line(&payload), "[1,  \"a\\u2028\\n\"]\n");
+    }
+
+    #[test]
+    fn marks_and_blank_lines_are_skipped_and_other_faults_are_named() {
+        let read = |text: &str| parse(text.as_bytes()).map_err(|failure| failure.error);
+        assert!(matches!(read(" \r\n"), Ok(None)));
+        assert!(matches!(
+            read("\u{feff}{\"complete\": {}}\r\n"),
+            Ok(Some(Message::Complete { result: None }))
+        ));
+        for (text, cause) in [
+            ("hello", "it begins with hello"),
+            (r#"{"done": {}}"#, "unknown variant `done`"),
+            (r#"{"complete": {"value": 1}}"#, "unknown field `value`"),
+            (r#"{"ready": {"queues": ["a"], "kinds": []}}"#, "one kind"),
+        ] {
+            assert!(read(text).unwrap_err().contains(cause), "{:?}", read(text));
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Which task fits into which process, and which process has to go. No clock, lock or I/O.
+//!
+//! A process reserves what it uses, plus the need of its task. **Every task fits once no other runs**, with the whole
+//! budget and a fresh process if necessary. Smaller tasks overtake one that waits only while that does not delay it, or
+//! while older ones are in its way anyhow.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+
+use tripod_machine::estimates::with_margin;
+use tripod_machine::rules::cap;
+use tripod_runner::{Limits, RESERVATION_BYTES_MIN, SMALL_BYTES};
+
+/// What a task adds to the memory of a fresh process.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Need<'a> {
+    pub(crate) kind: &'a str,
+    /// `None` for an equal share of the budget.
+    pub(crate) bytes: Option<u64>,
+    /// Whether it was killed for memory before.
+    pub(crate) is_rerun: bool,
+}
+
+/// The most that one task of each kind has left in a process: a model that it has loaded, or a heap to use again.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Kept(HashMap<String, u64>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Starting,
+    Idle,
+    Busy,
+    Ending,
+}
+
+/// A process, as the rules see it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Seen<'a> {
+    pub(crate) number: u64,
+    pub(crate) phase: Phase,
+    /// The position of its latest task among all that have started; 0 if it has had none.
+    pub(crate) turn: u64,
+    pub(crate) used_bytes: u64,
+    pub(crate) reserved_bytes: u64,
+    pub(crate) kept: &'a Kept,
+}
+
+#[derive(Debug)]
+pub(crate) struct Pool<'a> {
+    pub(crate) limits: Limits,
+    pub(crate) processes: Vec<Seen<'a>>,
+    /// What a process uses before its first task.
+    pub(crate) fresh_bytes: u64,
+    /// Whether the machine's ledger lets only small tasks start.
+    pub(crate) waits_for_machine: bool,
+    /// Whether the machine is so short of memory that tasks run one at a time.
+    pub(crate) is_braking: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Placement {
+    Start {
+        number: u64,
+        used_bytes: u64,
+        reservation_bytes: u64,
+    },
+    /// This process has no task, and has to make room first.
+    Stop(u64),
+    /// A process that is ending is in the way.
+    AfterStop,
+    NoProcess,
+    NoMemory,
+}
+
+impl Kept {
+    pub(crate) fn of(&self, kind: &str) -> u64 {
+        self.0.get(kind).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn note(&mut self, kind: &str, bytes: u64) {
+        if bytes > self.of(kind) {
+            self.0.insert(kind.to_owned(), bytes);
+        }
+    }
+
+    /// Whether a process that has grown by `grown_bytes` in all keeps more with each task, and enough to matter.
+    pub(crate) fn is_leak(&self, grown_bytes: u64, limits: Limits) -> bool {
+        grown_bytes
+            > 2 * self.0.values().sum::<u64>() + SMALL_BYTES.max(limits.reservation_bytes / 4)
+    }
+}
+
+impl Pool<'_> {
+    pub(crate) fn count(&self, phase: Phase) -> usize {
+        self.processes.iter().filter(|process| process.phase == phase).count()
+    }
+
+    pub(crate) fn place(&self, need: Need<'_>) -> Placement {
+        let busy_bytes = self.reserved_bytes(|it| it.phase == Phase::Busy);
+        let fits_fresh = self.fits(self.fresh_bytes + self.more_bytes(need), busy_bytes);
+        let idle = self.processes.iter().filter(|process| process.phase == Phase::Idle);
+        // The process that has worked last goes first, so that others stay idle and can end.
+        let best = idle.min_by_key(|it| (self.more_in(it, need), Reverse(it.turn)));
+        let more_bytes = best.map_or(self.more_bytes(need), |it| self.more_in(it, need));
+        if (self.is_braking && busy_bytes > 0)
+            || (self.waits_for_machine && more_bytes >= SMALL_BYTES)
+        {
+            return Placement::NoMemory;
+        }
+        let Some(best) = best else {
+            return if fits_fresh || busy_bytes == 0 {
+                Placement::NoProcess
+            } else {
+                Placement::NoMemory
+            };
+        };
+        let (number, used_bytes) = (best.number, best.used_bytes);
+        if !self.fits(used_bytes + more_bytes, busy_bytes) {
+            let is_bloated = used_bytes + more_bytes
+                > with_margin(self.fresh_bytes, true) + self.more_bytes(need);
+            if best.turn > 0 && (is_bloated || need.is_rerun) && (fits_fresh || busy_bytes == 0) {
+                return Placement::Stop(number);
+            }
+            if busy_bytes > 0 {
+                return Placement::NoMemory;
+            }
+        }
+        let reservation_bytes = self.limits.budget_bytes.min(used_bytes + more_bytes);
+        if self.fits(reservation_bytes, self.reserved_bytes(|it| it.number != number)) {
+            return Placement::Start { number, used_bytes, reservation_bytes };
+        }
+        let stays = |it: &Seen<'_>| it.number != number && it.phase != Phase::Ending;
+        let spare = self.processes.iter().filter(|it| stays(it) && it.phase != Phase::Busy);
+        let spare = spare.max_by_key(|it| it.reserved_bytes);
+        let spare = spare.filter(|_| !self.fits(reservation_bytes, self.reserved_bytes(stays)));
+        spare.map_or(Placement::AfterStop, |it| Placement::Stop(it.number))
+    }
+
+    /// Whether a task may be leased while the `awaited` one has found no room since that turn.
+    pub(crate) fn may_lease(&self, need: Need<'_>, awaited: Option<(Need<'_>, u64)>) -> bool {
+        let may_overtake = |(awaited, turn): (Need<'_>, u64)| {
+            let [awaited_bytes, own_bytes] =
+                [awaited, need].map(|it| self.fresh_bytes + self.more_bytes(it));
+            let older_bytes = self.reserved_bytes(|it| it.phase == Phase::Busy && it.turn <= turn);
+            need.kind == awaited.kind
+                || self.waits_for_machine
+                || (older_bytes > 0 && !self.fits(awaited_bytes, older_bytes))
+                || self.fits(
+                    awaited_bytes,
+                    own_bytes + self.reserved_bytes(|it| it.phase == Phase::Busy),
+                )
+        };
+        !matches!(self.place(need), Placement::NoMemory | Placement::AfterStop)
+            && awaited.is_none_or(may_overtake)
+    }
+
+    /// How many tasks with this need fit beside the present reservations.
+    pub(crate) fn room_for(&self, need: Need<'_>) -> usize {
+        let room_bytes =
+            cap::room_bytes(self.limits.budget_bytes, self.reserved_bytes(|_| true), 2);
+        usize::try_from(room_bytes / self.more_bytes(need)).unwrap_or(usize::MAX)
+    }
+
+    /// Whether to start a process, which takes `start_bytes`, for a task with this need. Their number at most doubles.
+    pub(crate) fn wants_process(&self, need: Need<'_>, start_bytes: u64) -> bool {
+        let (starting, more_bytes) = (self.count(Phase::Starting), self.more_bytes(need));
+        let promised_bytes = self.reserved_bytes(|_| true) + starting as u64 * more_bytes;
+        self.processes.len() < self.limits.jobs.get()
+            && self.count(Phase::Idle) == 0
+            && starting < self.count(Phase::Busy).max(1)
+            && !self.is_braking
+            && self.fits(start_bytes.max(self.fresh_bytes + more_bytes), promised_bytes)
+    }
+
+    fn more_bytes(&self, need: Need<'_>) -> u64 {
+        // A process reserves a little more than it uses.
+        let share_bytes = self.limits.reservation_bytes - self.limits.reservation_bytes / 16;
+        need.bytes
+            .unwrap_or(share_bytes.saturating_sub(self.fresh_bytes))
+            .max(RESERVATION_BYTES_MIN)
+    }
+
+    fn more_in(&self, process: &Seen<'_>, need: Need<'_>) -> u64 {
+        let (bytes, kept_bytes) = (self.more_bytes(need), process.kept.of(need.kind));
+        if need.is_rerun {
+            bytes
+        } else {
+            bytes.saturating_sub(kept_bytes).max(bytes.min(with_margin(0, true)))
+        }
+    }
+
+    fn reserved_bytes(&self, counts: impl Fn(&Seen<'_>) -> bool) -> u64 {
+        self.processes.iter().filter(|it| counts(it)).map(|it| it.reserved_bytes.max(1)).sum()
+    }
+
+    fn fits(&self, bytes: u64, others_bytes: u64) -> bool {
+        bytes
+            <= cap::room_bytes(
+                self.limits.budget_bytes,
+                others_bytes,
+                1 + usize::from(others_bytes > 0),
+            )
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,94 @@
+use proptest::prelude::*;
+
+use super::*;
+
+const MIB: u64 = 1 << 20;
+const FRESH_BYTES: u64 = 20 * MIB;
+
+fn pool<'a>(jobs: usize, kept: &'a Kept, processes: &[(Phase, u64)]) -> Pool<'a> {
+    let seen = |(number, &(phase, mib)): (u64, &(Phase, u64))| Seen {
+        number,
+        phase,
+        turn: if phase == Phase::Starting { 0 } else { number },
+        used_bytes: mib * MIB,
+        reserved_bytes: mib * MIB,
+        kept,
+    };
+    Pool {
+        limits: Limits::in_equal_shares(jobs.try_into().unwrap(), 1024 * MIB),
+        processes: (1..).zip(processes).map(seen).collect(),
+        fresh_bytes: FRESH_BYTES,
+        waits_for_machine: false,
+        is_braking: false,
+    }
+}
+
+fn need(kind: &str, mib: u64) -> Need<'_> {
+    Need { kind, bytes: Some(mib * MIB), is_rerun: false }
+}
+
+#[test]
+fn a_loaded_model_stays_for_its_kind_and_makes_way_for_another() {
+    let mut kept = Kept::default();
+    kept.note("embed", 700 * MIB);
+    let pool = pool(2, &kept, &[(Phase::Idle, 720)]);
+    let start = Placement::Start { number: 1, used_bytes: 720 * MIB, reservation_bytes: 840 * MIB };
+    assert_eq!(pool.place(need("embed", 820)), start);
+    assert_eq!(pool.place(need("ocr", 500)), Placement::Stop(1));
+    assert!(!kept.is_leak(700 * MIB, pool.limits));
+}
+
+#[test]
+fn small_tasks_overtake_only_while_older_ones_are_in_the_way() {
+    let kept = Kept::default();
+    let pool = pool(4, &kept, &[(Phase::Busy, 300), (Phase::Idle, 20)]);
+    let overtakes = |turn| pool.may_lease(need("small", 60), Some((need("large", 900), turn)));
+    assert_eq!([1, 0].map(overtakes), [true, false]);
+}
+
+proptest! {
+    /// Small tasks never run out, and take every chance. Tasks end in the order of their starts, and keep any memory.
+    #[test]
+    fn the_budget_holds_and_every_task_starts_in_the_end(
+        processes in prop::collection::vec(
+            (prop::sample::select(&[Phase::Starting, Phase::Idle, Phase::Busy, Phase::Ending][..]), 20..240_u64), 0..5),
+        (small_mib, large_mib, kept_mib) in (1..300_u64, 1..2000_u64, 0..200_u64),
+        is_rerun: bool,
+        keeps in prop::collection::vec(any::<bool>(), 40),
+    ) {
+        let mut kept = Kept::default();
+        kept.note("large", kept_mib * MIB);
+        let (mut pool, mut turn) = (pool(4, &kept, &processes), 4);
+        let (small, large) = (need("small", small_mib), Need { is_rerun, ..need("large", large_mib) });
+        for keeps in keeps {
+            while let Some(next) = [large, small].into_iter().find(|it| pool.may_lease(*it, Some((large, 4)))) {
+                let (number, phase, bytes) = match pool.place(next) {
+                    Placement::Start { number, reservation_bytes, .. } => (number, Phase::Busy, reservation_bytes),
+                    Placement::Stop(number) => (number, Phase::Ending, 0),
+                    _ => break,
+                };
+                let process = pool.processes.iter_mut().find(|it| it.number == number).unwrap();
+                prop_assert!(matches!(process.phase, Phase::Idle | Phase::Starting));
+                turn += 1;
+                *process = Seen { phase, turn, reserved_bytes: bytes.max(process.reserved_bytes), ..*process };
+                prop_assert!(pool.reserved_bytes(|_| true) <= pool.limits.budget_bytes);
+                if phase == Phase::Busy && next.kind == "large" {
+                    return Ok(());
+                }
+            }
+            let changing = pool.processes.iter().enumerate().filter(|(_, it)| it.phase != Phase::Idle);
+            if let Some((index, _)) = changing.min_by_key(|(_, it)| it.turn) {
+                let ended = pool.processes.remove(index);
+                let bytes = if keeps && ended.turn > 0 { ended.reserved_bytes } else { FRESH_BYTES };
+                let idle = Seen { phase: Phase::Idle, used_bytes: bytes, reserved_bytes: bytes, ..ended };
+                pool.processes.extend((ended.phase != Phase::Ending).then_some(idle));
+            }
+            if pool.processes.is_empty() || pool.wants_process(small, FRESH_BYTES) {
+                turn += 1;
+                let (phase, reserved_bytes) = (Phase::Starting, FRESH_BYTES);
+                pool.processes.push(Seen { number: turn, phase, turn: 0, used_bytes: 0, reserved_bytes, kept: &kept });
+            }
+        }
+        prop_assert!(false, "the large task still waits: {pool:?}");
+    }
+}

@@ -1,0 +1,215 @@
+//! The worker's side of its leases: renews them, and delivers reports until the server has answered.
+//!
+//! No request holds up the worker. Each runs as a task, and its end is a [`ServerEvent`].
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use tokio::task::JoinSet;
+use tripod_api::work::{Completion, Heartbeat, Lease, LeaseRequest, Release};
+use tripod_api::{Claim, RawValue};
+use tripod_client::{Client, ClientError};
+
+use crate::protocol::{Failure, Wait};
+use requests::Requests;
+pub(crate) use requests::{Reply, is_passing};
+
+mod requests;
+
+/// A cancelled task is noticed within this time.
+const HEARTBEAT_EVERY_MAX: Duration = Duration::from_secs(1);
+/// Results share a request up to this size, which is the default limit of nginx.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// What a claim takes besides its result.
+const CLAIM_BYTES: usize = 128;
+/// While this much of results waits, no more tasks are leased.
+const BACKLOG_BYTES_MAX: usize = 16 << 20;
+const REQUESTS_MAX: usize = 256;
+
+/// How an attempt has ended.
+#[derive(Debug)]
+pub(crate) enum Report {
+    Complete(Option<Box<RawValue>>),
+    Fail(Failure),
+    Release(Wait),
+}
+
+#[derive(Debug)]
+pub(crate) enum ServerEvent {
+    /// The answer to the request with this number.
+    Leased(u64, Result<Vec<Lease>, ClientError>),
+    /// A lease with all its outcomes.
+    Fetched(Claim, Result<Box<Lease>, ClientError>),
+    /// The answer to the heartbeat of a process.
+    Saved(Claim, Reply),
+    /// These tasks have to stop.
+    Renewed(Vec<Claim>),
+    Completed(Vec<Claim>),
+    Returned(Vec<Claim>),
+    Reported(Claim),
+}
+
+#[derive(Debug)]
+pub(crate) struct Server {
+    requests: Requests,
+    pending: JoinSet<ServerEvent>,
+    /// Since when each task and token is held. It stays until its report has arrived.
+    held: BTreeMap<(u64, u64), Instant>,
+    completions: VecDeque<Completion>,
+    backlog_bytes: usize,
+    is_completing: bool,
+    /// How many requests return tasks that did not run.
+    returning: usize,
+    heartbeat_every: Duration,
+    /// `None` while a heartbeat is on its way.
+    heartbeat_due: Option<Instant>,
+}
+
+fn bytes_of(completion: &Completion) -> usize {
+    CLAIM_BYTES + completion.result.as_ref().map_or(0, |result| result.get().len())
+}
+
+impl Server {
+    pub(crate) fn new(client: Client, lease: Duration) -> Self {
+        Self {
+            requests: Requests { client, lease },
+            pending: JoinSet::new(),
+            held: BTreeMap::new(),
+            completions: VecDeque::new(),
+            backlog_bytes: 0,
+            is_completing: false,
+            returning: 0,
+            heartbeat_every: HEARTBEAT_EVERY_MAX.min(lease / 5),
+            heartbeat_due: Some(Instant::now()),
+        }
+    }
+
+    /// Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Option<ServerEvent> {
+        let joined = self.pending.join_next().await?;
+        let event = joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+        let now = Instant::now();
+        match &event {
+            ServerEvent::Leased(_, Ok(leases)) => {
+                self.held.extend(leases.iter().map(|it| ((it.task, it.token), now)))
+            }
+            ServerEvent::Renewed(_) => self.heartbeat_due = Some(now + self.heartbeat_every),
+            ServerEvent::Completed(claims) => {
+                self.is_completing = false;
+                self.forget(claims);
+            }
+            ServerEvent::Returned(claims) => {
+                self.returning -= 1;
+                self.forget(claims);
+            }
+            ServerEvent::Reported(claim) => self.forget(&[*claim]),
+            _ => {}
+        }
+        Some(event)
+    }
+
+    fn forget(&mut self, claims: &[Claim]) {
+        for claim in claims {
+            self.held.remove(&(claim.task, claim.token));
+        }
+    }
+
+    /// How many tasks the server still takes for running here.
+    pub(crate) fn held(&self) -> usize {
+        self.held.len()
+    }
+
+    /// Whether reports keep up, and the returned tasks are in their queues again.
+    pub(crate) fn may_lease(&self) -> bool {
+        self.returning == 0
+            && self.backlog_bytes < BACKLOG_BYTES_MAX
+            && self.pending.len() < REQUESTS_MAX
+    }
+
+    pub(crate) fn lease(&mut self, number: u64, request: LeaseRequest) {
+        let requests = self.requests.clone();
+        self.pending
+            .spawn(async move { ServerEvent::Leased(number, requests.lease(request).await) });
+    }
+
+    pub(crate) fn fetch_outcomes(&mut self, lease: Lease) {
+        let requests = self.requests.clone();
+        self.pending.spawn(async move {
+            ServerEvent::Fetched(lease.claim(), requests.with_outcomes(lease).await)
+        });
+    }
+
+    pub(crate) fn save(&mut self, heartbeat: Heartbeat) {
+        let (requests, claim) =
+            (self.requests.clone(), Claim { task: heartbeat.task, token: heartbeat.token });
+        self.pending
+            .spawn(async move { ServerEvent::Saved(claim, requests.save(heartbeat).await) });
+    }
+
+    /// Returns tasks to their queues without using up an attempt.
+    pub(crate) fn give_back(&mut self, claims: Vec<Claim>) {
+        if claims.is_empty() {
+            return;
+        }
+        let requests = self.requests.clone();
+        self.returning += 1;
+        self.pending.spawn(async move {
+            requests.give_back(&claims).await;
+            ServerEvent::Returned(claims)
+        });
+    }
+
+    pub(crate) fn report(&mut self, claim: Claim, report: Report, memory_peak_bytes: Option<u64>) {
+        let (requests, Claim { task, token }) = (self.requests.clone(), claim);
+        match report {
+            Report::Complete(result) => {
+                let completion = Completion { task, token, result, memory_peak_bytes };
+                self.backlog_bytes += bytes_of(&completion);
+                self.completions.push_back(completion);
+            }
+            Report::Fail(failure) => drop(self.pending.spawn(async move {
+                requests.fail(claim, failure, memory_peak_bytes).await;
+                ServerEvent::Reported(claim)
+            })),
+            Report::Release(Wait { steps, delay_ms, children }) => {
+                drop(self.pending.spawn(async move {
+                    requests
+                        .release(Release {
+                            task,
+                            token,
+                            steps,
+                            delay_ms,
+                            children,
+                            memory_peak_bytes,
+                        })
+                        .await;
+                    ServerEvent::Reported(claim)
+                }))
+            }
+        }
+    }
+
+    /// Sends the results that have gathered, and the heartbeat if it is due.
+    pub(crate) fn flush(&mut self, now: Instant) {
+        if !self.is_completing && !self.completions.is_empty() {
+            let (requests, mut batch, mut bytes) = (self.requests.clone(), Vec::new(), 0);
+            while let Some(next) = self
+                .completions
+                .pop_front_if(|it| bytes == 0 || bytes + bytes_of(it) <= BATCH_BYTES_MAX)
+            {
+                bytes += bytes_of(&next);
+                batch.push(next);
+            }
+            (self.is_completing, self.backlog_bytes) = (true, self.backlog_bytes - bytes);
+            self.pending
+                .spawn(async move { ServerEvent::Completed(requests.complete(batch).await) });
+        }
+        if self.heartbeat_due.take_if(|due| now >= *due).is_some() {
+            let old =
+                self.held.iter().filter(|(_, since)| now >= **since + self.heartbeat_every / 4);
+            let claims = old.map(|(&(task, token), _)| Claim { task, token }).collect();
+            let requests = self.requests.clone();
+            self.pending.spawn(async move { ServerEvent::Renewed(requests.renew(claims).await) });
+        }
+    }
+}

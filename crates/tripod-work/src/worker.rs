@@ -1,0 +1,193 @@
+//! The loop of a worker. After each event it stops what is overdue, starts what fits, and asks for more.
+//!
+//! [`leasing`] decides what to ask for, [`tasks`] follows a task in its process, and [`processes`] starts and ends those.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::os::fd::OwnedFd;
+use std::time::{Duration, Instant};
+
+use tokio::sync::mpsc::{self, UnboundedSender};
+use tokio::task::JoinSet;
+use tripod::MetricsCollector;
+use tripod_api::work::Lease;
+use tripod_os::process::table;
+use tripod_os::signal::SIGTSTP;
+use tripod_runner::signals::Signals;
+use tripod_runner::{Runner, Setup};
+use tripod_text::units::Elapsed;
+
+use crate::estimates::Estimates;
+use crate::process::{ProcessEvent, STOP_GRACE};
+use crate::protocol::Abilities;
+use crate::server::{Server, ServerEvent};
+use crate::{Options, WorkError};
+use leasing::Leasing;
+use processes::{Process, Starts};
+
+mod leasing;
+mod processes;
+mod tasks;
+
+/// How often to look at the time limits.
+const TICK: Duration = Duration::from_millis(50);
+/// How long a worker that has stopped its tasks tries to tell the server.
+const LAST_REPORTS_WITHIN: Duration = Duration::from_secs(3);
+
+#[derive(Debug)]
+struct Worker {
+    options: Options,
+    runner: Runner,
+    server: Server,
+    estimates: Estimates,
+    saves: JoinSet<()>,
+    /// Those of the newest process; empty until one is ready.
+    abilities: Abilities,
+    processes: BTreeMap<u64, Process>,
+    events: UnboundedSender<(u64, ProcessEvent)>,
+    starts: Starts,
+    leasing: Leasing,
+    /// The tasks that have not started, and when they were leased.
+    waiting: VecDeque<(Lease, Instant)>,
+    /// How many tasks have started.
+    turn: u64,
+    waits_for_machine: bool,
+    /// Since when the worker leases nothing more, and how long its tasks may go on.
+    drain: Option<(Instant, Duration)>,
+    error: Option<WorkError>,
+}
+
+/// Works until one of the `signals` of the supervisor comes.
+pub async fn run(options: Options, signals: OwnedFd) -> Result<(), WorkError> {
+    let (mut signals, mut has_supervisor) = (Signals::listen(signals)?, true);
+    let (sender, mut events) = mpsc::unbounded_channel();
+    let mut worker = Worker::new(options, sender)?;
+    let mut ticks = tokio::time::interval(TICK);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    while worker.advance(Instant::now()) {
+        tokio::select! {
+            Some((number, event)) = events.recv() => worker.on_process(number, event),
+            Some(event) = worker.server.next() => worker.on_server(event),
+            signal = signals.next(), if has_supervisor => {
+                has_supervisor = signal.is_some();
+                worker.on_signal(signal);
+            }
+            () = worker.runner.until_sample_due(), if worker.runner.throttle().is_braking() => worker.watch_machine(),
+            _ = ticks.tick() => worker.watch_machine(),
+        }
+    }
+    table::kill_all_descendants();
+    worker.saves.join_all().await;
+    worker.error.map_or(Ok(()), Err)
+}
+
+impl Worker {
+    fn new(
+        options: Options,
+        events: UnboundedSender<(u64, ProcessEvent)>,
+    ) -> Result<Self, WorkError> {
+        let setup = Setup {
+            name: "work",
+            limits: options.limits,
+            ledger: options.ledger.clone(),
+            queued_max: 0,
+            remembers: options.remembers,
+            metrics: MetricsCollector::new(),
+            delay: Duration::ZERO,
+            starts_in_order: false,
+            services: 0,
+        };
+        Ok(Self {
+            runner: Runner::start(setup, |text| tracing::warn!("{text}"))?,
+            server: Server::new(options.client.clone(), options.lease),
+            estimates: Estimates::new(&options.words),
+            options,
+            saves: JoinSet::new(),
+            abilities: Abilities::default(),
+            processes: BTreeMap::new(),
+            events,
+            starts: Starts::default(),
+            leasing: Leasing::default(),
+            waiting: VecDeque::new(),
+            turn: 0,
+            waits_for_machine: false,
+            drain: None,
+            error: None,
+        })
+    }
+
+    /// Returns false when the worker is done.
+    fn advance(&mut self, now: Instant) -> bool {
+        self.waits_for_machine = self.runner.waits_for_machine();
+        self.stop_overdue(now);
+        self.server.flush(now);
+        let Some((since, time)) = self.drain else {
+            self.start_tasks(now);
+            self.start_processes(now);
+            self.ask_for_tasks(now);
+            return true;
+        };
+        self.give_back(|_, _| true);
+        if (now - since).saturating_sub(time) > STOP_GRACE + LAST_REPORTS_WITHIN {
+            let tasks = self.server.held();
+            tracing::warn!(
+                tasks,
+                "the server does not answer; these tasks return when their leases end"
+            );
+            return false;
+        }
+        // A request that is dropped may have leased a task, which would lose an attempt.
+        !self.processes.is_empty() || self.server.held() > 0 || self.leasing.is_asking()
+    }
+
+    fn watch_machine(&mut self) {
+        if let Some(shortage) = self.runner.sample_machine() {
+            tracing::warn!("system memory is low; no new processes start {shortage}");
+        }
+        for message in self.runner.take_messages() {
+            tracing::info!("{message}");
+        }
+        while self.saves.try_join_next().is_some() {}
+    }
+
+    fn on_server(&mut self, event: ServerEvent) {
+        match event {
+            ServerEvent::Leased(number, leases) => self.on_leased(number, leases),
+            ServerEvent::Fetched(claim, lease) => self.on_fetched(claim, lease),
+            ServerEvent::Saved(claim, reply) => self.on_saved(claim, reply),
+            ServerEvent::Renewed(stopping) => {
+                stopping.into_iter().for_each(|claim| self.cancel(claim))
+            }
+            ServerEvent::Completed(_) | ServerEvent::Returned(_) | ServerEvent::Reported(_) => {}
+        }
+    }
+
+    /// `None` means that the supervisor is dead.
+    fn on_signal(&mut self, signal: Option<i32>) {
+        match (signal, self.drain) {
+            // The supervisor suspends itself; this process has leases to renew.
+            (Some(SIGTSTP), _) => {}
+            (Some(_), None) => self.begin_drain(),
+            (_, Some((since, time))) => self.drain = Some((since, time.min(since.elapsed()))),
+            (None, None) => self.drain = Some((Instant::now(), Duration::ZERO)),
+        }
+    }
+
+    fn begin_drain(&mut self) {
+        let tasks = self.processes.values().filter(|process| process.task.is_some()).count();
+        if tasks > 0 {
+            tracing::info!(
+                tasks,
+                "stopping within {}; another signal stops them now",
+                Elapsed(self.options.drain)
+            );
+        }
+        self.drain = Some((Instant::now(), self.options.drain));
+    }
+
+    fn give_up(&mut self, error: WorkError) {
+        if self.drain.is_none() {
+            self.error = Some(error);
+            self.begin_drain();
+        }
+    }
+}

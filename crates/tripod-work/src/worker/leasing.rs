@@ -1,0 +1,165 @@
+//! Which kinds to ask for, and how many tasks.
+//!
+//! A request names only the kinds that fit. So that small tasks cannot starve large ones, a request now and then names
+//! all kinds. If its task does not fit, it goes back at once, and the worker makes room for it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use tripod_api::work::{Lease, LeaseRequest};
+use tripod_client::ClientError;
+
+use super::Worker;
+use crate::WorkError;
+use crate::rules::{Need, Phase};
+use crate::server::is_passing;
+
+/// How long a request waits for a task. It is never dropped, so a worker takes that long to stop.
+const WAIT_MS: u64 = 1_000;
+const REQUESTS_MAX: usize = 4;
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+/// How long tasks may overtake kinds that do not fit, before the worker looks at the head of the queue.
+const OVERTAKING_LASTS: Duration = Duration::from_secs(1);
+/// As many tasks are leased ahead as have begun and ended within this time.
+pub(super) const AHEAD_TIME: Duration = Duration::from_millis(50);
+const AHEAD_MAX: usize = 256;
+
+#[derive(Debug, Default)]
+pub(super) struct Leasing {
+    asked: BTreeMap<u64, Asked>,
+    requests: u64,
+    /// The tasks that went back for lack of memory, at most one of each kind. Room is kept for the first.
+    awaited: Vec<Awaited>,
+    overtaken_since: Option<Instant>,
+    short_ends: VecDeque<Instant>,
+    /// Set while the server does not answer.
+    retry_due: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Asked {
+    kinds: BTreeSet<String>,
+    is_complete: bool,
+}
+
+#[derive(Debug)]
+struct Awaited {
+    kind: String,
+    task: u64,
+    /// How many tasks had started, and how many requests were sent, when it went back.
+    turn: u64,
+    requests: u64,
+}
+
+impl Leasing {
+    pub(super) fn is_asking(&self) -> bool {
+        !self.asked.is_empty()
+    }
+
+    pub(super) fn note_short_end(&mut self, now: Instant) {
+        self.short_ends.truncate(AHEAD_MAX - 1);
+        self.short_ends.push_front(now);
+    }
+
+    pub(super) fn ahead(&self, now: Instant) -> usize {
+        self.short_ends.partition_point(|end| now < *end + AHEAD_TIME)
+    }
+
+    pub(super) fn keep_room_for(&mut self, kind: &str, task: u64, turn: u64) {
+        if self.awaited.iter().all(|awaited| awaited.kind != kind) {
+            self.awaited.push(Awaited {
+                kind: kind.to_owned(),
+                task,
+                turn,
+                requests: self.requests,
+            });
+        }
+    }
+}
+
+impl Worker {
+    /// The need of the next task of each kind.
+    pub(super) fn needs(&self) -> impl Iterator<Item = Need<'_>> {
+        self.abilities.kinds.iter().map(|kind| {
+            let awaited = self.leasing.awaited.iter().find(|awaited| awaited.kind == *kind);
+            self.estimates.need(kind, awaited.map(|awaited| awaited.task))
+        })
+    }
+
+    pub(super) fn ask_for_tasks(&mut self, now: Instant) {
+        self.leasing.awaited.retain(|awaited| self.abilities.kinds.contains(&awaited.kind));
+        let Some((kinds, tasks)) = self.wanted(now) else { return };
+        let leasing = &mut self.leasing;
+        // If another worker has taken an awaited task, its room should not stay empty.
+        let is_urgent = leasing.awaited.iter().any(|awaited| kinds.contains(&awaited.kind));
+        let request = LeaseRequest {
+            queues: self.abilities.queues.iter().cloned().collect(),
+            worker: format!("{}:{}", tripod_os::host::name(), std::process::id()),
+            tasks_max: tasks.min(AHEAD_MAX) as u32,
+            duration_ms: self.options.lease.as_millis() as u64,
+            wait_ms: if is_urgent { 0 } else { WAIT_MS },
+            kinds: Some(kinds.iter().cloned().collect()),
+        };
+        leasing.requests += 1;
+        let is_complete = kinds.len() == self.abilities.kinds.len();
+        leasing.asked.insert(leasing.requests, Asked { kinds, is_complete });
+        self.server.lease(leasing.requests, request);
+    }
+
+    fn wanted(&self, now: Instant) -> Option<(BTreeSet<String>, usize)> {
+        let Leasing { asked, awaited, overtaken_since, retry_due, .. } = &self.leasing;
+        let ahead = self.leasing.ahead(now);
+        if self.waiting.len() > ahead / 2
+            || asked.len() >= REQUESTS_MAX
+            || asked.values().any(|asked| asked.is_complete)
+            || retry_due.is_some_and(|due| now < due)
+            || !self.server.may_lease()
+        {
+            return None;
+        }
+        let pool = self.pool();
+        let idle = pool.count(Phase::Idle);
+        if idle > 0
+            && awaited.is_empty()
+            && overtaken_since.is_some_and(|since| now >= since + OVERTAKING_LASTS)
+        {
+            return Some((self.abilities.kinds.clone(), 1));
+        }
+        let first =
+            awaited.first().map(|it| (self.estimates.need(&it.kind, Some(it.task)), it.turn));
+        let fitting = Vec::from_iter(self.needs().filter(|need| pool.may_lease(*need, first)));
+        fitting.iter().find(|need| asked.values().all(|asked| !asked.kinds.contains(need.kind)))?;
+        let room = fitting.iter().map(|need| pool.room_for(*need)).min()?;
+        let tasks = (idle.min(room.max(1)) + ahead).saturating_sub(self.waiting.len());
+        (tasks > 0).then(|| (fitting.iter().map(|need| need.kind.to_owned()).collect(), tasks))
+    }
+
+    pub(super) fn on_leased(&mut self, number: u64, answer: Result<Vec<Lease>, ClientError>) {
+        let (leasing, now) = (&mut self.leasing, Instant::now());
+        let Some(asked) = leasing.asked.remove(&number) else { return };
+        let is_busy = |error: &ClientError| matches!(error, ClientError::Refused(problem) if problem.status == 429);
+        let leases = match answer {
+            Ok(leases) => leases,
+            Err(error) if is_passing(&error) || is_busy(&error) => {
+                if leasing.retry_due.replace(now + RETRY_AFTER).is_none() {
+                    tracing::warn!("{error}; trying again");
+                }
+                return;
+            }
+            Err(error) => return self.give_up(WorkError::Server(error)),
+        };
+        if leasing.retry_due.take().is_some() {
+            tracing::info!("the server answers again");
+        }
+        leasing
+            .awaited
+            .retain(|awaited| number <= awaited.requests || !asked.kinds.contains(&awaited.kind));
+        if asked.is_complete {
+            leasing.overtaken_since = None;
+        } else if !leases.is_empty() {
+            leasing.overtaken_since.get_or_insert(now);
+        }
+        self.waiting.extend(leases.into_iter().map(|lease| (lease, now)));
+        self.waiting.make_contiguous().sort_by_key(|(lease, _)| std::cmp::Reverse(lease.priority));
+    }
+}

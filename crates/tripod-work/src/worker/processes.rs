@@ -1,0 +1,287 @@
+//! When processes start and stop, and what their end means for their task.
+
+use std::time::{Duration, Instant};
+
+use tripod_os::process::supervisor::has_reached_both;
+use tripod_os::signal::SIGTERM;
+use tripod_runner::command::{Finished, Outcome};
+use tripod_runner::{NoResult, RESERVATION_BYTES_MIN};
+use tripod_text::units::{Elapsed, Size};
+
+use super::Worker;
+use super::tasks::Task;
+use crate::WorkError;
+use crate::process::{Channel, Inherited, ProcessEvent};
+use crate::protocol::{Abilities, Failure};
+use crate::rules::{Kept, Phase, Pool, Seen};
+use crate::server::Report;
+
+/// All idle processes but one end after this time.
+const IDLE_LASTS: Duration = Duration::from_secs(60);
+/// When to say that the first process is not ready, and when to give a process up.
+const SLOW_START: Duration = Duration::from_secs(10);
+const READY_WITHIN: Duration = Duration::from_secs(600);
+/// After so many failed starts in a row, a worker without processes gives up.
+const FAILURES_MAX: u32 = 5;
+const RESTART_AFTER: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub(super) struct Process {
+    pub(super) channel: Channel,
+    pub(super) phase: Phase,
+    /// The beginning of that phase.
+    pub(super) since: Instant,
+    pub(super) task: Option<Task>,
+    /// See [`Seen::turn`].
+    pub(super) turn: u64,
+    pub(super) kept: Kept,
+    pub(super) has_worked: bool,
+    /// Whether it gets no further task.
+    pub(super) is_outdated: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Starts {
+    count: u64,
+    /// What the last process used when it was ready, and at most before that.
+    pub(super) fresh_bytes: u64,
+    peak_bytes: u64,
+    /// How many have failed since a task last ended.
+    pub(super) failures: u32,
+    due: Option<Instant>,
+    has_warned: bool,
+}
+
+impl Worker {
+    pub(super) fn pool(&self) -> Pool<'_> {
+        let mut running = self.runner.monitor().running();
+        running.sort_unstable_by_key(|command| command.number);
+        let processes = self.processes.iter().map(|(&number, process)| {
+            let found = running
+                .binary_search_by_key(&number, |command| command.number)
+                .map(|at| running[at]);
+            let (used_bytes, reserved_bytes) =
+                found.map_or((0, self.starts.peak_bytes), |it| (it.used_bytes, it.reserved_bytes));
+            Seen {
+                number,
+                phase: process.phase,
+                turn: process.turn,
+                used_bytes,
+                reserved_bytes,
+                kept: &process.kept,
+            }
+        });
+        Pool {
+            limits: self.options.limits,
+            processes: processes.collect(),
+            fresh_bytes: self.starts.fresh_bytes,
+            waits_for_machine: self.waits_for_machine,
+            is_braking: self.runner.throttle().is_braking(),
+        }
+    }
+
+    pub(super) fn start_processes(&mut self, now: Instant) {
+        let bytes = self.starts.peak_bytes.max(RESERVATION_BYTES_MIN);
+        while self.processes.len() < self.options.limits.jobs.get()
+            && self.starts.due.is_none_or(|due| now >= due)
+        {
+            let pool = self.pool();
+            if !self.processes.is_empty()
+                && !self.needs().any(|need| pool.wants_process(need, bytes))
+            {
+                return;
+            }
+            self.starts.count += 1;
+            let number = self.starts.count;
+            let channel = match Channel::open(
+                &mut self.runner,
+                &self.options,
+                number,
+                bytes,
+                self.events.clone(),
+            ) {
+                Ok(channel) => channel,
+                Err(error) => return self.on_failed_start(error.to_string()),
+            };
+            let process = Process {
+                channel,
+                phase: Phase::Starting,
+                since: now,
+                task: None,
+                turn: 0,
+                kept: Kept::default(),
+                has_worked: false,
+                is_outdated: false,
+            };
+            self.processes.insert(number, process);
+        }
+    }
+
+    pub(super) fn on_process(&mut self, number: u64, event: ProcessEvent) {
+        match event {
+            ProcessEvent::Line(Ok(message)) => self.on_message(number, message),
+            ProcessEvent::Line(Err(failure)) => self.stop(number, Some(failure)),
+            ProcessEvent::Ended { result, has_read_all } => {
+                self.on_ended(number, result, has_read_all)
+            }
+        }
+    }
+
+    pub(super) fn on_ready(&mut self, number: u64, abilities: Abilities) {
+        let usage = self.runner.rest(number, false);
+        (self.starts.fresh_bytes, self.starts.peak_bytes) = (usage.used_bytes, usage.peak_bytes);
+        if abilities != self.abilities {
+            let (limits, server) = (self.options.limits, self.options.client.address());
+            let Abilities { queues, kinds } = &abilities;
+            tracing::info!(%server, ?queues, kinds = kinds.len(), jobs = limits.jobs, budget = %Size(limits.budget_bytes), "working");
+            // The program has changed on disk.
+            for process in self.processes.values_mut().filter(|it| it.phase != Phase::Starting) {
+                process.is_outdated = true;
+            }
+            kinds.iter().for_each(|kind| self.estimates.recall(kind, self.runner.learning()));
+            self.abilities = abilities;
+        }
+        self.processes
+            .entry(number)
+            .and_modify(|it| (it.phase, it.since) = (Phase::Idle, Instant::now()));
+    }
+
+    pub(super) fn stop_overdue(&mut self, now: Instant) {
+        let is_drained = self.drain.is_some_and(|(since, time)| now - since >= time);
+        let idle = self.processes.iter().filter(|(_, process)| process.phase == Phase::Idle);
+        let warmest = idle.max_by_key(|(_, process)| process.turn).map(|(number, _)| *number);
+        let mut overdue = Vec::new();
+        for (&number, process) in &self.processes {
+            let (age, timeout) =
+                (now - process.since, process.task.as_ref().and_then(|task| task.timeout));
+            let error = match (process.phase, timeout) {
+                (Phase::Busy, Some((leased, timeout))) if now - leased >= timeout => {
+                    Some(format!("took longer than its timeout of {timeout:?}"))
+                }
+                (Phase::Busy, _) if is_drained => None,
+                (Phase::Starting | Phase::Idle, _)
+                    if self.drain.is_some() || process.is_outdated =>
+                {
+                    None
+                }
+                (Phase::Idle, _) if age >= IDLE_LASTS && warmest != Some(number) => None,
+                (Phase::Starting, _) if age >= READY_WITHIN => {
+                    Some(format!("it was not ready after {}", Elapsed(age)))
+                }
+                (Phase::Starting, _)
+                    if age >= SLOW_START && number == 1 && !self.starts.has_warned =>
+                {
+                    self.starts.has_warned = true;
+                    tracing::warn!(
+                        "still waiting for the program to write `ready` to its standard input"
+                    );
+                    continue;
+                }
+                _ => continue,
+            };
+            overdue.push((number, error.map(Failure::new)));
+        }
+        overdue.into_iter().for_each(|(number, failure)| self.stop(number, failure));
+    }
+
+    /// Ends a process. Afterwards its task fails, or goes back to its queue if there is no `failure`.
+    pub(super) fn stop(&mut self, number: u64, failure: Option<Failure>) {
+        let Some(process) = self.processes.get_mut(&number).filter(|it| it.phase != Phase::Ending)
+        else {
+            return;
+        };
+        process.phase = Phase::Ending;
+        process.channel.close();
+        self.runner.cancel(number);
+        match (&mut process.task, failure) {
+            (Some(task), Some(failure)) => _ = task.failure.get_or_insert(failure),
+            (None, Some(failure)) => self.on_failed_start(failure.error),
+            (_, None) => {}
+        }
+    }
+
+    fn on_ended(
+        &mut self,
+        number: u64,
+        result: Result<Finished<Inherited>, NoResult>,
+        has_read_all: bool,
+    ) {
+        let is_evicted = self.runner.release(number).is_some();
+        let Some(process) = self.processes.remove(&number) else { return };
+        let budget_bytes = self.options.limits.budget_bytes;
+        let reason = match &result {
+            Ok(finished) if finished.outcome == Outcome::OutOfMemory => {
+                finished.reason(budget_bytes) + "; raise --mem"
+            }
+            Ok(finished) => finished.reason(budget_bytes),
+            Err(NoResult::Lost(reason)) => reason.clone(),
+            Err(NoResult::NotRun) => "it was not started".to_owned(),
+        };
+        let killed =
+            result.as_ref().ok().filter(|finished| finished.outcome == Outcome::OutOfMemory);
+        // systemd sends its signal to every process.
+        let was_stopped = process.phase == Phase::Ending || has_reached_both(SIGTERM);
+        match (process.task, killed) {
+            (Some(Task { claim, failure: Some(failure), .. }), _) => {
+                self.server.report(claim, Report::Fail(failure), None)
+            }
+            (Some(task), Some(killed)) if !was_stopped => {
+                self.on_outgrown(&task, killed, is_evicted, reason)
+            }
+            (Some(task), None) if !was_stopped && (has_read_all || task.has_begun) => {
+                let failure = Failure::new(format!("its process has ended: {reason}"));
+                self.server.report(task.claim, Report::Fail(failure), None);
+            }
+            (task, _) => {
+                self.server.give_back(task.iter().map(|task| task.claim).collect());
+                if killed.is_some() && (is_evicted || !self.processes.is_empty()) {
+                    self.starts.due = Some(Instant::now() + RESTART_AFTER);
+                } else if !was_stopped && !process.has_worked {
+                    self.on_failed_start(reason);
+                }
+            }
+        }
+    }
+
+    /// The task goes back with its steps, and its time limit begins anew. It `is_evicted` if the machine lacked memory.
+    fn on_outgrown(
+        &mut self,
+        task: &Task,
+        killed: &Finished<Inherited>,
+        is_evicted: bool,
+        reason: String,
+    ) {
+        let (claim, budget_bytes) = (task.claim, self.options.limits.budget_bytes);
+        let peak_bytes = killed.memory_peak_bytes.unwrap_or(0);
+        if task.memory.reservation_bytes >= budget_bytes && task.is_rerun && !is_evicted {
+            return self.server.report(claim, Report::Fail(Failure::new(reason)), Some(peak_bytes));
+        }
+        tracing::info!(
+            task = claim.task,
+            kind = task.kind,
+            "killed for memory at {}; it runs again with more",
+            Size(peak_bytes)
+        );
+        let had_bytes =
+            if is_evicted { peak_bytes } else { peak_bytes.max(task.memory.reservation_bytes) };
+        self.estimates.outgrew(
+            claim.task,
+            had_bytes.saturating_sub(self.starts.fresh_bytes),
+            budget_bytes,
+        );
+        self.leasing.keep_room_for(&task.kind, claim.task, self.turn);
+        self.server.give_back(vec![claim]);
+    }
+
+    fn on_failed_start(&mut self, reason: String) {
+        let starts = &mut self.starts;
+        let has_recovered = starts.due.is_some_and(|due| due.elapsed() > READY_WITHIN * 2);
+        starts.failures = if has_recovered { 1 } else { starts.failures + 1 };
+        starts.due = Some(Instant::now() + RESTART_AFTER * (1 << starts.failures.min(8)));
+        let is_last = self.processes.values().all(|process| process.phase == Phase::Ending);
+        if self.abilities.kinds.is_empty() || (is_last && starts.failures >= FAILURES_MAX) {
+            return self.give_up(WorkError::Program(reason));
+        }
+        tracing::warn!("a process takes no tasks: {reason}");
+    }
+}

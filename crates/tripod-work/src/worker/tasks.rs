@@ -1,0 +1,240 @@
+//! A task, from its lease to its report.
+
+use std::time::{Duration, Instant};
+
+use tripod::Priority;
+use tripod_api::Claim;
+use tripod_api::work::{Heartbeat, Lease};
+use tripod_client::ClientError;
+use tripod_runner::warm::Assignment;
+use tripod_text::units::Size;
+
+use super::Worker;
+use super::leasing::AHEAD_TIME;
+use super::processes::Process;
+use crate::protocol::{self, Answer, Failure, Message};
+use crate::rules::{Phase, Placement};
+use crate::server::{Reply, Report};
+
+/// A task that has not started by then goes back, since another worker may be free.
+const START_WITHIN: Duration = Duration::from_millis(250);
+/// A shorter task cannot allocate much, and measuring it would take as long as running it.
+const INSTANT: Duration = Duration::from_millis(1);
+
+#[derive(Debug)]
+pub(super) struct Task {
+    pub(super) claim: Claim,
+    pub(super) kind: String,
+    pub(super) memory: Assignment,
+    /// When it was leased, and its time limit.
+    pub(super) timeout: Option<(Instant, Duration)>,
+    /// How it ends, whatever its process says.
+    pub(super) failure: Option<Failure>,
+    /// Whether it was killed for memory before.
+    pub(super) is_rerun: bool,
+    /// Whether the process has sent a line about it.
+    pub(super) has_begun: bool,
+    /// Set while a heartbeat waits for its answer. Later lines wait here, so that all are answered in order.
+    later: Option<Vec<Message>>,
+    /// Whether such tasks lose nothing if they are leased ahead, even if the worker dies then.
+    may_wait: bool,
+}
+
+impl Worker {
+    pub(super) fn start_tasks(&mut self, now: Instant) {
+        while let Some((lease, leased)) = self.waiting.pop_front() {
+            let need = self.estimates.need(&lease.kind, Some(lease.task));
+            let is_known = self.abilities.kinds.contains(&lease.kind)
+                && self.abilities.queues.contains(&lease.queue);
+            let placement = if is_known { self.pool().place(need) } else { Placement::NoMemory };
+            let is_late = now > leased + START_WITHIN;
+            if let Placement::Start { number, used_bytes, reservation_bytes } = placement {
+                let memory = Assignment {
+                    used_bytes,
+                    reservation_bytes,
+                    is_guess: need.bytes.is_none(),
+                    priority: priority(lease.priority),
+                    has_timeout: lease.timeout_ms.is_some(),
+                };
+                if self.runner.assign(number, memory) {
+                    self.start(number, lease, leased, memory);
+                    continue;
+                }
+            }
+            let is_hopeless = placement == Placement::NoMemory && self.leasing.ahead(now) == 0;
+            if is_hopeless || (is_late && placement != Placement::NoProcess) {
+                self.leasing.keep_room_for(&lease.kind, lease.task, self.turn);
+                self.server.give_back(vec![lease.claim()]);
+                self.give_back(|other, leased| {
+                    other.kind == lease.kind || now > leased + START_WITHIN
+                });
+                continue;
+            }
+            self.waiting.push_front((lease, leased));
+            match placement {
+                Placement::Stop(number) => self.stop(number, None),
+                _ if is_late => self.give_back(|_, _| true),
+                _ => break,
+            }
+        }
+    }
+
+    /// Returns the waiting tasks that are `unwanted`.
+    pub(super) fn give_back(&mut self, unwanted: impl Fn(&Lease, Instant) -> bool) {
+        let returned: std::collections::VecDeque<_>;
+        (returned, self.waiting) =
+            self.waiting.drain(..).partition(|(lease, leased)| unwanted(lease, *leased));
+        self.server.give_back(returned.iter().map(|(lease, _)| lease.claim()).collect());
+    }
+
+    fn start(&mut self, number: u64, lease: Lease, leased: Instant, memory: Assignment) {
+        let Some(process) = self.processes.get_mut(&number) else { return };
+        let timeout = lease.timeout_ms.map(Duration::from_millis);
+        tracing::debug!(task = lease.task, kind = lease.kind, process = number, reserved = %Size(memory.reservation_bytes), "started");
+        self.turn += 1;
+        (process.phase, process.since, process.turn) = (Phase::Busy, Instant::now(), self.turn);
+        process.task = Some(Task {
+            claim: lease.claim(),
+            kind: lease.kind.clone(),
+            memory,
+            timeout: timeout.map(|timeout| (leased, timeout)),
+            failure: None,
+            is_rerun: self.estimates.need(&lease.kind, Some(lease.task)).is_rerun,
+            has_begun: false,
+            later: None,
+            may_wait: lease.attempts_max > 1
+                && timeout.is_none_or(|timeout| timeout >= 20 * START_WITHIN),
+        });
+        if lease.omits_outcomes {
+            return self.server.fetch_outcomes(lease);
+        }
+        let _ = process.channel.lines.send(protocol::line(&lease));
+    }
+
+    fn number_of(&self, claim: Claim) -> Option<u64> {
+        let mut processes = self.processes.iter();
+        processes.find_map(|(number, process)| {
+            (process.task.as_ref()?.claim == claim).then_some(*number)
+        })
+    }
+
+    pub(super) fn on_fetched(&mut self, claim: Claim, lease: Result<Box<Lease>, ClientError>) {
+        let Some(number) = self.number_of(claim) else { return };
+        match lease {
+            Ok(lease) => drop(self.processes[&number].channel.lines.send(protocol::line(&lease))),
+            Err(error) => {
+                let error = format!("cannot read the results of other tasks: {error}");
+                self.finish(number, Report::Fail(Failure::new(error)));
+            }
+        }
+    }
+
+    pub(super) fn on_saved(&mut self, claim: Claim, reply: Reply) {
+        let refusal = match reply {
+            Reply::Accepted => None,
+            Reply::Refused(failure) => Some(failure),
+            Reply::Stop => return self.cancel(claim),
+        };
+        let Some(number) = self.number_of(claim) else { return };
+        let Some(Process { task: Some(task), channel, .. }) = self.processes.get_mut(&number)
+        else {
+            return;
+        };
+        task.failure = task.failure.take().or(refusal.clone());
+        let _ = channel.lines.send(protocol::line(&Answer { refusal }));
+        for message in task.later.take().unwrap_or_default() {
+            self.on_message(number, message);
+        }
+    }
+
+    /// Stops a task that was cancelled, or has lost its lease.
+    pub(super) fn cancel(&mut self, claim: Claim) {
+        self.give_back(|lease, _| lease.claim() == claim);
+        if let Some(number) =
+            self.number_of(claim).filter(|it| self.processes[it].phase == Phase::Busy)
+        {
+            tracing::info!(
+                task = claim.task,
+                "stopping, because it was cancelled or its lease has ended"
+            );
+            self.stop(number, None);
+        }
+    }
+
+    pub(super) fn on_message(&mut self, number: u64, message: Message) {
+        let Some(process) = self.processes.get_mut(&number) else { return };
+        let report = match (message, &mut process.task) {
+            (Message::Ready(abilities), _) if process.phase == Phase::Starting => {
+                return self.on_ready(number, abilities);
+            }
+            (message, Some(Task { later: Some(later), .. })) => return later.push(message),
+            (Message::Heartbeat { steps, progress }, Some(running)) => {
+                let Claim { task, token } = running.claim;
+                (running.has_begun, running.later) = (true, Some(Vec::new()));
+                return self.server.save(Heartbeat { task, token, progress, steps });
+            }
+            (Message::Complete { result }, Some(_)) => Report::Complete(result),
+            (Message::Release(wait), Some(_)) => Report::Release(wait),
+            // A task that fails because it is being stopped does not lose an attempt for that.
+            (Message::Fail(failure), Some(_)) if process.phase == Phase::Busy => {
+                Report::Fail(failure)
+            }
+            _ => {
+                let error = "the program has sent a line out of turn; it sends `ready` once, and then ends each task once";
+                return self.stop(number, Some(Failure::new(error.to_owned())));
+            }
+        };
+        self.finish(number, report);
+    }
+
+    fn finish(&mut self, number: u64, report: Report) {
+        let Some(process) = self.processes.get_mut(&number) else { return };
+        let Some(task) = process.task.take() else { return };
+        let report = task.failure.map_or(report, Report::Fail);
+        if process.phase == Phase::Ending {
+            return self.server.report(task.claim, report, None);
+        }
+        let now = Instant::now();
+        let ran = now - std::mem::replace(&mut process.since, now);
+        let usage = self.runner.rest(number, ran < INSTANT);
+        self.server.report(task.claim, report, Some(usage.peak_bytes));
+        (process.phase, process.has_worked, self.starts.failures) = (Phase::Idle, true, 0);
+        let [grown_bytes, kept_bytes] = [usage.peak_bytes, usage.used_bytes]
+            .map(|it| it.saturating_sub(task.memory.used_bytes));
+        // A fresh process would also have to allocate what this one has kept.
+        let held_bytes = task.memory.used_bytes.saturating_sub(self.starts.fresh_bytes);
+        let needed_bytes = grown_bytes + process.kept.of(&task.kind).min(held_bytes);
+        process.kept.note(&task.kind, kept_bytes);
+        if process
+            .kept
+            .is_leak(usage.used_bytes.saturating_sub(self.starts.fresh_bytes), self.options.limits)
+        {
+            tracing::info!("replacing a process that has grown to {}", Size(usage.used_bytes));
+            process.is_outdated = true;
+        }
+        if task.may_wait && ran < AHEAD_TIME {
+            self.leasing.note_short_end(now);
+        }
+        if let Some(measurement) =
+            self.estimates.learn(&task.kind, task.claim.task, needed_bytes, ran)
+        {
+            self.runner.learning().add(measurement);
+            let unsaved = self.runner.learning().take_unsaved();
+            self.saves.spawn_blocking(|| {
+                unsaved.save().unwrap_or_else(
+                    |error| tracing::warn!(%error, "cannot save the learned estimates"),
+                );
+            });
+        }
+    }
+}
+
+fn priority(priority: tripod_api::Priority) -> Priority {
+    match priority {
+        tripod_api::Priority::Low => Priority::Low,
+        tripod_api::Priority::Normal => Priority::Normal,
+        tripod_api::Priority::High => Priority::High,
+        tripod_api::Priority::Critical => Priority::Critical,
+        tripod_api::Priority::Emergency => Priority::Emergency,
+    }
+}

@@ -1,0 +1,122 @@
+"""What only `tripod work` does."""
+
+import os
+import signal
+import sys
+
+from harness import DEADLINE, ServerCase, until, until_logged
+
+READY = """echo '{"ready": {"queues": ["default"], "kinds": ["run"]}}' >&0"""
+
+
+class Processes(ServerCase):
+    def test_a_process_stays_warm_and_only_its_task_dies_with_it(self):
+        self.work("--jobs", "1")
+        codes = ["os.getpid()"] * 100 + ["os._exit(3)"] + ["os.getpid()"] * 100
+        handles = self.app.tasks["run"].options(attempts=2, backoff="1d").add_all(codes)
+        crashed = handles.pop(100)
+        self.assertEqual(len({handle.result(DEADLINE) for handle in handles}), 2)
+        self.assertEqual(until(lambda: self.task(crashed).get("end"))["error"], "its process has ended: exit code 3")
+
+    def test_tasks_that_were_leased_ahead_do_not_wait_for_a_long_one(self):
+        last = self.app.tasks["run"].add_all(["0"] * 50 + ["meet()", "1"])[-1]
+        self.work("--jobs", "1")
+        self.meet()
+        self.work("--jobs", "1")
+        self.assertEqual((last.result(DEADLINE), self.task(last)["attempts"]), (1, 1))
+
+    def test_heartbeats_go_on_while_the_interpreter_is_blocked(self):
+        self.work()
+        handle, _ = self.add("meet_without_threads()"), self.meet()
+        end = self.task(handle)["lease"]["until"]
+        until(lambda: self.task(handle)["lease"]["until"] != end)
+
+    def test_a_task_that_ignores_its_time_limit_is_killed(self):
+        self.work("--jobs", "1", program=["sh", "-c", f"""trap '' TERM; {READY}; read -r task
+            [ -e hung ] || exec tail -f /dev/null > hung; echo '{{"complete": {{"result": 1}}}}' >&0"""])
+        self.assertIn("longer than its timeout", self.error(self.add("", timeout="500ms")))
+        self.assertEqual(self.result(""), 1)
+
+    def test_sigterm_for_every_process_lets_one_task_finish_and_a_second_signal_returns_the_other(self):
+        worker = self.work("--jobs", "2", "--drain", "1h")
+        first, task = self.add("meet() or 1"), self.meet()
+        second, _ = self.add("meet()"), self.meet()
+        os.kill(int(task.recv(10)), signal.SIGTERM)
+        worker.terminate()
+        until_logged(worker, "stopping within")
+        task.close()
+        self.assertEqual(first.result(DEADLINE), 1)
+        worker.terminate()
+        self.assert_ends(worker)
+        self.assertEqual((second.state(), self.task(second)["attempts"]), ("queued", 0))
+
+    def test_a_program_may_end_after_each_task(self):
+        if sys.platform != "linux":
+            self.skipTest("only Linux tells that a task was not read")
+        handles = self.app.tasks["run"].options(attempts=1).add_all(range(20))
+        self.work(program=["sh", "-c", f"""{READY}; read -r task; printf '{{"complete": {{}}}}\\r\\n\\n' >&0"""])
+        self.assertEqual([handle.result(DEADLINE) for handle in handles], [None] * 20)
+
+    def test_a_program_that_takes_no_tasks_ends_the_worker_with_the_reason(self):
+        for program, reason in [
+            (["no-such-program"], "no-such-program"),
+            ([sys.executable, "-m", "tripod", "json"], "json has no tripod.App"),
+            (["sh", "-c", "echo hello >&0; cat"], "it begins with hello"),
+            (["sh", "-c", READY.replace("default", "mail") + "; cat"], "tripod queues --add"),
+            ([sys.executable, "-c", "import tasks; tasks.fill(200), tasks.meet()"], "raise --mem"),
+        ]:
+            self.assertIn(reason, self.assert_ends(self.work("--mem", "100M", program=program), 1))
+
+
+class Memory(ServerCase):
+    def test_a_task_that_outgrows_its_share_runs_again_with_more_and_its_neighbour_lives(self):
+        worker = self.work("--jobs", "2", "--mem", "240M")
+        neighbour, task = self.add("(fill(60), meet(), os.getpid())[2]"), self.meet()
+        pid = int(task.recv(10))
+        grower = self.add("(tripod.step('once', os.mkdir, 'once'), kept.append(fill(160)), 1)[2]", "large")
+        until_logged(worker, "killed for memory")
+        task.close()
+        self.assertEqual((neighbour.result(DEADLINE), grower.result(DEADLINE)), (pid, 1))
+
+    def test_a_task_beyond_the_budget_fails_and_the_worker_goes_on(self):
+        self.work("--jobs", "2", "--mem", "100M")
+        self.assertIn("more than the whole budget of 100 MiB", self.error(self.add("fill(200), meet()", "large")))
+        self.assertEqual(self.result("1"), 1)
+
+    def test_only_what_fits_is_leased_also_by_the_next_worker(self):
+        worker = self.work("--jobs", "4", "--mem", "360M")
+        self.assertEqual((self.result("len(fill(120))", "large"), self.result("0")), (120, 0))
+        worker.terminate()
+        self.assert_ends(worker)
+        _, second = self.add("meet()", "large"), self.add("2", "large")
+        self.work("--jobs", "4", "--mem", "360M")
+        task = self.meet()
+        self.assertEqual(self.result("1"), 1)
+        self.assertNotEqual(second.state(), "succeeded")
+        task.close()
+        self.assertEqual(second.result(DEADLINE), 2)
+
+    def test_small_tasks_do_not_starve_a_large_one(self):
+        self.work("--jobs", "3", "--mem", "260M")
+        self.assertEqual((self.result("len(fill(150))", "large"), self.result("0")), (150, 0))
+        # Each waits for a while, and adds its successor.
+        for seconds in (0.11, 0.17, 0.23, 0.29):
+            last = self.add(f"app.tasks['run'].add(code).id, __import__('threading').Event().wait({seconds})")
+        last.result(DEADLINE)
+        self.assertEqual(self.result("7", "large"), 7)
+
+    def test_a_process_that_leaks_is_replaced_between_tasks_and_one_with_a_cache_is_not(self):
+        self.work("--jobs", "1", "--mem", "300M")
+        self.assertEqual(len({self.result("(kept or kept.append(fill(90)), os.getpid())[1]", "large") for _ in range(5)}), 1)
+        pids = {self.result(f"os.mkdir('{n}') or kept.append(fill(20)) or os.getpid()") for n in range(20)}
+        self.assertIn(len(pids), range(2, 6))
+
+    def test_two_workers_share_the_budget_of_the_machine(self):
+        self.environment["TRIPOD_SHARE_MEM"] = "400M"
+        self.work("--jobs", "1", "--mem", "300M")
+        _, task = self.add("meet()"), self.meet()
+        second = self.add("2")
+        until_logged(self.work("--jobs", "1", "--mem", "300M"), "waits")
+        self.assertNotEqual(second.state(), "succeeded")
+        task.close()
+        self.assertEqual(second.result(DEADLINE), 2)

@@ -1,0 +1,93 @@
+"""What holds for the plain worker and under `tripod work` alike."""
+
+import sys
+
+from harness import DEADLINE, HERE, PLAIN, ServerCase, until, until_logged
+
+
+class Rules:
+    def test_it_renews_the_lease_and_finishes_its_task_after_sigterm(self):
+        first, second = self.add("meet() or 7"), self.add("8")
+        worker, task = self.worker(), self.meet()
+        end = self.task(first)["lease"]["until"]
+        until(lambda: self.task(first)["lease"]["until"] != end)
+        self.terminate(worker)
+        task.close()
+        self.assert_ends(worker)
+        self.assertEqual((first.result(0), second.state(), self.task(second)["attempts"]), (7, "queued", 0))
+
+    def test_a_cancelled_or_late_task_cleans_up_and_the_next_one_runs(self):
+        self.worker()
+        for code, kind in [("meet()", "run"), ("meet_async()", "run_async")]:
+            handle, task = self.add(code, kind), self.meet()
+            handle.cancel()
+            with task.makefile() as text:
+                self.assertIn("stopped", text.read())
+            self.error(handle)
+            self.assertEqual(handle.state(), "cancelled")
+        self.assertIn("longer than its timeout", self.error(self.add("meet()", timeout="200ms")))
+        self.assertEqual(self.result("1"), 1)
+
+    def test_what_cannot_be_saved_is_named_and_earlier_steps_stay(self):
+        self.worker()
+        for code, error in [
+            ("{1, 2}", "cannot save the result: Object of type set"),
+            ("float('nan')", "cannot save the result: Out of range float"),
+            ("'x' * 20_000_000", "cannot save the result: it has 20000002 bytes"),
+            ("tripod.step('big', str, 'x' * 2_000_000)", 'cannot save step "big": it has 2000002 bytes'),
+            ("[tripod.step(f's{n}', str, 'x' * 1_000_000) for n in range(9)]", 'cannot save step "s8"'),
+            ("tripod.map('many', app.tasks['run'], [0] * 10_001)", 'cannot save step "many"'),
+            ("tripod.map('wide', app.tasks['run'], ['x' * 1_100_000])", 'cannot save step "wide"'),
+        ]:
+            handle = self.add(f"tripod.step('first', int) or {code}", attempts=10)
+            self.assertIn(error, self.error(handle))
+            self.assertEqual(self.task(handle)["attempts"], 1)
+            self.assertEqual(self.ask(f"/tasks/{handle.id}/steps")["steps"][0]["name"], "first")
+
+    def test_it_outlives_what_tasks_do(self):
+        self.worker()
+        for code, error in [("{}['x' * 20_000_000]", "KeyError"), ("__import__('sys').exit(3)", "SystemExit: 3")]:
+            self.assertIn(error, self.error(self.add(code)))
+            self.assertIn(error, self.error(self.add(code, "run_async")))
+        self.assertEqual(self.result("os.system('cat')"), 0)
+        self.assertEqual(self.result(r"'\udcff\u2028\n'"), "\udcff\u2028\n")
+        self.assertIsNone(self.result("__import__('multiprocessing').get_context('fork').Pool(2).terminate()"))
+
+    def test_a_result_waits_for_a_server_that_restarts(self):
+        self.worker()
+        handle, task = self.add("meet() or tripod.step('after', int, '5')"), self.meet()
+        self.end(self.server)
+        task.close()
+        self.serve()
+        self.assertEqual(handle.result(DEADLINE), 5)
+
+    def test_it_leaves_other_kinds_alone_and_the_example_takes_those(self):
+        other = self.app.handle(self.ask("/tasks", {"payload": [1, 2]})["tasks"][0]["id"])
+        self.worker()
+        self.assertEqual((self.result("1"), other.state()), (1, "queued"))
+        self.worker([sys.executable, HERE.parent / "examples/worker.py", self.address])
+        self.assertEqual(other.result(DEADLINE), 3)
+
+
+class Plain(Rules, ServerCase):
+    def worker(self, program=PLAIN):
+        return self.start(*program)
+
+    def terminate(self, worker):
+        worker.terminate()
+
+    def test_several_jobs_run_at_once(self):
+        self.start(*PLAIN, "--jobs", "3")
+        handles = [self.add("meet()"), self.add("meet_async()", "run_async"), self.add("meet_async()", "run_async")]
+        for task in [self.meet() for _ in handles]:
+            task.close()
+        self.assertEqual([handle.result(DEADLINE) for handle in handles], [None] * 3)
+
+
+class Supervised(Rules, ServerCase):
+    def worker(self, program=PLAIN):
+        return self.work("--jobs", "1", program=program)
+
+    def terminate(self, worker):
+        worker.terminate()
+        until_logged(worker, "stopping within")

@@ -1,0 +1,106 @@
+"""A task that a plain worker has leased."""
+
+import asyncio
+import contextlib
+import logging
+import signal
+import threading
+from collections.abc import Coroutine, Sequence
+from typing import Any
+
+from ._app import App
+from ._attempt import Attempt, Report
+from ._client import Client
+from ._errors import Cancelled, Refused, Unreachable
+from ._json import Object
+
+# Stops a task in the main thread, also within a system call. Windows has no such signal.
+INTERRUPT: int | None = getattr(signal, "SIGUSR1", None)
+
+_LOGGED_CHARS_MAX = 4000
+_LOG = logging.getLogger("tripod")
+
+
+class Held:
+    def __init__(self, client: Client, lease: Object, lease_ms: int, loop: asyncio.AbstractEventLoop) -> None:
+        self.claim = {"task": lease["task"], "token": lease["token"]}
+        self._client, self._lease, self._lease_ms, self._loop = client, lease, lease_ms, loop
+        self._attempt = Attempt(lease, self._save)
+        self._async_task: asyncio.Task[Any] | None = None
+        self._is_stopped = self._blocks_main_thread = False
+
+    def run(self, apps: Sequence[App]) -> Report:
+        try:
+            self._fetch_outcomes()
+        except (Refused, Unreachable) as error:
+            return "fail", {"error": f"cannot read the results of other tasks: {error}"}
+        with contextlib.suppress(Cancelled):
+            try:
+                self._blocks_main_thread = threading.current_thread() is threading.main_thread()
+                report = self._attempt.run(apps, self._run_async)
+            finally:
+                self._blocks_main_thread = False
+            if not self._is_stopped or report[0] != "fail":
+                return report
+        return ("release", {}) if self._is_stopped else ("fail", {"error": "the task has raised tripod.Cancelled"})
+
+    def report(self, verb: str, fields: Object) -> None:
+        if verb == "fail":
+            _LOG.warning("task %d (%s) has failed: %s", self.claim["task"], self._lease["kind"], fields["error"][-_LOGGED_CHARS_MAX:])
+        with contextlib.suppress(Cancelled):
+            if (failure := self._tell(verb, fields)) and verb != "fail":
+                self.report("fail", failure)
+
+    def stop(self) -> None:
+        if self._is_stopped:
+            return
+        self._is_stopped = True
+        self._attempt.stop()
+        if self._async_task:
+            self._loop.call_soon_threadsafe(self._async_task.cancel)
+        elif self._blocks_main_thread and INTERRUPT:
+            signal.pthread_kill(threading.main_thread().ident or 0, INTERRUPT)
+
+    def is_interrupted(self) -> bool:
+        return self._is_stopped and self._blocks_main_thread
+
+    def _run_async(self, coroutine: Coroutine[Any, Any, Report]) -> Report:
+        async def cancellable() -> Report:
+            self._async_task = asyncio.current_task()
+            if self._is_stopped and self._async_task:
+                self._async_task.cancel()
+            return await coroutine
+
+        self._blocks_main_thread = False
+        return asyncio.run_coroutine_threadsafe(cancellable(), self._loop).result()
+
+    def _fetch_outcomes(self) -> None:
+        cursor = 0 if self._lease.get("omits_outcomes") else None
+        while cursor is not None:
+            page = self._client.ask(f"/tasks/{self.claim['task']}/outcomes?cursor={cursor}")
+            self._lease.setdefault("inputs", []).extend(page["inputs"])
+            for name, outcomes in page["children"].items():
+                self._lease.setdefault("children", {}).setdefault(name, []).extend(outcomes)
+            cursor = page.get("next")
+
+    def _save(self, steps: Object) -> Object:
+        return self._tell("heartbeat", {"steps": steps}, duration_ms=self._lease_ms)
+
+    def _tell(self, verb: str, fields: Object, **more: int) -> Object:
+        """Returns the fields of a failure if the server refuses. Raises `Cancelled` if the task has to stop."""
+        try:
+            body = {"claims": [self.claim | fields], **more}
+            answer = self._client.ask(f"/leases/{verb}", body, patience=self._lease_ms / 1000)
+            if answer["answers"][0]["state"] != "stopping":
+                return {}
+        except Unreachable as error:
+            _LOG.warning("task %d will run again: %s", self.claim["task"], error)
+        except Refused as refusal:
+            if refusal.kind not in ("lease-lost", "unknown-task"):
+                names = [*fields.get("children", {}), *fields.get("steps", {})]
+                what = f'step "{names[0]}"' if names else "the result"
+                text = str(refusal) if what in str(refusal) else f"cannot save {what}: {refusal}"
+                return {"error": text, "retry": "never" if refusal.status in (400, 413, 422) else "backoff"}
+        self._is_stopped = True
+        self._attempt.stop()
+        raise Cancelled

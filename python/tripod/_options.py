@@ -1,0 +1,74 @@
+"""The options of a task, and their fields in requests."""
+
+import math
+import re
+from collections.abc import Mapping, Sequence
+from datetime import datetime, timedelta, timezone
+from typing import Literal, TypedDict
+
+from ._json import Object
+
+Duration = float | str | timedelta
+
+_UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}
+_PART = re.compile(r"(\d+(?:\.\d+)?)\s*(ms|min|[smhd])\s*")
+
+
+class Options(TypedDict, total=False):
+    """A duration is a number of seconds, a `timedelta`, or a text such as `"10min"`."""
+
+    priority: Literal["low", "normal", "high", "critical", "emergency"]
+    attempts: int
+    """The most attempts, including the first; default: 10."""
+    backoff: Duration
+    """The longest wait after the first failure, which then doubles; default: 1 s."""
+    timeout: Duration
+    """The time limit of an attempt."""
+    delay: Duration
+    run_at: datetime
+    key: str
+    """Tasks with the same key share the limits and turns of their queue."""
+    labels: Mapping[str, str]
+    after: Sequence[int]
+    """The IDs of the tasks that must succeed first."""
+    unique: str
+    """While an unfinished task of the queue has this text, `add` returns that task."""
+    idempotency_key: str
+    """For a day, `add` returns the task that was first added with this text."""
+
+
+def milliseconds(duration: Duration) -> int:
+    """A negative duration counts as 0."""
+    if isinstance(duration, timedelta):
+        duration = duration.total_seconds()
+    elif isinstance(duration, str):
+        parts = _PART.findall(duration)
+        if not parts or _PART.sub("", duration).strip():
+            raise ValueError(f"invalid duration {duration!r}; write 500ms, 30s, 10min, 2h or 1d")
+        duration = sum(float(number) * _UNIT_SECONDS[unit] for number, unit in parts)
+    return max(0, math.ceil(round(duration * 1000, 3)))
+
+
+def fields_of(options: Options) -> Object:
+    fields: Object = dict(options)
+    for name in fields.keys() - Options.__annotations__.keys():
+        raise TypeError(f"unknown option {name!r}; there are: {', '.join(Options.__annotations__)}")
+    fields = {name: value for name, value in fields.items() if value is not None}
+    for name in fields.keys() & {"timeout", "delay"}:
+        fields[f"{name}_ms"] = milliseconds(fields.pop(name))
+    if "backoff" in fields:
+        initial_ms = milliseconds(fields["backoff"])
+        fields["backoff"] = {"initial_ms": initial_ms, "max_ms": max(initial_ms, milliseconds("1h"))}
+    if "run_at" in fields:
+        if fields["run_at"].utcoffset() is None:
+            raise ValueError("run_at needs a time zone")
+        fields["run_at"] = fields["run_at"].astimezone(timezone.utc).isoformat(timespec="milliseconds")
+    if "labels" in fields:
+        fields["labels"] = dict(fields["labels"])
+    if "unique" in fields:
+        fields["unique"] = {"key": fields["unique"]}
+    if "idempotency_key" in fields:
+        if "unique" in fields:
+            raise TypeError("use either idempotency_key or unique, not both")
+        fields["unique"] = {"key": f"Idempotency-Key: {fields.pop('idempotency_key')}", "window_ms": milliseconds("1d")}
+    return fields
