@@ -18,7 +18,6 @@ use tripod_os::process::cgroup::CommandGroup;
 use tripod_os::process::{descriptor_table, table, thread_priority};
 use tripod_os::signal::Signal;
 
-use super::warm::Usage;
 use command::MonitoredCommand;
 use commands::Commands;
 
@@ -62,6 +61,14 @@ pub struct Running {
     pub started: Instant,
     pub used_bytes: u64,
     pub reserved_bytes: u64,
+}
+
+/// The memory of a warm command after a task.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Usage {
+    pub used_bytes: u64,
+    /// The most since its previous task.
+    pub peak_bytes: u64,
 }
 
 /// A command that is about to start.

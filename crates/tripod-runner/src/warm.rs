@@ -6,6 +6,7 @@ use tripod::Priority;
 use tripod_machine::rules::Entry;
 
 use super::Runner;
+use super::monitor::Usage;
 use super::need::{GUESS_BYTES_MAX, unless_small};
 
 /// How long memory that the ledger has granted waits for its task.
@@ -21,14 +22,6 @@ pub struct Assignment {
     pub is_guess: bool,
     pub priority: Priority,
     pub has_timeout: bool,
-}
-
-/// The memory of a warm command after a task.
-#[derive(Debug, Default, Clone, Copy)]
-pub struct Usage {
-    pub used_bytes: u64,
-    /// The most since its previous task.
-    pub peak_bytes: u64,
 }
 
 impl Runner {

@@ -9,7 +9,7 @@ use super::manifests::{Crate, members, workspace};
 use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
-const LAYERS: [(&str, &[&str]); 20] = [
+const LAYERS: [(&str, &[&str]); 21] = [
     ("tripod-os", &[]),
     ("tripod-history", &["tripod-os"]),
     ("tripod-metrics", &["tripod-history", "tripod-os"]),

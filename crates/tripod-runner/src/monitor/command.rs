@@ -11,9 +11,8 @@ use tripod_os::clock;
 use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
 
-use super::NewCommand;
+use super::{NewCommand, Usage};
 use crate::RESERVATION_BYTES_MIN;
-use crate::warm::Usage;
 
 #[derive(Debug)]
 pub(super) struct MonitoredCommand {
