@@ -418,6 +418,9 @@ fn resuming_and_explaining_take_less_than_100_bytes_for_a_finished_command() {
         }
         fs::write(path, lines.join("\n") + "\n").unwrap();
         ["why --run log", "map --log log --resume true ::: 7"].map(|words| {
+            // The peak includes code, of which the kernel maps more at each fault if it is cached.
+            let mut program = fs::File::open(env!("CARGO_BIN_EXE_tripod")).unwrap();
+            std::io::copy(&mut program, &mut std::io::sink()).unwrap();
             // The peak of a child includes that of its parent at the time of the fork, so the parent has to be small.
             let script = "import os, sys; _, status, used = os.wait4(os.spawnv(os.P_NOWAIT, sys.argv[1], sys.argv[1:]), 0)
 print(status or used.ru_maxrss)";

@@ -16,21 +16,31 @@ use crate::random::Random;
 
 const MIB: u64 = 1 << 20;
 
-/// Takes buffers, writes every page, keeps up to four and passes some to another thread.
-fn burden(memory: &MemoryManager, seed: u64, rounds: usize) {
+/// Takes buffers, writes every page, keeps up to four and passes some to another thread. Calls `warm` when both threads
+/// have their stacks and caches, and hold no buffer.
+fn burden(memory: &MemoryManager, seed: u64, warm: impl Fn()) {
     let mut random = Random(seed);
     let (to, from) = channel();
+    let has_dropped = &Barrier::new(2);
     thread::scope(|scope| {
-        scope.spawn(move || from.iter().for_each(drop));
+        scope.spawn(move || {
+            from.iter().filter(Option::is_none).for_each(|_| _ = has_dropped.wait())
+        });
         let mut held = Vec::new();
-        for _ in 0..rounds {
+        for round in 0..320 {
+            if round == 20 {
+                held.clear();
+                to.send(None).unwrap();
+                has_dropped.wait();
+                warm();
+            }
             let pages = 1 << random.below(8);
             if let Ok(mut buffer) = memory.acquire(pages << 12) {
                 touch(&mut buffer);
                 held.push(buffer);
             }
             if held.len() > random.below(5) as usize {
-                to.send(held.swap_remove(random.below(held.len() as u64) as usize)).unwrap();
+                to.send(Some(held.swap_remove(random.below(held.len() as u64) as usize))).unwrap();
             }
             if let Ok(reservation) = memory.try_reserve(random.below(MIB)) {
                 drop(reservation);
@@ -53,14 +63,13 @@ fn an_observer_never_sees_more_than_the_limit_committed_or_resident() {
             for index in 0..THREADS {
                 let (memory, start, running) = (&memory, &start, &running);
                 scope.spawn(move || {
-                    burden(memory, 7 + index as u64, 20);
-                    start.wait();
-                    start.wait();
-                    burden(memory, 77 + index as u64, 300);
+                    burden(memory, 7 + index as u64, || {
+                        start.wait();
+                        start.wait();
+                    });
                     running.fetch_sub(1, Ordering::SeqCst);
                 });
             }
-            // Every thread has its stack and its cache, but no buffer yet.
             start.wait();
             memory.trim();
             let before = resident_at_once();

@@ -39,18 +39,19 @@ pub(crate) fn resident_bytes() -> u64 {
 /// The resident memory of this process in bytes, from the kernel's counter: a snapshot, with an error of some hundred
 /// KiB. Pages of files are left out, since the code of the test is loaded as it runs.
 pub(crate) fn resident_at_once() -> u64 {
-    statm(1) - statm(2)
+    let [_, resident, of_files] = statm();
+    resident - of_files
 }
 
 /// The address space of this process in bytes.
 pub(crate) fn mapped_bytes() -> u64 {
-    statm(0)
+    statm()[0]
 }
 
-fn statm(field: usize) -> u64 {
+fn statm() -> [u64; 3] {
     let statm = fs::read_to_string("/proc/self/statm").expect("there is a /proc");
-    let pages = statm.split(' ').nth(field).expect("it has seven fields");
-    pages.parse::<u64>().expect("a number of pages") * 4096
+    let mut fields = statm.split(' ').map(|pages| pages.parse::<u64>().expect("a number of pages"));
+    [(); 3].map(|()| fields.next().expect("it has seven fields") * 4096)
 }
 
 /// Writes one byte in each page.
