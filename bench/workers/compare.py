@@ -172,6 +172,7 @@ def main() -> None:
     parser.add_argument("tripod", type=os.path.abspath, help="a release build of the program")
     parser.add_argument("--rounds", type=int, default=3)
     arguments = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     os.environ["PYTHONPATH"] = str(Path(__file__).resolve().parent)
     (noop if arguments.case == "noop" else memory)(arguments.tripod, arguments.rounds)
 

@@ -25,6 +25,14 @@ class Processes(ServerCase):
         self.work("--jobs", "1")
         self.assertEqual((last.result(DEADLINE), self.task(last)["attempts"]), (1, 1))
 
+    def test_requests_share_connections(self):
+        if sys.platform != "linux":
+            self.skipTest("it reads /proc")
+        self.work("--server", self.address)
+        self.result("[tripod.step(str(n), int) for n in range(100)]")
+        with open("/proc/net/tcp") as sockets:
+            self.assertLess(sockets.read().count(f":{int(self.address.rpartition(':')[2]):04X} "), 50)
+
     def test_heartbeats_go_on_while_the_interpreter_is_blocked(self):
         self.work()
         handle, _ = self.add("meet_without_threads()"), self.meet()

@@ -79,6 +79,7 @@ impl Client {
             address,
             token: token.map(str::to_owned),
             reads_stale,
+            open: Arc::default(),
         });
         Ok(Self { endpoints: endpoints.collect(), current: Arc::default() })
     }

@@ -1,9 +1,9 @@
-//! Sends a request to one address: over a socket, TCP, or TLS, with a new connection for each.
+//! Sends a request to one address: over a socket, TCP, or TLS.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 use std::{env, io};
 
 use axum::body::{Body, Bytes, to_bytes};
@@ -29,6 +29,12 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Servers and proxies close idle connections much later, so no request crosses that.
+const REUSED_WITHIN: Duration = Duration::from_millis(500);
+
+/// Open connections, and when each was last used. A busy worker would run out of ports with a new one for each request.
+type Open = Vec<(http1::SendRequest<Body>, Instant)>;
+
 /// A single server, or one member of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
@@ -37,6 +43,7 @@ pub(crate) struct Endpoint {
     /// Set if the address begins with `https`.
     pub(crate) tls: Option<Arc<ClientConfig>>,
     pub(crate) reads_stale: bool,
+    pub(crate) open: Arc<Mutex<Open>>,
 }
 
 impl Endpoint {
@@ -83,18 +90,42 @@ impl Endpoint {
         Err(ClientError::Unreachable { address: self.address.clone(), problem })
     }
 
-    async fn send(&self, request: Request<Body>) -> Result<Response<Body>, ClientError> {
+    async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, ClientError> {
+        loop {
+            let idle = self.open().extract_if(.., |(requests, _)| requests.is_ready()).next();
+            let (mut requests, is_reused) = match idle {
+                Some((requests, _)) => (requests, true),
+                None => (self.handshake().await?, false),
+            };
+            match requests.try_send_request(request).await {
+                Ok(answer) => {
+                    self.open().push((requests, Instant::now()));
+                    return Ok(answer.map(Body::new));
+                }
+                Err(mut error) => match error.take_message().filter(|_| is_reused) {
+                    Some(unsent) => request = unsent,
+                    None => return Err(self.connection_lost(&error.into_error())),
+                },
+            }
+        }
+    }
+
+    fn open(&self) -> MutexGuard<'_, Open> {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.retain(|(requests, used)| !requests.is_closed() && used.elapsed() < REUSED_WITHIN);
+        open
+    }
+
+    async fn handshake(&self) -> Result<http1::SendRequest<Body>, ClientError> {
         let connect = tokio::time::timeout(CONNECT_TIMEOUT, self.connect());
         let connected = connect.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let stream = connected.map_err(|error| self.connect_failed(&error))?;
-        let (mut requests, connection) = http1::handshake(TokioIo::new(stream))
+        let (requests, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| self.connection_lost(&error))?;
-        // This task ends after the response.
+        // This task ends when `requests` is dropped, and the last response is read.
         tokio::spawn(connection);
-        let answer =
-            requests.send_request(request).await.map_err(|error| self.connection_lost(&error))?;
-        Ok(answer.map(Body::new))
+        Ok(requests)
     }
 
     async fn connect(&self) -> io::Result<Box<dyn Connection>> {
