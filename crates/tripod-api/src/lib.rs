@@ -40,6 +40,7 @@ mod incident;
 mod lease;
 pub mod limits;
 mod named_enum;
+mod policy;
 mod preview;
 mod problem;
 mod queue;
@@ -72,6 +73,7 @@ pub use lease::replaced::{
     Releases,
 };
 pub use lease::{Claim, Retry};
+pub use policy::{Policy, QueueState, QueueStates, Recipient};
 pub use preview::{Overflow, Preview, PreviewRequest};
 pub use problem::{Problem, ProblemKind};
 pub use queue::{

@@ -154,7 +154,7 @@ pub struct Queue {
     pub ready_at: Option<Time>,
 }
 
-/// All queues, the oldest first: `GET /v1/queues`.
+/// The part of [`QueueStates`](crate::QueueStates) that servers of every version send.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Queues {

@@ -8,7 +8,7 @@
 //! byte. An `Option` is a `bool`, followed by the value if there is one. Priorities count from 0
 //! for the lowest.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tripod_scheduler::Priority;
@@ -316,6 +316,22 @@ impl<T: Encode> Encode for BTreeSet<T> {
 }
 
 impl<T: Decode + Ord> Decode for BTreeSet<T> {
+    fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
+        Vec::decode(input).map(Self::from_iter)
+    }
+}
+
+impl<K: Encode, V: Encode> Encode for BTreeMap<K, V> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        (self.len() as u64).encode(out);
+        for (key, value) in self {
+            key.encode(out);
+            value.encode(out);
+        }
+    }
+}
+
+impl<K: Decode + Ord, V: Decode> Decode for BTreeMap<K, V> {
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         Vec::decode(input).map(Self::from_iter)
     }

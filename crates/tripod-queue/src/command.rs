@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::codec::{Decode, DecodeError, Encode, Variants, record, variants};
+use crate::policy::{Policy, Topic};
 use crate::step::{AfterSave, Results};
 use crate::task::{NewTask, TaskId, whole_ms};
 use crate::time::Timestamp;
@@ -153,6 +154,17 @@ pub(crate) enum Action {
         tasks_max: u32,
         duration_ms: u64,
     },
+    SetPolicy {
+        queue: Arc<str>,
+        policy: Box<Policy>,
+    },
+    /// Adds a notice about `count` tasks of `queue`.
+    Notify {
+        queue: Arc<str>,
+        topic: Topic,
+        count: u64,
+        payload: Arc<[u8]>,
+    },
     /// An action of level 2, by the rules of level 1. Only [`Action::lowered`] makes one.
     Lowered(Box<Action>),
 }
@@ -174,7 +186,8 @@ impl Action {
     /// A log must always give the same table, so the rules of a level never change. Level 2 keeps
     /// the tasks that others need, and retries none whose dependency is lost. It concerns all
     /// actions that can end a task, since each end applies the retention. Level 3 has steps,
-    /// children and leases by kind. It changes nothing for tasks without steps or a parent.
+    /// children and leases by kind. It changes nothing for tasks without steps or a parent. Level 4
+    /// has turns and notices, and changes nothing while no queue has a policy.
     pub(crate) const fn level(&self) -> u8 {
         match self {
             Self::Complete { .. }
@@ -187,11 +200,12 @@ impl Action {
             | Self::EndLeases {}
             | Self::Abandon { .. } => 2,
             Self::Save { .. } | Self::LeaseKinds { .. } => 3,
+            Self::SetPolicy { .. } | Self::Notify { .. } => 4,
             _ => 1,
         }
     }
 
-    /// The same request at level 1, which every version can read. Those of level 3 have no such form, and stay.
+    /// The same request at level 1, which every version can read. Those above level 2 have no such form, and stay.
     pub(crate) fn lowered(self) -> Self {
         if self.level() == 2 { Self::Lowered(Box::new(self)) } else { self }
     }
@@ -265,6 +279,8 @@ variants!(only Action {
     24 => PauseSchedule { name, paused },
     26 => Save { held, results, then },
     27 => LeaseKinds { queues, kinds, worker, tasks_max, duration_ms },
+    28 => SetPolicy { queue, policy },
+    29 => Notify { queue, topic, count, payload },
 } inside Lowered);
 
 /// What happens to a task after a failed attempt.

@@ -22,6 +22,7 @@ mod inbox;
 pub mod log;
 mod memory;
 mod open;
+mod policy;
 mod queue;
 pub mod snapshot;
 mod snapshots;
@@ -42,6 +43,7 @@ pub use command::{AfterFailure, Claim, Command, QueueSettings, Rate, Retention};
 pub use effect::{Effect, Refusal};
 pub use engine::{Change, Durability, Lease};
 pub use error::{OpenError, QueueError};
+pub use policy::{Policy, Recipient};
 pub use queue::{Answers, DurableQueue, DurableQueueBuilder, Enqueued, LeaseRequest, Reach};
 pub use step::{AfterSave, Step, StepContent};
 pub use table::{

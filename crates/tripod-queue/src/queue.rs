@@ -25,6 +25,7 @@ use crate::error::{OpenError, QueueError};
 use crate::holder;
 use crate::log::{Log, LogOptions, SegmentLog};
 use crate::open::restore;
+use crate::policy::Policy;
 use crate::snapshot::SnapshotError;
 use crate::snapshots;
 use crate::syncer;
@@ -624,6 +625,24 @@ impl DurableQueue {
         self.act(Action::Configure { queue, settings: Box::new(settings) }).await.map(drop)
     }
 
+    /// Replaces the policy of a queue. [`configure`](Self::configure) leaves it alone.
+    ///
+    /// # Errors
+    /// [`QueueError::Refused`] if the queue or a recipient does not exist; [`QueueError::TooLarge`];
+    /// [`QueueError::NotUpgraded`]; and the errors of every call.
+    pub async fn set_policy(
+        &self,
+        queue: impl Into<Arc<str>>,
+        policy: Policy,
+    ) -> Result<(), QueueError> {
+        policy
+            .recipients()
+            .try_for_each(|recipient| self.limit("payload", recipient.fields.len()))?;
+        self.act(Action::SetPolicy { queue: queue.into(), policy: Box::new(policy) })
+            .await
+            .map(drop)
+    }
+
     /// Pauses or resumes a queue. A paused queue gives no tasks to workers, but accepts new ones.
     ///
     /// # Errors
@@ -644,7 +663,7 @@ impl DurableQueue {
         self.act(Action::Close { queue: queue.into(), closed }).await.map(drop)
     }
 
-    /// Removes a queue that has no schedule and no tasks, not even ended ones.
+    /// Removes a queue that has no schedule and no tasks, not even ended ones, and gets no notices from others.
     ///
     /// # Errors
     /// [`QueueError::Refused`] if it is in use or does not exist, and the errors of every call.

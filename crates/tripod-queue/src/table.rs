@@ -16,7 +16,9 @@ mod lease;
 mod manage;
 mod needle;
 mod needs;
+mod notice;
 mod pattern;
+mod policies;
 mod query;
 mod queue;
 mod rate_limiter;
@@ -31,6 +33,9 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 mod trouble;
+mod turns;
+mod usage;
+mod watch;
 mod weight;
 mod why;
 
@@ -79,6 +84,8 @@ pub struct Table {
     /// Tasks refer to their queue by its index here.
     queues: Vec<Queue>,
     names: BTreeMap<Arc<str>, u32>,
+    /// The queues that send notices, by index.
+    watched: Vec<usize>,
     /// The leased tasks, by end of the lease.
     leases: BTreeSet<(Timestamp, TaskId)>,
     /// Ended tasks that are kept only for their unique key, by the end of its window.
@@ -120,6 +127,7 @@ impl Table {
             tasks: Tasks::default(),
             queues: Vec::new(),
             names: BTreeMap::new(),
+            watched: Vec::new(),
             leases: BTreeSet::new(),
             stubs: BTreeSet::new(),
             need_index: NeedIndex::default(),
@@ -197,6 +205,9 @@ impl Table {
                 self.move_leases(|started_at, until| {
                     (started_at.plus_ms(forward_ms), until.plus_ms(forward_ms))
                 });
+                for turns in self.queues.iter_mut().filter_map(|queue| queue.turns.as_mut()) {
+                    turns.usage.shift(|at| at.plus_ms(forward_ms));
+                }
                 vec![Effect::Set]
             }
             Action::ClockSetBack { by_ms } => self.set_back(by_ms),
@@ -206,6 +217,10 @@ impl Table {
             Action::Abandon { worker } => self.abandon(&worker),
             Action::Fire { name, at, next } => self.fire(&name, at, next),
             Action::Shed { tasks } => self.shed(&tasks),
+            Action::SetPolicy { queue, policy } => answer(self.set_policy(&queue, *policy)),
+            Action::Notify { queue, topic, count, payload } => {
+                Vec::from_iter(self.notify(queue, topic, count, &payload))
+            }
             Action::Lowered(action) => self.carry_out(index, *action),
         }
     }

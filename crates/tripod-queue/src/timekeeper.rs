@@ -1,4 +1,4 @@
-//! Decides what time asks of a table: adjustments after the clock was set, ends of leases, and schedules.
+//! Decides what time asks of a table: adjustments after the clock was set, ends of leases, schedules and notices.
 //!
 //! It changes nothing itself. The writer of a single queue, or the leader of a cluster, logs its actions.
 
@@ -121,12 +121,19 @@ impl Timekeeper {
     pub(crate) fn duties(&self, now: Timestamp, steady: Duration, table: &Table) -> Vec<Action> {
         let tick = if self.is_distrusted(steady) { Action::EndLeases {} } else { Action::Tick {} };
         let is_due = self.next_tick(steady, table).is_some_and(|at| at <= now);
-        is_due.then_some(tick).into_iter().chain(table.fires(now)).collect()
+        let mut duties = Vec::from_iter(table.notices(now));
+        duties.extend(is_due.then_some(tick));
+        duties.extend(table.fires(now));
+        duties
     }
 
     /// When the next action is due.
     pub(crate) fn next_duty(&self, steady: Duration, table: &Table) -> Option<Timestamp> {
-        self.next_tick(steady, table).into_iter().chain(table.next_fire()).min()
+        self.next_tick(steady, table)
+            .into_iter()
+            .chain(table.next_fire())
+            .chain(table.next_notice())
+            .min()
     }
 
     fn next_tick(&self, steady: Duration, table: &Table) -> Option<Timestamp> {

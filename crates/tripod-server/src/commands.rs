@@ -87,7 +87,11 @@ pub struct CommandTask {
 impl CommandTask {
     /// `None` if the payload of the task is not a command that this version can run.
     pub fn of(task: &TaskInfo) -> Option<Self> {
-        let StoredCommand { command, timeout_ms } = stored_command(task)?;
+        let StoredCommand { mut command, timeout_ms, notice } = stored_command(task)?;
+        if !notice.is_empty() {
+            let notice = serde_json::Value::Object(notice).to_string();
+            command.environment.insert("TRIPOD_NOTICE".to_owned(), notice.as_str().into());
+        }
         let (attempt, timeout) = (TaskAttempt::latest(task), timeout_ms.map(Duration::from_millis));
         Self::new(attempt, command, Arc::clone(&task.kind), task.priority, timeout)
     }

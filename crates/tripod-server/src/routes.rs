@@ -35,6 +35,7 @@ mod incidents;
 mod leases;
 mod members;
 mod output;
+mod policy;
 mod preview;
 mod queues;
 mod reports;

@@ -4,11 +4,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use tripod_api::{Queue, QueueSettings, Queues, Rate, Time, Workers};
+use tripod_api::{
+    Command, Policy, Queue, QueueSettings, QueueState, QueueStates, Rate, Recipient, Time, Workers,
+};
 use tripod_client::{Client, path_segment};
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::table::Cell;
-use tripod_text::units::{parse_duration, whole_ms};
+use tripod_text::units::{Elapsed, parse_duration, whole_ms};
 
 use super::remote::display::{self, queue_note};
 use super::remote::{EXIT_CODES, ServerArgs, print_list};
@@ -82,6 +84,34 @@ struct RuleArgs {
     /// How long to keep dead tasks
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     keep_dead: Option<Duration>,
+
+    /// Let keys take turns, by the workers and the time that they use
+    #[arg(long)]
+    fair: bool,
+
+    /// Start the oldest task first again
+    #[arg(long, conflicts_with = "fair")]
+    no_fair: bool,
+
+    /// Queue that gets a task when tasks die, or `none`
+    #[arg(long, value_name = "QUEUE")]
+    on_dead: Option<String>,
+
+    /// Shell command that the server runs instead, with JSON in $TRIPOD_NOTICE
+    #[arg(long, value_name = "COMMAND", conflicts_with = "on_dead")]
+    on_dead_command: Option<String>,
+
+    /// Queue that gets a task when tasks are late, or `none`
+    #[arg(long, value_name = "QUEUE")]
+    on_late: Option<String>,
+
+    /// Shell command that the server runs instead, with JSON in $TRIPOD_NOTICE
+    #[arg(long, value_name = "COMMAND", conflicts_with = "on_late")]
+    on_late_command: Option<String>,
+
+    /// How long a task can wait before it is late; 5m in a new queue
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    late_after: Option<Duration>,
 }
 
 impl RuleArgs {
@@ -94,6 +124,31 @@ impl RuleArgs {
         rules.history.age_ms = self.keep.map_or(rules.history.age_ms, whole_ms);
         rules.dead.age_ms = self.keep_dead.map_or(rules.dead.age_ms, whole_ms);
         rules
+    }
+
+    fn apply_to_policy(&self, mut policy: Policy) -> Policy {
+        policy.fair = self.fair || (policy.fair && !self.no_fair);
+        policy.on_dead =
+            recipient(self.on_dead.as_deref(), self.on_dead_command.as_deref(), policy.on_dead);
+        policy.on_late =
+            recipient(self.on_late.as_deref(), self.on_late_command.as_deref(), policy.on_late);
+        policy.late_after_ms = self.late_after.map_or(policy.late_after_ms, whole_ms);
+        policy
+    }
+}
+
+fn recipient(
+    queue: Option<&str>,
+    script: Option<&str>,
+    old: Option<Recipient>,
+) -> Option<Recipient> {
+    match (queue, script) {
+        (Some(queue), _) if queue.eq_ignore_ascii_case("none") => None,
+        (Some(queue), _) => Some(Recipient::Queue(queue.to_owned())),
+        (_, Some(script)) => {
+            Some(Recipient::Command(Command { script: Some(script.into()), ..Command::default() }))
+        }
+        (None, None) => old,
     }
 }
 
@@ -113,7 +168,7 @@ struct UnknownQueue(String);
 pub(super) async fn run(args: &QueuesArgs) -> VerbResult {
     let client = args.server.client()?;
     change(&client, args).await?;
-    let Queues { queues } = client.get("/v1/queues").await?;
+    let QueueStates { queues } = client.get("/v1/queues").await?;
     let workers = client.get_if_known("/v1/workers").await?;
     let head = ["QUEUE", "BLOCKED", "QUEUED", "RUNNING", "SUCCEEDED", "DEAD", "CANCELLED", "NOTE"];
     let now = display::now();
@@ -121,21 +176,16 @@ pub(super) async fn run(args: &QueuesArgs) -> VerbResult {
     Ok(ExitCode::SUCCESS)
 }
 
+fn path(name: &str) -> String {
+    format!("/v1/queues/{}", path_segment(name))
+}
+
 async fn change(client: &Client, args: &QueuesArgs) -> Result<(), Failure> {
-    let path = |name: &str| format!("/v1/queues/{}", path_segment(name));
     if let Some(name) = &args.remove {
         client.delete(&path(name)).await?;
     }
     if let Some(name) = args.add.as_ref().or(args.set.as_ref()) {
-        let Queues { queues } = client.get("/v1/queues").await?;
-        let old = queues.iter().find(|queue| queue.name == *name).map(|queue| queue.settings);
-        if old.is_none() && args.set.is_some() {
-            return Err(Failure::new(UnknownQueue(name.clone())).hint("--add creates it"));
-        }
-        let new = args.rules.apply_to(old.unwrap_or_default());
-        if old != Some(new) {
-            client.put::<Queue>(&path(name), &new).await?;
-        }
+        set_rules(client, name, args).await?;
     }
     for (name, verb) in [(&args.close, "close"), (&args.open, "open")] {
         if let Some(name) = name {
@@ -145,7 +195,53 @@ async fn change(client: &Client, args: &QueuesArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn row(now: Time, queue: &Queue, workers: Option<&Workers>) -> [Cell; 8] {
+async fn set_rules(client: &Client, name: &str, args: &QueuesArgs) -> Result<(), Failure> {
+    let QueueStates { queues } = client.get("/v1/queues").await?;
+    let find = |name: &str| queues.iter().find(|state| state.queue.name == name);
+    let unknown = |name: &str| Failure::new(UnknownQueue(name.to_owned())).hint("--add creates it");
+    let old = find(name);
+    if old.is_none() && args.set.is_some() {
+        return Err(unknown(name));
+    }
+    let old_policy = old.map(|old| old.policy.clone()).unwrap_or_default();
+    let policy = args.rules.apply_to_policy(old_policy.clone());
+    // Checked here too, so that a misspelt name changes nothing.
+    for recipient in policy.on_dead.iter().chain(&policy.on_late) {
+        if let Recipient::Queue(other) = recipient
+            && other != name
+            && find(other).is_none()
+        {
+            return Err(unknown(other));
+        }
+    }
+    let old_settings = old.map(|old| old.queue.settings);
+    let settings = args.rules.apply_to(old_settings.unwrap_or_default());
+    if old_settings != Some(settings) {
+        client.put::<Queue>(&path(name), &settings).await?;
+    }
+    if old_policy != policy {
+        client.put::<Queue>(&format!("{}/policy", path(name)), &policy).await?;
+    }
+    Ok(())
+}
+
+fn note(now: Time, QueueState { queue, policy }: &QueueState, workers: Option<&Workers>) -> String {
+    let to = |recipient: &Recipient| match recipient {
+        Recipient::Queue(name) => format!("tells {name}"),
+        Recipient::Command(_) => "runs a command".to_owned(),
+    };
+    let age = Elapsed(Duration::from_millis(policy.late_after_ms));
+    let notes = [
+        Some(queue_note(now, queue, workers)).filter(|note| !note.is_empty()),
+        policy.fair.then(|| "fair".to_owned()),
+        policy.on_dead.as_ref().map(|whom| format!("{} if tasks die", to(whom))),
+        policy.on_late.as_ref().map(|whom| format!("{} if tasks wait {age}", to(whom))),
+    ];
+    Vec::from_iter(notes.into_iter().flatten()).join(", ")
+}
+
+fn row(now: Time, state: &QueueState, workers: Option<&Workers>) -> [Cell; 8] {
+    let queue = &state.queue;
     let counts = &queue.counts;
     [
         queue.name.clone(),
@@ -155,7 +251,7 @@ fn row(now: Time, queue: &Queue, workers: Option<&Workers>) -> [Cell; 8] {
         counts.succeeded.to_string(),
         counts.dead.to_string(),
         counts.cancelled.to_string(),
-        queue_note(now, queue, workers),
+        note(now, state, workers),
     ]
     .map(Cell::from)
 }

@@ -69,6 +69,16 @@ const PAGES: &[Page] = &[
         prints: &["rows"],
     },
     Page {
+        name: "policy",
+        setup: "",
+        changes: &[],
+        prints: &[
+            "waits for its turn behind 1 key",
+            "died: no disk",
+            "runs a command if tasks die",
+        ],
+    },
+    Page {
         name: "steps",
         setup: "",
         changes: &[],

@@ -47,6 +47,7 @@ mod serve_commands;
 mod serve_faults;
 mod serve_kill;
 mod serve_limits;
+mod serve_policy;
 mod serve_problems;
 mod serve_schema;
 mod serve_steps;

@@ -38,6 +38,9 @@ impl Table {
         let parent = task.parent().filter(|_| !task.state.is_final());
         Self::set_state(queue, task, state);
         task.end = Some(Box::new(end));
+        if let Some(deaths) = queue.watch.deaths.as_mut().filter(|_| state == TaskState::Dead) {
+            deaths.add(id, task);
+        }
         let needed_by = task.cold.as_mut().map(|cold| match state {
             // Dependent tasks keep waiting, since it may be retried.
             TaskState::Dead => Default::default(),

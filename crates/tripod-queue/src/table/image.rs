@@ -4,9 +4,10 @@
 //! rate limits. Ready queues, leases by time, and counts are rebuilt. Equal states always have
 //! equal bytes, including a table that was restored.
 //!
-//! The first block is a [`Frame`], followed by the names of the paused schedules. Each further
-//! block has tasks in the order of their IDs, each as its ID and a [`Task`]. Version 1 has neither
-//! paused schedules nor failed attempts; it is read as it is, and the next snapshot has version 2.
+//! The first block is a [`Frame`], followed by the names of the paused schedules and by the
+//! [policies](Table::encode_policies). Each further block has tasks in the order of their IDs,
+//! each as its ID and a [`Task`]. Version 1 has neither paused schedules nor failed attempts; it is
+//! read as it is, and the next snapshot has version 2.
 
 use std::sync::Arc;
 
@@ -49,7 +50,7 @@ record!(QueueImage { name, settings, paused, closed, pace_us, key_paces_us });
 impl Table {
     /// Starts a snapshot of the current table, and returns its first block.
     ///
-    /// The time it takes depends only on the number of queues. [`next_block`](Self::next_block)
+    /// The time it takes depends on the queues and their keys. [`next_block`](Self::next_block)
     /// returns the tasks, while the table can change.
     pub(crate) fn freeze(&mut self) -> Vec<u8> {
         self.freeze_for(SNAPSHOT)
@@ -84,6 +85,7 @@ impl Table {
         let mut out = Vec::new();
         frame.encode(&mut out);
         self.paused_schedules.encode(&mut out);
+        self.encode_policies(&mut out);
         out
     }
 
@@ -125,7 +127,7 @@ impl Table {
         table.schedules = frame.schedules.into_iter().collect();
         // The first block of version 1 ends here.
         if !block.is_empty() {
-            table.paused_schedules = Decode::decode_all(block)?;
+            table.paused_schedules = Decode::decode(&mut block)?;
         }
         for image in frame.queues {
             let mut queue = Queue::new(image.name, image.settings);
@@ -141,6 +143,7 @@ impl Table {
             }
             table.queues.push(queue);
         }
+        table.restore_policies(block)?;
         Ok(table)
     }
 

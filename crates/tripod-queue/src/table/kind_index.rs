@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::ready_queue::{KeyLine, ReadyQueue};
+use super::ready_queue::{KeyLine, ReadyQueue, change_line};
 use super::record::Task;
 use crate::task::TaskId;
 
@@ -24,6 +24,11 @@ impl KindIndex {
         self.ready.get(kind)
     }
 
+    /// The tasks of a key, by kind.
+    pub(super) fn of_key(&self, key: &str) -> impl Iterator<Item = (&Arc<str>, &ReadyQueue)> {
+        self.keys.get(key).into_iter().flatten().map(|(kind, line)| (kind, &line.ready))
+    }
+
     /// Adds a task. If it has a key, [`show`](Self::show) must follow.
     pub(super) fn insert(&mut self, id: TaskId, task: &Task) {
         self.change(task, |ready| ready.insert(task.priority, (task.due, id)));
@@ -35,7 +40,7 @@ impl KindIndex {
     }
 
     fn change(&mut self, task: &Task, change: impl FnOnce(&mut ReadyQueue)) {
-        let Some(key) = task.key() else { return change_kind(&mut self.ready, &task.kind, change) };
+        let Some(key) = task.key() else { return change_line(&mut self.ready, &task.kind, change) };
         let lines = self.keys.entry(Arc::clone(key)).or_default();
         let place = lines.iter().position(|(kind, _)| *kind == task.kind).unwrap_or_else(|| {
             lines.reserve_exact(1);
@@ -49,24 +54,11 @@ impl KindIndex {
     pub(super) fn show(&mut self, key: &str, is_open: bool) {
         let Some(lines) = self.keys.get_mut(key) else { return };
         lines.retain_mut(|(kind, line)| {
-            change_kind(&mut self.ready, kind, |ready| line.show(is_open, ready));
+            change_line(&mut self.ready, kind, |ready| line.show(is_open, ready));
             !line.ready.is_empty()
         });
         if lines.is_empty() {
             self.keys.remove(key);
         }
-    }
-}
-
-/// Changes the line of a kind, which is kept only while it has tasks.
-fn change_kind(
-    all: &mut BTreeMap<Arc<str>, ReadyQueue>,
-    kind: &Arc<str>,
-    change: impl FnOnce(&mut ReadyQueue),
-) {
-    let ready = all.entry(Arc::clone(kind)).or_default();
-    change(ready);
-    if ready.is_empty() {
-        all.remove(kind);
     }
 }

@@ -50,12 +50,16 @@ impl Table {
         effects
     }
 
-    /// The next task to start in any of `queues`.
+    /// The next task to start in any of `queues`. A fair queue competes with its first task in line, as others do.
     fn first_due(&self, queues: &[u32], kinds: Kinds<'_>) -> Option<TaskId> {
-        let firsts = queues
-            .iter()
-            .filter_map(|queue| self.queues[*queue as usize].first_due(self.now, kinds));
-        firsts.max().map(|(_, Reverse((_, id)))| id)
+        let firsts = queues.iter().filter_map(|place| {
+            Some((self.queues[*place as usize].first_due(self.now, kinds)?, *place))
+        });
+        let ((priority, Reverse((_, id))), place) = firsts.max()?;
+        self.queues[place as usize]
+            .turns
+            .as_ref()
+            .map_or(Some(id), |turns| turns.first(priority, kinds))
     }
 
     /// Builds the index by kind for those of `queues` that have none.
@@ -273,6 +277,9 @@ impl Table {
             Self::set_state(queue, task, TaskState::Blocked);
         } else {
             Self::set_state(queue, task, TaskState::Queued);
+            if let Some(waits) = &mut queue.watch.waits {
+                waits.requeue(now, id, task);
+            }
             queue.insert(now, id, task);
         }
         task.state

@@ -175,11 +175,14 @@ impl Table {
             format!("it has {tasks} tasks, including ended ones; prune them first")
         } else if let Some(found) = self.schedules.iter().find(|(_, s)| s.task.queue == *name) {
             format!("the schedule {:?} adds tasks to it", found.0)
+        } else if let Some(sender) = self.sender_to(name) {
+            format!("queue {sender:?} sends its notices to it")
         } else {
             self.queues.remove(place as usize);
             self.names.remove(name);
             self.names.values_mut().filter(|other| **other > place).for_each(|other| *other -= 1);
             self.move_queues(place);
+            self.find_watched();
             return Ok(());
         };
         Err(Refusal::QueueInUse { queue: Arc::clone(name), reason: use_.into() })
@@ -193,6 +196,10 @@ impl Table {
         self.queues[place as usize].name = new.into();
         for schedule in self.schedules.values_mut().filter(|own| *own.task.queue == *old) {
             schedule.task.queue = new.into();
+        }
+        for policy in self.queues.iter_mut().map(|queue| &mut queue.policy) {
+            let recipients = policy.on_dead.iter_mut().chain(&mut policy.on_late);
+            recipients.filter(|to| to.queue() == old).for_each(|to| to.queue = new.into());
         }
     }
 

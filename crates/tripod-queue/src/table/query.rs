@@ -12,6 +12,7 @@ use super::record::Task;
 use super::search::Search;
 use crate::command::{Action, Claim, QueueSettings, Schedule, Wanted};
 use crate::effect::Refusal;
+use crate::policy::Policy;
 use crate::task::{EndInfo, LeaseInfo, NewTask, TaskId, TaskInfo, TaskState};
 use crate::time::Timestamp;
 
@@ -50,6 +51,8 @@ pub struct QueueInfo {
     pub name: Arc<str>,
     /// Its settings.
     pub settings: QueueSettings,
+    /// Its policy.
+    pub policy: Policy,
     /// Whether it is paused, so workers get no tasks.
     pub paused: bool,
     /// Whether it refuses new tasks.
@@ -342,6 +345,7 @@ fn queue_info(queue: &Queue) -> QueueInfo {
     QueueInfo {
         name: Arc::clone(&queue.name),
         settings: queue.settings,
+        policy: queue.policy.clone(),
         paused: queue.paused,
         closed: queue.closed,
         counts: TaskState::ALL.map(|state| (state, queue.count(state))),

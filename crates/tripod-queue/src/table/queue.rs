@@ -15,8 +15,11 @@ use super::rate_limiter::RateLimiter;
 use super::ready_queue::{KeyLine, ReadyKey, ReadyQueue};
 use super::record::Task;
 use super::shelf::Shelf;
-use super::why::Reason;
+use super::turns::{Turns, heads};
+use super::watch::Watch;
+use super::why::{AHEAD_MAX, Reason};
 use crate::command::{QueueSettings, Rate};
+use crate::policy::Policy;
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
@@ -27,6 +30,10 @@ pub(super) type Kinds<'a> = Option<&'a [Arc<str>]>;
 pub(super) struct Queue {
     pub(super) name: Arc<str>,
     pub(super) settings: QueueSettings,
+    pub(super) policy: Policy,
+    /// Present while the policy is fair.
+    pub(super) turns: Option<Box<Turns>>,
+    pub(super) watch: Watch,
     pub(super) paused: bool,
     pub(super) closed: bool,
     pub(super) rate_limiter: RateLimiter,
@@ -67,6 +74,9 @@ impl Queue {
         Self {
             name,
             settings,
+            policy: Policy::default(),
+            turns: None,
+            watch: Watch::default(),
             paused: false,
             closed: false,
             rate_limiter: RateLimiter::default(),
@@ -101,14 +111,17 @@ impl Queue {
         self.counts[state as usize] -= 1;
     }
 
-    /// Queues a task.
+    /// Queues a task. If it is queued already, it only joins the indexes that lack it.
     pub(super) fn insert(&mut self, now: Timestamp, id: TaskId, task: &Task) {
         if let Some(by_kind) = &mut self.by_kind {
             by_kind.insert(id, task);
         }
+        if let Some(waits) = &mut self.watch.waits {
+            waits.insert(id, task);
+        }
         let (priority, place) = (task.priority, (task.due, id));
         match task.key() {
-            None => self.ready.insert(priority, place),
+            None => self.change_keyless(now, task, |ready| ready.insert(priority, place)),
             Some(name) => {
                 self.keys.entry(Arc::clone(name)).or_default().line.ready.insert(priority, place);
                 self.show(name, now);
@@ -121,9 +134,12 @@ impl Queue {
         if let Some(by_kind) = &mut self.by_kind {
             by_kind.remove(id, task);
         }
+        if let Some(waits) = &mut self.watch.waits {
+            waits.remove(id, task);
+        }
         let (priority, place) = (task.priority, (task.due, id));
         match task.key() {
-            None => self.ready.remove(priority, place),
+            None => self.change_keyless(now, task, |ready| ready.remove(priority, place)),
             Some(name) => {
                 if let Some(key) = self.keys.get_mut(name) {
                     key.line.ready.remove(priority, place);
@@ -133,8 +149,19 @@ impl Queue {
         }
     }
 
+    fn change_keyless(&mut self, now: Timestamp, task: &Task, change: impl Fn(&mut ReadyQueue)) {
+        change(&mut self.ready);
+        if let Some(turns) = &mut self.turns {
+            turns.change_keyless(&task.kind, change);
+            turns.show_keyless(now, self.by_kind.is_some());
+        }
+    }
+
     /// Counts a task that was dequeued to start.
     pub(super) fn started(&mut self, now: Timestamp, key: Option<&Arc<str>>) {
+        if let Some(turns) = &mut self.turns {
+            turns.started(now, key.cloned());
+        }
         if let Some(rate) = self.settings.rate {
             self.rate_limiter.start(rate, now);
         }
@@ -150,6 +177,9 @@ impl Queue {
 
     /// Counts a task that has stopped running.
     pub(super) fn stopped(&mut self, now: Timestamp, key: Option<&Arc<str>>) {
+        if let Some(turns) = &mut self.turns {
+            turns.stopped(now, key.cloned());
+        }
         if let Some(name) = key {
             if let Some(key) = self.keys.get_mut(name) {
                 key.running -= 1;
@@ -166,6 +196,9 @@ impl Queue {
 
     /// Restores a running task.
     pub(super) fn resume_running(&mut self, now: Timestamp, key: Option<&Arc<str>>) {
+        if let Some(turns) = &mut self.turns {
+            turns.resumed(now, key.cloned());
+        }
         if let Some(name) = key {
             self.keys.entry(Arc::clone(name)).or_default().running += 1;
             self.show(name, now);
@@ -181,7 +214,7 @@ impl Queue {
         known.is_none().then_some(&self.ready).into_iter().chain(own)
     }
 
-    /// The next task to start, if one can start now. Among several queues, the greatest goes first.
+    /// The first task in line, if one can start now. Among several queues, the greatest goes first.
     pub(super) fn first_due(
         &self,
         now: Timestamp,
@@ -239,15 +272,14 @@ impl Queue {
         }
     }
 
-    /// The number of due tasks that start before the one at `place`, up to `most`.
-    pub(super) fn count_ahead(
-        &self,
-        now: Timestamp,
-        priority: Priority,
-        place: ReadyKey,
-        most: usize,
-    ) -> usize {
-        self.ready.count_ahead(now, priority, place, most)
+    /// What is ahead of a due task that no limit holds.
+    pub(super) fn why_in_line(&self, now: Timestamp, id: TaskId, task: &Task) -> Reason {
+        let Some(turns) = &self.turns else {
+            let ahead = self.ready.count_ahead(now, task.priority, (task.due, id), AHEAD_MAX);
+            return Reason::InLine { ahead };
+        };
+        let key = task.key().and_then(|name| self.keys.get(name));
+        turns.why(now, id, task, key.map(|key| &key.line.ready))
     }
 
     /// When a task can start, if time is all that is missing.
@@ -260,6 +292,9 @@ impl Queue {
 
     /// Checks the keys that are due.
     pub(super) fn wake(&mut self, now: Timestamp) {
+        if let Some(turns) = &mut self.turns {
+            turns.wake(now);
+        }
         for why in [Wake::Open, Wake::Idle] {
             while self.wakes[why as usize].first().is_some_and(|(at, _)| *at <= now) {
                 let Some((_, name)) = self.wakes[why as usize].pop_first() else { break };
@@ -279,6 +314,10 @@ impl Queue {
 
     /// Adjusts the times after the clock was ahead by `by_ms` and is now back at `now`.
     pub(super) fn set_back(&mut self, now: Timestamp, by_ms: u64) {
+        if let Some(turns) = &mut self.turns {
+            turns.usage.shift(|at| at.minus_ms(by_ms));
+        }
+        self.watch.set_back(now, by_ms);
         self.rate_limiter.set_back(now, by_ms);
         self.keys.values_mut().for_each(|key| key.rate_limiter.set_back(now, by_ms));
         self.show_all(now);
@@ -287,6 +326,9 @@ impl Queue {
     pub(super) fn show_all(&mut self, now: Timestamp) {
         let names: Vec<_> = self.keys.keys().cloned().collect();
         names.iter().for_each(|name| self.show(name, now));
+        if let Some(turns) = &mut self.turns {
+            turns.show_keyless(now, self.by_kind.is_some());
+        }
     }
 
     /// When the queue can start a task; `None` while it is paused or at its limit.
@@ -310,6 +352,11 @@ impl Queue {
         key.line.show(is_open, &mut self.ready);
         if let Some(by_kind) = &mut self.by_kind {
             by_kind.show(name, is_open);
+        }
+        if let Some(turns) = &mut self.turns {
+            let by_kind = self.by_kind.iter().flat_map(|index| index.of_key(name));
+            let heads = if is_open { heads(&key.line.ready, by_kind) } else { Vec::new() };
+            turns.show(now, Some(Arc::clone(name)), (!key.line.ready.is_empty()).then_some(heads));
         }
         let is_idle = key.running == 0 && key.line.ready.is_empty();
         let wake = match (is_idle, key.line.ready.next_due()) {

@@ -3,7 +3,8 @@
 //! Tasks that are not yet due are in the same order: if the first one of a priority is not due, no
 //! other is. So tasks need not be moved when they become due.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tripod_scheduler::Priority;
 
@@ -68,6 +69,19 @@ impl ReadyQueue {
 
     pub(super) fn is_empty(&self) -> bool {
         self.levels.iter().all(BTreeSet::is_empty)
+    }
+}
+
+/// Changes the line of a kind, which is kept only while it has tasks.
+pub(super) fn change_line(
+    all: &mut BTreeMap<Arc<str>, ReadyQueue>,
+    kind: &Arc<str>,
+    change: impl FnOnce(&mut ReadyQueue),
+) {
+    let ready = all.entry(Arc::clone(kind)).or_default();
+    change(ready);
+    if ready.is_empty() {
+        all.remove(kind);
     }
 }
 

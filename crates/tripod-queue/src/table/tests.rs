@@ -3,15 +3,18 @@ mod inspection;
 mod interleavings;
 mod model;
 mod needs;
+mod notices;
 mod random;
 mod replay;
 mod troubles;
+mod turns;
 
 use std::time::Duration;
 
 use super::*;
 use crate::codec::{Decode, DecodeError, Encode};
 use crate::command::{AfterFailure, Claim, Rate, Retention};
+use crate::policy::{Policy, Recipient, Topic};
 use crate::task::NewTask;
 use crate::{LeaseRequest, Priority, TaskInfo};
 
@@ -75,6 +78,10 @@ impl Fixture {
     fn configure(&mut self, settings: QueueSettings) {
         let settings = Box::new(settings);
         self.apply(Action::Configure { queue: DEFAULT_QUEUE.into(), settings });
+    }
+
+    fn set_policy(&mut self, policy: Policy) {
+        self.apply(Action::SetPolicy { queue: DEFAULT_QUEUE.into(), policy: Box::new(policy) });
     }
 
     /// Leases and completes all tasks, in order.

@@ -9,7 +9,7 @@ use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
 /// The maximum number of tasks to count ahead of another.
-const AHEAD_MAX: usize = 100_000;
+pub(super) const AHEAD_MAX: usize = 100_000;
 
 /// A reason why a task does not run.
 ///
@@ -60,7 +60,7 @@ pub enum Reason {
     },
     /// It waits for a worker, behind other tasks.
     InLine {
-        /// The number of due tasks ahead of it, counted up to 100,000.
+        /// The number of due tasks ahead of it, counted up to 100,000. In a fair queue, only those of its key.
         ahead: usize,
     },
     /// It waits for its children to end.
@@ -69,6 +69,19 @@ pub enum Reason {
         unfinished: u32,
         /// The number of all its children.
         all: usize,
+    },
+    /// Its queue is [fair](crate::Policy::fair()), and other keys go first.
+    Turn {
+        /// Its key.
+        key: Option<Arc<str>>,
+        /// The number of running tasks with that key.
+        running: u32,
+        /// How much more time the key has used than the least of those that go first, in milliseconds.
+        lead_ms: u64,
+        /// The number of keys that go first, among up to 100,000.
+        keys_ahead: usize,
+        /// The number of due tasks of its own key ahead of it, counted up to 100,000.
+        ahead: usize,
     },
 }
 
@@ -86,7 +99,7 @@ pub enum Obstacle {
     Full,
     /// See [`Reason::Rate`].
     Rate,
-    /// See [`Reason::InLine`].
+    /// See [`Reason::InLine`] and [`Reason::Turn`].
     InLine,
 }
 
@@ -105,7 +118,7 @@ impl Reason {
             Self::Paused { .. } => Obstacle::Paused,
             Self::Full { .. } => Obstacle::Full,
             Self::Rate { .. } => Obstacle::Rate,
-            Self::InLine { .. } => Obstacle::InLine,
+            Self::InLine { .. } | Self::Turn { .. } => Obstacle::InLine,
         }
     }
 }
@@ -143,6 +156,15 @@ impl fmt::Display for Reason {
                 of(key),
                 Seconds(*in_ms)
             ),
+            Self::Turn { key, running, lead_ms, keys_ahead, ahead } => {
+                write!(f, "waits for its turn behind {}", Count(*keys_ahead as u64, "key"))?;
+                if *ahead > 0 {
+                    write!(f, " and {} of its own", Count(*ahead as u64, "task"))?;
+                }
+                let whose = if key.is_some() { of(key) } else { " without a key".to_owned() };
+                let (workers, lead) = (Count((*running).into(), "worker"), Seconds(*lead_ms));
+                write!(f, "; tasks{whose} hold {workers} and have had {lead} more")
+            }
             Self::InLine { ahead: 0 } => write!(f, "is next and waits for a worker"),
             Self::InLine { ahead } => {
                 write!(f, "waits for a worker, with {ahead} tasks ahead of it")
@@ -151,8 +173,17 @@ impl fmt::Display for Reason {
     }
 }
 
+/// A number, displayed with a noun in the singular or plural.
+pub(super) struct Count(pub(super) u64, pub(super) &'static str);
+
+impl fmt::Display for Count {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}{}", self.0, self.1, if self.0 == 1 { "" } else { "s" })
+    }
+}
+
 /// A duration, displayed to a tenth of a second.
-struct Seconds(u64);
+pub(super) struct Seconds(pub(super) u64);
 
 impl fmt::Display for Seconds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -208,8 +239,7 @@ impl Table {
         }
         queue.why_held(now, task.key(), &mut reasons);
         if reasons.is_empty() {
-            let ahead = queue.count_ahead(now, task.priority, (task.due, id), AHEAD_MAX);
-            reasons.push(Reason::InLine { ahead });
+            reasons.push(queue.why_in_line(now, id, task));
         }
         Some(reasons)
     }

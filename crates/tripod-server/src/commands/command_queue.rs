@@ -9,6 +9,7 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use tripod::queue::TaskInfo;
 use tripod_api::{COMMAND_QUEUE, Command, NewTask, Problem, Task, Word, is_command_queue};
 
@@ -24,6 +25,9 @@ pub(crate) struct StoredCommand {
     pub(crate) command: Command,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) timeout_ms: Option<u64>,
+    /// The fields of the notice, if the command is the recipient of one.
+    #[serde(flatten)]
+    pub(crate) notice: Map<String, Value>,
 }
 
 /// The command of a task; `None` for other tasks, and once the payload is no longer stored.
@@ -58,11 +62,11 @@ pub(crate) fn hide_values(task: &mut Task) {
     }
     // Only a command that this version cannot parse still has a payload.
     task.payload = None;
-    if let Some(command) = &mut task.command {
-        for value in command.environment.values_mut() {
-            *value = Word::from("");
-        }
-    }
+    task.command.iter_mut().for_each(hide_variables);
+}
+
+pub(crate) fn hide_variables(command: &mut Command) {
+    command.environment.values_mut().for_each(|value| *value = Word::from(""));
 }
 
 /// Checks a new task. If it has a command that `caller` may add, stores the command in its payload.
@@ -85,7 +89,7 @@ pub(crate) fn accept(caller: &Caller, mut task: NewTask) -> Result<NewTask, Prob
     }
     let name = program_name(&command)
         .ok_or_else(|| invalid("a `command` needs either `argv` or `script`, with valid base64"))?;
-    let stored = StoredCommand { command, timeout_ms: task.timeout_ms.take() };
+    let stored = StoredCommand { command, timeout_ms: task.timeout_ms.take(), notice: Map::new() };
     task.payload = tripod_api::to_raw(&stored).map_err(invalid)?;
 
     task.kind.get_or_insert(name);

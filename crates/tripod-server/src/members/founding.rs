@@ -54,7 +54,10 @@ fn rename_command_queue(seed: &mut Seed, name: &str) -> Result<(), MemberError> 
     let is_unfinished = |(state, count): (TaskState, _)| count > 0 && !state.is_final();
     let has_work =
         table.queue(COMMAND_QUEUE).is_some_and(|queue| queue.counts.into_iter().any(is_unfinished))
-            || table.schedules().any(|schedule| *schedule.queue == *COMMAND_QUEUE);
+            || table.schedules().any(|schedule| *schedule.queue == *COMMAND_QUEUE)
+            || table
+                .queues()
+                .any(|queue| queue.policy.recipients().any(|to| to.queue() == COMMAND_QUEUE));
     // After a restore, a single server has the queues of members too.
     if has_work && table.queue(&own).is_some() {
         return Err(MemberError::QueuesCollide { own });

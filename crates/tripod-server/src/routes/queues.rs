@@ -1,10 +1,11 @@
 //! The routes for queues.
 
 use axum::http::StatusCode;
-use tripod::queue::DurableQueue;
+use tripod::queue::{DurableQueue, QueueInfo};
 use tripod_api::ProblemKind::{QueueInUse, UnknownQueue};
-use tripod_api::{Problem, Queue, QueueSettings, Queues};
+use tripod_api::{Policy, Problem, QueueSettings, QueueState, QueueStates};
 
+use super::policy;
 use crate::access::tokens::Role;
 use crate::commands::command_queue;
 use crate::http::handler::{ApiResult, AuthorizedCall};
@@ -17,8 +18,11 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/queues", Role::Read, list).about("List all queues."),
         existing(Route::get("/v1/queues/{name}", Role::Read, show))
             .about("Get a queue: its settings, and the number of tasks in each state."),
-        Route::put("/v1/queues/{name}", Role::Admin, configure)
-            .about("Change the settings of a queue; create it if it does not exist."),
+        Route::put("/v1/queues/{name}", Role::Admin, configure).about(
+            "Change the settings of a queue; create it if it does not exist. Its policy stays.",
+        ),
+        existing(Route::put("/v1/queues/{name}/policy", Role::Admin, set_policy))
+            .about("Set whether keys take turns, and who gets notices of dead and late tasks."),
         existing(Route::delete("/v1/queues/{name}", Role::Admin, remove))
             .about("Remove a queue that has no tasks, not even ended ones.")
             .status(StatusCode::NO_CONTENT)
@@ -34,16 +38,21 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn list(call: AuthorizedCall) -> ApiResult<Queues> {
-    Ok(Queues { queues: call.server.queue.queues().iter().map(wire::queue).collect() })
+async fn list(call: AuthorizedCall) -> ApiResult<QueueStates> {
+    let queues = call.server.queue.queues();
+    Ok(QueueStates { queues: queues.iter().map(|info| state(&call, info)).collect() })
 }
 
-async fn show(call: AuthorizedCall) -> ApiResult<Queue> {
-    Ok(find(&call.server.queue, &call.path_parameter)?)
+async fn show(call: AuthorizedCall) -> ApiResult<QueueState> {
+    Ok(state(&call, &find(&call.server.queue, &call.path_parameter)?))
 }
 
-pub(crate) fn find(queue: &DurableQueue, name: &str) -> Result<Queue, Problem> {
-    queue.look(|table| table.queue(name)).as_ref().map(wire::queue).ok_or_else(|| {
+fn state(call: &AuthorizedCall, info: &QueueInfo) -> QueueState {
+    QueueState { queue: wire::queue(info), policy: policy::show(&call.caller, &info.policy) }
+}
+
+pub(crate) fn find(queue: &DurableQueue, name: &str) -> Result<QueueInfo, Problem> {
+    queue.look(|table| table.queue(name)).ok_or_else(|| {
         let detail = format!("there is no queue {name:?}; `PUT /v1/queues/{name}` creates it");
         Problem::new(UnknownQueue, detail)
     })
@@ -55,8 +64,14 @@ fn changeable(call: &AuthorizedCall) -> Result<&str, Problem> {
     Ok(&call.path_parameter)
 }
 
-async fn configure(call: AuthorizedCall, settings: QueueSettings) -> ApiResult<Queue> {
+async fn configure(call: AuthorizedCall, settings: QueueSettings) -> ApiResult<QueueState> {
     call.server.queue.configure(changeable(&call)?, wire::settings_from_api(&settings)).await?;
+    show(call).await
+}
+
+async fn set_policy(call: AuthorizedCall, new: Policy) -> ApiResult<QueueState> {
+    let old = find(&call.server.queue, changeable(&call)?)?;
+    call.server.queue.set_policy(old.name, policy::accept(&call, &old.policy, new)?).await?;
     show(call).await
 }
 
@@ -66,12 +81,12 @@ async fn remove(call: AuthorizedCall) -> ApiResult<()> {
     Ok(())
 }
 
-async fn pause(call: AuthorizedCall, paused: bool) -> ApiResult<Queue> {
+async fn pause(call: AuthorizedCall, paused: bool) -> ApiResult<QueueState> {
     call.server.queue.pause(changeable(&call)?, paused).await?;
     show(call).await
 }
 
-async fn close(call: AuthorizedCall, closed: bool) -> ApiResult<Queue> {
+async fn close(call: AuthorizedCall, closed: bool) -> ApiResult<QueueState> {
     call.server.queue.close_queue(changeable(&call)?, closed).await?;
     show(call).await
 }

@@ -150,9 +150,12 @@ fn answers_hold_over_cuts_pauses_wrong_clocks_and_a_rolling_upgrade() {
         resume(&lab, leader);
         lab.mend();
     }
-    // An entry with kinds would stop every member of an older version.
+    // An entry with kinds or a policy would stop every member of an older version.
     let lease_by_kind =
         |server: &Server| server.post("/v1/leases", &json!({ "kinds": ["none"] })).status;
+    let make_fair = |server: &Server| {
+        server.send_at_socket("PUT", "/v1/queues/default/policy", &json!({ "fair": true })).status
+    };
     for name in THREE {
         lab.leader();
         assert_eq!(lab.take(name).stop().0, Some(0));
@@ -161,9 +164,11 @@ fn answers_hold_over_cuts_pauses_wrong_clocks_and_a_rolling_upgrade() {
         if name != "c" && std::env::var_os("TRIPOD_CLUSTER_FROM").is_some() {
             lab.leader();
             assert_eq!(lease_by_kind(&lab.servers[name]), 503);
+            assert_eq!(make_fair(&lab.servers[name]), 503);
         }
     }
     until(|| lab.servers.values().all(|server| lease_by_kind(server) == 200).then_some(()));
+    until(|| (make_fair(&lab.servers["a"]) == 200).then_some(()));
     load.end(&mut lab, "rm ?/ahead ?/behind");
 }
 

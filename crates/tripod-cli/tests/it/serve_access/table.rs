@@ -120,6 +120,7 @@ fn try_row(row: &str, client: &Client<'_>, holder: &Client<'_>) -> bool {
         "end a task that was leased with another token" => client.may_end_for(holder),
         "change queues and schedules" => client.may(&[
             ("PUT", "/v1/queues/mail", json!({})),
+            ("PUT", "/v1/queues/mail/policy", json!({})),
             ("POST", "/v1/queues/mail/pause", nothing()),
             ("PUT", "/v1/schedules/letters", json!({ "cron": "0 3 * * *", "task": {} })),
             ("POST", "/v1/schedules/letters/pause", nothing()),
@@ -132,6 +133,7 @@ fn try_row(row: &str, client: &Client<'_>, holder: &Client<'_>) -> bool {
             client.server().send_at_socket("PUT", "/v1/schedules/nightly", &nightly);
             let others = [
                 ("POST", "/v1/tasks", command),
+                ("PUT", "/v1/queues/commands/policy", json!({})),
                 ("POST", "/v1/queues/commands/resume", nothing()),
                 ("POST", "/v1/schedules/nightly/run", nothing()),
                 ("POST", "/v1/schedules/nightly/pause", nothing()),

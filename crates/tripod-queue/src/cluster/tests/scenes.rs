@@ -3,13 +3,16 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::clients::all_tasks;
 use super::world::{World, ms, simulate, until};
 use crate::cluster::Member;
 use crate::disk::simulated::Faults;
-use crate::{AfterSave, LeaseRequest, NewTask, QueueError, QueueSettings, TaskId};
+use crate::{
+    AfterFailure, AfterSave, LeaseRequest, NewTask, Policy, QueueError, QueueSettings, Recipient,
+    TaskId,
+};
 
 pub(super) fn with_three(test: impl AsyncFn(&World)) {
     for seed in 0..if cfg!(debug_assertions) { 3 } else { 20 } {
@@ -276,5 +279,45 @@ fn new_requests_wait_until_all_members_are_known_to_read_them() {
         assert!(matches!(early, Err(QueueError::NotUpgraded)), "{early:?}");
         until("it has asked the others", async || member.queue.try_lease(&request).await.is_ok())
             .await;
+    });
+}
+
+#[test]
+fn a_policy_waits_for_all_members_and_its_turns_and_deaths_outlast_the_leader() {
+    with_three(async |world| {
+        let member = world.process(1);
+        let queue = &member.queue;
+        let policy = Policy::default().fair(true).on_dead(Recipient::new("default"));
+        member.cluster.node.store.confirmed.change(|promises| promises.level = 3).unwrap();
+        let early = queue.set_policy("default", policy.clone()).await;
+        assert!(matches!(early, Err(QueueError::NotUpgraded)), "{early:?}");
+        until("all know policies", async || {
+            queue.set_policy("default", policy.clone()).await.is_ok()
+        })
+        .await;
+
+        let tasks = ["a", "a", "b", "c"].map(|key| NewTask::new("default", "").key(key));
+        queue.enqueue_all(tasks.into()).await.unwrap();
+        let kill_next = async |kind| {
+            let request = LeaseRequest::new(["default"], "w", ms(600_000)).kinds([kind]);
+            let lease = timeout(ms(90_000), queue.lease(&request))
+                .await
+                .expect("no task")
+                .unwrap()
+                .remove(0);
+            queue.fail(lease.claim, "", AfterFailure::Never).await.unwrap();
+            lease.task.payload
+        };
+        let reported = async || {
+            let notice: serde_json::Value =
+                serde_json::from_slice(&kill_next("on_dead").await).unwrap();
+            notice["tasks"].to_string()
+        };
+        kill_next("default").await;
+        assert_eq!(reported().await, "[1]");
+        kill_next("default").await;
+        world.kill(0);
+        kill_next("default").await;
+        assert_eq!(reported().await, "[3,4]");
     });
 }

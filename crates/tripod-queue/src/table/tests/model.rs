@@ -1,6 +1,8 @@
 //! A naive model of the table: lists with linear search, no indexes, and no derived data. It shares
 //! only the formulas for backoff and rate limits with the real table.
 
+mod policy;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -21,9 +23,16 @@ pub(super) struct Entry {
     /// Those of them that were cancelled at level 1; it does not learn if they succeed later.
     unheard: Vec<TaskId>,
     is_stub: bool,
+    /// When it was released or unblocked, if it was due before.
+    requeued_at: Option<Timestamp>,
 }
 
 impl Entry {
+    fn requeue(&mut self, now: Timestamp) {
+        self.info.state = TaskState::Queued;
+        self.requeued_at = Some(now).filter(|_| self.info.run_at.max(self.info.added_at) < now);
+    }
+
     /// The tasks that stay for this one.
     fn needs(&self) -> &[TaskId] {
         let is_over = matches!(self.info.state, TaskState::Succeeded | TaskState::Cancelled);
@@ -37,6 +46,10 @@ pub(super) struct QueueEntry {
     pub(super) settings: QueueSettings,
     pub(super) paused: bool,
     pub(super) closed: bool,
+    pub(super) policy: Policy,
+    ledger: policy::Ledger,
+    deaths: Vec<TaskId>,
+    notices: Vec<(Topic, Timestamp, TaskId)>,
     limiter: RateLimiter,
     key_limiters: Vec<(Arc<str>, RateLimiter)>,
 }
@@ -100,6 +113,10 @@ impl Model {
             Action::LeaseKinds { queues, kinds, worker, tasks_max, duration_ms } => {
                 self.lease(index, &queues, Some(&kinds), &worker, tasks_max, duration_ms)
             }
+            Action::SetPolicy { queue, policy } => self.set_policy(&queue, *policy),
+            Action::Notify { queue, topic, count, payload } => {
+                self.notify(&queue, topic, count, &payload)
+            }
             Action::Save { .. } => unreachable!("families have their own random test"),
             Action::Heartbeat { held, duration_ms } => held
                 .into_iter()
@@ -136,6 +153,9 @@ impl Model {
                 Vec::new()
             }
             Action::ClockSet { forward_ms } => {
+                for queue in &mut self.queues {
+                    queue.ledger.charged_at = queue.ledger.charged_at.plus_ms(forward_ms);
+                }
                 for lease in self.tasks.iter_mut().filter_map(|task| task.info.lease.as_mut()) {
                     lease.started_at = lease.started_at.plus_ms(forward_ms);
                     lease.until = lease.until.plus_ms(forward_ms);
@@ -157,8 +177,14 @@ impl Model {
                 let reason = match (tasks, schedule.map(|(name, _)| name).min()) {
                     _ if &*name == DEFAULT_QUEUE => "it is the default queue".into(),
                     (0, None) => {
-                        self.queues.remove(place);
-                        return vec![Effect::Set];
+                        let mut others = self.queues.iter().filter(|queue| queue.name != name);
+                        let Some(sender) = others
+                            .find(|queue| queue.policy.recipients().any(|to| to.queue == name))
+                        else {
+                            self.queues.remove(place);
+                            return vec![Effect::Set];
+                        };
+                        format!("queue {:?} sends its notices to it", sender.name)
                     }
                     (0, Some(name)) => format!("the schedule {name:?} adds tasks to it"),
                     _ => format!("it has {tasks} tasks, including ended ones; prune them first"),
@@ -241,7 +267,7 @@ impl Model {
 
     fn set_back(&mut self, by_ms: u64) {
         self.now = self.now.minus_ms(by_ms);
-        for Entry { info, unique_until, .. } in &mut self.tasks {
+        for Entry { info, unique_until, requeued_at, .. } in &mut self.tasks {
             let stamps = Stamps {
                 added_at: info.added_at,
                 due: info.run_at,
@@ -252,6 +278,9 @@ impl Model {
                 slept_at: Timestamp::default(),
                 was_due: info.attempts == 0 && info.end.is_some(),
             };
+            *requeued_at = requeued_at
+                .filter(|_| stamps == stamps.set_back(self.now, by_ms))
+                .map(|at| if at > self.now { at.minus_ms(by_ms) } else { at });
             let stamps = stamps.set_back(self.now, by_ms);
             (info.added_at, info.run_at) = (stamps.added_at, stamps.due);
             if info.unique_key.is_some() {
@@ -266,6 +295,8 @@ impl Model {
             }
         }
         for queue in &mut self.queues {
+            queue.ledger.charged_at = queue.ledger.charged_at.minus_ms(by_ms);
+            queue.notices.iter_mut().for_each(|(_, at, _)| *at = at.minus_ms(by_ms));
             queue.limiter.set_back(self.now, by_ms);
             queue
                 .key_limiters
@@ -324,6 +355,10 @@ impl Model {
                 settings,
                 paused: false,
                 closed: false,
+                policy: Policy::default(),
+                ledger: policy::Ledger::default(),
+                deaths: Vec::new(),
+                notices: Vec::new(),
                 limiter: RateLimiter::default(),
                 key_limiters: Vec::new(),
             }),
@@ -399,6 +434,10 @@ impl Model {
         if let Err(refusal) = self.may_add(tasks) {
             return refused(refusal);
         }
+        self.add(tasks)
+    }
+
+    fn add(&mut self, tasks: &[NewTask]) -> Vec<Effect> {
         let mut ids = Vec::new();
         let mut effects = Vec::new();
         for new in tasks {
@@ -444,6 +483,7 @@ impl Model {
                 waits_for,
                 unheard: Vec::new(),
                 is_stub: false,
+                requeued_at: None,
             });
             ids.push(id);
             effects.push(Effect::Added(id));
@@ -524,9 +564,15 @@ impl Model {
                     && self.startable_at(task).is_some_and(|at| at <= now)
             });
             let ready = ready.map(|task| &task.info);
-            let first =
-                ready.min_by_key(|info| (std::cmp::Reverse(info.priority), info.run_at, info.id));
-            let Some(TaskInfo { id, queue, key, .. }) = first.cloned() else { break };
+            let first = ready
+                .clone()
+                .min_by_key(|info| (std::cmp::Reverse(info.priority), info.run_at, info.id));
+            let Some(first) = first else { break };
+            let rivals =
+                ready.filter(|info| info.queue == first.queue && info.priority == first.priority);
+            let first = rivals.min_by_key(|info| (self.rank(info), info.run_at, info.id));
+            let TaskInfo { id, queue, key, .. } = first.unwrap().clone();
+            self.before_start(id);
             let queue = self.queue_mut(&queue).expect("the queue of a task is there");
             if let Some(rate) = queue.settings.rate {
                 queue.limiter.start(rate, now);
@@ -597,6 +643,7 @@ impl Model {
             return if is_repeated { Ok(state) } else { Err(lost(held)) };
         }
         let end = EndInfo { at: self.now, token: held.token, result, error: "".into() };
+        self.before_stop(held.task);
         self.end(held.task, TaskState::Succeeded, end, more);
         Ok(TaskState::Succeeded)
     }
@@ -625,6 +672,7 @@ impl Model {
         more: &mut More,
     ) -> TaskState {
         let now = self.now;
+        self.before_stop(id);
         let token = self.lease_of(id).token;
         let end = EndInfo { at: now, token, result: [].into(), error };
         let task = self.there(id);
@@ -658,6 +706,7 @@ impl Model {
         if !self.is_held(held) {
             return Err(lost(held));
         }
+        self.before_stop(held.task);
         let info = &mut self.there(held.task).info;
         info.attempts -= 1;
         info.lease = None;
@@ -665,7 +714,8 @@ impl Model {
             self.end_unrun(held.task, "", more);
             return Ok(TaskState::Cancelled);
         }
-        info.state = TaskState::Queued;
+        let now = self.now;
+        self.there(held.task).requeue(now);
         Ok(TaskState::Queued)
     }
 
@@ -711,6 +761,7 @@ impl Model {
         }
         let state = if waits_for.is_empty() { TaskState::Queued } else { TaskState::Blocked };
         let task = self.there(id);
+        task.requeued_at = None;
         (task.waits_for, task.unheard) = (waits_for, Vec::new());
         (task.info.state, task.info.attempts, task.info.run_at) = (state, 0, now);
         Ok(state)
@@ -724,6 +775,7 @@ impl Model {
             return Err(Refusal::WrongState { task: id, state });
         }
         info.run_at = run_at.max(now);
+        self.there(id).requeued_at = None;
         Ok(state)
     }
 
@@ -769,6 +821,9 @@ impl Model {
         let info = &mut self.there(id).info;
         (info.state, info.lease, info.end) = (state, None, Some(end));
         let queue = Arc::clone(&info.queue);
+        if state == TaskState::Dead && !info.kind.starts_with("on_") {
+            self.queue_mut(&queue).unwrap().deaths.push(id);
+        }
         for task in self.tasks.iter_mut().filter(|task| task.waits_for.contains(&id)) {
             if state == TaskState::Cancelled && self.level == 1 {
                 task.unheard.push(id);
@@ -776,7 +831,7 @@ impl Model {
             if state == TaskState::Succeeded && !task.unheard.contains(&id) {
                 task.waits_for.retain(|needed| *needed != id);
                 if task.info.state == TaskState::Blocked && task.waits_for.is_empty() {
-                    task.info.state = TaskState::Queued;
+                    task.requeue(self.now);
                     more.push(Effect::Moved(task.info.id, TaskState::Queued));
                 }
             }

@@ -153,6 +153,28 @@ fn settings() -> impl Strategy<Value = QueueSettings> {
     })
 }
 
+fn policy() -> BoxedStrategy<Box<Policy>> {
+    let recipient = || prop::option::weighted(0.8, name().prop_map(Recipient::new));
+    let fields = (prop::bool::weighted(0.8), recipient(), recipient(), 0..40u64);
+    fields
+        .prop_map(|(fair, on_dead, on_late, late_after_ms)| {
+            Box::new(Policy { fair, on_dead, on_late, late_after_ms })
+        })
+        .boxed()
+}
+
+fn action_of_policies() -> BoxedStrategy<Action> {
+    let notice = (name(), prop::sample::select(Topic::ALL.to_vec()), 0..3u64);
+    let notify = notice.prop_map(|(queue, topic, count)| Action::Notify {
+        queue,
+        topic,
+        count,
+        payload: [].into(),
+    });
+    let set = (name(), policy()).prop_map(|(queue, policy)| Action::SetPolicy { queue, policy });
+    prop_oneof![set, notify].boxed()
+}
+
 fn action() -> impl Strategy<Value = Action> {
     let worker = || {
         let with_owner = "w\u{1f}0000000000000007";
@@ -201,6 +223,7 @@ fn action() -> impl Strategy<Value = Action> {
         }),
     ];
     let of_queues = prop_oneof![
+        3 => action_of_policies(),
         1 => name().prop_map(|queue| Action::RemoveQueue { queue }),
         4 => (name(), settings()).prop_map(|(queue, settings)| Action::Configure {
             queue,
@@ -243,6 +266,24 @@ fn action_of_chains() -> impl Strategy<Value = Action> {
     ]
 }
 
+/// Actions on many tasks of one priority, whose keys compete.
+fn action_of_keys() -> BoxedStrategy<Action> {
+    let key =
+        prop::option::weighted(0.8, prop::sample::select(vec!["x", "y", "z"]).prop_map(Arc::from));
+    let task = (new_task(), key).prop_map(|(task, key)| NewTask {
+        key,
+        unique: None,
+        after: Vec::new(),
+        priority: Priority::Normal,
+        ..task
+    });
+    let enqueue =
+        prop::collection::vec(task.boxed(), 1..4).prop_map(|tasks| Action::Enqueue { tasks });
+    let lease = LeaseRequest::new([DEFAULT_QUEUE], "w", Duration::from_millis(20)).action();
+    let complete = claim().prop_map(|held| Action::Complete { held: vec![(held, [].into())] });
+    prop_oneof![2 => enqueue, 2 => Just(lease), 2 => complete, 4 => action().boxed()].boxed()
+}
+
 /// Actions on tasks that save steps, sleep and have children.
 fn action_of_families() -> impl Strategy<Value = Action> {
     let name = || (0..20u8).prop_map(|number| Arc::<str>::from(number.to_string()));
@@ -280,7 +321,11 @@ fn steps_of(action: BoxedStrategy<Action>, most: usize) -> BoxedStrategy<Vec<Ste
 
 /// Steps that the naive model knows.
 fn plain_steps(most: usize) -> impl Strategy<Value = Vec<Step>> {
-    prop_oneof![steps_of(action().boxed(), most), keeping_few(action_of_chains().boxed(), most)]
+    prop_oneof![
+        steps_of(action().boxed(), most),
+        keeping_few(action_of_chains().boxed(), most),
+        keeping_few(action_of_keys(), most)
+    ]
 }
 
 pub(super) fn family_steps(most: usize) -> BoxedStrategy<Vec<Step>> {
@@ -292,17 +337,33 @@ pub(super) fn steps(most: usize) -> impl Strategy<Value = Vec<Step>> {
 }
 
 fn keeping_few(action: BoxedStrategy<Action>, most: usize) -> BoxedStrategy<Vec<Step>> {
-    let chains = (settings(), settings(), steps_of(action, most));
-    let chains = chains.prop_map(|(first, second, steps)| {
+    let chains =
+        (settings(), settings(), prop::option::weighted(0.7, policy()), steps_of(action, most));
+    let chains = chains.prop_map(|(first, second, policy, steps)| {
         let queues = [(DEFAULT_QUEUE, first), ("b", second)].map(|(queue, drawn)| {
             let QueueSettings { history, dead, .. } = drawn;
             let settings = Box::new(QueueSettings { history, dead, ..QueueSettings::default() });
             let action = Action::Configure { queue: queue.into(), settings };
             Step { pass_ms: 0, action, is_lowered: false }
         });
-        queues.into_iter().chain(steps).collect()
+        let policy = policy.map(|policy| {
+            let action = Action::SetPolicy { queue: DEFAULT_QUEUE.into(), policy };
+            Step { pass_ms: 0, action, is_lowered: false }
+        });
+        queues.into_iter().chain(policy).chain(steps).collect()
     });
     chains.boxed()
+}
+
+/// The queue, topic and tasks of each notice that would be due `at` this time.
+fn notices(table: &Table, at: Timestamp) -> Vec<(Arc<str>, Topic, Vec<TaskId>)> {
+    let notices = table.notices(at).map(|action| {
+        let Action::Notify { queue, topic, payload, .. } = action else { unreachable!() };
+        let payload: serde_json::Value = serde_json::from_slice(&payload).unwrap();
+        let tasks = payload["tasks"].as_array().unwrap().iter();
+        (queue, topic, tasks.map(|id| TaskId::new(id.as_u64().unwrap())).collect())
+    });
+    notices.collect()
 }
 
 /// Compares everything observable of a table with the model.
@@ -317,6 +378,7 @@ fn compare(table: &Table, model: &Model) -> Result<(), TestCaseError> {
         let rules = (&queue.name, queue.settings, queue.paused, queue.closed);
         let (paused, closed) = (expected.paused, expected.closed);
         prop_assert_eq!(rules, (&expected.name, expected.settings, paused, closed));
+        prop_assert_eq!(&queue.policy, &expected.policy);
         for (state, count) in queue.counts {
             let tasks = model.tasks.iter().map(|entry| &entry.info);
             let tasks = tasks.filter(|info| info.queue == queue.name && info.state == state);
@@ -327,6 +389,11 @@ fn compare(table: &Table, model: &Model) -> Result<(), TestCaseError> {
         let wanted = Wanted { queues: vec![Arc::clone(&queue.name)], kinds: None };
         let ready = table.count_ready(&wanted, model.now, 10);
         prop_assert_eq!(ready > 0, ready_at == Some(model.now), "{} are ready", ready);
+    }
+    for at in [model.now, model.now.plus_ms(59_990)] {
+        let mut expected = model.notices(at);
+        expected.iter_mut().for_each(|(.., tasks)| tasks.truncate(100));
+        prop_assert_eq!(notices(table, at), expected, "other notices are due");
     }
     // The next tick may be too early, but never too late.
     let (tick, expected) = (table.next_tick(), model.next_tick());
@@ -396,6 +463,7 @@ proptest! {
             // The weight that was updated with each change equals the one that a new table
             // computes.
             let fresh = restored(&image(&mut table));
+            prop_assert_eq!(table.next_notice(), fresh.next_notice());
             let weight = |table: &Table| (table.bytes(), table.history_bytes());
             prop_assert_eq!(weight(&table), weight(&fresh));
         }

@@ -1,0 +1,178 @@
+//! The order of the keys of a fair queue.
+//!
+//! The [queue](super::queue) decides whether a task can start, and of which priority. This index then chooses among the
+//! first tasks of the keys, by their [`Usage`]. Only that is part of the state.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tripod_scheduler::Priority;
+
+use super::ready_queue::{ReadyKey, ReadyQueue, change_line};
+use super::record::Task;
+use super::usage::{Party, Rank, Usage};
+use super::why::{AHEAD_MAX, Reason};
+use crate::task::TaskId;
+use crate::time::Timestamp;
+
+/// The line of a kind, or `None` for that of all kinds.
+type Line = Option<Arc<str>>;
+
+/// The first task of a key in one line and priority.
+type Head = (Line, Priority, ReadyKey);
+
+#[derive(Debug, Default)]
+pub(super) struct Turns {
+    pub(super) usage: Usage,
+    /// The tasks without a key, for which the queue has no lines of their own.
+    keyless: ReadyQueue,
+    keyless_by_kind: BTreeMap<Arc<str>, ReadyQueue>,
+    /// The keys with queued tasks.
+    seats: BTreeMap<Party, Seat>,
+    /// Their heads that are due.
+    order: BTreeSet<(Line, Priority, Rank, ReadyKey)>,
+    /// When the next head of a key becomes due.
+    wakes: BTreeSet<(Timestamp, Party)>,
+}
+
+#[derive(Debug)]
+struct Seat {
+    /// Empty while the key is at a limit.
+    heads: Vec<Head>,
+    rank: Rank,
+    wake_at: Option<Timestamp>,
+}
+
+/// The heads of a key that has `all` these tasks, and these `by_kind`.
+pub(super) fn heads<'a>(
+    all: &'a ReadyQueue,
+    by_kind: impl Iterator<Item = (&'a Arc<str>, &'a ReadyQueue)>,
+) -> Vec<Head> {
+    let lines = by_kind.map(|(kind, ready)| (Some(kind), ready)).chain([(None, all)]);
+    let heads = lines.flat_map(|(line, ready)| {
+        let head =
+            move |priority| ready.first_of(priority).map(|place| (line.cloned(), priority, place));
+        Priority::ALL.into_iter().filter_map(head)
+    });
+    heads.collect()
+}
+
+impl Turns {
+    pub(super) fn new(usage: Usage) -> Self {
+        Self { usage, ..Self::default() }
+    }
+
+    /// Adds or removes a task without a key. [`show_keyless`](Self::show_keyless) must follow.
+    pub(super) fn change_keyless(&mut self, kind: &Arc<str>, change: impl Fn(&mut ReadyQueue)) {
+        change(&mut self.keyless);
+        change_line(&mut self.keyless_by_kind, kind, change);
+    }
+
+    pub(super) fn show_keyless(&mut self, now: Timestamp, has_kinds: bool) {
+        let heads = heads(&self.keyless, self.keyless_by_kind.iter().take_while(|_| has_kinds));
+        self.show(now, None, (!heads.is_empty()).then_some(heads));
+    }
+
+    /// Replaces the heads of a key; `None` if it has no queued tasks.
+    pub(super) fn show(&mut self, now: Timestamp, party: Party, heads: Option<Vec<Head>>) {
+        self.unseat(&party);
+        if let Some(heads) = heads {
+            self.seat(now, party, heads);
+        }
+    }
+
+    pub(super) fn started(&mut self, now: Timestamp, party: Party) {
+        self.usage.start(now, &party);
+        self.reseat(now, party);
+    }
+
+    pub(super) fn resumed(&mut self, now: Timestamp, party: Party) {
+        self.usage.resume(&party);
+        self.reseat(now, party);
+    }
+
+    pub(super) fn stopped(&mut self, now: Timestamp, party: Party) {
+        let others = self.seats.len() - usize::from(self.seats.contains_key(&party));
+        for party in self.usage.stop(now, &party, others).into_iter().chain([party]) {
+            self.reseat(now, party);
+        }
+    }
+
+    /// Adds the heads that have become due.
+    pub(super) fn wake(&mut self, now: Timestamp) {
+        while let Some((_, party)) = self.wakes.first().filter(|(at, _)| *at <= now) {
+            self.reseat(now, party.clone());
+        }
+    }
+
+    /// The task of this priority whose turn it is, among these kinds or all.
+    pub(super) fn first(&self, priority: Priority, kinds: Option<&[Arc<str>]>) -> Option<TaskId> {
+        let first_of = |line: Line| {
+            let from = (line, priority, Rank::FIRST, (Timestamp::default(), TaskId::new(0)));
+            let (line, found, rank, place) = self.order.range(&from..).next()?;
+            (*line == from.0 && *found == priority).then_some((*rank, *place))
+        };
+        let first = match kinds {
+            None => first_of(None),
+            Some(kinds) => kinds.iter().cloned().map(Some).filter_map(first_of).min(),
+        };
+        first.map(|(_, (_, id))| id)
+    }
+
+    /// Explains the wait of a due task that no limit holds. `own` has the tasks of its key, if it has one.
+    pub(super) fn why(
+        &self,
+        now: Timestamp,
+        id: TaskId,
+        task: &Task,
+        own: Option<&ReadyQueue>,
+    ) -> Reason {
+        let (key, own) = (task.key().cloned(), own.unwrap_or(&self.keyless));
+        let ahead = own.count_ahead(now, task.priority, (task.due, id), AHEAD_MAX);
+        let rank = self.usage.rank(&key);
+        let turn = (Reverse(task.priority), rank, own.first_of(task.priority));
+        let goes_first = |seat: &Seat| {
+            let mut due = seat.heads.iter().filter(|(.., (due, _))| *due <= now);
+            due.any(|(_, priority, place)| (Reverse(*priority), seat.rank, Some(*place)) < turn)
+        };
+        let used_ms = self.usage.used_ms(now, &key);
+        let (mut keys_ahead, mut lead_ms) = (0, 0);
+        let others = self.seats.iter().filter(|(party, _)| **party != key).take(AHEAD_MAX);
+        for (party, _) in others.filter(|(_, seat)| goes_first(seat)) {
+            keys_ahead += 1;
+            lead_ms = lead_ms.max(used_ms.saturating_sub(self.usage.used_ms(now, party)));
+        }
+        match keys_ahead {
+            0 => Reason::InLine { ahead },
+            _ => Reason::Turn { key, running: rank.running, lead_ms, keys_ahead, ahead },
+        }
+    }
+
+    fn reseat(&mut self, now: Timestamp, party: Party) {
+        if let Some(heads) = self.unseat(&party) {
+            self.seat(now, party, heads);
+        }
+    }
+
+    fn seat(&mut self, now: Timestamp, party: Party, heads: Vec<Head>) {
+        let rank = self.usage.rank(&party);
+        for (line, priority, place) in heads.iter().filter(|(.., (due, _))| *due <= now) {
+            self.order.insert((line.clone(), *priority, rank, *place));
+        }
+        let wake_at = heads.iter().map(|(.., (due, _))| *due).filter(|due| *due > now).min();
+        self.wakes.extend(wake_at.map(|at| (at, party.clone())));
+        self.seats.insert(party, Seat { heads, rank, wake_at });
+    }
+
+    fn unseat(&mut self, party: &Party) -> Option<Vec<Head>> {
+        let Seat { heads, rank, wake_at } = self.seats.remove(party)?;
+        for (line, priority, place) in &heads {
+            self.order.remove(&(line.clone(), *priority, rank, *place));
+        }
+        if let Some(at) = wake_at {
+            self.wakes.remove(&(at, party.clone()));
+        }
+        Some(heads)
+    }
+}

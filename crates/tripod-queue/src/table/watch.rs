@@ -1,0 +1,126 @@
+//! What a queue remembers for its [notices](super::notice). These are rules of level 4.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::record::Task;
+use crate::codec::{Decode, DecodeError, Encode, record};
+use crate::policy::Topic;
+use crate::task::TaskId;
+use crate::time::Timestamp;
+
+/// The label of a notice, with the queue that it is about. Its children inherit it.
+pub(super) const NOTICE_LABEL: &str = "tripod.notice";
+
+/// The most tasks that a notice names.
+pub(super) const NAMED_MAX: usize = 100;
+
+impl Task {
+    fn is_notice(&self) -> bool {
+        self.cold.iter().flat_map(|cold| &cold.labels).any(|(name, _)| **name == *NOTICE_LABEL)
+    }
+
+    /// When it began to wait, unless it was queued again. A child can be due before it was added.
+    fn first_ready_at(&self) -> Timestamp {
+        self.due.max(self.added_at)
+    }
+}
+
+/// Each part is present while the policy has a recipient for it.
+#[derive(Debug, Default)]
+pub(super) struct Watch {
+    pub(super) deaths: Option<Deaths>,
+    pub(super) waits: Option<Waits>,
+    last_dead: Option<(Timestamp, TaskId)>,
+    last_late: Option<(Timestamp, TaskId)>,
+}
+
+record!(Watch { deaths, waits, last_dead, last_late });
+
+impl Watch {
+    /// When the last notice was added, and its ID.
+    pub(super) fn last(&self, topic: Topic) -> Option<(Timestamp, TaskId)> {
+        if topic == Topic::Dead { self.last_dead } else { self.last_late }
+    }
+
+    pub(super) fn set_last(&mut self, topic: Topic, last: Option<(Timestamp, TaskId)>) {
+        *if topic == Topic::Dead { &mut self.last_dead } else { &mut self.last_late } = last;
+    }
+
+    /// Adjusts the times after the clock was ahead by `by_ms` and is now back at `now`.
+    pub(super) fn set_back(&mut self, now: Timestamp, by_ms: u64) {
+        for (at, _) in self.last_dead.iter_mut().chain(&mut self.last_late) {
+            *at = at.minus_ms(by_ms);
+        }
+        let Some(Waits { requeued, line }) = &mut self.waits else { return };
+        for (id, at) in requeued.iter_mut().filter(|(_, at)| **at > now) {
+            line.remove(&(*at, *id));
+            *at = at.minus_ms(by_ms);
+            line.insert((*at, *id));
+        }
+    }
+}
+
+/// The deaths that no notice has reported yet.
+#[derive(Debug, Default)]
+pub(super) struct Deaths {
+    pub(super) count: u64,
+    pub(super) first: Vec<TaskId>,
+}
+
+record!(Deaths { count, first });
+
+impl Deaths {
+    pub(super) fn add(&mut self, id: TaskId, task: &Task) {
+        if !task.is_notice() {
+            self.count = self.count.saturating_add(1);
+            self.first.extend((self.first.len() < NAMED_MAX).then_some(id));
+        }
+    }
+
+    /// Removes the first `count`, which a notice reports.
+    pub(super) fn remove(&mut self, count: u64) {
+        self.count = self.count.saturating_sub(count);
+        self.first.drain(..count.min(self.first.len() as u64) as usize);
+    }
+}
+
+/// Since when the queued tasks have been ready.
+#[derive(Debug, Default)]
+pub(super) struct Waits {
+    /// When tasks were queued that keep an earlier place in line, such as a parent after its children.
+    requeued: BTreeMap<TaskId, Timestamp>,
+    /// Not stored, since it follows from the tasks.
+    pub(super) line: BTreeSet<(Timestamp, TaskId)>,
+}
+
+impl Waits {
+    /// Notes that a task has been blocked or running until now. [`insert`](Self::insert) must follow.
+    pub(super) fn requeue(&mut self, now: Timestamp, id: TaskId, task: &Task) {
+        if task.first_ready_at() < now && !task.is_notice() {
+            self.requeued.insert(id, now);
+        }
+    }
+
+    pub(super) fn insert(&mut self, id: TaskId, task: &Task) {
+        if !task.is_notice() {
+            self.line
+                .insert((self.requeued.get(&id).copied().unwrap_or(task.first_ready_at()), id));
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: TaskId, task: &Task) {
+        self.line.remove(&(self.requeued.remove(&id).unwrap_or(task.first_ready_at()), id));
+    }
+}
+
+impl Encode for Waits {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.requeued.encode(out);
+    }
+}
+
+impl Decode for Waits {
+    fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
+        Ok(Self { requeued: Decode::decode(input)?, line: BTreeSet::new() })
+    }
+}
