@@ -50,7 +50,7 @@ impl Applier {
         }
         let leases = effects.iter().filter_map(|effect| {
             let Effect::Leased(id) = effect else { return None };
-            let (task, steps) = (state.table.task(*id)?, state.table.steps(*id)?.to_vec());
+            let (task, steps) = state.table.task_with_steps(*id)?;
             Some(Lease { claim: Claim { task: *id, token: index }, task, steps })
         });
         Some(Grant { leases: leases.collect(), engine: Arc::clone(&self.engine) })

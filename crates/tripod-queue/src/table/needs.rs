@@ -28,7 +28,7 @@ impl NeedIndex {
     }
 
     pub(super) fn has(&self, id: TaskId) -> bool {
-        self.of(id).next().is_some()
+        !self.pairs.is_empty() && self.of(id).next().is_some()
     }
 
     pub(super) fn has_children(&self) -> bool {
@@ -54,7 +54,8 @@ impl Task {
 
     /// The tasks whose results it may read.
     pub(super) fn needed(&self) -> Vec<TaskId> {
-        self.after().iter().copied().chain(self.children()).collect()
+        let Some(cold) = &self.cold else { return Vec::new() };
+        cold.after.iter().copied().chain(self.children()).collect()
     }
 
     /// Whether it still needs them.

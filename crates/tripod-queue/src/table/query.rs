@@ -13,6 +13,7 @@ use super::search::Search;
 use crate::command::{Action, Claim, QueueSettings, Schedule, Wanted};
 use crate::effect::Refusal;
 use crate::policy::Policy;
+use crate::step::Step;
 use crate::task::{EndInfo, LeaseInfo, NewTask, TaskId, TaskInfo, TaskState};
 use crate::time::Timestamp;
 
@@ -153,6 +154,10 @@ impl Table {
     #[must_use]
     pub fn task(&self, id: TaskId) -> Option<TaskInfo> {
         self.tasks.get(id).map(|task| self.info(id, task))
+    }
+
+    pub(crate) fn task_with_steps(&self, id: TaskId) -> Option<(TaskInfo, Vec<Step>)> {
+        self.tasks.get(id).map(|task| (self.info(id, task), task.steps().to_vec()))
     }
 
     /// Returns the queue of a task, and its state.

@@ -221,8 +221,10 @@ impl Queue {
         kinds: Kinds<'_>,
     ) -> Option<(Priority, Reverse<ReadyKey>)> {
         self.open_at().filter(|at| *at <= now)?;
-        let firsts = self.lines(kinds).filter_map(|line| line.first_due(now));
-        firsts.map(|(priority, place)| (priority, Reverse(place))).max()
+        let first = |line: &ReadyQueue| {
+            line.first_due(now).map(|(priority, place)| (priority, Reverse(place)))
+        };
+        if kinds.is_none() { first(&self.ready) } else { self.lines(kinds).filter_map(first).max() }
     }
 
     /// The number of tasks that can start now, up to `most`. Limits per key may reduce it.

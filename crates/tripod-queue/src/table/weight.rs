@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::record::Task;
+use super::record::{ColdFields, Task};
 use super::{TICK_TASKS_MAX, Table};
 use crate::effect::Effect;
 use crate::task::{TaskId, TaskState};
@@ -30,28 +30,30 @@ pub(super) struct Weight {
 
 impl Weight {
     pub(super) fn of(task: &Task, is_needed: bool) -> Self {
-        let lease = task.lease.iter().map(|lease| lease.worker.len() + lease.progress.len());
-        let end = task.end.iter().map(|end| end.result.len() + end.error.len());
-        let cold = task.cold.iter().map(|cold| {
-            let unique = cold.unique.as_ref().map(|unique| &unique.key);
-            let labels = cold.labels.iter().flat_map(|(name, value)| [name, value]);
-            let texts = cold.key.iter().chain(unique).chain(labels);
-            let texts = texts.map(|text| TEXT_BYTES + text.len()).sum::<usize>();
-            let others = cold.after.len() + cold.waits_for.len() + cold.needed_by.len();
-            texts + others * size_of::<TaskId>() * 2
-        });
-        let failures = task
-            .failures()
-            .iter()
-            .map(|failure| FAILURE_BYTES + failure.worker.len() + failure.error.len());
-        let steps = task.steps().iter().map(|step| STEP_BYTES + step.bytes());
-        let family = steps.chain(task.family().map(|_| FAMILY_BYTES));
-        let rest = lease.chain(end).chain(cold).chain(failures).chain(family).sum::<usize>();
-        let bytes = task.payload.len() + task.kind.len() + rest;
+        let lease =
+            task.lease.as_ref().map_or(0, |lease| lease.worker.len() + lease.progress.len());
+        let end = task.end.as_ref().map_or(0, |end| end.result.len() + end.error.len());
+        let cold = task.cold.as_deref().map_or(0, cold_bytes);
+        let bytes = task.payload.len() + task.kind.len() + lease + end + cold;
         let bytes = u32::try_from(bytes as u64 + TASK_BYTES).unwrap_or(u32::MAX);
         let is_history = matches!(task.state, TaskState::Succeeded | TaskState::Cancelled);
         Self { bytes, is_history: is_history && !task.is_stub() && !is_needed }
     }
+}
+
+fn cold_bytes(cold: &ColdFields) -> usize {
+    let unique = cold.unique.as_ref().map(|unique| &unique.key);
+    let labels = cold.labels.iter().flat_map(|(name, value)| [name, value]);
+    let texts = cold.key.iter().chain(unique).chain(labels).map(|text| TEXT_BYTES + text.len());
+    let others = cold.after.len() + cold.waits_for.len() + cold.needed_by.len();
+    let failures = cold
+        .failures
+        .iter()
+        .map(|failure| FAILURE_BYTES + failure.worker.len() + failure.error.len());
+    let family = cold.family.as_ref().map_or(0, |family| {
+        FAMILY_BYTES + family.steps.iter().map(|step| STEP_BYTES + step.bytes()).sum::<usize>()
+    });
+    texts.chain(failures).sum::<usize>() + others * size_of::<TaskId>() * 2 + family
 }
 
 /// The memory of all tasks.
