@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tripod_api::work::{Completions, Failures, Heartbeats, LeaseRequest, Releases};
-use tripod_api::{NewSchedule, QueueSettings, Rescheduling, Selection, Submission};
+use tripod_api::{NewSchedule, Policy, QueueSettings, Rescheduling, Selection, Submission};
 
 use limits::SchemaLimits;
 
@@ -23,10 +23,10 @@ use limits::SchemaLimits;
 #[allow(dead_code, reason = "the server checks more than bodies")]
 mod limits;
 
-/// The first byte is a digit that says whose body the others are.
+/// The first byte is a digit or a colon, and says whose body the others are.
 fuzz_target!(|bytes: &[u8]| {
     let Some((which, body)) = bytes.split_first() else { return };
-    match which.wrapping_sub(b'0') % 10 {
+    match which.wrapping_sub(b'0') % 11 {
         0 => read::<Submission>(body, &SUBMISSION),
         1 => read::<LeaseRequest>(body, &LEASE_REQUEST),
         2 => read::<Heartbeats>(body, &HEARTBEATS),
@@ -36,7 +36,8 @@ fuzz_target!(|bytes: &[u8]| {
         6 => read::<Selection>(body, &SELECTION),
         7 => read::<Rescheduling>(body, &RESCHEDULING),
         8 => read::<QueueSettings>(body, &QUEUE_SETTINGS),
-        _ => read::<NewSchedule>(body, &NEW_SCHEDULE),
+        9 => read::<NewSchedule>(body, &NEW_SCHEDULE),
+        _ => read::<Policy>(body, &POLICY),
     }
 });
 
@@ -49,6 +50,7 @@ static RELEASES: LazyLock<Known> = LazyLock::new(Known::of::<Releases>);
 static SELECTION: LazyLock<Known> = LazyLock::new(Known::of::<Selection>);
 static RESCHEDULING: LazyLock<Known> = LazyLock::new(Known::of::<Rescheduling>);
 static QUEUE_SETTINGS: LazyLock<Known> = LazyLock::new(Known::of::<QueueSettings>);
+static POLICY: LazyLock<Known> = LazyLock::new(Known::of::<Policy>);
 static NEW_SCHEDULE: LazyLock<Known> = LazyLock::new(Known::of::<NewSchedule>);
 
 /// A schema with small limits, and what the server makes of it.

@@ -144,7 +144,7 @@ def main(tripod: str, seconds: float, stack: contextlib.ExitStack) -> None:
         own = ["--name", name, "--address", peer, "--listen", listen, "--socket", f"{name}.socket"]
         servers[name] = Program(tripod, "serve", name, *own, *cluster)
         stack.callback(servers[name].kill)
-    ask(tripod, "queues", "--add", "documents")
+    ask(tripod, "queues", "--add", "documents", "--fair")
     workers = [
         Program(tripod, "work", "--lease", "10s", "--", sys.executable, "-m", "tripod", "watched") for _ in "abc"
     ]
@@ -157,7 +157,8 @@ def main(tripod: str, seconds: float, stack: contextlib.ExitStack) -> None:
     kills = stack.enter_context(ThreadPoolExecutor()).submit(harm, tripod, servers, workers, time.monotonic() + seconds)
     while not kills.done():
         pages = [f"p{len(added)}x{page}" for page in range(PAGES)]
-        added.append((ingest.add("data:," + "%0C".join(pages), "acme"), " ".join(pages).upper()))
+        of_customer = ingest.options(key=random.choice("abc"))
+        added.append((of_customer.add("data:," + "%0C".join(pages), "acme"), " ".join(pages).upper()))
         time.sleep(0.15)
     for handle, text in added:
         assert handle.result(120) == text
