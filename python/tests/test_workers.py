@@ -2,7 +2,7 @@
 
 import sys
 
-from harness import DEADLINE, HERE, PLAIN, ServerCase, until, until_logged
+from harness import DEADLINE, HERE, PLAIN, TRIPOD, ServerCase, until, until_logged
 
 
 class Rules:
@@ -75,6 +75,13 @@ class Plain(Rules, ServerCase):
 
     def terminate(self, worker):
         worker.terminate()
+
+    def test_a_kind_of_one_app_is_not_lost_in_the_queue_of_another(self):
+        self.assert_ends(self.start(TRIPOD, "queues", "--add", "other"))
+        (self.folder / "other.py").write_text("import tripod\nmail = tripod.App('other').task(kind='mail')(lambda: 1)")
+        handle = self.app.task(kind="mail", attempts=1)(lambda: 2).add()
+        until_logged(self.start(*PLAIN, "other"), "to other workers")
+        until(lambda: handle.state() == "queued")
 
     def test_several_jobs_run_at_once(self):
         self.start(*PLAIN, "--jobs", "3")

@@ -8,6 +8,7 @@ import inspect
 import os
 import threading
 import traceback
+import warnings
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -104,7 +105,9 @@ class Attempt:
         for app in apps:
             if app.queue == queue and kind in app.tasks:
                 return app.tasks[kind]._call(self.lease["payload"])
-        raise Error(f"this worker has no task {kind!r} for the queue {queue!r}")
+        # A worker asks for all its kinds in all its queues.
+        warnings.warn(f"leaving the tasks {kind!r} of the queue {queue!r} to other workers", stacklevel=1)
+        self.end("release", {"delay_ms": 1000})
 
     async def _await(self, result: Awaitable[Any]) -> Report:
         try:

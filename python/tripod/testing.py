@@ -104,6 +104,8 @@ class Queue:
         return None
 
     def _append(self, request: Object) -> Record:
+        if not any(app.queue == request["queue"] and request["kind"] in app.tasks for app in self._apps):
+            raise Error(f"the task {request['kind']!r} belongs to another app; pass that to Queue too")
         self.tasks.append(Record(len(self.tasks) + 1, request["kind"], request["payload"], request))
         return self.tasks[-1]
 
