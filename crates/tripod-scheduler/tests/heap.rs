@@ -942,3 +942,13 @@ proptest! {
         });
     }
 }
+
+#[tokio::test]
+async fn a_task_reads_the_peak_of_its_own_heap() {
+    let (scheduler, _memory) = within(100);
+    let task = Task::with_context(async |context| {
+        drop(rows(7));
+        context.heap_peak_bytes()
+    });
+    assert_eq!(scheduler.submit(task).unwrap().await.unwrap().unwrap() / MIB, 7);
+}

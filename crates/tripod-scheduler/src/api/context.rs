@@ -257,6 +257,13 @@ impl TaskContext {
         self.memory.as_deref()
     }
 
+    /// Returns the most that the running attempt has had allocated at once; `None` unless the
+    /// [heap is counted](crate::TaskSchedulerBuilder::count_heap).
+    #[must_use]
+    pub fn heap_peak_bytes(&self) -> Option<u64> {
+        self.task.extra()?.heap.as_ref()?.running_peak_bytes()
+    }
+
     /// Reports progress: `fraction` from 0 to 1, and a note. Both are shown in the task's
     /// [status](crate::TaskStatus::Running).
     ///

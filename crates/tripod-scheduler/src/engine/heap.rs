@@ -271,6 +271,10 @@ impl TaskHeap {
         self.attempt().inspect(|attempt| _ = attempt.release_unused());
     }
 
+    pub(crate) fn running_peak_bytes(&self) -> Option<u64> {
+        Some(self.attempt()?.account.usage().peak_bytes)
+    }
+
     /// The peak of the last attempt that has ended.
     pub(crate) fn peak_bytes(&self) -> u64 {
         self.peak_bytes.load(Relaxed)
