@@ -80,6 +80,23 @@ pub enum QueueError {
          been up with a version that has them; start, upgrade or remove the others"
     )]
     NotUpgraded,
+    /// A handler without a kind would take the tasks of those with one.
+    #[error("queue {queue:?} would have handlers with and without a kind; give each a kind")]
+    MixedHandlers {
+        /// Its name.
+        queue: Arc<str>,
+    },
+    /// A server has answered with an error.
+    #[error("{detail}")]
+    Server {
+        /// The HTTP status.
+        status: u16,
+        /// What went wrong.
+        detail: String,
+    },
+    /// A server has not answered, so a change may or may not have been saved.
+    #[error("{0}")]
+    Unreachable(String),
 }
 
 /// Why a queue could not be opened. The data on disk has not changed.
