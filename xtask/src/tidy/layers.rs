@@ -16,7 +16,7 @@ const LAYERS: [(&str, &[&str]); 21] = [
     ("tripod-memory", &["tripod-metrics", "tripod-os"]),
     ("tripod-model", &["tripod-os"]),
     ("tripod-scheduler", &["tripod-os", "tripod-metrics", "tripod-memory", "tripod-model"]),
-    ("tripod-queue", &["tripod-metrics", "tripod-os", "tripod-scheduler"]),
+    ("tripod-queue", &["tripod-api", "tripod-metrics", "tripod-os", "tripod-scheduler"]),
     ("tripod-api", &[]),
     ("tripod-dashboard", &[]),
     (
@@ -46,7 +46,7 @@ const LAYERS: [(&str, &[&str]); 21] = [
             "tripod-runner",
         ],
     ),
-    ("tripod-client", &["tripod-api", "tripod-os", "tripod-text"]),
+    ("tripod-client", &["tripod", "tripod-api", "tripod-os", "tripod-text"]),
     (
         "tripod-work",
         &[
