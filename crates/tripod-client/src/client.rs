@@ -159,7 +159,7 @@ impl Client {
         })))
     }
 
-    async fn request_json<T: DeserializeOwned>(
+    pub(crate) async fn request_json<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,

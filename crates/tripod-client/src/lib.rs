@@ -5,6 +5,8 @@
 //!
 //! The module `client` does the fail-over, and `endpoint` sends a request to one address. On top of them, `tasks` has
 //! the common requests, `events` decodes the stream of events, and `download` reads a long response.
+//!
+//! With the feature `queue`, a client is the transport of `tripod::queue::RemoteQueue`.
 #![allow(
     missing_docs,
     clippy::missing_errors_doc,
@@ -26,3 +28,9 @@ mod endpoint;
 mod error;
 mod events;
 mod tasks;
+#[cfg(feature = "queue")]
+mod transport;
+
+#[cfg(all(doctest, feature = "queue"))]
+#[doc = include_str!("../../../docs/guide/steps.md")]
+mod guide {}

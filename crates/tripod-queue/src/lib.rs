@@ -51,7 +51,9 @@ pub use table::{
     Summary, Table, Trouble, headline,
 };
 pub use task::{EndInfo, LeaseInfo, NewTask, TaskId, TaskInfo, TaskState};
-pub use task_queue::{Attempt, Failure, Registration, Shutdown, TaskQueue};
+#[cfg(feature = "remote")]
+pub use task_queue::remote::{RemoteQueue, Transport};
+pub use task_queue::{Attempt, Children, Failure, Registration, Shutdown, TaskQueue};
 pub use telemetry::TelemetryError;
 pub use time::Timestamp;
 pub use tripod_scheduler::Priority;

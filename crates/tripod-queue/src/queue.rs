@@ -616,10 +616,8 @@ impl DurableQueue {
         settings: QueueSettings,
     ) -> Result<(), QueueError> {
         let queue = queue.into();
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-        let is_valid = (1..=100).contains(&queue.len()) && queue.bytes().all(is_allowed);
         // A cluster has queues whose names no caller can take.
-        if !is_valid && self.look(|table| table.queue(&queue).is_none()) {
+        if !is_queue_name(&queue) && self.look(|table| table.queue(&queue).is_none()) {
             return Err(QueueError::BadName { name: queue });
         }
         self.act(Action::Configure { queue, settings: Box::new(settings) }).await.map(drop)
@@ -933,17 +931,18 @@ impl DurableQueue {
         Ok(bounded)
     }
 
-    pub(crate) fn bounded(
-        &self,
-        what: &'static str,
-        bytes: &[u8],
-    ) -> Result<Arc<[u8]>, QueueError> {
+    fn bounded(&self, what: &'static str, bytes: &[u8]) -> Result<Arc<[u8]>, QueueError> {
         self.limit(what, bytes.len()).map(|()| bytes.into())
     }
 
     fn limit(&self, what: &'static str, bytes: usize) -> Result<(), QueueError> {
         limit(what, bytes, self.inner.payload_bytes_max)
     }
+}
+
+pub(crate) fn is_queue_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    (1..=100).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
 fn limit(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), QueueError> {

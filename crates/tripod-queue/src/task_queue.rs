@@ -9,8 +9,16 @@ mod attempt;
 mod failure;
 mod handler_state;
 mod lease_worker;
+mod leased;
+#[cfg(feature = "remote")]
+pub(crate) mod remote;
+mod report;
+mod run;
 mod shutdown;
+mod source;
+mod steps;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,18 +33,19 @@ use tripod_scheduler::{Drain, KindLimits, TaskScheduler};
 pub use attempt::Attempt;
 pub use failure::Failure;
 pub use shutdown::Shutdown;
+pub use steps::Children;
 
-use crate::command::QueueSettings;
 use crate::error::{OpenError, QueueError};
 use crate::queue::{DurableQueue, Enqueued};
 use crate::task::NewTask;
 use crate::typed::to_json;
 use lease_worker::{Event, Events, Handler, LeaseWorker, tell};
+use source::Source;
 
 /// A durable queue whose tasks run in this process.
 ///
 /// Each handler serves the queue of its name. A task runs again if the process dies or the attempt
-/// fails, so handlers should be idempotent.
+/// fails, so handlers should be idempotent, or save their [steps](Attempt::step).
 ///
 /// - Tasks start by priority, as many as the limits of their handler and the scheduler allow. Tasks
 ///   that should start within 20 ms are leased ahead, and start before an urgent one that comes
@@ -48,7 +57,7 @@ use lease_worker::{Event, Events, Handler, LeaseWorker, tell};
 ///
 /// Cheap to clone. When the last clone is dropped without a [`shutdown`](Self::shutdown), running
 /// tasks are cancelled and returned to the queue. A handler that holds a clone prevents that; use
-/// [`Attempt::queue`] to add follow-up tasks. Create only one `TaskQueue` per directory.
+/// [`Attempt::enqueue`] to add follow-up tasks. Create only one `TaskQueue` per directory.
 ///
 /// # Examples
 /// ```
@@ -88,13 +97,54 @@ use lease_worker::{Event, Events, Handler, LeaseWorker, tell};
 #[derive(Clone, Debug)]
 pub struct TaskQueue {
     owner: Arc<Owner>,
+    queue: DurableQueue,
 }
 
+/// Owns the lease thread.
 struct Owner {
-    queue: DurableQueue,
+    source: Source,
+    /// For each queue with handlers, whether they have kinds.
+    has_kinds: Mutex<BTreeMap<Arc<str>, bool>>,
     scheduler: TaskScheduler,
     lease_worker: Events,
     thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl Owner {
+    fn start(source: Source, scheduler: &TaskScheduler) -> Result<Arc<Self>, OpenError> {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime =
+            if source.local().is_some() { runtime.enable_time() } else { runtime.enable_all() };
+        let runtime = runtime.build().map_err(OpenError::Thread)?;
+        let (events, inbox) = mpsc::unbounded_channel();
+        let lease_worker = LeaseWorker::new(source.clone(), scheduler.clone(), events.clone());
+        let work = move || {
+            let closed = runtime.block_on(lease_worker.run(inbox));
+            // Dropping the runtime drops everything that still used the queue.
+            drop(runtime);
+            for waiter in closed {
+                _ = waiter.send(());
+            }
+        };
+        let thread = thread::Builder::new().name("queue-leases".into()).spawn(work);
+        let thread = Mutex::new(Some(thread.map_err(OpenError::Thread)?));
+        let scheduler = scheduler.clone();
+        Ok(Arc::new(Self {
+            source,
+            has_kinds: Mutex::default(),
+            scheduler,
+            lease_worker: events,
+            thread,
+        }))
+    }
+
+    /// Sends an event to the lease thread, and waits until it is processed or the thread has ended.
+    async fn ask(&self, event: impl FnOnce(oneshot::Sender<()>) -> Event) {
+        let (reply, answer) = oneshot::channel();
+        tell(&self.lease_worker, event(reply));
+        // Without a response, the thread had already ended.
+        let _ = answer.await;
+    }
 }
 
 impl Drop for Owner {
@@ -115,22 +165,7 @@ impl TaskQueue {
     /// # Errors
     /// [`OpenError::Thread`] if a thread cannot be created.
     pub fn new(queue: DurableQueue, scheduler: &TaskScheduler) -> Result<Self, OpenError> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-        let runtime = runtime.map_err(OpenError::Thread)?;
-        let (events, inbox) = mpsc::unbounded_channel();
-        let lease_worker = LeaseWorker::new(queue.clone(), scheduler.clone(), events.clone());
-        let work = move || {
-            let closed = runtime.block_on(lease_worker.run(inbox));
-            // Dropping the runtime drops everything that still used the queue.
-            drop(runtime);
-            for waiter in closed {
-                _ = waiter.send(());
-            }
-        };
-        let thread = thread::Builder::new().name("queue-leases".into()).spawn(work);
-        let thread = Mutex::new(Some(thread.map_err(OpenError::Thread)?));
-        let scheduler = scheduler.clone();
-        Ok(Self { owner: Arc::new(Owner { queue, scheduler, lease_worker: events, thread }) })
+        Ok(Self { owner: Owner::start(Source::Local(queue.clone()), scheduler)?, queue })
     }
 
     /// Registers `handler` for the tasks of queue `name`, once the returned registration is
@@ -156,20 +191,7 @@ impl TaskQueue {
         R: Serialize,
         W: Future<Output = Result<R, Failure>> + Send + 'static,
     {
-        let run = move |attempt: Attempt| -> lease_worker::Work {
-            let work = attempt.arguments().map(|arguments| handler(attempt, arguments));
-            Box::pin(async move { Ok(to_json("result", &work?.await?)?) })
-        };
-        let concurrency = thread::available_parallelism().map_or(1, |threads| threads.get() as u32);
-        let handler = Handler {
-            queue: name.into(),
-            run: Box::new(run),
-            concurrency,
-            memory_bytes: 0,
-            cancel_grace: Duration::ZERO,
-            lease: Duration::from_secs(60),
-        };
-        Registration { queue: self, handler }
+        Registration::new(&self.owner, name.into(), handler)
     }
 
     /// Adds a task for the handler `name`, with `arguments` as JSON.
@@ -192,7 +214,7 @@ impl TaskQueue {
     /// Returns the durable queue, to wait for, inspect, cancel and schedule tasks.
     #[must_use]
     pub fn durable(&self) -> &DurableQueue {
-        &self.owner.queue
+        &self.queue
     }
 
     /// Starts no more tasks, ends running ones as `drain` says, and then closes the scheduler and
@@ -222,21 +244,13 @@ impl TaskQueue {
     /// # }
     /// ```
     pub fn shutdown(&self, drain: Drain) -> Shutdown {
-        Shutdown::new(self.clone(), drain, self.owner.scheduler.shutdown(drain))
-    }
-
-    /// Sends an event to the lease thread, and waits until it is processed or the thread has ended.
-    async fn ask(&self, event: impl FnOnce(oneshot::Sender<()>) -> Event) {
-        let (reply, answer) = oneshot::channel();
-        tell(&self.owner.lease_worker, event(reply));
-        // Without a response, the thread had already ended.
-        let _ = answer.await;
+        Shutdown::new(Arc::clone(&self.owner), drain)
     }
 }
 
 impl fmt::Debug for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Owner").field("queue", &self.queue).finish_non_exhaustive()
+        f.debug_struct("Owner").finish_non_exhaustive()
     }
 }
 
@@ -265,11 +279,51 @@ impl fmt::Debug for Owner {
 /// ```
 #[must_use = "a handler gets no tasks before its registration is awaited"]
 pub struct Registration<'a> {
-    queue: &'a TaskQueue,
+    owner: &'a Owner,
     handler: Handler,
 }
 
-impl Registration<'_> {
+impl<'a> Registration<'a> {
+    fn new<A, R, W>(
+        owner: &'a Owner,
+        queue: Arc<str>,
+        handler: impl Fn(Attempt, A) -> W + Send + Sync + 'static,
+    ) -> Self
+    where
+        A: DeserializeOwned,
+        R: Serialize,
+        W: Future<Output = Result<R, Failure>> + Send + 'static,
+    {
+        let run = move |attempt: Attempt| -> lease_worker::Work {
+            let work = attempt.arguments().map(|arguments| handler(attempt, arguments));
+            Box::pin(async move { Ok(to_json("result", &work?.await?)?) })
+        };
+        let concurrency = thread::available_parallelism().map_or(1, |threads| threads.get() as u32);
+        let handler = Handler {
+            name: Arc::clone(&queue),
+            queue,
+            kind: None,
+            run: Box::new(run),
+            concurrency,
+            memory_bytes: 0,
+            cancel_grace: Duration::ZERO,
+            lease: Duration::from_secs(60),
+        };
+        Self { owner, handler }
+    }
+
+    /// Gives the handler only the tasks of this [kind](NewTask::kind); default: all tasks of its queue.
+    ///
+    /// A queue can have a handler for each kind, and other kinds are left to other workers. In the scheduler, the tasks
+    /// have the kind `QUEUE/KIND`. The registration fails with [`QueueError::MixedHandlers`] unless all handlers of the
+    /// queue have a kind, or none.
+    pub fn kind(mut self, kind: impl Into<Arc<str>>) -> Self {
+        let kind = kind.into();
+        self.handler.name = format!("{}/{kind}", self.handler.queue).into();
+        self.handler.kind = Some(kind);
+        self
+    }
+
     /// Sets the maximum number of concurrent tasks of the handler; default: the available
     /// parallelism, and 0 counts as 1.
     ///
@@ -304,14 +358,17 @@ impl Registration<'_> {
     }
 
     async fn complete(self) -> Result<(), QueueError> {
-        let Self { queue, handler } = self;
-        let name = &handler.queue;
-        if queue.durable().look(|table| table.queue(name).is_none()) {
-            queue.durable().configure(Arc::clone(name), QueueSettings::default()).await?;
+        let Self { owner, handler } = self;
+        owner.source.create(&handler.queue).await?;
+        let (queue, has_kind) = (Arc::clone(&handler.queue), handler.kind.is_some());
+        let mut has_kinds = owner.has_kinds.lock().unwrap_or_else(PoisonError::into_inner);
+        if *has_kinds.entry(Arc::clone(&queue)).or_insert(has_kind) != has_kind {
+            return Err(QueueError::MixedHandlers { queue });
         }
+        drop(has_kinds);
         let limits = KindLimits::new().concurrency(handler.concurrency);
-        queue.owner.scheduler.limit_kind(Arc::clone(name), limits);
-        let registered = queue.owner.lease_worker.send(Event::Register(Arc::new(handler)));
+        owner.scheduler.limit_kind(Arc::clone(&handler.name), limits);
+        let registered = owner.lease_worker.send(Event::Register(Arc::new(handler)));
         registered.map_err(|_| QueueError::Closed)
     }
 }
@@ -327,9 +384,10 @@ impl<'a> IntoFuture for Registration<'a> {
 
 impl fmt::Debug for Registration<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Handler { queue, concurrency, memory_bytes, .. } = &self.handler;
+        let Handler { queue, kind, concurrency, memory_bytes, .. } = &self.handler;
         f.debug_struct("Registration")
             .field("queue", queue)
+            .field("kind", kind)
             .field("concurrency", concurrency)
             .field("memory_bytes", memory_bytes)
             .finish_non_exhaustive()

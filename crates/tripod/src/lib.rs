@@ -18,6 +18,7 @@
 //! - `cluster`: adds `cluster` to [`queue`], for one durable queue on several machines.
 //! - `dashboard`: adds `dashboard`, a page that shows what goes on in this process, live in a browser.
 //! - `protected`: adds `protected` to [`memory`], for blocks that detect and repair changed bits.
+//! - `remote`: adds `RemoteQueue` to [`queue`], which runs the tasks of `tripod serve` in this process.
 //! - `sealed`: adds `sealed` to [`memory`], for buffers that are encrypted while not in use, such
 //!   as tokens and keys.
 //! - `rayon` and `tower`: see [`scheduler`]; compute-bound tasks, and requests as tasks.
@@ -322,6 +323,36 @@ impl Tripod {
     ///
     /// # Errors
     /// [`NotDurable`] if [`TripodBuilder::durable`] was not called.
+    ///
+    /// # Examples
+    /// Saved steps and added tasks belong to the queue, so they do not stay in the heap of tasks:
+    /// ```standalone_crate
+    /// use tripod::memory::CountingAllocator;
+    /// use tripod::queue::{Attempt, Failure, NewTask};
+    ///
+    /// #[global_allocator]
+    /// static ALLOCATOR: CountingAllocator = CountingAllocator::new();
+    ///
+    /// async fn ingest(attempt: Attempt, (): ()) -> Result<Vec<usize>, Failure> {
+    ///     let text = attempt.step("fetch", async |_| Ok("x".repeat(500_000))).await?;
+    ///     let lengths = attempt.map("measure", "length", [&text]).await?;
+    ///     attempt.enqueue(NewTask::json("default", &text)?).await?;
+    ///     Ok(lengths)
+    /// }
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// let tripod = tripod::Tripod::builder().durable(directory.path()).build()?;
+    /// let queue = tripod.queue()?;
+    /// queue.register("length", async |_, text: String| Ok(text.len())).await?;
+    /// queue.register("ingest", ingest).await?;
+    /// let ended = queue.durable().wait(queue.enqueue("ingest", &()).await?.id).await;
+    /// assert_eq!(ended.expect("it is kept").result::<Vec<usize>>()?, [500_000]);
+    /// assert!(tripod.scheduler().stats().heap.expect("it is counted").bytes < 400_000);
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn queue(&self) -> Result<&TaskQueue, NotDurable> {
         self.queue.as_ref().ok_or(NotDurable)
     }

@@ -5,14 +5,18 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::runtime::Handle;
 use tripod_scheduler::TaskContext;
 
 use super::failure::Failure;
+use super::lease_worker::Handler;
+use super::leased::{Ending, Leased};
+use super::run::Run;
+use super::source::Source;
 use crate::command::Claim;
-use crate::engine::{Durability, Lease};
 use crate::error::QueueError;
-use crate::queue::DurableQueue;
-use crate::task::TaskInfo;
+use crate::queue::{DurableQueue, Enqueued};
+use crate::task::{NewTask, TaskInfo};
 use crate::typed::to_json;
 
 /// An attempt at a durable task; cheap to clone.
@@ -29,7 +33,7 @@ use crate::typed::to_json;
 ///         }
 ///         attempt.progress(&page).await?;
 ///     }
-///     attempt.queue().enqueue(tripod_queue::NewTask::json("publish", &pages)?).await?;
+///     attempt.enqueue(tripod_queue::NewTask::json("publish", &pages)?).await?;
 ///     Ok(pages)
 /// }
 ///
@@ -49,32 +53,74 @@ use crate::typed::to_json;
 #[derive(Clone, Debug)]
 pub struct Attempt {
     context: TaskContext,
-    queue: DurableQueue,
-    lease: Arc<Lease>,
-    duration: Duration,
+    pub(super) held: Arc<Held>,
+}
+
+/// What the clones of an attempt share.
+#[derive(Debug)]
+pub(super) struct Held {
+    source: Source,
+    lease_thread: Handle,
+    pub(super) lease: Leased,
+    pub(super) duration: Duration,
+    /// Whether its handler is one of several in the queue.
+    pub(super) has_kind: bool,
+    pub(super) run: Run,
+}
+
+impl Held {
+    /// Makes a change on the lease thread. Memory counts for the task that allocates it until it is freed, so what the
+    /// queue keeps would otherwise fill the budget long after the task has ended.
+    pub(super) async fn write<T, W>(
+        &self,
+        change: impl FnOnce(Source) -> W,
+    ) -> Result<T, QueueError>
+    where
+        T: Send + 'static,
+        W: Future<Output = Result<T, QueueError>> + Send + 'static,
+    {
+        self.lease_thread
+            .spawn(change(self.source.clone()))
+            .await
+            .unwrap_or(Err(QueueError::Closed))
+    }
 }
 
 impl Attempt {
-    pub(super) fn new(
+    /// Runs the handler of a leased task.
+    pub(super) async fn run(
         context: TaskContext,
-        queue: DurableQueue,
-        lease: Arc<Lease>,
-        duration: Duration,
-    ) -> Self {
-        Self { context, queue, lease, duration }
+        source: Source,
+        lease_thread: Handle,
+        mut lease: Leased,
+        handler: &Handler,
+    ) -> Ending {
+        if lease.omits_outcomes {
+            // Boxed, since few tasks need this large future.
+            match Box::pin(source.outcomes(&lease.task)).await {
+                Ok(outcomes) => lease.outcomes = outcomes,
+                Err(error) => return Ending::Failed(error.into()),
+            }
+        }
+        lease.task.after = lease.outcomes.inputs.iter().map(|input| input.task).collect();
+        let (duration, has_kind) = (handler.lease, handler.kind.is_some());
+        let held =
+            Arc::new(Held { source, lease_thread, lease, duration, has_kind, run: Run::default() });
+        held.run.drive((handler.run)(Self { context, held: Arc::clone(&held) })).await
     }
 
-    /// Returns the task as it was when the attempt began.
+    /// Returns the task as it was when the attempt began. A server does not send `added_at`, `run_at`, `lease`, `end`
+    /// and `unique_key`, so they are zero or `None` for its tasks.
     #[must_use]
     pub fn task(&self) -> &TaskInfo {
-        &self.lease.task
+        &self.held.lease.task
     }
 
     /// Returns the proof that this attempt has the lease. Its token increases with each lease, so
     /// other systems can use it as a fencing token: they refuse a smaller one than they have seen.
     #[must_use]
     pub fn claim(&self) -> Claim {
-        self.lease.claim
+        self.held.lease.claim
     }
 
     /// Returns the scheduler's context: cancellation, reserved memory, and state that handlers
@@ -84,10 +130,32 @@ impl Attempt {
         &self.context
     }
 
-    /// Returns the durable queue, to add follow-up tasks.
+    /// Returns the results of the tasks that this one comes [after](NewTask::after), in that order.
+    ///
+    /// # Errors
+    /// If one is no `T`, or is no longer kept. If the handler returns that failure, the task is dead at once.
+    pub fn inputs<T: DeserializeOwned>(&self) -> Result<Vec<T>, Failure> {
+        self.held.lease.outcomes.inputs.iter().map(|input| input.parse("an input")).collect()
+    }
+
+    /// Returns the durable queue.
+    ///
+    /// # Panics
+    /// If the task is that of a server. [`enqueue`](Self::enqueue) works there too.
     #[must_use]
     pub fn queue(&self) -> &DurableQueue {
-        &self.queue
+        self.held
+            .source
+            .local()
+            .expect("a task of a server has no queue in this process; use Attempt::enqueue")
+    }
+
+    /// Adds a follow-up task, for which this one does not wait.
+    ///
+    /// # Errors
+    /// As [`DurableQueue::enqueue`], or `RemoteQueue::enqueue` for the task of a server.
+    pub async fn enqueue(&self, task: NewTask) -> Result<Enqueued, QueueError> {
+        self.held.write(async move |source| source.enqueue(task).await).await
     }
 
     /// Stores the progress of the task as JSON, visible to everyone who reads the task. A power
@@ -98,8 +166,7 @@ impl Attempt {
     /// [`QueueError::Json`], [`QueueError::TooLarge`], and the errors of every call.
     pub async fn progress<P: Serialize + ?Sized>(&self, progress: &P) -> Result<(), QueueError> {
         let progress = to_json("progress", progress)?;
-        let queue = self.queue.with(Durability::Written);
-        queue.progress(self.claim(), progress, self.duration).await.map(drop)
+        self.held.source.progress(self.claim(), &progress, self.held.duration).await.map(drop)
     }
 
     pub(super) fn arguments<A: DeserializeOwned>(&self) -> Result<A, Failure> {

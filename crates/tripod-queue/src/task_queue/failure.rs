@@ -5,6 +5,8 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use crate::command::AfterFailure;
+use crate::effect::Refusal;
+use crate::error::QueueError;
 use crate::task::whole_ms;
 
 /// Why an attempt has failed, and whether to retry.
@@ -79,6 +81,25 @@ impl Failure {
     #[must_use]
     pub fn message(&self) -> &str {
         &self.message
+    }
+
+    /// The queue has not saved `what`. There is no retry if that would meet the same limit.
+    pub(super) fn unsaved(what: &str, error: &QueueError) -> Self {
+        let message = match error.to_string() {
+            message if message.starts_with("cannot save step") => message,
+            cause => format!("cannot save {what}: {cause}"),
+        };
+        match error {
+            QueueError::TooLarge { .. }
+            | QueueError::Json { .. }
+            | QueueError::Server { status: 413 | 422, .. }
+            | QueueError::Refused(
+                Refusal::StepTooLarge { .. }
+                | Refusal::StepTaken { .. }
+                | Refusal::InvalidChild { .. },
+            ) => Self::new(message).never_retry(),
+            _ => Self::new(message),
+        }
     }
 
     pub(super) fn retry(&self) -> AfterFailure {

@@ -17,7 +17,9 @@ const AHEAD_MAX: u128 = 1_000;
 
 pub(super) struct HandlerState {
     pub(super) handler: Arc<Handler>,
-    /// The pending request for tasks.
+    /// Whether it waits for tasks, or for room in the scheduler.
+    pub(super) is_waiting: bool,
+    /// Ends that wait, if it can be ended.
     pub(super) request: Option<AbortHandle>,
     held: u32,
     /// The tasks that have not started; decremented when a task starts or is returned.
@@ -30,7 +32,7 @@ pub(super) struct HandlerState {
 impl HandlerState {
     pub(super) fn new(handler: Arc<Handler>, events: Events) -> Self {
         let (unstarted, request) = (Arc::default(), None);
-        Self { handler, request, held: 0, unstarted, run_time: None, events }
+        Self { handler, is_waiting: false, request, held: 0, unstarted, run_time: None, events }
     }
 
     /// The number of tasks to request; 0 while some of its tasks wait for room in the scheduler.

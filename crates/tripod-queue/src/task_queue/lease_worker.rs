@@ -2,7 +2,7 @@
 //!
 //! It has its own runtime, in which no handler runs, so leases are renewed even if handlers block
 //! their threads. It receives everything as an [`Event`], in batches, so a thousand results can be
-//! one log entry. It never waits for the disk itself.
+//! one log entry. It never waits for the disk or a server itself.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -11,21 +11,19 @@ use std::time::Duration;
 
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tripod_scheduler::{Drain, SubmitError, Task, TaskContext, TaskError, TaskScheduler};
 
 use super::attempt::Attempt;
 use super::failure::Failure;
 use super::handler_state::{HandlerState, Start};
+use super::leased::{Ended, Ending, Leased};
+use super::report;
+use super::source::{Source, WORKER};
 use crate::command::Claim;
-use crate::engine::{Change, Durability, Lease};
+use crate::engine::Change;
 use crate::error::QueueError;
-use crate::queue::{DurableQueue, LeaseRequest};
 use crate::task::{TaskId, TaskState};
-
-/// The worker name of all tasks leased by this process. The next process finds the tasks of its
-/// predecessor by this name.
-const WORKER: &str = "in-process";
 
 /// The maximum number of events to process before writing the results.
 const EVENTS_MAX: usize = 1024;
@@ -33,8 +31,11 @@ const EVENTS_MAX: usize = 1024;
 /// The maximum size of the results in one entry, unless a single one is larger.
 const RESULTS_BYTES_MAX: usize = 8 << 20;
 
-/// The delay before a retry while the disk is full.
-const DISK_FULL_WAIT: Duration = Duration::from_secs(1);
+/// The longest time between two renewals at a server, whose answers tell of cancelled tasks.
+const SERVER_RENEWAL_MAX: Duration = Duration::from_secs(1);
+
+/// How long closing waits for the answers of a server.
+const SERVER_CLOSE_MAX: Duration = Duration::from_secs(5);
 
 /// The maximum sleep while no task is leased.
 const PATIENCE_MAX: Duration = Duration::from_secs(3_600);
@@ -43,7 +44,10 @@ pub(super) type Work = Pin<Box<dyn Future<Output = Result<Vec<u8>, Failure>> + S
 
 /// A handler with its options.
 pub(super) struct Handler {
+    /// Its queue, and its kind if it has one.
+    pub(super) name: Arc<str>,
     pub(super) queue: Arc<str>,
+    pub(super) kind: Option<Arc<str>>,
     pub(super) run: Box<dyn Fn(Attempt) -> Work + Send + Sync>,
     pub(super) concurrency: u32,
     pub(super) memory_bytes: u64,
@@ -54,11 +58,11 @@ pub(super) struct Handler {
 /// An event for the lease thread.
 pub(super) enum Event {
     Register(Arc<Handler>),
-    /// Tasks of this queue were leased.
-    Leased(Arc<str>, Vec<Lease>),
+    /// Tasks for this handler were leased.
+    Leased(Arc<str>, Vec<Leased>),
     /// The scheduler has room again.
     Room,
-    Ended(Key, Result<Result<Vec<u8>, Failure>, TaskError>),
+    Ended(Key, Result<Measured, TaskError>),
     /// These leases were lost, or their tasks cancelled.
     Stop(Vec<Key>),
     /// A leased task was cancelled, or such an event may have been missed.
@@ -79,9 +83,12 @@ pub(super) type Events = mpsc::UnboundedSender<Event>;
 /// still stopping.
 pub(super) type Key = (TaskId, u64);
 
+/// How an attempt has ended, and the peak of its heap in bytes if that is counted.
+pub(super) type Measured = (Ending, Option<u64>);
+
 /// A leased task that was submitted to the scheduler.
 struct Held {
-    queue: Arc<str>,
+    handler: Arc<str>,
     scheduled: tripod_scheduler::TaskId,
     start: Arc<Start>,
     /// The task was lost or cancelled, and the attempt was notified.
@@ -91,14 +98,14 @@ struct Held {
 /// Results to write.
 #[derive(Default)]
 struct PendingResults {
-    done: Vec<(Claim, Vec<u8>)>,
+    done: Vec<(Ended, Vec<u8>)>,
     done_bytes: usize,
     given_back: Vec<Claim>,
-    failed: Vec<(Claim, Failure)>,
+    failed: Vec<(Ended, Failure)>,
 }
 
 pub(super) struct LeaseWorker {
-    queue: DurableQueue,
+    source: Source,
     scheduler: TaskScheduler,
     events: Events,
     stations: BTreeMap<Arc<str>, HandlerState>,
@@ -107,17 +114,19 @@ pub(super) struct LeaseWorker {
     /// Leased tasks may have been cancelled, so check them.
     is_cancelled_sought: bool,
     ends: PendingResults,
-    /// The number of pending writes.
+    /// The number of pending writes, including requests for the tasks of a server.
     writing: usize,
     drain: Option<Drain>,
     is_closing: bool,
+    /// When closing stops waiting for a server.
+    close_by: Option<Instant>,
     closed: Vec<oneshot::Sender<()>>,
 }
 
 impl LeaseWorker {
-    pub(super) fn new(queue: DurableQueue, scheduler: TaskScheduler, events: Events) -> Self {
+    pub(super) fn new(source: Source, scheduler: TaskScheduler, events: Events) -> Self {
         Self {
-            queue,
+            source,
             scheduler,
             events,
             stations: BTreeMap::new(),
@@ -128,6 +137,7 @@ impl LeaseWorker {
             writing: 0,
             drain: None,
             is_closing: false,
+            close_by: None,
             closed: Vec::new(),
         }
     }
@@ -137,14 +147,23 @@ impl LeaseWorker {
         mut self,
         mut inbox: mpsc::UnboundedReceiver<Event>,
     ) -> Vec<oneshot::Sender<()>> {
-        tokio::spawn(listen(self.queue.changes(), self.events.clone()));
-        if let Err(error) = self.queue.abandon(WORKER).await {
-            tracing::warn!(%error, "cannot end the leases of the previous process; its tasks run again after they expire");
+        if let Some(queue) = self.source.local() {
+            tokio::spawn(listen(queue.changes(), self.events.clone()));
+            if let Err(error) = queue.abandon(WORKER).await {
+                tracing::warn!(%error, "cannot end the leases of the previous process; its tasks run again after they expire");
+            }
         }
         let mut events = Vec::new();
         while !self.is_closing || !self.held.is_empty() || self.writing > 0 {
+            if self.close_by.is_some_and(|deadline| deadline <= Instant::now()) {
+                tracing::warn!(
+                    "the server does not answer; unreported tasks run again after their leases expire"
+                );
+                break;
+            }
             let until =
                 if self.held.is_empty() { Instant::now() + PATIENCE_MAX } else { self.renew_at };
+            let until = self.close_by.map_or(until, |deadline| deadline.min(until));
             // On timeout there are no events.
             let _ = timeout_at(until, inbox.recv_many(&mut events, EVENTS_MAX)).await;
             events.drain(..).for_each(|event| self.handle(event));
@@ -162,14 +181,14 @@ impl LeaseWorker {
 
     fn handle(&mut self, event: Event) {
         match event {
-            Event::Register(handler) => match self.stations.get_mut(&handler.queue) {
+            Event::Register(handler) => match self.stations.get_mut(&handler.name) {
                 Some(handler_state) => handler_state.handler = handler,
                 None => {
-                    let name = Arc::clone(&handler.queue);
+                    let name = Arc::clone(&handler.name);
                     self.stations.insert(name, HandlerState::new(handler, self.events.clone()));
                 }
             },
-            Event::Leased(queue, leases) => self.start_all(&queue, leases),
+            Event::Leased(name, leases) => self.start_all(&name, leases),
             Event::Room => {}
             Event::Ended(key, end) => self.end(key, end),
             Event::Stop(keys) => keys.into_iter().for_each(|key| self.tell(key)),
@@ -198,25 +217,33 @@ impl LeaseWorker {
         }
         for (name, handler_state) in &mut self.stations {
             let room = handler_state.room();
-            if handler_state.request.is_some() || room == 0 {
+            if handler_state.is_waiting || room == 0 {
                 continue;
             }
-            let request =
-                LeaseRequest::new([Arc::clone(name)], WORKER, handler_state.handler.lease);
-            let (request, name) = (request.tasks_max(room), Arc::clone(name));
-            let (queue, events) = (self.queue.clone(), self.events.clone());
+            handler_state.is_waiting = true;
+            let (handler, name) = (Arc::clone(&handler_state.handler), Arc::clone(name));
+            let (source, events) = (self.source.clone(), self.events.clone());
+            let is_abortable = source.local().is_some();
             let asked = tokio::spawn(async move {
-                if let Some(leases) = lease(&queue, &request).await {
+                if let Some(leases) = source.lease(&handler, room).await {
                     tell(&events, Event::Leased(name, leases));
                 }
+                if !is_abortable {
+                    tell(&events, Event::Written);
+                }
             });
-            handler_state.request = Some(asked.abort_handle());
+            if is_abortable {
+                handler_state.request = Some(asked.abort_handle());
+            } else {
+                // Tasks in an answer that nobody reads would each lose an attempt.
+                self.writing += 1;
+            }
         }
     }
 
-    fn start_all(&mut self, queue: &Arc<str>, leases: Vec<Lease>) {
-        if let Some(handler_state) = self.stations.get_mut(queue) {
-            handler_state.request = None;
+    fn start_all(&mut self, name: &Arc<str>, leases: Vec<Leased>) {
+        if let Some(handler_state) = self.stations.get_mut(name) {
+            (handler_state.is_waiting, handler_state.request) = (false, None);
         }
         // A task may have been cancelled while it was being leased.
         self.is_cancelled_sought |= !leases.is_empty();
@@ -224,57 +251,57 @@ impl LeaseWorker {
             if self.drain.is_some() {
                 self.ends.given_back.push(lease.claim);
             } else {
-                self.start(queue, lease);
+                self.start(name, lease);
             }
         }
     }
 
     /// Submits a leased task to the scheduler, with its own options.
-    fn start(&mut self, queue: &Arc<str>, lease: Lease) {
-        let Some(handler_state) = self.stations.get_mut(queue) else { return };
+    fn start(&mut self, name: &Arc<str>, lease: Leased) {
+        let Some(handler_state) = self.stations.get_mut(name) else { return };
         let (claim, start) = (lease.claim, handler_state.add());
         let (handler, key) = (Arc::clone(&handler_state.handler), (claim.task, claim.token));
-        let task = attempt(handler, self.queue.clone(), lease, Arc::clone(&start));
+        let task = attempt(handler, self.source.clone(), lease, Arc::clone(&start));
         match self.scheduler.submit(task) {
             Ok(handle) => {
                 if self.held.is_empty() {
                     self.renew_at = Instant::now() + self.renewal_interval();
                 }
-                let (queue, scheduled) = (Arc::clone(queue), handle.id());
-                self.held.insert(key, Held { queue, scheduled, start, is_told: false });
+                let (handler, scheduled) = (Arc::clone(name), handle.id());
+                self.held.insert(key, Held { handler, scheduled, start, is_told: false });
                 let events = self.events.clone();
                 tokio::spawn(async move { tell(&events, Event::Ended(key, handle.await)) });
             }
             Err(error) => {
                 handler_state.remove(&start);
-                self.refused(queue, claim, error);
+                self.refused(name, claim, error);
             }
         }
     }
 
-    fn refused(&mut self, queue: &Arc<str>, claim: Claim, error: SubmitError) {
+    fn refused(&mut self, name: &Arc<str>, claim: Claim, error: SubmitError) {
         match error {
             SubmitError::QueueFull { .. } => {
                 self.ends.given_back.push(claim);
-                self.wait_for_room(queue);
+                self.wait_for_room(name);
             }
             SubmitError::ShuttingDown => {
                 self.ends.given_back.push(claim);
                 self.drain(Drain::FinishRunning);
             }
-            error => self.ends.failed.push((claim, error.into())),
+            error => self.ends.failed.push((Ended { claim, heap_peak_bytes: None }, error.into())),
         }
     }
 
-    /// Requests no tasks for a queue until the scheduler has room.
-    fn wait_for_room(&mut self, queue: &Arc<str>) {
-        let Some(handler_state) = self.stations.get_mut(queue) else { return };
-        if handler_state.request.is_none() {
+    /// Requests no tasks for a handler until the scheduler has room.
+    fn wait_for_room(&mut self, name: &Arc<str>) {
+        let Some(handler_state) = self.stations.get_mut(name) else { return };
+        if !std::mem::replace(&mut handler_state.is_waiting, true) {
             let (scheduler, events) = (self.scheduler.clone(), self.events.clone());
-            let queue = Arc::clone(queue);
+            let name = Arc::clone(name);
             let waits = tokio::spawn(async move {
                 if scheduler.submit_when_free(Task::new(async {})).await.is_ok() {
-                    tell(&events, Event::Leased(queue, Vec::new()));
+                    tell(&events, Event::Leased(name, Vec::new()));
                 }
             });
             handler_state.request = Some(waits.abort_handle());
@@ -282,46 +309,49 @@ impl LeaseWorker {
     }
 
     /// Records how an attempt has ended.
-    fn end(&mut self, key: Key, end: Result<Result<Vec<u8>, Failure>, TaskError>) {
+    fn end(&mut self, key: Key, end: Result<Measured, TaskError>) {
         // The task may have been returned before.
         let Some(held) = self.held.remove(&key) else { return };
         let is_given_back = held.start.is_given_back();
-        if let Some(handler_state) = self.stations.get_mut(&held.queue) {
+        if let Some(handler_state) = self.stations.get_mut(&held.handler) {
             handler_state.remove(&held.start);
         }
         let claim = Claim { task: key.0, token: key.1 };
-        match end {
+        let ended =
+            Ended { claim, heap_peak_bytes: end.as_ref().ok().and_then(|(_, bytes)| *bytes) };
+        match end.map(|(ending, _)| ending) {
             _ if is_given_back => self.ends.given_back.push(claim),
-            Ok(Ok(result)) => {
+            Ok(Ending::Done(result)) => {
                 self.ends.done_bytes += result.len();
-                self.ends.done.push((claim, result));
+                self.ends.done.push((ended, result));
                 if self.ends.done_bytes >= RESULTS_BYTES_MAX {
                     self.write_ends();
                 }
             }
-            Ok(Err(failure)) => self.ends.failed.push((claim, failure)),
+            Ok(Ending::Waits(wait)) => {
+                self.write(report::suspend(self.source.clone(), ended, wait))
+            }
+            Ok(Ending::GivenBack) => self.ends.given_back.push(claim),
+            Ok(Ending::Failed(failure)) => self.ends.failed.push((ended, failure)),
             Err(TaskError::Cancelled) if held.is_told || self.drain.is_some() => {
                 self.ends.given_back.push(claim);
             }
-            Err(error) => self.ends.failed.push((claim, error.into())),
+            Err(error) => self.ends.failed.push((ended, error.into())),
         }
     }
 
     fn write_ends(&mut self) {
         let PendingResults { done, given_back, failed, .. } = std::mem::take(&mut self.ends);
         if !done.is_empty() {
-            let queue = self.queue.clone();
-            self.write(async move { queue.complete_all(done).await.map(drop) });
+            self.write(report::complete(self.source.clone(), done));
         }
         if !given_back.is_empty() {
-            let queue = self.queue.clone();
-            self.write(async move { queue.release(&given_back).await.map(drop) });
+            let source = self.source.clone();
+            self.write(async move { source.release(&given_back).await });
         }
-        for (claim, failure) in failed {
-            let queue = self.queue.clone();
-            self.write(async move {
-                queue.fail(claim, failure.message(), failure.retry()).await.map(drop)
-            });
+        for (ended, failure) in failed {
+            let source = self.source.clone();
+            self.write(async move { source.fail(ended, &failure).await });
         }
     }
 
@@ -344,26 +374,26 @@ impl LeaseWorker {
     /// A third of the shortest lease, so that one renewal may be late.
     fn renewal_interval(&self) -> Duration {
         let leases = self.stations.values().map(|handler_state| handler_state.handler.lease);
-        leases.min().unwrap_or(PATIENCE_MAX) / 3
+        let interval = leases.min().unwrap_or(PATIENCE_MAX) / 3;
+        if self.source.local().is_some() { interval } else { interval.min(SERVER_RENEWAL_MAX) }
     }
 
     fn renew(&mut self) {
         self.renew_at = Instant::now() + self.renewal_interval();
-        let mut by_queue: BTreeMap<&Arc<str>, Vec<Claim>> = BTreeMap::new();
+        let mut by_handler: BTreeMap<&Arc<str>, Vec<Claim>> = BTreeMap::new();
         for ((task, token), held) in &self.held {
             let claim = Claim { task: *task, token: *token };
-            by_queue.entry(&held.queue).or_default().push(claim);
+            by_handler.entry(&held.handler).or_default().push(claim);
         }
-        for (name, claims) in by_queue {
+        for (name, claims) in by_handler {
             let Some(handler_state) = self.stations.get(name) else { continue };
-            // Renewals need not survive a power failure.
-            let queue = self.queue.with(Durability::Written);
+            let source = self.source.clone();
             let (lease, events) = (handler_state.handler.lease, self.events.clone());
             tokio::spawn(async move {
-                match queue.heartbeat(&claims, lease).await {
+                match source.renew(&claims, lease).await {
                     Ok(answers) => {
                         let answers = claims.iter().zip(answers);
-                        let lost = answers.filter(|(_, state)| *state != Ok(TaskState::Running));
+                        let lost = answers.filter(|(_, goes_on)| !goes_on);
                         let lost = lost.map(|(claim, _)| (claim.task, claim.token)).collect();
                         tell(&events, Event::Stop(lost));
                     }
@@ -382,7 +412,8 @@ impl LeaseWorker {
     }
 
     fn stop_cancelled(&mut self) {
-        let cancelled: Vec<Key> = self.queue.look(|table| {
+        let Some(queue) = self.source.local() else { return };
+        let cancelled: Vec<Key> = queue.look(|table| {
             let is_stopping =
                 |task| table.state_of(task).is_some_and(|(_, state)| state == TaskState::Stopping);
             self.held.keys().filter(|(task, _)| is_stopping(*task)).copied().collect()
@@ -400,8 +431,9 @@ impl LeaseWorker {
         }
         // ... and that is complete when the queue responds to this later request. Closing the queue
         // earlier would leave them leased.
-        let queue = self.queue.clone();
-        self.write(async move { queue.release(&[]).await.map(drop) });
+        if let Some(queue) = self.source.local().cloned() {
+            self.write(async move { queue.release(&[]).await.map(drop) });
+        }
         for held in self.held.values() {
             let is_unstarted = drain > Drain::Finish && held.start.give_back();
             if is_unstarted || drain == Drain::Now {
@@ -410,10 +442,13 @@ impl LeaseWorker {
         }
     }
 
-    /// PendingResults as soon as all results are written. Returns attempts that the scheduler could not end,
+    /// Ends as soon as all results are written. Returns attempts that the scheduler could not end,
     /// or `all`.
     fn close(&mut self, all: bool) {
         self.is_closing = true;
+        if self.source.local().is_none() {
+            self.close_by.get_or_insert(Instant::now() + SERVER_CLOSE_MAX);
+        }
         let scheduler = &self.scheduler;
         let given_up = self.held.extract_if(.., |_, held| {
             all || scheduler.status(held.scheduled).is_some_and(|status| !status.is_final())
@@ -429,24 +464,21 @@ impl LeaseWorker {
 /// Turns an attempt into a task of the scheduler.
 fn attempt(
     handler: Arc<Handler>,
-    queue: DurableQueue,
-    lease: Lease,
+    source: Source,
+    lease: Leased,
     start: Arc<Start>,
-) -> Task<Result<Vec<u8>, Failure>> {
+) -> Task<Measured> {
     let info = &lease.task;
     let (kind, memory_bytes, grace) =
-        (Arc::clone(&handler.queue), handler.memory_bytes, handler.cancel_grace);
+        (Arc::clone(&handler.name), handler.memory_bytes, handler.cancel_grace);
     let (priority, timeout) = (info.priority, info.timeout);
+    let lease_thread = tokio::runtime::Handle::current();
     let task = Task::with_context(move |context: TaskContext| async move {
         if !start.begin() {
-            return Err(Failure::new("given back before it began"));
+            return (Ending::GivenBack, None);
         }
-        let results = queue.clone();
-        let attempt = Attempt::new(context, queue, Arc::new(lease), handler.lease);
-        let result = (handler.run)(attempt).await?;
-        // A retry would return the same result.
-        results.bounded("result", &result).map_err(|error| Failure::from(error).never_retry())?;
-        Ok(result)
+        let ending = Attempt::run(context.clone(), source, lease_thread, lease, &handler).await;
+        (ending, context.heap_peak_bytes())
     });
     let task = task.kind(kind).priority(priority).cancel_grace(grace);
     let task = if memory_bytes > 0 { task.memory_bytes(memory_bytes) } else { task };
@@ -455,21 +487,6 @@ fn attempt(
         // attempt runs.
         Some(timeout) => task.total_timeout(timeout),
         None => task,
-    }
-}
-
-/// Waits for tasks; `None` if the queue has ended.
-async fn lease(queue: &DurableQueue, request: &LeaseRequest) -> Option<Vec<Lease>> {
-    loop {
-        match queue.lease(request).await {
-            Ok(leases) => return Some(leases),
-            Err(QueueError::DiskFull(_)) => sleep(DISK_FULL_WAIT).await,
-            Err(QueueError::Closed) => return None,
-            Err(error) => {
-                tracing::error!(%error, "cannot lease tasks; no more tasks will start");
-                return None;
-            }
-        }
     }
 }
 

@@ -2,33 +2,31 @@
 
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tripod_scheduler::{Drain, ShutdownReport};
 
-use super::TaskQueue;
+use super::Owner;
 use super::lease_worker::Event;
 
 /// A shutdown that begins when it is first awaited, and continues even if the future is dropped;
-/// created by [`TaskQueue::shutdown`].
+/// created by [`TaskQueue::shutdown`](crate::TaskQueue::shutdown).
 #[must_use = "a shutdown begins when it is awaited"]
 pub struct Shutdown(Stage);
 
 enum Stage {
-    Planned { queue: TaskQueue, drain: Drain, scheduler: tripod_scheduler::Shutdown },
+    Planned { owner: Arc<Owner>, drain: Drain, scheduler: tripod_scheduler::Shutdown },
     Running(JoinHandle<ShutdownReport>),
     Begins,
 }
 
 impl Shutdown {
-    pub(super) fn new(
-        queue: TaskQueue,
-        drain: Drain,
-        scheduler: tripod_scheduler::Shutdown,
-    ) -> Self {
-        Self(Stage::Planned { queue, drain, scheduler })
+    pub(super) fn new(owner: Arc<Owner>, drain: Drain) -> Self {
+        let scheduler = owner.scheduler.shutdown(drain);
+        Self(Stage::Planned { owner, drain, scheduler })
     }
 
     /// Limits the time to wait for tasks; default: no limit. See
@@ -55,8 +53,8 @@ impl Shutdown {
     /// ```
     pub fn within(self, time: Duration) -> Self {
         Self(match self.0 {
-            Stage::Planned { queue, drain, scheduler } => {
-                Stage::Planned { queue, drain, scheduler: scheduler.within(time) }
+            Stage::Planned { owner, drain, scheduler } => {
+                Stage::Planned { owner, drain, scheduler: scheduler.within(time) }
             }
             begun => begun,
         })
@@ -64,15 +62,17 @@ impl Shutdown {
 }
 
 async fn run(
-    queue: TaskQueue,
+    owner: Arc<Owner>,
     drain: Drain,
     scheduler: tripod_scheduler::Shutdown,
 ) -> ShutdownReport {
     // First, so that the scheduler's report does not list durable tasks as unfinished.
-    queue.ask(|reply| Event::Drain(drain, reply)).await;
+    owner.ask(|reply| Event::Drain(drain, reply)).await;
     let report = scheduler.await;
-    queue.ask(Event::Close).await;
-    queue.durable().close().await;
+    owner.ask(Event::Close).await;
+    if let Some(queue) = owner.source.local() {
+        queue.close().await;
+    }
     report
 }
 
@@ -81,8 +81,8 @@ impl Future for Shutdown {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<ShutdownReport> {
         self.0 = match std::mem::replace(&mut self.0, Stage::Begins) {
-            Stage::Planned { queue, drain, scheduler } => {
-                Stage::Running(tokio::spawn(run(queue, drain, scheduler)))
+            Stage::Planned { owner, drain, scheduler } => {
+                Stage::Running(tokio::spawn(run(owner, drain, scheduler)))
             }
             begun => begun,
         };

@@ -303,6 +303,83 @@ async fn a_queue_that_is_dropped_gives_its_tasks_back() {
     assert_eq!((task.state, task.attempts), (TaskState::Queued, 0));
 }
 
+#[tokio::test]
+async fn joined_waits_pass_side_by_side() {
+    let directory = tempfile::tempdir().unwrap();
+    let queue = open(directory.path());
+    static RUNS: AtomicU32 = AtomicU32::new(0);
+    let parent = async |attempt: Attempt, ()| {
+        RUNS.fetch_add(1, Ordering::SeqCst);
+        tokio::try_join!(
+            attempt.map::<u32>("small", "double", [1, 2]),
+            attempt.sleep("long", Duration::from_millis(100)),
+            attempt.sleep("short", Duration::ZERO),
+            attempt.map::<u32>("large", "double", [30]),
+        )
+    };
+    queue.register("double", async |_, number: u32| Ok(2 * number)).await.unwrap();
+    queue.register("parent", parent).await.unwrap();
+    let task = ended(&queue, NewTask::json("parent", &()).unwrap()).await;
+    assert_eq!(&*task.end.unwrap().result, b"[[2,4],null,null,[60]]");
+    assert_eq!(RUNS.load(Ordering::SeqCst), 2);
+    assert!(task.run_at.since(task.added_at) >= Duration::from_millis(100));
+}
+
+#[tokio::test]
+async fn a_wait_in_a_spawned_task_ends_both_that_task_and_the_attempt() {
+    let directory = tempfile::tempdir().unwrap();
+    let queue = open(directory.path());
+    let (tell, mut told) = unbounded_channel();
+    let handler = move |attempt: Attempt, ()| {
+        let tell = tell.clone();
+        let nap = async move { tell.send(attempt.sleep("nap", Duration::ZERO).await).unwrap() };
+        async move { Ok(tokio::spawn(nap).await?) }
+    };
+    queue.register("nap", handler).await.unwrap();
+    queue.enqueue("nap", &()).await.unwrap();
+    assert_eq!(told.recv().await, Some(Err(Failure::new("the attempt has ended"))));
+    assert_eq!(told.recv().await, Some(Ok(())));
+}
+
+#[tokio::test]
+async fn a_step_that_could_not_be_read_back_is_not_saved() {
+    let directory = tempfile::tempdir().unwrap();
+    let queue = open(directory.path());
+    let handler = async |attempt: Attempt, ()| attempt.step("mean", async |_| Ok(f64::NAN)).await;
+    queue.register("run", handler).await.unwrap();
+    let task = ended(&queue, NewTask::json("run", &()).unwrap()).await;
+    assert_eq!((task.state, task.attempts), (TaskState::Dead, 1));
+    assert!(error(&task).contains("step \"mean\""), "{task:?}");
+    assert!(queue.durable().look(|table| table.steps(task.id).unwrap().is_empty()));
+}
+
+#[tokio::test]
+async fn a_result_beyond_the_limit_takes_no_other_with_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let durable = DurableQueue::builder(directory.path()).payload_bytes_max(10).open().unwrap();
+    let queue = TaskQueue::new(durable, &TaskScheduler::builder().build().unwrap()).unwrap();
+    queue
+        .register("run", async |_, len: usize| Ok("x".repeat(len)))
+        .concurrency(200)
+        .await
+        .unwrap();
+    let cases = [(1, TaskState::Succeeded), (20, TaskState::Dead)].repeat(100);
+    let tasks = cases.iter().map(|(len, _)| NewTask::json("run", len).unwrap()).collect();
+    for (task, (_, end)) in queue.durable().enqueue_all(tasks).await.unwrap().iter().zip(cases) {
+        queue.durable().wait(task.id).await;
+        assert_eq!(state(&queue, task.id), (end, 1));
+    }
+}
+
+#[tokio::test]
+async fn a_handler_for_all_kinds_cannot_join_one_for_a_single_kind() {
+    let directory = tempfile::tempdir().unwrap();
+    let queue = open(directory.path());
+    queue.register("mail", async |_, ()| Ok(())).kind("welcome").await.unwrap();
+    let refused = queue.register("mail", async |_, ()| Ok(())).await.unwrap_err();
+    assert!(refused.to_string().ends_with("give each a kind"), "{refused}");
+}
+
 /// Works on a task until it is killed, if started by the next test.
 #[tokio::test]
 async fn doomed() {

@@ -1,0 +1,114 @@
+//! What an attempt gets from its queue and what it leaves there, wherever that queue is.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+
+use super::failure::Failure;
+use crate::command::Claim;
+use crate::engine::Lease;
+use crate::queue::DurableQueue;
+use crate::step::{Group, StepContent};
+use crate::task::{TaskId, TaskInfo, TaskState};
+
+/// A leased task, with what its earlier attempts have saved.
+#[derive(Debug)]
+pub(super) struct Leased {
+    pub(super) claim: Claim,
+    pub(super) task: TaskInfo,
+    pub(super) steps: BTreeMap<Arc<str>, Arc<[u8]>>,
+    pub(super) outcomes: Outcomes,
+    /// The outcomes are still to be read. The attempt does that itself, within its memory.
+    pub(super) omits_outcomes: bool,
+}
+
+impl From<Lease> for Leased {
+    fn from(Lease { claim, task, steps }: Lease) -> Self {
+        let omits_outcomes =
+            !task.after.is_empty() || steps.iter().any(|step| step.result().is_none());
+        let steps = steps.into_iter().filter_map(|step| match step.content {
+            StepContent::Result { bytes } => Some((step.name, bytes)),
+            StepContent::Children { .. } => None,
+        });
+        Self { claim, task, steps: steps.collect(), outcomes: Outcomes::default(), omits_outcomes }
+    }
+}
+
+/// How the dependencies and the children of a task have ended.
+#[derive(Debug, Default)]
+pub(super) struct Outcomes {
+    pub(super) inputs: Vec<Outcome>,
+    pub(super) children: BTreeMap<Arc<str>, Vec<Outcome>>,
+}
+
+impl Outcomes {
+    pub(super) fn read(queue: &DurableQueue, task: &TaskInfo) -> Self {
+        let read = |id| Outcome::read(queue, id);
+        let steps = queue.look(|table| table.steps(task.id).unwrap_or_default().to_vec());
+        let groups = steps.iter().filter(|step| step.result().is_none());
+        let children =
+            groups.map(|step| (Arc::clone(&step.name), step.children().map(read).collect()));
+        Self {
+            inputs: task.after.iter().copied().map(read).collect(),
+            children: children.collect(),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Outcome {
+    pub(super) task: TaskId,
+    /// Its result, or why it has none.
+    pub(super) result: Result<Arc<[u8]>, Arc<str>>,
+}
+
+impl Outcome {
+    fn read(queue: &DurableQueue, task: TaskId) -> Self {
+        let result = match queue.look(|table| table.outcome(task)) {
+            None => Err("it is no longer kept".into()),
+            Some((TaskState::Succeeded, Some(end))) => Ok(end.result),
+            Some((_, Some(end))) if !end.error.is_empty() => Err(end.error),
+            Some((state, _)) => Err(format!("it is {state}").into()),
+        };
+        Self { task, result }
+    }
+
+    /// Deserializes the result. `role` says in an error what this task is to its reader.
+    pub(super) fn parse<R: DeserializeOwned>(&self, role: &str) -> Result<R, Failure> {
+        let parsed = match self.result.as_deref() {
+            Ok(json) => serde_json::from_slice(if json.is_empty() { b"null" } else { json })
+                .map_err(|error| format!("has a result of another type: {error}")),
+            Err(error) => Err(format!("has failed: {error}")),
+        };
+        parsed
+            .map_err(|why| Failure::new(format!("task {}, {role}, {why}", self.task)).never_retry())
+    }
+}
+
+/// An attempt that has ended.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ended {
+    pub(super) claim: Claim,
+    #[cfg_attr(not(feature = "remote"), expect(dead_code, reason = "only a server is told"))]
+    pub(super) heap_peak_bytes: Option<u64>,
+}
+
+/// How an attempt has ended.
+#[derive(Debug)]
+pub(super) enum Ending {
+    Done(Vec<u8>),
+    Failed(Failure),
+    Waits(Wait),
+    /// The task returns to its queue as if it had not been started.
+    GivenBack,
+}
+
+/// Everything that a task waits for before its next attempt.
+#[derive(Debug, Default)]
+pub(super) struct Wait {
+    pub(super) sleeps: Vec<Arc<str>>,
+    /// That of the longest sleep.
+    pub(super) delay_ms: u64,
+    pub(super) children: Vec<Group>,
+}

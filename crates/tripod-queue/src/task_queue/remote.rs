@@ -1,0 +1,116 @@
+//! The tasks of `tripod serve`, run in this process.
+//!
+//! This crate knows the requests, and opens no connection: a [`Transport`] carries them.
+
+mod server;
+mod wire;
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tripod_scheduler::{Drain, TaskScheduler};
+
+pub(super) use server::Server;
+
+use super::source::Source;
+use super::{Attempt, Failure, Owner, Registration, Shutdown};
+use crate::error::{OpenError, QueueError};
+use crate::queue::Enqueued;
+use crate::task::{NewTask, TaskId, TaskInfo};
+
+/// Carries HTTP requests to a server, with its address and token. `tripod_client::Client` is one.
+pub trait Transport: Send + Sync + 'static {
+    /// Sends a request, and returns the body of the response. `path` begins with `/v1/` and includes the query; `body` is
+    /// JSON, or empty.
+    ///
+    /// The caller limits the time and repeats requests. It calls this from several tokio runtimes.
+    ///
+    /// # Errors
+    /// [`QueueError::Server`] for a status from 400 on, and [`QueueError::Unreachable`] if there is no response.
+    fn send<'a>(
+        &'a self,
+        method: &'static str,
+        path: &'a str,
+        body: &'a [u8],
+    ) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, QueueError>> + Send + 'a>>;
+}
+
+/// The tasks of a server, run in this process by the same handlers as those of a [`TaskQueue`](crate::TaskQueue).
+///
+/// - Calls, steps and results are sent again for a minute while the server is unreachable. Requests for tasks never give
+///   up.
+/// - Leases are renewed at least once a second. A handler is stopped when the server answers that its task is cancelled or
+///   its lease has ended.
+/// - After a crash of this process, its tasks run again once their [leases](Registration::lease) have expired.
+///
+/// Cheap to clone. When the last clone is dropped without a [`shutdown`](Self::shutdown), running tasks are cancelled and
+/// returned. That blocks the thread for up to a second, or five if the server does not answer.
+#[derive(Clone)]
+pub struct RemoteQueue {
+    owner: Arc<Owner>,
+    server: Arc<Server>,
+}
+
+impl RemoteQueue {
+    /// Runs tasks of a server in `scheduler`, once they have handlers. Sends no request yet.
+    ///
+    /// # Errors
+    /// [`OpenError::Thread`] if a thread cannot be created.
+    pub fn new(transport: impl Transport, scheduler: &TaskScheduler) -> Result<Self, OpenError> {
+        let server = Arc::new(Server::new(Box::new(transport)));
+        Ok(Self { owner: Owner::start(Source::Remote(Arc::clone(&server)), scheduler)?, server })
+    }
+
+    /// Registers a handler, as [`TaskQueue::register`](crate::TaskQueue::register) does. A token needs the role `work`,
+    /// and `admin` if the queue does not exist yet.
+    ///
+    /// # Errors
+    /// [`QueueError::BadName`], [`QueueError::MixedHandlers`], [`QueueError::Server`] and [`QueueError::Unreachable`].
+    pub fn register<A, R, W>(
+        &self,
+        name: impl Into<Arc<str>>,
+        handler: impl Fn(Attempt, A) -> W + Send + Sync + 'static,
+    ) -> Registration<'_>
+    where
+        A: DeserializeOwned,
+        R: Serialize,
+        W: Future<Output = Result<R, Failure>> + Send + 'static,
+    {
+        Registration::new(&self.owner, name.into(), handler)
+    }
+
+    /// Adds a task, whose payload must be [JSON](NewTask::json). A token needs the role `submit`.
+    ///
+    /// The task's [unique key](NewTask::unique) is the idempotency key, so a request that is sent again within its window
+    /// adds no second task. A task without one gets a random key for an hour.
+    ///
+    /// # Errors
+    /// [`QueueError::Json`], [`QueueError::TooLarge`], [`QueueError::Server`] and [`QueueError::Unreachable`]. After the
+    /// last, or a status from 500 on, the task may have been added.
+    pub async fn enqueue(&self, task: NewTask) -> Result<Enqueued, QueueError> {
+        self.server.enqueue(task).await
+    }
+
+    /// Waits until a task has ended, and returns it without its parent and the token of its last lease.
+    ///
+    /// # Errors
+    /// [`QueueError::Server`], with the status 404 if the task is not kept, and [`QueueError::Unreachable`].
+    pub async fn wait(&self, id: TaskId) -> Result<TaskInfo, QueueError> {
+        self.server.wait(id).await
+    }
+
+    /// Ends the tasks and closes the scheduler, as [`TaskQueue::shutdown`](crate::TaskQueue::shutdown) does. It then
+    /// waits up to 5 s for the server to take the last results.
+    pub fn shutdown(&self, drain: Drain) -> Shutdown {
+        Shutdown::new(Arc::clone(&self.owner), drain)
+    }
+}
+
+impl fmt::Debug for RemoteQueue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("RemoteQueue").field(&self.server).finish()
+    }
+}

@@ -1,0 +1,196 @@
+//! Where tasks come from: a queue in this process, or a server. Handlers and the lease thread treat both alike.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::failure::Failure;
+use super::lease_worker::Handler;
+use super::leased::{Ended, Leased, Outcomes, Wait};
+#[cfg(feature = "remote")]
+use super::remote::Server;
+use crate::codec::{Decode, Encode};
+use crate::command::{Claim, QueueSettings};
+use crate::engine::Durability;
+use crate::error::QueueError;
+use crate::queue::{DurableQueue, Enqueued, LeaseRequest};
+use crate::step::AfterSave;
+use crate::task::{NewTask, TaskInfo, TaskState, whole_ms};
+
+/// The worker name of all tasks leased from a queue in this process. The next process finds the tasks of its
+/// predecessor by this name.
+pub(super) const WORKER: &str = "in-process";
+
+/// The delay before a retry while the disk is full, or a cluster is being upgraded.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug)]
+pub(super) enum Source {
+    Local(DurableQueue),
+    #[cfg(feature = "remote")]
+    Remote(Arc<Server>),
+}
+
+impl Source {
+    pub(super) fn local(&self) -> Option<&DurableQueue> {
+        match self {
+            Self::Local(queue) => Some(queue),
+            #[cfg(feature = "remote")]
+            Self::Remote(_) => None,
+        }
+    }
+
+    /// Creates a queue unless it exists.
+    pub(super) async fn create(&self, name: &str) -> Result<(), QueueError> {
+        match self {
+            Self::Local(queue) if queue.look(|table| table.queue(name).is_some()) => Ok(()),
+            Self::Local(queue) => queue.configure(name, QueueSettings::default()).await,
+            #[cfg(feature = "remote")]
+            Self::Remote(server) => server.create(name).await,
+        }
+    }
+
+    pub(super) async fn enqueue(&self, task: NewTask) -> Result<Enqueued, QueueError> {
+        match self {
+            Self::Local(queue) => queue.enqueue(reallocated(task)).await,
+            #[cfg(feature = "remote")]
+            Self::Remote(server) => server.enqueue(task).await,
+        }
+    }
+
+    /// Waits for tasks, at a server only briefly; `None` if the queue has ended.
+    pub(super) async fn lease(&self, handler: &Handler, tasks_max: u32) -> Option<Vec<Leased>> {
+        match self {
+            Self::Local(queue) => lease(queue, handler, tasks_max).await,
+            #[cfg(feature = "remote")]
+            Self::Remote(server) => Some(server.lease(handler, tasks_max).await),
+        }
+    }
+
+    pub(super) async fn outcomes(&self, task: &TaskInfo) -> Result<Outcomes, QueueError> {
+        match self {
+            Self::Local(queue) => Ok(Outcomes::read(queue, task)),
+            #[cfg(feature = "remote")]
+            Self::Remote(server) => server.outcomes(task.id).await,
+        }
+    }
+
+    /// Renews leases, and says for each whether its attempt may go on.
+    pub(super) async fn renew(
+        &self,
+        claims: &[Claim],
+        lease: Duration,
+    ) -> Result<Vec<bool>, QueueError> {
+        match self {
+            Self::Local(queue) => {
+                // Renewals need not survive a power failure.
+                let answers = queue.with(Durability::Written).heartbeat(claims, lease).await?;
+                Ok(answers.into_iter().map(|state| state == Ok(TaskState::Running)).collect())
+            }
+            #[cfg(feature = "remote")]
+            Self::Remote(server) => server.renew(claims, lease).await,
+        }
+    }
+
+    pub(super) async fn progress(
+        &self,
+        claim: Claim,
+        json: &[u8],
+        lease: Duration,
+    ) -> Result<TaskState, QueueError> {
+        match self {
+            Self::Local(queue) => {
+                queue.with(Durability::Written).progress(claim, json, lease).await
+            }
+            #[cfg(feature = "remote")]
+            Self::Remote(server) => server.progress(claim, json, lease).await,
+        }
+    }
+
+    pub(super) async fn save(
+        &self,
+        claim: Claim,
+        step: &str,
+        json: &[u8],
+        lease: Duration,
+    ) -> Result<TaskState, QueueError> {
+        match self {
+            Self::Local(queue) => {
+                let then = AfterSave::Renew { duration_ms: whole_ms(lease), progress: None };
+                queue.save(claim, &[(step, json)], then).await
+            }
+            #[cfg(feature = "remote")]
+            Self::Remote(server) => server.save(claim, step, json, lease).await,
+        }
+    }
+
+    /// After a refusal, none of the results is saved.
+    pub(super) async fn complete(&self, results: &[(Ended, Vec<u8>)]) -> Result<(), QueueError> {
+        match self {
+            Self::Local(queue) => {
+                let results = results.iter().map(|(ended, result)| (ended.claim, result.clone()));
+                queue.complete_all(results.collect()).await.map(drop)
+            }
+            #[cfg(feature = "remote")]
+            Self::Remote(server) => server.complete(results).await,
+        }
+    }
+
+    pub(super) async fn fail(&self, ended: Ended, failure: &Failure) -> Result<(), QueueError> {
+        match self {
+            Self::Local(queue) => {
+                queue.fail(ended.claim, failure.message(), failure.retry()).await.map(drop)
+            }
+            #[cfg(feature = "remote")]
+            Self::Remote(server) => server.fail(ended, failure).await,
+        }
+    }
+
+    pub(super) async fn suspend(&self, ended: Ended, wait: Wait) -> Result<(), QueueError> {
+        match self {
+            Self::Local(queue) => {
+                let Wait { sleeps, delay_ms, children } = wait;
+                let then = reallocated(AfterSave::Release { delay_ms, children });
+                let steps = Vec::from_iter(sleeps.iter().map(|name| (&**name, &b"null"[..])));
+                queue.save(ended.claim, &steps, then).await.map(drop)
+            }
+            #[cfg(feature = "remote")]
+            Self::Remote(server) => server.suspend(ended, wait).await,
+        }
+    }
+
+    pub(super) async fn release(&self, claims: &[Claim]) -> Result<(), QueueError> {
+        match self {
+            Self::Local(queue) => queue.release(claims).await.map(drop),
+            #[cfg(feature = "remote")]
+            Self::Remote(server) => server.release(claims).await,
+        }
+    }
+}
+
+/// A copy that shares no memory with `value`, which counts for the task that has made it.
+fn reallocated<T: Encode + Decode>(value: T) -> T {
+    let mut bytes = Vec::new();
+    value.encode(&mut bytes);
+    T::decode_all(&bytes).unwrap_or(value)
+}
+
+async fn lease(queue: &DurableQueue, handler: &Handler, tasks_max: u32) -> Option<Vec<Leased>> {
+    let mut request =
+        LeaseRequest::new([Arc::clone(&handler.queue)], WORKER, handler.lease).tasks_max(tasks_max);
+    if let Some(kind) = &handler.kind {
+        request = request.kinds([Arc::clone(kind)]);
+    }
+    loop {
+        match queue.lease(&request).await {
+            Ok(leases) => return Some(leases.into_iter().map(Leased::from).collect()),
+            Err(QueueError::DiskFull(_) | QueueError::NotUpgraded) => {
+                tokio::time::sleep(RETRY_DELAY).await
+            }
+            Err(QueueError::Closed) => return None,
+            Err(error) => {
+                tracing::error!(%error, "cannot lease tasks; no more tasks will start");
+                return None;
+            }
+        }
+    }
+}
