@@ -1,0 +1,211 @@
+//! One suite for steps, children and sleep in every sort of worker.
+//!
+//! `scenarios/all.json` has the scenarios, and each language has an interpreter for their programs. A worker runs one task
+//! at a time, so one that holds on to a task blocks the suite.
+
+mod interpreter;
+mod place;
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::net::UnixDatagram;
+use tripod::TaskScheduler;
+use tripod::queue::{DurableQueue, NewTask, RemoteQueue, TaskId, TaskQueue, TaskState};
+
+use crate::guides::is_installed;
+use crate::harness::Bench;
+use crate::python::with_package;
+use crate::remote_queue::{client, soon, token};
+use crate::serve::Server;
+use place::Place;
+
+/// Enough for all scenarios but the last.
+const QUEUE_BYTES: u64 = 3 << 20;
+
+/// In `result` and `error`, `{task}` stands for the ID of the task, and `{child}` for that of its last child.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Scenario {
+    name: String,
+    program: Value,
+    /// The programs of its dependencies.
+    after: Vec<Value>,
+    /// Default: 3.
+    attempts: Option<u32>,
+    timeout_ms: Option<u64>,
+    then: Option<Action>,
+
+    result: Value,
+    /// Parts of the error, if the task must die.
+    error: Vec<String>,
+    /// What the task has noted; each run begins with `run`.
+    notes: Option<String>,
+    steps: Option<Vec<String>>,
+    /// The least time that it takes.
+    lasts_ms: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    /// Cancels the task that rings.
+    Cancel,
+    /// Retries the task once it is dead.
+    Retry,
+}
+
+fn task(program: &Value) -> NewTask {
+    let task = NewTask::json("default", &json!({ "program": program })).unwrap();
+    task.kind("run").backoff(Duration::ZERO, Duration::ZERO)
+}
+
+impl Scenario {
+    async fn start(&self, place: &Place, bell: &UnixDatagram) -> TaskId {
+        let mut new = task(&self.program).attempts(self.attempts.unwrap_or(3));
+        let mut after = Vec::new();
+        // Backwards, so that their order is not that of their IDs.
+        for program in self.after.iter().rev() {
+            after.push(place.add(task(program)).await);
+        }
+        new = after.into_iter().rfold(new, NewTask::after);
+        if let Some(ms) = self.timeout_ms {
+            new = new.timeout(Duration::from_millis(ms));
+        }
+        let id = place.add(new).await;
+        match self.then {
+            Some(Action::Cancel) => {
+                let mut ringer = [0; 8];
+                bell.recv(&mut ringer).await.unwrap();
+                place.cancel(TaskId::new(u64::from_be_bytes(ringer))).await;
+            }
+            Some(Action::Retry) => {
+                place.wait(id).await;
+                place.retry(id).await;
+            }
+            None => {}
+        }
+        id
+    }
+
+    async fn check(&self, bench: &Bench, place: &Place, bell: &UnixDatagram) {
+        let (name, began) = (&self.name, Instant::now());
+        let id = self.start(place, bell).await;
+        let ended = place.wait(id).await;
+        assert!(began.elapsed() >= Duration::from_millis(self.lasts_ms), "{name}");
+        let (steps, children): (Vec<_>, Vec<_>) = place.steps(id).into_iter().unzip();
+        let child = children.into_iter().flatten().max().unwrap_or(0).to_string();
+        let filled =
+            |text: &str| text.replace("{task}", &id.to_string()).replace("{child}", &child);
+        if self.error.is_empty() {
+            let result = ended.result::<Value>().expect(name);
+            assert_eq!(result.to_string(), filled(&self.result.to_string()), "{name}");
+        } else {
+            assert_eq!(ended.state, TaskState::Dead, "{name}");
+            let error = ended.end.unwrap().error;
+            assert!(self.error.iter().all(|part| error.contains(&filled(part))), "{name}: {error}");
+        }
+        if let Some(expected) = &self.notes {
+            let notes = fs::read_to_string(bench.path().join(format!("notes-{id}"))).expect(name);
+            assert_eq!(notes.trim(), expected, "{name}");
+        }
+        if let Some(expected) = &self.steps {
+            assert_eq!(&steps, expected, "{name}");
+        }
+    }
+}
+
+async fn check_all(bench: &Bench, place: &Place) {
+    let scenarios: Vec<Scenario> =
+        serde_json::from_str(include_str!("scenarios/all.json")).unwrap();
+    let bell = UnixDatagram::bind(bench.path().join("bell")).unwrap();
+    let foreign = place.add(task(&json!(1)).kind("foreign").attempts(1)).await;
+    soon(place.wait(place.add(task(&json!(1))).await)).await;
+    place.cancel(foreign).await;
+    assert_eq!(soon(place.wait(foreign)).await.attempts, 0, "another kind was leased");
+    for scenario in scenarios {
+        eprintln!("{}", scenario.name);
+        soon(scenario.check(bench, place, &bell)).await;
+    }
+}
+
+fn scheduler(bench: &Bench) -> TaskScheduler {
+    TaskScheduler::builder().state(bench.path().to_owned()).build().unwrap()
+}
+
+/// Starts a server. Also returns the URLs for a worker, of which the first is dead, and a token that can only work.
+fn serve(bench: &Bench) -> (Place, String, String) {
+    let token = token(bench, "work");
+    let server = Server::start(bench, &["--queue-mem", &format!("{QUEUE_BYTES}B")]);
+    let urls = format!("unix:{}/gone,http://{}", bench.path().display(), server.address);
+    let owner = client(&format!("unix:{}", server.socket.display()), None);
+    (Place::Remote(RemoteQueue::new(owner, &scheduler(bench)).unwrap(), server), urls, token)
+}
+
+#[tokio::test]
+async fn rust_in_process() {
+    let bench = Bench::new();
+    let durable = DurableQueue::builder(bench.path().join("tasks")).memory_bytes_max(QUEUE_BYTES);
+    let queue = TaskQueue::new(durable.open().unwrap(), &scheduler(&bench)).unwrap();
+    queue.register("default", interpreter::run).kind("run").concurrency(1).await.unwrap();
+    check_all(&bench, &Place::Local(queue.durable().clone())).await;
+}
+
+#[tokio::test]
+async fn rust_against_a_server() {
+    let bench = Bench::new();
+    let (place, urls, token) = serve(&bench);
+    let queue = RemoteQueue::new(client(&urls, Some(&token)), &scheduler(&bench)).unwrap();
+    queue.register("default", interpreter::run).kind("run").concurrency(1).await.unwrap();
+    check_all(&bench, &place).await;
+}
+
+/// A process that is killed when the test ends.
+struct Worker(Child);
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        _ = self.0.kill();
+        _ = self.0.wait();
+    }
+}
+
+async fn check_python(bench: &Bench, python: &mut Command) {
+    if !is_installed("python3") {
+        return;
+    }
+    let (place, urls, token) = serve(bench);
+    fs::write(bench.path().join("interpreter.py"), include_str!("scenarios/interpreter.py"))
+        .unwrap();
+    with_package(python)
+        .args(["-B", "-m", "tripod", "interpreter"])
+        .envs([("TRIPOD_URL", urls), ("TRIPOD_TOKEN", token)])
+        .stderr(Stdio::piped());
+    let mut worker = Worker(python.spawn().unwrap());
+    // So its log is shown only if the test fails.
+    let log = BufReader::new(worker.0.stderr.take().unwrap()).lines().map_while(Result::ok);
+    std::thread::spawn(|| log.for_each(|line| eprintln!("  {line}")));
+    check_all(bench, &place).await;
+}
+
+#[tokio::test]
+async fn python_sync() {
+    let bench = Bench::new();
+    check_python(&bench, bench.program("python3").env_remove("ASYNC")).await;
+}
+
+#[tokio::test]
+async fn python_async() {
+    let bench = Bench::new();
+    check_python(&bench, bench.program("python3").env("ASYNC", "1")).await;
+}
+
+#[tokio::test]
+async fn python_under_tripod_work() {
+    let bench = Bench::new();
+    check_python(&bench, bench.tripod("work").args(["--jobs", "1", "--", "python3"])).await;
+}
