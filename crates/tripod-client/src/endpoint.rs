@@ -16,6 +16,7 @@ use rustls::{ClientConfig, RootCertStore};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
+use tokio::runtime::{self, Handle};
 use tokio_rustls::TlsConnector;
 use tripod_api::{Problem, ProblemKind};
 use tripod_os::socket;
@@ -33,7 +34,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REUSED_WITHIN: Duration = Duration::from_millis(500);
 
 /// Open connections, and when each was last used. A busy worker would run out of ports with a new one for each request.
-type Open = Vec<(http1::SendRequest<Body>, Instant)>;
+///
+/// Each serves only the runtime that drives it, since that one may be blocked while another sends.
+type Open = Vec<(http1::SendRequest<Body>, Instant, runtime::Id)>;
 
 /// A single server, or one member of a cluster.
 #[derive(Clone, Debug)]
@@ -91,15 +94,19 @@ impl Endpoint {
     }
 
     async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, ClientError> {
+        let runtime = Handle::current().id();
         loop {
-            let idle = self.open().extract_if(.., |(requests, _)| requests.is_ready()).next();
+            let idle = self
+                .open()
+                .extract_if(.., |(requests, _, id)| *id == runtime && requests.is_ready())
+                .next();
             let (mut requests, is_reused) = match idle {
-                Some((requests, _)) => (requests, true),
+                Some((requests, ..)) => (requests, true),
                 None => (self.handshake().await?, false),
             };
             match requests.try_send_request(request).await {
                 Ok(answer) => {
-                    self.open().push((requests, Instant::now()));
+                    self.open().push((requests, Instant::now(), runtime));
                     return Ok(answer.map(Body::new));
                 }
                 Err(mut error) => match error.take_message().filter(|_| is_reused) {
@@ -112,7 +119,7 @@ impl Endpoint {
 
     fn open(&self) -> MutexGuard<'_, Open> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.retain(|(requests, used)| !requests.is_closed() && used.elapsed() < REUSED_WITHIN);
+        open.retain(|(requests, used, _)| !requests.is_closed() && used.elapsed() < REUSED_WITHIN);
         open
     }
 

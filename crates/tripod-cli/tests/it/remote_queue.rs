@@ -241,3 +241,15 @@ async fn a_refusal_is_not_retried() {
     let refused = soon(with(Some(&token)).enqueue(once("default"))).await;
     assert!(matches!(refused, Err(QueueError::Server { status: 403, .. })), "{refused:?}");
 }
+
+/// Leases are renewed from a runtime of their own, while handlers may block theirs.
+#[test]
+fn a_request_does_not_depend_on_the_runtime_of_an_earlier_one() {
+    let bench = Bench::new();
+    let server = Server::start(&bench, &[]);
+    let client = owner(&server);
+    let runtime = |()| tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    for runtime in &[(); 2].map(runtime) {
+        runtime.block_on(soon(client.get::<Value>("/v1/queues"))).unwrap();
+    }
+}
