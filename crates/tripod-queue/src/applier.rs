@@ -33,7 +33,7 @@ impl Applier {
             let effects = state.table.apply(index, Command { now, action });
             state.applied = index;
             self.notice(&mut state, index, &effects, news);
-            if let Some(telemetry) = &self.telemetry {
+            if let Some(telemetry) = &mut self.telemetry {
                 telemetry.count(&state.table, &effects);
             }
             let grant = if are_here { self.grant(&state, index, &effects) } else { None };

@@ -5,6 +5,7 @@
 //! same table on every machine. Other modules decide where commands come from and when responses
 //! are sent.
 
+mod activity;
 mod enqueue;
 mod failures;
 mod family;
@@ -12,6 +13,7 @@ mod finish;
 mod headline;
 mod image;
 mod kind_index;
+mod last_runs;
 mod lease;
 mod manage;
 mod needle;
@@ -42,9 +44,11 @@ mod why;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+pub(crate) use activity::{EndedLease, LeaseOutcome};
 pub use failures::FailedAttempt;
 pub(crate) use headline::LEFT_OUT;
 pub use headline::headline;
+pub(crate) use last_runs::LastRuns;
 pub(crate) use query::next_time;
 pub use query::{Filter, Page, QueueInfo, ScheduleInfo};
 pub use search::Search;
@@ -103,6 +107,8 @@ pub struct Table {
     /// The tasks that the last command has both ended and removed, each with its queue and whether
     /// an attempt has ended with it. For the metrics; not part of the state.
     unkept: BTreeMap<TaskId, (u32, bool)>,
+    /// The leases that the last command has ended. For the metrics; not part of the state.
+    ended_leases: Vec<EndedLease>,
     /// Interned kinds of tasks, so that each text is in memory once. Not part of the state.
     kinds: BTreeSet<Arc<str>>,
     kinds_max: usize,
@@ -137,6 +143,7 @@ impl Table {
             paused_schedules: BTreeSet::new(),
             doomed: VecDeque::new(),
             unkept: BTreeMap::new(),
+            ended_leases: Vec::new(),
             kinds: BTreeSet::new(),
             kinds_max: 1024,
             no_text: "".into(),
@@ -151,6 +158,7 @@ impl Table {
     pub fn apply(&mut self, index: u64, command: Command) -> Vec<Effect> {
         self.now = self.now.max(command.now);
         self.unkept.clear();
+        self.ended_leases.clear();
         // A member may still propose at level 1 just after another has added children.
         let is_old = command.action.level() == 1 && !self.need_index.has_children();
         self.needs = if is_old { Needs::Ignored } else { Needs::Kept };

@@ -3,6 +3,8 @@
 //! The writer counts the effects of commands. The number of tasks in each state is read from the
 //! table during an export, so there is no second copy.
 
+mod kinds;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::SystemTime;
@@ -17,6 +19,7 @@ use crate::engine::Engine;
 use crate::table::{QUEUES_MAX, QueueInfo, Table};
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
+use kinds::KindMetrics;
 
 /// Upper bounds in seconds: a sync takes 50 µs on a disk with a protected cache, and seconds on an
 /// overloaded one.
@@ -44,6 +47,7 @@ pub(crate) struct Telemetry {
     tasks: Family<Gauge>,
     oldest_ready_seconds: Family<Gauge>,
     paused: Family<Gauge>,
+    kinds: KindMetrics,
     engine: Weak<Engine>,
     /// The queues with exported metrics.
     shown: BTreeSet<Arc<str>>,
@@ -87,6 +91,7 @@ impl Telemetry {
                 .gauge("tripod_queue_paused", "1 if the queue is paused, else 0.")
                 .labels(["queue"])
                 .register()?,
+            kinds: KindMetrics::register(metrics)?,
             engine: Arc::downgrade(engine),
             shown: BTreeSet::new(),
         };
@@ -160,7 +165,8 @@ impl Telemetry {
     }
 
     /// Counts the effects of a command.
-    pub(crate) fn count(&self, table: &Table, effects: &[Effect]) {
+    pub(crate) fn count(&mut self, table: &Table, effects: &[Effect]) {
+        table.ended_leases().iter().for_each(|ended| note(self.kinds.count(table.now(), ended)));
         for effect in effects {
             match effect {
                 Effect::Added(id) => {

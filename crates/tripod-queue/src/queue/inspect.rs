@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use super::{DurableQueue, LOOKS_MAX};
 use crate::error::QueueError;
-use crate::table::{Search, Survey, Trouble};
+use crate::table::{LastRuns, Search, Survey, Trouble};
 use crate::task::{TaskId, TaskState};
 
 /// What it means to cancel or delete tasks.
@@ -82,6 +82,17 @@ impl DurableQueue {
             });
         }
         Reach { dependents: dependents.len() as u32, queues }
+    }
+
+    /// Returns the newest task of each schedule that is still kept, by the name of the schedule.
+    ///
+    /// Any task with the queue, kind and payload of a schedule counts. Checks all tasks up to once. Other calls can use
+    /// the table in between.
+    #[must_use]
+    pub fn last_runs(&self) -> BTreeMap<Arc<str>, TaskId> {
+        let mut runs = self.look(LastRuns::new);
+        while self.look(|table| runs.advance(table, LOOKS_MAX)) {}
+        runs.found
     }
 
     /// Returns what is going wrong with queues, schedules and memory. A paused queue neither fails nor falls behind.

@@ -12,7 +12,7 @@ use tripod_scheduler::Retry;
 
 use super::kind_index::KindIndex;
 use super::queue::Kinds;
-use super::{TICK_TASKS_MAX, Table};
+use super::{LeaseOutcome, TICK_TASKS_MAX, Table};
 use crate::command::{AfterFailure, Claim, Wanted};
 use crate::effect::{Effect, Refusal};
 use crate::holder;
@@ -168,6 +168,7 @@ impl Table {
             let is_repeated = task.state == TaskState::Succeeded && task.was_held_by(held.token);
             return if is_repeated { Ok(()) } else { Err(lost(held)) };
         }
+        self.note_lease_end(held.task, LeaseOutcome::Succeeded);
         self.stop(held.task);
         let error = Arc::clone(&self.no_text);
         let end = EndInfo { at: self.now, token: held.token, result, error };
@@ -207,6 +208,7 @@ impl Table {
         if let Some(task) = self.tasks.get_mut(id).filter(|task| task.state == TaskState::Running) {
             task.note_failure(self.now, &error);
         }
+        self.note_lease_end(id, LeaseOutcome::Failed);
         let (token, state) = self.stop(id);
         let (now, result) = (self.now, Arc::clone(&self.no_bytes));
         let end = EndInfo { at: now, token, result, error };
@@ -248,6 +250,7 @@ impl Table {
         let task = self.tasks.get_mut(held.task).filter(|task| task.is_held_by(held.token));
         let task = task.ok_or_else(|| lost(held))?;
         task.attempts -= 1;
+        self.note_lease_end(held.task, LeaseOutcome::Released);
         if self.stop(held.task).1 == TaskState::Stopping {
             self.cancel_now(held.task, consequences);
             return Ok(TaskState::Cancelled);

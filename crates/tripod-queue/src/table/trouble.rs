@@ -127,7 +127,7 @@ struct Tally {
 }
 
 /// Tasks do not name their schedule, so they are told by what it gives them.
-fn likeness(task: &NewTask) -> (&str, &str, &[u8]) {
+pub(super) fn likeness(task: &NewTask) -> (&str, &str, &[u8]) {
     (&task.queue, &task.kind, &task.payload)
 }
 

@@ -1,0 +1,60 @@
+//! What workers do: the leases that they hold, and those that the last command has ended.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Table;
+use crate::command::Claim;
+use crate::task::{LeaseInfo, TaskId, TaskState};
+
+/// A lease that has ended, for the metrics.
+#[derive(Debug)]
+pub(crate) struct EndedLease {
+    pub(crate) kind: Arc<str>,
+    pub(crate) held_for: Duration,
+    pub(crate) outcome: LeaseOutcome,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LeaseOutcome {
+    Succeeded,
+    /// Also by a time limit, or because the lease has expired.
+    Failed,
+    /// The task waits, or was returned or cancelled.
+    Released,
+}
+
+impl Table {
+    /// Returns all leases, each after the name of its queue. Those that expire last come first.
+    pub fn leases(&self) -> impl Iterator<Item = (&str, &LeaseInfo)> {
+        self.leases.iter().rev().filter_map(|(_, id)| {
+            let task = self.tasks.get(*id)?;
+            Some((&*self.queues[task.queue as usize].name, task.lease.as_deref()?))
+        })
+    }
+
+    /// Returns the kind of the task that `claim` holds; `None` if the lease has ended or does not exist.
+    #[must_use]
+    pub fn kind_of(&self, claim: Claim) -> Option<&Arc<str>> {
+        self.tasks
+            .get(claim.task)
+            .filter(|task| task.is_held_by(claim.token))
+            .map(|task| &task.kind)
+    }
+
+    pub(crate) fn ended_leases(&self) -> &[EndedLease] {
+        &self.ended_leases
+    }
+
+    /// Notes that the lease of a task is about to end.
+    pub(super) fn note_lease_end(&mut self, id: TaskId, outcome: LeaseOutcome) {
+        let Some(task) = self.tasks.get(id) else { return };
+        let Some(lease) = &task.lease else { return };
+        let outcome = match (outcome, task.state) {
+            (LeaseOutcome::Failed, TaskState::Stopping) => LeaseOutcome::Released,
+            _ => outcome,
+        };
+        let (kind, held_for) = (Arc::clone(&task.kind), self.now.since(lease.started_at));
+        self.ended_leases.push(EndedLease { kind, held_for, outcome });
+    }
+}
