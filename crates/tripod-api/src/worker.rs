@@ -22,9 +22,10 @@ pub struct Demand {
     pub queue: String,
     /// The number of requests that wait for a task now.
     pub waiting: u32,
-    /// When a request last began or ended.
+    /// When a request last began or ended; the start of the server if there are only leases from before.
     pub asked_at: Time,
-    /// The names of the last 10 workers that asked, the latest first.
+    /// The names of up to 10 workers: those that have asked in the last minute, the latest first, and then those that
+    /// hold a lease.
     pub workers: Vec<String>,
 }
 

@@ -4,31 +4,52 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
-use tripod::queue::DurableQueue;
+use tripod::queue::{DurableQueue, Table};
 use tripod_api::work::LeaseRequest;
-use tripod_api::{Demand, Time, Workers};
+use tripod_api::{Demand, Time, Workers, is_command_queue};
 
 /// How many names of workers to keep for each queue.
 pub(crate) const WORKERS_MAX: usize = 10;
+
+/// A worker without a lease is gone after this silence. No request waits longer.
+const GONE_AFTER_MS: u64 = 60_000;
+
+/// How many leases to search for busy workers, since that holds the table.
+const LEASES_MAX: usize = 50_000;
 
 /// The demand for each queue, since the server has started.
 #[derive(Debug)]
 pub(crate) struct Demands {
     since: Time,
-    queues: Mutex<BTreeMap<String, Demand>>,
+    queues: Mutex<BTreeMap<String, Requests>>,
+}
+
+/// The requests for the tasks of one queue.
+#[derive(Debug, Default)]
+struct Requests {
+    waiting: u32,
+    /// When a request of each worker last began or ended, the latest first.
+    workers: Vec<(String, Time)>,
 }
 
 /// A lease request, which counts as waiting until it is dropped.
 #[derive(Debug)]
 pub(crate) struct WaitingRequest<'a> {
     demands: &'a Demands,
+    worker: &'a str,
     queues: Vec<&'a str>,
 }
 
 impl Demands {
     /// The demand at this server alone.
     pub(crate) fn list(&self) -> Workers {
-        Workers { since: self.since, queues: self.lock().values().cloned().collect() }
+        self.list_at(now())
+    }
+
+    fn list_at(&self, now: Time) -> Workers {
+        let queues =
+            self.lock().iter().map(|(queue, requests)| requests.demand(now, queue)).collect();
+        Workers { since: self.since, queues }
     }
 
     pub(crate) fn new() -> Self {
@@ -45,18 +66,14 @@ impl Demands {
         let mut queues = Vec::new();
         for name in &request.queues {
             if !demands.contains_key(name) && queue.look(|table| table.queue(name).is_some()) {
-                demands.insert(name.clone(), Demand { queue: name.clone(), ..Demand::default() });
+                demands.insert(name.clone(), Requests::default());
             }
             let Some(demand) = demands.get_mut(name) else { continue };
-            (demand.waiting, demand.asked_at) = (demand.waiting + 1, now());
-            match demand.workers.iter().position(|worker| *worker == request.worker) {
-                Some(index) => demand.workers[..=index].rotate_right(1),
-                None => demand.workers.insert(0, request.worker.clone()),
-            }
-            demand.workers.truncate(WORKERS_MAX);
+            demand.waiting += 1;
+            demand.hear(now(), &request.worker);
             queues.push(name.as_str());
         }
-        WaitingRequest { demands: self, queues }
+        WaitingRequest { demands: self, worker: &request.worker, queues }
     }
 
     /// Forgets a queue that was removed.
@@ -64,7 +81,7 @@ impl Demands {
         self.lock().remove(queue);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Demand>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Requests>> {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -74,12 +91,88 @@ impl Drop for WaitingRequest<'_> {
         let mut demands = self.demands.lock();
         for name in &self.queues {
             if let Some(demand) = demands.get_mut(*name) {
-                (demand.waiting, demand.asked_at) = (demand.waiting.saturating_sub(1), now());
+                demand.waiting = demand.waiting.saturating_sub(1);
+                demand.hear(now(), self.worker);
             }
+        }
+    }
+}
+
+impl Requests {
+    fn hear(&mut self, now: Time, worker: &str) {
+        match self.workers.iter().position(|(name, _)| name == worker) {
+            Some(index) => {
+                self.workers[index].1 = now;
+                self.workers[..=index].rotate_right(1);
+            }
+            None => self.workers.insert(0, (worker.to_owned(), now)),
+        }
+        self.workers.truncate(WORKERS_MAX);
+    }
+
+    fn demand(&self, now: Time, queue: &str) -> Demand {
+        let present =
+            self.workers.iter().filter(|(_, at)| now.as_ms() <= at.as_ms() + GONE_AFTER_MS);
+        Demand {
+            queue: queue.to_owned(),
+            waiting: self.waiting,
+            asked_at: self.workers.first().map_or(now, |(_, at)| *at),
+            workers: present.map(|(name, _)| name.clone()).collect(),
+        }
+    }
+}
+
+/// Adds the workers that hold a lease, which need not ask while they are busy.
+pub(crate) fn add_busy(all: &mut Workers, table: &Table) {
+    for (queue, lease) in
+        table.leases().take(LEASES_MAX).filter(|(queue, _)| !is_command_queue(queue))
+    {
+        let place = all.queues.binary_search_by(|demand| demand.queue.as_str().cmp(queue));
+        let place = place.unwrap_or_else(|place| {
+            let demand =
+                Demand { queue: queue.to_owned(), asked_at: all.since, ..Demand::default() };
+            all.queues.insert(place, demand);
+            place
+        });
+        let workers = &mut all.queues[place].workers;
+        if workers.len() < WORKERS_MAX && workers.iter().all(|name| **name != *lease.worker) {
+            workers.push(lease.worker.to_string());
         }
     }
 }
 
 fn now() -> Time {
     SystemTime::now().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tripod::queue::{self, NewTask};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_silent_worker_leaves_the_list_unless_it_holds_a_lease() {
+        let directory = tempfile::tempdir().unwrap();
+        let (queue, demands) = (DurableQueue::open(directory.path()).unwrap(), Demands::new());
+        let start = now();
+        for worker in ["busy", "gone"] {
+            let request = LeaseRequest { worker: worker.to_owned(), ..LeaseRequest::default() };
+            drop(demands.begin(&queue, &request));
+        }
+        queue.enqueue(NewTask::new("default", "")).await.unwrap();
+        let request = queue::LeaseRequest::new(["default"], "busy", Duration::from_secs(600));
+        let claim = queue.lease(&request).await.unwrap().remove(0).claim;
+        let listed = |from: Time, after_ms| {
+            let mut all = demands.list_at(Time::from_ms(from.as_ms() + after_ms));
+            queue.look(|table| add_busy(&mut all, table));
+            all.queues[0].workers.join(" ")
+        };
+        assert_eq!(listed(start, 60_000), "gone busy");
+        assert_eq!(listed(now(), 60_001), "busy");
+        queue.complete(claim, "").await.unwrap();
+        assert_eq!(listed(now(), 60_001), "");
+    }
 }

@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use tripod_api::Workers;
 
 use crate::access::tokens::Role;
-use crate::demand::WORKERS_MAX;
+use crate::demand::{WORKERS_MAX, add_busy};
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
 use crate::members::transport::Topic;
@@ -17,7 +17,9 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn list(call: AuthorizedCall) -> ApiResult<Workers> {
-    Ok(all(&call.server).await)
+    let mut all = all(&call.server).await;
+    call.server.queue.look(|table| add_busy(&mut all, table));
+    Ok(all)
 }
 
 /// The demand at this server and at the other members of its cluster, combined.
