@@ -40,6 +40,7 @@ mod incident;
 mod lease;
 pub mod limits;
 mod named_enum;
+mod outline;
 mod policy;
 mod preview;
 mod problem;
@@ -73,6 +74,7 @@ pub use lease::replaced::{
     Releases,
 };
 pub use lease::{Claim, Retry};
+pub use outline::{Family, LastRun, LastRuns, Relative, StepOutline, TaskOutline};
 pub use policy::{Policy, QueueState, QueueStates, Recipient};
 pub use preview::{Overflow, Preview, PreviewRequest};
 pub use problem::{Problem, ProblemKind};

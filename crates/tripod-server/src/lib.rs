@@ -17,8 +17,9 @@
 //! | [`access`] | tokens, and what the sender of a request may do |
 //!
 //! Beside them, `options` configures a server and `error` says why it ended. [`backup`] reads and restores a directory,
-//! `demand` records which workers ask for tasks, `memory` limits large requests, `problems` builds the errors of the
-//! API, and `wire` converts between the types of the API and of the queue. The crate writes a log, but prints nothing.
+//! `demand` records which workers ask for tasks, `peaks` how much memory those need, and `outline` shortens families.
+//! `memory` limits large requests, `problems` builds the errors of the API, and `wire` converts between the types of the
+//! API and of the queue. The crate writes a log, but prints nothing.
 #![allow(
     missing_docs,
     clippy::missing_errors_doc,
@@ -45,6 +46,8 @@ mod lifecycle;
 pub mod members;
 mod memory;
 mod options;
+mod outline;
+mod peaks;
 mod problems;
 mod routes;
 mod server;

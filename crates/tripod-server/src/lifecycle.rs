@@ -33,6 +33,7 @@ use crate::http::openapi;
 use crate::http::route::Route;
 use crate::members::{self, MemberError, Membership, Secret};
 use crate::memory::BodyBudgets;
+use crate::peaks::Peaks;
 use crate::routes::{self, RequestHandler, history};
 use crate::server::Server;
 use crate::watchdog;
@@ -221,6 +222,7 @@ fn create_server(
     Ok(Server {
         queue,
         membership,
+        peaks: Peaks::register(&metrics),
         sampler: history::record(&metrics),
         tokens,
         metrics,

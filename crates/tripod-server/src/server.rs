@@ -18,6 +18,7 @@ use crate::commands::CommandThread;
 use crate::demand::Demands;
 use crate::members::Membership;
 use crate::memory::BodyBudgets;
+use crate::peaks::Peaks;
 
 /// The state of the server that requests and background tasks share.
 #[derive(Debug)]
@@ -34,6 +35,7 @@ pub(crate) struct Server {
     /// The folder with the output of commands.
     pub(crate) output: PathBuf,
     pub(crate) demands: Demands,
+    pub(crate) peaks: Peaks,
     /// The address for a browser on this machine.
     pub(crate) url: OnceLock<String>,
     pub(crate) openapi: String,

@@ -214,6 +214,9 @@ async fn finish(
     ended: impl Future<Output = CommandEnd>,
 ) -> Result<(), QueueError> {
     let mut end = renew_until_end(server, lease, ended).await;
+    if let Some(bytes) = end.last_run.as_ref().and_then(|run| run.memory_peak_bytes) {
+        server.peaks.note(&lease.task.kind, bytes);
+    }
     // The signal may have been meant for the server: systemd signals all processes of a unit, in any order.
     if let (Ending::Failed, Some(run)) = (end.ending, &end.last_run)
         && is_stop_request(run.outcome.signal(), run.outcome.exit_code())

@@ -66,6 +66,7 @@ async fn complete(call: AuthorizedCall, request: Completions) -> ApiResult<TaskA
 async fn fail(call: AuthorizedCall, request: Failures) -> ApiResult<TaskAnswers> {
     let queue = &call.server.queue;
     let claims = Claims::new(&call, &request.claims, |held| (held.task, held.token)).await?;
+    claims.note_memory(&call, request.claims.iter().map(|held| held.memory_peak_bytes));
     let answers = join_all(claims.own.iter().zip(&request.claims).map(async |(claim, held)| {
         let (error, retry) = (held.error.as_str(), wire::retry(held.retry));
         if held.steps.is_empty() {
@@ -79,6 +80,7 @@ async fn fail(call: AuthorizedCall, request: Failures) -> ApiResult<TaskAnswers>
 async fn release(call: AuthorizedCall, request: Releases) -> ApiResult<TaskAnswers> {
     let queue = &call.server.queue;
     let claims = Claims::new(&call, &request.claims, |held| (held.task, held.token)).await?;
+    claims.note_memory(&call, request.claims.iter().map(|held| held.memory_peak_bytes));
     if request.claims.iter().all(is_plain) {
         return claims.respond(each(queue.release(&claims.own).await?));
     }
@@ -180,11 +182,27 @@ impl Claims {
         call: &AuthorizedCall,
         completions: Vec<Completion>,
     ) -> ApiResult<Vec<TaskAnswer>> {
+        self.note_memory(call, completions.iter().map(|held| held.memory_peak_bytes));
         let results = self.own.iter().zip(completions).map(|(claim, held)| {
             let result = held.result.map(|result| Box::<str>::from(result).into_string());
             (*claim, result.unwrap_or_default().into_bytes())
         });
         self.answers(each(call.server.queue.complete_all(results.collect()).await?))
+    }
+
+    /// Passes the peaks of valid leases to the metrics. Once a lease has ended, its task may be gone.
+    fn note_memory(&self, call: &AuthorizedCall, peaks: impl Iterator<Item = Option<u64>>) {
+        let reported = self.own.iter().zip(peaks).filter_map(|(claim, peak)| Some((*claim, peak?)));
+        let mut reported = reported.peekable();
+        if reported.peek().is_none() {
+            return;
+        }
+        let by_kind: Vec<_> = call.server.queue.look(|table| {
+            reported
+                .filter_map(|(claim, peak)| Some((table.kind_of(claim)?.clone(), peak)))
+                .collect()
+        });
+        by_kind.iter().for_each(|(kind, peak)| call.server.peaks.note(kind, *peak));
     }
 
     fn respond(&self, answers: impl IntoIterator<Item = Answer>) -> ApiResult<TaskAnswers> {

@@ -3,19 +3,21 @@
 use axum::http::StatusCode;
 use tripod::queue::ScheduleInfo;
 use tripod_api::ProblemKind::{MemoryFull, QueueClosed, QueueFull, UnknownQueue, UnknownSchedule};
-use tripod_api::{Added, NewSchedule, Problem, ScheduleState, ScheduleStates};
+use tripod_api::{Added, LastRun, LastRuns, NewSchedule, Problem, ScheduleState, ScheduleStates};
 
 use super::tasks;
 use crate::access::tokens::Role;
 use crate::commands::command_queue;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
-use crate::wire;
+use crate::{outline, wire};
 
 pub(crate) fn routes() -> Vec<Route> {
     let change = |route: Route| route.status(StatusCode::NO_CONTENT).errors(&[UnknownSchedule]);
     vec![
         Route::get("/v1/schedules", Role::Read, list).about("List all schedules, by name."),
+        Route::get("/v1/last-runs", Role::Read, last_runs)
+            .about("List the newest task of each schedule."),
         Route::put("/v1/schedules/{name}", Role::Admin, set)
             .about(
                 "Add a task at each time of a cron expression; replaces a schedule of this name.",
@@ -50,6 +52,16 @@ fn changeable(call: &AuthorizedCall) -> Result<&str, Problem> {
 async fn list(call: AuthorizedCall) -> ApiResult<ScheduleStates> {
     let schedules = call.server.queue.schedules();
     Ok(ScheduleStates { schedules: schedules.iter().map(wire::schedule).collect() })
+}
+
+async fn last_runs(call: AuthorizedCall) -> ApiResult<LastRuns> {
+    let found = tasks::search_off_thread(&call, |queue| {
+        let runs = queue.last_runs().into_iter().filter_map(|(name, id)| {
+            Some(LastRun { schedule: name.to_string(), task: outline::task(&queue.task(id)?) })
+        });
+        Ok(LastRuns { runs: runs.collect() })
+    });
+    found.await
 }
 
 async fn set(call: AuthorizedCall, new: NewSchedule) -> ApiResult<ScheduleState> {

@@ -1,14 +1,14 @@
-//! The routes that show the steps of a task, and the outcomes of its children and dependencies.
+//! The routes that show the steps and family of a task, and the outcomes of its children and dependencies.
 
 use tripod::queue::{self, DurableQueue, EndInfo, TaskId, TaskInfo, TaskState};
-use tripod_api::{Outcome, Outcomes, QueryError, Step, Steps};
+use tripod_api::{Family, Outcome, Outcomes, QueryError, Step, Steps};
 
 use super::tasks;
 use crate::access::tokens::Role;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::openapi::whole_number;
 use crate::http::route::Route;
-use crate::wire;
+use crate::{outline, wire};
 
 /// A page takes no further outcome once it has this length.
 const PAGE_BYTES: usize = 2 << 20;
@@ -20,6 +20,9 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/tasks/{id}/steps", Role::Read, steps)
             .about("Get the parent of a task, and its saved steps with their results or children."),
+        Route::get("/v1/tasks/{id}/family", Role::Read, family).about(
+            "Outline the ancestors, steps and descendants of a task, however many there are.",
+        ),
         Route::get("/v1/tasks/{id}/outcomes", Role::Read, outcomes)
             .about("List the results and errors of the dependencies and children of a task.")
             .query("cursor", "The `next` of the previous page.", whole_number()),
@@ -39,6 +42,11 @@ async fn steps(call: AuthorizedCall) -> ApiResult<Steps> {
         children: step.result().is_none().then(|| step.children().map(TaskId::get).collect()),
     });
     Ok(Steps { parent: task.parent.map(TaskId::get), steps: steps.collect() })
+}
+
+async fn family(call: AuthorizedCall) -> ApiResult<Family> {
+    let id = tasks::look_up(&call, |table, id| table.state_of(id).map(|_| id))?;
+    tasks::search_off_thread(&call, move |queue| Ok(outline::family(queue, id))).await
 }
 
 async fn outcomes(call: AuthorizedCall) -> ApiResult<Outcomes> {

@@ -87,6 +87,8 @@ fn try_row(row: &str, client: &Client<'_>, holder: &Client<'_>) -> bool {
                 get("/v1/tasks/1/failures"),
                 get("/v1/tasks/1/steps"),
                 get("/v1/tasks/1/outcomes"),
+                get("/v1/tasks/1/family"),
+                get("/v1/last-runs"),
                 get("/v1/workers"),
                 get("/v1/incidents"),
                 ("POST", "/v1/tasks/preview", json!({})),
