@@ -50,9 +50,20 @@ pub(crate) enum Action {
     SendQuery,
     TakeQuery(String),
     SetMinutes(u32),
-    SearchMetrics,
+    /// Lists the metrics or kinds with the text that is typed.
+    SearchNames,
     Copy(String),
     CloseNotice,
+}
+
+impl Action {
+    /// Whether it ends work, loses data or turns tasks away.
+    pub(crate) fn is_destructive(&self) -> bool {
+        match self {
+            Self::Change(change, _) => change.is_destructive(),
+            other => matches!(other, Self::RemoveSchedule(_) | Self::SwitchQueue(_, "close")),
+        }
+    }
 }
 
 /// A change of tasks.
@@ -100,6 +111,11 @@ impl Change {
             .filter(|word| !word.is_empty())
             .collect::<Vec<_>>()
             .join(" ")
+    }
+
+    /// Whether it ends work or loses data.
+    pub(crate) const fn is_destructive(self) -> bool {
+        matches!(self, Self::Cancel | Self::Delete)
     }
 
     /// What has happened to the tasks.

@@ -129,6 +129,8 @@ pub struct App {
     pub(crate) output: Option<CommandOutput>,
     /// The query that is being typed.
     pub(crate) draft: String,
+    /// Where the pointer is on a plot, in thousandths of its width. All plots of a page show that time.
+    pub(crate) pointer: Option<u32>,
     /// The request for the token of somebody who has opened a link of `tripod dashboard`.
     signing_in: Option<u32>,
     /// The request behind the last click, and what to say if it succeeds.
@@ -162,6 +164,7 @@ impl App {
             notice: None,
             output: None,
             draft: String::new(),
+            pointer: None,
             signing_in: None,
             asked: None,
             own_page: None,
@@ -209,6 +212,11 @@ impl App {
     pub fn answer(&mut self, request: u32, status: u16, body: &str, took_ms: f64) {
         self.take(&Answer { request, status, body: body.to_owned(), took_ms });
         self.refresh();
+    }
+
+    /// Notes where the pointer is on a plot, in thousandths of its width; below 0 if it is on none.
+    pub fn point(&mut self, place: i32) {
+        self.pointer = place.try_into().ok();
     }
 
     /// Notes the end of a stream, with a status if it was refused.
@@ -328,7 +336,7 @@ impl App {
             question.query.clone_into(&mut self.draft);
             self.stop_query();
         }
-        (self.place, self.intent) = (place, None);
+        (self.place, self.intent, self.pointer) = (place, None, None);
         let title = format!("{} · Tripod", self.place.title());
         self.outbox.effects.push(Effect::Title { title });
     }
@@ -353,7 +361,7 @@ impl App {
 
     /// Replaces an address with a secret, which nobody should keep or send on.
     fn hide_address(&mut self) {
-        let place = Place::Overview.address();
+        let place = Place::default().address();
         self.outbox.effects.push(Effect::Go { place, is_new: false });
     }
 

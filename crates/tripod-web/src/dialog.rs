@@ -17,6 +17,7 @@ pub(crate) struct Dialog {
     pub(crate) lines: Vec<String>,
     /// The text of the button.
     pub(crate) button: String,
+    pub(crate) is_destructive: bool,
     pub(crate) fields: Vec<Field>,
     pub(crate) order: Order,
 }
@@ -77,6 +78,7 @@ impl Dialog {
             title: change.label(&tasks) + "?",
             lines,
             button: change.label(&tasks),
+            is_destructive: change.is_destructive(),
             fields: if is_typed { vec![Field { label, typed: String::new() }] } else { Vec::new() },
             order: Order::Change(Bulk::new(change, preview.tasks, &query)),
         }
@@ -87,6 +89,7 @@ impl Dialog {
             title: format!("Remove the schedule {name}?"),
             lines: vec!["That cannot be undone. Tasks that it has added stay.".to_owned()],
             button: "Remove".to_owned(),
+            is_destructive: true,
             fields: Vec::new(),
             order: Order::RemoveSchedule(name),
         }
@@ -97,6 +100,7 @@ impl Dialog {
             title: format!("Limits of {}", queue.name),
             lines: vec!["A rate is written like 10/s. An empty field means no limit.".to_owned()],
             button: "Save".to_owned(),
+            is_destructive: false,
             fields: rules::fields(&queue.settings),
             order: Order::EditRules(queue.name.clone(), Box::new(queue.settings)),
         }

@@ -78,6 +78,11 @@ exports! {
         page.app.act_on(node, value);
     }
 
+    /// Notes where the pointer is on a plot.
+    fn point(page, place: i32) {
+        page.app.point(place);
+    }
+
     /// Takes an answer, with its body in the buffer.
     fn answer(page, request: u32, status: u32, took_ms: f64) {
         let (body, _) = page.texts(page.buffer.len());

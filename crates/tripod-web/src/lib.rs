@@ -13,6 +13,7 @@ mod format;
 #[cfg(target_family = "wasm")]
 mod host;
 mod json;
+mod kinds;
 mod link;
 mod list;
 mod live;

@@ -1,6 +1,9 @@
 //! What the user sees: a frame with the place that is shown.
 
+mod curves;
+mod family;
 mod incidents;
+mod kinds;
 mod members;
 mod metrics;
 mod overview;
@@ -89,7 +92,7 @@ pub(crate) fn followed(app: &App) -> Vec<u32> {
 fn place(app: &App) -> Vec<Node> {
     match &app.place {
         Place::Metrics(question) => metrics::page(app, question),
-        Place::Overview => overview::page(app),
+        Place::Overview(_) => overview::page(app),
         // The others need a task server.
         _ if !app.has_tasks() => {
             vec![text("p", "This process has no tasks of a server; see Metrics.").into()]
@@ -97,6 +100,7 @@ fn place(app: &App) -> Vec<Node> {
         Place::Tasks(filter) => tasks::page(app, filter),
         Place::Unreadable { problem, .. } => tasks::unreadable(problem),
         Place::Task(id) => task::page(app, *id),
+        Place::Kinds(question) => kinds::page(app, question),
         Place::Queues => queues::page(app),
         Place::Queue(name) => queue::page(app, name),
         Place::Schedules => schedules::page(app),
@@ -104,12 +108,14 @@ fn place(app: &App) -> Vec<Node> {
 }
 
 fn header(app: &App) -> Element {
+    let minutes = app.place.minutes();
     let all = [
-        Place::Overview,
+        Place::Overview(minutes),
         Place::Tasks(TaskQuery::default()),
+        Place::Kinds(Question::over(minutes)),
         Place::Queues,
         Place::Schedules,
-        Place::Metrics(Question::default()),
+        Place::Metrics(Question::over(minutes)),
     ];
     let links =
         all.into_iter().filter(|place| app.has_tasks() || !needs_tasks(place)).map(|place| {
@@ -125,7 +131,7 @@ fn header(app: &App) -> Element {
     let zone = if app.zone.is_utc { "UTC" } else { "Local time" };
     let pause = if app.is_paused { "Go on" } else { "Pause updates" };
     element("header")
-        .with(block("a", "brand").set("href", Place::Overview.address()).text("tripod"))
+        .with(block("a", "brand").set("href", Place::default().address()).text("tripod"))
         .with(element("nav").set("aria-label", "Pages").all(links))
         .with(state(app))
         .with(button(zone, Action::SwitchZone).set("title", "Switch between local time and UTC"))
@@ -145,7 +151,7 @@ fn role(app: &App) -> Option<Element> {
 }
 
 fn needs_tasks(place: &Place) -> bool {
-    !matches!(place, Place::Overview | Place::Metrics(_))
+    !matches!(place, Place::Overview(_) | Place::Metrics(_))
 }
 
 /// Whether what is shown is what is.
@@ -223,7 +229,8 @@ fn dialog(dialog: &Dialog) -> Element {
     });
     let mistake =
         block("p", "problem").set("role", "status").text(dialog.mistake().unwrap_or_default());
-    let agree = text("button", &dialog.button).set("class", "strong");
+    let class = if dialog.is_destructive { "strong danger" } else { "strong" };
+    let agree = text("button", &dialog.button).set("class", class);
     // The harmless answer has the focus.
     let decline =
         button("Back", Action::CloseDialog).set("value", "decline").flag("autofocus", true);

@@ -5,10 +5,10 @@
 use tripod_api::{Filter, TaskQuery, TaskState};
 
 /// A page with what it shows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    #[default]
-    Overview,
+    /// With the minutes that its curves show.
+    Overview(u32),
     Tasks(TaskQuery),
     /// A link to tasks that cannot be read. It must not lead to all tasks, whose buttons would change them all.
     Unreadable {
@@ -16,6 +16,8 @@ pub(crate) enum Place {
         problem: String,
     },
     Task(u64),
+    /// The kinds whose names have the text to search for.
+    Kinds(Question),
     Queues,
     Queue(String),
     Schedules,
@@ -29,12 +31,18 @@ pub(crate) struct Question {
     pub(crate) query: String,
     /// How much of the past to show.
     pub(crate) minutes: u32,
-    /// Text in the names of the metrics to list.
+    /// Text in the names of the metrics or kinds to list.
     pub(crate) search: String,
 }
 
 /// The default of [`Question::minutes`].
-const MINUTES: u32 = 15;
+pub(crate) const MINUTES: u32 = 15;
+
+impl Default for Place {
+    fn default() -> Self {
+        Self::Overview(MINUTES)
+    }
+}
 
 impl Default for Question {
     fn default() -> Self {
@@ -58,7 +66,8 @@ impl Place {
             ("queues", name) => Self::Queue(name.to_owned()),
             ("schedules", _) => Self::Schedules,
             ("metrics", _) => Self::Metrics(Question::parse(query)),
-            _ => Self::Overview,
+            ("kinds", _) => Self::Kinds(Question::parse(query)),
+            _ => Self::Overview(Question::parse(query).minutes),
         }
     }
 
@@ -68,7 +77,8 @@ impl Place {
             false => format!("{path}?{query}"),
         };
         match self {
-            Self::Overview => "#/".to_owned(),
+            Self::Overview(minutes) => with("#/", Question::over(*minutes).to_query()),
+            Self::Kinds(question) => with("#/kinds", question.to_query()),
             Self::Tasks(filter) => with("#/tasks", filter.to_query()),
             Self::Unreadable { address, .. } => address.clone(),
             Self::Task(id) => format!("#/tasks/{id}"),
@@ -82,13 +92,23 @@ impl Place {
     /// The title of the page.
     pub(crate) fn title(&self) -> String {
         match self {
-            Self::Overview => "Overview".to_owned(),
+            Self::Overview(_) => "Overview".to_owned(),
+            Self::Kinds(_) => "Kinds".to_owned(),
             Self::Tasks(_) | Self::Unreadable { .. } => "Tasks".to_owned(),
             Self::Task(id) => format!("Task {id}"),
             Self::Queues => "Queues".to_owned(),
             Self::Queue(name) => format!("Queue {name}"),
             Self::Schedules => "Schedules".to_owned(),
             Self::Metrics(_) => "Metrics".to_owned(),
+        }
+    }
+
+    /// How much of the past its curves show.
+    pub(crate) fn minutes(&self) -> u32 {
+        match self {
+            Self::Overview(minutes) => *minutes,
+            Self::Kinds(question) | Self::Metrics(question) => question.minutes,
+            _ => MINUTES,
         }
     }
 
@@ -119,6 +139,10 @@ pub(crate) fn in_queue(queue: &str, states: &[TaskState]) -> TaskQuery {
 }
 
 impl Question {
+    pub(crate) fn over(minutes: u32) -> Self {
+        Self { minutes, ..Self::default() }
+    }
+
     fn parse(query: &str) -> Self {
         let mut question = Self::default();
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
@@ -162,7 +186,8 @@ mod tests {
         (search.text, search.error) = ("100 %".to_owned(), Some("order … lost".to_owned()));
         let query = "sum(rate(x_total[1m])) by (queue)".to_owned();
         for place in [
-            Place::Overview,
+            Place::Overview(360),
+            Place::Kinds(Question { search: "a&b".to_owned(), ..Question::over(60) }),
             Place::Tasks(TaskQuery::default()),
             Place::Tasks(search),
             Place::Queue("mail".to_owned()),
@@ -178,8 +203,8 @@ mod tests {
     #[test]
     fn an_address_that_leads_nowhere_shows_the_next_best() {
         for (address, place) in [
-            ("", Place::Overview),
-            ("#/gone", Place::Overview),
+            ("", Place::default()),
+            ("#/gone", Place::default()),
             (
                 "#/metrics?minutes=0&x=1",
                 Place::Metrics(Question { minutes: 1, ..Question::default() }),

@@ -1,6 +1,6 @@
 //! Curves, as SVG. Their labels are text beside them, so that they keep their size.
 
-use crate::format::{NONE, Zone};
+use crate::format::{NONE, Zone, bytes, duration, number};
 use crate::view::{Element, block, element, text};
 
 /// The size of a plot in its own units; the style sheet stretches it.
@@ -10,66 +10,126 @@ const HEIGHT: f64 = 100.0;
 /// A gap between two points of more than this part of the range is left open.
 const GAP: f64 = 0.05;
 
+/// Marks a point without neighbours, which no line would show.
+const DOT: &str = "m-3 0l3-1 3 1-3 1z";
+
 /// A curve with its points by time in milliseconds.
 #[derive(Clone, Debug)]
 pub(crate) struct Line {
     pub(crate) name: String,
+    pub(crate) meaning: Meaning,
     pub(crate) points: Vec<(i64, f64)>,
 }
 
+/// Green and red are only for the curves that mean so.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Meaning {
+    Neutral,
+    Good,
+    Bad,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Unit {
+    Number,
+    Bytes,
+    Seconds,
+}
+
+/// What the plots of a page share.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timeline {
+    pub(crate) range: (i64, i64),
+    pub(crate) zone: Zone,
+    /// In thousandths of the range.
+    pub(crate) pointer: Option<u32>,
+}
+
+impl Unit {
+    pub(crate) fn format(self, value: f64) -> String {
+        match self {
+            Self::Number => number(value),
+            _ if !value.is_finite() => NONE.to_owned(),
+            Self::Bytes => bytes(value),
+            Self::Seconds if value < 1.0 => format!("{} ms", number((value * 1e4).round() / 10.0)),
+            Self::Seconds => duration((value * 1000.0) as u64),
+        }
+    }
+
+    /// A level above a value that is round as it is written.
+    fn level_above(self, value: f64) -> f64 {
+        let (factor, mut unit) = (if matches!(self, Self::Bytes) { 1024.0 } else { 60.0 }, 1.0);
+        while !matches!(self, Self::Number) && unit * factor <= value {
+            unit *= factor;
+        }
+        nice_above(value / unit) * unit
+    }
+}
+
 /// Draws lines over a range of time, from 0 or their lowest value to their highest.
-pub(crate) fn plot(
-    lines: &[Line],
-    range: (i64, i64),
-    zone: Zone,
-    format: fn(f64) -> String,
-) -> Element {
-    let values = lines.iter().flat_map(|line| &line.points).map(|(_, value)| *value);
-    let values = values.filter(|value| value.is_finite());
-    let (low, high) =
-        values.fold((0.0_f64, 0.0_f64), |(low, high), value| (low.min(value), high.max(value)));
+pub(crate) fn plot(lines: &[Line], timeline: Timeline, unit: Unit) -> Element {
+    let Timeline { range, zone, pointer } = timeline;
+    let points = lines.iter().flat_map(|line| &line.points);
+    let values = points.filter(|(ms, value)| *ms >= range.0 && value.is_finite());
+    let (low, high) = values
+        .fold((0.0_f64, 0.0_f64), |(low, high), (_, value)| (low.min(*value), high.max(*value)));
     let is_flat = high <= low;
-    let high = if is_flat { low + 1.0 } else { nice_above(high) };
-    let curves = (0..).zip(lines).map(|(number, line)| {
-        element("svg:path")
-            .set("class", color(number))
-            .set("d", path(&line.points, range, (low, high)))
+    let high = if is_flat { low + 1.0 } else { unit.level_above(high) };
+    let curves = lines.iter().zip(colors(lines)).map(|(line, color)| {
+        element("svg:path").set("class", color).set("d", path(&line.points, range, (low, high)))
+    });
+    let pointed = pointer.map(|place| pointed_time(lines, range, place));
+    let rule = pointed.map(|ms| {
+        let x = (ms - range.0) * WIDTH as i64 / (range.1 - range.0).max(1);
+        element("svg:path").set("class", "pointer").set("d", format!("M{x} 0v100"))
     });
     let drawing = element("svg:svg")
         .set("viewBox", format!("0 0 {WIDTH} {HEIGHT}"))
         .set("preserveAspectRatio", "none")
         .set("aria-hidden", "true")
         .with(element("svg:path").set("class", "grid").set("d", "M0 0H1000M0 50H1000M0 100H1000"))
-        .all(curves);
+        .all(curves)
+        .all(rule);
     let middle = (range.0 + range.1) / 2;
+    let readout = pointed.map(|ms| {
+        let readout = block("div", if ms < middle { "readout right" } else { "readout" });
+        legend(readout.with(text("time", zone.exact(ms.unsigned_abs()))), lines, unit, pointed)
+    });
     let times =
         [range.0, middle, range.1].map(|ms| text("span", zone.time_of_day(ms.unsigned_abs())));
     let levels = [high, (high + low) / 2.0, low].into_iter();
     let levels = levels.map(|value| match is_flat && value > low {
         true => element("span"),
-        false => text("span", format(value)),
+        false => text("span", unit.format(value)),
     });
     block("figure", "plot")
-        .with(legend(lines, format))
         .with(block("div", "levels").all(levels))
-        .with(drawing)
+        .with(block("div", "area").with(drawing).all(readout))
         .with(block("div", "times").all(times))
+        .with(legend(element("figcaption"), lines, unit, None))
 }
 
-/// Each line with its last value, which says what a curve cannot.
-fn legend(lines: &[Line], format: fn(f64) -> String) -> Element {
-    let entries = (0..).zip(lines).map(|(number, line)| {
-        let last = line.points.last().map_or(NONE.to_owned(), |(_, value)| format(*value));
-        element("span")
-            .with(block("i", color(number)))
-            .text(format!("{} ", line.name))
-            .with(text("b", last))
-    });
-    element("figcaption").all(entries)
+/// The time of the point that is nearest to the pointer, or that of the pointer itself in a gap.
+fn pointed_time(lines: &[Line], (from, to): (i64, i64), place: u32) -> i64 {
+    let wanted = from + (to - from) * i64::from(place) / 1000;
+    let times = lines.iter().flat_map(|line| &line.points).map(|(ms, _)| *ms);
+    let reach_ms = ((to - from) as f64 * GAP / 2.0) as i64;
+    let near = times.filter(|ms| *ms >= from && (ms - wanted).abs() <= reach_ms);
+    near.min_by_key(|ms| (ms - wanted).abs()).unwrap_or(wanted)
 }
 
-fn color(number: usize) -> &'static str {
-    const COLORS: [&str; 12] = [
+/// Adds each line with its value at a time, or else with its last one.
+fn legend(list: Element, lines: &[Line], unit: Unit, at: Option<i64>) -> Element {
+    list.all(lines.iter().zip(colors(lines)).map(|(line, color)| {
+        let point = line.points.iter().rfind(|(ms, _)| at.is_none_or(|at| at == *ms));
+        let value = unit.format(point.map_or(f64::NAN, |(_, value)| *value));
+        element("span").with(block("i", color)).with(text("bdi", &line.name)).with(text("b", value))
+    }))
+}
+
+/// The class of each line. Only the first good and the first bad one have that color, so that all differ.
+fn colors(lines: &[Line]) -> impl Iterator<Item = &'static str> {
+    const NEUTRAL: [&str; 12] = [
         "line1",
         "line2",
         "line3",
@@ -83,7 +143,15 @@ fn color(number: usize) -> &'static str {
         "line5 dashed",
         "line6 dashed",
     ];
-    COLORS[number % COLORS.len()]
+    let (mut good, mut bad, mut neutral) = (Some("good"), Some("bad"), NEUTRAL.iter().cycle());
+    lines.iter().filter_map(move |line| {
+        let own = match line.meaning {
+            Meaning::Good => good.take(),
+            Meaning::Bad => bad.take(),
+            Meaning::Neutral => None,
+        };
+        own.or_else(|| neutral.next().copied())
+    })
 }
 
 /// A curve without axes, for a row of a table: one value after the other.
@@ -120,7 +188,11 @@ fn path(points: &[(i64, f64)], (from, to): (i64, i64), (low, high): (f64, f64)) 
         let y = (high - value) / (high - low);
         let is_joined = last.is_some_and(|last| x - last <= GAP || points.len() < 30);
         let command = if is_joined { 'L' } else { 'M' };
-        path.push_str(&format!("{command}{:.1} {:.1}", x * WIDTH, y * HEIGHT));
+        if is_joined && path.ends_with(DOT) {
+            path.truncate(path.len() - DOT.len());
+        }
+        let dot = if is_joined { "" } else { DOT };
+        path.push_str(&format!("{command}{:.1} {:.1}{dot}", x * WIDTH, y * HEIGHT));
         last = Some(x);
     }
     path
@@ -151,12 +223,26 @@ mod tests {
         let path = path(&points, (0, 100), (0.0, 2.0));
         assert!(path.starts_with("M0.0 50.0L10.0 50.0"), "{path}");
         assert_eq!(path.matches('M').count(), 3, "{path}");
+        assert!(!path.contains(DOT) && super::path(&[(1, 1.0)], (0, 2), (0.0, 2.0)).ends_with(DOT));
     }
 
     #[test]
     fn the_highest_level_is_a_round_number() {
         for (value, level) in [(0.7, 0.7), (312.0, 500.0), (1000.0, 1000.0), (1001.0, 1500.0)] {
             assert!((nice_above(value) - level).abs() < 1e-9, "{value}");
+        }
+        assert_eq!(Unit::Bytes.format(Unit::Bytes.level_above(4e8)), "500 MiB");
+        assert_eq!(Unit::Seconds.format(Unit::Seconds.level_above(250.0)), "5 min");
+    }
+
+    #[test]
+    fn the_pointer_reads_the_nearest_point_and_nothing_in_a_gap() {
+        let points = vec![(10_000, 11.0), (12_000, 22.0), (90_000, 33.0)];
+        let lines = [Line { name: String::new(), meaning: Meaning::Neutral, points }];
+        for (place, value) in [(109, "11"), (111, "22"), (500, NONE), (880, "33")] {
+            let at = pointed_time(&lines, (0, 100_000), place);
+            let shown = format!("{:?}", legend(element("p"), &lines, Unit::Number, Some(at)));
+            assert!(shown.contains(value), "{place}: {shown}");
         }
     }
 }

@@ -6,15 +6,14 @@ use serde::Deserialize;
 
 use crate::live::Moment;
 
-/// How many steps to ask for at most.
-const STEPS: f64 = 300.0;
+/// How many steps to ask for, roughly.
+pub(crate) const STEPS: f64 = 300.0;
 
 /// The totals before the page was opened, as [`Moment`] has them. Only memory has a label `state`.
 const EARLIER: &str = "sum by (__name__, outcome) ({__name__=~\"tripod_queue_tasks_finished_total|\
                        tripod_queue_attempts_failed_total|tripod_scheduler_tasks_finished_total|\
                        tripod_memory_bytes|tripod_(serve|map)_memory_used_bytes|\
                        tripod_scheduler_heap_bytes\", state=~\"used|\"})";
-const EARLIER_MINUTES: u32 = 15;
 
 /// The answer to a query over a range.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -79,21 +78,36 @@ fn parse(value: &str) -> f64 {
 /// The path of a query for the last minutes, and the number of its last step.
 pub(crate) fn range(query: &str, minutes: u32, now_ms: f64) -> (String, u64) {
     let span = f64::from(minutes) * 60.0;
-    let step = (span / STEPS).ceil().max(1.0);
+    let step = step(span, STEPS);
     let last = (now_ms / 1000.0 / step).floor();
-    let end = last * step;
+    (path(query, last * step, span, step), last as u64)
+}
+
+/// The seconds of a step, so that a span has about this many. The history keeps older points every 15 s or 5 min, and
+/// steps with now more and now fewer of them would turn a steady rate into a saw.
+pub(crate) fn step(span: f64, steps: f64) -> f64 {
+    let unit = match span / steps {
+        _ if span <= 900.0 => 1.0,
+        ..150.0 => 15.0,
+        _ => 300.0,
+    };
+    (span / steps / unit).round().max(1.0) * unit
+}
+
+/// The path of a query, with all times in seconds.
+pub(crate) fn path(query: &str, end: f64, span: f64, step: f64) -> String {
     let query = form_urlencoded::Serializer::new(String::new())
         .append_pair("query", query)
         .append_pair("start", &(end - span).to_string())
         .append_pair("end", &end.to_string())
         .append_pair("step", &step.to_string())
         .finish();
-    (format!("api/v1/query_range?{query}"), last as u64)
+    format!("api/v1/query_range?{query}")
 }
 
-/// The path for the totals before the page was opened.
-pub(crate) fn earlier(now_ms: f64) -> String {
-    range(EARLIER, EARLIER_MINUTES, now_ms).0
+/// The [`range`] for the totals before the page was opened.
+pub(crate) fn earlier(minutes: u32, now_ms: f64) -> (String, u64) {
+    range(EARLIER, minutes, now_ms)
 }
 
 /// The answer to [`earlier`], by time.
@@ -148,10 +162,17 @@ mod tests {
     }
 
     #[test]
+    fn a_step_is_a_multiple_of_that_of_the_history() {
+        let steps = |steps| [0.25, 1.0, 6.0, 24.0].map(|hours| step(hours * 3_600.0, steps));
+        assert_eq!(steps(300.0), [3.0, 15.0, 75.0, 300.0]);
+        assert_eq!(steps(60.0), [15.0, 60.0, 300.0, 1_500.0]);
+    }
+
+    #[test]
     fn the_end_of_a_range_moves_by_whole_steps() {
         let (path, step) = range("up", 60, 1_000_005_000.0);
-        assert_eq!(path, "api/v1/query_range?query=up&start=996396&end=999996&step=12");
-        assert_eq!(range("up", 60, 1_000_007_900.0), (path, step));
-        assert_eq!(range("up", 60, 1_000_008_000.0).1, step + 1);
+        assert_eq!(path, "api/v1/query_range?query=up&start=996405&end=1000005&step=15");
+        assert_eq!(range("up", 60, 1_000_019_900.0), (path, step));
+        assert_eq!(range("up", 60, 1_000_020_000.0).1, step + 1);
     }
 }

@@ -195,6 +195,20 @@ for (const event of ['click', 'input', 'change', 'submit', 'cancel']) {
   }, true);
 }
 
+/** Where the pointer is on a plot, in thousandths of its width; -1 if it is on none. */
+let pointed = -1;
+for (const event of ['pointermove', 'pointerdown', 'pointerleave']) {
+  page.addEventListener(event, ({ target, clientX, pointerType }) => {
+    // The values stay when a finger is lifted, since it has covered them.
+    if (event === 'pointerleave' && pointerType === 'touch') return;
+    const area = target.closest('.plot .area')?.getBoundingClientRect();
+    const place = area ? Math.round(1000 * Math.max(0, Math.min(1, (clientX - area.left) / area.width))) : -1;
+    if (place === pointed) return;
+    page.style.setProperty('--pointer', `${place / 10}%`);
+    tell('point', '', pointed = place);
+  });
+}
+
 const imports = { browser: { offset_minutes: (ms) => -new Date(ms).getTimezoneOffset() } };
 const load = async () => WebAssembly.instantiateStreaming(fetch(new URL('tripod.wasm', import.meta.url)), imports);
 const { instance } = await load().catch((error) => {

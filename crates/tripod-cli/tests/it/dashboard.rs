@@ -5,6 +5,7 @@ mod connection;
 mod incidents;
 mod looks;
 mod metrics;
+mod on_call;
 mod program;
 mod run;
 mod tasks;

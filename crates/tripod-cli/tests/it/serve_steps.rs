@@ -8,13 +8,13 @@ use crate::harness::Bench;
 use crate::serve::{Reply, Server};
 
 /// Leases the next task of a kind; `null` if there is none.
-fn lease(server: &Server, kind: &str) -> Value {
+pub(crate) fn lease(server: &Server, kind: &str) -> Value {
     let reply = server.post("/v1/leases", &json!({ "kinds": [kind], "duration_ms": 600_000 }));
     assert_eq!(reply.status, 200, "{reply:?}");
     reply.body["leases"][0].clone()
 }
 
-fn claim(lease: &Value, mut fields: Value) -> Value {
+pub(crate) fn claim(lease: &Value, mut fields: Value) -> Value {
     (fields["task"], fields["token"]) = (lease["task"].clone(), lease["token"].clone());
     fields
 }
@@ -25,7 +25,7 @@ fn send(server: &Server, verb: &str, lease: &Value, fields: Value) -> Reply {
 
 /// Sends a report that must be accepted, and returns the new state.
 #[track_caller]
-fn report(server: &Server, verb: &str, lease: &Value, fields: Value) -> Value {
+pub(crate) fn report(server: &Server, verb: &str, lease: &Value, fields: Value) -> Value {
     let reply = send(server, verb, lease, fields);
     assert_eq!(reply.status, 200, "{reply:?}");
     reply.body["answers"][0]["state"].clone()

@@ -57,8 +57,11 @@ impl App {
             Action::TypeQuery => self.draft = value,
             Action::SendQuery => self.set_query(self.draft.clone()),
             Action::TakeQuery(query) => self.set_query(query),
+            Action::SetMinutes(minutes) if matches!(self.place, Place::Overview(_)) => {
+                self.lead(&Place::Overview(minutes));
+            }
             Action::SetMinutes(minutes) => self.question(|question| question.minutes = minutes),
-            Action::SearchMetrics => self.question(|question| question.search = value),
+            Action::SearchNames => self.question(|question| question.search = value),
             Action::Copy(text) => {
                 self.outbox.effects.push(Effect::Copy { text });
                 self.notify("Copied");
@@ -95,10 +98,10 @@ impl App {
     }
 
     fn question(&mut self, change: impl FnOnce(&mut Question)) {
-        if let Place::Metrics(question) = &self.place {
-            let mut question = question.clone();
-            change(&mut question);
-            self.lead(&Place::Metrics(question));
+        let mut place = self.place.clone();
+        if let Place::Kinds(question) | Place::Metrics(question) = &mut place {
+            change(question);
+            self.lead(&place);
         }
     }
 

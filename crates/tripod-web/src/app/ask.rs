@@ -3,14 +3,15 @@
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tripod_api::{
-    Access, Cluster, Dependents, FailedAttempts, Incidents, Queue, Queues, Run, ScheduleStates,
-    Summary, Task, TaskPage, TaskQuery, Why, Workers, Workload,
+    Access, Cluster, Dependents, FailedAttempts, Family, Incidents, LastRuns, Queue, Queues, Run,
+    ScheduleStates, Summary, Task, TaskPage, TaskQuery, Why, Workers, Workload,
 };
 
 use super::{App, Effect};
 use crate::fetch::{Answer, Fetched};
+use crate::kinds::{self, Kinds};
 use crate::list::List;
-use crate::place::{Place, all_of, in_queue};
+use crate::place::{MINUTES, Place, all_of, in_queue};
 use crate::query::{self, QueryResult};
 
 /// How many tasks to list at first, and at most.
@@ -53,8 +54,13 @@ pub(crate) struct Data {
     /// The tasks that wait for the shown one.
     pub(crate) dependents: Fetched<Dependents>,
     pub(crate) schedules: Fetched<ScheduleStates>,
+    pub(crate) last_runs: Fetched<LastRuns>,
+    pub(crate) family: Fetched<Family>,
+    pub(crate) kinds: Fetched<Kinds>,
     /// The totals of the last minutes before the page was opened.
     pub(crate) earlier: Fetched<QueryResult>,
+    /// The same for a longer range than the page keeps.
+    pub(crate) longer: Fetched<QueryResult>,
     pub(crate) query: Fetched<QueryResult>,
 }
 
@@ -78,6 +84,10 @@ impl Data {
             || self.why.take(answer)
             || self.dependents.take(answer)
             || self.schedules.take(answer)
+            || self.last_runs.take(answer)
+            || self.family.take(answer)
+            || self.kinds.take(answer)
+            || self.longer.take(answer)
             || self.query.take(answer);
     }
 
@@ -96,6 +106,8 @@ impl Data {
         self.why.expire();
         self.dependents.expire();
         self.schedules.expire();
+        self.last_runs.expire();
+        self.family.expire();
     }
 
     /// The task with this ID, once it is there.
@@ -129,6 +141,10 @@ impl Data {
 
     pub(crate) fn why(&self, id: u64) -> Option<&Why> {
         self.why.answer_to(&format!("{}/why", task_path(id)))
+    }
+
+    pub(crate) fn family(&self, id: u64) -> Option<&Family> {
+        self.family.answer_to(&format!("{}/family", task_path(id)))
     }
 
     pub(crate) fn dependents(&self, id: u64) -> Option<&Dependents> {
@@ -223,11 +239,11 @@ impl Asker<'_> {
     /// Asks for what a page of a task server shows.
     fn ask_server(&mut self, data: &mut Data, place: &Place, has_commands: bool) {
         self.once(&mut data.access, "v1/access");
-        if matches!(place, Place::Overview | Place::Queue(_)) {
+        if matches!(place, Place::Overview(_) | Place::Queue(_)) {
             self.every(5_000.0, &mut data.incidents, "v1/incidents");
         }
         match place {
-            Place::Overview => {
+            Place::Overview(_) => {
                 self.ask(&mut data.dead, "v1/tasks/summary?state=dead");
                 if data.access.value().is_some_and(|access| access.member.is_some()) {
                     self.every(2_000.0, &mut data.cluster, "v1/cluster");
@@ -241,11 +257,15 @@ impl Asker<'_> {
                 // A worker may report progress.
                 self.every(2_000.0, &mut data.task, &path);
                 self.every(2_000.0, &mut data.why, &format!("{path}/why"));
+                self.every(2_000.0, &mut data.family, &format!("{path}/family"));
                 self.ask(&mut data.dependents, &format!("{path}/dependents"));
                 self.ask(&mut data.failures, &format!("{path}/failures"));
             }
-            Place::Schedules => return self.every(5_000.0, &mut data.schedules, "v1/schedules"),
-            Place::Metrics(_) | Place::Unreadable { .. } => return,
+            Place::Schedules => {
+                self.ask(&mut data.last_runs, "v1/last-runs");
+                return self.every(5_000.0, &mut data.schedules, "v1/schedules");
+            }
+            Place::Kinds(_) | Place::Metrics(_) | Place::Unreadable { .. } => return,
         }
         self.ask(&mut data.queues, "v1/queues");
         self.every(5_000.0, &mut data.workers, "v1/workers");
@@ -294,7 +314,17 @@ impl App {
         // The first frame tells the time of the server.
         if has_queries && live.time_ms() != 0 {
             match place {
-                Place::Overview => asker.once(&mut data.earlier, &query::earlier(server_ms)),
+                Place::Overview(minutes) => {
+                    asker.once(&mut data.earlier, &query::earlier(MINUTES, server_ms).0);
+                    if *minutes > MINUTES {
+                        let (path, step) = query::earlier(*minutes, server_ms);
+                        asker.ask_at(&mut data.longer, &minutes.to_string(), &path, step);
+                    }
+                }
+                Place::Kinds(question) if has_tasks => {
+                    let (path, stamp) = kinds::request(live, question.minutes);
+                    asker.ask_at(&mut data.kinds, &question.minutes.to_string(), &path, stamp);
+                }
                 Place::Metrics(question) if !question.query.is_empty() => {
                     // The answer changes with each step of the time that it shows.
                     let (path, step) = query::range(&question.query, question.minutes, server_ms);

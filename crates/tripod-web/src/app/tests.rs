@@ -313,3 +313,25 @@ fn a_server_that_is_back_with_another_page_offers_a_reload() {
         assert_eq!(page.buttons().contains("Reload"), is_offered);
     }
 }
+
+#[test]
+fn a_long_range_is_drawn_from_the_history() {
+    let mut page = Page::open("#/?minutes=360");
+    let mut encoder = crate::frames::Encoder::new(1);
+    encoder.tick(1_000_000_000, &[]);
+    let frame = encoder.key_frame();
+    page.app.data.host.expire();
+    page.app.take_chunk(METRICS, &(frame.bytes.len() as u32).to_le_bytes());
+    page.app.take_chunk(METRICS, &frame.bytes);
+    page.turn();
+    let mut host = host("a");
+    host["has_queries"] = true.into();
+    page.answer("dashboard/host.json", &host);
+    page.sent.retain(|request| request["path"].as_str().unwrap().ends_with("step=75"));
+    let metric = json!({ "__name__": "tripod_queue_tasks_finished_total" });
+    let curve = json!({ "metric": metric, "values": [[989_125, "0"], [989_200, "92550"]] });
+    page.answer("api/v1/query_range", &json!({ "data": { "result": [curve] } }));
+    assert!(!page.says("1,234"));
+    page.app.point(500);
+    assert!(page.says("1,234"));
+}

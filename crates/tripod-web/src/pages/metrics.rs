@@ -1,21 +1,20 @@
 //! Every metric, with its value now, and queries over the last hours.
 
-use super::parts::{button, loading, number, problem, table, wide};
+use super::parts::{button, loading, name_search, number, problem, ranges, table, timeline, wide};
 use crate::action::Action;
 use crate::app::App;
 use crate::format::{self, NONE, count};
 use crate::frames::{Kind, SeriesView};
 use crate::live::FOLLOWED_MAX;
 use crate::place::Question;
-use crate::plot::{self, Line, plot};
+use crate::plot::{self, Line, Meaning, Unit, plot};
+use crate::query::Curve;
 use crate::view::{Element, Node, block, element, text};
 
 /// How many series to list.
 const ROWS_MAX: usize = 200;
 /// How many curves a plot can tell apart.
 const CURVES_MAX: usize = 12;
-
-const RANGES: [(u32, &str); 4] = [(15, "15 min"), (60, "1 h"), (360, "6 h"), (1_440, "24 h")];
 
 const EXAMPLES: [&str; 3] = [
     "sum by (queue) (rate(tripod_queue_tasks_finished_total[1m]))",
@@ -49,13 +48,7 @@ pub(super) fn page(app: &App, question: &Question) -> Vec<Node> {
         page.push(query(app, question).into());
     }
     page.push(text("h2", "Now").into());
-    let search = element("input")
-        .set("type", "search")
-        .set("value", &question.search)
-        .on("data-input", Action::SearchMetrics);
-    page.push(
-        block("div", "fields").with(element("label").text("Name or label").with(search)).into(),
-    );
+    page.push(block("div", "fields").with(name_search("Name or label", &question.search)).into());
     if app.live.is_empty() {
         page.push(loading().into());
         return page;
@@ -143,17 +136,13 @@ fn query(app: &App, question: &Question) -> Element {
         .on("data-input", Action::TypeQuery);
     let names = completions(&app.draft, app.live.series().map(|series| series.family.name));
     let names = names.into_iter().map(|query| element("option").set("value", query));
-    let ranges = RANGES.map(|(minutes, name)| {
-        button(name, Action::SetMinutes(minutes))
-            .set("aria-pressed", if minutes == question.minutes { "true" } else { "false" })
-    });
     let form = element("form")
         .set("class", "fields query")
         .on("data-submit", Action::SendQuery)
         .with(element("label").text("Query (PromQL)").with(field))
         .with(element("datalist").set("id", "names").all(names))
         .with(text("button", "Show"))
-        .with(block("span", "ranges").all(ranges));
+        .with(ranges(app));
     let section = element("section").with(form);
     if question.query.is_empty() {
         let examples = if app.has_tasks() { EXAMPLES } else { EXAMPLES_WITHOUT_QUEUES };
@@ -202,16 +191,24 @@ fn answer(app: &App, question: &Question) -> Vec<Element> {
     let lines: Vec<Line> = curves
         .iter()
         .take(CURVES_MAX)
-        .map(|curve| Line { name: curve.name(), points: curve.points() })
+        .map(|curve| Line { name: curve.name(), meaning: meaning(curve), points: curve.points() })
         .collect();
     let now = app.server_ms() as i64;
     let range = (now - i64::from(question.minutes) * 60_000, now);
     let is_size = curves.iter().all(|curve| curve.label("__name__").ends_with("_bytes"));
-    let shown = if is_size { format::bytes } else { format::number };
+    let unit = if is_size { Unit::Bytes } else { Unit::Number };
     let rows = curves.iter().take(ROWS_MAX).map(|curve| {
-        let last = curve.points().last().map_or(NONE.to_owned(), |(_, value)| shown(*value));
+        let last = curve.points().last().map_or(NONE.to_owned(), |(_, value)| unit.format(*value));
         element("tr").with(element("td").with(text("code", curve.name()))).with(number(last))
     });
     let values = table(&["Series", "#Last value"]).with(element("tbody").all(rows));
-    vec![plot(&lines, range, app.zone, shown), wide(values, "Result")]
+    vec![plot(&lines, timeline(app, range), unit), wide(values, "Result")]
+}
+
+fn meaning(curve: &Curve) -> Meaning {
+    match (curve.label("state"), curve.label("outcome")) {
+        ("dead", _) | (_, "dead" | "failed") => Meaning::Bad,
+        ("succeeded", _) | (_, "succeeded") => Meaning::Good,
+        _ => Meaning::Neutral,
+    }
 }

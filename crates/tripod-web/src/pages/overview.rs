@@ -3,20 +3,19 @@
 use tripod_api::{Queue, TaskQuery, TaskState, is_command_queue};
 
 use super::parts::{button, command, figure, link, loading, problem};
-use super::{incidents, members, program, queues, run, tasks, workload};
+use super::{curves, incidents, members, program, queues, run, tasks, workload};
 use crate::action::{Action, Change, Target};
 use crate::app::App;
 use crate::format::{bytes, count, distance, many, number, roughly};
 use crate::live::{Memory, rates};
 use crate::place::{Place, in_queue};
-use crate::plot::{Line, plot};
 use crate::view::{Element, Node, block, element, text};
 
 /// How many queues to list.
 const QUEUES_MAX: usize = 20;
 
-/// The time that the curves show.
-const PLOT_MS: i64 = 15 * 60 * 1000;
+/// A figure is the mean of this many rates, since that of one second jumps about.
+const RATE_POINTS: usize = 10;
 
 pub(super) fn page(app: &App) -> Vec<Node> {
     if let Some(state) = app.data.run.value() {
@@ -33,8 +32,9 @@ pub(super) fn page(app: &App) -> Vec<Node> {
         return page;
     }
     page.push(figures(app).into());
-    page.push(memory(app.live.memory()).into());
-    page.push(curves(app).into());
+    let has_memory = curves::has_memory(app, app.live.past());
+    page.extend(has_memory.then(|| memory(app.live.memory()).key("memory").into()));
+    page.push(curves::section(app).into());
     page.extend(program::heap(&app.live).map(Into::into));
     if app.data.queues.value().is_some() {
         page.push(text("h2", "Queues").into());
@@ -144,7 +144,11 @@ fn first_steps() -> Element {
 }
 
 fn figures(app: &App) -> Element {
-    let last = |total| rates(app.live.past(), total).last().map_or(0.0, |(_, rate)| *rate);
+    let last = |total| {
+        let all = rates(app.live.past(), total);
+        let recent = &all[all.len().saturating_sub(RATE_POINTS)..];
+        recent.iter().map(|(_, rate)| rate).sum::<f64>() / recent.len().max(1) as f64
+    };
     let sum = |count: fn(&Queue) -> u32| {
         let queues = app.data.queues.value().map(|queues| &queues.queues[..]);
         queues.map(|queues| queues.iter().map(|queue| f64::from(count(queue))).sum::<f64>())
@@ -211,26 +215,4 @@ pub(super) fn memory(memory: Memory) -> Element {
             .with(part("reserved", used_bytes, taken))
             .all(is_overdrawn.then(|| part("over", budget_bytes, taken))),
     )
-}
-
-pub(super) fn curves(app: &App) -> Element {
-    let line = |name: &str, points| Line { name: name.to_owned(), points };
-    let now = app.live.time_ms();
-    let past = app.live.past();
-    // A young process would be a sliver at the right edge.
-    let age_ms = past.front().map_or(0, |first| now - first.ms);
-    let range = (now - age_ms.clamp(60_000, PLOT_MS), now);
-    let tasks = [
-        line("Finished a second", rates(past, |moment| moment.finished)),
-        line("Failed attempts a second", rates(past, |moment| moment.failed)),
-    ];
-    // To the scheduler, a command that fails is a task that has done its work.
-    let tasks = if app.data.run.value().is_some() { &tasks[..1] } else { &tasks };
-    let memory = past.iter().map(|moment| (moment.ms, moment.memory_bytes)).collect();
-    block("div", "plots").with(plot(tasks, range, app.zone, number)).with(plot(
-        &[line("Memory used", memory)],
-        range,
-        app.zone,
-        bytes,
-    ))
 }

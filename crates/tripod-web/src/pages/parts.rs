@@ -1,15 +1,43 @@
 //! Parts that several pages have.
 
-use tripod_api::{Problem, TaskState, Time};
+use tripod_api::{Problem, TaskOutline, TaskState, Time};
 
 use crate::action::Action;
 use crate::app::App;
 use crate::format::distance;
 use crate::place::Place;
+use crate::plot::Timeline;
 use crate::view::{Element, block, element, text};
 
 pub(super) fn button(label: &str, action: Action) -> Element {
-    text("button", label).set("type", "button").on("data-click", action)
+    let button =
+        if action.is_destructive() { block("button", "danger") } else { element("button") };
+    button.text(label).set("type", "button").on("data-click", action)
+}
+
+/// Chooses how much of the past the curves show.
+pub(super) fn ranges(app: &App) -> Element {
+    let all = [(15, "15 min"), (60, "1 h"), (360, "6 h"), (1_440, "24 h")];
+    let buttons = all.into_iter().map(|(minutes, name)| {
+        button(name, Action::SetMinutes(minutes))
+            .set("aria-pressed", if minutes == app.place.minutes() { "true" } else { "false" })
+    });
+    block("span", "ranges").set("role", "group").set("aria-label", "Time range").all(buttons)
+}
+
+pub(super) fn timeline(app: &App, range: (i64, i64)) -> Timeline {
+    Timeline { range, zone: app.zone, pointer: app.pointer }
+}
+
+/// A field for a part of the names to list.
+pub(super) fn name_search(label: &str, typed: &str) -> Element {
+    let field = element("input").set("type", "search").set("value", typed);
+    text("label", label).with(field.on("data-input", Action::SearchNames))
+}
+
+/// The error of a task, if it has one.
+pub(super) fn error_line(task: &TaskOutline) -> Option<Element> {
+    task.error.as_ref().map(|error| block("code", "error").text(error))
 }
 
 /// A bar that is filled to a share of 0 to 1.

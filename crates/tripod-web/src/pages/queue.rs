@@ -95,9 +95,16 @@ fn workers(app: &App, queue: &str) -> Element {
         0 => format!("Last request: {}.", distance(demand.asked_at.as_ms(), app.server_ms())),
         waiting => format!("{} waiting for a task now.", many(waiting.into(), "request")),
     };
-    section.with(text("p", says)).with(
-        element("ul").all(demand.workers.iter().map(|name| element("li").with(text("code", name)))),
-    )
+    // The server has the latest first, which would move them all the time.
+    let mut names = Vec::<&str>::new();
+    for name in &demand.workers {
+        names.insert(names.partition_point(|other| *other < name.as_str()), name);
+    }
+    let gone = names.is_empty().then_some("No worker is here. ");
+    let names = names.into_iter().map(|name| if name.is_empty() { "(no name)" } else { name });
+    section
+        .with(element("p").all(gone).text(says))
+        .with(element("ul").all(names.map(|name| element("li").with(text("code", name)))))
 }
 
 fn rules(queue: &Queue) -> Element {

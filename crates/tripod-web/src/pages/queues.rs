@@ -40,7 +40,8 @@ pub(super) fn table(app: &App, rows_max: usize) -> Element {
 
 fn row(app: &App, queue: &Queue) -> Element {
     let tasks = |tasks: u32, states: &[TaskState]| {
-        block("td", "number")
+        let is_bad = tasks > 0 && states == [TaskState::Dead];
+        block("td", if is_bad { "number problem" } else { "number" })
             .with(link(&count(tasks.into()), &Place::Tasks(in_queue(&queue.name, states))))
     };
     let counts = queue.counts;

@@ -3,7 +3,7 @@
 use tripod_api::{FailedCommand, Machine, Run};
 
 use super::parts::{command, figure, meter, number, table, verbatim, wide};
-use super::{overview, workload};
+use super::{curves, overview, workload};
 use crate::app::App;
 use crate::format::{bytes, count, duration, many};
 use crate::output::OutputText;
@@ -33,7 +33,7 @@ pub(super) fn page(app: &App, run: &Run) -> Vec<Node> {
     let page = page.all((!run.has_texts).then(|| block("p", "quiet").text(hint)));
     vec![
         text("h1", "Run").into(),
-        page.all(run.machines.is_empty().then(|| overview::curves(app))).all(failures(run)).into(),
+        page.all(run.machines.is_empty().then(|| curves::section(app))).all(failures(run)).into(),
     ]
 }
 

@@ -2,10 +2,11 @@
 
 use tripod_api::{ScheduleState, is_command_queue};
 
-use super::parts::{button, command, loading, problem, table, time, wide};
+use super::parts::{button, command, error_line, link, loading, problem, state, table, time, wide};
 use super::queues::{may_manage, queue_link};
 use crate::action::Action;
 use crate::app::App;
+use crate::place::Place;
 use crate::view::{Element, Node, block, element, text};
 
 pub(super) fn page(app: &App) -> Vec<Node> {
@@ -19,7 +20,7 @@ pub(super) fn page(app: &App) -> Vec<Node> {
         }
         (Some(all), _) => {
             let rows = all.schedules.iter().map(|schedule| row(app, schedule));
-            let table = table(&["Schedule", "Cron", "Zone", "Queue", "Next", ""]);
+            let table = table(&["Schedule", "Cron", "Zone", "Queue", "Last run", "Next", ""]);
             page.push(wide(table.with(element("tbody").all(rows)), "Schedules").into());
         }
         (None, Some(error)) => page.push(problem(error).into()),
@@ -44,6 +45,7 @@ fn row(app: &App, schedule: &ScheduleState) -> Element {
         .with(element("td").with(text("code", &schedule.cron)))
         .with(text("td", &schedule.zone))
         .with(element("td").with(queue_link(&schedule.queue)))
+        .with(last_run(app, &schedule.name))
         .with(element("td").with(times(app, schedule)))
         .with(
             block("td", "actions")
@@ -51,6 +53,19 @@ fn row(app: &App, schedule: &ScheduleState) -> Element {
                 .all(may_manage.then_some(pause))
                 .all(may_manage.then_some(remove)),
         )
+}
+
+fn last_run(app: &App, schedule: &str) -> Element {
+    let cell = block("td", "last");
+    let Some(last) = app.data.last_runs.value() else {
+        return cell.all(app.data.last_runs.problem().map(problem));
+    };
+    let Ok(place) = last.runs.binary_search_by(|run| run.schedule.as_str().cmp(schedule)) else {
+        return cell.with(block("span", "quiet").text("none, or no longer kept"));
+    };
+    let task = &last.runs[place].task;
+    let added = link("", &Place::Task(task.id)).with(time(app, task.added_at));
+    cell.with(state(task.state)).text(" ").with(added).all(error_line(task))
 }
 
 /// The next time, which unfolds to the next five.

@@ -2,6 +2,7 @@
 
 use tripod_api::{End, ReasonKind, Task};
 
+use super::family;
 use super::parts::{
     button, command, loading, number, problem, state, table, task_link, time, verbatim, wide,
 };
@@ -39,6 +40,7 @@ pub(super) fn page(app: &App, id: u64) -> Vec<Node> {
     page.extend(reasons(app, task).map(Into::into));
     page.extend(task.end.as_ref().and_then(error).map(Into::into));
     page.push(facts(app, task).into());
+    page.extend(family::section(app, id).map(Into::into));
     page.extend(task.command.as_ref().map(|command| section("Command", command.line()).into()));
     page.extend(app.output.as_ref().map(|output| shown_output(&output.text).into()));
     page.extend(failures(app, id).map(Into::into));

@@ -62,7 +62,7 @@ fn a_program_shows_a_task_while_it_blocks_and_the_heap_of_its_tasks() {
     server.spawn(async { axum::serve(listener, router).await });
     browser.open(&origin, "/");
     browser.until_text("of 64.0 MiB");
-    let extras = "document.querySelectorAll('main h2, .memory .over').length";
+    let extras = "document.querySelectorAll('main section > h2, .memory .over').length";
     assert_eq!(browser.evaluate(extras), 0);
 
     let (release, released) = mpsc::channel::<()>();

@@ -1,0 +1,79 @@
+//! The family of a task as a tree: tasks, their steps, and the children of those.
+
+use tripod_api::{Relative, StepOutline, TaskState};
+
+use super::parts::{error_line, link, state, task_link, time};
+use crate::app::App;
+use crate::format::{count, many};
+use crate::place::Place;
+use crate::view::{Element, block, element, text};
+
+struct Tree<'a> {
+    app: &'a App,
+    relatives: &'a [Relative],
+    /// The task of the page.
+    current: u64,
+}
+
+/// `None` for a task without parent and steps.
+pub(super) fn section(app: &App, id: u64) -> Option<Element> {
+    let relatives = &app.data.family(id)?.relatives;
+    let top = relatives.first().filter(|top| top.parent.is_some() || !top.steps.is_empty())?;
+    let is_alone = relatives.len() == 1 && top.parent.is_none();
+    Some(
+        block("section", "family")
+            .key("family")
+            .with(text("h2", if is_alone { "Steps" } else { "Family" }))
+            .all(top.parent.map(|id| block("p", "quiet").text("Below task ").with(task_link(id))))
+            .with(element("ul").with(Tree { app, relatives, current: id }.task(top))),
+    )
+}
+
+impl Tree<'_> {
+    fn task(&self, relative: &Relative) -> Element {
+        let Relative { task, steps, steps_omitted, .. } = relative;
+        let name = format!("Task {}", task.id);
+        let line = match task.id == self.current {
+            true => element("p").set("aria-current", "true").with(text("b", name)),
+            false => element("p").with(link(&name, &Place::Task(task.id))),
+        };
+        let omitted = |what| (*steps_omitted > 0).then(|| many((*steps_omitted).into(), what));
+        let folded = omitted("step").filter(|_| steps.is_empty()).map(quiet);
+        let line = line.with(text("bdi", &task.kind)).with(state(task.state)).all(folded);
+        let steps = (!steps.is_empty()).then(|| {
+            let list = element("ul").all(omitted("earlier step").map(remark));
+            list.all(steps.iter().map(|step| self.step(step)))
+        });
+        element("li").key(task.id).with(line.all(error_line(task))).all(steps)
+    }
+
+    fn step(&self, step: &StepOutline) -> Element {
+        let item = element("li").key(&step.name);
+        let line = element("p").with(block("bdi", "step").text(&step.name));
+        let saved = time(self.app, step.saved_at);
+        if let Some(result) = &step.result {
+            return item.with(line.with(saved).with(block("code", "result").text(result)));
+        }
+        let (mut line, mut gone) = (line.with(saved), step.children);
+        for own in TaskState::ALL.into_iter().filter(|own| step.counts.of(*own) > 0) {
+            line = line.with(state(own).text(format!(" {}", count(step.counts.of(own).into()))));
+            gone -= step.counts.of(own);
+        }
+        let line = line
+            .all((gone > 0).then(|| quiet(format!("{} no longer kept", count(gone.into())))))
+            .all((step.children == 0).then(|| quiet("no children".to_owned())));
+        let listed = self.relatives.iter().filter(|own| step.listed.contains(&own.task.id));
+        let more = u64::from(step.children - gone) - step.listed.len() as u64;
+        let more = (more > 0).then(|| remark(format!("and {} more", count(more))));
+        let children = element("ul").all(listed.map(|child| self.task(child))).all(more);
+        item.with(line).all((!step.listed.is_empty()).then_some(children))
+    }
+}
+
+fn quiet(says: String) -> Element {
+    block("span", "quiet").text(says)
+}
+
+fn remark(says: String) -> Element {
+    element("li").with(element("p").with(quiet(says)))
+}
