@@ -96,8 +96,10 @@ def on_rq(workers: int, all_jobs: Jobs) -> Iterator[list[str]]:
         yield [*PYTHON, "rq.cli", "worker-pool", "-u", url, "-n", str(workers), "-w", "rq.SimpleWorker", "-q"]
 
 
-def measure(competitor: Callable[[Jobs], Worker], sizes: list[int], *before: str) -> float | None:
+def measure(competitor: Callable[[Jobs], Worker], sizes: list[int], *before: str, seed: int) -> float | None:
     """The seconds between the ends of the first job and the last; `None` if a job was lost."""
+    # A concurrency can survive one order by luck, so each round has another.
+    sizes = [min(sizes), *random.Random(seed).sample(sizes, len(sizes))]
     with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
         os.environ.update(XDG_DATA_HOME=folder, TRIPOD_SHARE_DIR=f"{folder}/ledger")
         done = Path("done")
@@ -114,17 +116,17 @@ def measure(competitor: Callable[[Jobs], Worker], sizes: list[int], *before: str
             return changed - begun
 
 
-def contest(competitors: dict[str, Callable[[], float | None]], rounds: int) -> dict[str, list[float]]:
+def contest(competitors: dict[str, Callable[..., float | None]], rounds: int) -> dict[str, list[float]]:
     """Returns the times of those that have lost no job."""
     times: dict[str, list[float]] = {name: [] for name in competitors}
-    for _ in range(rounds):
+    for seed in range(1, rounds + 1):
         for name in list(times):
-            if (seconds := competitors[name]()) is not None:
+            if (seconds := competitors[name](seed=seed)) is not None:
                 times[name].append(seconds)
             elif name.startswith("tripod"):
                 sys.exit(f"{name} has lost a job")
             else:
-                print(f"{name}: lost a job", flush=True)
+                print(f"{name}: lost a job in round {seed}, after {[round(it, 1) for it in times[name]]} s", flush=True)
                 del times[name]
     return times
 
@@ -147,7 +149,7 @@ def noop(program: str, rounds: int) -> None:
 
 
 def memory(program: str, rounds: int) -> None:
-    sizes = [jobs.MIB[0], *random.Random(1).sample(jobs.MIB, sum(COUNTS), counts=COUNTS)]
+    sizes = [mib for mib, count in zip(jobs.MIB, COUNTS, strict=True) for _ in range(count)]
     own = "".join(re.findall(r":memory:(.*)", Path("/proc/self/cgroup").read_text()))
     group = Path(os.environ.get("TRIPOD_GROUP", f"/sys/fs/cgroup/memory{own}"), f"tripod-bench-{os.getpid()}")
     competitors = {"tripod": partial(on_tripod, program, True), "tripod, one kind": partial(on_tripod, program, False)}
@@ -170,7 +172,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("case", choices=["noop", "memory"])
     parser.add_argument("tripod", type=os.path.abspath, help="a release build of the program")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=5)
     arguments = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     os.environ["PYTHONPATH"] = str(Path(__file__).resolve().parent)
