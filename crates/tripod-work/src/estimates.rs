@@ -10,7 +10,10 @@ use tripod_machine::estimates::{Kind, Learning, Measurement, with_margin};
 use crate::rules::Need;
 
 /// A peak counts for one to two times this number of tasks, so that one outlier does not slow a worker down for ever.
-const PERIOD_TASKS: u32 = 100;
+const PERIOD_TASKS: u64 = 100;
+/// After so many tasks, a kind whose peaks hardly differ gets a narrow margin.
+const STEADY_FROM_TASKS: u64 = 3;
+const STEADY_SPARE_BYTES: u64 = 16 << 20;
 /// How often the reservation of a task doubles before it runs alone.
 const DOUBLINGS_MAX: u32 = 3;
 /// How many killed tasks to remember. Other workers may have finished them.
@@ -29,7 +32,19 @@ struct Peaks {
     stored_bytes: Option<u64>,
     /// The highest of the previous period, and of this one.
     bytes: [Option<u64>; 2],
-    tasks: u32,
+    lowest_bytes: Option<u64>,
+    tasks: u64,
+}
+
+impl Peaks {
+    fn need_bytes(&self) -> Option<u64> {
+        let bytes = self.bytes[0].max(self.bytes[1])?;
+        let narrow =
+            |lowest_bytes| with_margin(bytes, false) + STEADY_SPARE_BYTES + (bytes - lowest_bytes);
+        let narrow_bytes =
+            self.lowest_bytes.filter(|_| self.tasks >= STEADY_FROM_TASKS).map_or(u64::MAX, narrow);
+        Some(with_margin(bytes, true).min(narrow_bytes))
+    }
 }
 
 impl Estimates {
@@ -44,7 +59,7 @@ impl Estimates {
         self.kinds.entry(kind.to_owned()).or_insert(Peaks {
             stored_bytes,
             bytes: [stored_bytes, None],
-            tasks: 0,
+            ..Peaks::default()
         });
     }
 
@@ -54,9 +69,8 @@ impl Estimates {
 
     /// The need of a kind, or of one of its tasks.
     pub(crate) fn need<'a>(&self, kind: &'a str, task: Option<u64>) -> Need<'a> {
-        let peak_bytes = self.kinds.get(kind).and_then(|peaks| peaks.bytes[0].max(peaks.bytes[1]));
         let rerun_bytes = task.and_then(|task| self.killed.get(&task)).map(|(_, bytes)| *bytes);
-        let bytes = peak_bytes.map(|bytes| with_margin(bytes, true)).max(rerun_bytes);
+        let bytes = self.kinds.get(kind).and_then(Peaks::need_bytes).max(rerun_bytes);
         Need { kind, bytes, is_rerun: rerun_bytes.is_some() }
     }
 
@@ -71,8 +85,9 @@ impl Estimates {
         self.killed.remove(&task);
         let peaks = self.kinds.get_mut(kind)?;
         (peaks.bytes[1], peaks.tasks) = (peaks.bytes[1].max(Some(bytes)), peaks.tasks + 1);
-        if peaks.tasks == PERIOD_TASKS {
-            (peaks.bytes, peaks.tasks) = ([peaks.bytes[1], None], 0);
+        peaks.lowest_bytes = Some(peaks.lowest_bytes.unwrap_or(bytes).min(bytes));
+        if peaks.tasks.is_multiple_of(PERIOD_TASKS) {
+            peaks.bytes = [peaks.bytes[1], None];
         }
         if peaks.stored_bytes.is_some_and(|stored_bytes| bytes <= with_margin(stored_bytes, false))
         {
@@ -115,6 +130,6 @@ mod tests {
             assert_eq!(mib(&estimates, 1), Some(600));
             assert!(estimates.learn("ocr", 2, 10 << 20, Duration::ZERO).is_none());
         }
-        assert_eq!(mib(&estimates, 1), Some(61));
+        assert_eq!(mib(&estimates, 1), Some(26), "the margin of a steady kind");
     }
 }
